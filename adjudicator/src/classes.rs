@@ -2,8 +2,8 @@
 
 use protocol::transaction::ConflictClass;
 
-/// How a transaction is affected by a second transaction on the same key, if the second one
-/// committed, or received a yes vote, after the first one's `tau_start`.
+/// How a transaction is affected by another transaction that uses the same key, and that committed
+/// or received a yes vote after the first transaction's `tau_start`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Relation {
     Free,

@@ -205,10 +205,10 @@ impl Cluster {
         self.router.map.shards().map(|shard| self.router.leader(shard))
     }
 
-    /// Asks each shard that this node leads to close the highest timestamp that it can close
-    /// without waiting, and returns these closed timestamps for pushing to other nodes. Also tells
-    /// each shard how far ahead of the clock to choose commit timestamps, which depends on whether
-    /// `readers` has any subscribers.
+    /// Asks each shard that this node leads to close the highest timestamp that it can without
+    /// waiting. Returns these closed timestamps, to be pushed to other nodes. Also tells each shard
+    /// how far ahead of the clock to choose commit timestamps. That distance is zero if `readers`
+    /// is empty.
     pub(crate) async fn close_for_push(&self, readers: &Readers) -> Vec<PushedClosedTimestamp> {
         let mut answers = Vec::new();
         for (shard, leader) in self.router.shards.iter().zip(self.leaders()) {
@@ -252,9 +252,9 @@ impl Cluster {
     }
 
     /// Starts a planned leader transfer of a shard that this node leads. Once the shard has
-    /// finished its commits in progress, the future yields the `Handover`: the state to send to the
-    /// next leader. It yields `None` if this node does not lead the shard or the shard is
-    /// overloaded.
+    /// finished its commits in progress, the future yields the `Handover`, which is the state to
+    /// send to the next leader. The future yields `None` if this node does not lead the shard, or
+    /// if the shard is overloaded.
     pub fn drain(&self, shard: ShardId) -> (TransferGuard, BoxFuture<Option<Arc<Handover>>>) {
         let ((reply, handover), (guard, ended)) = (oneshot::channel(), oneshot::channel());
         if let Some(shard) = self.router.shards.get(shard.0 as usize) {
@@ -288,17 +288,18 @@ impl Cluster {
     }
 
     /// Finds the outcome of a commit whose adjudicator failed before it replied. Returns `None` if
-    /// the outcome cannot be known yet. A commit is returned after its commit wait.
+    /// the outcome cannot be known yet. If the transaction has committed, this performs the commit
+    /// wait before it returns.
     ///
     /// The current leader is asked first. If it does not know, storage decides: `delivered` waits
     /// until everything up to a timestamp is applied, and returns the transaction's `tau_commit` if
     /// it is there.
     ///
     /// A leader whose floor is above `tau_start` never admits the transaction, and neither does any
-    /// successor. If that leader does not know the transaction, its floor is at or above any
-    /// `tau_commit` that survived: entries of earlier terms were in the journal before it took
-    /// over, and evicting an outcome raises the floor. So storage at that floor has the final
-    /// answer.
+    /// successor. If the transaction has committed and that leader does not know it, then
+    /// `tau_commit` is at or below the leader's floor. This holds because entries of earlier terms
+    /// were in the journal before the leader took over, and because evicting an outcome raises the
+    /// floor. So storage at that floor has the final answer.
     pub async fn resolve_in_doubt<F>(
         &self,
         request: &InDoubtCommit,

@@ -4,27 +4,28 @@
 /// How far back the conflict history reaches: 6 minutes. A transaction with an older snapshot is
 /// validated against storage instead.
 pub const HISTORY_AGE_NANOS: u64 = 6 * 60 * 1_000_000_000;
-/// How far a new ceiling is set above the timestamp that needs it: 1 second.
+/// How far a new ceiling is set above the timestamp for which the shard has to raise it: 1 second.
 pub const STRIDE_NANOS: u64 = 1_000_000_000;
-/// The distance by which a new ceiling exceeds a timestamp that the shard was asked to close. If
-/// the normal distance (`stride_nanos`) is smaller, that is used instead. This value limits
-/// failover time, because a new leader commits nothing until the clock has passed the previous
-/// leader's ceiling. While timestamps are being closed for readers, a failover therefore takes
-/// between two thirds of this duration and all of it.
+/// How far a new ceiling is set above a timestamp that the shard was asked to close. If
+/// `stride_nanos` is smaller, the shard uses that instead. This value limits failover time, because
+/// a new leader commits nothing until the clock has passed the previous leader's ceiling. While
+/// readers keep asking to close timestamps, the ceiling stays ahead of the clock by between two
+/// thirds of this duration and all of it. A failover then waits that long.
 pub const CLOSING_STRIDE_NANOS: u64 = 600_000_000;
-/// A shard votes only if its ceiling is at least this far ahead, so that the deciding shard has
-/// time to choose a commit timestamp under it.
+/// A shard votes only if its ceiling is at least this far above the expected commit timestamp. The
+/// deciding shard then has time to choose a commit timestamp below that ceiling.
 pub const MINIMUM_ROOM_NANOS: u64 = STRIDE_NANOS / 4;
-/// Timestamps further than this ahead of the clock are refused.
+/// The shard refuses a timestamp that is ahead of the clock by more than this.
 pub const MAX_AHEAD_NANOS: u64 = 5 * 1_000_000_000;
-/// How long a shard that has voted yes and received no decision waits for the crossbar to deliver
-/// the transaction's outcome. After this time it assumes a commit, and records the transaction's
-/// keys as written at `tau_max`.
+/// How long after `tau_max` a shard that has voted yes keeps waiting for the transaction's outcome,
+/// from the deciding shard or from the crossbar. After this time it assumes a commit, and records
+/// the transaction's keys as written at `tau_max`.
 pub const ASSUMED_KEEP_NANOS: u64 = 10 * 1_000_000_000;
-/// Scales the limit on concurrent journal appends: the limit is the measured append latency divided
-/// by this duration, but at least `Config::max_in_flight` and at most `IN_FLIGHT_MAX`. With a
-/// distant quorum, a commit therefore waits at most this long for its journal entry to be sent.
-/// With a nearby quorum the limit stays low, so entries are few and large.
+/// The intended interval between journal appends when the quorum is slow to answer. The limit on
+/// appends in flight is the measured append latency divided by this duration, but at least
+/// `Config::max_in_flight` and at most `IN_FLIGHT_MAX`. With a distant quorum, a commit therefore
+/// waits at most this long for its journal entry to be sent. With a nearby quorum the limit stays
+/// low, so entries are few and large.
 pub const ENTRY_NANOS: u64 = 1_000_000;
 /// The upper limit on appends in flight, at any latency.
 pub const IN_FLIGHT_MAX: usize = 64;
@@ -47,14 +48,17 @@ pub struct Config {
     pub max_keys: usize,
     /// The maximum number of outcomes kept for repeated requests and status queries.
     pub max_outcomes: usize,
-    /// The maximum number of tables in the schema history.
+    /// The maximum number of tables in the schema history, which records when each table's
+    /// definition and rows last changed.
     pub max_tables: usize,
     /// The maximum number of transactions that this shard has voted for and whose outcome it does
     /// not know yet.
     pub max_prepared: usize,
-    /// The maximum number of transactions that wait for a fence or for a higher ceiling.
+    /// The maximum number of transactions that wait for another transaction's fence to be released,
+    /// or for the ceiling to be raised.
     pub max_waiting: usize,
-    /// The maximum number of transactions whose votes have arrived before their prepare.
+    /// The maximum number of transactions for which other shards' votes have arrived before this
+    /// shard's own `Prepare` request.
     pub max_early_votes: usize,
     /// The maximum number of appends in flight. At the limit, decided transactions accumulate in
     /// the next entry. Slow appends raise the limit: see [`ENTRY_NANOS`].
@@ -121,7 +125,7 @@ pub enum Mutation {
     IgnoreTauMax,
     /// Injected bug: the shard replies *committed* before the journal append is durable.
     AcknowledgeBeforeDurable,
-    /// Injected bug: a shard that has voted for a transaction and receives no decision treats the
+    /// Injected bug: a shard votes yes for a transaction, receives no decision, and then treats the
     /// transaction as aborted.
     AbortOnLostDecision,
     /// Injected bug: the shard may give a new commit the highest timestamp that it has already
@@ -134,8 +138,8 @@ pub enum Mutation {
     /// Injected bug: the adjudicator closes a timestamp although commits at or below it are still
     /// being appended to the journal.
     CloseOverInFlight,
-    /// Injected bug: the leader commits at or below a closed timestamp that it has already pushed
-    /// to other nodes.
+    /// Injected bug: the leader commits at or below a timestamp that it has already announced to
+    /// other nodes as closed.
     ForgetPushedTimestamp,
     /// Injected bug: the adjudicator decides a repeated request again, instead of returning its
     /// recorded outcome.

@@ -1,13 +1,15 @@
 //! The conflict history: the latest commit timestamps of recently committed keys.
 //!
-//! A check is one lookup in an open-addressing hash table (linear probing, a 32-bit tag beside each
-//! index, backward-shift deletion) and one key comparison. Entries live in a slab and form an LRU
-//! list. Evicting an entry returns its last commit timestamp, and the adjudicator raises its floor
-//! to that. So eviction can refuse an old snapshot, but never hides a conflict.
+//! A check is one lookup in an open-addressing hash table and one key comparison. The table uses
+//! linear probing and backward-shift deletion, and each slot holds an entry's index and a 32-bit
+//! tag. Entries live in a slab and form an LRU list. Evicting an entry returns its last commit
+//! timestamp, and the adjudicator raises its floor to that timestamp. So eviction can cause an old
+//! snapshot to be refused, but never hides a conflict.
 //!
-//! Range checks need ordered keys. The first one builds a sorted index, which is maintained until
-//! no range has been checked for a long time. A database that does not use `SERIALIZABLE` never
-//! pays for it, and neither does a range in a table without later commits.
+//! Range checks need ordered keys. The first range check builds a sorted index, which is maintained
+//! until no range has been checked for a long time. A database that does not use `SERIALIZABLE`
+//! never builds the index. A range check also needs no index if its table has no commits since the
+//! snapshot.
 
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
@@ -22,7 +24,7 @@ use crate::classes::{TRACKED_CLASSES, conflicting, tracked_index};
 
 const NONE: u32 = u32::MAX;
 const FIRST_SLOTS: usize = 64;
-/// The sorted index is dropped after this many recorded keys without a range check.
+/// The sorted index is dropped once this many keys have been recorded since the last range check.
 const SORTED_INDEX_IDLE_RECORDS: u64 = 200_000;
 /// The maximum number of expired entries that one call to `record` evicts.
 const MAX_EXPIRED_PER_RECORD: usize = 4;
@@ -123,7 +125,8 @@ impl ConflictHistory {
     }
 
     /// Returns the most recent entries that fit into `bytes`, oldest first. Also returns the latest
-    /// commit timestamp of the omitted entries, to which the receiver must raise its floor.
+    /// commit timestamp of the omitted entries. The adjudicator that receives the entries must
+    /// raise its floor to that timestamp.
     pub(crate) fn newest(&self, bytes: usize) -> (Vec<KeyHistory>, Timestamp) {
         let (mut kept, mut floor, mut used) = (Vec::new(), Timestamp::ZERO, 0);
         let mut at = self.newest;
@@ -211,9 +214,9 @@ impl ConflictHistory {
         None
     }
 
-    /// Records a commit of `key`. Evicts the oldest entry if the history is full, and a few entries
-    /// older than `cutoff`. Returns the latest commit timestamp of the evicted entries, to which
-    /// the caller must raise its floor.
+    /// Records a commit of `key`. Evicts a few entries that are older than `cutoff`, and also the
+    /// oldest entry if the history is full. Returns the latest commit timestamp of the evicted
+    /// entries. The caller must raise its floor to that timestamp.
     pub fn record(
         &mut self,
         key: &[u8],
@@ -531,7 +534,7 @@ mod tests {
     }
 
     #[test]
-    fn conflict_history_drops_its_sorted_index_without_range_checks() {
+    fn conflict_history_drops_an_unused_sorted_index() {
         let mut history = ConflictHistory::new(8, 1);
         history.record(b"a", ConflictClass::Exclusive, Timestamp(5), writer_id(1), Timestamp::ZERO);
         assert!(history.check_range(b"a", b"b", Timestamp(4)).is_some());

@@ -47,7 +47,8 @@ pub struct Prepared {
     pub tally: Option<VoteTally>,
 }
 
-/// A fence that affects the transaction being validated.
+/// A fence that conflicts with the transaction being validated, or forces it to commit later than
+/// the fence's holder.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Blocker {
     pub holder: TransactionId,
@@ -106,7 +107,8 @@ impl Fences {
         std::mem::take(self).prepared.into_values().collect()
     }
 
-    /// Records the vote, and fences its keys, ranges and tables if `mode` says so.
+    /// Records the yes vote. If `mode` is `FenceMode::Keys`, also fences the transaction's keys,
+    /// ranges and tables.
     pub fn place(&mut self, prepared: Prepared, mode: FenceMode) {
         let id = prepared.id;
         if mode == FenceMode::Keys {
@@ -141,7 +143,7 @@ impl Fences {
         Some(prepared)
     }
 
-    /// Adds to `found` the fences that affect a use of `key` with `class`.
+    /// Adds to `found` the fences that affect an access to `key` with the conflict class `class`.
     pub fn find_key_blockers(&self, key: &Bytes, class: ConflictClass, found: &mut Vec<Blocker>) {
         for (holder, theirs) in self.keys.get(key).into_iter().flatten() {
             add(found, *holder, relation(class, *theirs), key);

@@ -3,9 +3,10 @@
 //! Upholds: I1, F2, A1
 //!
 //! The leader *drains*: it admits no new work and finishes the work in progress. With no append,
-//! vote or waiter left, it steps down and outputs a [`Handover`]. A successor that adopts it
-//! continues where the old leader stopped, with the same floor instead of one at the ceiling. That
-//! is safe only if no leader has decided or closed anything since:
+//! vote or waiter left, it steps down and outputs a [`Handover`]. A successor that adopts the
+//! handover keeps the old leader's floor, instead of raising the floor to the ceiling. That is safe
+//! only if no leader has decided a transaction or closed a timestamp since the handover. So two
+//! conditions must hold:
 //!
 //! - The successor's term is the next one. A leader in between could have closed timestamps without
 //!   an append.
@@ -32,8 +33,8 @@ use crate::conflict_history::KeyHistory;
 use crate::outcomes::Finished;
 use crate::schema_history::TableHistory;
 
-/// The state of a leader at the moment it stepped down. Sent between nodes from cluster version 3
-/// on.
+/// The state of a leader at the moment it stepped down. Nodes send it only at cluster version 3 or
+/// later.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Handover {
     pub(crate) term: u64,

@@ -1,8 +1,8 @@
-//! Recent transaction outcomes, so that a repeated request gets the same answer.
+//! Remembers recent transaction outcomes, so that a repeated request gets the same answer.
 //!
-//! Evicting an outcome must not let the transaction run again. So each outcome carries a timestamp
-//! to which the shard raises its floor (the oldest snapshot that it accepts) on eviction. A
-//! repeated request is then refused as too old.
+//! Evicting an outcome must not let the transaction run again. So each outcome carries a timestamp.
+//! When the shard evicts the outcome, it raises its floor (the oldest snapshot that it accepts) to
+//! that timestamp. A repeated request is then refused as too old.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::hash::{Hash, Hasher};
@@ -120,8 +120,8 @@ impl Outcomes {
     }
 
     /// Returns the most recent outcomes that fit into `bytes`, oldest first, for the next leader.
-    /// Also returns the floor that the next leader must adopt. With that floor, it refuses a
-    /// repeated request as too old if the request's outcome was left out.
+    /// Also returns the floor that the next leader must adopt. If an outcome did not fit, this
+    /// floor makes that leader refuse a repeat of its request as too old.
     pub fn newest(&self, bytes: usize) -> (Vec<Finished>, Timestamp) {
         let (mut kept, mut left_out, mut used) = (Vec::new(), Timestamp::ZERO, 0);
         for &(id, floor) in self.finished.iter().rev() {

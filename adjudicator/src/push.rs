@@ -43,9 +43,9 @@ const SUBSCRIPTION_MS: u64 = 3_000;
 /// Selects the quantile that estimates the delay of pushed closed timestamps. It is an index into
 /// the last 16 measured delays, sorted in ascending order.
 const DELAY_QUANTILE: usize = 14;
-/// When the clock comes within this distance of the watermark, the node asks the shards to close
-/// later timestamps in advance. New snapshots then need not wait when the clock passes the current
-/// watermark. On a busy node, closing a timestamp takes about this long.
+/// When the clock comes within this many nanoseconds of the watermark, the node asks the shards to
+/// close later timestamps. New snapshots then need not wait when the clock passes the current
+/// watermark. The value is about the time that a busy node needs to close a timestamp.
 const EXPIRY_NANOS: u64 = 500_000;
 
 /// A one-way message between nodes. The variant order is part of the wire format.
@@ -79,8 +79,8 @@ pub struct ClosedTimestampPusher {
     sink: Arc<dyn ClosedTimestampSink>,
     readers: Mutex<Readers>,
     push_now: Notify,
-    /// Whether any subscribed node receives the pushed closed timestamps with a delay of at least
-    /// `NEAR_NANOS`.
+    /// Whether any subscribed node is distant, which means that pushed closed timestamps take at
+    /// least `NEAR_NANOS` to reach it.
     has_distant_readers: watch::Sender<bool>,
     /// The other nodes that are subscribed to this node's closed timestamps.
     reading_nodes: watch::Sender<BTreeSet<u64>>,
@@ -103,10 +103,11 @@ pub struct ClosedTimestampPusher {
 
 impl ClosedTimestampPusher {
     /// Starts the background tasks that send and receive closed timestamps, on the current runtime.
-    /// Received closed timestamps are passed to `sink`. The tasks set `reading_nodes` to the nodes
-    /// that subscribe to this node's closed timestamps, and `has_distant_readers` to whether any of
-    /// those nodes is far away. The caller must register the result as
-    /// [`ServiceId::ClosedTimestampPush`].
+    /// The caller must register the returned value as [`ServiceId::ClosedTimestampPush`].
+    ///
+    /// The tasks pass received closed timestamps to `sink`. They publish the nodes that subscribe
+    /// to this node in `reading_nodes`, and whether any of those nodes is distant in
+    /// `has_distant_readers`.
     pub fn start(
         cluster: Cluster,
         transport: Arc<dyn Transport>,
@@ -150,9 +151,9 @@ impl ClosedTimestampPusher {
         self.cluster.known_floor()
     }
 
-    /// Closes later timestamps in advance if the clock is about to pass `watermark`, so that new
-    /// snapshots do not have to wait for them. `watermark` is the one that a transaction has just
-    /// seen. Has an effect only if this node leads all journals.
+    /// Requests later closed timestamps if the clock is about to pass `watermark`, so that new
+    /// snapshots do not have to wait for them. The caller passes the watermark that a transaction
+    /// has just seen. The request has an effect only if this node leads all journals.
     pub fn renew_if_expiring(&self, watermark: Timestamp) {
         let now = self.clock.now().latest;
         if (now..now.plus_nanos(EXPIRY_NANOS)).contains(&watermark)
@@ -229,10 +230,10 @@ impl ClosedTimestampPusher {
 
     // The methods below run on a node that leads shards and pushes their closed timestamps.
 
-    /// Called after a commit that another node submitted, to push closed timestamps at once. That
-    /// node needs closed timestamps from all other journals before it can read its own commit, so
-    /// the push saves it a round trip. Does nothing if a subscriber is distant, because pushes are
-    /// then frequent anyway.
+    /// Pushes closed timestamps at once. It is called after a commit that another node submitted.
+    /// That node needs closed timestamps from all other journals before it can read its own commit,
+    /// so the push saves it a round trip. Does nothing if a subscriber is distant, because pushes
+    /// are then frequent anyway.
     pub(crate) fn on_remote_commit(&self) {
         if !*self.has_distant_readers.borrow() {
             self.push_now.notify_one();
@@ -323,7 +324,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn closed_timestamp_push_rejects_truncated_and_newer_messages() {
+    fn push_message_is_rejected_if_truncated_or_of_a_newer_version() {
         let whole = encode(&PushMessage::Subscribe { delay_nanos: Some(7) }).expect("encodes");
         assert!(matches!(decode(&whole), Some(PushMessage::Subscribe { delay_nanos: Some(7) })));
         assert!((0..whole.len()).all(|length| decode(&whole.slice(..length)).is_none()));

@@ -76,8 +76,9 @@ impl RoutedCommit {
         self.answers.push(Box::pin(async move {
             if let Some(tau_commit) = delivered.await {
                 sleep_until_past(clock.as_ref(), tau_commit).await;
-                // The bounds of a clock that is not synchronized prove nothing, so the commit then
-                // relies on the leader's commit wait.
+                // If this node's clock is not synchronized, its bounds do not prove that
+                // `tau_commit` is past. In that case, wait for the reply of the leader, which
+                // performs its own commit wait.
                 if clock.is_synchronized() {
                     on_acknowledged();
                     return Event::Delivered { tau_commit, earliest: clock.now().earliest };
@@ -161,7 +162,7 @@ impl RoutedCommit {
         }
     }
 
-    /// Sends the message for a deciding shard that runs on this node. The message is queued at
+    /// Sends `message` to the deciding shard, which runs on this node. The message is queued at
     /// once, so that it arrives before the participants' votes.
     async fn send_local(&mut self, to: ShardId, message: ShardMessage) {
         let stopped = || "the adjudicator has stopped".to_owned();

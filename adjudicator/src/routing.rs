@@ -19,14 +19,14 @@ use tokio::sync::{mpsc, oneshot};
 use crate::remote::{RemoteShards, RpcError, ShardLeader, ShardRequest, ShardResponse, ShardState};
 use crate::task::{Peers, Published, Request};
 
-/// How long a request waits for its shard to have a leader. A new transaction waits for its
-/// snapshot just as long.
+/// How long a request waits for its shard to have a leader. This equals the time that a new
+/// transaction may wait for its snapshot.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The interval between leader lookups while a request waits for its shard to have a leader.
 const LEADER_POLL: Duration = Duration::from_millis(10);
-/// How many times a multi-shard commit polls for a leader when a participating shard has none.
-/// After that, it gives up sending its prepare request to that shard. The limit is enough to
-/// outlast the election in a planned leader transfer.
+/// How many times a multi-shard commit polls for the leader of a participating shard that has none.
+/// After that, the commit gives up sending its prepare request to that shard. The polls last longer
+/// than the election in a planned leader transfer.
 const ELECTION_POLLS: u32 = 50;
 /// How often a pending RPC checks whether the shard's leader has changed.
 const LEADER_CHANGE_POLL: Duration = Duration::from_millis(50);
@@ -49,7 +49,7 @@ impl Peers for Inboxes {
         }
         let inbox = self.local.get(to.0 as usize).and_then(mpsc::WeakSender::upgrade);
         if let Some(inbox) = inbox {
-            // A full or closed inbox drops the message.
+            // If the inbox is full or closed, the message is dropped.
             let _ = inbox.try_send(Request::Message(message));
         }
     }
@@ -59,8 +59,8 @@ impl Peers for Inboxes {
             let is_local =
                 self.remote.as_ref().is_none_or(|all| all.leader(shard) == ShardLeader::Local);
             if let Some(inbox) = inbox.upgrade().filter(|_| is_local && shard != from) {
-                // If a full inbox drops this request, the crossbar later asks the shard to close
-                // the timestamp itself.
+                // If the inbox is full, this request is dropped. That is safe, because the crossbar
+                // later sends the shard its own request to close the timestamp.
                 let _ = inbox.try_send(Request::CloseTimestamp {
                     at_least: tau,
                     reply: oneshot::channel().0,
@@ -76,7 +76,8 @@ pub(crate) struct LocalShard {
     pub published: Arc<Published>,
 }
 
-/// Reaches the leader of each shard. Shared by the cluster handle and all commits in progress.
+/// Routes requests to the leader of each shard. The cluster handle and all commits in progress
+/// share one router.
 pub(crate) struct Router {
     pub shards: Vec<LocalShard>,
     pub map: ShardMap,

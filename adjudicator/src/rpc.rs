@@ -27,8 +27,8 @@ const WIRE_VERSION: u8 = 1;
 /// Messages up to this size are sent in the transport's traffic class for control messages. Larger
 /// ones are sent in the class for journal traffic.
 const SMALL_BYTES: usize = 64 << 10;
-/// The timeout of a commit RPC. It is longer than the coordinator's first timeouts, so the
-/// coordinator retries with the next leader while this RPC is still pending.
+/// The timeout of a commit RPC. The coordinator's first attempts time out sooner, so it can retry
+/// with a new leader while this RPC is still pending.
 const DECIDE_TIMEOUT: Duration = Duration::from_secs(15);
 /// The timeout of a request to close a timestamp. It is short, because the crossbar retries.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);

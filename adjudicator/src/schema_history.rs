@@ -24,8 +24,8 @@ pub struct TableHistory(TableId, Changes);
 /// (`other`). The other transaction has committed, or received a yes vote, since this transaction's
 /// snapshot.
 ///
-/// A schema change does not conflict with a concurrent row write, but must commit with a later
-/// timestamp, like a write after a read.
+/// A schema change that does not depend on the table's rows does not conflict with a concurrent row
+/// write. It must only commit with a later timestamp than that write.
 pub fn relation(mine: SchemaUse, other: SchemaUse) -> Relation {
     use SchemaUse::{Definition, DefinitionAndRows, Rows};
     match (mine, other) {
@@ -80,8 +80,8 @@ impl SchemaHistory {
         rows || changes.definition > tau_start
     }
 
-    /// Records a commit. If a table is evicted, returns the time of its last change, to which the
-    /// caller must raise its floor.
+    /// Records a commit. If the history is full, this may evict another table. It then returns the
+    /// time of that table's last change, and the caller must raise its floor to that time.
     pub fn record(&mut self, used: SchemaUse, tau_commit: Timestamp) -> Option<Timestamp> {
         let mut floor = None;
         if self.tables.len() >= self.maximum && !self.tables.contains_key(&used.table()) {

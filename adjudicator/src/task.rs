@@ -111,8 +111,8 @@ pub(crate) struct Published {
     /// The number of transactions that the shard has voted for and whose outcome it does not know
     /// yet. The crossbar's deliveries are passed to the shard only while this is not zero.
     pub open_votes: AtomicUsize,
-    /// The highest closed timestamp so far. A closed timestamp stays valid forever, so requests at
-    /// or below it are answered from here.
+    /// The highest closed timestamp so far. A closed timestamp stays valid forever, so a request to
+    /// close the same or a lower timestamp is answered from this field.
     pub closed: Mutex<Option<ClosedTimestamp>>,
     /// The journal's measured append latency, which determines how far ahead of the clock the shard
     /// chooses commit timestamps. See [`Quantile::append_latency`].
@@ -228,13 +228,14 @@ impl ShardTask {
         let now = self.clock.now();
         let left = Duration::from_nanos(at.nanos_since(now.earliest).saturating_add(1));
         // Wake at most `CLOCK_RECHECK` after the clock's upper bound (`latest`) reaches `at`. When
-        // the clock steps forward, `latest` jumps first and `earliest` follows soon, so `left`
-        // would be too long.
+        // the clock steps forward, `latest` jumps first and the lower bound (`earliest`) follows
+        // soon after. `left` is computed from `earliest`, so it is too long if it is computed
+        // between the two jumps.
         left.min(Duration::from_nanos(at.nanos_since(now.latest)) + CLOCK_RECHECK)
     }
 
-    /// Handles all journal appends that have already completed, so that one later flush of the
-    /// state machine serves many of them.
+    /// Handles the journal appends that have already completed, up to `BATCH` of them. The state
+    /// machine is then flushed once for all of them.
     fn drain_ready_appends(&mut self) {
         let mut context = std::task::Context::from_waker(std::task::Waker::noop());
         for _ in 0..BATCH {

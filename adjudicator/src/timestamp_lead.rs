@@ -8,28 +8,29 @@
 //!   reader                            └──▶ at t + delay: the watermark is t + lead
 //! ```
 //!
-//! A new snapshot does not wait if `lead >= delay + interval`, plus a little for commits that wait
-//! for a disk. The lead is nevertheless only the journal's median append latency. The commit wait
-//! then overlaps with replication and costs nothing, while a longer lead would slow every commit.
-//! Within that latency, pushes and entries reach the nodes of the quorum. A more distant reader
-//! waits for its extra delay.
+//! A new snapshot does not wait for the watermark if `lead >= delay + interval`, plus a margin for
+//! commits that are waiting for a disk. The lead is nevertheless at most the journal's median
+//! append latency. With that lead, the commit wait overlaps with replication and costs nothing. A
+//! longer lead would slow every commit. Pushes and journal entries reach the nodes of the quorum
+//! within the append latency. A reader on a more distant node waits for the additional delay.
 //!
-//! The reader measures the delay on its own clock, including the error of both clocks, and reports
-//! it to the leader. Nearby readers request closed timestamps on demand, which is quicker than a
-//! push. The leader still uses a lead for them: it keeps them from waiting for entries in flight,
-//! and lets one closed timestamp serve all transactions that start within the lead.
+//! The reader measures the delay on its own clock, so the result includes the error of both clocks.
+//! It reports the delay to the leader. Nearby readers request closed timestamps on demand, which is
+//! faster than waiting for a push. The leader uses a lead even if all readers are nearby. The lead
+//! keeps them from waiting for entries in flight, and lets one closed timestamp serve all
+//! transactions that start within the lead.
 
 use std::collections::{BTreeMap, VecDeque};
 
 const MILLI: u64 = 1_000_000;
-/// Journal appends count as slow if even the quickest recent one takes this long. The voters are
-/// then distant, or their disks are slow.
+/// Journal appends count as slow if even the fastest recent one took at least this long. That means
+/// that the voters are distant, or that their disks are slow.
 const SLOW_NANOS: u64 = 4 * MILLI;
-/// A subscribing node counts as nearby if pushed closed timestamps reach it in less than this. A
+/// A subscriber counts as nearby if pushed closed timestamps reach it in less than this time. A
 /// nearby node requests closed timestamps on demand, so it needs no frequent pushes.
 const NEAR_NANOS: u64 = 2 * MILLI;
-/// The upper limit on the push delay that a subscriber reports. The push delay is the time that
-/// pushed closed timestamps take to reach the subscriber. No working cluster has a larger delay.
+/// A push delay that a subscriber reports is capped at this value, because no working cluster has a
+/// larger one. The push delay is the time that a closed timestamp takes to reach the subscriber.
 const DELAY_MAX: u64 = 1_000 * MILLI;
 /// The interval between pushes of closed timestamps is the network delay to the farthest subscriber
 /// divided by this number, but at least `INTERVAL_MIN` and at most `INTERVAL_MAX`.
@@ -63,11 +64,13 @@ impl Quantile {
         self.samples.push_back(sample);
     }
 
-    /// The estimated latency of a journal append. The adjudicator uses it as the timestamp lead:
-    /// how far ahead of the clock it chooses commit timestamps. If all recent appends were slow,
-    /// this is the quantile estimate. Otherwise it is three quarters of the fastest sample, for two
-    /// reasons: a fast commit should never wait for a timer, whose granularity would dominate its
-    /// latency, and appends delayed by CPU contention must not be mistaken for a distant quorum.
+    /// The estimated latency of a journal append. The adjudicator uses it as the timestamp lead,
+    /// which is how far ahead of the clock it chooses commit timestamps.
+    ///
+    /// If all recent appends were slow, the result is the quantile estimate. Otherwise it is three
+    /// quarters of the fastest sample, for two reasons. First, a fast commit should never wait for
+    /// a timer, because the timer's granularity would dominate its latency. Second, appends that
+    /// CPU contention has delayed must not be mistaken for a sign that the voters are distant.
     pub fn append_latency(&self) -> Option<u64> {
         match self.samples.iter().copied().min()? {
             SLOW_NANOS.. => self.estimate(),
@@ -92,13 +95,13 @@ struct Subscriber {
     delay: Option<u64>,
 }
 
-/// The nodes that currently want closed timestamps pushed because they are running transactions.
+/// The nodes that are running transactions, and therefore need closed timestamps pushed to them.
 /// This node can be one of them.
 #[derive(Clone, Debug, Default)]
 pub struct Readers {
     by_node: BTreeMap<u64, Subscriber>,
-    /// Until when this node itself wants closed timestamps for its transactions; zero if it wants
-    /// none.
+    /// The time until which this node needs closed timestamps for its own transactions. Zero if it
+    /// needs none.
     local_until_ms: u64,
 }
 
@@ -112,8 +115,9 @@ impl Readers {
         before.is_none_or(|before| before.delay.is_none() && delay.is_some())
     }
 
-    /// Records that this node itself wants closed timestamps until `until_ms`, which needs no
-    /// subscription message. Returns `true` if it did not want them before.
+    /// Records that this node needs closed timestamps for its own transactions until `until_ms`.
+    /// Unlike other nodes, it sends no subscription message. Returns `true` if it did not need them
+    /// before.
     pub fn note_local_readers(&mut self, until_ms: u64) -> bool {
         std::mem::replace(&mut self.local_until_ms, until_ms) == 0
     }
@@ -131,8 +135,9 @@ impl Readers {
         self.by_node.keys().copied().collect()
     }
 
-    /// The longest delay of pushed closed timestamps that a subscriber has reported. `None` if no
-    /// reported delay reaches `NEAR_NANOS`.
+    /// The longest push delay that any subscriber has reported. The push delay is the time that a
+    /// closed timestamp takes to reach the subscriber. `None` if no reported delay is at least
+    /// `NEAR_NANOS`.
     pub fn longest_delay(&self) -> Option<u64> {
         let known = self.by_node.values().filter_map(|subscriber| subscriber.delay);
         known.max().filter(|delay| *delay >= NEAR_NANOS)
@@ -191,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn commit_timestamps_run_ahead_of_the_clock_until_closed_timestamp_subscriptions_expire() {
+    fn timestamp_lead_and_push_interval_follow_active_subscriptions() {
         let mut readers = Readers::default();
         readers.subscribe(2, 1_000, None);
         assert_eq!((readers.interval(), readers.lead(Some(MILLI))), (INTERVAL_MAX, MILLI));
@@ -206,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn local_transactions_make_commit_timestamps_run_ahead_of_the_clock_for_a_limited_time() {
+    fn local_readers_enable_the_timestamp_lead_until_they_expire() {
         let mut readers = Readers::default();
         assert_eq!((readers.is_empty(), readers.lead(Some(30 * MILLI))), (true, 0));
         assert!(readers.note_local_readers(1_000));

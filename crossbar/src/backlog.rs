@@ -1,16 +1,17 @@
-//! Back-pressure: the bytes that journals have delivered and subscribers have not yet applied.
+//! Back-pressure on the journals. The *backlog* is the number of bytes that journals have delivered
+//! and subscribers have not yet applied.
 //!
-//! Each journal has its own limit. With a shared one, a journal that is ahead could fill it while
-//! the merge waits for a journal that is behind. The journal furthest behind has nothing buffered,
-//! so it can always deliver.
+//! Each journal has its own backlog limit. With a shared limit, a journal that is ahead could use
+//! all of it while the merge waits for a journal that is behind. With separate limits, the journal
+//! that is furthest behind can always deliver, because it has nothing buffered.
 
 use std::collections::BTreeMap;
 use std::task::Waker;
 
 use protocol::JournalId;
 
-/// The maximum bytes that journals may have delivered and storage not yet applied. It is divided
-/// equally among the journals, and each may exceed its part by one batch of entries.
+/// The limit on the bytes that journals have delivered and storage has not yet applied. It is
+/// divided equally among the journals. Each journal may exceed its share by one batch of entries.
 pub const MAX_BACKLOG_BYTES: usize = 64 << 20;
 
 #[derive(Default)]

@@ -1,9 +1,9 @@
 //! The crossbar's handle: journals deliver entries to it, and readers wait on it for the watermark.
 //!
-//! Callers only add to an inbox and wake the crossbar's thread, the driver. Merging, requesting
-//! closed timestamps and applying to storage all happen on that thread. While it applies one batch,
-//! new entries and waiters accumulate, so under load one round of requests for closed timestamps
-//! serves all of them.
+//! Callers only add their entries and waits to an inbox, and wake the crossbar's thread, which is
+//! called the *driver*. The driver merges the entries, requests closed timestamps and applies the
+//! transactions to storage. While it applies one batch, new entries and waiters accumulate. So
+//! under load, one round of requests for closed timestamps serves all of them.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -31,9 +31,9 @@ pub struct Crossbar {
 }
 
 impl Crossbar {
-    /// Creates the crossbar. `journals` and `watermark` are the positions and the timestamp that
-    /// the subscribers have already applied. The caller must run the returned driver, which keeps
-    /// the subscribers alive until it ends.
+    /// Creates the crossbar. The subscribers have already applied each journal up to its position
+    /// in `journals`, and every commit up to `watermark`. The caller must run the returned driver.
+    /// The driver keeps the subscribers alive until it ends.
     pub fn new(
         journals: &BTreeMap<JournalId, Position>,
         watermark: Timestamp,

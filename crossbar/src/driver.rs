@@ -1,7 +1,8 @@
-//! The crossbar's thread: reads the inbox, requests closed timestamps, merges, applies, and wakes
-//! waiters.
+//! The crossbar's main loop. It reads the queued journal entries, requests closed timestamps,
+//! merges the transactions, applies them, and wakes the readers that wait for the watermark.
 //!
-//! It sleeps without a timer, unless a failed step is waiting for its retry.
+//! When idle, the loop sleeps until it is woken. It sets a timeout only if it must retry a failed
+//! step.
 
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,8 +29,8 @@ const MIN_BACKOFF: Duration = Duration::from_millis(2);
 const MAX_BACKOFF: Duration = Duration::from_millis(100);
 
 /// When no reader has waited on this node for [`NO_READERS_AFTER`], the crossbar pauses this long
-/// between iterations, to batch work. Batching pays because each iteration writes to storage and
-/// may send a request to every leader. The first reader ends the pause.
+/// between iterations, to batch work. Batching helps because each iteration writes to storage and
+/// may send a request to every leader. The pause ends as soon as a reader arrives.
 const BATCHING_DELAY: Duration = Duration::from_millis(10);
 const NO_READERS_AFTER: Duration = Duration::from_millis(500);
 
@@ -302,8 +303,8 @@ impl Driver {
             Ok(closed) => return self.merge.close(closed),
             Err(CloseTimestampError::TooFarAhead { at_most }) => {
                 self.cap = Some(self.cap.map_or(at_most, |cap| cap.min(at_most)));
-                // Run the main loop again at once. The adjudicator refused to close a timestamp
-                // this high, but other readers may be waiting for a lower one.
+                // Run the main loop again at once. The adjudicator refused to close the requested
+                // timestamp, but some readers may be waiting for a lower one that it will close.
                 self.shared.signalled.store(true, Ordering::SeqCst);
             }
             Err(error) => {

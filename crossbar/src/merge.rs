@@ -20,9 +20,9 @@ use protocol::journal::{JournalEntry, Position};
 use protocol::transaction::DecidedTransaction;
 use protocol::{JournalId, Timestamp};
 
-/// The maximum number of closed timestamps per journal that cannot be used yet, because the entry
-/// at their `after` position has not arrived. Beyond this number the earliest is dropped, because a
-/// later one implies it.
+/// The limit on closed timestamps that wait for journal entries to arrive. It applies separately to
+/// each journal's `closed` and `pushed` queues. A full queue drops its earliest timestamp, because
+/// a later one implies it.
 const MAX_WAITING_CLOSED_TIMESTAMPS: usize = 64;
 
 /// A journal or an adjudicator has broken its contract. The merge cannot continue.
@@ -186,8 +186,8 @@ impl Merge {
     /// The highest buffered commit timestamp, or the watermark if there is none.
     pub fn newest(&self) -> Timestamp {
         let newest = self.queues.values().filter_map(|queue| {
-            // Search backwards, because the last entry may be a ceiling, which holds no
-            // transactions.
+            // Search backwards, because the last entry may record only the adjudicator's ceiling
+            // and hold no transactions.
             let last = queue.entries.iter().rev().find_map(|(_, entry)| transactions(entry).last());
             last.map(|last| last.tau_commit)
         });
@@ -251,7 +251,7 @@ impl Merge {
         Ok(())
     }
 
-    /// Adds a closed timestamp that an adjudicator returned on request.
+    /// Adds a closed timestamp that an adjudicator sent in reply to a request.
     pub fn close(&mut self, closed: ClosedTimestamp) -> Result<(), MergeError> {
         let journal = closed.journal;
         let queue = self.queues.get_mut(&journal).ok_or(MergeError::UnknownJournal { journal })?;
@@ -273,10 +273,11 @@ impl Merge {
         Ok(())
     }
 
-    /// Adds a closed timestamp that an adjudicator sent without waiting for its appends in flight.
-    /// It takes effect only once the journal is known to have delivered all commits up to
-    /// `in_flight_up_to`. Another closed timestamp cannot satisfy this condition too early, because
-    /// no other closed timestamp can cover a commit that is not durable yet.
+    /// Adds a closed timestamp that an adjudicator sent while some of its appends were still in
+    /// flight. It takes effect only once the journal is complete up to `in_flight_up_to`, which
+    /// shows that those appends have arrived. Other closed timestamps also advance `complete`, but
+    /// they cannot meet this condition too early: none of them takes effect before the commits that
+    /// it covers are durable.
     pub fn close_pushed(&mut self, pushed: PushedClosedTimestamp) -> Result<(), MergeError> {
         let journal = pushed.closed.journal;
         let queue = self.queues.get_mut(&journal).ok_or(MergeError::UnknownJournal { journal })?;

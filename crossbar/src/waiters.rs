@@ -5,8 +5,8 @@ use std::task::Waker;
 
 use protocol::Timestamp;
 
-/// The most concurrent waiters: ten times the connections that a node accepts. Further ones get an
-/// error and may retry.
+/// The maximum number of concurrent waiters, which is ten times the number of connections that a
+/// node accepts. Any further waiter gets an error and may retry.
 pub const MAX_WAITERS: usize = 100_000;
 
 /// Identifies a waiter: the timestamp that it waits for, and a unique number.
@@ -47,7 +47,8 @@ impl Waiters {
         self.waiting.last_key_value().map(|((tau, _), _)| *tau)
     }
 
-    /// Removes the waiters up to `watermark`. The caller wakes them after it has released the lock.
+    /// Removes the waiters whose timestamp is at or below `watermark`, and returns their wakers.
+    /// The caller wakes them after it has released the lock.
     pub fn take_up_to(&mut self, watermark: Timestamp) -> Vec<Waker> {
         let later = self.waiting.split_off(&(watermark.next(), 0));
         std::mem::replace(&mut self.waiting, later).into_values().collect()

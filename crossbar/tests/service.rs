@@ -227,14 +227,16 @@ fn stopping_crossbar_fails_pending_watermark_waits() {
     assert!(matches!(block_on(wait), Err(WatermarkError::Stopped { .. })));
 }
 
-/// With concurrent commits in all journals, each is applied once, in order, before its wait
-/// returns. Checks: I2, L1.
+/// Threads commit concurrently to all journals. Each commit must be applied exactly once and in
+/// order, before its thread's wait for the watermark returns.
+///
+/// Checks: I2, L1
 #[test]
 fn concurrent_committers_all_see_their_own_commits() {
     const EACH: u64 = 400;
     let world = world(4);
-    // All committers draw timestamps from one increasing counter, so each commit is above all
-    // closed timestamps, as with real adjudicators.
+    // All committers draw timestamps from one increasing counter. So each new commit is above every
+    // timestamp that has already been closed, as with real adjudicators.
     let clock = AtomicU64::new(1_000);
     let journals: Vec<Mutex<u64>> = (0..4).map(|_| Mutex::new(0)).collect();
     let turn = Mutex::new(());
@@ -269,8 +271,8 @@ fn concurrent_committers_all_see_their_own_commits() {
 
 #[test]
 fn back_pressure_blocks_only_the_full_journal_until_it_drains() {
-    // The watermark starts at 100, so a transaction at 50 counts as already applied and is not
-    // delivered to storage.
+    // Test with a commit below the initial watermark of 100 and with one above it. The commit at 50
+    // counts as already applied and is not delivered to storage, but its backlog must drain too.
     for tau in [50, 150] {
         let positions = [0, 1].map(|journal| (JournalId(journal), Position(0))).into();
         let adjudicators = Arc::new(Adjudicators::default());

@@ -107,8 +107,8 @@ impl Admission {
         Ok(())
     }
 
-    /// Admits an authenticated session. A negative `role_limit` means no limit, and superusers are
-    /// exempt from it.
+    /// Admits an authenticated session. `role_limit` is the role's connection limit. It does not
+    /// apply if it is negative or if the role is a superuser.
     pub fn admit_session(
         self: &Arc<Admission>,
         role: Oid,

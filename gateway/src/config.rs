@@ -69,9 +69,9 @@ pub struct GatewayConfig {
     pub forward_encrypted_cancel: Option<ForwardCancel>,
 }
 
-/// The longest startup packet, PostgreSQL's constant.
+/// The maximum length of a startup packet, as in PostgreSQL.
 pub const MAXIMUM_STARTUP_BYTES: usize = 10_000;
-/// The longest SASL message, PostgreSQL's constant.
+/// The maximum length of a SASL message, as in PostgreSQL.
 pub const MAXIMUM_SASL_BYTES: usize = 1_024;
 /// The longest cancel key (protocol 3.2).
 pub const MAXIMUM_CANCEL_KEY_BYTES: usize = 256;

@@ -20,8 +20,9 @@ pub enum GatewayError {
 pub(crate) enum ConnectionError {
     /// The socket or the TLS handshake failed.
     Io(io::Error),
-    /// The connection is closed without a reply, because the client does not speak the protocol or
-    /// must not get one in plaintext. The reason is only logged.
+    /// The connection is closed without a reply. Either the client does not speak the protocol, or
+    /// a reply would have to be sent in plaintext where that is not allowed. The reason is only
+    /// logged.
     Silent(&'static str),
     /// The client receives this error before the connection is closed.
     Fatal(SqlError),

@@ -48,8 +48,8 @@ const METHODS: &[(&str, Option<AuthMethod>)] = &[
     ("trust", Some(AuthMethod::Trust)),
     ("reject", Some(AuthMethod::Reject)),
     ("scram-sha-256", Some(AuthMethod::Scram)),
-    // PostgreSQL also uses SCRAM for `md5` if the stored password is a SCRAM verifier, as all are
-    // here.
+    // PostgreSQL also uses SCRAM for `md5` if the stored password is a SCRAM verifier. Quorate
+    // stores all passwords that way.
     ("md5", Some(AuthMethod::Scram)),
     ("cert", Some(AuthMethod::Cert)),
     ("password", None),
@@ -86,7 +86,7 @@ enum NameMatcher {
     All,
     /// Matches if the database has the same name as the role.
     SameUser,
-    /// The role is a member of the role that has the database's name.
+    /// Matches if the user is a member of the role that has the same name as the database.
     SameRole,
     /// Matches nothing, because replication connections are not supported.
     Replication,

@@ -77,7 +77,7 @@ impl PendingConnection {
         }
     }
 
-    /// Releases the stream for the session; `None` after a failed TLS handshake.
+    /// Hands over the stream to the session. Returns `None` after a failed TLS handshake.
     pub fn into_stream(self) -> Option<Box<dyn ByteStream>> {
         match self.plain {
             Some(plain) => Some(Box::new(plain)),
@@ -128,8 +128,8 @@ impl PendingConnection {
                 Ok(Packet::Cancel { process_id, key }) => {
                     return Ok(ClientRequest::Cancel { process_id, key });
                 }
-                // The error is a fixed text that echoes no input, because a client cannot
-                // authenticate a plaintext reply.
+                // The error has a fixed text that repeats none of the client's input. The reply is
+                // sent in plaintext, so the client cannot verify that it came from this server.
                 Ok(Packet::Startup(_)) if required && self.tls.is_none() => {
                     return Err(ConnectionError::Fatal(tls_required()));
                 }
@@ -217,7 +217,7 @@ impl PendingConnection {
     }
 }
 
-/// The common name of a certificate that has exactly one.
+/// Returns the certificate's common name, or `None` if it has none or several.
 fn common_name(certificate: &[u8]) -> Option<String> {
     let (_, certificate) = x509_parser::parse_x509_certificate(certificate).ok()?;
     let mut names = certificate.subject().iter_common_name();

@@ -540,8 +540,8 @@ fn check_role(
     shared.admission.admit_session(role.oid, &startup.user, role.connection_limit, role.superuser)
 }
 
-/// The requested database. The default is the user's name, or `postgres` if no database has that
-/// name.
+/// The database that the client requested. If it named none, the default is the database with the
+/// user's name, or `postgres` if there is no such database.
 async fn database_name(
     shared: &Shared,
     startup: &Startup,
@@ -628,8 +628,8 @@ async fn serve_session(shared: &Shared, admitted: Admitted) {
                 return;
             }
         }
-        // A draining query processor returns each session at once, until the supervisor selects
-        // another processor. Pause in that case, to avoid a busy loop.
+        // A draining query processor hands each session straight back to the gateway. This repeats
+        // until the supervisor selects another processor, so pause to avoid a busy loop.
         quick_returns = if began.elapsed() < RETURN_PAUSE { quick_returns + 1 } else { 0 };
         if quick_returns > QUICK_RETURNS {
             tokio::time::sleep(RETURN_PAUSE).await;

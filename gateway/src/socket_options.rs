@@ -1,5 +1,5 @@
-//! TCP options of client sockets. An option that the system rejects only delays the detection of a
-//! dead peer.
+//! Sets the TCP keepalive options of client sockets. If the operating system rejects an option, the
+//! error is ignored, because a dead peer is then merely detected later.
 
 use std::any::Any;
 use std::time::Duration;

@@ -62,8 +62,9 @@ fn unsupported(code: u32) -> SqlError {
     )
 }
 
-/// Decodes a packet's body, after the length. As in PostgreSQL, an encryption request that is no
-/// longer allowed is reported as an unsupported protocol version.
+/// Decodes a packet's body, which is everything after the length field. `ssl_allowed` and
+/// `gss_allowed` say whether the client may still request that kind of encryption. As in
+/// PostgreSQL, a request that is not allowed is reported as an unsupported protocol version.
 pub fn decode(body: &[u8], ssl_allowed: bool, gss_allowed: bool) -> Result<Packet, StartupError> {
     let Some((code, rest)) = body.split_first_chunk::<4>() else {
         return Err(StartupError::NotPostgres("startup packet too short"));

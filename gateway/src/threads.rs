@@ -94,7 +94,8 @@ impl ConnectionThreads {
         };
         thread.connections.fetch_add(1, Ordering::Relaxed);
         let counted = Counted(Arc::clone(&thread.connections));
-        // Boxed, so that the task does not hold the large future twice.
+        // Box the large future, so that the task does not reserve space for it twice: once as a
+        // captured variable and once while awaiting it.
         let serve = Box::pin(serve);
         runtime.spawn(async move {
             let _counted = counted;

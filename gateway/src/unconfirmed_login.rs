@@ -112,7 +112,8 @@ mod tests {
         }
     }
 
-    /// The session is also terminated if its role was dropped or may no longer connect.
+    /// Besides a changed password, this covers a role that was dropped or may no longer connect.
+    /// Both terminate the session too.
     #[tokio::test(start_paused = true)]
     async fn login_against_stale_catalog_is_terminated_if_credentials_changed() {
         for (present, may_connect, expected) in [

@@ -1,8 +1,8 @@
-//! Measures the WAL's overhead over the raw disk.
+//! Measures the WAL's overhead compared with the raw disk.
 //!
-//! N appends are kept in flight. The baseline repeats each batch of the WAL as one plain write and
-//! `fdatasync` of the same size, into a file that is preallocated the same way. The WAL should
-//! reach at least 0.9 of the baseline's rate.
+//! The benchmark keeps a fixed number of appends in flight. For each batch that the WAL writes, the
+//! baseline does one plain write of the same size and an `fdatasync`. Its file is preallocated like
+//! the WAL's. The WAL should reach at least 90% of the baseline's rate.
 //!
 //! Run with `cargo bench -p journal`; set `TMPDIR` to a directory on the disk that is to be
 //! measured.

@@ -27,7 +27,8 @@ pub enum OpenError {
     /// A file system call failed.
     #[error("could not {doing} {path}: {error}")]
     Files { path: PathBuf, doing: &'static str, error: io::Error },
-    /// Storage needs entries that were trimmed after it had reported them as persisted.
+    /// Storage needs journal entries that no longer exist. They were trimmed because storage had
+    /// earlier reported them as persisted.
     #[error(
         "storage has journal {journal} up to position {asked}, but the journal is trimmed up to {trimmed}: \
                  storage has lost rows; rebuild it from a backup or another replica"

@@ -94,8 +94,8 @@ pub struct LogConfig {
 /// written even on a full disk.
 const RESERVE_BYTES_MAX: u64 = 1 << 20;
 /// The maximum size of the first WAL segment after startup. It is small, because startup waits
-/// until this segment is filled with zeros. Every segment is filled with zeros, because a write to
-/// a block that is merely preallocated would also have to update the file system's journal.
+/// until this segment is filled with zeros. Segments are zero-filled and not just preallocated,
+/// because the first write to a preallocated block must also update the file system's journal.
 const FIRST_SEGMENT_BYTES_MAX: u64 = 8 << 20;
 /// The smallest useful segment. It holds the header, the space reserved for votes and other
 /// metadata, and a few records.
@@ -119,8 +119,8 @@ pub(crate) struct Shared {
     pub state: Mutex<State>,
     /// Wakes the writer.
     pub wake: WriterSignal,
-    /// Set in simulations: the writer is a tokio task, and does the housekeeper's work between
-    /// batches.
+    /// True in simulations. The writer then runs as a tokio task, and also prepares and removes
+    /// segments between batches, in place of the housekeeper thread.
     pub runs_as_task: bool,
     /// The number in the file name of the latest spare segment.
     pub spares: AtomicU64,
@@ -357,8 +357,8 @@ impl Log {
         self.shared.wake_writer();
     }
 
-    /// Removes a group's entries after `keep`, or all of them if it is `None`. The truncation is
-    /// durable before any later request is.
+    /// Removes a group's entries after `keep`, or all of them if `keep` is `None`. No later request
+    /// becomes durable before this truncation does.
     pub fn truncate(&self, group: u32, keep: Option<EntryId>) -> Result<(), LogFailure> {
         let mut guard = self.shared.state.lock();
         let state = &mut *guard;

@@ -92,8 +92,9 @@ pub struct GroupStatus {
     pub members: Vec<Member>,
     /// The latest membership entry is not yet applied on this node.
     pub is_changing: bool,
-    /// The group is in a joint configuration. If the leader that began the change is deposed, the
-    /// next leader must change the voters again to leave it.
+    /// Whether the group is in a joint configuration. If the leader that began the change is
+    /// deposed, the group stays in that configuration until the next leader changes the voters
+    /// again.
     pub is_joint: bool,
 }
 
@@ -104,8 +105,8 @@ pub enum Remainder {
     Majority,
     /// Exactly half of the voters survive. Together they have every committed entry.
     Half,
-    /// Committed entries may be missing. Either fewer than half of the voters survive, or exactly
-    /// half survive and a change of voters was in progress.
+    /// Committed entries may be missing. Either fewer than half of the voters survive, or a joint
+    /// configuration has lost exactly half of one voter set and at least one voter of the other.
     Minority,
 }
 
@@ -188,8 +189,9 @@ impl Node {
     /// membership change must make [`Node::survivors`] the only voters.
     ///
     /// # Errors
-    /// [`MembershipError::Refused`] if more than half of the voters are lost, or half of each side
-    /// of a joint configuration.
+    /// [`MembershipError::Refused`] if more than half of the voters are lost. In a joint
+    /// configuration, the call also fails if one voter set has lost exactly half of its voters and
+    /// the other set has lost any.
     pub fn declare_lost(
         &self,
         journal: JournalId,
@@ -220,7 +222,8 @@ impl Node {
     }
 
     /// Returns the lost voters if they are exactly half of the voters, and `None` if a majority
-    /// survives. Fails if more than half are lost.
+    /// survives. Fails if more than half are lost. In a joint configuration, it also fails if one
+    /// voter set has lost exactly half and the other set has lost any voter.
     fn lost_half(
         &self,
         journal: JournalId,
@@ -270,7 +273,8 @@ impl Node {
         Some(matched.min(metrics.last_applied?.index))
     }
 
-    /// The index of the last entry in the local log, even if it has been trimmed.
+    /// The index of the last entry that the local log has held. An entry counts even if it has
+    /// since been trimmed.
     pub fn last_index(&self, journal: JournalId) -> Option<u64> {
         let (purged, last) = self.log.bounds(journal.0);
         let snapshot = self.group(journal).ok()?.raft.metrics().borrow_watched().snapshot;

@@ -47,7 +47,7 @@ pub struct JournalConfig {
     /// for journals that exist.
     pub voters: Vec<u64>,
     pub segment_bytes: u64,
-    /// Memory for recent entries, all journals together.
+    /// The size of the in-memory cache of recent entries, which all journals share.
     pub cache_bytes: u64,
     /// The maximum number of appends in flight per journal. Further ones fail with `Overloaded`.
     pub appends_max: usize,
@@ -58,8 +58,8 @@ pub struct JournalConfig {
     /// The Raft election timeout. An election starts after about twice this time without a message
     /// from the leader.
     pub election_ms: u64,
-    /// When the leader's process exits, the voters campaign one after another. This decides whether
-    /// this node campaigns in the order of node ids or last.
+    /// When the leader's process exits, the voters campaign one after another. This option decides
+    /// whether this node takes its turn in node id order, or campaigns after the other voters.
     pub candidacy: Candidacy,
     /// The log can be trimmed only at certain points, which are initially this many journal entries
     /// apart. Each new WAL segment adds such a point too. The distance doubles when there are too
@@ -68,9 +68,9 @@ pub struct JournalConfig {
     /// Whether the cluster has readers in a remote region, which enables
     /// [`crate::group::early_commit`].
     pub has_remote_readers: Option<watch::Receiver<bool>>,
-    /// The peers on which sessions are reading, which need a new commit index at once. Other peers
-    /// get it with a later append, which saves messages. `None` means that every peer gets it at
-    /// once.
+    /// The peers on which sessions are reading. These peers get a new commit index at once. Other
+    /// peers get it with a later append, which saves messages. `None` means that every peer gets it
+    /// at once.
     pub reading_nodes: Option<watch::Receiver<BTreeSet<u64>>>,
     /// For single-threaded simulations: runs the writer as a task, with this disk latency.
     pub simulated_latency: Option<DiskLatency>,
@@ -291,8 +291,8 @@ impl Node {
         running.raft.server_metrics().borrow_watched().current_leader
     }
 
-    /// The term and leader of the newest heartbeat. Unlike [`Node::leader`], this stays current
-    /// while a stalled disk keeps Raft from storing a new term.
+    /// The term and leader of the newest heartbeat received. Unlike [`Node::leader`], this result
+    /// stays current even if a stalled disk prevents Raft from storing a new term.
     pub fn announced_leader(&self, journal: JournalId) -> Option<(u64, u64)> {
         self.receiver.announced.lock().get(&journal).copied()
     }
@@ -366,18 +366,18 @@ fn raft_config(config: &JournalConfig) -> Config {
         max_payload_entries: 128,
         // Bounds how long a restarted or new replica waits before replication to it resumes.
         backoff: "50ms 100ms ...250ms".into(),
-        // `Node::trim` triggers snapshots as storage persists entries, and the log is purged right
-        // up to the snapshot.
+        // openraft takes no snapshots on its own. `Node::trim` triggers them as storage persists
+        // entries. The log is then purged right up to the snapshot.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: 0,
         enable_pre_vote: Some(true),
         // A recent append makes a heartbeat unnecessary.
         heartbeat_min_interval: Some(config.heartbeat_ms / 2),
-        // A leader that hears from no quorum stops sending for this long. If the leader can send
-        // but not receive, the pause lets the followers elect another one.
+        // A leader that gets no responses from a quorum stops sending for this long. If the leader
+        // can send but not receive, this pause lets the followers elect a new leader.
         quorum_loss_probe_interval: Some(config.election_ms * 3),
-        // A restarted leader must begin a new term, because its `Leadership` (the journal's state
-        // at the start of its old term) is not persisted.
+        // A restarted leader must begin a new term. To resume its old term it would need its
+        // `Leadership`, the journal's state at the start of that term, which is not persisted.
         enable_leader_restore: Some(false),
         // openraft's timer ticks drive heartbeats and elections. A single node needs neither, and
         // should sleep when idle.

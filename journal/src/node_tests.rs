@@ -215,7 +215,7 @@ async fn crossbar_back_pressure_delays_journal_delivery_but_not_appends() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn wal_shrinks_to_size_limit_despite_quiet_journal() {
+async fn rarely_written_journal_does_not_keep_the_wal_above_its_size_limit() {
     let files = SimulatedFiles::new();
     let config = JournalConfig { trim_stride: 1_000_000, ..config(1) };
     let limit = 2 * config.segment_bytes;

@@ -45,7 +45,8 @@ impl PositionIndex {
         Position(self.offsets.back().map_or(0, |(_, offset)| self.last_index.wrapping_sub(*offset)))
     }
 
-    /// The log indexes of the applied entries after `position`; `None` if the position was trimmed.
+    /// The Raft log indexes of the applied entries after `position`. Returns `None` if `position`
+    /// was trimmed from the log.
     pub fn after(&self, position: Position) -> Option<std::ops::Range<u64>> {
         let (_, offset) = self.offsets.iter().rfind(|(from, _)| *from <= position)?;
         Some(position.0.wrapping_add(*offset) + 1..self.last_index + 1)
@@ -83,9 +84,9 @@ impl Node {
         Some(self.running.get(&journal)?.machine.end())
     }
 
-    /// Finds a position from which [`Node::read_after`] can start, at or shortly before `position`.
-    /// Also returns the timestamp of the last commit up to the position found; that commit itself
-    /// may have been trimmed. Returns `None` if `position` was trimmed.
+    /// Finds a position at or shortly before `position` from which [`Node::read_after`] can start.
+    /// Also returns the timestamp of the last commit at or before the found position, even if that
+    /// commit has been trimmed. Returns `None` if `position` was trimmed.
     pub fn trim_point_before(
         &self,
         journal: JournalId,
@@ -98,9 +99,10 @@ impl Node {
         self.running.keys().copied()
     }
 
-    /// Retains the entries after these positions even if [`Node::trim`] allows removing them. A
-    /// journal that is not listed retains everything, and `None` lifts the limit. Trimming that the
-    /// previous limit blocked happens now.
+    /// Retains each journal's entries after its position in `positions`, even if [`Node::trim`]
+    /// allows removing them. A journal that is not in the map retains all its entries. Passing
+    /// `None` removes this limit from all journals. If the previous limit blocked a trim that the
+    /// new one allows, the trim runs now.
     pub fn retain_after(&self, positions: Option<&BTreeMap<JournalId, Position>>) {
         for (journal, running) in &self.running {
             let limit = positions.map(|all| all.get(journal).copied().unwrap_or_default());

@@ -46,7 +46,7 @@ pub struct LogSummary {
     pub last: Option<(u64, u64)>,
     /// The highest term that the node has seen.
     pub term: u64,
-    /// The log has every commit of this journal up to this timestamp.
+    /// The timestamp of the journal's latest commit on this node. No earlier commit is missing.
     pub last_commit: Timestamp,
     /// Entries up to this position are trimmed and cannot be sent to other nodes.
     pub trimmed: Position,
@@ -203,10 +203,10 @@ impl StoppedLog {
         })
     }
 
-    /// Durably rewrites the end of a journal's log after the quorum was lost. It removes the
-    /// commits with timestamps above `cut` from `tail`, and makes `takeover.voter` the only voter.
+    /// Durably rewrites the end of a journal's log after the quorum was lost. It removes from
+    /// `tail` the commits with timestamps above `cut`, and makes `takeover.voter` the only voter.
     /// The call may be repeated with the same arguments, as long as no Raft group has run on the
-    /// log since.
+    /// log since the first call.
     pub fn rewrite(
         &self,
         journal: JournalId,

@@ -17,8 +17,9 @@ pub struct Timing {
 
 impl Timing {
     /// Raises the election timeout to at least `minimum`. The heartbeat interval is left unchanged
-    /// for two reasons. Other nodes may have a shorter election timeout, and the interval also
-    /// times the early election that follows the exit of a leader's process.
+    /// for two reasons. Other nodes may have a shorter election timeout. Also, when a leader's
+    /// process exits, the followers hold an early election whose delay depends on the heartbeat
+    /// interval.
     pub fn with_min_election_timeout(self, minimum: Duration) -> Timing {
         let minimum_ms = u32::try_from(minimum.as_millis()).unwrap_or(u32::MAX);
         Timing { election_ms: self.election_ms.max(minimum_ms.into()), ..self }

@@ -64,8 +64,8 @@ struct Cluster {
     disks: BTreeMap<u64, SimulatedFiles>,
     members: BTreeMap<u64, Member>,
     election_ms: u64,
-    /// The nodes on which sessions are reading. The leader delays sending a new commit index to all
-    /// other nodes.
+    /// The nodes on which sessions are reading. The leader sends a new commit index to these nodes
+    /// at once, and to the other nodes only with a later append.
     reading_nodes: watch::Sender<BTreeSet<u64>>,
 }
 
@@ -169,7 +169,7 @@ impl Cluster {
 
     async fn leader(&self, journal: JournalId) -> u64 {
         let leads = |(number, member): &(&u64, &Member)| {
-            // A deposed leader may not know it yet, so require two nodes to agree.
+            // A deposed leader may still consider itself the leader, so require two nodes to agree.
             let agree =
                 self.members.values().filter(|other| other.node.leader(journal) == Some(**number));
             member.node.leader(journal) == Some(**number) && agree.count() >= 2
@@ -392,8 +392,9 @@ async fn voter_is_removed_and_learner_from_another_cluster_is_never_promoted() {
 async fn refused_connection_to_leader_starts_raft_election_before_timeout() {
     let mut cluster = Cluster::three_of(Cluster { election_ms: 3_600_000, ..Cluster::new() }).await;
     for number in [2, 3] {
-        // Open a connection to the leader for small urgent messages (`Class::Control`), as a real
-        // node does to request closed timestamps.
+        // Open a connection to the leader in the class for small urgent messages
+        // (`Class::Control`). A real node has such a connection, because it requests closed
+        // timestamps from the leader.
         let route =
             transport::Route { node: 1, class: Class::Control, service: ServiceId::Journal };
         let _ = transport::Transport::notify(

@@ -121,8 +121,9 @@ impl Recorder {
                         last = Some(observation);
                     }
                 }
-                // This node has just become leader. Catch up with storage before observing, so that
-                // its view is not older than what the previous leader recorded.
+                // This node has just become leader. Wait until its storage has applied all commits
+                // so far, so that it does not observe an older state than the previous leader
+                // recorded.
                 Some(term) if self.catch_up().await.is_ok() => {
                     last = Some(Observation { term, ..Observation::default() });
                     continue;
@@ -244,7 +245,7 @@ impl Recorder {
     }
 
     /// Periodically deletes expired events from `sys.events`. An event log that has not grown since
-    /// the previous round is skipped, so that an idle cluster commits nothing.
+    /// its expired events were last deleted is skipped, so that an idle cluster commits nothing.
     async fn expire_events(&self) {
         let storage = self.member.storage();
         let mut newest_keys = [None, None];

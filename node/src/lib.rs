@@ -17,7 +17,8 @@ mod sql;
 
 use std::process::ExitCode;
 
-/// The limit on threads for long-running statements, across all sessions.
+/// The size limit of tokio's blocking thread pool. The long-running statements of all sessions
+/// share this pool.
 const BLOCKING_THREADS: usize = 512;
 
 /// Runs the command that the process's arguments name.

@@ -117,9 +117,9 @@ impl Server {
 
     /// Returns an error if `--join` names a node of another cluster.
     ///
-    /// The exception is a node that already serves in a multi-node cluster. It only logs a warning,
-    /// and the future never completes. The node that `--join` names has then probably been wiped
-    /// and has created a new cluster, while the original cluster may still need this node's vote.
+    /// If this node already serves in a multi-node cluster, it only logs a warning, and the future
+    /// never completes. In that case, the node that `--join` names has probably been wiped and has
+    /// created a new cluster. The original cluster may still need this node's vote.
     async fn detect_wrong_join(&self) -> NodeError {
         let is_copy = self.directory.provenance != Provenance::Original;
         let peers = if self.directory.is_new || is_copy { &[] } else { &self.options.join[..] };
@@ -211,8 +211,8 @@ impl Server {
     }
 
     async fn finish(mut self, ended: Result<Ended, Exit>) -> Result<(), Exit> {
-        // Note whether this node was already leaving the cluster. If so, its peers may reject it as
-        // removed before it learns that its removal has committed.
+        // Record whether this node was already leaving the cluster. If so, its peers may reject it
+        // as a removed node before it learns that its removal has committed.
         let state = self.member.membership().own_state();
         let is_leaving = matches!(state, NodeState::Leaving | NodeState::Gone);
         let has_served = self.status.phase() != Phase::Starting;
@@ -246,8 +246,9 @@ impl Drop for Server {
     }
 }
 
-/// Marks the directory of a node that its peers have decommissioned, so that it never starts again
-/// under this id.
+/// Marks the data directory as removed after the node's peers have decommissioned it, so that the
+/// node never starts again under this id. Returns the error with which the process exits or
+/// restarts.
 fn removed(directory: &mut DataDirectory, options: &StartOptions) -> Exit {
     directory.mark_removed().err().unwrap_or_else(|| {
         if options.ephemeral && !options.join.is_empty() {

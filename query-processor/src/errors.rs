@@ -128,8 +128,8 @@ pub fn no_fresh_snapshot() -> SqlError {
         .hint("A majority of the nodes must be up and connected. Check \"quorate node ls\".")
 }
 
-/// The row versions for a read at `at` were garbage collected. Both arguments are in microseconds
-/// since 2000.
+/// The error for a read at time `at` whose row versions were garbage collected. `oldest` is the
+/// oldest time that can still be read. Both are in microseconds since 2000.
 pub fn snapshot_too_old(at: i64, oldest: i64) -> SqlError {
     let text = |micros| {
         let mut text = String::new();
@@ -198,14 +198,14 @@ pub fn too_many_keys(limit: usize) -> SqlError {
         .hint(FINALIZE_HINT)
 }
 
-/// The error for a large transaction that another node has aborted, because its COMMIT made no
-/// progress and its lease expired.
+/// The error for a large transaction whose COMMIT made no progress until its lease expired, so that
+/// another node aborted it.
 pub fn staged_commit_expired() -> SqlError {
     conflict().detail("The commit made no progress for longer than --large-commit-lease.")
 }
 
-/// The error for a transaction whose committed-ahead rows were deleted by the garbage collector.
-/// These rows belonged to a table or index that the transaction had created.
+/// The error for a transaction that created a table or index and committed its rows ahead, if the
+/// garbage collector has since deleted those rows.
 pub fn rows_reclaimed() -> SqlError {
     conflict()
         .detail("The rows of a new table or index were reclaimed while this node was unreachable.")

@@ -22,13 +22,13 @@ use types::{Severity, SqlError, SqlResult, sqlstate};
 
 use crate::errors;
 
-/// A thread serves many connections. Before a session runs a long statement on it, another thread
-/// must take over the other connections; this is how long the session waits for that. The limit is
-/// generous, because the handoff is attempted only once, and on a busy machine a thread can take
-/// seconds to start.
+/// How long a session waits for another thread to take over the other connections on its thread.
+/// This handoff happens when the session runs a long statement. The timeout is generous, because
+/// the handoff is attempted only once, and on a busy machine a thread can take seconds to start.
 const HANDOFF_TIMEOUT: Duration = Duration::from_secs(10);
-/// The most threads that one session may occupy. A function that runs DDL or fetches from a cursor
-/// blocks its thread while that work runs on another.
+/// The maximum number of threads that one session may occupy. A session can need several: when a
+/// function runs DDL or fetches from a cursor, that work runs on another thread while the
+/// function's own thread blocks.
 const MAXIMUM_THREADS: usize = 64;
 
 thread_local! {
@@ -188,9 +188,10 @@ pub fn admit_input(buffered_bytes: usize) -> SqlResult<()> {
     Ok(())
 }
 
-/// Stops counting the memory of a commit request against the statement's memory limit. Other
-/// threads free the request, so a statement that commits many times would otherwise stay charged
-/// for all its writes. The size that is subtracted is an overestimate.
+/// Stops counting a commit request's memory against the statement's memory limit. The request is
+/// freed on another thread, which does not credit the statement. Without this call, a statement
+/// that commits many times would stay charged for all its writes. The subtracted size is an
+/// overestimate.
 pub fn release_commit(request: &CommitRequest) {
     const SPARE_CAPACITY_FACTOR: usize = 2;
     const KEY_OVERHEAD_BYTES: usize = 256;

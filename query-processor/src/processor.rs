@@ -100,7 +100,7 @@ impl session::QueryProcessor for Processor {
     }
 }
 
-/// The read-only parameters that describe the gateway.
+/// The read-only settings that describe the gateway, such as its port and connection limits.
 fn server_settings(server: ServerInfo) -> [(String, String); 6] {
     [
         ("port", server.address.port().to_string()),
@@ -131,8 +131,9 @@ fn starting_settings(services: &Services, state: &mut SessionState) -> Vec<SqlEr
     for (name, value) in
         services.config.settings.iter().chain(of_database).chain(of_role).chain(of_both)
     {
-        // Check as a superuser, because privileges were checked when the default was stored. Only
-        // the right to switch to a `role` is checked here.
+        // Validate the setting as if the user were a superuser, because privileges were checked
+        // when the default was stored. The exception is the `role` setting: the session user must
+        // be allowed to switch to that role.
         let checked = Settings::check_initial(name, value, true).and_then(|(name, value)| {
             if name == "role" {
                 role_to_set(&catalog, state.session_user_oid, &value)?;

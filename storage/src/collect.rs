@@ -24,8 +24,9 @@ use crate::layout::{
 /// between batches.
 const REMOVALS_PER_STEP: Threshold = Threshold::new(256, 2..=16);
 
-/// A collection queue (`Garbage` or `OutcomeTimes`) and the position reached in it. Removed records
-/// leave LSM tombstones, so scanning from the start each time would become ever slower.
+/// A garbage collection queue (`Garbage` or `OutcomeTimes`), and how far it has been collected.
+/// Removed records leave LSM tombstones, so scanning from the start each time would become ever
+/// slower.
 pub struct Queue {
     space: Space,
     collected_to: Option<Bytes>,

@@ -14,9 +14,10 @@ const RETENTION_NANOS: u64 = 330 * 1_000_000_000;
 /// The configuration of a [`Storage`](crate::Storage).
 #[derive(Clone, Debug)]
 pub struct StorageOptions {
-    /// Superseded versions stay readable for this long behind the watermark.
+    /// A superseded version stays readable until the watermark is this far past the commit that
+    /// superseded it.
     pub retention_nanos: u64,
-    /// Storage remembers for at least this long that a transaction has committed.
+    /// Storage keeps the record that a transaction has committed for at least this long.
     pub outcome_retention_nanos: u64,
     /// The interval between flushes while transactions are being applied. After a crash, the
     /// journals redeliver the unflushed ones.

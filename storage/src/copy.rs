@@ -29,8 +29,8 @@ const PAIR_HEADER_BYTES: usize = 9;
 /// unique on that node.
 pub type Label = (u64, u64);
 
-/// How far a node has got in receiving a copy of storage. It names the last key that the node has
-/// stored, and that key's space.
+/// The progress of a node that is receiving a copy of storage. It holds the last key that the node
+/// has stored, and the key space that contains that key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Position {
     pub label: Label,
@@ -39,9 +39,9 @@ pub struct Position {
 }
 
 impl Position {
-    /// Reads from `engine` how far this node got in receiving a storage snapshot. Returns `None` if
-    /// no transfer is unfinished. Also returns `None` if the snapshot was sent without a `Label`,
-    /// because such a transfer cannot be resumed.
+    /// Reads from `engine` the progress of the storage snapshot that this node is receiving.
+    /// Returns `None` if no transfer is in progress. Also returns `None` if the snapshot was sent
+    /// without a `Label`, because such a transfer cannot be resumed.
     pub fn of(engine: &dyn KvEngine) -> Result<Option<Position>, EngineError> {
         let stored = engine.get(Space::Meta, SNAPSHOT_POSITION_KEY)?;
         Ok(stored.and_then(|bytes| {
@@ -236,7 +236,7 @@ mod tests {
 
     /// Checks: I2
     #[test]
-    fn storage_copy_excludes_commits_after_it_began() {
+    fn storage_copy_excludes_commits_made_during_the_copy() {
         let options = StorageOptions::default();
         let first = Storage::open(Arc::new(MemoryEngine::default()), options.clone());
         let first = first.expect("opens");

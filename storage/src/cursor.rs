@@ -1,10 +1,12 @@
-//! A scan as of a timestamp.
+//! Scans a key range as of a timestamp.
 //!
-//! The cursor iterates over `Latest`. It reads cached spans from the row cache, and the gaps
-//! between them from an engine view, copying those rows into the cache. Every key with any version
-//! has an entry in `Latest`, so only a row that is newer than the snapshot needs a lookup in
-//! `History`. The view isolates the scan from concurrent applies and garbage collection. The parts
-//! of a split scan share one view.
+//! The cursor iterates over the key space `Latest`, which holds the newest version of every key.
+//! Only a row that is newer than the snapshot needs a lookup in `History`, which holds the older
+//! versions.
+//!
+//! The cursor reads cached key ranges (spans) from the row cache. It reads the gaps between them
+//! from an engine view, and may copy those rows into the cache. The view isolates the scan from
+//! concurrent writes and garbage collection. The parts of a split scan share one view.
 
 mod tombstones;
 
@@ -48,9 +50,9 @@ impl From<EngineError> for ReadError {
 /// Returns the newest version of `key` at or before `tau`, reading both `Latest` and `History` from
 /// `view`.
 ///
-/// `Latest` must be read again here. An earlier lookup outside the view may have seen a newer
-/// batch, whose `History` writes the view lacks. In the view, the older version is then still in
-/// `Latest`.
+/// `Latest` must be read again even if the caller already has the row. The caller may have read it
+/// outside the view, and seen a write that is newer than the view. In the view, the version that
+/// this write replaced is still in `Latest`, not in `History`.
 pub fn as_of(view: &dyn KvView, key: &[u8], tau: Timestamp) -> Result<Option<Bytes>, EngineError> {
     let Some(stored) = view.get(Space::Latest, key)? else {
         return Ok(None);
@@ -511,8 +513,8 @@ impl Cursor {
 
 /// Passes a row to the visitor, if the snapshot sees a version of the row and that version passes
 /// the filter. `stored` is the row's newest version. If it is too new for the snapshot,
-/// `find_older` looks up an older one. `find_older` is normally [`as_of`]. It can be [`superseded`]
-/// if the snapshot's view is at least as new as `stored`.
+/// `find_older` looks up an older one. `find_older` is normally [`as_of`]. The cheaper
+/// [`superseded`] is enough if the scan's engine view already includes the write of `stored`.
 fn visit_row(
     snapshot: &ScanSnapshot,
     find_older: impl Fn(&dyn KvView, &[u8], Timestamp) -> Result<Option<Bytes>, EngineError>,

@@ -185,8 +185,8 @@ pub trait KvView: Send + Sync {
         direction: Direction,
     ) -> Pairs;
 
-    /// Declares that the view may be long-lived. The view then no longer keeps later writes in
-    /// memory, but its `get` may be slower.
+    /// Declares that the view may be long-lived. After this call, the view no longer keeps the
+    /// memtables of later writes in memory, but its `get` may be slower.
     fn detach(&self) {}
 }
 
@@ -243,8 +243,9 @@ pub trait KvEngine: Send + Sync + 'static {
         Ok(false)
     }
 
-    /// Runs a full compaction if `garbage_bytes` of removed pairs justify one, and returns whether
-    /// it did. It may be slow, and may run concurrently with the writer.
+    /// Runs a full compaction if it is worthwhile, given that `garbage_bytes` of key-value pairs
+    /// have been removed. Returns whether it ran one. The call may be slow, and may run
+    /// concurrently with the writer.
     fn reclaim(&self, _garbage_bytes: u64) -> Result<bool, EngineError> {
         Ok(false)
     }
@@ -261,8 +262,8 @@ pub trait KvEngine: Send + Sync + 'static {
         None
     }
 
-    /// Verifies the checksums of the engine's files, if it has any. `proceed` gets the size of each
-    /// piece that was read, and stops the verification by returning `false`.
+    /// Verifies the checksums of the engine's files, if it has files. Calls `proceed` with the size
+    /// of each piece that it reads, and stops if `proceed` returns `false`.
     fn verify(&self, _proceed: &mut dyn FnMut(u64) -> bool) -> Result<(), EngineError> {
         Ok(())
     }

@@ -16,8 +16,8 @@ struct Shared {
     pins: Mutex<Pins>,
 }
 
-/// The node whose snapshot a pin protects from garbage collection. A node reports only its local
-/// pins to its peers; otherwise two nodes would keep each other's pins forever.
+/// Whether a pin protects a snapshot of this node or of a peer. A node reports only its local pins
+/// to its peers; otherwise two nodes would keep each other's pins forever.
 #[derive(Clone, Copy, Debug)]
 pub enum PinOwner {
     Local,

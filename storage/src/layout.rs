@@ -4,16 +4,16 @@
 //! | --- | --- | --- |
 //! | `Meta` | `applied` | format, watermark, last change of the catalog, position of each journal |
 //! | `Meta` | `horizon` | timestamp below which versions may be missing |
-//! | `Meta` | `garbage` | bytes of bulk garbage since the last full compaction (8), timestamp of the last bulk change (8) |
+//! | `Meta` | `garbage` | bytes of old versions that bulk changes left since the last full compaction (8), timestamp of the last bulk change (8) |
 //! | `Meta` | `loaded` | in a restored cluster or clone, the timestamp it began at |
 //! | `Meta` | `base` | in a clone, the name of its base (the archived data from which it reads unchanged rows) |
-//! | `Meta` | `range deletion`, timestamp (8), prefix | a range tombstone: whether the range was written since (1) |
+//! | `Meta` | `range deletion`, timestamp (8), prefix | a range tombstone, with a flag (1): whether the range was written after the deletion |
 //! | `Meta` | `snapshot position` | how much of a snapshot from another node is stored |
 //! | `Latest` | the key | `tau_commit` (8 bytes), kind (1), value |
 //! | `History` | escaped key, inverted `tau_commit` (8) | kind (1), value |
 //! | `Garbage` | timestamp (8), number (4) | the versions to remove once the horizon reaches that timestamp |
 //! | `Outcomes` | outcome table's prefix, transaction id (16) | `tau_commit` (8) |
-//! | `OutcomeTimes` | timestamp (8), number (4) | transaction ids of at most that timestamp |
+//! | `OutcomeTimes` | timestamp (8), number (4) | the ids of transactions that committed at or before that timestamp |
 //!
 //! All integers are big endian. Keys are arbitrary bytes and one may be a prefix of another, so
 //! `History` escapes them: a zero byte is written as `00 FF`, and `00 00` terminates the key. This
@@ -36,7 +36,7 @@ pub const RANGE_DELETION_KEY: &[u8] = b"range deletion";
 pub const BULK_GARBAGE_KEY: &[u8] = b"garbage";
 pub const SNAPSHOT_POSITION_KEY: &[u8] = b"snapshot position";
 
-/// The layout version. An engine with another version is rejected.
+/// The version of these formats. Storage refuses to open data that has another version.
 const FORMAT: u8 = 1;
 
 const KIND_VALUE: u8 = 0;
@@ -137,8 +137,8 @@ pub fn history_range(key: &[u8], tau: Timestamp) -> (Vec<u8>, Vec<u8>) {
 }
 
 /// Builds the key of a record in one of the two garbage collection queues, `Garbage` and
-/// `OutcomeTimes`. `tau` is the commit timestamp of the record's last transaction, and `number`
-/// counts the records within the batch.
+/// `OutcomeTimes`. `tau` is the commit timestamp of the record's last transaction. `number` is the
+/// record's sequence number within its write batch.
 pub fn timed_key(tau: Timestamp, number: u32) -> [u8; 12] {
     let mut key = [0; 12];
     key[..8].copy_from_slice(&tau.0.to_be_bytes());
@@ -186,7 +186,8 @@ pub enum GarbageKind {
     /// newest version.
     Tombstone = 1,
     /// A row of the lock log, which records the locks that committed transactions held. Only
-    /// snapshots before `tau` need the row. This kind exists since cluster version 2.
+    /// snapshots before `tau` need the row, so it can be removed once the horizon reaches `tau`.
+    /// This kind requires cluster version 2.
     Expiring = 2,
 }
 

@@ -1,6 +1,6 @@
 //! Fills an empty disk engine from sorted rows by writing its SSTables directly.
 //!
-//! Every row gets one timestamp, which becomes the watermark and the horizon. Journal positions
+//! All rows get the same timestamp, which becomes the watermark and the horizon. Journal positions
 //! start at zero.
 
 use std::ops::Bound;

@@ -4,8 +4,8 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// A snapshot of the progress of the storage operations that are under way, from which a stall can
-/// be detected.
+/// A sample of the progress of the running storage operations. Comparing two samples reveals a
+/// stall.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StorageProgress {
     /// `None` unless a batch is being applied. Otherwise a counter that changes whenever applying

@@ -1,12 +1,15 @@
 //! Range tombstones, which delete a whole table or index with one write.
 //!
-//! A write to [`protocol::key::range_deletion_key`] at τ deletes the versions under its prefix that
-//! are older than τ, for reads at τ and later. Only `Latest` needs the check: a later write to such
-//! a key first leaves a tombstone at τ in `History`.
+//! A write to [`protocol::key::range_deletion_key`] at τ deletes all versions under a key prefix
+//! that are older than τ. Reads at τ and later no longer see those versions.
 //!
-//! Once the horizon has reached τ, the range is *purged*: the engine drops the files that lie
-//! entirely within it, the remaining pairs are removed in steps, and the last step removes the
-//! range tombstone.
+//! A read checks range tombstones only for a key's newest version, which is in `Latest`. Older
+//! versions, in `History`, need no check: when a deleted key is written again, storage first adds a
+//! tombstone at τ for that key to `History`.
+//!
+//! Once the horizon has reached τ, the range is *purged*. The engine drops the files that lie
+//! entirely within the range. The remaining key-value pairs are removed in steps, and the last step
+//! removes the range tombstone.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -23,9 +26,8 @@ use protocol::{TableId, Timestamp};
 use crate::engine::{EngineError, KvEngine, Space, WriteBatch};
 use crate::layout::{RANGE_DELETION_KEY, decode_timestamp, encode_timestamp, split_latest};
 
-/// The maximum number of key-value pairs examined in one step of removing the rows under a range
-/// tombstone. It is large enough for the disk engine to write the resulting deletions directly as
-/// an SSTable.
+/// The maximum number of key-value pairs that one step of a purge examines. The limit is high
+/// enough for the disk engine to write the step's deletions directly as an SSTable.
 const STEP_PAIRS: Threshold = Threshold::new(32 << 10, 4..=64);
 const STEP_BYTES: Threshold = Threshold::new(32 << 20, 256..=4_096);
 

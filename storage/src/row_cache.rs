@@ -71,9 +71,9 @@ const RECENT_WRITES_MAX: Threshold = Threshold::new(4 << 10, 1..=16);
 /// To make room for a new span (cached key range), the cache examines at most this many existing
 /// spans as candidates for eviction.
 const VICTIMS: usize = 8;
-/// How long a scan stops caching rows after the cache has rejected one of its spans (copied key
-/// ranges). The pause is measured in full spans of rows. It keeps the scan from continually copying
-/// a table that is larger than the cache.
+/// After the cache rejects a span (a copied key range), the scan stops caching for as many rows as
+/// would fill this many spans. The pause keeps a scan from continually copying a table that is
+/// larger than the cache.
 const PAUSED_SPANS: usize = 16;
 
 type Prefix = [u8; PREFIX_BYTES];
@@ -88,8 +88,9 @@ pub struct RowCacheOptions {
     /// The number of rows that a scan reads from the engine before it starts to cache them. A scan
     /// of a whole index starts caching at once.
     pub copy_after_rows: usize,
-    /// The number of tombstones between two reports to the cache. An ascending scan that begins
-    /// with tombstones reports their key range, so that later scans can skip it.
+    /// A scan reports the key range of consecutive tombstones to the cache, so that later scans can
+    /// skip it. A descending scan starts to report after this many tombstones. An ascending scan
+    /// reports only the tombstones at its start, each time it has read this many more.
     pub tombstones_per_step: usize,
     pub misses_per_load: i32,
     /// The penalty for a write that invalidates a cached key range. This amount is subtracted from
@@ -304,8 +305,8 @@ impl RowCache {
         Writing { cache: self, replacements: self.recent.invalidate(batch) }
     }
 
-    /// Like [`RowCache::read`], but does not cache the result. Applying a write uses this, because
-    /// otherwise a replica without readers would cache every written row.
+    /// Like [`RowCache::read`], but does not cache the result. Storage uses this when it applies a
+    /// write. Otherwise a replica without readers would cache every written row.
     pub fn peek(&self, engine: &dyn KvEngine, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         self.recent.get(key).map_or_else(|| engine.get(Space::Latest, key), Ok)
     }
@@ -393,14 +394,16 @@ impl RowCache {
         }
     }
 
-    /// The key that an ascending scan from `start` can skip to, because all rows before it were
-    /// deleted by `tau`.
+    /// The key that an ascending scan can skip to from `start`. All rows from `start` up to that
+    /// key were deleted at or before `tau`.
     pub fn skip_deleted(&self, start: &[u8], tau: Timestamp) -> Option<Bytes> {
         self.state.read().deleted.skip(start, tau)
     }
 
-    /// Records that a scan found only tombstones from `start` to `last`, so that later scans can
-    /// skip that range. `seen` is the value of the cache's write counter when the scan began.
+    /// Records that an ascending scan found only tombstones from `start` to `last`, so that later
+    /// scans can skip that range. `since` is the timestamp of the newest tombstone. `seen` is the
+    /// value of the cache's write counter when the scan began.
+    ///
     /// Records nothing and returns `false` in three cases: the index has been written since `seen`,
     /// the range is not within one index, or the cache is disabled.
     pub fn note_deleted(&self, start: &[u8], last: &[u8], since: Timestamp, seen: u64) -> bool {
@@ -416,8 +419,8 @@ impl RowCache {
         is_current
     }
 
-    /// The key that a descending scan at `key` can skip to, because all rows in between were
-    /// deleted by `tau`.
+    /// The key that a descending scan can skip to from `key`. All rows between the two keys were
+    /// deleted at or before `tau`.
     pub fn skip_deleted_run(&self, key: &[u8], tau: Timestamp) -> Option<Bytes> {
         self.state.read().deleted_runs.skip(key, tau)
     }
@@ -677,8 +680,8 @@ impl SpanBuilder {
         is_full
     }
 
-    /// Ends the span (cached key range) that is being built at key `end`, and starts the next span
-    /// there.
+    /// Finishes the current span (cached key range) just before the key `end`. The next span starts
+    /// at `end`.
     pub fn end(&mut self, end: &Bytes) {
         let start = std::mem::replace(&mut self.start, end.clone());
         let mut rows = std::mem::take(&mut self.rows);

@@ -29,9 +29,8 @@ pub struct ScanSnapshot {
 struct Opened {
     view: Box<dyn KvView>,
     sequence: u64,
-    /// Set if the scan's timestamp `tau` was already below the horizon just after the view was
-    /// opened. It holds that horizon. The view may then lack versions that the scan needs, so reads
-    /// are refused.
+    /// The horizon just after the view was opened, if the scan's timestamp `tau` was already below
+    /// it. The view may then lack versions that the scan needs, so reads are refused.
     refused: Option<Timestamp>,
 }
 
@@ -79,8 +78,8 @@ impl ScanSnapshot {
     }
 
     /// Whether garbage collection may have removed a version that a read at `tau` needs. The
-    /// horizon advances before any removal, so a read that is still at or above it afterwards has
-    /// missed nothing.
+    /// horizon advances before any version is removed. So if this returns `false` after a read,
+    /// that read has missed nothing.
     pub fn is_below_horizon(&self) -> bool {
         self.tau < self.horizon.get()
     }
@@ -101,7 +100,8 @@ impl ScanSnapshot {
         self.open().view.as_ref()
     }
 
-    /// Calls [`KvView::detach`], if the view is open.
+    /// Declares that the engine view may be long-lived (see [`KvView::detach`]). Does nothing if
+    /// the view is not open.
     pub fn detach(&self) {
         self.view.get().into_iter().for_each(|opened| opened.view.detach());
     }

@@ -44,8 +44,8 @@ const KEYS_MAX: Threshold = Threshold::new(1_024, 1..=8);
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum ReplicaRequest {
     Keys(Vec<Bytes>),
-    /// Requests the first rows of a key range that belong to the storage shard `share`. Rows of
-    /// system tables count as belonging to the first hash slot.
+    /// Requests the first rows in the key range, counting only those of the storage shard `share`.
+    /// Rows of system tables belong to the first hash slot for this purpose.
     Range {
         start: Bytes,
         end: Bytes,
@@ -274,9 +274,9 @@ impl ReadStorage for Scattered {
         self.here.oldest_snapshot()
     }
 
-    /// Pins the snapshot on this node only. The remote replicas still keep the versions that the
-    /// snapshot needs, because heartbeats report [`Storage::oldest_local_pin`] to them. They learn
-    /// of the pin long before their retention period ends.
+    /// Pins the snapshot on this node only. Heartbeats report [`Storage::oldest_local_pin`] to the
+    /// remote replicas, so they also keep the versions that the snapshot needs. A heartbeat arrives
+    /// long before the retention period of those versions ends.
     fn pin_snapshot(&self, tau: Timestamp) -> SnapshotPin {
         self.here.pin_snapshot(tau)
     }
@@ -338,9 +338,8 @@ impl PageSource for MergedScan {
     fn next(&mut self, rest: &ScanRequest, rows: u32) -> Result<Rows, ReadError> {
         self.refill(rest, rows)?;
         let mut rows = VecDeque::new();
-        // Merge rows only while no input is waiting for its next page. Each input is a range of
-        // hash slots. The first row of a page that has not been fetched yet may sort before all
-        // buffered rows.
+        // Stop merging as soon as a range of hash slots needs its next page. The first row of that
+        // page may sort before all buffered rows.
         while self.unfetched.is_empty() {
             let fronts = self.buffered.iter().map(|(_, page)| &page.rows[0].key).enumerate();
             let first = match rest.direction {

@@ -2,8 +2,9 @@
 //! together.
 //!
 //! Applying a write needs the key's previous version. A point read searches every level of the
-//! engine, while fetching the next pair of an open scan costs a fraction of that. The keys of a
-//! bulk load or a large UPDATE are neighbours, or lie in an empty range.
+//! engine, while an open scan fetches its next key-value pair for a fraction of that cost. A scan
+//! suits a bulk load or a large UPDATE, because few other stored keys lie between the keys that
+//! they write.
 
 use std::ops::Bound;
 
@@ -14,11 +15,12 @@ use protocol::threshold::Threshold;
 
 use crate::engine::{EngineError, KvEngine, Space};
 
-/// The smallest number of requested keys in one index for which a scan is tried instead of point
-/// lookups.
+/// A scan is tried instead of point lookups only if at least this many keys of one index are
+/// requested.
 pub const SCAN_KEYS_MIN: Threshold = Threshold::new(64, 2..=8);
-/// Limits a scan that replaces point lookups. The scan may read [`SCAN_KEYS_MIN`] stored pairs,
-/// plus `PAIRS_PER_KEY` for each requested key that it has resolved. Beyond that, it is abandoned.
+/// Limits a scan that replaces point lookups. The scan may read [`SCAN_KEYS_MIN`] key-value pairs,
+/// plus this many for each requested key that it has looked up so far. If it reads more, it is
+/// abandoned.
 const PAIRS_PER_KEY: usize = 4;
 
 /// Reads the newest stored version of each key. The keys may be in any order, but only ascending

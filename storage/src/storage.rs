@@ -114,9 +114,9 @@ impl Storage {
         };
         let (horizon, loaded_at) = (timestamp(HORIZON_KEY)?, timestamp(LOADED_KEY)?);
         // Raise the watermark to the stored horizon, because reads below the horizon would fail.
-        // The stored watermark can be the lower of the two: the horizon follows the in-memory
-        // watermark, which is stored only with the next transaction. Raising the watermark is safe,
-        // because every commit up to the horizon was written before the horizon was stored.
+        // The stored watermark can be below the stored horizon: the horizon follows the in-memory
+        // watermark, and that watermark is stored only with the next transaction. Raising it is
+        // safe, because every commit up to the horizon was written before the horizon was stored.
         applied.watermark = applied.watermark.max(horizon);
         tracing::info!(
             engine = engine.name(), watermark = %applied.watermark, positions = ?applied.positions,
@@ -173,8 +173,9 @@ impl Storage {
         (self.engine.view(), writer.applied.clone())
     }
 
-    /// The timestamp that the cluster was restored to, or zero. Commits up to this timestamp are in
-    /// no journal, and their outcomes are not known.
+    /// If the cluster was restored from a backup, returns the timestamp that it was restored to,
+    /// and otherwise zero. Commits up to this timestamp are in no journal, and their outcomes are
+    /// not known.
     pub fn loaded_at(&self) -> Timestamp {
         self.loaded_at
     }
@@ -202,7 +203,8 @@ impl Storage {
         self.horizon.oldest_local_pin()
     }
 
-    /// Like [`ReadStorage::pin_snapshot`], but pins the oldest snapshot that another node is using.
+    /// Like [`ReadStorage::pin_snapshot`], but on behalf of another node. `tau` is the oldest
+    /// snapshot that the other node is using.
     pub fn pin_for_peer(&self, tau: Timestamp) -> SnapshotPin {
         self.horizon.pin(PinOwner::Peer, tau)
     }
@@ -227,8 +229,8 @@ impl Storage {
     }
 
     /// Writes the applied journal positions to the engine, so that [`Storage::persist`] returns
-    /// them. Normally they are written only together with a transaction. A replica that receives
-    /// only some of the transactions may go a long time without one, and so needs this call.
+    /// them. Normally they are written only together with a transaction. A node that stores only
+    /// some of the rows needs this call, because it may receive no transaction for a long time.
     pub fn store_positions(&self) -> Result<(), EngineError> {
         let mut writer = self.writer.lock();
         if writer.stored.positions != writer.applied.positions {
@@ -351,8 +353,8 @@ impl Storage {
         }
         self.metrics.watermark_seconds.set(applied.watermark.0 as f64 / 1e9);
         self.catalog_changed_at.store(applied.catalog_changed_at.0, Ordering::Release);
-        // Store the timestamps of the last changes before the watermark, so that a reader that sees
-        // the new watermark also sees the new timestamps.
+        // Update `changed_at` and `staged_changed_at` first and the watermark last, so that a
+        // reader that sees the new watermark also sees their new values.
         self.changed_at.fetch_max(last.0, Ordering::Release);
         self.staged_changed_at.fetch_max(staged_changed_at.0, Ordering::Release);
         self.watermark.store(applied.watermark.0, Ordering::Release);
@@ -461,7 +463,7 @@ impl ReadStorage for Storage {
         Ok(value)
     }
 
-    /// Uncached keys are read in key order, with a scan where they are close together.
+    /// Reads the uncached keys in key order. One scan reads keys that are close together.
     fn multi_get(&self, keys: &[Bytes], tau: Timestamp) -> Result<Vec<Option<Bytes>>, ReadError> {
         self.check_watermark(tau)?;
         let is_batched = keys.len() >= SCAN_KEYS_MIN.get() && self.deletions.current().is_none();

@@ -10,10 +10,11 @@ pub struct SupervisorConfig {
     /// The random deviation from `max_age` in either direction, in percent, so that nodes do not
     /// recycle at the same time.
     pub jitter_percent: u32,
-    /// A draining query processor is terminated after this time. The node sets it above the maximum
-    /// age of a transaction.
+    /// How long a query processor may drain before it is terminated. The node sets this limit above
+    /// the maximum age of a transaction.
     pub drain_limit: Duration,
-    /// A terminated query processor that still has sessions is discarded after this time.
+    /// How long a query processor has to end its sessions after it is told to terminate. After this
+    /// time the supervisor discards it, even if sessions remain.
     pub terminate_limit: Duration,
     /// The restart delay after the second crash in a row. It doubles with each further crash.
     pub crash_backoff: Duration,

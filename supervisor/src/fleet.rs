@@ -14,7 +14,8 @@ use tokio::time::Instant;
 use crate::config::SupervisorConfig;
 use crate::service::{Factory, ProcessorStatus, Supervisor};
 
-/// Another query processor is started when the average number of sessions exceeds this.
+/// The fleet starts another query processor when the average number of sessions per query processor
+/// exceeds this.
 const SESSIONS_EACH: usize = 64;
 /// How often the sessions are counted.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -31,8 +32,8 @@ pub struct Fleet {
 }
 
 impl Fleet {
-    /// Returns when the minimum number of query processors is ready. Must be called inside a tokio
-    /// runtime.
+    /// Starts the minimum number of query processors, and waits until they are ready. Must be
+    /// called inside a tokio runtime.
     ///
     /// # Panics
     /// If `size` is empty or starts at zero.

@@ -23,7 +23,8 @@ pub type Factory =
 /// to `MAXIMUM_POLL_INTERVAL`.
 const FIRST_POLL_INTERVAL: Duration = Duration::from_millis(20);
 const MAXIMUM_POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The capacity of the event loop's inbox. Further requests would only repeat queued ones.
+/// The capacity of the event loop's inbox. It can be small, because any further requests would only
+/// repeat those that are already queued.
 const MAXIMUM_REQUESTS: usize = 16;
 
 /// A message to the event loop.
@@ -307,8 +308,8 @@ async fn watch(
     }
 }
 
-/// The event loop. It sleeps until the state machine's next deadline, a message or, during a drain,
-/// the next poll.
+/// The event loop. It sleeps until the state machine's next deadline or the next message. While a
+/// query processor is draining, it also wakes up to poll the session counts.
 async fn run(supervisor: Weak<Supervisor>, mut inbox: mpsc::Receiver<Message>) {
     let mut poll_interval = FIRST_POLL_INTERVAL;
     loop {

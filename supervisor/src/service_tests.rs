@@ -81,7 +81,7 @@ async fn supervisor_recycles_an_idle_query_processor_hourly() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn remaining_session_is_terminated_at_drain_limit() {
+async fn supervisor_terminates_remaining_sessions_at_the_drain_limit() {
     let (supervisor, created) = start(SupervisorConfig::default()).await;
     let first = Arc::clone(&created.lock()[0]);
     first.sessions.store(1, Ordering::SeqCst);

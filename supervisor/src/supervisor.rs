@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::config::{MAXIMUM_DRAINING, SupervisorConfig};
 
-/// Identifies a query processor. A state machine never reuses an id.
+/// Identifies a query processor. A `Machine` never assigns the same id twice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ProcessorId(pub u64);
 
@@ -48,8 +48,8 @@ struct Serving {
 #[derive(Clone, Copy, Debug)]
 struct Draining {
     id: ProcessorId,
-    /// The time at which the query processor is terminated. If `terminated` is already set, the
-    /// time at which it is retired.
+    /// The deadline of the current stage. At this time the query processor is terminated, or
+    /// retired if `terminated` is already set.
     limit: Duration,
     terminated: bool,
 }
@@ -103,7 +103,8 @@ impl Machine {
     pub fn next_deadline(&self) -> Option<Duration> {
         let expiry = self.serving.map(|serving| serving.expires);
         let replacement = self.replace_at.or(expiry);
-        // No replacement can start while one is starting or too many are draining.
+        // No replacement can start while another query processor is starting, or while too many are
+        // draining.
         let replacement =
             replacement.filter(|_| self.starting.is_none() && !self.too_many_draining());
         self.draining.iter().map(|draining| draining.limit).chain(replacement).min()

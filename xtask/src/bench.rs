@@ -7,8 +7,9 @@ use launch::workspace::{release_program, test_program};
 
 use crate::forward::Forwarded;
 
-/// Optimizes the benchmark program, because it generates and times the load. The option is passed
-/// here so that the program's unit tests stay unoptimized.
+/// A cargo option that optimizes the benchmark program, which generates and times the load. It is
+/// passed on the command line, not set in the profile, so that the program's unit tests stay
+/// unoptimized.
 const OPTIMIZED: &[&str] = &["--config", "profile.dev.package.benchmarks.opt-level=1"];
 
 #[derive(clap::Subcommand)]

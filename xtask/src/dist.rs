@@ -1,7 +1,8 @@
-//! `cargo xtask dist`: a tarball and a Debian package for this machine's architecture.
+//! `cargo xtask dist`: builds a tarball and a Debian package for this machine's architecture.
 //!
-//! Both hold the same tree, the tarball for `/usr/local` and the package for `/usr`. The binary
-//! generates its own completions and manual pages; `tar` and `dpkg-deb` write the archives.
+//! Both contain the same directory tree. The tarball installs it under `/usr/local`, and the
+//! package under `/usr`. The binary generates its own completions and manual pages; `tar` and
+//! `dpkg-deb` write the archives.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;

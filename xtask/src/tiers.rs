@@ -41,12 +41,12 @@ pub const CLIENT_PARTS: [&[&str]; 2] = [
     &["orms", "deploy", "console"],
 ];
 
-/// The test suites of the `tests/run` script that are not listed in any test tier (group of tests).
-/// `dumps` runs as part of `orms`. `crates` and `applications` are left out because they take a
-/// long time.
+/// The test suites of the `tests/run` script that no tier lists. `dumps` runs as part of `orms`.
+/// `crates` and `applications` are left out because they take a long time.
 pub const OTHER_CLIENT_PARTS: &[&str] = &["dumps", "crates", "applications"];
 
-/// The tier of an integration test target; `None` if [`SERVER_TESTS`] should list it and does not.
+/// The tier of an integration test target. Returns `None` if [`SERVER_TESTS`] lists the package but
+/// not this target.
 pub fn of_target(package: &str, target: &str) -> Option<Tier> {
     let mut listed = SERVER_TESTS.iter().filter(|entry| entry.0 == package).peekable();
     if listed.peek().is_none() {
@@ -98,8 +98,8 @@ impl Tier {
         Ok(arguments.into_iter().map(str::to_owned).collect())
     }
 
-    /// The test filter arguments that select this tier's tests within the Cargo targets of
-    /// `cargo_targets`.
+    /// The filter arguments that select this tier's tests from the targets that `cargo_targets`
+    /// returns.
     pub fn filter(self) -> &'static [&'static str] {
         match self {
             Tier::Base | Tier::Faults => &["--skip", NEEDS_SETUP],

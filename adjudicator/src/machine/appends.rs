@@ -28,7 +28,8 @@ use crate::config::{ENTRY_NANOS, IN_FLIGHT_MAX};
 use crate::outcomes::Record;
 
 impl Adjudicator {
-    /// Adapts the number of appends in flight to the measured append latency.
+    /// Adapts the limit on appends in flight to the measured append latency. A longer latency
+    /// allows more appends.
     pub fn set_append_latency(&mut self, nanos: u64) {
         let wanted = usize::try_from(nanos / ENTRY_NANOS).unwrap_or(IN_FLIGHT_MAX);
         self.max_in_flight = wanted.min(IN_FLIGHT_MAX).max(self.config.max_in_flight);
@@ -66,8 +67,8 @@ impl Adjudicator {
         in_flight.or_else(|| self.batch.first().map(|one| one.tau_commit))
     }
 
-    /// Among this shard's commits that are not yet known to be durable, the highest commit
-    /// timestamp that is at most `limit`. Zero if there is none.
+    /// Considers this shard's commits that are not yet known to be durable, and returns their
+    /// highest commit timestamp at or below `limit`. Returns zero if there is none.
     pub(super) fn last_not_durable(&self, limit: Timestamp) -> Timestamp {
         let last = |all: &[PendingCommit]| {
             let below = all.partition_point(|one| one.tau_commit <= limit);
@@ -194,8 +195,8 @@ impl Adjudicator {
         }
     }
 
-    /// Refuses some of the waiting requests with `refusal`. `which` selects them by the event that
-    /// they are waiting for.
+    /// Refuses each waiting request for which `which` returns true. `which` receives the event that
+    /// the request is waiting for.
     pub(super) fn fail_waiting(
         &mut self,
         which: impl Fn(WaitFor) -> bool,

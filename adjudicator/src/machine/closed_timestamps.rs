@@ -87,8 +87,9 @@ impl Adjudicator {
                 still_waiting.push((token, at_least));
                 continue;
             }
-            // Close a later timestamp than was requested if that costs nothing. `closable` is the
-            // highest timestamp that lies below the timestamps that new commits would get anyway.
+            // Close a later timestamp than was requested if that delays no commit. New commits get
+            // timestamps above `closable` anyway, because they use the clock plus the timestamp
+            // lead.
             let closable = now.earliest.plus_nanos(self.lead_nanos).previous();
             let mut up_to = at_least.max(closable.min(self.ceiling));
             if let Some(first) = first_not_durable {
@@ -108,10 +109,10 @@ impl Adjudicator {
         }
     }
 
-    /// Closes a timestamp that will be pushed to other nodes: the highest one that does not force
-    /// new commits to wait. It does not wait for the appends in flight. Instead, the output names
-    /// the last in-flight commit at or below the closed timestamp, and the receiving node uses the
-    /// closed timestamp only once that commit has arrived.
+    /// Closes the highest timestamp that does not force new commits to wait, so that it can be
+    /// pushed to other nodes. This method does not wait for the appends in flight. Instead, its
+    /// output names the last in-flight commit at or below the closed timestamp. The receiving node
+    /// uses the closed timestamp only once that commit has arrived.
     pub(super) fn close_for_push(
         &mut self,
         now: ClockReading,
@@ -130,8 +131,8 @@ impl Adjudicator {
             true => Timestamp::ZERO,
             false => self.last_not_durable(up_to),
         };
-        // Mark the closed timestamp as used, so that future commits stay above it even if the shard
-        // later chooses timestamps less far ahead of the clock, or the clock reading moves back.
+        // Mark the closed timestamp as used. Future commits then stay above it, even if the
+        // timestamp lead shrinks or the clock reading moves back.
         if !self.config.is_mutated(Mutation::ForgetPushedTimestamp) {
             self.highest_used = self.highest_used.max(up_to);
         }
@@ -155,8 +156,8 @@ impl Adjudicator {
     }
 
     /// Appends a new ceiling that is at least `stride_nanos` above both `needed` and the clock.
-    /// Only one ceiling append is in flight at a time. A waiting request for which the new ceiling
-    /// is too low raises it again.
+    /// Only one ceiling append is in flight at a time. If the new ceiling is still too low for a
+    /// waiting request, that request causes another append.
     pub(super) fn raise_ceiling(
         &mut self,
         now: ClockReading,

@@ -265,9 +265,9 @@ impl Adjudicator {
                 _ => ShardStatus::InProgress,
             },
             Some(Record::Appending { .. }) => ShardStatus::InProgress,
-            // The transaction's append never became durable. If it had, its `tau_commit` would be
-            // at or below this leader's floor. But `has_abort_authority` implies `floor <=
-            // tau_start`, and `tau_start < tau_commit`.
+            // The transaction's append never became durable. A durable append would imply
+            // `tau_commit <= floor`, but `has_abort_authority` implies `floor <= tau_start <
+            // tau_commit`.
             Some(Record::Unknown { .. }) if has_abort_authority => ShardStatus::NotCommitted,
             Some(Record::Unknown { .. }) => ShardStatus::Unknown,
             Some(Record::OtherShardDecides { deciding_shard }) => {

@@ -31,16 +31,17 @@ pub enum Input {
     TransferEnded,
     /// The current leader is about to transfer its leadership to this node.
     HandoverReceived(Arc<Handover>),
-    /// Asks the shard to close `at_least`. [`Output::Closed`] answers with the same token.
+    /// Asks the shard to close a timestamp at or above `at_least`. [`Output::Closed`] answers with
+    /// the same token.
     CloseTimestamp { token: u64, at_least: Timestamp },
-    /// Asks for the highest timestamp that can be closed without waiting, in order to push it to
-    /// other nodes. `lead_nanos` sets how far ahead of the clock the shard chooses commit
-    /// timestamps. [`Output::Pushed`] answers with the same token.
+    /// Asks for the highest timestamp that can be closed without waiting, so that the caller can
+    /// push it to other nodes. From now on, the shard chooses commit timestamps `lead_nanos` ahead
+    /// of the clock. [`Output::Pushed`] answers with the same token.
     PushClosedTimestamp { token: u64, lead_nanos: u64 },
-    /// The crossbar has delivered all journals for the timestamps above `after` and up to `up_to`.
-    /// `committed` lists the transactions in that interval.
+    /// The crossbar has delivered the transactions of all journals with timestamps above `after`
+    /// and up to `up_to`. `committed` lists them.
     Delivered { after: Timestamp, up_to: Timestamp, committed: Vec<(TransactionId, Timestamp)> },
-    /// The time from [`Adjudicator::next_wake`] has passed.
+    /// The time that [`Adjudicator::next_wake`] returned has passed.
     Tick,
 }
 

@@ -37,11 +37,13 @@ impl Adjudicator {
             return;
         }
         let same_term = leadership.term == self.last_term;
-        // Set the floor for the new leadership. If this node resumes leading in the same term, one
-        // of its earlier appends that never returned a result may still become durable. So the
-        // floor must then cover every timestamp that this node has issued, closed or voted for. The
-        // ceiling is also reset, so that no timestamp is closed until a new ceiling, which follows
-        // that append in the journal, is durable.
+        // Set the floor for the new leadership.
+        //
+        // If this node resumes leading in the same term, an earlier append that never returned a
+        // result may still become durable. The floor must then cover every timestamp that this node
+        // has issued, closed or voted for. The ceiling is also reset to zero, so the node closes no
+        // timestamp until a new ceiling is durable. That new ceiling follows the earlier append in
+        // the journal.
         let known = leadership.ceiling.max(leadership.last_commit);
         if !self.adopt(leadership) {
             self.floor = self.floor.max(known);

@@ -130,8 +130,8 @@ pub struct Adjudicator {
     close_requests: Vec<(u64, Timestamp)>,
     /// The current timestamp lead: how far commit timestamps run ahead of the clock.
     lead_nanos: u64,
-    /// This shard has seen every commit that the crossbar delivered with a timestamp above
-    /// `delivered_after` and up to `delivered_up_to`.
+    /// This shard has seen every commit that the crossbar delivered in the timestamp range
+    /// `(delivered_after, delivered_up_to]`.
     delivered_after: Timestamp,
     delivered_up_to: Timestamp,
     transfer: Transfer,

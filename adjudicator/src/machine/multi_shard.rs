@@ -173,10 +173,10 @@ impl Adjudicator {
             Validation::Pass => {
                 let minimum =
                     now.earliest.max(prepare.tau_start.next()).max(self.highest_used.next());
-                // A vote cannot permit timestamps above the ceiling. So vote only if the ceiling
-                // leaves room for the commit timestamp that the deciding shard will choose, and
-                // otherwise raise it first. That shard is assumed to choose timestamps as far ahead
-                // of the clock (`lead_nanos`) as this one does.
+                // A vote cannot permit timestamps above the ceiling. If the ceiling leaves no room
+                // for the commit timestamp that the deciding shard will choose, raise the ceiling
+                // before voting. Assume that the deciding shard chooses timestamps as far ahead of
+                // the clock (`lead_nanos`) as this shard does.
                 let needed = now.latest.plus_nanos(self.lead_nanos).max(minimum);
                 if self.ceiling < needed.plus_nanos(self.config.minimum_room_nanos) {
                     self.waiting.push_back((WaitFor::Ceiling, Waiter::Prepare(prepare)));
@@ -377,8 +377,8 @@ impl Adjudicator {
         }
     }
 
-    /// Records an abort that arrives before this shard has voted: the prepare is waiting here, or
-    /// has yet to arrive.
+    /// Records an abort that arrives before this shard has voted. The prepare request is either in
+    /// this shard's wait queue or has not arrived yet.
     fn abort_before_vote(&mut self, id: TransactionId) {
         let waiting = self.waiting.iter().position(|(_, waiter)| match waiter {
             Waiter::Prepare(prepare) => prepare.id == id && prepare.deciding_part.is_none(),

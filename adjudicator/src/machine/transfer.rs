@@ -23,10 +23,10 @@ impl Adjudicator {
         self.transfer.has_adopted
     }
 
-    /// Whether this adjudicator is the leader, and every later leader is certain to have at least
-    /// its floor. This is false between a failed leader transfer and the next append: until that
-    /// append, another node could still take over with the state that was handed to it, which has
-    /// an older floor.
+    /// Whether this adjudicator is the leader, and no later leader can have a lower floor than it
+    /// has. This is false between a failed leader transfer and the next append. Until that append,
+    /// another node could still take over with the handover that it received, which has a lower
+    /// floor.
     pub fn is_established(&self) -> bool {
         self.leading && !self.is_revoking()
     }
@@ -83,9 +83,9 @@ impl Adjudicator {
         }
     }
 
-    /// Adopts the previous leader's handover if it covers everything before this leadership: it
-    /// must be from the preceding term, and end exactly at the journal position at which this
-    /// leadership starts. Returns whether it was adopted.
+    /// Adopts the previous leader's handover if nothing has happened since it was made. The
+    /// handover must be from the preceding term, and must end exactly at the journal position at
+    /// which this leadership starts. Returns whether it was adopted.
     pub(super) fn adopt(&mut self, leadership: Leadership) -> bool {
         let Transfer { offered, has_answered_unknown, given_in, .. } =
             std::mem::take(&mut self.transfer);
@@ -104,8 +104,8 @@ impl Adjudicator {
             self.floor.max(if has_answered_unknown { floor.max(highest_used) } else { floor });
         self.floor = self.floor.max(self.history.restore(keys)).max(self.schema.restore(tables));
         // Replace the outcomes that this node recorded in earlier terms with those that the
-        // previous leader handed over. The old records are safe to use only with the high floor
-        // that follows an unplanned failover, and the floor adopted here is lower.
+        // previous leader handed over. The old records would be safe only after an unplanned
+        // failover, which sets a high floor. A planned transfer adopts a lower floor.
         self.outcomes = Outcomes::new(self.config.max_outcomes);
         for Finished { id, record, floor } in outcomes {
             self.record_outcome(id, record, floor);
@@ -115,10 +115,10 @@ impl Adjudicator {
         true
     }
 
-    /// After a failed leader transfer, appends a ceiling at once, to invalidate the state that was
-    /// already sent to the intended successor. A successor discards that state if the journal has
-    /// grown since. Status queries wait until the state is invalid, so without this append they
-    /// would wait for some other request to cause one.
+    /// After a failed leader transfer, appends a ceiling at once. This invalidates the handover
+    /// that was already sent, because the intended successor discards a handover if the journal has
+    /// grown since. Status queries wait until the handover is invalid. Without this append, they
+    /// would wait until some other request caused an append.
     pub(super) fn revoke_handover(&mut self, now: ClockReading, outputs: &mut Vec<Output>) {
         if self.leading && self.is_revoking() {
             self.raise_ceiling(now, self.floor, outputs);

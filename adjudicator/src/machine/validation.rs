@@ -104,7 +104,8 @@ impl Adjudicator {
         wait
     }
 
-    /// Applies wait-die: an older transaction waits for the fence, and a younger one aborts.
+    /// Applies wait-die to a transaction that is blocked by a fence. In general, the transaction
+    /// waits if it is older than the fence's holder, and aborts if it is younger.
     fn wait_or_die(&self, footprint: &Footprint<'_>, blocker: &Blocker) -> Validation {
         let Some(holder) = self.fences.get(&blocker.holder) else {
             return Validation::Pass;
@@ -132,8 +133,8 @@ impl Adjudicator {
         }
     }
 
-    /// Whether an abort by this adjudicator is final: neither a predecessor nor a successor can
-    /// commit a transaction with this `tau_start`.
+    /// Whether an abort by this adjudicator is final. It is final if no earlier or later leader of
+    /// the shard can commit a transaction with this `tau_start`.
     pub(super) fn has_abort_authority(&self, tau_start: Timestamp) -> bool {
         self.leading && self.floor <= tau_start && tau_start < self.ceiling
     }

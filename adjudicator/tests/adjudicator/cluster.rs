@@ -243,7 +243,7 @@ async fn multi_shard_commit_appends_one_entry_to_one_journal() {
 }
 
 #[tokio::test]
-async fn schema_change_refuses_an_older_row_writer() {
+async fn row_write_is_refused_after_a_concurrent_schema_change() {
     let fixture = fixture(4);
     let mut rows = fixture.request(&[fixture.key(1, 0)]);
     rows.schema.push(SchemaUse::Rows(TableId(2_000)));
@@ -281,12 +281,12 @@ async fn closed_timestamp_waits_for_appends_and_bounds_later_commits() {
 }
 
 #[tokio::test]
-async fn other_shards_close_the_timestamp_of_a_lone_commit_during_its_append() {
+async fn idle_shard_closes_a_commits_timestamp_while_another_shard_appends_it() {
     let fixture = fixture(2);
     fixture.journals[0].is_stalled.store(true, Ordering::SeqCst);
     let commit = fixture.cluster.commit(fixture.request(&[fixture.key(0, 0)]));
-    // Shard 1 is idle, so it appends nothing unless it is asked to close a timestamp, for which it
-    // must first append a ceiling. An entry in its journal therefore shows that it was asked.
+    // Shard 1 is idle. It appends only when it is asked to close a timestamp, because it must then
+    // append a ceiling first. So an entry in its journal shows that it was asked.
     let raised = async {
         while fixture.journals[1].entries.lock().is_empty() {
             tokio::task::yield_now().await;
@@ -347,9 +347,10 @@ async fn full_journal_refuses_the_commit_and_the_shard_stays_leader() {
 }
 
 /// Sixteen clients commit pairs of keys on four shards. The journals must hold every acknowledged
-/// commit once, and no two writers of a key may overlap.
+/// commit exactly once. For two commits that write the same key, the intervals from `tau_start` to
+/// `tau_commit` must not overlap.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn concurrent_multi_shard_commits_never_overlap_on_a_key() {
+async fn concurrent_multi_shard_commits_miss_no_write_conflict() {
     let fixture = Arc::new(fixture(4));
     let acknowledged = Arc::new(Mutex::new(HashMap::new()));
     let mut clients = Vec::new();
@@ -415,7 +416,9 @@ async fn in_doubt_commit_is_resolved_from_storage() {
     let early = lose().await;
     let unasked = |_| async { panic!("the leader could still admit the transaction") };
     assert_eq!(fixture.cluster.resolve_in_doubt(&early, unasked).await, None);
-    // Raise the ceiling above the next snapshot, so that the next leader's floor is above it too.
+    // Raise the ceiling above the snapshot of the transaction that `lose` commits below. The shard
+    // restarts after that commit with its floor at the ceiling, so the floor is above the snapshot
+    // too.
     let now = fixture.clock.now().latest;
     fixture.cluster.close_timestamp(JournalId(0), now).await.expect("a closed timestamp");
     let lost = lose().await;

@@ -1,5 +1,7 @@
-//! Compares random single-shard histories with brute force. The adjudicator must commit exactly
-//! what snapshot isolation allows or, with read checks, serializability in `tau_commit` order.
+//! Runs random single-shard histories, and compares the adjudicator's decisions with a brute-force
+//! check. The adjudicator must commit exactly the transactions that snapshot isolation allows. If
+//! the requests have read checks, it must commit exactly those that are serializable in
+//! `tau_commit` order.
 //!
 //! Checks: I1, I3
 
@@ -116,7 +118,8 @@ fn claims(request: &CommitRequest) -> Vec<(Bytes, ConflictClass)> {
         .collect()
 }
 
-/// Whether `mine` conflicts with a commit, by the definition of snapshot isolation.
+/// Whether the request `mine` conflicts with any of the `committed` transactions, by the definition
+/// of snapshot isolation.
 fn conflicts(mine: &CommitRequest, committed: &[(CommitRequest, Timestamp)]) -> bool {
     let later = committed.iter().filter(|(_, tau_commit)| *tau_commit > mine.tau_start);
     later.into_iter().any(|(other, _)| {

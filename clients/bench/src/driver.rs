@@ -66,9 +66,9 @@ pub(crate) struct RunCounts {
     pub(crate) unknown: u64,
 }
 
-/// One queue per background worker for deferred transactions (TPC-C's deliveries), each with its
-/// scheduled start. A warehouse always uses the same worker, so its deliveries do not conflict with
-/// each other.
+/// One queue for each background worker. A queue holds deferred transactions (TPC-C deliveries)
+/// with their scheduled start times. A warehouse always uses the same worker, so its deliveries do
+/// not conflict with each other.
 type Queues = Arc<Vec<mpsc::Sender<(Instant, Plan)>>>;
 
 struct Worker {
@@ -151,8 +151,8 @@ pub(crate) async fn drive(
         senders.push(sender);
         clients.spawn(run_deferred(run.clone(), options.clients + index, worker, queue));
     }
-    // Drop this reference once the clients have theirs, so that the queues close when the last
-    // client exits.
+    // Drop `queues` after each client has its clone, so that the queues close when the last client
+    // exits.
     let queues: Queues = Arc::new(senders);
     for (index, worker) in workers.into_iter().enumerate() {
         clients.spawn(run_client(run.clone(), index, worker, queues.clone()));
@@ -189,7 +189,7 @@ pub(crate) async fn drive(
 }
 
 /// Returns the workload, adjusted to the scale of the data that was loaded. Also returns the number
-/// of consistency checks made before the benchmark, and their violations.
+/// of consistency checks made before the benchmark, and the violations that they found.
 async fn prepare(
     options: &BenchOptions,
     workload: &Workload,

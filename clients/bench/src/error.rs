@@ -9,7 +9,8 @@ pub enum BenchError {
     Options(String),
     /// No session could be opened.
     Connect(#[source] ConnectError),
-    /// A statement outside the measured transactions failed: loading, checking, preparing.
+    /// A statement outside the measured transactions failed, such as one that loads or checks the
+    /// data.
     Statement { doing: &'static str, source: tokio_postgres::Error },
     /// The workload's tables are missing or were loaded with other options.
     NotInitialized(String),

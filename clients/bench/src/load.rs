@@ -84,7 +84,8 @@ pub(crate) async fn initialize(
         Workload::Bank(bank) => bank.accounts,
         Workload::Tpcb(tpcb) => tpcb.account_count(),
         Workload::Tpcc(tpcc) => crate::tpcc::load::row_count(*tpcc),
-        // The counter's two rows are inserted with the table definitions.
+        // The counter workload has no rows to load, because its two rows are inserted when its
+        // tables are created.
         Workload::Counter(_) => 0,
         Workload::Regions(regions) => regions.row_count(),
     };

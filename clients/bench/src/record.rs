@@ -60,7 +60,7 @@ impl Record {
         for code in conflicts {
             *self.errors.entry(code.clone()).or_default() += 1;
         }
-        // A transaction that gave up did not retry after its last conflict.
+        // Every conflict led to a retry, except the last conflict of a transaction that gave up.
         self.retries += match result {
             TransactionResult::GaveUp => conflict_count.saturating_sub(1),
             _ => conflict_count,

@@ -154,7 +154,7 @@ async fn targets(options: &BenchOptions) -> Result<RegionTargets, BenchError> {
     Ok(targets)
 }
 
-/// The same options with another node's address.
+/// Returns a copy of `options` that connects to `address` and has `quiet` set.
 fn with_address(options: &BenchOptions, address: &str) -> BenchOptions {
     let mut moved = BenchOptions { quiet: true, ..options.clone() };
     if let Some(url) = moved.url.first_mut() {
@@ -198,9 +198,8 @@ async fn nodes(client: &Client) -> Result<Vec<(String, String)>, BenchError> {
     }
 }
 
-/// The DDL for the workload's table. If the cluster has a shard for each of the benchmark's regions
-/// (a home region), the table gets one partition per region, which is placed on that region's
-/// shard.
+/// The DDL for the workload's table. If each of the benchmark's regions is the home region of a
+/// shard, the table gets one partition per region. Each partition is placed on its region's shard.
 pub(crate) async fn definitions(options: &BenchOptions) -> Result<Vec<String>, BenchError> {
     let whole = DEFINITIONS.iter().map(|text| (*text).to_owned());
     let targets = targets(options).await?;
@@ -244,7 +243,7 @@ pub(crate) async fn run(options: &BenchOptions) -> Result<RegionsReport, BenchEr
             before.len()
         )));
     }
-    // Use the number of rows that were loaded, regardless of `--keys`.
+    // Use the number of rows per region that were actually loaded, and ignore `--keys`.
     let rows = before.iter().map(|one| one.rows).min().unwrap_or_default();
     let runs = targets.into_iter().enumerate().map(|(own, (region, mut at))| async move {
         at.keys = rows;

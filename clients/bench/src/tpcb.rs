@@ -107,8 +107,8 @@ pub(crate) async fn transaction(
     client.batch_execute("commit").await.map_err(at_commit)
 }
 
-/// Checks that accounts, tellers, branches and history have the same sum, and returns the
-/// violations.
+/// Checks that the account balances, teller balances, branch balances and history deltas all add up
+/// to the same total. Returns the violations.
 pub(crate) async fn verify(client: &Client) -> Result<Vec<String>, BenchError> {
     let mut sums = Vec::new();
     client
@@ -142,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tpcb_check_reports_a_differing_sum() {
+    fn tpcb_check_reports_totals_that_disagree() {
         assert!(disagreements(&[("a", 5), ("b", 5)]).is_empty());
         assert_eq!(disagreements(&[("a", 5), ("b", 5), ("c", 4)]), ["c sums to 4, but a to 5"]);
     }

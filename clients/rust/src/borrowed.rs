@@ -40,9 +40,8 @@ impl BorrowedConnections {
             drop(Connection::take(connection));
             return None;
         }
-        // Only after the rollback has finished, remove the connection from the list of connections
-        // that need one. If this future is dropped during the rollback, the connection must still
-        // be reset before its next use.
+        // Mark the connection as reset only after the rollback has finished. If this future is
+        // dropped during the rollback, the connection must still be reset before its next use.
         self.caches().retain(|cache| !cache.ptr_eq(&own));
         Some(connection)
     }

@@ -25,7 +25,8 @@ pub struct Config {
     pub tls: rustls::ClientConfig,
     /// The preferred region. By default, the nodes with the shortest round trip are preferred.
     pub region: Option<String>,
-    /// Standbys that are further behind serve no reads. By default there is no limit.
+    /// The pool sends no reads to a standby that lags by more than this. By default there is no
+    /// limit.
     pub max_lag: Option<Duration>,
     /// Whether the pool also uses nodes that it discovers, besides the configured hosts. Default:
     /// true.
@@ -106,7 +107,8 @@ impl FromStr for Config {
         if !url.starts_with("postgresql://") && !url.starts_with("postgres://") {
             return Err(Error::Config("expected a postgresql:// URL".to_owned()));
         }
-        // As in tokio-postgres, the credentials end at the first @ and may contain a question mark.
+        // As in tokio-postgres, the credentials end at the first `@`. They may contain a `?`, so
+        // look for the query string only after them.
         let host = url.find('@').unwrap_or(0);
         let (base, query) = match url[host..].find('?') {
             Some(at) => (&url[..host + at], &url[host + at + 1..]),

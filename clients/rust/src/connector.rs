@@ -121,8 +121,8 @@ impl Connect for PoolConnector {
     }
 }
 
-/// Builds a configuration with the login and connection settings of `source` but no hosts. They are
-/// copied one by one, because tokio-postgres cannot remove hosts from a configuration.
+/// Builds a configuration with the login and connection settings of `source` but no hosts. The
+/// settings are copied one by one, because tokio-postgres cannot remove hosts from a configuration.
 fn without_hosts(source: &tokio_postgres::Config) -> tokio_postgres::Config {
     let mut config = tokio_postgres::Config::new();
     let is_default_idle = source.get_keepalives_idle() == config.get_keepalives_idle();

@@ -3,7 +3,8 @@
 
 use std::error::Error as StdError;
 
-/// Why an operation failed. Only after [`Error::OutcomeUnknown`] can a transaction have committed.
+/// The reason why an operation failed. A failed transaction has not committed, unless the error is
+/// [`Error::OutcomeUnknown`].
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -11,7 +12,7 @@ pub enum Error {
     /// and its standbys.
     #[error("invalid configuration: {0}")]
     Config(String),
-    /// No suitable node gave a connection in time. The text has the state of each node.
+    /// No suitable node accepted a connection in time. The string describes the state of each node.
     #[error("no node is available: {0}")]
     Unavailable(String),
     /// A statement or a login failed, and a retry would not help.

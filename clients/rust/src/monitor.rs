@@ -138,9 +138,9 @@ impl Monitor {
         }
     }
 
-    /// Marks the node as unresponsive once `silence_timeout` has passed. Never returns, so that the
-    /// probe that runs concurrently with it is not cancelled: a login to a distant node may take
-    /// longer than the timeout.
+    /// Marks the node as unresponsive once `silence_timeout` has passed. Never returns, because
+    /// returning would cancel the concurrent probe. That probe may still succeed: a login to a
+    /// distant node can take longer than the timeout.
     async fn watch_for_silence<Never>(&self) -> Never {
         for _ in 0..SILENCE_STEPS {
             sleep(self.cluster.config.silence_timeout / SILENCE_STEPS).await;

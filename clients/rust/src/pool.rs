@@ -64,7 +64,8 @@ impl Pool {
         }
     }
 
-    /// A connection to a near node of the primary cluster. Its statements are not retried.
+    /// Returns a connection to a nearby node of the primary cluster. Statements on it are not
+    /// retried.
     pub async fn writer(&self) -> Result<Connection, Error> {
         let (_, connection) = self.acquire(Access::Write, self.config().timeout).await?;
         Ok(self.borrowed.record(connection))
@@ -127,7 +128,8 @@ impl Pool {
         }
     }
 
-    /// The node with the fewest borrowed connections and waiters. Ties are broken round-robin.
+    /// Returns the node with the fewest connections that are in use or waited for. Ties are broken
+    /// round-robin.
     fn choose(&self, access: Access) -> Option<(Address, Node)> {
         let addresses: Vec<Address> =
             self.cluster.routing.borrow().choose(access).into_iter().cloned().collect();

@@ -1,4 +1,4 @@
-//! The probe query, and what its rows say about the node that answered.
+//! The query that the client sends to probe a node's state, and the parsing of its result.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,9 +16,9 @@ pub(crate) enum Role {
     Primary,
     Switching,
     Standby,
-    /// The node's cluster can serve nothing for the pool. It is a standby that is still copying its
-    /// initial rows, it is fenced (a replaced primary or a removed standby), or it reports a role
-    /// that this client does not know.
+    /// The pool cannot use the node's cluster. The cluster is a standby that is still copying its
+    /// initial rows, or it is fenced (a replaced primary or a removed standby), or it reports a
+    /// role that this client does not know.
     Unusable,
 }
 
@@ -36,7 +36,7 @@ pub(crate) struct Report {
     pub(crate) is_read_only: bool,
     /// The SQL and reader addresses of all nodes.
     pub(crate) listed: Vec<Address>,
-    /// The ids of all clusters of the global database.
+    /// The ids of all clusters in the global database: the primary and its standbys.
     pub(crate) clusters: BTreeSet<String>,
     pub(crate) round_trip: Duration,
 }

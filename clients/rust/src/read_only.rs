@@ -1,7 +1,8 @@
 //! Decides from sqlparser's syntax tree whether SQL is certainly read-only.
 //!
-//! Any doubt selects the writer. A write that the text does not show, such as one inside a view,
-//! is rejected by the reader's read-only transaction, and the statement then runs on the writer.
+//! In case of doubt, a statement runs on the writer. The text may hide a write, for example inside
+//! a view. The reader's read-only transaction rejects such a statement, and the statement then runs
+//! on the writer.
 
 use std::collections::HashSet;
 use std::ops::ControlFlow;
@@ -195,8 +196,8 @@ fn is_pure_function(name: &ObjectName) -> bool {
 }
 
 /// Whether `name` is a user's relation rather than a system view. Views such as `pg_locks` and
-/// `sys.nodes` describe the node or cluster that is asked, so a query on them must not be routed to
-/// a read-only node.
+/// `sys.nodes` describe the node or cluster that runs the query, so a query on them must not be
+/// routed to a read-only node.
 fn is_user_relation(name: &ObjectName) -> bool {
     let is_system = |part: &String| part == "sys" || part.starts_with("pg_");
     // sqlparser misreads `FROM ONLY t` as a table `only` with the alias `t`. That hides the real

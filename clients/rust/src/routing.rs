@@ -120,8 +120,8 @@ impl Routing {
         }
     }
 
-    /// Marks the address as unusable. Forgets the address altogether if it is not one of the
-    /// configured hosts (a seed) and no responding node lists it any more.
+    /// Marks the address as unusable. If it is not a configured host (a seed), and no responding
+    /// node lists it any more, forgets the address altogether.
     fn set_unusable(&mut self, address: &Address, health: Health) {
         let Some(target) = self.targets.get_mut(address) else { return };
         target.health = health;

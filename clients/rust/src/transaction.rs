@@ -1,13 +1,15 @@
-//! Runs a transaction until it has been applied exactly once.
+//! Retries a transaction until it commits, and never commits it twice.
 //!
-//! A transaction that fails before COMMIT was sent has not committed, and can run again. So the
-//! last statement before COMMIT fetches the transaction's id. If COMMIT then gets no definite
-//! answer, `pg_xact_status` on any node of the primary gives a final one.
+//! If a transaction fails before COMMIT is sent, it has not committed and can run again. If COMMIT
+//! is sent but gets no definite answer, the client must look up the outcome. For that purpose, the
+//! last statement before COMMIT fetches the transaction's id. With this id, `pg_xact_status` gives
+//! the final outcome on any node of the primary.
 //!
 //! Example: the network drops the COMMIT, and the node does not notice that the client is gone. The
-//! status stays `in progress` until the idle timeout that was set with the id ends the session.
-//! Then it is `aborted`, and the body runs again. Had the COMMIT arrived, the status would be
-//! `committed`, and the body's first result would be returned.
+//! statement that fetched the id also set an idle timeout. The status stays `in progress` until
+//! that timeout ends the session. The status then becomes `aborted`, and the application's closure
+//! runs again. If the COMMIT had arrived, the status would be `committed`, and the result of the
+//! closure's first run would be returned.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -165,8 +167,9 @@ impl Pool {
         self.run(Access::Read, body).await
     }
 
-    /// Whether the transaction with this `pg_current_xact_id()` committed. Either answer is final.
-    /// Without one within the timeout, fails with [`Error::OutcomeUnknown`].
+    /// Returns whether the transaction with this `pg_current_xact_id()` committed. Both `true` and
+    /// `false` are final. Fails with [`Error::OutcomeUnknown`] if the outcome cannot be determined
+    /// within the timeout.
     pub async fn committed(&self, transaction_id: u64) -> Result<bool, Error> {
         let mut reason = None;
         let resolve = async {

@@ -103,7 +103,8 @@ pub(crate) async fn run(runner: &mut Runner, line: &str) -> Result<Flow, ShellEr
     }
 }
 
-/// Runs a command of the embedding program, or reports an invalid command.
+/// Runs a backslash command that was added by the program that embeds the shell. Reports an invalid
+/// command if there is no such command.
 async fn more(runner: &mut Runner, command: &str, argument: &str) -> Result<bool, ShellError> {
     let answer = match runner.more.clone() {
         Some(more) => more.0.run(command, argument).await,

@@ -29,7 +29,8 @@ impl<'a> CopyInput<'a> {
         Ok(CopyInput { source, is_finished: false })
     }
 
-    /// The next messages to send, the last of which is CopyDone; then `None`.
+    /// Returns the next messages to send. The last message of the COPY is CopyDone, and calls after
+    /// that return `None`.
     pub(crate) async fn next_messages(
         &mut self,
         charset: Charset,

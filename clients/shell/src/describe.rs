@@ -272,8 +272,8 @@ async fn describe_one(
         std::io::stdout().write_all(&output)?;
         return Ok(true);
     }
-    // Print the table with `abandon`, which omits the row count. The indexes and constraints are
-    // printed below the table instead.
+    // Print the columns with `abandon`, which omits the row count footer. The indexes and
+    // constraints take the footer's place.
     writer.abandon(&mut output)?;
     let mut sections: Vec<(&str, String)> = Vec::new();
     if matches!(kind, "r" | "p" | "m") {
@@ -324,7 +324,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn describe_wildcards_become_like_patterns() {
+    fn describe_converts_wildcards_to_sql_like_patterns() {
         assert_eq!(like_pattern("Ord*"), "ord%");
         assert_eq!(like_pattern("\"Ord*\""), "Ord*");
         assert_eq!(like_pattern("a_b?"), "a\\_b_");

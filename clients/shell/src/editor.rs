@@ -36,10 +36,10 @@ const MENU_NAME: &str = "completion";
 pub(crate) struct PaintedLine(Arc<Mutex<(String, usize)>>);
 
 impl PaintedLine {
-    /// Returns the text after the cursor, given the text `before` the cursor. It is derived from
-    /// the line as it was last painted, which may be out of date: the editor does not repaint
-    /// between keys that arrive in one batch, so the cursor may have moved since, or text may have
-    /// been inserted at the cursor.
+    /// Returns the text after the cursor, given the text `before` the cursor. The result comes from
+    /// the line as it was last painted. That line may be out of date, because the editor does not
+    /// repaint between keys that arrive in one batch. Those keys may have moved the cursor or
+    /// inserted text at it.
     fn after(&self, before: &str) -> String {
         let (line, cursor) = &*self.0.lock();
         line.strip_prefix(before).or(line.get(*cursor..)).unwrap_or_default().to_owned()

@@ -1,4 +1,4 @@
-//! Statements and commands from files and pipes.
+//! Reads and runs SQL statements and backslash commands from files and pipes.
 
 use std::path::Path;
 

@@ -62,7 +62,7 @@ pub struct ShellOptions {
     pub database: Option<String>,
     pub ca_file: Option<PathBuf>,
     pub insecure: bool,
-    /// Statements or backslash commands to run, before the files; the shell then ends.
+    /// Statements or backslash commands to run before `files`. The shell exits after running both.
     pub commands: Vec<String>,
     /// Files to run; `-` is standard input.
     pub files: Vec<PathBuf>,
@@ -104,7 +104,8 @@ pub struct Move {
     pub name: String,
 }
 
-/// An error that ends the shell. SQL errors and lost connections are exit codes instead.
+/// An error that ends the shell. SQL errors and lost connections are reported through exit codes
+/// instead.
 #[derive(Debug, thiserror::Error)]
 pub enum ShellError {
     /// The options are invalid.

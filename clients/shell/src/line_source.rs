@@ -1,8 +1,8 @@
-//! Reads a script as it was saved: with LF, CRLF or CR line ends, with a byte order mark, and in
-//! any client encoding.
+//! Reads a script line by line. The script may have LF, CRLF or CR line ends, a byte order mark,
+//! and any client encoding.
 //!
 //! The connection always uses UTF-8. The script's encoding comes from its byte order mark, from
-//! `PGCLIENTENCODING`, or from a `SET client_encoding` or `\encoding` in it.
+//! `PGCLIENTENCODING`, or from a `SET client_encoding` or `\encoding` in the script.
 
 use std::io;
 use std::path::Path;
@@ -27,7 +27,7 @@ pub(crate) struct LineSource {
     /// The decoder selected by a byte order mark, if the input has one. It overrides any declared
     /// encoding.
     decoder: Option<Decoder>,
-    /// The byte that ended the first line. If it is LF, a later CR on its own is data.
+    /// The byte that ended the first line. If it is LF, a later CR does not end a line by itself.
     terminator: Option<u8>,
     line: usize,
     is_started: bool,
@@ -79,8 +79,8 @@ impl LineSource {
         }
     }
 
-    /// Returns the next line without converting it from the declared encoding. A CR line end is
-    /// replaced with LF.
+    /// Returns the next line without converting it from the declared encoding. If the line ends
+    /// with a lone CR, that CR is replaced with LF.
     pub(crate) async fn next_raw_line(&mut self) -> Result<Option<BytesMut>, ShellError> {
         let mut scanned = 0;
         let length = loop {

@@ -23,7 +23,7 @@ pub enum OutputFormat {
     Json,
     /// One JSON object per row, each on its own line.
     Ndjson,
-    /// A line per column, as psql's expanded display.
+    /// One line per column, as in psql's expanded display.
     Vertical,
 }
 

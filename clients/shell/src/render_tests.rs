@@ -59,7 +59,7 @@ fn csv_distinguishes_null_from_empty_text() {
 }
 
 #[test]
-fn json_keeps_numbers_booleans_and_documents() {
+fn json_output_preserves_value_types() {
     let text = rendered(OutputFormat::Json, ROWS);
     let parsed: serde_json::Value = serde_json::from_str(&text).expect("valid JSON");
     let expected = serde_json::json!([
@@ -99,7 +99,7 @@ extra |
 }
 
 #[test]
-fn a_long_table_is_written_in_batches_and_counted_once() {
+fn long_table_is_written_in_batches_with_one_row_count() {
     let row: &[Option<&str>] = &[Some("1"), Some("x"), None, None, None];
     let rows = vec![row; TABLE_BATCH_ROWS + 1];
     let text = rendered(OutputFormat::Table, &rows);

@@ -9,7 +9,7 @@ const RED: &str = "\x1b[1;31m";
 const YELLOW: &str = "\x1b[33m";
 const RESET: &str = "\x1b[0m";
 
-/// Whether to write escape sequences.
+/// Whether to colour the output with terminal escape sequences.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Colour {
     On,
@@ -55,8 +55,8 @@ fn severity(name: &str, colour: Colour) -> String {
     }
 }
 
-/// `LINE n: text` and a caret below the character at `position`, counted from 1; nothing if the
-/// statement has no such character.
+/// Formats `LINE n: text`, with a caret below the character at the 1-based `position`. Returns an
+/// empty string if `position` is 0, or more than one character past the end of the statement.
 fn caret_lines(statement: &str, position: u32) -> String {
     let Some(index) = (position as usize).checked_sub(1) else { return String::new() };
     let characters: Vec<char> = statement.chars().collect();

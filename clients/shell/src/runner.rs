@@ -134,8 +134,9 @@ impl Runner {
         !self.is_quiet && self.format.is_for_people()
     }
 
-    /// Moves the session to another node if the embedding program requests it. Returns `false` if
-    /// the move failed or ended a transaction: the next statement must then not run.
+    /// Moves the session to another node if the program that embeds the shell requests it. Returns
+    /// `false` if the move failed, or if it ended an open transaction. The next statement must then
+    /// not run.
     pub(crate) async fn follow_move(&mut self) -> Result<bool, ShellError> {
         let Some(more) = self.more.clone() else { return Ok(true) };
         let Some(target) = more.0.take_move().await else { return Ok(true) };
@@ -243,8 +244,8 @@ impl Runner {
         Ok(outcome)
     }
 
-    /// Called after a script has set `client_encoding`. Resets the connection to UTF-8, and
-    /// converts further input from the script's encoding in the shell instead.
+    /// Called after a script has set `client_encoding`. Resets the connection to UTF-8. From then
+    /// on, the shell itself converts the script's text to UTF-8.
     async fn adopt_client_encoding(&mut self) -> Result<(), ShellError> {
         let rows = self.rows("SHOW client_encoding; SET client_encoding = 'UTF8'").await?;
         if let Some(name) = rows.into_iter().flatten().flatten().flatten().next() {

@@ -48,7 +48,7 @@ fn splitter_ignores_quoted_and_nested_semicolons() {
 }
 
 #[test]
-fn splitter_gives_the_same_statements_line_by_line() {
+fn splitter_finds_the_same_statements_when_fed_line_by_line() {
     let text =
         "select ';', $q$ ; $q$ /* ; */;\nselect \"x;\"\n;\n-- a;\ninsert into t values (';')";
     let expected = split(text);

@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn options_override_the_url_but_not_its_host() {
+    fn user_option_overrides_the_url_but_host_option_is_rejected() {
         let options = ConnectOptions {
             url: Some("postgresql://app@db/shop".to_owned()),
             user: Some("other".to_owned()),

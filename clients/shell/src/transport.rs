@@ -5,7 +5,7 @@
 //!
 //! | sslmode | TLS | certificate |
 //! |---|---|---|
-//! | not given | used if offered; required if the host is not this machine or a CA file is given | verified fully if a CA file is given; else an error |
+//! | not given | used if offered; required if the host is not this machine or a CA file is given | verified fully; TLS without a CA file is an error |
 //! | `disable` | no | |
 //! | `prefer` | used if offered | verified fully if a CA file is given |
 //! | `require` | required | verified fully if a CA file is given |

@@ -1,5 +1,5 @@
-//! An open archive: its manifest, and the operations that any process may perform on it. All of
-//! them block.
+//! An open archive: its manifest, and the operations that any process may perform on the archive.
+//! All these operations use blocking I/O.
 
 use std::fmt;
 use std::path::Path;
@@ -18,7 +18,7 @@ use crate::nearest;
 use crate::store::{Location, Store};
 use crate::time::{Target, check_name};
 
-/// How long status output mentions a repair after it was made: one day.
+/// How long the status output keeps reporting a repair of the archive: one day.
 const REPAIR_NOTICE_NANOS: u64 = 86_400 * 1_000_000_000;
 
 /// An open archive. `Display` prints its URL.
@@ -112,17 +112,19 @@ impl Archive {
         manifest.resolve(target).map_err(|error| nearest::explain(self, at, error))
     }
 
-    /// Whether the store has layer files of the latest epoch that the manifest does not list. If
-    /// the last manifest edits were deleted, such files are the only evidence of the loss.
+    /// Whether the object store has layer files that the manifest does not list, and that were
+    /// written in the manifest's current epoch or later. If the last manifest edits were deleted,
+    /// such files are the only evidence of the loss.
     pub fn has_files_beyond_end(&self) -> Result<bool> {
         let (manifest, files) = (self.manifest(), self.objects.store().list(layer::FOLDER)?);
         let mut ids = files.iter().filter_map(|(name, _)| LayerId::of_file(name));
         Ok(ids.any(|id| id.epoch >= manifest.epoch() && !manifest.layers().contains_key(&id)))
     }
 
-    /// Protects the manifest's last edit against loss, by writing an empty edit after it. Every
-    /// edit contains a copy of its predecessor, so the last change then survives the loss of either
-    /// object. The next regular edit has the same effect.
+    /// Protects the manifest's last edit against loss, by writing an empty edit after it. Each edit
+    /// is stored as one object, which also contains a copy of the previous edit. The last edit
+    /// therefore survives the loss of either of the two objects. Any later edit protects it in the
+    /// same way.
     pub fn protect_end(&self) -> Result<()> {
         self.with_log(ManifestLog::repeat_last_edit)
     }

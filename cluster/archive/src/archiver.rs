@@ -58,8 +58,8 @@ pub struct Archiver {
     stream: Mutex<Option<Shipping>>,
     /// Every commit up to this timestamp is archived.
     checked_until: Mutex<Timestamp>,
-    /// The archive's end timestamp at the time of the last deletion of orphaned files. The mutex is
-    /// held while a maintenance job runs.
+    /// The archive's end timestamp when orphaned files were last deleted. The mutex is held while a
+    /// maintenance job runs.
     swept_at: Mutex<Option<Timestamp>>,
     /// Whether the last maintenance job failed.
     has_failed: AtomicBool,
@@ -137,9 +137,9 @@ impl Archiver {
         Ok(LayerWriter::new(self.archive.objects(), &self.tuning, self.epoch()?, kind, range))
     }
 
-    /// Records changes of the cluster's configuration and clock offset in the manifest. Must be
-    /// called before the first snapshot, and before archiving any commit that depends on the
-    /// change.
+    /// Updates the cluster's configuration and clock offset in the manifest, if they have changed.
+    /// Must be called before the first snapshot, and before archiving any commit that depends on
+    /// the new values.
     pub fn describe(&self, mut shape: ClusterShape, ahead_of_wall: Duration) -> Result<()> {
         let manifest = self.archive.manifest();
         // Keep the `parent` (the cluster that this one was restored from) that the archive already
@@ -150,8 +150,8 @@ impl Archiver {
         }
         let nanos = u64::try_from(ahead_of_wall.as_nanos()).unwrap_or(0);
         if manifest.clock().is_outdated_by(nanos) {
-            // The new clock offset applies from the archive's end onwards. So first extend the
-            // archive over any idle time during which the old offset was valid.
+            // The new clock offset applies from the archive's end onwards. The old offset was still
+            // valid during any idle time since that end, so first advance the end past that time.
             self.store_idle_time()?;
             self.update(Update::SetClockOffset { nanos })?;
         }
@@ -170,8 +170,8 @@ impl Archiver {
         Ok(())
     }
 
-    /// The timestamp up to which every commit is known to be archived. It is later than the
-    /// archive's end if nothing was committed in between. Does not block.
+    /// The timestamp up to which every commit is known to be archived. It can be later than the
+    /// archive's end, if there were no commits between the two. Does not block.
     pub fn checked_until(&self) -> Timestamp {
         *self.checked_until.lock()
     }
@@ -182,8 +182,8 @@ impl Archiver {
         self.ship_after(Duration::ZERO)
     }
 
-    /// Like [`Archiver::ship`], but if there are no new commits, extends the archive only once per
-    /// [`Archive::idle_interval`].
+    /// Like [`Archiver::ship`], but if there are no new commits, advances the archive's end
+    /// timestamp only once per [`Archive::idle_interval`].
     pub fn ship_if_due(&self) -> Result<bool> {
         self.ship_after(self.archive.idle_interval().unwrap_or_default())
     }

@@ -63,8 +63,9 @@ impl Base for Image {
     }
 
     fn get(&self, key: &[u8]) -> std::result::Result<Option<Bytes>, EngineError> {
-        // Copy the row, so that the copy counts against the calling statement's memory limit. The
-        // statement will free the returned row, and the original was allocated outside that limit.
+        // Return a copy of the row, so that its allocation counts against the calling statement's
+        // memory limit. The statement later frees the row, so it must also be charged for it. The
+        // original was allocated without being charged.
         let row = read(|| self.row(key))?;
         let charged = row.as_deref().map(Bytes::copy_from_slice);
         limits::uncharged(|| drop(row));
@@ -77,7 +78,8 @@ impl Base for Image {
     }
 }
 
-/// A scan of the archived rows that a clone is based on. The `Option` is `None` only during `drop`.
+/// A scan of the archived rows that a clone is based on. The `Option` is `None` only while the scan
+/// is being dropped.
 struct BaseRows(Option<std::result::Result<Rows, EngineError>>);
 
 impl PairStream for BaseRows {

@@ -32,8 +32,8 @@ pub struct Tuning {
     /// How many log layers (files of archived changes) of one compaction level are merged into one
     /// layer of the next level.
     pub fan_in: usize,
-    /// The minimum size of the log layers (archived changes) since the last snapshot before a new
-    /// snapshot is due. They must also be as large as that snapshot.
+    /// A new snapshot is due when the log layers (archived changes) since the last snapshot reach
+    /// both this size and the size of that snapshot.
     pub min_log_bytes: u64,
 }
 

@@ -31,8 +31,8 @@ pub const HEADER_COPY: &str = "archive-copy.json";
 /// The first version of the archive format. The archive's header uses this version. So does every
 /// stored frame of data, unless the frame needs a feature of a later version.
 pub const FIRST_FORMAT: u8 = 1;
-/// The archive format version that adds each journal's last commit timestamp (its head) to the
-/// stream positions in manifest edits and checkpoints.
+/// The archive format version in which a stream position also records each journal's *head*, which
+/// is its last commit timestamp. Stream positions are stored in manifest edits and checkpoints.
 pub const FORMAT_WITH_HEADS: u8 = 2;
 const KEY_BYTES: std::ops::RangeInclusive<usize> = 32..=4096;
 
@@ -42,7 +42,7 @@ pub struct Key(Prk);
 
 impl Key {
     /// Derives a key from `secret`. Returns `None` if the secret's length is outside `KEY_BYTES`.
-    /// Trailing white space is trimmed from the secret, but never to below the minimum length.
+    /// Trailing white space is ignored, except for any that is needed to reach the minimum length.
     pub fn new(secret: &[u8]) -> Option<Key> {
         let length = secret.trim_ascii_end().len().max(*KEY_BYTES.start());
         let salt = Salt::new(HKDF_SHA256, b"quorate archive");
@@ -130,7 +130,7 @@ pub struct Objects {
 }
 
 impl Objects {
-    /// Writes a header unless there is one.
+    /// Writes the archive's header, unless the store already has one.
     pub fn initialize(store: &dyn Store, key: Option<&Key>, cluster_id: Uuid) -> Result<()> {
         let archive_id = Uuid::new_v4();
         let key_fingerprint = key.map(|key| key.fingerprint(archive_id));
@@ -193,8 +193,8 @@ impl Objects {
         }
     }
 
-    /// Rewrites the header or its copy if one is damaged or missing and the other is intact.
-    /// Returns the error that describes what was repaired.
+    /// Rewrites the header or its copy if one is damaged or missing and the other is intact. The
+    /// copy is checked only if `keeps_copy` is set. Returns the damage that was repaired, if any.
     pub fn repair_header(&self, keeps_copy: bool) -> Result<Option<Error>> {
         let mut repaired = None;
         for name in [HEADER].into_iter().chain(keeps_copy.then_some(HEADER_COPY)) {
@@ -210,8 +210,8 @@ impl Objects {
             }
             let text = serde_json::to_vec_pretty(&self.header).expect("plain data");
             self.store.create(name, text.into())?;
-            // Do not report a missing backup copy of the header as damage, because this function
-            // also creates that copy for the first time.
+            // Do not report a missing copy of the header as damage. The copy may never have
+            // existed, because this function is also what first creates it.
             if name == HEADER || !is_missing {
                 repaired = Some(error);
             }

@@ -73,8 +73,8 @@ impl ExpiryClock {
             && self.stored.is_none_or(|stored| stored.abs_diff(confirmed) >= store_step)
         {
             self.stored = Some(confirmed);
-            // Only log a failed write. If the store is full, the expiry that would free space must
-            // still run.
+            // If the write fails, log it and continue. The store may be full, and then expiry must
+            // still run to free space.
             if let Err(error) = store_time(archive, confirmed) {
                 tracing::warn!(%error, "could not store the time by which the archive expires");
             }
@@ -85,7 +85,7 @@ impl ExpiryClock {
 }
 
 /// The wall-clock time at which `ExpiryClock` starts if the archive has no stored time. It is early
-/// enough that no additional data expires.
+/// enough that all data still in the archive is kept.
 fn implied_time(manifest: &Manifest, retention: Duration) -> u64 {
     let first = manifest.windows().first().copied().or(manifest.last_span()).unwrap_or_default().0;
     let waited = if manifest.has_expired_data() { nanos(retention) } else { 0 };

@@ -18,8 +18,8 @@
 //! Here c1 to c3 are commits, and `ceiling` is an entry without commits. On the rolled-back node,
 //! c2 breaks rule 2, or rule 3 if the clock went back. Before c2 only rule 1 is broken, as on a
 //! node that lags. To tell the two cases apart, a caller that gets [`Verdict::Behind`] makes a
-//! commit on the source cluster. That commit comes after the position if the position belongs to
-//! the source's history, and otherwise it does not.
+//! commit on the source cluster. The new commit comes after the position exactly if the position
+//! belongs to the source's history.
 //!
 //! A position from before cluster version 3 has no heads, so rule 3 compares only the last commit
 //! of all journals.
@@ -42,9 +42,9 @@ pub enum Verdict {
 }
 
 struct JournalScan {
-    /// The timestamp of the last commit in this journal that the checked stream position covers.
-    /// The position covers every commit up to its journal entry, and also every commit up to its
-    /// watermark.
+    /// The timestamp of the last commit in this journal that the stream position covers. The stream
+    /// position covers a commit if it has consumed the commit's entry, or if the commit is at or
+    /// below its watermark.
     head: Timestamp,
     /// Whether the journal ends before it reaches the stream position that is being checked.
     is_short: bool,
@@ -100,11 +100,14 @@ pub fn with_heads(
     Ok(StreamPosition { heads, ..position })
 }
 
-/// Checks whether `position` belongs to the history in this node's journals. `applied` is local
-/// storage's watermark, read before the call. An archive or standby that started from a snapshot
-/// has not seen the individual commits in that snapshot. In that case `snapshot` must be at or
-/// after the snapshot's timestamp; otherwise it may be zero. Fails with [`Error::Trimmed`] if the
-/// journals no longer reach back to the position.
+/// Checks whether `position` belongs to the history in this node's journals. `applied` is the
+/// watermark of local storage, which the caller reads before the call.
+///
+/// An archive or standby that started from a snapshot has not seen the individual commits in that
+/// snapshot. For such a reader, pass as `snapshot` a timestamp at or after that of its snapshot.
+/// For other readers, `snapshot` may be zero.
+///
+/// Fails with [`Error::Trimmed`] if the journals no longer reach back to the position.
 pub fn judge(
     position: &StreamPosition,
     snapshot: Timestamp,

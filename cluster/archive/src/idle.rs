@@ -1,8 +1,10 @@
-//! How often the archive of an idle database is extended, on a store that charges for requests.
+//! Decides how often the archiver writes for an idle database, if the object store charges for
+//! requests.
 //!
-//! Even an idle period needs a manifest edit: without one, a restore cannot tell whether the period
-//! had no commits or its commits were lost. The archiver, and a restore that waits for the next
-//! edit, both compute the interval from the manifest.
+//! The archiver must record even an idle period in the archive's manifest. Otherwise a restore
+//! could not tell whether the period had no commits or its commits were lost. The interval between
+//! these edits is computed from the manifest, so a restore that waits for the next edit computes
+//! the same interval as the archiver.
 
 use std::time::Duration;
 
@@ -10,9 +12,9 @@ use protocol::Timestamp;
 
 use crate::archive::Archive;
 
-/// After the last commit, the archiver keeps writing manifest edits at the normal rate for this
-/// long. Only then does it slow down for an idle database. Each edit contains a copy of the
-/// previous one, so the extra edits store a second copy of the edit that archived the last commit.
+/// The archiver keeps its normal interval between manifest edits for this long after the last
+/// commit. Each edit contains a copy of the previous edit. The delay therefore ensures that the
+/// edit that archived the last commit is stored twice before the archiver slows down.
 const SETTLING: Duration = Duration::from_secs(2);
 const SHORT_INTERVAL: Duration = Duration::from_secs(60);
 /// After this long without commits, the archive is extended only once per `LONG_INTERVAL`.
@@ -20,17 +22,17 @@ const LONG_IDLE: Duration = Duration::from_secs(600);
 pub(crate) const LONG_INTERVAL: Duration = Duration::from_secs(300);
 
 impl Archive {
-    /// The interval between manifest edits while nothing is committed. `None` means that the normal
-    /// interval of a few seconds applies.
+    /// The interval between edits of the archive's manifest while the database is idle. Returns
+    /// `None` if the archiver must keep its normal interval of a few seconds.
     pub fn idle_interval(&self) -> Option<Duration> {
         let manifest = self.manifest();
         let ((start, end), snapshot) =
             (manifest.last_span()?, manifest.snapshots().next_back()?.to);
-        // `None` means that the archive is extended at the normal rate although the database is
-        // idle. That is necessary if a snapshot is due, because a snapshot can be taken only while
-        // the archive's end is recent. It is also necessary before cluster version 3
-        // (`keeps_copies` is false), because nodes would then report the backup as lagging if the
-        // archive's end were old.
+        // In two cases, the archiver keeps its normal interval even on a store that charges for
+        // requests. The first is that a snapshot is due, because a snapshot can be taken only while
+        // the last archived timestamp is recent. The second is a cluster version below 3
+        // (`keeps_copies` is false), where nodes report the backup as lagging if that timestamp is
+        // old.
         let needs_snapshot = snapshot < start || manifest.is_end_damaged();
         if !self.objects().store().is_metered() || needs_snapshot || !manifest.keeps_copies() {
             return None;

@@ -22,8 +22,8 @@ use crate::store::map_concurrently;
 struct RangeDeletions(HashMap<Vec<u8>, Timestamp>);
 
 impl RangeDeletions {
-    /// The timestamp of the latest range tombstone that covers `key`. Earlier changes of the key
-    /// are deleted.
+    /// The timestamp of the latest range tombstone that covers `key`. Readers must ignore earlier
+    /// changes of the key.
     fn before(&self, key: &[u8]) -> Option<Timestamp> {
         if self.0.is_empty() {
             return None;
@@ -115,9 +115,9 @@ impl Image {
     fn merge(&self, range: &KeyRange, direction: Direction) -> Result<Merge> {
         let open =
             |reader: &LayerReader| Cursor::open(reader, range, direction, self.readers.len());
-        // When reading through a cache, as a clone does, open the layers' cursors sequentially
-        // instead of in parallel. A clone's scans are short, so starting threads would cost more
-        // than the cache misses.
+        // A clone reads the archive through a cache. In that case, open the layers' cursors one at
+        // a time. A clone's scans are short, so starting threads would cost more than the cache
+        // misses.
         let cursors = match self.is_cached {
             true => self.readers.iter().map(open).collect(),
             false => map_concurrently(self.objects.store(), &self.readers, open),
@@ -167,7 +167,8 @@ impl Rows {
         self.merge.peek().map(|(_, record)| record.key)
     }
 
-    /// Consumes [`Rows::next_key`] and returns its row, unless the row is deleted.
+    /// Advances past the key that [`Rows::next_key`] reports, and returns that key's row unless the
+    /// row is deleted.
     pub(crate) fn take_key(&mut self) -> Result<Option<Pair<'_>>> {
         let Some((_, first)) = self.merge.peek() else { return Ok(None) };
         first.key.clone_into(&mut self.key);

@@ -92,8 +92,8 @@ impl Layer {
     }
 }
 
-/// The first and last key of one archive file or block, and the range of bytes at which it is
-/// stored. For a file, the byte range is that of the file's index.
+/// The key range of one archive file or block, and a byte range. For a block, the byte range
+/// locates the block in its file. For a file, it locates the file's index.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Extent {
     pub first_key: Bytes,
@@ -117,7 +117,7 @@ pub struct Record<'a> {
     pub change: &'a [u8],
 }
 
-/// The keys from `start` to before `end`. The default is all keys.
+/// The keys from `start` (inclusive) to `end` (exclusive). The default is all keys.
 #[derive(Clone, Debug, Default)]
 pub struct KeyRange {
     pub start: Vec<u8>,

@@ -89,7 +89,7 @@ pub struct Pin {
     layers: Vec<LayerId>,
 }
 
-/// The state of an archive after a sequence of edits.
+/// The state of an archive, which is built by applying its edits in order.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Manifest {
     epoch: u64,
@@ -120,7 +120,7 @@ impl Manifest {
         &self.shape
     }
 
-    /// The stream position from which archiving continues.
+    /// The position in the commit stream from which archiving continues.
     pub fn tip(&self) -> Option<&StreamPosition> {
         self.tip.as_ref()
     }
@@ -147,8 +147,8 @@ impl Manifest {
             && self.damaged_until >= self.snapshots().next_back().map(|snapshot| snapshot.to)
     }
 
-    /// Whether the archive uses the features that need cluster version 3: redundant copies of
-    /// manifest edits, pins and the header, and a stored time for expiry.
+    /// Whether the archive stores redundant copies of manifest edits, pins and the header, and
+    /// stores a time for expiry. These features need cluster version 3.
     pub(crate) fn keeps_copies(&self) -> bool {
         self.shape.version >= ClusterVersion::V3
     }
@@ -168,7 +168,7 @@ impl Manifest {
         self.cutoff > Timestamp::ZERO
     }
 
-    /// The timestamp before which data may expire, if the time of day is `now`.
+    /// The timestamp before which data may expire when the wall clock shows `now`.
     pub fn cutoff_at(&self, now: WallTime, retention: Duration) -> Timestamp {
         // Data expires only if it is old by both wall time and commit timestamp. Neither is
         // reliable alone: timestamps stay ahead after a forward clock jump is corrected, and wall
@@ -212,7 +212,7 @@ impl Manifest {
         self.log[first..].iter().map(|id| &self.layers[id])
     }
 
-    /// First and last timestamps of the ranges that can be restored, ascending.
+    /// The first and last timestamp of each time range that can be restored, oldest range first.
     pub fn windows(&self) -> Vec<(Timestamp, Timestamp)> {
         let window = |&(start, end): &(Timestamp, Timestamp)| {
             let end = self.complete_until().map_or(end, |complete| complete.min(end));
@@ -244,7 +244,7 @@ impl Manifest {
         })
     }
 
-    /// The timestamp that a target stands for, if it can be restored.
+    /// Converts a restore target to a timestamp. Fails if the archive cannot restore that target.
     pub fn resolve(&self, target: &Target) -> Result<Timestamp> {
         if let Some((cause, complete_until)) = self.loss().zip(self.complete_until()) {
             let is_known = match target {

@@ -70,10 +70,10 @@ fn nearest_without(
             let end = log.find(|layer| bad.contains(&layer.id)).map_or(end, |layer| layer.from);
             let start = first.max(snapshot.to);
             if start <= end {
-                // Try the time in this range that is nearest to `at`, and also one microsecond
-                // earlier and later. The neighbours are needed because rounding to a wall time may
-                // move `tau` out of the range, and because a pinned timestamp is restored from the
-                // pin's own layers, which may be damaged.
+                // Try the time in this range that is nearest to `at`. Also try one microsecond
+                // earlier and later, for two reasons. Rounding to a wall time may move `tau` out of
+                // the range. And if `tau` is pinned, for example by a named snapshot, it is
+                // restored from the layers that the pin lists, which may be damaged.
                 let tau = at.clamp(start, end);
                 candidates.extend([tau, tau.minus_nanos(MICROSECOND), tau.plus_nanos(MICROSECOND)]);
             }

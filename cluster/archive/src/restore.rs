@@ -80,9 +80,9 @@ fn try_pin(archive: &Archive, name: &str, at: Timestamp) -> Result<bool> {
     }
 }
 
-/// Runs `work` on the archived database as of `at`, while a pin called `name` keeps its layers from
-/// being deleted. If the archive cannot be written, there is no pin, and `work` is run again
-/// whenever compaction deletes a layer that it needs.
+/// Runs `work` on the archived database as of `at`. Meanwhile a pin called `name` keeps the layers
+/// for `at` from being deleted. If the archive cannot be written, `work` runs without a pin, and is
+/// restarted whenever compaction deletes a layer that it needs.
 pub fn with_pin<T>(
     archive: &Archive,
     name: &str,
@@ -137,8 +137,8 @@ pub fn clone(archive: &Archive, name: &str, at: Timestamp, engine: &DiskEngine) 
 }
 
 /// Like [`clone`], but `kind` selects the kind of pin that protects the clone's data in the
-/// archive. `PinKind::Restore` suits a temporary clone: such a pin expires, and is skipped if the
-/// archive cannot be written.
+/// archive. Use `PinKind::Restore` for a temporary clone. Such a pin expires, and the clone is
+/// created without it if the archive cannot be written.
 pub fn clone_as(
     archive: &Archive,
     name: &str,

@@ -1,10 +1,10 @@
-//! The scrubber: checks the archive for damage in the background while the archiver runs, and
-//! repairs it.
+//! The scrubber checks the archive for damage and repairs it. It runs in the background while the
+//! archiver runs.
 //!
-//! A damaged header, manifest or pin object is rewritten from memory. A damaged layer (the data
-//! files) is only recorded in the manifest, which makes the archiver take a new snapshot. The layer
-//! is not deleted: some points in time may still be restorable from its intact files and blocks, or
-//! from a copy that an operator puts back.
+//! A damaged header, manifest or pin object is rewritten from memory. For a damaged layer (a set of
+//! data files), the scrubber only records the damage in the manifest. That record makes the
+//! archiver take a new snapshot. The layer is not deleted: some points in time may still be
+//! restorable from its intact files and blocks, or from a copy that an operator puts back.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use crate::layer::{Layer, LayerId, LayerReader};
 use crate::manifest::{Edit, Manifest, ManifestLog, pins, separate_damage};
 use crate::verify::incomplete_layers;
 
-/// One round of scrubbing ends after verifying this many layer files or bytes.
+/// A scrubbing round ends once it has verified `ROUND_FILES` layer files or `ROUND_BYTES` bytes.
 const ROUND_FILES: u64 = 32;
 const ROUND_BYTES: u64 = 4 << 20;
 /// The maximum rates at which scrubbing may load the store. The pause between scrubbing rounds is
@@ -29,9 +29,9 @@ const MIN_PAUSE: Duration = Duration::from_secs(5);
 /// `MAX_PAUSE_FACTOR` times that length.
 const ROUNDS_PER_STEP: u32 = 12;
 const MAX_PAUSE_FACTOR: u32 = 60;
-/// On a store that charges for requests, this is the interval at which the scrubber lists the layer
-/// files. It is also the initial pause between full verification rounds; that pause doubles up to a
-/// limit.
+/// On a store that charges for requests, this is the default interval at which the scrubber lists
+/// the layer files. It is also the base of the pause between scrubbing rounds, which doubles after
+/// each round, up to a limit.
 const METERED_LISTING: Duration = Duration::from_secs(60);
 const METERED_BUSY_PAUSE: Duration = Duration::from_secs(15 * 60);
 const METERED_IDLE_PAUSE: Duration = Duration::from_secs(6 * 3_600);
@@ -44,8 +44,8 @@ pub struct Scrubber {
     /// The layer file that was verified last.
     position: Option<(LayerId, usize)>,
     rounds: u32,
-    /// The time since the last full scrubbing round. The next one starts only once this has reached
-    /// `pause`.
+    /// The time since the last scrubbing round. On a store that charges for requests, the next
+    /// round does not start before this time reaches `pause`.
     waited: Duration,
     pause: Duration,
 }

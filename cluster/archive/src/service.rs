@@ -40,15 +40,16 @@ use crate::{
 
 const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// The timeout for reaching a quorum. It also applies to an object store request while an
-/// operator's command waits for that request.
+/// The timeout for reaching a quorum. It is also the timeout for an object store request that an
+/// operator's command is waiting for.
 const TIMEOUT: Duration = Duration::from_secs(8);
 /// How long a starting or stopping node waits for the archive to catch up.
 const GRACE: Duration = Duration::from_secs(3);
 
 /// What the backup service needs from the node and the cluster in which it runs.
 pub trait Cluster: Send + Sync {
-    /// The nodes that can read all rows, and so may archive. Ascending.
+    /// The ids of the nodes that can become the archiver, in ascending order. These are the nodes
+    /// that can read all rows.
     fn candidates(&self) -> Vec<u32>;
 
     /// Sends a progress report to all other nodes, which handle it in [`BackupService::receive`].
@@ -60,8 +61,8 @@ pub trait Cluster: Send + Sync {
 
     fn shape(&self) -> ClusterShape;
 
-    /// The number of bytes of not yet archived journal entries that this node can currently afford
-    /// to keep.
+    /// The maximum total size, in bytes, of the unarchived journal entries that this node can
+    /// currently keep.
     fn journal_budget_bytes(&self) -> u64;
 }
 
@@ -115,11 +116,12 @@ struct State {
     report: Option<Report>,
     /// Why this node could not open, claim or append to the archive.
     error: Option<String>,
-    /// The most recently opened store. It is kept so that failing requests can be reported while
-    /// the archive is still being opened and there is no archiver yet.
+    /// The object store that this node opened most recently. It lets the node report failing
+    /// requests while the archive is still being opened, before an archiver exists.
     opened: Option<Weak<dyn Store>>,
     maintenance_error: Option<String>,
-    /// Journal entries were trimmed before they were archived, to keep the disk from filling up.
+    /// Whether journal entries were trimmed before they were archived, to keep the disk from
+    /// filling up.
     is_over_budget: bool,
     /// The timestamp that a caller is waiting to see archived.
     wanted: Timestamp,
@@ -175,8 +177,8 @@ impl BackupService {
     }
 
     /// Allows this node to become the archiver. Call it once the node can commit. If this node is
-    /// the only candidate, waits briefly for the first snapshot, so that its first commits are
-    /// restorable.
+    /// the only candidate for archiver, the call waits briefly until the archive has its first
+    /// snapshot, so that the node's first commits can be restored.
     pub async fn activate(self: &Arc<Self>) {
         self.tick();
         let is_first = self.config.cluster.candidates() == [self.config.node];
@@ -186,7 +188,7 @@ impl BackupService {
         }
     }
 
-    /// Waits briefly for the first snapshot, or for an error.
+    /// Waits briefly until the archive has its first snapshot, or until an error occurs.
     pub async fn wait_started(&self) {
         self.wait_until(GRACE, || {
             !matches!(self.status().state, Health::Starting | Health::Lagging)
@@ -242,8 +244,8 @@ impl BackupService {
             return state.resign();
         };
         let activity = archiver.archive().objects().store().activity();
-        // An upload that is slow but still running does not count as a stall, because it would take
-        // just as long from another node.
+        // An upload that is slow but still running does not count as a stall of the archiver. If
+        // another node took over, its upload would take just as long.
         let is_stalled = state.election.is_stalled(monotonic()) && activity != Activity::Running;
         let checked = Some(archiver.checked_until()).filter(|checked| *checked > tip.watermark);
         let unchanged_until =
@@ -318,9 +320,9 @@ impl BackupService {
         Status::of_node(&mut self.state.lock(), self.config.node, now)
     }
 
-    /// Asks the archiver to advance the latest restorable time now. While the database is idle, it
-    /// otherwise does so only at long intervals. This is for callers that poll the latest
-    /// restorable time. Does not block.
+    /// Asks the archiver to advance the latest restorable time now, for callers that poll that
+    /// time. Without such a request, the archiver of an idle database advances it only at long
+    /// intervals. Does not block.
     pub fn extend_window(&self) {
         let mut state = self.state.lock();
         let idle = state.report.as_ref().filter(|report| report.unchanged_until.is_some());
@@ -347,8 +349,9 @@ impl BackupService {
         self.config.cluster.commit(writes).await.map_err(Error::NotReady)
     }
 
-    /// Makes a dummy commit, and waits for it only briefly. The result is ignored, because a full
-    /// disk rejects the commit, and that must not hold up archiving.
+    /// Makes a dummy commit, which prompts the archiver to extend the archive, and waits for it
+    /// only briefly. The result is ignored: a full disk rejects the commit, and that must not hold
+    /// up archiving.
     async fn commit_heartbeat(&self) {
         let committing = runtime::spawn(self.config.cluster.commit(vec![settings::heartbeat()]));
         let _ = timeout(REPORT_INTERVAL, committing).await;

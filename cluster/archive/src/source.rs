@@ -18,8 +18,8 @@ use crate::error::{Error, Result};
 use crate::history::{self, Verdict};
 use crate::stream::{JournalReader, StreamPosition};
 
-/// The tag byte that marks the keys of temporary id range rows. Each such row assigns a range of
-/// temporary table ids to a node. These rows are stored in the system table for sequences.
+/// The key tag of the rows that assign a range of temporary table ids to a node. These rows are
+/// stored in the system table for sequences.
 const TEMPORARY_RANGE_TAG: u8 = 2;
 
 /// The key of a marker row that exists only while a standby is copying the primary's rows. During
@@ -54,8 +54,8 @@ pub struct Source {
 }
 
 impl Source {
-    /// The position that local storage has reached in the commit stream. Its `heads` field is left
-    /// empty.
+    /// The position that local storage has reached in the commit stream. The `heads` field (each
+    /// journal's last commit timestamp) is left empty.
     pub fn position(&self) -> StreamPosition {
         let mut applied = self.storage.applied();
         for journal in self.journals.journals() {
@@ -68,8 +68,9 @@ impl Source {
         }
     }
 
-    /// Checks whether the commit stream up to `position` holds the same commits as this node, or
-    /// comes from a diverged copy of the cluster; see [`history::judge`]. Blocks on disk I/O.
+    /// Compares this node's commits with those of the stream that ends at `position`. They differ
+    /// if that stream comes from a diverged copy of the cluster; see [`history::judge`]. Blocks on
+    /// disk I/O.
     pub fn judge(&self, position: &StreamPosition, snapshot: Timestamp) -> Result<Verdict> {
         let own = self.position();
         let applied = own.watermark;
@@ -82,9 +83,8 @@ impl Source {
                 Err(error) => return Err(error),
             }
         }
-        // Also check that the position's last commit is in storage's outcome records. Such a record
-        // identifies the commit by its transaction id, and still exists after the journal has been
-        // trimmed.
+        // Compare the last commit of `position` with storage's record of that transaction's
+        // outcome. This detects divergence even after the journal has been trimmed.
         if let Some((id, tau)) = position.last_commit
             && tau <= applied
             && applied.nanos_since(tau) < self.storage.options().outcome_retention_nanos

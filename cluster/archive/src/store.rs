@@ -1,4 +1,4 @@
-//! The object store, behind a blocking interface: every caller works on a thread of its own.
+//! The interface to the object store. Its methods block, so each caller runs on its own thread.
 
 mod bucket;
 mod directory;
@@ -54,7 +54,7 @@ pub trait Store: std::fmt::Display + Send + Sync {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Activity {
-    /// No request is in flight, or the store has no timeouts.
+    /// No request is in flight. A store whose requests have no timeouts always reports this state.
     Idle,
     /// Requests to the object store are in flight, and none has failed or timed out.
     Running,

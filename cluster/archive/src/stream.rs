@@ -1,8 +1,8 @@
-//! The commit stream: a cursor that pulls the merged history of all journals at its consumer's
-//! pace.
+//! The commit stream: a cursor over the merged history of all journals, which advances only as fast
+//! as its consumer reads.
 //!
-//! It runs the crossbar's merge on its own, so it sees the same order as storage and can never
-//! stall it.
+//! The stream runs its own instance of the crossbar's merge. So it sees commits in the same order
+//! as storage, and a slow consumer never stalls storage.
 
 mod position;
 
@@ -151,8 +151,8 @@ impl CommitStream {
     ) -> Result<Vec<DeliveredTransaction>> {
         let (mut commits, mut bytes) = (Vec::<DeliveredTransaction>::new(), 0);
         while self.merge.watermark() < watermark && bytes < max_bytes {
-            // Read only from the journals that keep the merge's watermark from advancing, so that
-            // at most one read per journal is buffered.
+            // Read only from the journals that hold back the merge's watermark. The merge then
+            // buffers at most one batch of entries per journal.
             for journal in self.merge.behind(self.merge.watermark().next()).collect::<Vec<_>>() {
                 let after = self.read_up_to[&journal];
                 let entries = journals.read(journal, after)?;

@@ -45,13 +45,13 @@ pub struct Summary {
     /// The pinned points in time, such as named snapshots, oldest first.
     pub backups: Vec<Backup>,
     pub size_bytes: u64,
-    /// The latest time whose archived data was found to be damaged, if any.
+    /// The end of the latest time range in which archived data was found damaged, if any.
     pub damaged_until: Option<WallTime>,
-    /// Whether damage in the archive prevents restoring the most recent times. This lasts until a
-    /// new snapshot is complete.
+    /// Whether damage in the archive prevents a restore to the most recent points in time. This
+    /// lasts until a new snapshot is complete.
     pub is_end_damaged: bool,
-    /// Messages about damage to the archive's metadata (any object other than the data files), and
-    /// about its repair.
+    /// Messages that report damaged metadata in the archive, or its repair. Metadata is any object
+    /// other than the data files.
     pub damage: Vec<String>,
     pub parent: Option<Parent>,
 }
@@ -61,9 +61,9 @@ pub struct Summary {
 pub fn windows(manifest: &Manifest) -> Vec<Window> {
     let window = |(first, last): (Timestamp, Timestamp)| {
         let to = manifest.wall_time(last);
-        // Choose the displayed start of the restorable time range. If the clock was set back so far
-        // within the range that it would appear to end before it starts, show it as starting at
-        // that clock change.
+        // Choose the start to display for this range. If the wall clock was set back within the
+        // range, the start can appear later than the end. In that case, display the first clock
+        // change after which the wall time is not later than the end.
         let changes = manifest.clock().changes().filter(|change| (first..last).contains(change));
         let mut starts = std::iter::once(first)
             .chain(changes.map(Timestamp::next))
@@ -107,7 +107,7 @@ impl Summary {
         }
     }
 
-    /// One message for each gap in the archive and for each damage found.
+    /// Returns one message for each gap in the archive, and one for each report of damage.
     pub fn warnings(&self) -> Vec<String> {
         let gaps = self.windows.windows(2);
         let gaps = gaps

@@ -11,12 +11,13 @@ const MAX_NAME_BYTES: usize = 63;
 /// The archive records a change in the offset between commit timestamps and wall time only if the
 /// change is larger than this, or if the offset returns to zero.
 const OFFSET_TOLERANCE_NANOS: u64 = 10_000_000;
-/// The threshold that tells a slewed clock from a clock jump. When the offset between commit
-/// timestamps and wall time shrinks gradually, the archive records the change in small steps, and
-/// each step skips some wall time. A skip that is shorter than this threshold counts as slewing.
+/// The threshold that distinguishes a gradual clock correction (slewing) from a clock jump. When
+/// the offset between commit timestamps and wall time shrinks gradually, the archive records the
+/// change in small steps, and each step skips some wall time. A skip that is shorter than this
+/// threshold counts as slewing.
 const SLEW_NANOS: u64 = 1_000_000_000;
 
-/// A time of day with the precision of `timestamptz`. Displayed and serialized as RFC 3339.
+/// A wall-clock date and time with the precision of `timestamptz`. Displayed and serialized as RFC 3339.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct WallTime(jiff::Timestamp);
@@ -116,8 +117,8 @@ fn parse_time(text: &str) -> Option<jiff::Timestamp> {
         if is_offset(zone) {
             return format!("{local}{zone}").parse().ok();
         }
-        // Reject a date without a time, and a time that also has an offset. jiff would read the
-        // first as midnight, and ignore the offset of the second.
+        // Reject a date without a time, because jiff would read it as midnight. Also reject a time
+        // that has both an offset and a zone name, because jiff would ignore the offset.
         if !local.contains(':') || local.parse::<jiff::Timestamp>().is_ok() {
             return None;
         }

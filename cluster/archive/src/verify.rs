@@ -73,7 +73,7 @@ pub(crate) fn incomplete_layers(
     Ok(found)
 }
 
-/// Checks for damage that is visible without reading a layer: a lost edit, or a missing or
+/// Checks for damage that is visible without reading a layer: a lost manifest edit, or a missing or
 /// truncated file.
 pub fn check_complete(archive: &Archive) -> Result<()> {
     let incomplete = incomplete_layers(archive, &archive.manifest())?;
@@ -109,9 +109,9 @@ pub fn check_objects(archive: &Archive) -> Result<usize> {
     Ok(layers.iter().map(|layer| layer.files.len()).sum())
 }
 
-/// Restores the timestamp `at` into the empty engine `scratch` and reads the rows back. Their
-/// digest must equal `cluster` if it is given, and otherwise the digest of a second read of the
-/// archive.
+/// Restores the database as of `at` into the empty engine `scratch`, and checks the digest of the
+/// restored rows. The expected digest is `cluster`. If that is `None`, the expected digest is
+/// computed by reading the archive again.
 pub fn check_restore(
     archive: &Archive,
     at: Timestamp,

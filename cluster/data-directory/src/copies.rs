@@ -37,8 +37,8 @@ const FILE: &str = "last-start.json";
 pub enum Provenance {
     Original,
     Copy,
-    /// The directory is a copy that `quorate cluster detach` has begun to turn into a cluster of
-    /// its own. The next start has to complete that.
+    /// The directory is a copy, and `quorate cluster detach` has begun to turn it into an
+    /// independent cluster. The node must complete the detach when it starts.
     Detaching,
 }
 
@@ -85,17 +85,17 @@ impl Location {
         })
     }
 
-    /// Whether `self` and `last` are the same directory on disk. The device number may differ,
-    /// because a reboot can change it, or the path may differ, because of a rename. If both differ,
-    /// the directory may be a mounted disk snapshot.
+    /// Whether `self` and `last` are the same directory on disk. A reboot can change the device
+    /// number, and a rename can change the path, so one of the two may differ. If both differ, the
+    /// result is false, because the directory may be a mounted disk snapshot.
     fn is_same_directory(&self, last: &Location) -> bool {
         self.inode == last.inode
             && self.created.zip(last.created).is_none_or(|(own, last)| own == last)
             && (self.device == last.device || self.path == last.path)
     }
 
-    /// Whether the node address is a loopback or wildcard address, which every host can have at the
-    /// same time.
+    /// Whether the node address is a loopback or wildcard address. Many hosts can use such an
+    /// address at the same time.
     fn has_local_address(&self) -> bool {
         match self.node_addr.parse::<SocketAddr>() {
             Ok(address) => address.ip().is_loopback() || address.ip().is_unspecified(),
@@ -152,8 +152,8 @@ fn with_second_half(id: Uuid, half: u64) -> Uuid {
     Uuid::from_u64_pair(id.as_u64_pair().0, VARIANT | (half & (u64::MAX >> 2)))
 }
 
-/// The cluster id that a copied data directory runs under. It is computed from the original id
-/// alone, so that the copies of all nodes of a cluster form a cluster together.
+/// The cluster id that a copied data directory runs under. It depends only on the original id. So
+/// if all nodes of a cluster are copied, the copies get the same id and form one new cluster.
 fn id_of_copy(original: Uuid) -> Uuid {
     const ODD_STEP: u64 = 0x1e37_79b9_7f4a_7c15;
     with_second_half(original, original.as_u64_pair().1.wrapping_add(ODD_STEP))
@@ -163,8 +163,9 @@ fn take_id(identity: &mut Identity, cluster_id: Uuid) {
     (identity.cluster_id, identity.standby_of) = (cluster_id, None);
 }
 
-/// Detects whether the directory is a copy, gives a copy a cluster id of its own, and records this
-/// start. Must run before the node contacts any other node or the archive.
+/// Detects whether the directory is a copy, and if so switches it to the derived cluster id. Also
+/// records the location of this start. Must run before the node contacts any other node or the
+/// archive.
 pub fn examine(directory: &mut DataDirectory, node_addr: &str) -> Result<(), Exit> {
     let path = directory.path.clone();
     let last = if directory.is_new { LastStart::default() } else { LastStart::read(&path)? };
@@ -180,9 +181,9 @@ pub fn examine(directory: &mut DataDirectory, node_addr: &str) -> Result<(), Exi
     {
         next.copy_id = Some(id_of_copy(last.copy_id.unwrap_or(directory.identity.cluster_id)));
     }
-    // Record no location while `quorate cluster detach` is unfinished. The recorded location serves
-    // to detect copies, and this directory must not be taken for a copy, because no other directory
-    // has its new cluster id yet.
+    // Record no location while `quorate cluster detach` is unfinished, so that the next start
+    // cannot classify this directory as a copy. It cannot be one, because no other directory has
+    // its new cluster id yet.
     next.place = Some(place).filter(|_| last.detached_id.is_none());
     if let Some(id) = next.copy_id {
         take_id(&mut directory.identity, id);
@@ -297,8 +298,8 @@ mod tests {
         confirm_move(&moved).expect("written");
         assert_eq!(start(&moved, "127.0.0.1:7434"), (Provenance::Original, original));
 
-        // Simulate a crash of `detach`, which turns a copied directory into a cluster of its own,
-        // just after it has recorded the new cluster id.
+        // Simulate a crash of `quorate cluster detach` just after it has recorded the new cluster
+        // id.
         let id = with_second_half(original, 5);
         let begun = LastStart { detached_id: Some(id), ..LastStart::default() };
         begun.write(&detached).expect("written");

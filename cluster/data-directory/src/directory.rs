@@ -48,7 +48,8 @@ pub struct Running {
     /// The node's `--hba-file`.
     #[serde(default)]
     pub hba_file: Option<PathBuf>,
-    /// The bearer token for admin routes. Presenting it proves read access to the data directory.
+    /// The bearer token for the admin HTTP routes. A client that presents it has proved that it can
+    /// read the data directory.
     #[serde(default)]
     pub command_token: String,
 }
@@ -216,8 +217,9 @@ fn create_private(path: &Path) -> std::io::Result<()> {
     }
 }
 
-/// Whether a restore into the directory has begun and not finished. `origin.json` must be valid,
-/// not merely exist, because a new restore overwrites the storage of such a directory.
+/// Whether a restore into the directory has begun and not finished. A new restore may overwrite the
+/// storage of such a directory, so the check requires a valid `origin.json`, not just a file of
+/// that name.
 fn is_unfinished_restore(path: &Path) -> bool {
     !path.join(IDENTITY_FILE).exists()
         && matches!(origin::Origin::read(path), Ok(Some(origin)) if origin.first_start.is_some())
@@ -305,8 +307,8 @@ pub fn removed_message(path: &Path, node: u32) -> String {
     )
 }
 
-/// The role of the node that uses the data directory, and the part of the rows that it is
-/// configured to store. `None` if the directory has no identity.
+/// The node's role, and the storage shard that says which rows it stores. `None` if the data
+/// directory has no identity.
 pub fn role(path: &Path) -> Option<(Role, StorageShard)> {
     read_identity(&path.join(IDENTITY_FILE)).ok().map(|identity| (identity.role, identity.share))
 }
@@ -416,8 +418,8 @@ fn take_lock(path: &Path) -> Result<File, Exit> {
         Ok(()) => {}
         Err(rustix::io::Errno::WOULDBLOCK) => {
             let mut holder = String::new();
-            // The file holds the process id of the lock's owner. A failed read only leaves it out
-            // of the error message.
+            // The file holds the process id of the lock's owner. If the read fails, the error
+            // message just lacks that id.
             let _ = file.read_to_string(&mut holder);
             return Err(Exit::new(
                 Code::DataDirectory,

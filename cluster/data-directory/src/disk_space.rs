@@ -2,9 +2,9 @@
 //! component runs out of space.
 //!
 //! Storage needs room for flushes and compactions, and an engine that hits a full disk has to be
-//! reopened. So commits start to fail (SQLSTATE 53100) early, when the free space falls to twice
-//! the amount that storage reserves for itself. Reads continue, and commits resume when there is
-//! space again.
+//! reopened. So commits start to fail (SQLSTATE 53100) when the free space falls to
+//! `--disk-reserve`. Storage's own reserve is half of that amount. Reads continue, and commits
+//! resume when there is space again.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -22,8 +22,8 @@ pub struct DiskUsage {
     pub reserve_bytes: u64,
 }
 
-/// Monitors the free space of one file system, and refuses transactions when it falls below a
-/// reserve.
+/// Monitors the free space of one file system. Refuses a transaction if writing it could leave less
+/// free space than the reserve.
 pub struct SpaceGuard {
     path: PathBuf,
     reserve_bytes: u64,

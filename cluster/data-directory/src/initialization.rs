@@ -80,9 +80,9 @@ pub struct Initializer<'a> {
 }
 
 impl Initializer<'_> {
-    /// Checks that it is safe to create the cluster that an earlier `quorate init` prepared in this
-    /// directory. If a node at one of the `--join` addresses already belongs to a cluster or is
-    /// creating one, undoes the `init` and fails.
+    /// An earlier `quorate init` prepared a cluster in this directory. This checks that it is safe
+    /// to create that cluster. If a node at one of the `--join` addresses already belongs to a
+    /// cluster or is creating one, this undoes the `init` and fails.
     pub async fn confirm(&self) -> Result<(), Exit> {
         let Some(member) = self.find_member(Absent::NotStartedYet).await? else { return Ok(()) };
         self.lock.undo_init()?;
@@ -162,10 +162,9 @@ impl Initializer<'_> {
                 addresses.map(async |address| (&**address, probe(self.transport, address).await));
             let answers = join_all(asked).await.into_iter().collect();
             match decide(&answers, absent, claim) {
-                // Another task has withdrawn this node's announcement that it is about to create
-                // the cluster, so probe the peers again. This can happen if `--init` and `quorate
-                // init` are used together, because two calls of this function then run
-                // concurrently.
+                // Another task has withdrawn this node's claim to create the cluster, so probe the
+                // peers again. This can happen if `--init` and `quorate init` are used together,
+                // because two calls of this function then run concurrently.
                 Decision::Create if !self.transport.claim.is(claim) => {}
                 Decision::Create => {
                     return self.check_reachable(&answers, claim).await.map(|()| None);
@@ -194,7 +193,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cluster_creation_is_prevented_by_any_member_and_delayed_by_any_unresponsive_node() {
+    fn cluster_creation_waits_until_no_peer_can_be_a_member() {
         let decision = |other: Presence, third: Presence, absent| {
             let answers = BTreeMap::from([("a", Presence::Waiting), ("b", other), ("c", third)]);
             match decide(&answers, absent, 5) {

@@ -1,7 +1,8 @@
-//! `origin.json`: where the data directory of a restored cluster or clone came from.
+//! The file `origin.json`, which records where the data directory of a restored cluster or clone
+//! came from.
 //!
-//! A restore writes it first and the directory's identity last. A directory that has only this file
-//! is unfinished, and no node starts on it.
+//! A restore writes this file first and the directory's identity last. If the directory has this
+//! file but no identity, the restore is unfinished, and no node starts on it.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

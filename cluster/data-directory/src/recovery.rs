@@ -39,7 +39,8 @@ use transport::{Caller, Class, Network, Route, Service, Transport};
 use crate::DataDirectory;
 
 pub const FILE: &str = "recovery.json";
-/// The folder in which the ends of the journals are saved before the recovery rewrites them.
+/// The folder in which the last entries of each journal are saved before the recovery rewrites
+/// them.
 const TAILS: &str = "recovery";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
@@ -54,8 +55,9 @@ pub struct Order {
 }
 
 impl Order {
-    /// Whether two operator commands describe the same quorum recovery. Node ids are never reused,
-    /// so the set of lost nodes identifies a recovery.
+    /// Whether two operator commands describe the same quorum recovery: they name the same lost
+    /// nodes and agree on `keep_later_commits`. Node ids are never reused, so a later recovery has
+    /// a different set of lost nodes.
     fn is_same(&self, other: &Order) -> bool {
         (&self.lost, self.keep_later_commits) == (&other.lost, other.keep_later_commits)
     }
@@ -67,7 +69,7 @@ pub enum Progress {
     Ordered,
     /// The logs have been rewritten, so the journals may start again.
     Edited,
-    /// The lost nodes' removal is committed.
+    /// The removal of the lost nodes from the membership table has been committed.
     Complete,
 }
 
@@ -207,8 +209,8 @@ impl Recovery {
         recovery.store(&directory.path, &record)?;
         let lost = &record.order.lost;
         crate::update(&directory.path, |identity| identity.lost_nodes.extend(lost))?;
-        // Apply the same change to the identity in memory, instead of replacing it with the stored
-        // identity: in a copied data directory, the two have different cluster ids.
+        // Add the lost nodes to the in-memory identity too. Do not reload it from the file: in a
+        // copied data directory, the file has a different cluster id.
         directory.identity.lost_nodes.extend(lost);
         tracing::warn!(?lost, sources = ?plan.sources, "continuing without a majority of the voters");
         let (path, identity) = (directory.path.clone(), directory.identity.clone());

@@ -43,8 +43,8 @@ const DAMAGED: &str = "damaged";
 /// belong to its old id. Certificates, passwords and access rules stay in place.
 const SET_ASIDE: [&str; 6] =
     ["journal", "storage", "storage.partial", "storage.new", ADDRESS_CACHE, recovery::FILE];
-/// If a node's data is unusable, the node keeps asking its peers for permission to rejoin for this
-/// long. The peers may be electing a leader, or may be starting too.
+/// How long a node with unusable data keeps asking its peers for permission to rejoin. The peers
+/// may not answer at once, because they may be electing a leader or starting up.
 const ASK_TIMEOUT: Duration = Duration::from_secs(30);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of times per hour that a node automatically discards its data and rejoins the
@@ -76,9 +76,11 @@ fn recent_rejoins(directory: &Path) -> Vec<u64> {
 
 impl Rejoin {
     /// Continues a rejoin after a restart. In a rejoin, the node discards its data and joins under
-    /// a new id. Returns the unfinished rejoin that the directory records, if any, with a flag that
-    /// says whether the directory still has its old node id. If it does, this function moves the
-    /// old files to `damaged/`. The caller must hold the directory's lock.
+    /// a new id. The caller must hold the directory's lock.
+    ///
+    /// Returns the unfinished rejoin that the directory records, if any, and a flag. The flag is
+    /// `true` if the directory still has its old node id. In that case, this function also moves
+    /// the old files to `damaged/`.
     pub fn resume(directory: &Path) -> Result<Option<(Rejoin, bool)>, Exit> {
         let Some(rejoin) = read_json::<Rejoin>(&directory.join(FILE))? else { return Ok(None) };
         let Some(identity) = crate::identity(directory) else { return Ok(None) };
@@ -96,8 +98,8 @@ impl Rejoin {
     }
 }
 
-/// Moves the node's files to `damaged/node-ID`, and deletes those of earlier rejoins so that they
-/// cannot fill the disk.
+/// Moves the node's files to `damaged/node-ID`. Deletes the files that earlier rejoins left in
+/// `damaged/`, so that they cannot fill the disk.
 fn set_aside(directory: &Path, node: u32) -> Result<(), Exit> {
     let damaged = directory.join(DAMAGED);
     let target = damaged.join(format!("node-{node}"));

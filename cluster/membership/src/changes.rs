@@ -120,7 +120,8 @@ impl MembershipChanges {
         self.transact(|snapshot| commands::decide(snapshot, command, is_reachable)).await
     }
 
-    /// Starts to remove a dead node, unless it has meanwhile restarted without `--ephemeral`.
+    /// Starts to decommission a dead ephemeral node. Does nothing if the node has meanwhile
+    /// restarted without `--ephemeral`.
     pub(crate) async fn decommission_ephemeral(&self, node: u32) -> Result<(), ChangeError> {
         let is_reachable = &|node| self.context.membership.is_reachable(node);
         // Force the removal even in a degraded cluster: an ephemeral node never counts towards the

@@ -28,8 +28,8 @@ use crate::heartbeat::Heartbeat;
 use crate::{Membership, NodeError, NodeRecord, wire};
 
 const INTERVAL: Duration = Duration::from_millis(900);
-/// The interval between rounds of clock probes while this node or a peer does not have a settled
-/// estimate of cluster time.
+/// The interval between rounds of clock probes while the estimate of cluster time is not yet stable
+/// on this node or on a peer.
 const SHORT_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a round of clock probes waits for answers. Answers that arrive later are used in the
 /// next round.
@@ -39,7 +39,8 @@ const FIRST_ROUND_TIMEOUT: Duration = Duration::from_secs(1);
 /// The number of clock probes sent to each peer per round. The first probe also wakes the peer's
 /// runtime, so the second measures a shorter round trip.
 const PROBES: usize = 2;
-/// A node exits if its peers' clocks have contradicted its `--max-clock-offset` for this long.
+/// A node exits if its peers' clocks have shown for this long that its own clock is off by more
+/// than `--max-clock-offset` allows.
 const OUTVOTED_NANOS: i64 = SECOND * 3 / 4;
 /// An upper bound on how far a stored watermark can be ahead of cluster time.
 const WATERMARK_MARGIN_NANOS: u64 = 60 * SECOND.unsigned_abs();
@@ -80,7 +81,8 @@ fn offset_of(time: impl Fn() -> Timestamp) -> i64 {
 }
 
 fn local() -> Local {
-    // Cap the wall clock, so that even an absurd value fits into a report to the peers.
+    // Cap the wall clock reading, so that even a wildly wrong time cannot overflow the clock report
+    // that is sent to the peers.
     let wall = offset_of(|| machine_time().min(Timestamp(4_000_000_000 * SECOND.unsigned_abs())));
     Local { wall, counter: counter_nanos(), kernel_error: None }
 }
@@ -106,8 +108,9 @@ impl ClockSync {
             wake: Notify::new(),
         };
         if sync.membership.is_multi_node() {
-            // Start from a time before the stored watermark instead of from the wall clock. The
-            // wall clock may be wrong, and a timestamp from the future could never be taken back.
+            // Start the clock at a time before the stored watermark, not at the wall clock time.
+            // The wall clock may be ahead, and cluster time can never move back once a timestamp
+            // has been issued.
             let mut estimator =
                 sync.new_estimator(offset_of(|| watermark.minus_nanos(WATERMARK_MARGIN_NANOS)));
             sync.clock.calibrate(estimator.update(local(), &[]));
@@ -152,8 +155,8 @@ impl ClockSync {
             .collect()
     }
 
-    /// Runs `act` on the estimator of cluster time. A single-node cluster has none, so it is
-    /// created here when the node first meets a peer.
+    /// Runs `act` on the estimator of cluster time. A single-node cluster has no estimator, so this
+    /// method creates one when the node first contacts a peer.
     fn with_estimator<T>(&self, act: impl FnOnce(&mut Estimator) -> T) -> T {
         let mut estimator = self.estimator.lock();
         act(estimator.get_or_insert_with(|| {
@@ -235,7 +238,7 @@ impl ClockSync {
                 Some(())
             })
         });
-        // Probes that time out here continue in the background.
+        // This timeout ends only the wait. Unfinished probes continue in the background.
         let _ = tokio::time::timeout(timeout, join_all(probes)).await;
         self.update();
     }
@@ -257,8 +260,8 @@ impl ClockSync {
         Err(NodeError::Clock(message))
     }
 
-    /// Runs the first round of clock probes, before the journals open. Fails if the running nodes'
-    /// clocks contradict `--max-clock-offset`.
+    /// Runs the first round of clock probes, before the journals open. Fails if the clocks of the
+    /// running nodes show that this node's clock is off by more than `--max-clock-offset` allows.
     pub async fn begin(self: &Arc<Self>) -> Result<(), NodeError> {
         if !self.membership.is_multi_node() {
             return Ok(());
@@ -267,8 +270,9 @@ impl ClockSync {
         self.check_declared_error(0)
     }
 
-    /// Probes the peers' clocks periodically. Returns only if they contradict `--max-clock-offset`.
-    /// Sleeps while the node has no peers.
+    /// Probes the peers' clocks periodically, and sleeps while the node has no peers. Returns only
+    /// if the peers' clocks show that this node's clock is off by more than `--max-clock-offset`
+    /// allows.
     pub async fn run(self: Arc<Self>) -> NodeError {
         // The wait cannot fail, because `membership` owns the channel's sender.
         let _ = self.membership.subscribe().wait_for(|_| self.membership.is_multi_node()).await;

@@ -62,7 +62,7 @@ fn present(snapshot: &MembershipSnapshot, node: u32) -> Result<NodeRecord, Chang
     }
 }
 
-/// Validates a command. Returns the rows to write and a message for the operator.
+/// Validates a command. Returns the rows to write, and a message to show to the operator.
 pub(crate) fn decide(
     snapshot: &MembershipSnapshot,
     command: &Command,
@@ -204,8 +204,8 @@ mod tests {
         MembershipSnapshot { nodes, settings: ClusterSettings::default() }
     }
 
-    /// Runs `decide` with the node `dead` unreachable, and returns the node states that the command
-    /// would write.
+    /// Runs `decide` as if the node numbered `dead` were unreachable. Returns the node states that
+    /// the command would write.
     fn after(
         snapshot: &MembershipSnapshot,
         command: &Command,
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn cluster_set_command_validates_settings_and_keeps_omitted_ones() {
+    fn set_command_changes_only_the_given_settings_and_validates_them() {
         let set = |replicas, regions: Option<&str>| Command::Set {
             journal_replicas: replicas,
             leader_regions: regions.map(|region| vec![region.to_owned()]),

@@ -36,9 +36,9 @@ use crate::member::Context;
 /// The time limit for resolving an in-doubt commit.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(15);
 const RESOLVE_POLL: Duration = Duration::from_millis(50);
-/// After a "too old" refusal, the reply to the client waits until storage has reached the new
-/// leader's floor, so that the client's retry gets a snapshot that the leader accepts. This is the
-/// time limit of that wait.
+/// The time limit for delaying a "too old" refusal. The refusal is delayed until storage has
+/// reached the new leader's floor, so that the client's retry gets a snapshot that the leader
+/// accepts.
 const FLOOR_TIMEOUT: Duration = Duration::from_secs(3);
 /// If the node has had no quorum for this long, a pending commit is reported as unknown. A commit
 /// that was never sent to an adjudicator is refused sooner.
@@ -89,8 +89,8 @@ impl CommitService {
             outcome = deciding => outcome,
             () = isolated(&self.context) => Outcome::Unknown { reason: "this node cannot reach a majority".to_owned() },
         };
-        // Report an unknown outcome only once the snapshot is in the past, because a later status
-        // query for the transaction assumes that it is.
+        // Wait until the transaction's snapshot timestamp is in the past before reporting an
+        // unknown outcome. A later status query for the transaction relies on that.
         if let (Outcome::Unknown { .. }, Some(in_doubt)) = (&outcome, in_doubt) {
             self.adjudicators.wait_until_past(in_doubt.tau_start).await;
         }

@@ -25,8 +25,8 @@ use serde::{Deserialize, Serialize};
 pub enum DiskHealth {
     #[default]
     Healthy,
-    /// The free space is less than twice the reserve. This is only a warning: commits are refused
-    /// once it falls below the reserve itself.
+    /// The free space is less than twice the reserve (the free space that commits require). This is
+    /// only a warning: commits are refused once the free space falls below the reserve itself.
     LowSpace,
     /// The free space is below the reserve that commits require, or the WAL cannot allocate a
     /// segment.
@@ -62,8 +62,8 @@ impl DiskHealth {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FreeSpace {
     Enough,
-    /// The free space is less than twice the reserve. Commits are refused only once it falls below
-    /// the reserve itself.
+    /// The free space is less than twice the reserve (the free space that commits require). Commits
+    /// are still accepted.
     Low,
     BelowReserve,
 }

@@ -15,7 +15,7 @@ pub enum NodeError {
     DiskFull(String),
     #[error("{0}")]
     Corrupt(String),
-    /// The clocks of other nodes contradict the bound that was declared with `--max-clock-offset`.
+    /// A comparison with the clocks of other nodes shows an offset above `--max-clock-offset`.
     #[error("{0}")]
     Clock(String),
     /// The process must restart to continue a [resync](crate::resync), which replaces this node's

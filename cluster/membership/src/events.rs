@@ -51,7 +51,7 @@ struct RecordedNode {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct State {
-    /// The Raft term and the time of the last observation that changed this state.
+    /// The Raft term and the time of the last observation that produced an event.
     observed: (u64, i64),
     nodes: BTreeMap<u32, RecordedNode>,
     /// One above the highest node id seen. Ids are never reused, so if a decommissioned node has a
@@ -90,8 +90,8 @@ impl State {
         for node in &observation.nodes {
             self.advance_node(node, &mut changes);
         }
-        // Record no leader changes in a single-node cluster, because it would record an election at
-        // every start.
+        // Record no leader changes in a single-node cluster. Otherwise every start of the node
+        // would log an election.
         if observation.nodes.len() > 1 {
             for (journal, seen) in &observation.journals {
                 self.advance_journal(*journal, seen, &observation.nodes, &mut changes);
@@ -109,9 +109,9 @@ impl State {
         let mut record_event = |kind, what: &str| {
             changes.push(Change { kind, node: Some(id), description: format!("node {id} {what}") });
         };
-        // A node is new if its id is at least `next_node`. Successor ids, which a rejoined node
-        // derives from its old id, are an exception, because they are not assigned in ascending
-        // order. They must not advance `next_node`, and are tracked only in `nodes`.
+        // A node is new if its id is at least `next_node`. The exception is a successor id, which a
+        // node derives from its old id when it rejoins. Successor ids are not assigned in ascending
+        // order, so they must not advance `next_node`. They are tracked only in `nodes`.
         let is_new = id >= self.next_node && !protocol::node_id::is_successor(id);
         if is_new {
             self.next_node = id.saturating_add(1);
@@ -207,8 +207,8 @@ impl State {
 
     fn advance_role(&mut self, (role, epoch): (ClusterRole, u64), changes: &mut Vec<Change>) {
         let (known_role, known_epoch) = std::mem::replace(&mut self.role, (role, epoch));
-        // Record every change of the role. Record a change of the epoch too, unless it is the
-        // cluster's first epoch.
+        // Record every change of the replication role. Also record a change of the epoch, unless
+        // the old epoch is 0 or the new one is the cluster's first.
         if role != known_role || epoch != known_epoch && known_epoch > 0 && epoch > 1 {
             let description = format!("this cluster is now {} in epoch {epoch}", role.name());
             changes.push(Change { kind: "replication", node: None, description });

@@ -5,15 +5,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::record::NodeRecord;
 
-/// How many more node failures the cluster can survive, in addition to the nodes that are
-/// unreachable now.
+/// How many more node failures the cluster can survive. Nodes that are unreachable now count as
+/// already failed.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct FaultTolerance {
     pub max_node_failures_without_losing_availability: usize,
     pub max_node_failures_without_losing_data: usize,
 }
 
-/// The number of replicas of the least replicated part of the rows.
+/// The smallest number of replicas that any row has on `nodes`.
 pub fn minimum_replicas(nodes: &[NodeRecord]) -> usize {
     let copies = |start| {
         nodes
@@ -26,9 +26,9 @@ pub fn minimum_replicas(nodes: &[NodeRecord]) -> usize {
 
 impl FaultTolerance {
     /// Computes how many of the `running` nodes may fail. Availability needs a majority of each
-    /// journal's voters. Durability needs half of the voters, because any half includes a voter
-    /// that has every committed entry. Both also need a surviving replica of every row, because the
-    /// journals are trimmed.
+    /// journal's voters. Durability needs at least half of the voters, because any half overlaps
+    /// the majority that stored a committed entry. Both also need a surviving replica of every row,
+    /// because the journals are trimmed and so cannot rebuild the rows.
     pub fn of(running: &[NodeRecord], voters_of_journals: &[&[u64]]) -> FaultTolerance {
         let spare_copies = minimum_replicas(running).saturating_sub(1);
         let spare = |needed: fn(usize) -> usize| {
@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn failed_nodes_and_few_replicas_lower_fault_tolerance() {
+    fn fault_tolerance_drops_with_failed_nodes_or_fewer_replicas() {
         let spare = |running: &[NodeRecord]| {
             let found = FaultTolerance::of(running, &[&[1, 2, 3, 4, 5, 6]]);
             (

@@ -16,11 +16,11 @@ use transport::{Caller, Class, Route, Service};
 
 use crate::{Membership, wire};
 
-/// How long a shard's commits in flight may take to finish before a planned leader transfer.
+/// How long a planned leader transfer waits for the shard's in-flight commits to finish.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(750);
-/// A shorter time limit for a shard to finish its commits before a leader transfer. It applies if
-/// such a wait has already timed out within the last `SHORT_DRAIN_PERIOD`. Without it, a stalled
-/// disk would cause the full wait for each of the node's shards in turn.
+/// A shorter time limit that replaces `DRAIN_TIMEOUT` if a wait for in-flight commits has timed out
+/// within the last `SHORT_DRAIN_PERIOD`. Without it, a node with a stalled disk would wait the full
+/// time for each of its shards in turn.
 const SHORT_DRAIN_TIMEOUT: Duration = Duration::from_millis(50);
 const SHORT_DRAIN_PERIOD: Duration = Duration::from_secs(3);
 const SEND_TIMEOUT: Duration = Duration::from_secs(2);

@@ -9,7 +9,7 @@
 //! | its oldest snapshot | pinning MVCC versions for remote reads and exported snapshots; delaying the deletion of dropped rows |
 //! | its disk's health and longest wait | judging this node's disk; choosing leaders |
 //! | its watermark | avoiding lagging replicas |
-//! | its view of the polling node's membership state | draining a node whose disk keeps it from applying that membership change |
+//! | its view of the polling node's membership state | telling the polling node that it is being drained, even if its disk cannot apply that change |
 //!
 //! The last three items follow the [`Heartbeat`] as trailing bytes, which older releases neither
 //! send nor read.
@@ -72,8 +72,8 @@ fn decode(body: &[u8]) -> Option<(Heartbeat, Option<Progress>)> {
 pub struct HeartbeatResponse {
     pub heartbeat: Heartbeat,
     pub round_trip: Duration,
-    /// Whether the responding node lags. It does if its disk is stalled, or if it still lacks a
-    /// commit that this node had applied one heartbeat round earlier.
+    /// Whether the responding node lags. It lags if its disk is stalled, or if it still lacks a
+    /// commit that the polling node had applied one heartbeat round earlier.
     pub is_lagging: bool,
     /// The responding node's disk health, its watermark, and its view of this node's membership
     /// state. `None` if it runs an older release, which does not send them.
@@ -126,8 +126,8 @@ impl Heartbeats {
         })
     }
 
-    /// Counts one commit whose deciding shard has no home region. Heartbeats report the count, so
-    /// that leaders can move to the region with the most commits.
+    /// Counts one commit whose deciding shard is not assigned to a home region. Heartbeats report
+    /// the count, so that the leaders of such shards can move to the region with the most commits.
     pub fn count_commit(&self) {
         self.commits.fetch_add(1, Ordering::Relaxed);
     }
@@ -152,10 +152,10 @@ impl Heartbeats {
         Some(self.last_response(node)?.progress?.disk.health)
     }
 
-    /// Whether leadership may be moved to the peer `node`. It must have answered the last
+    /// Whether leadership may be moved to the peer `node`. The peer must have answered the last
     /// heartbeat, must be neither starting nor stopping, and must not have had a full, stalled or
-    /// slow disk lately. The check matters because Raft cannot cancel a transfer, so a failed one
-    /// causes an election and loses the row locks.
+    /// slow disk lately. Raft cannot cancel a leadership transfer. A failed transfer therefore
+    /// causes an election, and the leader's row locks are lost.
     pub(crate) fn may_lead(&self, node: u32) -> bool {
         let is_willing = |progress: Progress| !progress.disk.is_on_probation;
         self.last_response(node).is_some_and(|response| response.progress.is_none_or(is_willing))
@@ -179,7 +179,7 @@ impl Heartbeats {
         self.poll_soon.notify_one();
     }
 
-    /// The region that most recent commits came from, if one dominates.
+    /// The region that dominates the recent commits, if there is one.
     pub fn writing_region(&self) -> Option<String> {
         self.write_locality.lock().region().cloned()
     }

@@ -14,7 +14,7 @@ use crate::Role;
 /// The data directory's format number at cluster version 1. From cluster version 2 on, the format
 /// number is this constant plus the version.
 pub const FORMAT: u32 = 3;
-/// The data directory's format number for a cluster at cluster version 1 that has home regions
+/// The data directory's format number at cluster version 1, if the cluster has home regions
 /// (regions with a shard of their own). Binaries that do not support home regions refuse this
 /// number. They would otherwise look for rows in the wrong journals.
 pub const FORMAT_WITH_HOMES: u32 = 4;

@@ -1,17 +1,17 @@
 //! Adding a node to a cluster. This file is the new node's side.
 //!
-//! 1. The node sends a [`JoinRequest`] to any member, which calls its address back and commits its
-//!    row in state *joining*.
-//! 2. The member waits until every journal has the node as a Raft learner. From then on logs are
-//!    kept for it.
+//! 1. The node sends a [`JoinRequest`] to any member, which connects back to the node's address
+//!    and commits the node's membership row in state *joining*.
+//! 2. The member waits until every journal has the node as a Raft learner. From then on, the
+//!    journals keep the log entries that the node needs.
 //! 3. The node stores its identity and fetches a storage snapshot that is newer than step 2.
 //! 4. It opens its journals at the snapshot's positions, catches up, and commits its state as
 //!    *member*.
 //!
 //! The node id comes from the certificate, if that has one; otherwise the member assigns it. A
-//! member that returns without its data gets a [successor id](protocol::node_id) of its
-//! certificate. A node that crashes in step 3 repeats the request with the same id and resumes the
-//! snapshot.
+//! member that returns without its data gets a new id, a [successor](protocol::node_id) of the id
+//! in its certificate. A node that crashes in step 3 repeats the request with the same id and
+//! resumes fetching the snapshot.
 
 mod messages;
 mod reachability;
@@ -52,9 +52,9 @@ pub struct Admission {
     sources: Vec<u64>,
 }
 
-/// Asks the members at `addresses` in turn until one admits this node. Returns `None` if
-/// `is_cancelled` is true after all have been tried. If `sockets` is given, it is used instead of
-/// TCP.
+/// Asks the members at `addresses` in turn until one admits this node. After each unsuccessful pass
+/// over the addresses, calls `is_cancelled` and returns `None` if it is true. If `sockets` is
+/// given, it is used instead of TCP.
 pub async fn request_admission(
     addresses: &[String],
     request: &JoinRequest,
@@ -170,8 +170,8 @@ fn snapshot_sources(member: u64, nodes: &[NodeRecord], new: &JoinRequest) -> Vec
     sources.into_iter().map(|one| u64::from(one.node)).collect()
 }
 
-/// Watches for a `--join` address that belongs to a different cluster than this member, which means
-/// that directories or addresses were mixed up. The future completes only if it finds one.
+/// Checks whether any `--join` address belongs to another cluster, which means that directories or
+/// addresses were mixed up. The future completes only if it finds such an address.
 pub async fn detect_foreign_cluster(
     config: &TransportConfig,
     addresses: &[String],

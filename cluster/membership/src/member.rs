@@ -54,7 +54,8 @@ const LEADER_POLL: Duration = Duration::from_millis(2);
 const REGISTER_RETRY: Duration = Duration::from_secs(1);
 /// How long a leaving node waits for the commit of its own removal.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a new node waits for the node that it replaces to be removed as a Raft voter.
+/// When a new node replaces an old one, it waits up to this long for the old node to stop being a
+/// Raft voter.
 const REPLACE_TIMEOUT: Duration = Duration::from_secs(30);
 const REPLACE_POLL: Duration = Duration::from_millis(20);
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -82,7 +83,7 @@ pub struct MemberConfig {
     pub node_addr: String,
     pub clock: ClockSource,
     /// The options for storage. Their `share` field (the part of the rows that this node stores) is
-    /// ignored; that value comes from `identity` instead.
+    /// ignored, because `identity` determines the share.
     pub storage: StorageOptions,
     /// A lower bound for the election timeout, which is otherwise derived from round-trip times.
     pub min_election_timeout: Duration,
@@ -237,8 +238,8 @@ impl Member {
                     tokio::time::sleep(LEADER_POLL).await;
                 }
             }
-            // Also wait for the timestamp at which storage was loaded, because a restored cluster's
-            // rows may be newer than the floor of its shards.
+            // A cluster that was restored from a backup may have rows that are newer than the floor
+            // of its shards. So also wait for the timestamp that it was restored to (`loaded_at`).
             let floor = self.adjudicators.floor().await.max(self.storage().loaded_at());
             if let Some(sync) = &self.clock_sync {
                 sync.resume_from(floor).await;
@@ -265,7 +266,7 @@ impl Member {
         let mut own = description.record(self.membership().node_id());
         own.is_ephemeral =
             self.is_ephemeral && self.membership().version().allows(protocol::ClusterVersion::V3);
-        // If this start gives no `--locality`, keep the one in the node's membership row.
+        // If the node was started without `--locality`, keep the locality in its membership row.
         if own.locality == Locality::default()
             && let Some(known) = self.membership().get(own.node)
         {
@@ -282,9 +283,9 @@ impl Member {
             tracing::warn!(reason = %error, "not ready yet: catching up, or waiting for a quorum");
             tokio::time::sleep(REGISTER_RETRY).await;
         };
-        // Delay this node's readiness until the node that it replaces is no longer a Raft voter. An
-        // operator who replaces disks one by one proceeds to the next as soon as this node is
-        // ready.
+        // Delay this node's readiness until the node that it replaces is no longer a Raft voter.
+        // This matters when an operator replaces disks one by one, and takes readiness as the
+        // signal to replace the next disk.
         let begun = tokio::time::Instant::now();
         for node in replaced {
             tracing::warn!(node, "decommissioning the node that had this address before");
@@ -296,12 +297,12 @@ impl Member {
         Ok(())
     }
 
-    /// Completes this node's decommissioning once it no longer votes, by committing its own
+    /// Completes this node's decommissioning: once the node no longer votes, it commits its own
     /// removal. Returns whether the node has left.
     ///
     /// Peers reject a node as soon as they apply its removal, so the node may never learn that the
     /// removal has committed. A timeout therefore counts as success. If the removal did not commit,
-    /// the placement reconciler removes the node once it has stopped.
+    /// the placement reconciler removes the node after the node has stopped.
     pub async fn try_leave(&self) -> bool {
         let (node, state) = (self.membership().node_id(), self.membership().own_state());
         if state != NodeState::Leaving || !self.context.is_non_voter(node) {

@@ -40,7 +40,7 @@ pub const MAX_LAG_TO_LEAD: u64 = 100;
 pub struct Placement<'a> {
     pub own: u64,
     pub status: &'a GroupStatus,
-    /// All rows of the membership table, including removed nodes.
+    /// All rows of the membership table, including the rows of removed nodes.
     pub nodes: &'a [NodeRecord],
     pub settings: &'a ClusterSettings,
     /// The region from which this journal should be led: its home region if it has one, or else the
@@ -104,7 +104,8 @@ impl Placement<'_> {
         voters.iter().filter(answers).count() * 2 > voters.len()
     }
 
-    /// Whether the node votes, or can vote immediately.
+    /// Whether the node may be chosen as a voter. It must be allowed to vote, and must either be a
+    /// voter already or be caught up and responsive.
     fn is_eligible(&self, record: &NodeRecord) -> bool {
         let is_caught_up = || {
             let lag = self.member(record.node).and_then(|member| member.lag);
@@ -172,7 +173,8 @@ impl Placement<'_> {
         })
     }
 
-    /// Whether the member is another voter that could lead at once.
+    /// Whether `member` is a voter, other than this node, that could take over as leader
+    /// immediately.
     fn can_take_over(&self, member: &Member) -> bool {
         let is_caught_up = member.lag.is_some_and(|lag| lag <= MAX_LAG_TO_LEAD);
         let is_well = |node| (self.is_reachable)(node) && (self.may_lead)(node);
@@ -399,7 +401,7 @@ mod tests {
     }
 
     #[test]
-    fn leadership_avoids_nodes_with_sick_disks() {
+    fn leadership_avoids_nodes_with_unhealthy_disks() {
         let nodes = [record(1, "e", "a"), record(2, "w", "a"), record(3, "n", "a")];
         let (status, settings) = (&all_caught_up(&nodes, &[1, 2, 3]), &settings(3, &["n", "w"]));
         let next = |sick: &[u32]| {

@@ -56,7 +56,7 @@ pub trait Platform: Send + Sync {
     /// Whether the data directory's disk has enough free space. Called several times a second.
     fn free_space(&self) -> FreeSpace;
 
-    /// Runs `work` in the background, so that it may block.
+    /// Runs `work` in the background, where it is allowed to block.
     fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>);
 
     /// Starts running the crossbar's `driver` until it is stopped. If the driver fails, its error
@@ -79,7 +79,8 @@ pub trait Platform: Send + Sync {
     fn stop_workers(&self, timeout: Duration);
 }
 
-/// Awaits blocking work. Fails if it panics or the runtime is shutting down.
+/// Runs the blocking `work` in the background, and waits for its result. Fails if `work` panics or
+/// the runtime is shutting down.
 pub(crate) async fn blocking<T: Send + 'static>(
     platform: &dyn Platform,
     work: impl FnOnce() -> T + Send + 'static,

@@ -278,7 +278,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn locality_parses_region_and_zone_only() {
+    fn locality_accepts_only_the_keys_region_and_zone() {
         let locality: Locality = "region=eu-west,zone=a".parse().expect("well formed");
         assert_eq!((locality.region.as_str(), locality.zone.as_str()), ("eu-west", "a"));
         assert_eq!(locality.to_string().parse(), Ok(locality));

@@ -76,10 +76,10 @@ pub(crate) async fn declare_lost(context: &Context, lost: &[u32]) -> Result<(), 
     Ok(())
 }
 
-/// Returns the nodes whose journals are running, including this one. To find out, it sends each
-/// peer a recovery check (`Phase::Ask`) with no lost nodes: that request has no effect, and every
-/// release serves it only once its journals run. Heartbeats cannot show this, because a node
-/// answers them before it has read its WAL, and even if the WAL is corrupt.
+/// Returns the nodes whose journals are running, including this node. Each peer is probed with a
+/// `Phase::Ask` request that names no lost nodes. That request has no effect, and in every release
+/// a node answers it only once its journals are running. Heartbeats cannot serve as the probe,
+/// because a node answers them before it has read its WAL, even if the WAL is corrupt.
 pub(crate) async fn nodes_with_journals(context: &Context) -> BTreeSet<u32> {
     let (membership, request) = (&context.membership, (Phase::Ask, BTreeSet::<u64>::new()));
     let mut peers: Vec<u32> = membership.nodes().iter().map(|one| one.node).collect();

@@ -37,14 +37,14 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 /// For this long after a read from a replica has failed, that replica is tried only after all
 /// others.
 const FAILURE_PENALTY: Duration = Duration::from_secs(10);
-/// A replica that has answered too slowly becomes the last choice for reads for this long. If it
-/// still lags after that, its heartbeats reveal the lag.
+/// How long a replica that has answered too slowly stays the last choice for reads. If the replica
+/// still lags after this time, its heartbeats report the lag.
 const LATENESS_PENALTY: Duration = Duration::from_secs(2);
 /// How long the cached preference order of the replicas is used before it is computed again.
 const RANKING_LIFETIME: Duration = Duration::from_millis(100);
-/// A read of at most this many keys counts as short. If the replica that serves a short read is
-/// slow, the read may be sent to a second replica at once, because that costs about as much as
-/// checking whether the first replica is alive.
+/// A read of at most this many keys counts as short. When a replica is slow to answer a short read,
+/// the read may go straight to a second replica. Repeating the read costs about as much as first
+/// checking whether the slow replica is alive.
 const SHORT_READ_KEYS: usize = 16;
 
 /// The preference for a replica as the target of a read. Lower is better.
@@ -164,9 +164,9 @@ impl RemoteReplicas {
     }
 }
 
-/// Chooses other replicas for a read that is late or has failed. `shares` are the parts of the rows
-/// that the read needs, `asked` the nodes that were already tried, and `holders` all replicas, best
-/// first.
+/// Chooses other replicas for a read that is late or has failed. `holders` lists all replicas, best
+/// first. `shares` lists the storage shards that the read needs. `asked` lists the nodes that were
+/// already tried.
 fn alternative(holders: &[Holder], shares: &[StorageShard], asked: &[u32]) -> Alternative {
     let others = || holders.iter().filter(|one| !asked.contains(&one.node));
     let single = others().find(|one| shares.iter().all(|share| one.share.includes(*share)));

@@ -31,9 +31,9 @@ use crate::{ChangeError, NodeRecord, NodeState, recovery, wire};
 
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Finds the earlier nodes that had the address of the node `new`, and that `new` therefore
-/// replaces. They cannot still be running at that address, because `new` has been receiving the
-/// journals there.
+/// Finds the earlier nodes that the node `new` replaces because it has taken over their address.
+/// Those nodes cannot still be running at that address, because `new` has been receiving journal
+/// entries there.
 pub(crate) fn predecessors(
     snapshot: &MembershipSnapshot,
     new: &NodeRecord,
@@ -55,8 +55,8 @@ pub(crate) fn predecessors(
 }
 
 /// Decides whether `node` may discard its copy of the journals and rows. It may if the other nodes
-/// can do without that copy. In that case, returns the membership table writes that drain the node.
-/// `voters` holds each journal's set of voters.
+/// have a quorum in every journal and a replica of its rows. In that case, returns the writes to
+/// the membership table that drain the node. `voters` holds each journal's set of voters.
 fn release(
     snapshot: &MembershipSnapshot,
     node: u32,
@@ -80,7 +80,7 @@ fn release(
     if !others.iter().any(|one| one.can_seed(own.role, own.share)) {
         return refused("no other node that is running and not drained has this node's rows");
     }
-    // A joining node stays joining, because the drained state would make it eligible to vote.
+    // A joining node keeps its state. Marking it as drained would make it eligible to vote.
     let state = if own.state == NodeState::Joining { own.state } else { NodeState::Drained };
     Ok(vec![NodeRecord { state, ..own.clone() }.write(), snapshot.settings.write()])
 }

@@ -1,10 +1,11 @@
 //! Detects a node that starts on an old copy of its data directory, such as a restored disk
 //! snapshot.
 //!
-//! Such a node has lost Raft entries that it acknowledged, so its vote could elect a leader without
-//! committed entries. Before it handles any Raft message, it asks its peers what it has
-//! acknowledged and exits if it has less. Peers keep this only in memory: if they have all
-//! restarted, an old copy looks like a node that was down.
+//! Such a node has lost Raft entries that it acknowledged, so its vote could elect a leader that
+//! lacks committed entries. Before a starting node handles any Raft message, it asks its peers
+//! which entries it has acknowledged, and exits if it no longer has them. The peers keep this
+//! information only in memory. If they have all restarted, an old copy looks like a node that was
+//! down.
 //!
 //! Upholds: D1
 

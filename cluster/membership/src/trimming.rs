@@ -62,7 +62,8 @@ impl Trimmer {
         })
     }
 
-    /// The last position that a node has reported as durable since this node started.
+    /// The last position in `journal` that `node` has reported as durable. Reports are kept only in
+    /// memory, so those from before the local node started do not count.
     pub fn durable_position(&self, node: u64, journal: JournalId) -> Position {
         let durable = self.durable.lock();
         durable

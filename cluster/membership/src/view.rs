@@ -113,8 +113,8 @@ pub struct Membership {
     /// decommissioned, whatever the membership table says.
     lost: BTreeSet<u32>,
     settings: RwLock<ClusterSettings>,
-    /// This node's state as its peers report it in heartbeats. Set while a full, stalled or slow
-    /// disk keeps this node from applying the membership change itself.
+    /// This node's state as its peers report it in heartbeats. It is set while this node cannot
+    /// apply a committed change of its own state, because its disk is full, stalled or slow.
     reported_state: RwLock<Option<NodeState>>,
     is_multi_node: AtomicBool,
     version: ActiveVersion,
@@ -224,7 +224,8 @@ impl Membership {
     }
 
     /// This node's lifecycle state. A node that has no row in the membership table counts as a
-    /// member.
+    /// member. If the peers report a drain or undrain that this node has not applied yet, the
+    /// reported state is returned.
     pub fn own_state(&self) -> NodeState {
         match self.get(self.node_id).map_or(NodeState::Member, |record| record.state) {
             stored @ (NodeState::Member | NodeState::Drained) => {

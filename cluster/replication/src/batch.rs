@@ -16,8 +16,8 @@ use crate::error::{Error, Result};
 use crate::store;
 use crate::timeline::Checkpoint;
 
-/// Once a batch has this size, it ends before the next commit timestamp. Commits with equal
-/// timestamps stay in one batch.
+/// Once a batch has reached this size, the next commit with a later timestamp starts a new batch.
+/// Commits with equal timestamps stay in one batch.
 pub const BATCH_BYTES: usize = 1 << 20;
 /// A standby that is behind combines the batches that it receives into one commit, up to this many
 /// bytes.
@@ -82,7 +82,8 @@ pub fn changes_of(commit: &DecidedTransaction) -> impl Iterator<Item = (Bytes, C
         )
 }
 
-/// The transactions between the previous batch's end and this one's. An empty batch is a heartbeat.
+/// The transactions that committed after the end of the previous batch, up to `end`. An empty batch
+/// serves as a heartbeat.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Batch {
     pub changes: Vec<(Bytes, Change)>,
@@ -130,9 +131,9 @@ impl Batcher {
         let commits = (commits.into_iter().filter(|(_, commit)| commit.tau_commit > done))
             .map(|(journal, commit)| Ok((journal, commit, store::state_written_by(commit)?)))
             .collect::<Result<Vec<_>>>()?;
-        // Find the timestamp of the commit that starts the next timeline, if there is one. The
-        // stream ends before every commit with that timestamp, not just before that one commit,
-        // because a stream position covers either all commits of a timestamp or none.
+        // Find the timestamp of the commit that starts the next timeline, if there is one. Other
+        // commits with the same timestamp are not sent either, because a stream position covers
+        // either all commits of a timestamp or none.
         let next_timeline_at = commits.iter().find_map(|(_, commit, state)| {
             (state.as_ref()?.timeline() != self.end.timeline).then_some(commit.tau_commit)
         });
@@ -284,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn replication_stream_stops_just_before_the_timestamp_of_a_primary_change() {
+    fn replication_stream_ends_before_the_next_timeline_begins() {
         let start = StreamPosition { watermark: Timestamp(10), ..StreamPosition::default() };
         let state = State::first_primary(uuid::Uuid::from_u128(1), start.clone());
         let key = [&key(REPLICATION_TABLE)[..], b"state"].concat().into();

@@ -1,4 +1,5 @@
-//! Operator commands and their reports, as the admin route and `--json` carry them.
+//! Operator commands and their reports, in the form that the admin HTTP route and the `--json`
+//! output use.
 
 use std::time::Duration;
 
@@ -87,8 +88,8 @@ pub struct Report {
     pub operation: Operation,
     pub outcome: Outcome,
     pub message: String,
-    /// `epoch` and `primary` describe the state after the command; 0 and `None` if no node
-    /// answered.
+    /// `epoch` and `primary` describe the state after the command. If no node answered, they are 0
+    /// and `None`.
     pub epoch: u64,
     pub primary: Option<String>,
     pub previous_primary: Option<String>,

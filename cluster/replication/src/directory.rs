@@ -1,5 +1,6 @@
-//! The `Directory`: the member clusters and the settings of a global database, which is a primary
-//! with its standbys. The primary changes the directory, and the other clusters keep a copy.
+//! The `Directory`, which holds the member clusters and the settings of a global database. A global
+//! database is a primary cluster together with its standbys. The primary changes the directory, and
+//! the standbys keep a copy.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -23,8 +24,8 @@ pub struct Member {
     /// The cluster's nodes, without the fields that change often: readiness and reader addresses.
     pub nodes: Vec<Node>,
     /// Whether the cluster has streamed commits from the primary since the last failover. The limit
-    /// on replication lag (the RPO limit) considers only such standbys. The primary pauses commits
-    /// when all of them exceed that limit.
+    /// on replication lag (the RPO limit) applies only to standbys with this flag. The primary
+    /// pauses commits when all of those standbys exceed the limit.
     pub has_streamed: bool,
 }
 
@@ -66,9 +67,9 @@ impl Directory {
         self.removed.contains(&cluster)
     }
 
-    /// Whether a cluster should replace its copy of the member list (`self`) with the revision
-    /// `other`. It should if `other` is newer and was made in `timeline`, the timeline that the
-    /// cluster follows.
+    /// Whether a cluster should replace its copy of the member list (`self`) with revision `other`.
+    /// `timeline` is the timeline that the cluster follows. The revision must be newer than the
+    /// copy, and must belong to that timeline.
     pub fn is_outdated_by(&self, other: Revision, timeline: TimelineId) -> bool {
         other.0 == timeline && other > self.revision
     }
@@ -100,10 +101,11 @@ impl Directory {
         }))
     }
 
-    /// Returns the member list and settings (the `Directory`) for a cluster that has just become
-    /// the primary and begins `timeline`. After a failover, `has_streamed` is cleared for all
-    /// members. A member may no longer exist, and its lag must not make the primary pause commits
-    /// under the limit on replication lag (the RPO limit).
+    /// Returns the directory for a cluster that has just become the primary and begins `timeline`.
+    ///
+    /// After a failover, `has_streamed` is cleared for all members, because some of them may no
+    /// longer exist. Otherwise their replication lag would exceed the RPO limit, and the new
+    /// primary would pause commits.
     pub fn for_new_primary(&self, timeline: TimelineId) -> Directory {
         self.changed(timeline, |next| {
             next.members.values_mut().for_each(|member| member.has_streamed &= !timeline.is_forced);

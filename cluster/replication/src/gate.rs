@@ -56,9 +56,9 @@ impl Gate {
         let is_before_seeding = outcomes::created_at(id)
             .is_none_or(|time| time < seeded.source_time.plus_nanos(ID_MARGIN_NANOS));
         Ok(match own {
-            // This cluster's own record of the commit counts only if the commit is later than the
-            // last time the cluster copied all rows from a primary (seeding). An earlier commit may
-            // have been lost in a failover, and its rows overwritten by that copy.
+            // Trust this cluster's own record of the commit only if the commit is later than the
+            // last seeding, in which the cluster copied all rows from a primary. An earlier commit
+            // may have been lost in a failover, and the seeding may have overwritten its rows.
             TransactionStatus::Committed { tau_commit } if tau_commit > seeded.local_time => own,
             _ if outcomes::contains(&*self.storage, seeded.run, &(self.attempt_ids)(id))? => {
                 TransactionStatus::Committed { tau_commit: now }

@@ -36,8 +36,9 @@ fn variable(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().expect("a number"))
 }
 
-/// Visits every reachable state. Returns their number and the highest epoch, or the shortest trace
-/// to a violation.
+/// Visits every reachable state. Returns the number of states and the highest epoch reached; each
+/// switchover or failover raises the epoch. On a violation, returns the shortest trace that leads
+/// to it.
 fn explore(clusters: usize, budget: Budget) -> Result<(usize, u64), String> {
     let mut queue = VecDeque::from([(World::new(clusters, budget), Vec::new())]);
     let (mut seen, mut epoch) = (HashSet::new(), 0);
@@ -178,7 +179,7 @@ fn primary_rolled_back_during_switchover_detects_that_the_new_primary_has_diverg
 }
 
 #[test]
-fn standby_is_not_misled_by_a_cluster_that_repeats_a_failover_after_a_rollback() {
+fn standby_stays_consistent_when_a_rolled_back_cluster_fails_over_again() {
     use Action::{Commit, Copy, FailOver, Fetch, Receive, RollBack, Write};
     let budget = Budget { writes: 1, failovers: 3, replacements: 1, ..Budget::default() };
     let first_start = [(1, Copy), (1, FailOver), (2, Receive(1, 1))];

@@ -1,9 +1,9 @@
-//! Keeps the latest status summary of each other cluster. From the summaries it derives how much of
-//! the journals to keep, whether the standbys lag by more than the configured limit (RPO), and the
-//! topology.
+//! Keeps the latest status summary of each other cluster. The summaries determine which journal
+//! entries to keep, whether the standbys lag by more than the recovery point objective (RPO), and
+//! the topology.
 //!
-//! Times are readings of a monotonic clock. Nothing here is durable, so a cluster without a summary
-//! is assumed to be as far behind as possible.
+//! Times are readings of a monotonic clock. Summaries are kept only in memory, so a cluster without
+//! a summary is assumed to be as far behind as possible.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -80,13 +80,14 @@ impl Peers {
         self.get(cluster).map(|summary| &summary.nodes).or(stored).map_or(&[], Vec::as_slice)
     }
 
-    /// The positions after which other clusters may still need this cluster's journal entries.
-    /// `None` means that they need no entries, and an empty map that they may need all.
+    /// Returns, for each of this cluster's journals, the position after which other clusters may
+    /// still need its entries. `None` means that they need no entries. An empty map means that they
+    /// may need all entries.
     pub fn needed(&self, record: &Record) -> Option<Positions> {
         let state = &record.state;
-        // Keep every journal entry, even if no other cluster needs it, on a primary that has
-        // stopped writes for a switchover and on a fenced former primary. Such a cluster must still
-        // read its own journals at the position where its successor took over.
+        // Two kinds of cluster keep every journal entry, even if no other cluster needs it: a
+        // primary that has stopped writes for a switchover, and a fenced former primary. Such a
+        // cluster must still read its own journals at the position where the new primary took over.
         if matches!(state.role(), ClusterRole::Switching | ClusterRole::Fenced) {
             return Some(Positions::new());
         }

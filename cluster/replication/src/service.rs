@@ -82,12 +82,12 @@ pub struct Config {
     /// The archive given with `--seed-from`, and its key file.
     pub seed_archive: Option<(Location, Option<PathBuf>)>,
     pub reader_addr: Option<String>,
-    /// The folder for exports of lost transactions.
+    /// The folder to which a former primary exports the transactions that were lost in a failover.
     pub export_folder: PathBuf,
 }
 
 /// The timestamp up to which this standby has applied every commit of the primary. While the
-/// primary is idle, it is ahead of the position that the standby has stored durably.
+/// primary is idle, this timestamp is ahead of the position that the standby has stored durably.
 #[derive(Clone, Copy, Debug, serde::Serialize, serde::Deserialize)]
 struct Progress {
     timeline: TimelineId,
@@ -212,8 +212,9 @@ impl Replication {
         runtime::spawn(self.clone().follow());
     }
 
-    /// Installs the function that renders lost transactions as JSON and SQL, which a former primary
-    /// needs in order to export them.
+    /// Installs the function that renders lost transactions as JSON and SQL. These are the commits
+    /// of a former primary that the new primary had not received at failover. The former primary
+    /// exports them.
     pub fn set_describer(&self, describer: Describer) {
         self.describer.get_or_init(|| describer);
     }
@@ -263,7 +264,8 @@ impl Replication {
         self.gauges.set(&self.status());
     }
 
-    /// Whether this cluster is or was a standby, or a primary with standbys.
+    /// Whether this cluster has stored replication state. It has if it is or ever was a standby or
+    /// a primary with standbys.
     pub fn is_global(&self) -> bool {
         self.record.borrow().is_some()
     }
@@ -281,9 +283,9 @@ impl Replication {
         record.map_or(0, |record| record.state.seeded().run)
     }
 
-    /// Resolves when this standby has begun a new full copy of the primary's rows, which
-    /// invalidates all rows that the node has cached. `run` is the number of the copy that the
-    /// caller knows.
+    /// Resolves when this standby has begun a new full copy of the primary's rows. A new copy
+    /// invalidates all rows that the node has cached. `run` is the number of the last copy that the
+    /// caller has seen.
     pub async fn until_reseeded(&self, run: u64) {
         self.until(|record| record.is_some_and(|record| record.state.seeded().run != run)).await;
     }
@@ -325,7 +327,7 @@ impl Replication {
     }
 
     /// Returns the stored replication state as this node should use it. If the data directory was
-    /// copied from another cluster, the other clusters are removed from the state; see [`copies`].
+    /// copied from another cluster, the result omits all clusters except this one; see [`copies`].
     fn own_view(&self, stored: Record) -> Record {
         let cluster = self.cluster_id();
         let is_inherited = stored.state.cluster() != cluster;
@@ -407,8 +409,9 @@ impl Replication {
         has_changed
     }
 
-    /// The positions after which journal entries must be retained, within the disk budget. A
-    /// standby that needs older entries has to copy all rows again when it reconnects.
+    /// For each journal, the position after which this node retains entries for other clusters. The
+    /// disk budget limits how far back this goes. A standby that needs older entries has to copy
+    /// all rows again when it reconnects.
     fn needed_journals(&self, memory: &mut Memory, record: &Record) -> Positions {
         let (older, newer, sampled_at) = &mut memory.recent;
         if self.uptime() >= *sampled_at + RECENT {

@@ -12,25 +12,26 @@ use protocol::journal::Position;
 /// violation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutation {
-    /// In a switchover, a standby becomes the primary without waiting for the commit by which the
-    /// old primary stopped writes.
+    /// In a switchover, a standby becomes the primary without waiting for the marker. The marker is
+    /// the commit with which the old primary stopped writes.
     NoMarker,
-    /// During a switchover, the primary that has stopped writes ignores another cluster's
+    /// During a switchover, the old primary has stopped writes and then ignores another cluster's
     /// announcement of a new primary.
     NoEpochCheck,
     /// A standby mistakes an earlier switchover attempt for the current one. It becomes the primary
     /// when it applies the commit that stopped writes for the earlier attempt.
     AnyMarker,
     /// After a change of primary, a standby compares only timestamps to decide whether it has the
-    /// rows that the new primary started from. It assumes so if neither position has a write above
-    /// the other position's watermark.
+    /// rows that the new primary started from. It compares its own position with the new primary's
+    /// starting position. It assumes equal rows if neither has a write above the other's watermark.
     CrossByTime,
     /// After a change of primary, a standby compares only the timestamps of the last write to
     /// decide whether it has the rows that the new primary started from. The correct code also
     /// compares `write_digest`.
     CrossByLastWrite,
-    /// In a switchover, the old primary accepts any takeover position that names the same
-    /// switchover attempt, without checking that its own journals contain that position.
+    /// In a switchover, the old primary does not check that its own journals contain the position
+    /// at which the standby took over. It accepts any position that belongs to the same switchover
+    /// attempt.
     UncheckedFork,
     /// The primary does not check whether a standby has diverged. It lets the standby continue
     /// streaming from any position that the primary's journals have reached.

@@ -64,8 +64,8 @@ pub struct Announcement {
 pub enum Step {
     /// There is nothing to do, because this cluster is the primary.
     Lead,
-    /// Export the commits after `since`, which this cluster made while it was the primary and lost
-    /// in a failover.
+    /// Export the commits after `since`. This cluster made them while it was the primary, and they
+    /// were lost in a failover.
     Export {
         epoch: u64,
         since: StreamPosition,
@@ -84,9 +84,9 @@ pub enum Step {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ForkCheck {
     OnHistory,
-    /// The old primary's history does not contain the position at which the standby took over. Its
-    /// data directory was rolled back, so its rows may differ from those that the new primary
-    /// started from.
+    /// The old primary's history does not contain the position at which the standby took over. The
+    /// old primary's data directory was rolled back, so its rows may differ from those that the new
+    /// primary started from.
     Diverged,
     /// The old primary's journals are trimmed, so they no longer contain the position at which the
     /// new primary took over. But that position is exactly the commit with which the old primary
@@ -164,7 +164,7 @@ impl State {
         }
     }
 
-    /// The state of a cluster that gets its first standby.
+    /// The initial replication state of a primary, which is created when it gets its first standby.
     pub fn first_primary(cluster: Uuid, start: StreamPosition) -> State {
         let id = TimelineId { epoch: 1, is_forced: false, primary: cluster };
         let history = vec![Timeline { id, fork: None, start }];
@@ -172,7 +172,7 @@ impl State {
     }
 
     /// The replication state of a copied data directory that is made independent of the original
-    /// cluster. The copy becomes a primary without standbys, and starts with the copied rows.
+    /// cluster. The copy becomes a primary that has the copied rows and no standbys.
     pub fn detached(&self, cluster: Uuid, start: StreamPosition) -> State {
         State { seeded: self.seeded, ..State::first_primary(cluster, start) }
     }
@@ -202,10 +202,12 @@ impl State {
         checkpoint.is_some_and(|at| Some(at.position.watermark) == self.diverged_at)
     }
 
-    /// Whether this cluster has lost the timeline (its own period as primary) to which the position
-    /// `at` belongs. That happens if its data directory is rolled back to a time before it became
-    /// the primary. Checking only the journals would miss such a rollback if no earlier commit was
-    /// lost, or if `at` lacks the timestamps of the journals' last commits.
+    /// Whether this cluster has lost a timeline that it wrote as the primary, namely the one that
+    /// contains the position `at`. That happens if its data directory is rolled back to a time
+    /// before it became the primary.
+    ///
+    /// A check of the journals alone can miss such a rollback in two cases: no commit from before
+    /// that timeline was lost, or `at` lacks the timestamps of the journals' last commits.
     pub fn has_lost_timeline_of(&self, at: &Checkpoint) -> bool {
         let is_at_start = at.position.last_commit.is_none() && at.last_write == Timestamp::ZERO;
         let began_elsewhere = |one: &Timeline| {
@@ -438,7 +440,8 @@ impl State {
     }
 
     /// Promotes this cluster to primary with the rows that it has. A primary that has stopped
-    /// writes for a switchover can fail over too, in case the switchover's target is lost.
+    /// writes for a switchover can be promoted this way too. That is needed if the switchover's
+    /// target is lost.
     pub fn fail_over(&self, start: &StreamPosition) -> Option<State> {
         let fork = match self.role {
             Role::Standby => self.checkpoint.clone()?,

@@ -51,8 +51,9 @@ pub struct Record {
 }
 
 impl Record {
-    /// Returns this record with `state` as its state. If that promotes this cluster to primary, the
-    /// list of member clusters also gets a new revision, which belongs to the new primary.
+    /// Returns this record with its state replaced by `state`. If the change promotes this cluster
+    /// to primary, the list of member clusters also gets a new revision on the new primary's
+    /// timeline.
     pub fn with_state(&self, state: State) -> Record {
         let is_promoted = state.is_writable() && state.timeline() != self.state.timeline();
         let directory = match is_promoted {
@@ -71,8 +72,8 @@ impl Record {
         self.directory.is_removed(self.state.cluster())
     }
 
-    /// The ids of all other clusters, the primary and its standbys. The primary is included even if
-    /// this cluster's list of members does not have it yet.
+    /// The ids of all clusters other than this one, whether primary or standby. The primary is
+    /// included even if this cluster's list of members does not have it yet.
     pub fn others(&self) -> impl Iterator<Item = Uuid> {
         let (members, primary) = (self.directory.members(), self.state.timeline().primary);
         let unlisted = Some(primary).filter(|id| !id.is_nil() && !members.contains_key(id));
@@ -114,8 +115,9 @@ pub fn read(storage: &dyn ReadStorage, tau: Timestamp) -> Result<Option<Record>>
     Ok(Some(Record { state, directory: decode(&directory)? }))
 }
 
-/// The writes that change the stored replication record from `before` to `after`, and the schema
-/// change that must be committed with them.
+/// Returns the writes that change the stored replication record from `before` to `after`. If the
+/// cluster becomes read-only or writable, also returns a schema change of the replication table,
+/// which must be committed with the writes.
 pub fn writes_between(before: Option<&Record>, after: &Record) -> (Vec<Write>, Vec<SchemaUse>) {
     let write = |key, value| Write { key, value, class: None };
     let mut writes = vec![Write {
@@ -174,21 +176,21 @@ impl Store {
         Ok(reached.map_err(|_| Error::unavailable("could not obtain a snapshot: no quorum"))??)
     }
 
-    /// Waits until local storage has applied every acknowledged commit, and returns its stream
-    /// position.
+    /// Waits until local storage has applied every acknowledged commit. Returns the position that
+    /// storage has then reached in the commit stream.
     pub async fn present(&self) -> Result<StreamPosition> {
         self.reach(self.clock.now().latest).await?;
         Ok(self.source.position())
     }
 
-    /// The commit timestamp of the last change to the replication state, as far as local storage
-    /// has applied commits.
+    /// The commit timestamp of the latest change to the replication state that local storage has
+    /// applied.
     pub fn state_written_at(&self) -> Result<Option<Timestamp>> {
         Ok(self.source.storage.written_at(&key(STATE))?)
     }
 
-    /// Whether `position` lacks its `heads`, the timestamps of each journal's last commit. Always
-    /// false if the cluster version does not support storing them.
+    /// Whether `position.heads` still has to be filled in. That field holds the timestamp of each
+    /// journal's last commit. Always false if the cluster version does not support the field.
     pub fn lacks_heads(&self, position: &StreamPosition) -> bool {
         position.heads.is_empty() && self.version.allows(ClusterVersion::V3)
     }
@@ -204,10 +206,10 @@ impl Store {
             .await
     }
 
-    /// Commits new replication state (a `Record`) together with `changes`. `decide` computes the
-    /// new record from the current one and the current position of this cluster's commit stream.
-    /// After a conflict or an unknown outcome, `decide` is called again, and may then be passed the
-    /// record that it returned before.
+    /// Commits a new replication `Record` together with `changes`. `decide` computes the new record
+    /// from the current record and from the position of this cluster's commit stream. After a
+    /// conflict or an unknown outcome, `decide` is called again. If the earlier attempt did commit,
+    /// `decide` then receives its own earlier result as the current record.
     pub async fn update(
         &self,
         changes: &Changes,
@@ -216,8 +218,8 @@ impl Store {
         self.update_with(|_| Ok(changes), decide).await
     }
 
-    /// Commits new replication state like [`Store::update`], but computes the accompanying changes
-    /// from the rows at the transaction's snapshot.
+    /// Like [`Store::update`], but calls `changes_at` with the transaction's snapshot timestamp to
+    /// compute the changes that are committed with the record.
     pub async fn update_with<C: Borrow<Changes>>(
         &self,
         changes_at: impl Fn(Timestamp) -> Result<C>,
@@ -229,8 +231,9 @@ impl Store {
             let before = read(&*self.source.storage, position.watermark)?;
             let tau = position.watermark;
             let mut after = decide(before.as_ref(), &position)?;
-            // Add the timestamp of each journal's last commit to `position` only if a new primary
-            // starts at that position. Finding these timestamps requires reading the journals.
+            // If a new primary starts at `position`, add the timestamp of each journal's last
+            // commit to the position and decide again. Other updates skip this, because it reads
+            // the journals.
             let timeline = after.as_ref().and_then(|after| after.state.history().last());
             if timeline.is_some_and(|timeline| timeline.start == position) {
                 let start = self.with_heads(position).await?;

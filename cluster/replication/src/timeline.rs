@@ -43,27 +43,26 @@ pub struct Attempt {
     pub number: u64,
 }
 
-/// A standby's position in the replicated history: a timeline (one primary's history) and a
-/// position in it. It identifies a state of the database.
+/// A standby's position in the replicated history: a timeline and a position in it. A checkpoint
+/// identifies a state of the database.
 ///
-/// A `Checkpoint` must be the last field of any postcard message that contains it, because its own
-/// last field may be absent.
+/// A `Checkpoint` must be the last field of any postcard message that contains it, because
+/// `write_digest` may be absent from the end of its encoding.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Checkpoint {
     pub timeline: TimelineId,
     pub position: StreamPosition,
-    /// The timestamp of the last event that matters to a standby. That event is a write of
-    /// replicated rows, the commit that stopped writes for a switchover, or the snapshot from which
-    /// the standby copied its rows. The timestamp is zero when a new primary has just taken over.
-    /// No replicated row was written between this timestamp and `position`.
+    /// The timestamp of the latest of these events: a write of replicated rows, the commit that
+    /// stopped writes for a switchover, or the snapshot from which the standby copied its rows. It
+    /// is zero when a new primary has just taken over. No replicated row was written between this
+    /// timestamp and `position`.
     pub last_write: Timestamp,
     /// If the primary stopped writes at this position for a switchover, this identifies the
     /// switchover attempt.
     pub marker: Option<Attempt>,
-    /// A hash of the last commit timestamp of every journal. It tells apart two histories that have
-    /// the same `last_write`. The hash is computed as of `last_write`; if the current primary has
-    /// not written yet, it is computed as of that primary's takeover. `None` before cluster version
-    /// 3.
+    /// A hash of the last commit timestamps of all journals. It distinguishes two histories that
+    /// have the same `last_write`. The hash is computed as of `last_write`, or as of the primary's
+    /// takeover if that primary has not written yet. It is `None` before cluster version 3.
     #[serde(
         default,
         skip_serializing_if = "Option::is_none",
@@ -102,12 +101,11 @@ impl Checkpoint {
     }
 
     /// Whether a standby at this position is known to have the same rows as a standby at `other`.
-    /// Both positions must be in the same primary's history (the same timeline).
+    /// Both positions must be on the same timeline.
     ///
-    /// Equal timestamps of the last write are not enough, so the hashes of the journals' last
-    /// commit timestamps are compared too. If the primary's data directory was rolled back, the
-    /// primary may have lost an earlier write in another journal, or may have started its timeline
-    /// a second time.
+    /// Equal `last_write` timestamps are not enough. If the primary's data directory was rolled
+    /// back, the primary may have lost an earlier write in another journal, or may have started its
+    /// timeline a second time. So `write_digest` must match too, if both checkpoints have one.
     pub fn has_rows_of(&self, other: &Checkpoint) -> bool {
         let digests = self.write_digest.zip(other.write_digest);
         self.last_write == other.last_write && digests.is_none_or(|(own, other)| own == other)

@@ -1,5 +1,5 @@
-//! The messages between clusters. Requests are JSON, so that fields can be added; streams carry
-//! postcard.
+//! The messages between clusters. Requests are encoded as JSON, so that fields can be added. The
+//! messages of a stream are encoded with the `postcard` crate.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ use crate::timeline::Checkpoint;
 /// Messages are split into pieces of at most this size. Each piece is preceded by a byte that says
 /// whether it is the last piece.
 const PIECE_BYTES: usize = 256 << 10;
-/// The maximum size of a message between clusters: twice the largest journal entry.
+/// The maximum size of a message between clusters. It is twice the maximum size of a journal entry.
 const MAX_MESSAGE_BYTES: usize = 512 << 20;
 const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -103,7 +103,7 @@ pub enum Subscription {
     Rows { header: Header },
 }
 
-/// Keys from `start` to before `end`.
+/// A key range that includes `start` and excludes `end`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Range {
     pub start: Bytes,
@@ -125,8 +125,8 @@ pub enum Message {
     /// The primary's rows in a key range match the hash that the standby sent for that range, so
     /// they need not be copied.
     Same,
-    /// All rows that the primary has in `range`. `range` lies within a key range for which the
-    /// standby has sent a hash of its own rows.
+    /// All rows that the primary has in `range`. This answers a `Digest`, and `range` lies within
+    /// the range of that digest.
     Rows {
         range: Range,
         rows: Vec<(Bytes, Bytes)>,

@@ -12,9 +12,10 @@ use crate::negotiation::PendingConnection;
 const BUFFER_BYTES: usize = 64 << 10;
 
 impl Gateway {
-    /// Opens an in-memory connection that starts with the startup message. Access rules and limits
-    /// apply as if `client` had connected to `listener` with TLS and no certificate. Unless the
-    /// gateway is insecure, the role's password is always required, even by a `trust` rule.
+    /// Opens an in-memory connection. The caller's first message must be the startup message.
+    /// Access rules and limits apply as if `client` had connected to `listener` with TLS and no
+    /// certificate. Unless the gateway is insecure, the role's password is required even if a
+    /// `trust` rule matches.
     pub fn connect_in_process(
         &self,
         client: SocketAddr,

@@ -1,4 +1,5 @@
-//! Session handover between query processors, processor panics and drains. Checks: S2.
+//! Tests session handover between query processors, a panic in a query processor, and draining the
+//! gateway. Checks: S2.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;

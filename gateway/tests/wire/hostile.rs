@@ -165,7 +165,8 @@ async fn cancel_requires_key_of_live_session() {
             raw.send(&cancel(bad)).await;
             assert!(raw.rest().await.is_empty(), "no oracle");
         }
-        // The wrong keys cancelled nothing, so the next response belongs to the query.
+        // The cancel requests with wrong keys had no effect, so the next response belongs to the
+        // query.
         assert!(session.query("x").await.contains("ann"));
         let mut raw = RawClient::plain(&server).await;
         raw.send(&cancel(&key)).await;

@@ -201,8 +201,8 @@ pub fn identity() -> (TlsIdentity, CertificateDer<'static>) {
     (TlsIdentity { server: Arc::new(server), certificate_pem }, certificate)
 }
 
-/// Starts a gateway that requires TLS and accepts four settings in the startup message. `change`
-/// may adjust its configuration.
+/// Starts a gateway that requires TLS. It recognizes only four settings in the startup message.
+/// `change` may adjust its configuration.
 pub fn serve(change: impl FnOnce(&mut GatewayConfig)) -> Server {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = listener.local_addr().expect("bound");

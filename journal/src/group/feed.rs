@@ -1,11 +1,12 @@
-//! Delivers one journal's committed entries to the sink, with back-pressure.
+//! Delivers one journal's committed entries to the sink (the node's crossbar), with back-pressure.
 //!
-//! Normally the state machine passes entries straight through. When the sink applies back-pressure,
-//! the feed records only a range of log indexes, the backlog, and a task reads it from the WAL as
-//! the sink drains. So replay, catch-up and join need bounded memory however long the log is.
+//! Normally the Raft state machine passes entries straight through. When the sink applies
+//! back-pressure, the feed records only a range of log indexes, the backlog. A task reads those
+//! entries from the WAL as the sink drains. So replay, catch-up and join need bounded memory
+//! however long the log is.
 //!
-//! The state machine itself must not wait: the sink drains only when every journal has a leader
-//! that can append.
+//! The Raft state machine must not wait for the sink. The sink drains only when every journal has a
+//! leader that can append, and an append needs the state machine to complete.
 
 use std::io;
 use std::sync::Arc;
@@ -59,8 +60,9 @@ impl Feed {
         Arc::new(Feed { journal, log, sink, state: Mutex::new(State { delivered, backlog: None }) })
     }
 
-    /// Delivers the next committed entries to the crossbar. Under back-pressure it only notes their
-    /// index range (the backlog), to read them from the WAL later.
+    /// Delivers the next committed entries to `sink`, which is the crossbar. Under back-pressure,
+    /// it only adds their log indexes to the backlog. A task later reads those entries from the
+    /// WAL.
     pub fn push(self: &Arc<Feed>, mut entries: Vec<Committed>) {
         let mut state = self.state.lock();
         entries.retain(|one| one.position > state.delivered);

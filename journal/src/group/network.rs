@@ -46,7 +46,7 @@ pub enum GroupRequest {
     Append(AppendEntriesRequest<JournalTypes>),
     Vote(VoteRequest<JournalTypes>),
     PreVote(VoteRequest<JournalTypes>),
-    /// A complete snapshot, which is only a few hundred bytes.
+    /// A complete Raft snapshot. It is sent in one message, because it is only a few hundred bytes.
     Snapshot {
         vote: Vote,
         meta: SnapshotMeta,
@@ -74,8 +74,8 @@ pub struct TransportError {
 
 /// Carries Raft RPCs between nodes.
 pub trait Transport: Send + Sync {
-    /// Sends a request to a journal's group on node `target` and waits for the response. The future
-    /// may be dropped.
+    /// Sends a request to a journal's group on node `target` and waits for the response. The caller
+    /// may drop the future before it completes.
     fn send(
         &self,
         target: u64,
@@ -96,7 +96,8 @@ pub trait Transport: Send + Sync {
         None
     }
 
-    /// Whether connecting to the node fails. This is a hint that only speeds up elections.
+    /// Whether attempts to connect to `node` are failing. The answer is only a hint, which is used
+    /// to speed up elections.
     fn is_down(&self, node: u64) -> bool {
         let _ = node;
         false
@@ -190,8 +191,8 @@ impl Receiver {
     }
 }
 
-/// Attaches `reservation`, the WAL space reserved for all of `request`, to the first Raft entry in
-/// `request` that carries a journal entry.
+/// Attaches `reservation` to the first Raft entry in `request` that carries a journal entry. The
+/// reservation covers the WAL space for all entries of the request.
 fn attach_reservation(
     request: &mut AppendEntriesRequest<JournalTypes>,
     reservation: Arc<Reservation>,

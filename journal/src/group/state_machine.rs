@@ -82,7 +82,8 @@ pub(crate) struct StateMachineShared {
     trim_points: Mutex<TrimPoints>,
     /// The last entry covered by the durable snapshot. Locked while a snapshot is written.
     saved: tokio::sync::Mutex<Option<LogId>>,
-    /// The journal's state at the start of the latest Raft term whose first entry has been applied.
+    /// The journal's state at the start of the latest Raft term. It is published once the term's
+    /// first entry has been applied.
     pub leadership: watch::Sender<Option<Leadership>>,
 }
 
@@ -90,8 +91,8 @@ pub(crate) struct StateMachineShared {
 struct TrimPoints {
     /// The states from which a snapshot may be built, in ascending order.
     states: VecDeque<MachineState>,
-    /// The number of journal entries after which another trim point is added. A new WAL segment
-    /// adds one sooner.
+    /// The number of journal entries between trim points. The first entry in a new WAL segment also
+    /// gets a trim point.
     stride: u64,
     /// The newest WAL segment in which a trim point (a saved state up to which the log can be
     /// trimmed) has been recorded.
@@ -121,9 +122,9 @@ impl StateMachineShared {
         Ok(())
     }
 
-    /// Allows the log to be trimmed up to `position`. The log can be trimmed only at certain saved
-    /// states (trim points). Returns the Raft log index of the newest one that is now allowed, if
-    /// there is one.
+    /// Allows the log to be trimmed up to `position`. The log can be trimmed only at a saved state,
+    /// called a trim point. Returns the Raft log index of the newest trim point up to which the log
+    /// may now be trimmed, if there is one.
     pub fn trim(&self, position: Position) -> Option<u64> {
         let trim_points = &mut *self.trim_points.lock();
         trim_points.requested = trim_points.requested.max(position);
@@ -217,8 +218,8 @@ impl TrimPoints {
 pub(crate) struct StateMachine {
     log: GroupLog,
     feed: Arc<Feed>,
-    /// The start of a new Raft term whose first entry has been applied. It is kept here until it is
-    /// published in `shared.leadership`.
+    /// The journal's state at the start of a new Raft term. It is set when the term's first entry
+    /// is applied, and kept here until it is published in `shared.leadership`.
     term_start: Option<Leadership>,
     state: MachineState,
     pub shared: Arc<StateMachineShared>,
@@ -348,9 +349,9 @@ impl RaftStateMachine<JournalTypes> for StateMachine {
                 }
             }
             self.feed.push(deliveries);
-            // Publish a new term only after the call of `feed.push` above. Publishing the term
-            // makes `lead` return. Its caller assumes that all entries of earlier terms are already
-            // queued for delivery.
+            // Publish a new term only after `feed.push` above. `lead` returns once the term is
+            // published, and the caller of `lead` assumes that all entries of earlier terms are
+            // already queued for delivery.
             if let Some(term_start) = self.term_start.take() {
                 self.shared.leadership.send_replace(Some(term_start));
             }

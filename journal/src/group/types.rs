@@ -47,7 +47,8 @@ impl openraft::RaftTypeConfig for JournalTypes {
     type ErrorSource = openraft::impls::BoxedErrorSource;
 }
 
-/// The leader id inside a log id, which is only the term.
+/// The leader id that openraft stores in a log id. In this configuration it consists only of the
+/// term.
 pub(crate) type CommittedLeader = <leader_id_std::LeaderId<u64, u64> as RaftLeaderId>::Committed;
 pub(crate) type LogId = openraft::type_config::alias::LogIdOf<JournalTypes>;
 pub(crate) type Vote = openraft::type_config::alias::VoteOf<JournalTypes>;
@@ -111,7 +112,8 @@ impl<'de> Deserialize<'de> for Proposal {
     }
 }
 
-/// Receives the result of a proposal. openraft drops it without a call when the group stops.
+/// Receives the result of a proposal. If the Raft group stops, openraft drops the callback without
+/// calling it.
 pub struct Callback<T>(pub Box<dyn FnOnce(T) + Send>);
 
 impl<T: Send + 'static> Responder<JournalTypes, T> for Callback<T> {

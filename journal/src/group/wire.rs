@@ -129,8 +129,8 @@ impl Transport for WireTransport {
     fn notify_synced(&self, target: u64, journal: JournalId, synced: Synced) {
         let route = Route { node: target, class: Class::Control, service: ServiceId::Journal };
         if let Ok(body) = postcard::to_extend(&synced, header(journal).to_vec()) {
-            // Losing this message is harmless, because the leader's next append carries the commit
-            // index.
+            // Losing this notice that the leader has synced its log is harmless. The follower also
+            // learns what is committed from the commit index in the leader's next append.
             let _ = self.wire.notify(route, body.into());
         }
     }
@@ -250,8 +250,8 @@ async fn serve_appends(
     let raft = raft.ok_or_else(|| format!("no journal {journal} on this node"))?;
     let WireStream { mut sender, receiver: messages } = stream;
     let early_commit = receiver.early_commit.clone();
-    // An append that cannot be decoded, or gets no WAL space, ends the stream. The leader opens a
-    // new one.
+    // End the stream if an append cannot be decoded, or if no WAL space can be reserved for it. The
+    // leader then opens a new stream.
     let appends = futures::stream::unfold((messages, receiver), |(mut messages, receiver)| async {
         let message = messages.next().await.ok()??;
         let mut append = postcard::from_bytes(&message).ok()?;

@@ -1,9 +1,9 @@
-//! Crash tests: random requests on several groups, with a power loss at a random file operation.
+//! Crash tests that send random requests for several Raft groups to the WAL, and lose power at a
+//! random file operation.
 //!
 //! The model is the list of all records in request order. Recovery must find exactly a prefix of
-//! that list, which includes the last acknowledged record. So the entries, truncations, purge
-//! positions, votes and snapshots of all groups must together equal the state after a single
-//! prefix.
+//! that list, and the prefix must include the last acknowledged record. The same prefix must
+//! explain the entries, truncations, purge positions, votes and snapshots of all groups.
 //!
 //! The seed determines the requests, the operation at which power fails and which unsynced writes
 //! survive. Batching also depends on the timing of the writer's thread, so a seed does not always

@@ -103,7 +103,8 @@ impl RecordHeader {
         bytes
     }
 
-    /// `None` unless the bytes begin with a valid header.
+    /// Decodes a record header of the segment with number `sequence`. Returns `None` unless `bytes`
+    /// begins with a valid header.
     pub fn decode(sequence: u64, bytes: &[u8]) -> Option<RecordHeader> {
         let bytes: &[u8; RECORD_HEADER_BYTES] = bytes.first_chunk()?;
         let payload_bytes = read_u32(bytes, 4);
@@ -215,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn segment_header_distinguishes_newer_foreign_and_damaged() {
+    fn segment_header_decoding_reports_why_a_header_is_invalid() {
         let header = SegmentHeader { identity: 1, sequence: 2, previous_end: 3 };
         let bytes = header.encode();
         assert_eq!(SegmentHeader::decode(&bytes), Ok(header));

@@ -48,8 +48,7 @@ pub(crate) fn run_pending(shared: &Shared) {
     }
 }
 
-/// Runs one task of the background thread that prepares and removes segments. Returns false if that
-/// thread must exit.
+/// Runs one housekeeping task. Returns false if the housekeeper thread must exit.
 fn perform(shared: &Shared, task: Task) -> bool {
     match task {
         Task::End => return false,
@@ -119,8 +118,8 @@ fn finish(shared: &Shared, result: io::Result<Spare>) {
     shared.rotation.notify_all();
 }
 
-/// Removes an obsolete WAL segment. If no spare segment file is ready for future writes and this
-/// one has the normal size, it becomes the spare instead, since its blocks are already allocated.
+/// Removes an obsolete WAL segment. If there is no spare segment and this segment has the normal
+/// size, it is kept as the spare instead, because its disk blocks are already allocated.
 fn remove(shared: &Shared, sequence: u64, segment: LiveSegment) {
     reached(Mark::LogSegmentRemoved);
     let directory = &shared.config.directory;
@@ -150,8 +149,8 @@ fn remove(shared: &Shared, sequence: u64, segment: LiveSegment) {
         Ok(None) => shared.space_changed.notify_waiters(),
         Err(error) => {
             let error: io::Error = error;
-            // Segments must be removed in order, so after this failure forget the other obsolete
-            // segments too. They are found to be obsolete again after a restart.
+            // Segments must be removed in order, so do not try to remove the later ones after this
+            // failure. They are found to be obsolete again after a restart.
             tracing::warn!(%error, sequence, "could not remove an obsolete WAL segment");
             shared.state.lock().obsolete.clear();
         }

@@ -7,9 +7,9 @@
 //! - If a record of a later batch follows the invalid one (see [`super::format`]), the damaged
 //!   bytes had been durable. Recovery then fails instead of dropping acknowledged entries.
 //!
-//! Reads come from the page cache, which keeps a batch whose fsync failed although no later fsync
-//! will store it. The WAL stops at such a failure, so only the last batch can be affected. Recovery
-//! returns that batch for the caller to write again.
+//! Recovery reads through the page cache. After a failed fsync, the cache may still hold a batch
+//! that no later fsync will write to disk. The WAL stops at such a failure, so only the last batch
+//! can be affected. Recovery returns that batch for the caller to write again.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
@@ -54,7 +54,8 @@ pub(crate) struct Recovered {
     pub groups: BTreeMap<u32, RecoveredGroup>,
     /// Whether the last segment has a partly written record after its valid ones.
     pub torn: bool,
-    /// The valid records of the last segment's last batch. They end where that segment does.
+    /// The valid records of the last write batch in the last segment. They end at that segment's
+    /// `end` offset.
     pub last_batch: Vec<u8>,
 }
 

@@ -1,4 +1,5 @@
-//! Maps entries to segments, to decide how far the journals must be trimmed.
+//! Maps log entries to WAL segments. This shows how far each journal must be trimmed before a
+//! segment can be removed.
 
 use super::Log;
 
@@ -10,8 +11,8 @@ impl Log {
         (segment != 0).then_some(segment)
     }
 
-    /// The oldest segment to keep in order to retain `bytes` of WAL; `None` if that leaves nothing
-    /// to remove.
+    /// The oldest segment that must be kept in order to retain `bytes` of WAL. Returns `None` if
+    /// all segments must be kept.
     pub(crate) fn oldest_segment_within(&self, bytes: u64) -> Option<u64> {
         let newest_first: Vec<_> = {
             let state = self.shared.state.lock();

@@ -1,10 +1,12 @@
 //! Reserves WAL space for an entry before it is proposed to Raft.
 //!
 //! A log write that fails stops the Raft group, so a full disk must be detected earlier. A
-//! reservation is granted if all reservations together fit in the rest of the current segment or in
-//! the spare, with a margin for votes, purge positions and snapshots. Otherwise the housekeeper
-//! prepares a segment. If that fails, the caller gets [`ReserveError::Full`] and nothing is
-//! appended. The next caller retries, so the WAL resumes as soon as space is freed.
+//! reservation is granted if all reservations together fit in the rest of the current segment, or
+//! in the preallocated spare segment. They must leave a margin for votes, purge positions and
+//! snapshots. If only other reservations are in the way, the caller waits for their entries to be
+//! written. Otherwise the WAL's background housekeeper allocates a segment. If that fails, the
+//! caller gets [`ReserveError::Full`] and nothing is appended. The next caller retries the
+//! allocation, so the WAL resumes as soon as space is freed.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -147,7 +147,8 @@ pub(crate) struct State {
     pub groups: BTreeMap<u32, Group>,
     pub segments: BTreeMap<u64, LiveSegment>,
     pub queue: VecDeque<Request>,
-    /// The commit indexes that changed since the last batch. They are written with the next one.
+    /// The commit indexes that have changed since the last batch, by group. The writer includes
+    /// them in its next batch.
     pub committed: HashMap<u32, EntryId>,
     pub space: Space,
     /// Segments that no Raft group needs any more, oldest first. A background thread removes them.

@@ -269,7 +269,8 @@ fn recovery_reports_file_and_offset_of_corruption() {
         }
         files.flip_bit(&segments[position], offset, 3);
     }
-    // Damage in the last segment is corruption too, if a later batch follows it.
+    // Damage in the last segment is also reported as corruption, if a later write batch follows the
+    // damaged bytes.
     let last = segments.last().expect("at least one exists");
     files.flip_bit(last, 4200, 1);
     assert!(matches!(open(&files), Err(OpenError::Corrupt { .. })));
@@ -300,7 +301,7 @@ fn recovery_rejects_newer_and_foreign_segments() {
 }
 
 #[test]
-fn wal_open_fails_on_read_only_disk_without_changes() {
+fn wal_open_on_read_only_disk_fails_and_loses_no_entries() {
     let files = SimulatedFiles::new();
     let log = open(&files).expect("opens");
     append(&log, 1, vec![entry(1, 1, 0, 20)]).expect("appended");

@@ -35,7 +35,7 @@ use super::state::{
 use super::writer_metrics::WriterMetrics;
 use crate::error::LogFailure;
 
-/// A batch is closed when it has this many bytes.
+/// The writer adds no more records to a batch once it has this many bytes.
 const BATCH_BYTES_MAX: u64 = 8 << 20;
 /// Payloads up to this size are copied into the write buffer after their record header. Larger ones
 /// are written from their own buffers, without a copy.
@@ -403,8 +403,8 @@ impl Writer {
     }
 
     /// Switches to the next segment, and starts it with a copy of every group's metadata (a
-    /// checkpoint). Blocks on a full disk. Entries have reserved their space in advance, so only
-    /// metadata records can be blocked here.
+    /// checkpoint). Blocks while the disk is full. Only the write of a metadata record can block
+    /// here, because space for log entries is reserved in advance.
     fn rotate(&mut self, record_bytes: u64) -> Result<(), LogFailure> {
         let checkpoint = self.checkpoint_records();
         let checkpoint_bytes: u64 =
@@ -507,7 +507,8 @@ impl Writer {
                 self.shared.rotation.wait(&mut state);
             }
             // If the segment could not be allocated because the disk is full, keep waiting, unless
-            // the WAL is closing or the writer runs as a task. Any other error is permanent.
+            // the WAL is closing or the writer runs as a tokio task, as it does in simulations. Any
+            // other error is permanent.
             if state.space.attempts > attempts
                 && let Some(error) = &state.space.last_error
                 && (state.closing

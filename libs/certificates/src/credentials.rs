@@ -1,4 +1,5 @@
-//! Reloads and renews a running node's certificate, CAs and revocation lists.
+//! Renews a running node's certificate. Reloads the certificate, the CAs and the revocation lists
+//! when their files change.
 
 use std::convert::Infallible;
 use std::os::unix::fs::MetadataExt;
@@ -154,8 +155,8 @@ impl Credentials {
     }
 
     /// Loads the certificate files. If an operator has installed a new certificate (`is_changed`),
-    /// open connections are replaced, so that the old certificate can be revoked. After an
-    /// automatic renewal, open connections are kept.
+    /// the node replaces its open connections, so that the old certificate can be revoked. After an
+    /// automatic renewal, the node keeps them open.
     fn load_certificates(&self, is_changed: bool) -> Result<(), Exit> {
         let (chain, presented) = (Chain::read(&self.folder)?, CertifiedKeyPem::read(&self.folder)?);
         if let Some(reason) =

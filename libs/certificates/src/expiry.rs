@@ -12,7 +12,7 @@ use rustls::server::ParsedCertificate;
 use crate::files::{self, CertificateInfo};
 use crate::issue::{DAY, Kind, now};
 
-/// The node's status shows a warning from this long before a certificate expires.
+/// The node's status shows a warning if a certificate expires within this period.
 const WARNING_PERIOD: Duration = DAY.saturating_mul(30);
 
 #[derive(Clone)]

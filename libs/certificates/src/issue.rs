@@ -16,10 +16,11 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivatePkcs1KeyDer};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-/// The validity of a new CA.
+/// How long a new CA is valid, in days.
 pub const AUTHORITY_DAYS: u32 = 3650;
 pub const DAY: Duration = Duration::from_secs(86_400);
-/// Validity starts this long ago, because other machines' clocks may be behind.
+/// A new certificate is valid from this long before it is issued, because other machines' clocks
+/// may be behind.
 const BACKDATED: Duration = Duration::from_secs(3_600);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,7 +94,8 @@ fn set_validity(params: &mut CertificateParams, lifetime: Duration) {
     params.not_after = epoch + now() + lifetime;
 }
 
-/// Reads a PKCS #8 key, or an RSA key in PKCS #1 format, which Helm and cert-manager write.
+/// Reads a key in PKCS #8 format, or an RSA key in PKCS #1 format. Helm and cert-manager write the
+/// latter.
 fn parse_key(pem: &str) -> Result<KeyPair, rcgen::Error> {
     /// The start of a PrivateKeyInfo (RFC 5208): version 0, algorithm rsaEncryption.
     const RSA: &[u8] = b"\x02\x01\x00\x30\x0d\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x01\x01\x05\x00";
@@ -210,9 +212,9 @@ impl Authority {
         self.issue_numbered(folder, request, None, write_private)
     }
 
-    /// Issues a certificate like [`Authority::issue`], but with an explicit serial number instead
-    /// of one derived from the key. `write` is called to replace the certificate file and the key
-    /// file.
+    /// Issues a certificate like [`Authority::issue`]. If `serial` is given, it is used instead of
+    /// a serial number derived from the key. `write` is called once to replace the key file, and
+    /// then once to replace the certificate file.
     pub fn issue_numbered(
         &self,
         folder: &Path,

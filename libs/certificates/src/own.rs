@@ -21,7 +21,8 @@ const OWN_DAYS: u32 = 36_500;
 pub const OWN_SUBJECT: &str = "quorate node";
 
 /// Generates a CA and a node certificate for `host`, unless the folder already has a certificate.
-/// An existing certificate that the node generated itself is reissued if it does not name `host`.
+/// If the existing certificate is one that the node generated, and it does not name `host`, it is
+/// reissued.
 pub fn ensure(folder: &Path, host: &str, node: u64) -> Result<(), Exit> {
     let request = |mut names: Vec<String>| {
         let host = host.trim_matches(['[', ']']);
@@ -86,9 +87,9 @@ impl CertifiedKeyPem {
     }
 }
 
-/// The SQL listener's configuration: TLS 1.2 and 1.3, with ALPN `postgresql` for direct
-/// negotiation. With `clients`, a client may present a certificate that those CAs have signed and
-/// that is not revoked.
+/// Builds the TLS configuration of the SQL listener. It offers TLS 1.2 and 1.3, and the ALPN
+/// protocol `postgresql` for direct TLS negotiation. If `clients` is set, a client may present a
+/// certificate. One of those CAs must have signed it, and it must not be revoked.
 pub fn server_config(
     presented: &CertifiedKeyPem,
     clients: Option<(Arc<RootCertStore>, Revoked)>,

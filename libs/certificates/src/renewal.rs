@@ -22,8 +22,9 @@ use crate::own::OWN_SUBJECT;
 use crate::revocation::{Revoked, next_serial};
 
 pub const DEFAULT_LIFETIME: Duration = DAY.saturating_mul(365);
-/// The name of a file in the CA's directory. The file holds the time of the last `quorate cert
-/// rotate`. When a node has acted on the file, it keeps a copy of it.
+/// The name of the file in the CA's directory that holds the time of the last `quorate cert
+/// rotate`. After a node has issued its new certificate, it copies the file into its own folder to
+/// mark the request as done.
 pub const ROTATION_FILE: &str = "ca.rotated";
 
 /// Asks all nodes that use this CA directory to issue themselves new certificates.
@@ -44,7 +45,7 @@ fn replace(path: &Path, bytes: &[u8]) -> Result<(), Exit> {
     write_private(path, bytes).or_else(|exit| overwrite().map_err(|_| exit))
 }
 
-/// Issues the certificate in `folder` from the CA in `ca_directory`.
+/// Issues and renews the node's certificate in `folder`, using the CA in `ca_directory`.
 #[derive(Clone)]
 pub struct Renewal {
     pub ca_directory: PathBuf,
@@ -57,8 +58,8 @@ impl Renewal {
         own.seconds_left() <= (self.lifetime / 2).as_secs().cast_signed()
     }
 
-    /// Issues a new node certificate at startup. The existing certificate is kept only during a CA
-    /// rotation, if it is still valid and was signed by the previous CA.
+    /// Issues a new node certificate at startup. The exception is a CA rotation: the node then
+    /// keeps its existing certificate if that is still valid and was signed by the previous CA.
     pub fn issue_at_start(&self, names: &[String]) -> Result<(), Exit> {
         let revoked = Revoked::read([self.ca_directory.as_path()])?;
         let sorted = |names: &[String]| names.iter().cloned().collect::<BTreeSet<_>>();

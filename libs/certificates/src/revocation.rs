@@ -32,9 +32,10 @@ fn id_of(certificate: &X509Certificate<'_>) -> CertificateId {
     (certificate.issuer().as_raw().to_vec(), certificate.serial.to_bytes_be())
 }
 
-/// The serial numbers of a self-issued certificate and its renewals form a *series*: they all begin
-/// with this prefix, followed by the same random bytes. A series is revoked as a whole, because
-/// open connections may still use its earlier certificates.
+/// The prefix that marks a serial number as part of a *series*. A certificate that a node issues
+/// for itself forms a series with its renewals: their serial numbers all begin with this prefix,
+/// followed by the same random bytes. A series is revoked as a whole, because open connections may
+/// still use its earlier certificates.
 const SERIES_MARK: &[u8] = b"QREN";
 const SERIES_BYTES: usize = 12;
 const SERIAL_BYTES: usize = 20;
@@ -116,8 +117,8 @@ fn id_in(file: &Path, kind: Kind) -> Result<CertificateId, Exit> {
     }
 }
 
-/// Adds a certificate to the list of the CA in `directory`, and to the copy in each node's folder
-/// there.
+/// Revokes a certificate: adds it to the revocation list of the CA in `directory`, and copies the
+/// new list into each node's folder under `directory`.
 pub fn revoke(directory: &Path, certificate: &Path, wanted: Kind) -> Result<(), Exit> {
     let (authority, issued) = (Authority::read(directory)?, files::all(directory)?);
     let id = id_in(certificate, wanted)?;
@@ -172,7 +173,7 @@ impl Revoked {
                 .map_or(true, |(_, parsed)| self.0.contains(&scope(id_of(&parsed))))
     }
 
-    /// A verifier that also rejects these certificates.
+    /// Wraps `inner` in a verifier that also rejects the revoked certificates.
     pub fn enforce(self, inner: Arc<dyn ClientCertVerifier>) -> Arc<dyn ClientCertVerifier> {
         Arc::new(RevocationCheck { inner, revoked: self })
     }

@@ -14,8 +14,8 @@ pub const MAX_ATTEMPTS: u32 = 3;
 /// unknown.
 pub const MAX_STATUS_QUERIES: u32 = 3;
 /// How long the coordinator waits for the first reply before it sends the request again. Each later
-/// timeout is twice as long. This time is longer than a shard's vote stays valid, so most
-/// transactions end before their request is repeated.
+/// timeout is twice the previous one. The first timeout is longer than the lifetime of a shard's
+/// vote, so most transactions end before their request is repeated.
 pub const FIRST_TIMEOUT_NANOS: u64 = 2_000_000_000;
 
 /// An input of the coordinator.
@@ -29,7 +29,7 @@ pub enum Event {
     /// journal. `earliest` is the current lower bound of that node's clock. The coordinator ignores
     /// this event unless the commit wait is over.
     Delivered { tau_commit: Timestamp, earliest: Timestamp },
-    /// The time from the last [`Action::Wait`] has passed.
+    /// The delay of the last [`Action::Wait`] has elapsed.
     Timeout,
 }
 
@@ -40,8 +40,8 @@ pub enum Action {
         to: ShardId,
         message: ShardMessage,
     },
-    /// Send [`Event::Timeout`] after this time, unless another event comes first. Replaces an
-    /// earlier wait.
+    /// Asks the caller to deliver [`Event::Timeout`] after this delay, unless another event comes
+    /// first. Replaces any earlier wait.
     Wait {
         nanos: u64,
     },
@@ -96,7 +96,8 @@ impl Coordinator {
     /// Sends the commit request to the shards for the first time.
     pub fn start(&mut self, actions: &mut Vec<Action>) {
         if self.route.is_none() {
-            // An empty transaction commits at its snapshot.
+            // An empty transaction involves no shard. Its commit timestamp is its snapshot
+            // timestamp.
             let tau_commit = self.request.tau_start;
             return self.finish(Outcome::Committed { tau_commit }, actions);
         }

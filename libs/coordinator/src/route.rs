@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn participants_get_their_keys_and_the_deciding_shard_all_writes() {
+    fn route_sends_each_shard_its_keys_and_sends_all_writes_to_the_deciding_shard() {
         let map = ShardMap::new(3);
         let request = request(&[key(&map, 0, 0), key(&map, 1, 0), key(&map, 0, 1)]);
         let route = Route::new(&request, &map, None).expect("a route");
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn commit_without_conflict_checks_gets_a_shard_but_empty_commit_does_not() {
+    fn route_needs_no_conflict_checks_but_rejects_an_empty_commit() {
         let map = ShardMap::new(4);
         let mut unchecked = request(&[key(&map, 3, 0)]);
         unchecked.writes[0].class = None;

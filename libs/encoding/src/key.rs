@@ -197,8 +197,8 @@ fn unflip64(bytes: &mut &[u8]) -> Result<i64, EncodingError> {
     Ok((u64::from_be_bytes(take_array(bytes)?) ^ 1 << 63) as i64)
 }
 
-/// Writes the bytes with 00 escaped as 00 FF, then the terminator 00 01. A prefix therefore sorts
-/// first, whatever columns follow.
+/// Writes the bytes with 00 escaped as 00 FF, then the terminator 00 01. A string therefore sorts
+/// before any longer string that starts with it, whatever columns follow in the key.
 pub(crate) fn put_escaped(bytes: &[u8], out: &mut Vec<u8>) {
     for part in bytes.split_inclusive(|&byte| byte == 0) {
         out.extend_from_slice(part);
@@ -492,8 +492,8 @@ fn decode_array(
     Ok(Datum::Array(Arc::new(Array { element, dimensions, elements })))
 }
 
-/// Writes the family, then two bits per network bit (01 for 0, 10 for 1) terminated by 00, then the
-/// whole address.
+/// Writes the address family, the network prefix and then the whole address. Each bit of the prefix
+/// becomes two bits (01 for 0, 10 for 1), and the bits 00 end the prefix.
 fn encode_inet(value: &Inet, out: &mut Vec<u8>) {
     out.push(value.is_v6.into());
     let mut pairs = vec![0u8; usize::from(value.bits) / 4 + 1];

@@ -46,9 +46,9 @@ fn fit(datum: &Datum, kind: Kind) -> Result<Option<Datum>, EncodingError> {
     fitted.map(Some).ok_or(EncodingError::WrongType)
 }
 
-/// Appends the encoded row. `types` has one entry per value. A value of a user-defined type is
-/// stored together with a byte that names its `Datum` variant, so that it can be decoded without
-/// the catalog.
+/// Appends the encoded row to `out`. `types` has one entry per value. A value of a user-defined
+/// type is stored with a byte that identifies its `Datum` variant, so that it can be decoded
+/// without the catalog.
 pub fn encode_row(values: &[Datum], types: &[Oid], out: &mut Vec<u8>) -> Result<(), EncodingError> {
     if values.len() != types.len() {
         return Err(EncodingError::WrongType);
@@ -111,7 +111,7 @@ pub fn decode_row(bytes: &[u8], types: &[Oid]) -> Result<Vec<Datum>, EncodingErr
     types.iter().enumerate().map(|(index, &type_oid)| view.get(index, type_oid)).collect()
 }
 
-/// A row whose columns are read one by one.
+/// A view of an encoded row that decodes individual columns on demand.
 #[derive(Clone, Copy, Debug)]
 pub struct RowView<'a> {
     bitmap: &'a [u8],
@@ -145,7 +145,8 @@ impl<'a> RowView<'a> {
         self.count
     }
 
-    /// Whether the row was written with this column; an absent one has its descriptor's default.
+    /// Whether the row was written with this column. If it was not, the caller must use the default
+    /// from the column's descriptor.
     pub fn has(&self, column: usize) -> bool {
         column < self.count
     }
@@ -203,8 +204,8 @@ impl<'a> RowView<'a> {
         Ok(Some(values + extent.start..values + extent.end))
     }
 
-    /// The value that the `xmin` column reports for this row, if the writing transaction stored one
-    /// in it.
+    /// The row's version stamp, which the `xmin` column reports. `None` if the transaction that
+    /// wrote the row stored no stamp.
     pub fn stamp(&self) -> Option<u32> {
         let end = self.count.checked_sub(1).map_or(0, |last| self.end(last));
         Some(u32::from_le_bytes(self.values.get(end..)?.try_into().ok()?))

@@ -1,6 +1,6 @@
 //! Fatal errors and their exit codes, shared by `quorate start` and the operator commands.
 //!
-//! [`files`] reads and writes small private files, and reports failures as such errors.
+//! [`files`] reads and writes small private files, and reports its failures as fatal errors.
 
 pub mod files;
 

@@ -141,7 +141,7 @@ pub fn inherit<T>(work: impl FnOnce() -> T) -> impl FnOnce() -> T {
     }
 }
 
-/// The set in which `retain` stores values to keep them alive for the current session; `None` if
+/// Returns the set of values that `retain` keeps alive for the current session. Returns `None` if
 /// this thread is not working for a session.
 pub(crate) fn retained() -> Option<Retained> {
     ATTACHED.with_borrow(|attached| Some(attached.as_ref()?.account.retained.clone()))
@@ -163,17 +163,17 @@ pub fn uncharged<T>(work: impl FnOnce() -> T) -> T {
     result
 }
 
-/// Restarts the count of this thread's allocated memory from zero. It does so only if the thread is
-/// not running a session's statement, for example in a step of a background job.
+/// Restarts the count of this thread's allocated memory from zero, for work outside a session, such
+/// as a step of a background job. Does nothing if the thread is running a session's statement.
 pub(crate) fn start_unattached_work() {
     if ATTACHED.with_borrow(Option::is_none) {
         SETTLED.set(thread_bytes());
     }
 }
 
-/// Returns the bytes of memory charged to the statement, and also supervises it. A long-running
-/// statement is checked for cancellation. If the statement is long-running or has allocated much
-/// memory, any other connections that share its thread are moved to another thread.
+/// Returns the bytes of memory charged to the statement. If the statement is long-running, also
+/// checks whether it was cancelled. If it is long-running or has allocated much memory, also moves
+/// the other connections on its thread to another thread.
 pub(crate) fn supervise(planned_bytes: usize) -> Result<usize, Exceeded> {
     let since = |mark: isize| usize::try_from(thread_bytes().wrapping_sub(mark)).unwrap_or(0);
     ATTACHED.with_borrow(|attached| {

@@ -1,7 +1,8 @@
-//! Counts live heap bytes, per thread and per process, and the allocations of the process.
+//! Counts live heap bytes, both per thread and per process. Also counts how many allocations the
+//! process has made.
 //!
-//! An allocation updates a thread-local counter only. The shared totals are updated when that
-//! counter has moved by [`BATCH_BYTES`] or [`BATCH_ALLOCATIONS`], and when the thread exits.
+//! An allocation updates only thread-local counters. A thread updates the process-wide totals when
+//! its counters have changed by [`BATCH_BYTES`] or [`BATCH_ALLOCATIONS`], and when it exits.
 
 use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
@@ -113,8 +114,8 @@ pub fn allocations() -> u64 {
     ALLOCATIONS.load(Ordering::Relaxed)
 }
 
-/// A guard that counts memory which did not come from the allocator as if it did, until the guard
-/// is dropped.
+/// Adds memory that did not come from the allocator to the count of heap bytes. Dropping this guard
+/// subtracts it again.
 pub(crate) struct Mapped(isize);
 
 impl Mapped {

@@ -16,10 +16,11 @@ pub const STACK_BYTES: usize = 32 << 20;
 const MINIMUM_STACK_BYTES: usize = STACK_BYTES / 4;
 
 /// The smallest allocation that `reserve` checks against the memory budgets in advance. A smaller
-/// one is counted by the next check.
+/// allocation is counted after it is made, by a later limit check.
 const RESERVE_THRESHOLD_BYTES: usize = 1 << 20;
 
-/// The value of the stack limit [`STACK_FLOOR`] outside of [`catch`], where no check may fail.
+/// The value that the stack limit [`STACK_FLOOR`] has outside of [`catch`]. While it has this
+/// value, a failed check does not unwind.
 const DISARMED: usize = 0;
 
 /// Why a statement has to stop.
@@ -40,7 +41,7 @@ thread_local! {
     /// The lowest address that checked recursion may reach. Stacks grow downwards on all supported
     /// targets.
     static STACK_FLOOR: Cell<usize> = const { Cell::new(DISARMED) };
-    /// The timer tick at which `check` last ran its slow path on this thread.
+    /// The timer tick at which `check` last checked for interrupts and memory use on this thread.
     static CHECKED_TICK: Cell<u64> = const { Cell::new(ticker::NEVER) };
 }
 
@@ -56,8 +57,8 @@ pub(crate) fn request_slow_path() {
 
 /// Unwinds to the nearest [`catch`] if the statement uses too much stack or memory, was cancelled,
 /// or has timed out.
-// This function is not inlined in debug builds. This crate is always optimized, but a copy inlined
-// into an unoptimized caller would not be.
+// Debug builds do not inline this function. They optimize this crate, but a copy that is inlined
+// into an unoptimized caller would be unoptimized too.
 #[cfg_attr(debug_assertions, inline(never))]
 #[cfg_attr(not(debug_assertions), inline)]
 pub fn check() {

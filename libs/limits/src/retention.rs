@@ -1,7 +1,7 @@
-//! Keeps values alive for as long as the session or job that needs them.
+//! Keeps values alive until the session or job that needs them ends.
 //!
-//! It is for values that are referred to only by a numeric id, from places that cannot hold an
-//! [`Arc`].
+//! Use this module for a value that is referenced only by a numeric id, because the referring data
+//! cannot hold an [`Arc`]. An example is the shape of a record type, whose id is a type modifier.
 
 use std::any::Any;
 use std::cell::RefCell;

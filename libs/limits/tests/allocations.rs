@@ -1,4 +1,4 @@
-//! Tests the count of allocations. The file has one test, because the count is process-wide.
+//! Tests the allocation counter. The counter is process-wide, so this file has only one test.
 
 use std::alloc::System;
 use std::hint::black_box;

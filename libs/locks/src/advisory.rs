@@ -1,8 +1,8 @@
-//! A re-entrant lock with session and transaction scope, as PostgreSQL's advisory locks have.
+//! A re-entrant lock with session and transaction scope, like PostgreSQL's advisory locks.
 //!
 //! A release does not pass the lock to a waiter: each waiter retries [`ReentrantLock::try_acquire`]
-//! itself. In a cluster the lock is stored in a row, and nodes of all versions of Quorate rely on
-//! each waiter moving itself from the queue to the holders.
+//! itself. This must not change. In a cluster the lock is stored in a row, which nodes of different
+//! versions share. They all expect a waiter to move itself from the queue to the holders.
 //!
 //! The types here are that row's format, so fields and variants must keep their order.
 
@@ -214,8 +214,8 @@ impl<O: Copy + Ord> ReentrantLock<O> {
         std::mem::take(&mut self.0.holders).into_vec()
     }
 
-    /// Adds holders that were taken from another `ReentrantLock` value, which represented the same
-    /// advisory lock. Returns `false`, and changes nothing, if `self` already has a holder.
+    /// Installs holders that were taken from another instance of the same advisory lock. Returns
+    /// `false`, and changes nothing, if `self` already has a holder.
     pub fn adopt(&mut self, holders: &[Holder<O>]) -> bool {
         let is_free = self.0.holders.is_empty();
         if is_free {
@@ -232,7 +232,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn advisory_lock_requests_queue_behind_waiters_unless_from_a_holder() {
+    fn advisory_lock_lets_only_holders_bypass_the_queue() {
         let mut lock = ReentrantLock::default();
         assert!(lock.try_acquire(1, Shared, Session));
         assert!(!lock.try_acquire(2, Exclusive, Session));
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn advisory_lock_imports_holders_only_while_nobody_holds_it() {
+    fn advisory_lock_adopts_holders_only_if_it_is_free() {
         let (mut local, mut stored) = (ReentrantLock::default(), ReentrantLock::default());
         assert!(local.try_acquire(1, Shared, Session) && stored.try_acquire(2, Shared, Session));
         let holders = local.take_holders();

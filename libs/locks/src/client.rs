@@ -136,8 +136,8 @@ impl Handle {
         targets.push((target, sequence));
     }
 
-    /// Sends a lock request once, without repeating it. The response may grant only the first few
-    /// of its keys.
+    /// Sends a lock request, and does not retry it. The response may grant only the first few of
+    /// the requested keys.
     pub async fn acquire(&self, request: Acquire) -> Grant {
         let sequence = request.sequence;
         let mut in_flight = InFlight(Some((self, sequence)));

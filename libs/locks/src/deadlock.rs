@@ -1,12 +1,12 @@
 //! Deadlock detection over the waits of all nodes.
 //!
-//! Each waiter checks for itself, and all members of a cycle compute what PostgreSQL would do:
+//! Each waiter runs its own check. All members of a cycle compute what PostgreSQL would do:
 //!
 //! | cycle | resolution |
 //! | --- | --- |
 //! | two holders of a table lock ask for a stronger mode | the second to ask fails, whatever its `deadlock_timeout` |
 //! | every member of the cycle waits for a lock holder | the victim is the first member whose `deadlock_timeout` expires after the cycle has formed |
-//! | some members wait only because they are queued behind other waiters | no victim: one of these members moves ahead in its queue; it is the last one along the cycle, starting from the member whose `deadlock_timeout` expires first after the cycle has formed |
+//! | some members wait only because they are queued behind other waiters | no victim: one of these members, chosen by `last_in_a_queue`, moves ahead in its queue |
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -17,7 +17,7 @@ pub enum Verdict {
     /// There is no cycle, or the `deadlock_timeout` of the waiter that would detect it has not
     /// expired yet.
     NoCycle,
-    /// A cycle exists only because of the order of wait queues. It is resolved if this process
+    /// A cycle exists only because of the order of wait queues. The cycle is broken if `process_id`
     /// moves ahead of the earlier waiters in its queue.
     Overtake { process_id: i32 },
     /// `cycle` lists process ids, each of which waits for the next. It starts with the waiter that
@@ -59,8 +59,8 @@ pub fn check(
 }
 
 /// Returns the member of the wait cycle whose deadlock check would detect the cycle, and the time
-/// of that check. That is the first check that is due after the cycle formed. If every check was
-/// due before the cycle formed, the earliest check is chosen.
+/// of that check. The detecting check is the first one that is due after the cycle formed. If all
+/// checks were due before the cycle formed, it is the earliest one.
 fn first_to_check(cycle: &[i32], waits: &Waits<'_>) -> Option<(i32, i64)> {
     let members = || cycle.iter().filter_map(|member| Some((*member, waits.get(member)?.1)));
     let closed_at = members().map(|(_, wait)| wait.since).max()?;

@@ -1,8 +1,9 @@
 //! Tracks *departed* shards: those whose row locks this node has handed to the next leader.
 //!
-//! Once a shard's locks are copied, this node rejects lock requests for its keys. It still applies
-//! lock releases, because the leader transfer may fail. It also forwards the releases to the next
-//! leader, because their sender may not know of the transfer yet.
+//! Once a shard's locks have been copied to that leader, this node rejects lock requests for the
+//! shard's keys. It still applies lock releases, because the leader transfer may fail. It also
+//! forwards each release to the next leader, because the node that sent the release may not know of
+//! the transfer yet.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

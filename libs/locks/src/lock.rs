@@ -18,8 +18,8 @@ pub trait Claimant {
     fn mode(&self) -> Mode;
 }
 
-/// The holders and waiters of one lock. An owner may hold the lock in several modes, but has at
-/// most one place in its queue. Advisory locks are stored in this form.
+/// The holders and waiters of one lock. An owner may hold the lock in several modes, but appears at
+/// most once in the lock's queue. Advisory locks are stored in this form.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lock<H, W> {
     pub holders: SmallVec<[H; 1]>,

@@ -56,8 +56,8 @@ pub struct Acquire {
 pub struct Grant {
     /// How many keys, counted from the start of the request, were granted or skipped.
     pub granted: usize,
-    /// An upper bound on the commit timestamps of the earlier holders of these keys, as far as this
-    /// lock table knows them. A read at this timestamp therefore sees their writes.
+    /// A timestamp at or above every commit that this lock table knows of by an earlier holder of
+    /// these keys. A read at this timestamp sees the writes of those commits.
     pub horizon: Timestamp,
     pub status: Status,
 }
@@ -101,8 +101,8 @@ pub enum Request {
         shard: ShardId,
         rows: RowLocks,
     },
-    /// A lock release that the shard's previous leader has forwarded to the new leader. It is sent
-    /// only after the shard's locks were moved with an `Import` request.
+    /// A lock release that the shard's previous leader forwards to the new leader. The previous
+    /// leader does this only after it has handed over the shard's locks with an `Import` request.
     Forwarded {
         owner: Owner,
         sequences: Range<u64>,
@@ -134,8 +134,8 @@ pub struct Entry {
 pub struct Waiting {
     pub since: i64,
     pub check_at: i64,
-    /// Whether the wait ends by its own timeout ([`Wait::Optional`]). Such a wait is never treated
-    /// as part of a deadlock.
+    /// Whether the request used [`Wait::Optional`]. The deadlock detector ignores such a wait,
+    /// because the wait ends by its own timeout.
     pub is_optional: bool,
     /// Process ids of the conflicting holders.
     pub holders: Vec<i32>,

@@ -86,8 +86,8 @@ impl Mode {
     }
 }
 
-/// The lock modes that one session holds on one key. The value is not the set of held modes itself,
-/// but the set of all modes that conflict with a held mode.
+/// The lock modes that one session holds on one key. They are represented by a bit set of all modes
+/// that conflict with any held mode.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ModeSet(u16);
 

@@ -98,8 +98,8 @@ pub trait Router: Send + Sync {
 pub struct NodeRouter {
     server: Arc<Server>,
     network: Box<dyn Network>,
-    /// Has an entry for each shard whose row locks this node has handed to the next leader. The
-    /// entry is a channel that closes when the locks have been sent.
+    /// The shards whose row locks this node is sending, or has sent, to their next leader. Each
+    /// value is a channel that closes when the locks have been sent.
     copies: Mutex<BTreeMap<ShardId, watch::Receiver<()>>>,
 }
 
@@ -268,8 +268,9 @@ impl NodeRouter {
         })
     }
 
-    /// Takes a strong table lock on every node that serves SQL, one node after another. Only the
-    /// first key of the request is locked.
+    /// Takes a table lock in a mode that can conflict with weak table locks. The lock is taken on
+    /// every node that serves SQL, one node after another, and unavailable nodes are skipped. Only
+    /// the first key of the request is locked.
     async fn acquire_everywhere(&self, mut request: Acquire, targets: &mut Vec<Target>) -> Grant {
         request.keys.truncate(1);
         let mut horizon = Timestamp::ZERO;

@@ -97,8 +97,8 @@ impl Server {
         owners.into_iter().for_each(|owner| state.table.renew(owner));
     }
 
-    /// Releases the locks that session `owner` took with the requests numbered in `sequences`. Some
-    /// of these locks may have been handed to a shard's next leader. Returns those shards, each
+    /// Releases the locks that session `owner` took with the requests numbered in `sequences`. A
+    /// leader transfer may have handed some of these locks to another node. Returns each such shard
     /// with its next leader, so that the caller can forward the release.
     pub(crate) fn release(
         &self,
@@ -117,8 +117,8 @@ impl Server {
     }
 
     /// Acquires the requested locks. The call waits for at most one key before it returns, so that
-    /// the requester sees each step of progress. Returns `None` if this node has handed the locks
-    /// of a requested key's shard to the next leader.
+    /// the requester sees each step of progress. Returns `None` if a requested key belongs to a
+    /// shard whose locks this node has handed to the next leader.
     pub(crate) async fn acquire(&self, request: &Acquire) -> Option<Grant> {
         let (first, woken) = {
             let mut state = self.0.lock();

@@ -32,9 +32,9 @@ pub enum Message {
     ReadyForQuery(TransactionStatus),
     /// ParseComplete, BindComplete, CloseComplete, NoData or CopyDone.
     Acknowledgement,
-    /// A message above the size limit, by its type byte. Its body was discarded.
+    /// A message that exceeds the size limit. Holds its type byte; its body was discarded.
     Oversized(u8),
-    /// Any other message, by its type byte.
+    /// Any other message. Holds its type byte.
     Other(u8),
 }
 

@@ -19,8 +19,8 @@ pub struct Connection<S> {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
-    /// Logs in, and also returns the notices of the session's start. Messages longer than
-    /// `maximum_bytes` are received as [`Message::Oversized`].
+    /// Logs in. Returns the connection and the notices that the server sent during startup.
+    /// Messages longer than `maximum_bytes` are received as [`Message::Oversized`].
     pub async fn open(
         stream: S,
         login: &Login<'_>,

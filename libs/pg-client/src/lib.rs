@@ -25,7 +25,8 @@ pub use self::connection::{Connection, cancel};
 pub use self::decoder::{Decoder, Frame};
 pub use self::session::{Login, SessionState};
 
-/// A failure after which the connection cannot be used. An SQL error is a [`Message::Error`].
+/// A failure after which the connection cannot be used. An ordinary SQL error is reported as a
+/// [`Message::Error`] instead.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("{0}")]

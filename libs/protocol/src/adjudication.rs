@@ -67,9 +67,9 @@ pub trait TimestampCloser: Send + Sync {
     ) -> BoxFuture<Result<ClosedTimestamp, CloseTimestampError>>;
 }
 
-/// A closed timestamp that a leader sends without being asked. The leader does not wait for its
-/// appends in flight before it sends one. So the receiver may use it only after the journal has
-/// delivered the entry at `closed.after` *and* all commits up to `in_flight_up_to`.
+/// A closed timestamp that a leader sends without being asked. The leader may still have appends in
+/// flight when it sends one. So the receiver may use it only after the journal has delivered the
+/// entry at `closed.after` *and* all commits up to `in_flight_up_to`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct PushedClosedTimestamp {
     pub closed: ClosedTimestamp,
@@ -170,8 +170,8 @@ pub enum ShardStatus {
     InProgress,
     /// This shard is only a participant, so the outcome must be requested from `deciding_shard`.
     OtherShardDecides { deciding_shard: ShardId },
-    /// The shard never received the transaction, has evicted its outcome, has lost track of its
-    /// append, or is not the leader.
+    /// The shard does not know the outcome. It never received the transaction, has evicted the
+    /// outcome from memory, does not know whether its append succeeded, or is not the leader.
     Unknown,
 }
 

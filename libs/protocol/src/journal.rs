@@ -57,9 +57,9 @@ pub trait Journal: Send + Sync {
 
     fn append(&self, entry: Arc<JournalEntry>) -> BoxFuture<Result<Position, JournalError>>;
 
-    /// Waits until this node is the leader, and all entries of earlier terms have been delivered to
-    /// the crossbar or are delayed only by its back-pressure. The adjudicator derives its floor
-    /// (the oldest snapshot that it accepts) from the result.
+    /// Waits until this node is the leader and has caught up: every entry of an earlier term has
+    /// been delivered to the crossbar, or waits only because of the crossbar's back-pressure. The
+    /// adjudicator derives its floor (the oldest snapshot that it accepts) from the result.
     fn lead(&self) -> BoxFuture<Result<Leadership, JournalError>>;
 }
 
@@ -88,8 +88,8 @@ pub trait JournalSink: Send + Sync {
         None
     }
 
-    /// Reports that the entries after `from` up to `to` will never be delivered to this node,
-    /// because all nodes have trimmed them.
+    /// Reports that the entries in `(from, to]` will never be delivered to this node, because all
+    /// nodes have trimmed them.
     fn skipped(&self, journal: JournalId, from: Position, to: Position) {
         let _ = (journal, from, to);
     }

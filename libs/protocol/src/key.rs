@@ -73,9 +73,9 @@ pub fn homed_table(home: u32, number: u32) -> Option<TableId> {
     fits.then_some(TableId(FIRST_HOMED_TABLE | home << NUMBER_BITS | number))
 }
 
-/// Builds a table id at or above [`FIRST_SPREAD_TABLE`] from `number`. The keys of such a table are
-/// spread over the shards, because the whole key except its last 12 bits is hashed, not just its
-/// leading bits. If `number` is already in that range, it becomes the id unchanged.
+/// Builds a table id at or above [`FIRST_SPREAD_TABLE`] from `number`. If `number` is already in
+/// that range, it becomes the id unchanged. The shard of a key in such a table depends on all but
+/// the key's last 12 bits, so even keys with a common prefix are spread over the shards.
 pub fn spread_table(number: u32) -> TableId {
     TableId(if number < FIRST_SPREAD_TABLE { FIRST_SPREAD_TABLE | number } else { number })
 }
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn blocks_of_adjacent_integer_keys_share_a_shard_and_spread_over_all_shards() {
+    fn integer_keys_are_distributed_over_shards_in_stripes() {
         let map = ShardMap::new(4);
         let mut used = std::collections::BTreeSet::new();
         for value in 0..100_000i64 {
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_with_a_common_prefix_spread_over_shards_only_with_whole_key_hashing() {
+    fn only_spread_tables_split_a_common_key_prefix_across_shards() {
         let map = ShardMap::new(4);
         let composite = |table: TableId, n: i64| {
             [integer_key(table.0, n), integer_key(0, 7).split_off(PREFIX_BYTES)].concat()

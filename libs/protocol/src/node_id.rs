@@ -4,8 +4,8 @@
 //! valid for its successors 1000003, 2000003 and so on. To Raft, each of these is a new node.
 //! Successor ids need cluster version 3.
 
-/// The amount that is added to a node's id to get the id of its replacement. A node that is not a
-/// replacement has an id below this number.
+/// The amount that is added to a node's id to get its successor id. An original id is below this
+/// number.
 const SUCCESSOR_STEP: u32 = 1_000_000;
 /// The largest node id. SQL shows node ids as `integer`, so they must fit into an `i32`.
 const LARGEST_ID: u32 = i32::MAX.cast_unsigned();

@@ -18,8 +18,8 @@ use crate::time::Timestamp;
 
 /// A page ends when it has this many bytes. Its last row may exceed the limit.
 pub const PAGE_BYTES: Threshold = Threshold::new(256 << 10, 32..=2_048);
-/// The number of rows that are read first when a page is filled, in order to estimate the average
-/// row size.
+/// To fill a page, the reader first reads this many rows and estimates the average row size from
+/// them.
 const FIRST_STEP: Threshold = Threshold::new(16, 1..=4);
 /// The number of rows requested for the first page of a scan. Each later request asks for four
 /// times as many. A page has fewer rows if the rows are large.
@@ -95,8 +95,8 @@ impl Page {
         while more && taken < rows && bytes.len() < PAGE_BYTES.get() {
             let mut is_cut = false;
             let visited = cursor.visit(step.min(rows - taken), &mut |key, value| {
-                // Check the page size for every row. The number of rows requested was estimated
-                // from the size of earlier rows, and the current rows may be much larger.
+                // Check the page size before every row. `step` was estimated from the size of
+                // earlier rows, and the current rows may be much larger.
                 is_cut = bytes.len() >= PAGE_BYTES.get();
                 if !is_cut {
                     taken += 1;

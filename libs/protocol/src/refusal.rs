@@ -30,13 +30,13 @@ pub enum Refusal {
     Expired,
     /// The commit cannot be processed now. The request had no effect, and the caller may retry.
     Unavailable { reason: Unavailability },
-    /// A key is too long for storage: 54000. The submitting node raises this itself, so it is never
-    /// sent between nodes.
+    /// A key is too long for storage: 54000. The node that submits the commit creates this refusal
+    /// itself, so it is never sent between nodes.
     KeyTooLong { key_bytes: u64 },
     /// The disk has no room for the commit: 53100.
     DiskFull,
-    /// The cluster is not the primary: 25006. The submitting node raises this itself, so it is
-    /// never sent between nodes.
+    /// The cluster is not the primary: 25006. The node that submits the commit creates this refusal
+    /// itself, so it is never sent between nodes.
     ReadOnly,
 }
 
@@ -55,8 +55,8 @@ pub enum Unavailability {
     /// The node does not lead the shard and has recorded nothing. The same request may be sent to
     /// the next leader.
     NotLeader,
-    /// A shard lost its leader while it was processing the transaction. The refusal may have been
-    /// recorded for this transaction id, so a retry needs a new id.
+    /// A shard lost its leader while it was processing the transaction. This transaction id may
+    /// have been recorded as refused, so a retry needs a new id.
     LeadershipLost,
     /// Any other reason, such as overload. No code depends on the text.
     Other(String),

@@ -15,7 +15,7 @@ pub enum ServiceId {
     /// Reports the journal positions that a node has flushed to storage, so that the Raft logs can
     /// be trimmed.
     Trim = 3,
-    /// A storage snapshot, in the format of cluster version 1.
+    /// Transfers a storage snapshot in the format of cluster version 1.
     Snapshot = 4,
     /// A starting node announces its address to the other nodes.
     Address = 5,
@@ -24,18 +24,18 @@ pub enum ServiceId {
     ClosedTimestampPush = 8,
     /// Detects a node that starts on an old copy of its data directory.
     StaleDataCheck = 9,
-    /// Quorum recovery among running nodes.
+    /// Recovery after the loss of exactly half of the voters. The survivors keep running.
     QuorumRecovery = 10,
     /// Failure detection.
     Heartbeat = 11,
     /// Reads of rows that are stored on another node.
     RemoteRead = 12,
-    /// A storage snapshot that can continue after a broken connection.
+    /// Transfers a storage snapshot. The transfer can resume after a broken connection.
     ResumableSnapshot = 13,
     /// Sends a shard's conflict history to its next leader in a planned leader transfer.
     Handover = 17,
-    /// Asks another node to commit that the sender is drained or no longer drained. It is used when
-    /// the sender cannot commit the change itself.
+    /// Asks another node to commit a membership change that marks the sender as drained or no
+    /// longer drained. A node uses this when it cannot commit the change itself.
     Drain = 19,
     /// Clock samples, for cluster time.
     Clock = 20,
@@ -49,13 +49,13 @@ pub enum ServiceId {
     SqlPeer = 30,
     /// Row and table lock requests.
     Lock = 31,
-    /// Waits for another node's storage to catch up, in order to slow down bulk loads.
+    /// Replies once the node's storage has caught up. Other nodes call it to slow down bulk loads.
     FlowControl = 32,
     /// Reports for the web console.
     Console = 41,
     /// Releases the address of a node that has lost its data.
     Replacement = 50,
-    /// Recovery after the loss of a majority of the voters.
+    /// Carries the operator's command to recover after the loss of a majority of the voters.
     RecoveryOrder = 51,
     /// A dry run of the recovery after the loss of a majority of the voters.
     RecoveryPreview = 52,

@@ -136,7 +136,7 @@ pub trait ScanCursor: Send {
     fn split(self: Box<Self>, parts: usize) -> Result<Vec<Box<dyn ScanCursor>>, ReadError>;
 }
 
-/// A key whose value changed in an interval, even if it changed back.
+/// A key whose value changed between two timestamps, even if it then changed back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Changed {
     /// The key's index in the request.
@@ -201,9 +201,9 @@ pub trait ReadStorage: Send + Sync {
         self.watermark()
     }
 
-    /// An upper bound on the timestamp of the last applied commit that changed the state of any
-    /// large transaction. Those states are the rows of [`crate::key::STAGED_TABLE`]. The bound is
-    /// updated before the watermark passes that commit.
+    /// An upper bound on the timestamp of the last applied commit that changed a large
+    /// transaction's state row in [`crate::key::STAGED_TABLE`]. The bound is updated before the
+    /// watermark passes that commit.
     fn staged_changed_at(&self) -> Timestamp {
         self.changed_at()
     }
@@ -242,20 +242,20 @@ pub trait ReadStorage: Send + Sync {
     /// Protects the versions visible at `tau` from garbage collection until the pin is dropped.
     fn pin_snapshot(&self, tau: Timestamp) -> SnapshotPin;
 
-    /// Pins a snapshot like [`ReadStorage::pin_snapshot`], for a timestamp that is older than the
-    /// session's current transaction. This may be more expensive.
+    /// Like [`ReadStorage::pin_snapshot`], but for a timestamp in the past, as with AS OF SYSTEM
+    /// TIME. It may cost more, such as an RPC from a query processor that is a child process.
     fn pin_past_snapshot(&self, tau: Timestamp) -> SnapshotPin {
         self.pin_snapshot(tau)
     }
 
-    /// Starts recording which keys in `start..end` change. Returns `None` unless the rows are
-    /// local.
+    /// Starts recording which keys in `start..end` change. Returns `None` if the rows are not
+    /// stored locally.
     fn watch(&self, _start: Bytes, _end: Bytes) -> Option<Arc<dyn ChangeWatch>> {
         None
     }
 }
 
-/// Records the changed keys of a range until it is dropped.
+/// Records which keys of a range change. Recording stops when the watch is dropped.
 pub trait ChangeWatch: Send + Sync {
     /// The keys that changed between the previous call and the timestamp `up_to`, in key order.
     /// Storage must have reached `up_to`. The result may also include keys that changed after
@@ -263,7 +263,7 @@ pub trait ChangeWatch: Send + Sync {
     fn take(&self, up_to: Timestamp) -> Option<Vec<Bytes>>;
 }
 
-/// Protects a snapshot from garbage collection until it is dropped.
+/// Protects a snapshot from garbage collection until the pin is dropped.
 pub struct SnapshotPin(Option<Box<dyn FnOnce() + Send + Sync>>);
 
 impl SnapshotPin {

@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn test_mode_size_threshold_grows_with_work_done_up_to_its_production_value() {
+    fn tiny_threshold_grows_with_work_up_to_its_normal_value() {
         assert_eq!((ROWS.draw(1, 800), ROWS.draw(1, 1 << 30)), (100, 1_000));
     }
 }

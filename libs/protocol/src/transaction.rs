@@ -78,22 +78,23 @@ pub struct RangeCheck {
 pub struct Gap {
     /// The lowest key that a conflicting index entry could have.
     pub floor: Bytes,
-    /// The key range in which other transactions must not add index entries. It starts at `floor`,
-    /// the lowest key that a conflicting entry could have. It may instead start at the indexed
-    /// values of the nearest existing entry, because that entry already rules out conflicts below
-    /// itself.
+    /// The key range in which other transactions must not add index entries. If the check found an
+    /// existing entry just below the new one, the range starts at that entry's indexed values,
+    /// because that entry already rules out conflicts below itself. Otherwise the range starts at
+    /// `floor`.
     pub range: RangeCheck,
 }
 
-/// How a transaction depends on a table's definition (`docs/internals/commit-protocol.md`). Every
-/// shard tracks changes of the definition itself, and checks the transaction against them.
+/// How a transaction depends on a table's definition (`docs/internals/commit-protocol.md`). Each
+/// shard keeps its own record of definition changes, and checks the transaction against that
+/// record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum SchemaUse {
     /// The transaction writes rows of the table. It conflicts with any change of the table's
     /// definition since `tau_start`.
     Rows(TableId),
-    /// The transaction changes the table's definition. It conflicts with any other change of that
-    /// definition since `tau_start`.
+    /// The transaction changes the table's definition. It conflicts with any other transaction that
+    /// has changed that definition since `tau_start`.
     Definition(TableId),
     /// The transaction changes the table's definition in a way that depends on the rows, such as a
     /// new index or constraint. It conflicts with other changes of the definition and with rows
@@ -110,8 +111,8 @@ impl SchemaUse {
         }
     }
 
-    /// Whether every shard must take part in the commit. That is so for a change of the definition,
-    /// because each shard tracks the definition's version itself.
+    /// Whether every shard must take part in the commit. This is true if the transaction changes
+    /// the definition, because each shard keeps its own record of the definition's version.
     pub fn concerns_all_shards(self) -> bool {
         !matches!(self, SchemaUse::Rows(_))
     }

@@ -4,9 +4,9 @@
 //! The cluster's *active* version rises only after every node runs a binary that supports the new
 //! one, and it never falls.
 //!
-//! - Code that writes or sends a new format asks [`ActiveVersion::allows`] first.
-//! - Code that reads or receives never asks: nodes learn of a new version at slightly different
-//!   times.
+//! - Code that writes or sends a new format checks [`ActiveVersion::allows`] first.
+//! - Code that reads or receives a format never checks, because nodes learn of a new version at
+//!   slightly different times.
 
 use std::fmt;
 use std::sync::Arc;
@@ -21,8 +21,8 @@ pub struct ClusterVersion(pub u32);
 impl ClusterVersion {
     /// The first release, which stores no cluster version.
     pub const V1: ClusterVersion = ClusterVersion(1);
-    /// The first cluster version that is stored. A cluster that was upgraded reaches it through
-    /// `quorate cluster finalize`.
+    /// The first cluster version whose number is stored. A cluster that was upgraded reaches it
+    /// through `quorate cluster finalize`.
     pub const V2: ClusterVersion = ClusterVersion(2);
     /// The formats and messages that release 0.3.0 adds.
     pub const V3: ClusterVersion = ClusterVersion(3);

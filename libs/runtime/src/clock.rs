@@ -11,19 +11,22 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use protocol::{ClockReading, Timestamp};
 
-/// Returns an interval that contains cluster time.
+/// A clock whose reading is an interval, from `earliest` to `latest`, that contains the cluster
+/// time.
 ///
 /// Contract: `earliest` and `latest` never decrease between two calls on one clock.
 pub trait Clock: Send + Sync {
     fn now(&self) -> ClockReading;
 
     /// Whether this node has compared its clock with other nodes recently enough. If not, the upper
-    /// bound `latest` of its clock readings may be behind their commit timestamps.
+    /// bound of its clock readings (`latest`) may be lower than timestamps at which other nodes
+    /// have already committed.
     fn is_synchronized(&self) -> bool {
         true
     }
 
-    /// The time of day that users see. Unlike `now`, it goes back when wall clocks are set back.
+    /// The time of day that users see. Unlike `now`, it moves backwards when wall clocks are set
+    /// back.
     fn time_of_day(&self) -> Timestamp {
         self.now().latest
     }

@@ -16,9 +16,9 @@ pub enum Site {
     LogBatchOfOne,
     /// The WAL switches to the next segment although the current one has space.
     LogSegmentCut,
-    /// A WAL reservation fails as if the disk were full.
+    /// Reserving space in the WAL fails as if the disk were full.
     LogNoSpace,
-    /// A connection between nodes breaks with unsent frames.
+    /// A connection between nodes breaks before all of its queued frames are sent.
     LinkBreaks,
     /// An adjudicator rejects a request to close a timestamp, as if overloaded.
     CloseTimestampRejected,

@@ -80,7 +80,8 @@ impl SessionHandle {
     }
 
     /// The set that keeps the session's anonymous record types (`functions::record_shapes`) alive.
-    /// It does so even while the session moves between the query processors of one process.
+    /// The types also stay alive while the session moves between the query processors of one
+    /// process.
     pub fn retained(&self) -> &Retained {
         &self.retained
     }

@@ -17,8 +17,8 @@ pub struct SessionState {
     /// The minor version of protocol 3: 0 or 2.
     pub protocol_minor: u16,
     pub database: String,
-    /// The OID of the session's database. It is fixed at login, so the session never moves to a
-    /// later database of the same name.
+    /// The OID of the session's database. It is fixed at login. If the database is dropped and
+    /// another is created with the same name, the session does not switch to the new one.
     pub database_oid: Oid,
     /// The role that logged in.
     pub session_user: String,
@@ -110,7 +110,8 @@ pub struct ResultColumn {
 pub struct TemporaryState {
     /// The objects' descriptors, in the catalog's encoding.
     pub descriptors: Vec<Vec<u8>>,
-    /// The counters of temporary sequences, by OID and generation of the definition.
+    /// The counters of temporary sequences, keyed by the sequence's OID and generation. RESTART
+    /// increments the generation.
     pub counters: BTreeMap<(Oid, u64), Vec<u8>>,
     /// Encoded results of ANALYZE, by table.
     pub statistics: BTreeMap<Oid, Bytes>,

@@ -8,13 +8,14 @@ use base64::engine::general_purpose::STANDARD;
 
 /// PostgreSQL's default iteration count, which is also the minimum that RFC 7677 recommends.
 pub const DEFAULT_ITERATIONS: u32 = 4_096;
-/// A verifier with more iterations is rejected, because the client must compute them at each login.
+/// A verifier with more iterations than this is rejected, because the client must compute them at
+/// each login.
 pub const MAXIMUM_ITERATIONS: u32 = 1_000_000;
 /// The longest salt, in bytes.
 const MAXIMUM_SALT_BYTES: usize = 256;
 const PREFIX: &str = "SCRAM-SHA-256$";
 
-/// A parsed verifier. It does not reveal the password, but must be kept equally secret.
+/// A parsed verifier. It does not reveal the password, but must be kept as secret as a password.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ScramVerifier {
     pub iterations: u32,

@@ -64,7 +64,7 @@ impl<C: Cursor> Merge<C> {
         self.heap.first().map(|&index| &mut self.cursors[index])
     }
 
-    /// Whether another cursor is at an item equal to the current one. It reads nothing.
+    /// Whether another cursor is at an item equal to the current one. No cursor is advanced.
     #[inline]
     pub fn has_tie(&self, compare: impl Fn(&C, &C) -> Ordering) -> bool {
         let Some(current) = self.current() else { return false };

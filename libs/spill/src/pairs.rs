@@ -13,7 +13,7 @@ use crate::file::{FileOwner, TemporaryFile};
 use crate::merge::{Merge, reduce_runs};
 use crate::run::{LENGTH_BYTES, Run, RunReader, RunWriter, decode_length, encode_length};
 
-/// The read buffer of each run in a merge.
+/// The size of the read buffer of each run in a merge.
 const READ_BYTES: Threshold = Threshold::new(32 << 10, 8..=256);
 const WRITE_BYTES: usize = 256 << 10;
 /// The maximum number of sorted runs that are merged at once. It can be high, because all runs
@@ -132,7 +132,7 @@ fn create_writer(directory: &Path) -> SqlResult<RunWriter> {
     Ok(RunWriter::new(TemporaryFile::create(directory, FileOwner::Transaction)?, WRITE_BYTES))
 }
 
-/// The output of a [`PairSorter`], positioned at its first pair.
+/// The sorted pairs that a [`PairSorter`] returns. Reading starts at the first pair.
 pub struct SortedPairs(Source);
 
 enum Source {

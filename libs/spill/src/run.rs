@@ -26,7 +26,7 @@ pub(crate) fn decode_length(bytes: &[u8]) -> usize {
     u32::from_le_bytes(*bytes.first_chunk().expect("the length is complete")) as usize
 }
 
-/// The error for a record that ends before its contents do.
+/// The error for spilled data that ends in the middle of a record or value.
 #[cold]
 pub fn truncated() -> SqlError {
     SqlError::new(sqlstate::DATA_CORRUPTED, "temporary file is truncated")
@@ -43,7 +43,8 @@ pub struct RunWriter {
 }
 
 impl RunWriter {
-    /// The writer buffers about `block_bytes` per write to `file`, which must be empty.
+    /// Creates a writer for `file`, which must be empty. The writer buffers about `block_bytes`
+    /// before each write to the file.
     pub fn new(file: TemporaryFile, block_bytes: usize) -> RunWriter {
         let file = Arc::new(file);
         RunWriter { file, block_bytes, buffer: Vec::new(), flushed_bytes: 0, run_start: 0 }
@@ -131,7 +132,7 @@ impl Run {
 
 /// A cursor over the records of a run.
 pub struct RunReader {
-    /// The part of the sorted run that has not been read into `buffer` yet.
+    /// The part of the run that has not been read into `buffer` yet.
     unread: Run,
     block_bytes: usize,
     buffer: Vec<u8>,

@@ -58,7 +58,7 @@ fn assert_stably_sorted(mut sorted: SortedPairs, input: &[Pair]) {
 }
 
 #[test]
-fn spilled_runs_and_their_parts_round_trip_for_any_block_size() {
+fn spilled_run_reads_back_whole_or_split_for_any_block_size() {
     for_each_seed(200, |random| {
         let mut writer = new_writer(random.random_range(1..100));
         for _ in 0..3 {

@@ -20,7 +20,7 @@ pub enum Category {
 pub struct Keyword {
     pub word: &'static str,
     pub category: Category,
-    /// May be a column label without AS.
+    /// Whether the keyword may be used as a column label without AS.
     pub bare_label: bool,
 }
 

@@ -5,8 +5,7 @@ pub mod keywords;
 
 use self::keywords::Category;
 
-/// While a text is being quoted, the statement checks for cancellation each time this many special
-/// characters have been escaped.
+/// Quoting checks whether the statement was cancelled once per this many escaped characters.
 const CHECK_INTERVAL: usize = 4_096;
 
 /// Quotes `name` only if it needs quotes, as PostgreSQL's `quote_ident` does.

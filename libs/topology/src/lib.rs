@@ -12,9 +12,9 @@ use serde::{Deserialize, Serialize};
 /// The HTTP path at which a node serves the topology document.
 pub const PATH: &str = "/api/v1/topology";
 /// The HTTP header that a `quorate endpoint` proxy sends when it polls the topology document. The
-/// value has three parts, separated by spaces: the proxy's id, the latest epoch that it knows
-/// (which rises with each switchover or failover), and the cluster to which it routes writers (`-`
-/// for none).
+/// value has three parts, separated by spaces: the proxy's id, the latest epoch that the proxy
+/// knows, and the cluster to which it routes writers (`-` for none). The epoch rises with each
+/// switchover or failover.
 pub const ENDPOINT_HEADER: &str = "quorate-endpoint";
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -30,8 +30,8 @@ pub struct Topology {
     pub node_id: u32,
     /// The answering node's own cluster, and its latest information about the others.
     pub clusters: Vec<Cluster>,
-    /// The cluster from whose archive the answering node's data directory was restored or cloned,
-    /// if any.
+    /// If the answering node's data directory was restored or cloned from an archive, the cluster
+    /// that wrote that archive.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored_from: Option<String>,
 }
@@ -43,8 +43,8 @@ pub struct Cluster {
     /// How far a standby is behind the primary. `None` for the primary, and for a standby that is
     /// still copying the primary's rows.
     pub lag_seconds: Option<f64>,
-    /// Whether the cluster was in contact in the last few seconds. Always true for the cluster of
-    /// the node that produced this document.
+    /// Whether the answering node has had news of this cluster in the last few seconds. Always true
+    /// for the answering node's own cluster.
     pub connected: bool,
     pub nodes: Vec<Node>,
 }

@@ -55,7 +55,7 @@ pub struct CertificateFiles {
 }
 
 impl CertificateFiles {
-    /// `ca.crt`, `node.crt` and `node.key` of a directory.
+    /// Returns the paths of `ca.crt`, `node.crt` and `node.key` in `directory`.
     pub fn of_directory(directory: &Path) -> CertificateFiles {
         CertificateFiles {
             authority: directory.join("ca.crt"),
@@ -187,7 +187,7 @@ impl CertificateStore {
     }
 }
 
-/// The certificates of a PEM file; at least one.
+/// Reads the certificates of a PEM file. Fails if the file contains none.
 pub fn read_chain(file: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
     match CertificateDer::pem_file_iter(file).and_then(Iterator::collect::<Result<Vec<_>, _>>) {
         Ok(chain) if chain.is_empty() => Err("the file contains no certificate".to_owned()),

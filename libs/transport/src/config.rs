@@ -116,8 +116,8 @@ pub struct TransportConfig {
     /// Maps an advertised address to the one to dial instead, such as the local end of a tunnel.
     pub address_overrides: HashMap<String, String>,
     pub decommissioned: Arc<DecommissionedNodes>,
-    /// This node's announcement that it is about to create a cluster. While it has no cluster yet,
-    /// it sends the announcement to other starting nodes that probe its address.
+    /// The random number by which this node announces that it is about to create a cluster. Until
+    /// the node has a cluster, it sends this number to other starting nodes that probe its address.
     pub claim: Arc<crate::discovery::Claim>,
     /// Replaces TCP for connections to other clusters, in simulations.
     pub remote_sockets: Option<Arc<dyn crate::Sockets>>,
@@ -127,7 +127,8 @@ pub struct TransportConfig {
 /// rejection tells a node that it has been decommissioned.
 pub struct DecommissionedNodes {
     nodes: RwLock<BTreeSet<u64>>,
-    /// Every node that has been given an address, including decommissioned ones.
+    /// The ids of all nodes whose address was ever registered with this transport, including
+    /// decommissioned nodes.
     known: RwLock<BTreeSet<u64>>,
     own: watch::Sender<bool>,
 }
@@ -157,9 +158,9 @@ impl DecommissionedNodes {
         self.known.write().insert(node);
     }
 
-    /// Whether `node`'s certificate belongs only to decommissioned nodes, among the nodes that are
-    /// known here. A replacement node gets a new id but keeps the old node's certificate. Without
-    /// this check, a removed node could connect again by claiming to be its own replacement.
+    /// Whether `node`'s certificate belongs to a decommissioned node and to no other known node. A
+    /// replacement node gets a new id but keeps the old node's certificate. Without this check, a
+    /// removed node could connect again by claiming to be its own replacement.
     pub(crate) fn covers_certificate_of(&self, node: u64) -> bool {
         let shares_certificate = |other: &u64| certified_id(*other) == certified_id(node);
         let (removed, known) = (self.nodes.read(), self.known.read());

@@ -1,8 +1,8 @@
-//! Finds out whether the node at an address belongs to a cluster, so that a new cluster is not
-//! created beside an old one.
+//! Finds out whether the node at an address belongs to a cluster, so that a starting node does not
+//! create a second cluster when one already exists.
 //!
 //! A node that is waiting to join rejects every handshake with [`RejectCode::NoCluster`], so any
-//! other reply comes from a member. While the node is about to create a cluster, it appends a
+//! other reply comes from a member. If the waiting node is about to create a cluster, it appends a
 //! random number (its [`Claim`]) to the text of the rejection. Older versions treat that number as
 //! part of the text.
 
@@ -33,9 +33,8 @@ const NO_SUCH_NAME: [&str; 2] = ["Name or service not known", "Name does not res
 pub struct Claim(AtomicU64);
 
 impl Claim {
-    /// Announces that this node is about to create a cluster. Returns the random number that
-    /// identifies the announcement. A new number is used unless an announcement is already in
-    /// effect.
+    /// Announces that this node is about to create a cluster, and returns the random number that
+    /// identifies the announcement. If an announcement is already in effect, it keeps its number.
     pub fn make(&self) -> u64 {
         let new = rand::random::<u64>().max(1);
         self.0.compare_exchange(0, new, Ordering::SeqCst, Ordering::SeqCst).err().unwrap_or(new)
@@ -127,9 +126,9 @@ pub async fn probe(config: &TransportConfig, address: &str) -> Presence {
     answer.unwrap_or_else(|_| Presence::Unknown("it did not answer in time".to_owned()))
 }
 
-/// Answers other starting nodes that probe this address, while this node waits to join a cluster.
-/// It rejects every handshake with `NoCluster` until the future is dropped. The cluster id in
-/// `config` must be zero.
+/// While this node waits to join a cluster, answers the probes of other starting nodes. It rejects
+/// every handshake with `NoCluster` until the future is dropped. The cluster id in `config` must be
+/// zero.
 pub async fn answer_while_waiting(config: TransportConfig, listener: &TcpListener) -> Infallible {
     let (config, mut handshakes) = (Arc::new(config), JoinSet::new());
     loop {

@@ -115,7 +115,7 @@ fn node_handshake_hello_matches_golden_bytes_and_ignores_trailing_fields() {
 }
 
 #[test]
-fn handshake_negotiates_adjacent_versions_only() {
+fn handshake_needs_a_common_version_and_matching_identities() {
     let identity = |node, oldest, newest| Identity { cluster: [1; 16], node, oldest, newest };
     let hello = |oldest, newest| Hello {
         oldest,

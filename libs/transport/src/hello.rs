@@ -58,8 +58,8 @@ pub enum RejectCode {
     Busy,
     /// The dialer was permanently removed from the cluster.
     Decommissioned,
-    /// The acceptor has not joined a cluster yet. Older binaries cannot decode this code, and
-    /// retry.
+    /// The acceptor has not joined a cluster yet. An older binary cannot decode this code, so it
+    /// retries the connection.
     NoCluster,
 }
 

@@ -70,7 +70,7 @@ struct Inner {
     may_relay: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
 }
 
-/// Why a call failed, for a caller that is not a member of the called node's cluster.
+/// Why a call to the join service failed. The caller is a node that has not joined a cluster yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JoinCallError {
     pub reason: String,
@@ -230,7 +230,8 @@ impl Network {
         let _ = self.inner.may_relay.set(Box::new(allowed));
     }
 
-    /// The node that relays the connection to `node`; `None` if it is direct or there is none.
+    /// The node that relays the connection to `node`. Returns `None` if the connection is direct,
+    /// or if there is no connection.
     pub fn relay_to(&self, node: u64, class: Class) -> Option<u64> {
         let peer = self.inner.peers.lock().get(&(node, class)).cloned()?;
         match peer.path()? {

@@ -1,5 +1,5 @@
-//! Connections to nodes of other clusters that share this one's CA. They reach only the service
-//! `ServiceId::OtherClusters`.
+//! Connections to nodes of other clusters that use the same CA as this cluster. Such a connection
+//! can reach only the service `ServiceId::OtherClusters`.
 
 use std::sync::Arc;
 use std::time::Duration;

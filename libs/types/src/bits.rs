@@ -41,7 +41,8 @@ impl BitString {
         Ok(BitString { length, bytes: vec![0; length.div_ceil(8)] })
     }
 
-    /// Takes the first `length` bits of `bytes`; `None` if the number of bytes does not match.
+    /// Builds a string from the first `length` bits of `bytes`. Returns `None` if `length` exceeds
+    /// `MAX_BITS`, or if `bytes` is longer or shorter than those bits need.
     pub fn from_bytes(length: usize, bytes: &[u8]) -> Option<BitString> {
         if length > MAX_BITS || bytes.len() != length.div_ceil(8) {
             return None;
@@ -112,7 +113,8 @@ impl BitString {
         Ok(result)
     }
 
-    /// The bits as the low bits of an integer; `None` if there are more than `width`.
+    /// Converts the string to an integer, with the last bit as the lowest. Returns `None` if the
+    /// string has more than `width` bits.
     pub fn to_integer(&self, width: usize) -> Option<i64> {
         if self.length > width {
             return None;

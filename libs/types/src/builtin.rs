@@ -12,7 +12,7 @@ pub use table::TYPE_INFO;
 pub struct TypeInfo {
     pub oid: Oid,
     pub name: &'static str,
-    /// The array type over this type; 0 if there is none.
+    /// The array type whose elements have this type; 0 if there is none.
     pub array: Oid,
     /// `typelem`: the element type of an array type; otherwise usually 0.
     pub element: Oid,
@@ -93,7 +93,7 @@ pub fn type_by_sql_name(name: &str) -> Option<Oid> {
         .or_else(|| type_by_name(lower).map(|info| info.oid))
 }
 
-/// The array type over a built-in element type.
+/// The array type whose elements have the built-in type `element`.
 pub fn array_of(element: Oid) -> Option<Oid> {
     type_info(element).map(|info| info.array).filter(|&array| array != 0)
 }
@@ -126,7 +126,8 @@ pub fn multirange_of(multirange: Oid) -> Option<Oid> {
     RANGES.iter().find(|row| row.2 == multirange).map(|row| row.1)
 }
 
-/// `format_type`: `character varying(10)`, `integer[]`; `None` for a type not built in.
+/// Formats a type as PostgreSQL's `format_type` does, such as `character varying(10)` or
+/// `integer[]`. Returns `None` if the type is not built in.
 pub fn format_type(type_oid: Oid, modifier: i32) -> Option<String> {
     if let Some(element) = element_of(type_oid) {
         return format_type(element, modifier).map(|name| name + "[]");
@@ -168,7 +169,8 @@ pub fn format_type(type_oid: Oid, modifier: i32) -> Option<String> {
     })
 }
 
-/// `format_type` without a modifier, for messages; `???` for a type not built in.
+/// The type's SQL name without a modifier, for use in messages. Returns `???` if the type is not
+/// built in.
 pub fn type_name(type_oid: Oid) -> String {
     format_type(type_oid, -1).unwrap_or_else(|| "???".to_owned())
 }

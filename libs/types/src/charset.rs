@@ -28,7 +28,8 @@ use Codec::{CodePage, Identity, Iso, MultiByte, Unsupported};
 
 const COUNT: usize = 42;
 
-/// Name, aliases, most bytes per character and codec, in the order of PostgreSQL's encoding ids.
+/// Each encoding's name, aliases, maximum bytes per character, and codec. The index is PostgreSQL's
+/// encoding id.
 static CHARSETS: [(&str, &str, u8, Codec); COUNT] = [
     ("SQL_ASCII", "", 1, Identity),
     ("EUC_JP", "", 3, MultiByte(&whatwg::EUC_JP_INIT)),
@@ -136,7 +137,7 @@ impl Charset {
         Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message))
     }
 
-    /// The characters of the bytes from 0x80 on, in a single-byte encoding.
+    /// Returns the table that maps the bytes 0x80 to 0xFF of a single-byte encoding to characters.
     fn upper_half(self, encoding: &'static Encoding) -> &'static [Option<char>; 128] {
         static TABLES: [OnceLock<[Option<char>; 128]>; COUNT] = [const { OnceLock::new() }; COUNT];
         let character = |index: usize| {
@@ -211,8 +212,8 @@ impl Charset {
         }
     }
 
-    /// Like [`Charset::encode`], but writes `?` for a character that the encoding lacks. Used for
-    /// messages that must be delivered in any case.
+    /// Like [`Charset::encode`], but writes `?` for a character that the encoding lacks. It is used
+    /// for protocol messages whose conversion must not fail.
     pub fn encode_lossy(self, text: &str) -> Cow<'_, [u8]> {
         self.encode(text).unwrap_or_else(|_| {
             let mut bytes = Vec::with_capacity(text.len());

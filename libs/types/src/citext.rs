@@ -8,7 +8,8 @@ fn folded(value: &str) -> impl Iterator<Item = char> {
     limits::Checked::checked(value.chars()).flat_map(char::to_lowercase)
 }
 
-/// The lower-case comparison key. It is folded per character, so that it agrees with [`compare`].
+/// Returns the lower-case comparison key. Each character is lowered on its own, so that the keys
+/// sort as [`compare`] orders the values.
 pub fn fold(value: &str) -> String {
     folded(value).collect()
 }

@@ -176,7 +176,7 @@ pub fn compare_float8(left: f64, right: f64) -> Ordering {
     left.partial_cmp(&right).unwrap_or_else(|| left.is_nan().cmp(&right.is_nan()))
 }
 
-/// Hashes so that values equal by [`compare`] hash alike.
+/// Hashes a value. Values that [`compare`] treats as equal get the same hash.
 pub fn hash<H: Hasher>(datum: &Datum, state: &mut H) {
     limits::check();
     if let Some(value) = as_integer(datum) {

@@ -51,8 +51,8 @@ pub enum Datum {
     Unsigned(u64),
     /// A `money` value, in cents.
     Money(i64),
-    /// A value of an enum: the sort position of its label, which never changes. The catalog knows
-    /// the label.
+    /// An enum value, stored as the sort position of its label. That position never changes. The
+    /// label itself is in the catalog.
     Enum(f32),
     /// `bit` and `varbit`.
     Bits(Arc<crate::bits::BitString>),
@@ -77,7 +77,7 @@ pub struct Interval {
     pub microseconds: i64,
 }
 
-/// An array of any number of dimensions. The empty array has none.
+/// An array with any number of dimensions. An empty array has no dimensions.
 #[derive(Clone, Debug)]
 pub struct Array {
     pub element: Oid,

@@ -87,8 +87,8 @@ pub struct Formats {
     /// `array_nulls`: an unquoted NULL in an array literal is a null element.
     pub array_nulls: bool,
     pub quote_all_identifiers: bool,
-    /// The locale settings, such as `lc_monetary`, whose current value is a locale without built-in
-    /// formats.
+    /// The locale settings, such as `lc_monetary`, that currently name a locale for which Quorate
+    /// has no built-in formats.
     pub unsupported_locales: Vec<LocaleSetting>,
     pub sent_tids: Arc<SentHandles>,
 }

@@ -162,7 +162,7 @@ impl Reader<'_> {
         Ok(next)
     }
 
-    /// A quoted string, or a bare one that ends at a space or at `delimiter`.
+    /// Parses a quoted string, or an unquoted one that ends at white space or at `delimiter`.
     fn string(&mut self, delimiter: char) -> SqlResult<String> {
         if delimiter == '=' && self.rest.starts_with('=') {
             return Err(self.error());

@@ -63,7 +63,8 @@ pub enum Accessor {
     /// An array subscript such as `[1, 3 to 5]`. Each item is one index, or the two ends of a
     /// range.
     Elements(Vec<(Node, Option<Node>)>),
-    /// `.**{first to last}`; [`LAST_LEVEL`] stands for `last`.
+    /// The recursive wildcard `.**{m to n}`, with its two nesting levels. The keyword `last` is
+    /// stored as [`LAST_LEVEL`].
     Levels(u32, u32),
     Filter(Node),
     Method(Method),
@@ -71,7 +72,8 @@ pub enum Accessor {
     Datetime(Option<String>),
 }
 
-/// The value that stands for the keyword `last` in the nesting levels of `.**{first to last}`.
+/// The nesting level that stands for the keyword `last` in a recursive wildcard such as `.**{2 to
+/// last}`.
 pub const LAST_LEVEL: u32 = u32::MAX;
 
 /// A method without arguments.

@@ -109,7 +109,8 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// A label with the modifiers `%`, `@` and `*`.
+/// A pattern for one label. The modifier `%` matches by words, `@` ignores case, and `*` matches a
+/// prefix.
 struct LabelPattern<'a> {
     label: &'a str,
     by_words: bool,

@@ -1,4 +1,5 @@
-//! `money`: cents in 64 bits, written as in the locale "C" of PostgreSQL: `$1,234.50`.
+//! The `money` type: a 64-bit number of cents, formatted as in PostgreSQL's "C" locale, such as
+//! `$1,234.50`.
 
 use std::fmt::Write;
 

@@ -19,8 +19,8 @@ impl Datum {
         record
     }
 
-    /// Whether containers nest at most `levels` deep, and `jsonb` values at most
-    /// [`json::MAX_DEPTH`].
+    /// Whether arrays, records and ranges nest at most `levels` deep in this value, and each
+    /// `jsonb` value in it nests at most [`json::MAX_DEPTH`] deep.
     pub fn nests_within(&self, levels: usize) -> bool {
         let mut json_depth = 0;
         let depth = self.depth(&mut |json| json_depth = json.depth().max(json_depth));
@@ -79,7 +79,7 @@ impl Json {
 }
 
 /// Cloning checks the nesting depth. Every function that nests one JSON document inside another
-/// clones it first, so this check bounds the depth of all documents.
+/// first clones the inner document, so this check bounds the depth of all documents.
 impl Clone for Json {
     fn clone(&self) -> Json {
         self.clone_at(0)

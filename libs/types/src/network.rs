@@ -38,7 +38,7 @@ impl Inet {
         self.address[usize::from(position / 8)] >> (7 - position % 8) & 1 == 1
     }
 
-    /// The mask of the first `bits`.
+    /// Returns a netmask in which the first `bits` bits are set.
     pub fn mask(&self, bits: u8) -> [u8; 16] {
         let mut mask = [0; 16];
         for position in 0..bits.min(128) {
@@ -230,8 +230,8 @@ impl PartialOrd for Inet {
     }
 }
 
-/// Reads a hardware address of 6 or 8 bytes as a number; `macaddr8` widens 6 bytes by `ff:fe` in
-/// the middle.
+/// Parses a MAC address of 6 or 8 bytes into a number. For `macaddr8` (`is_long`), a 6-byte address
+/// is extended by inserting `ff:fe` in the middle.
 pub fn parse_macaddr(text: &str, is_long: bool) -> SqlResult<u64> {
     let name = if is_long { "macaddr8" } else { "macaddr" };
     let wrong = || {

@@ -91,8 +91,7 @@ fn division_by_zero() -> SqlError {
     SqlError::new(sqlstate::DIVISION_BY_ZERO, "division by zero")
 }
 
-/// Raises `scale` to at least 0 and to at least each value in `at_least`, then caps it at
-/// [`MAX_DISPLAY_SCALE`].
+/// Returns the largest of 0, `scale` and the values in `at_least`, capped at [`MAX_DISPLAY_SCALE`].
 fn clamp_scale(scale: i32, at_least: &[i32]) -> i32 {
     let scale = at_least.iter().fold(scale.max(0), |scale, &other| scale.max(other));
     scale.min(MAX_DISPLAY_SCALE)
@@ -192,9 +191,10 @@ impl Numeric {
         }
     }
 
-    /// Returns whether the value is negative, the exponent of its first base-10,000 digit
-    /// (*group*), and its groups. Leading and trailing zero groups are left out, so equal values
-    /// give equal groups, and zero has none. `None` for NaN and the infinities.
+    /// Returns whether the value is negative, its weight, and its *groups* (base-10,000 digits).
+    /// The weight is the power of 10,000 of the first group. Leading and trailing zero groups are
+    /// left out, so equal values have equal groups, and zero has none. `None` for NaN and the
+    /// infinities.
     pub fn groups(&self) -> Option<(bool, i32, GroupVec)> {
         let digits = self.digits()?;
         Some((digits.negative, digits.weight, digits.groups))
@@ -457,7 +457,8 @@ impl Numeric {
         self.sub(&quotient.mul(other)?)
     }
 
-    /// Fits the value to `numeric(precision, scale)`; 22003 "numeric field overflow".
+    /// Rounds the value to the `numeric(precision, scale)` that `modifier` encodes. Fails with
+    /// 22003 ("numeric field overflow") if the result does not fit.
     pub fn apply_modifier(&self, modifier: i32) -> SqlResult<Numeric> {
         let Some((precision, scale)) = precision_and_scale(modifier) else {
             return Ok(self.clone());
@@ -577,7 +578,8 @@ pub fn numeric_modifier(precision: i32, scale: i32) -> i32 {
     ((precision << 16) | (scale & 0x7ff)) + 4
 }
 
-/// Precision and scale of a modifier; `None` for −1.
+/// The precision and scale in a type modifier. `None` for the modifier −1, which means an
+/// unconstrained `numeric`.
 pub fn precision_and_scale(modifier: i32) -> Option<(i32, i32)> {
     (modifier >= 4).then(|| {
         let packed = modifier - 4;

@@ -3,8 +3,8 @@
 /// PostgreSQL's object identifier.
 pub type Oid = u32;
 
-/// A type with its modifier: `varchar(10)` is `{1043, 14}`, as PostgreSQL encodes it; −1 is no
-/// modifier.
+/// A type with its modifier, encoded as in PostgreSQL. For example, `varchar(10)` has OID 1043 and
+/// modifier 14. A modifier of −1 means that there is none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct SqlType {
     pub oid: Oid,
@@ -36,8 +36,8 @@ impl Collation {
         }
     }
 
-    /// The collation of a column defined by an expression with this collation: an explicit one
-    /// becomes implicit.
+    /// The collation that a column gets when it is defined by an expression that has this
+    /// collation. An explicit collation becomes implicit, and the others are unchanged.
     pub const fn of_column(self) -> Collation {
         match self {
             Collation::Explicit(collation) => Collation::Implicit(collation),
@@ -104,15 +104,15 @@ oids! {
     REGPROCEDURE_ARRAY = 2207, REGOPER_ARRAY = 2208, REGOPERATOR_ARRAY = 2209,
 }
 
-/// OIDs from here on identify `record` types with known field names. They are valid only within one
-/// process.
+/// This OID and all higher ones identify `record` types with known field names. These OIDs are
+/// valid only within one process.
 pub const FIRST_RECORD_SHAPE: Oid = 0xE000_0000;
 
 /// The first OID assigned to a user-defined object.
 pub const FIRST_USER_OID: Oid = 16_384;
 
-/// Types whose number in rows, keys and descriptors differs from the OID that clients see: (OID,
-/// stored number).
+/// The types that are stored in rows, keys and descriptors under a number other than the OID that
+/// clients see. Each pair is `(OID, stored number)`.
 pub const STORED_AS: [(Oid, Oid); 4] =
     [(VECTOR, 9800), (VECTOR_ARRAY, 9801), (CITEXT, 9870), (CITEXT_ARRAY, 9871)];
 

@@ -310,7 +310,7 @@ impl Multirange {
             .unwrap_or_else(|| self.ranges.len().cmp(&other.ranges.len()))
     }
 
-    /// The range from the first lower to the last upper bound.
+    /// The smallest single range that contains all ranges of the multirange.
     pub fn span(&self) -> Range {
         match (self.ranges.first(), self.ranges.last()) {
             (Some(first), Some(last)) => first.merge(last),

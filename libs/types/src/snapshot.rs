@@ -1,5 +1,5 @@
-//! `pg_snapshot` and `txid_snapshot`: `xmin:xmax:running,…`. A value is [`crate::Datum::Text`] in
-//! canonical form.
+//! The types `pg_snapshot` and `txid_snapshot`, whose text form is `xmin:xmax:running,…`. A value
+//! is held as a [`crate::Datum::Text`] in canonical form.
 
 use std::fmt;
 

@@ -24,12 +24,13 @@ const HANDLE_BLOCKS: Range<u64> = 0x1000_0000..0xF000_0000;
 /// key begins with either prefix.
 const LOW: [u8; 6] = [0; 6];
 const HIGH: [u8; 6] = [0xFF; 6];
-/// The `ctid` cache consists of a current and a previous map, and this is the size limit of each.
-/// When the current map is full, it becomes the previous one.
+/// The size limit of each of the two maps in the `ctid` cache. When the current map is full, it
+/// replaces the previous map, whose entries are evicted.
 const GENERATION_BYTES: usize = 8 << 20;
 const ENTRY_OVERHEAD_BYTES: usize = 64;
-/// The cache of `ctid` values remembers which values it has evicted, up to this many per
-/// transaction. Beyond that, finding the row of a newly sent `ctid` needs a table scan.
+/// The maximum number of evicted `ctid` values that the cache remembers in one transaction. Beyond
+/// this limit, the cache cannot tell whether a new value was already sent for another row, so
+/// finding its row needs a table scan.
 const MAXIMUM_EVICTED: usize = 2 << 20;
 
 /// Maps the `ctid` values sent to one session back to their row keys. A `ctid` value, called a
@@ -143,8 +144,8 @@ fn literal_position(value: &[u8]) -> Option<u64> {
     Some(u64::from_be_bytes(rest.try_into().ok()?))
 }
 
-/// Returns `value` as a 48-bit `(block,offset)` number, if it is a `tid` that a client sent. `None`
-/// also if the number is outside the range that can identify a row.
+/// Returns the 48-bit `(block,offset)` number of a `tid` that a client sent. Returns `None` for any
+/// other value, or if the number is outside the range that can identify a row.
 pub fn unresolved(value: &Datum) -> Option<u64> {
     let Datum::Bytea(value) = value else { return None };
     literal_position(value).filter(|position| HANDLE_BLOCKS.contains(&(position >> 16)))

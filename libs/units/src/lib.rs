@@ -30,8 +30,8 @@ pub fn parse_duration(text: &str) -> Result<Duration, ParseError> {
     }
     let parse = |text: &str| humantime::parse_duration(text).map_err(|_| ParseError::Duration);
     let (number, unit) = split_unit(text);
-    // humantime rejects some fractions, such as `.5s` and `0.001h`, so a single number is scaled
-    // here.
+    // Parse a value that has only one number here, and multiply it by its unit. humantime would
+    // reject some fractions, such as `.5s` and `0.001h`.
     let Ok(number) = number.parse::<f64>() else { return parse(text) };
     let seconds = if unit.is_empty() { 1.0 } else { parse(&format!("1{unit}"))?.as_secs_f64() };
     Duration::try_from_secs_f64(number * seconds).map_err(|_| ParseError::OutOfRange)
@@ -52,7 +52,7 @@ pub fn parse_size(text: &str) -> Result<u64, ParseError> {
     }
 }
 
-/// A parser of durations within inclusive bounds.
+/// Returns a parser that accepts only durations from `shortest` to `longest`, inclusive.
 pub fn time_between(
     shortest: &'static str,
     longest: &'static str,
@@ -67,8 +67,8 @@ pub fn time_between(
     }
 }
 
-/// Whether the value of an option such as `--archive` turns it off. YAML templates render a bare
-/// `off` as `false`.
+/// Whether `text` is a word that turns off an option such as `--archive`. The words include
+/// `false`, because YAML templates render an unquoted `off` as `false`.
 pub fn is_off(text: &str) -> bool {
     let words = ["off", "none", "no", "false", "disabled"];
     words.iter().any(|word| text.trim().eq_ignore_ascii_case(word))
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn durations_and_sizes_accept_large_units_fractions_and_sums() {
+    fn durations_and_sizes_accept_fractions_sums_and_large_units() {
         assert_eq!(parse_duration("35d"), Ok(Duration::from_secs(35 * 86_400)));
         assert_eq!(parse_duration("1h30min"), Ok(Duration::from_secs(5_400)));
         assert_eq!(parse_size("1.5GiB"), Ok(3 << 29));

@@ -20,8 +20,8 @@ pub enum AddressError {
     },
 }
 
-/// The DNS failure that made an option invalid, if that was the cause. Unlike a usage error, it may
-/// be transient.
+/// Returns the DNS failure behind a command-line error, or `None` if the error has another cause.
+/// Unlike a usage error, a DNS failure may be transient.
 pub fn failed_lookup(error: &clap::Error) -> Option<&AddressError> {
     let cause = std::error::Error::source(error)?.downcast_ref::<AddressError>()?;
     matches!(cause, AddressError::Unresolved { is_likely_typo: false, .. }).then_some(cause)
@@ -45,11 +45,11 @@ impl ListenAddress {
     }
 
     /// The address to bind so that other hosts can connect by name. A machine often maps its own
-    /// name to a loopback address, as Debian does with 127.0.1.1, while other hosts resolve it to
-    /// one of its interfaces.
+    /// name to a loopback address, as Debian does with 127.0.1.1, while other hosts resolve the
+    /// name to one of the machine's network interfaces.
     ///
-    /// That interface is unknown here, so the result is the wildcard address. Use it only for ports
-    /// that authenticate every request.
+    /// This function cannot know which interface that is, so in this case it returns the wildcard
+    /// address. Use it only for ports that authenticate every request.
     pub fn for_other_hosts(&self) -> SocketAddr {
         let socket = self.widened(&host_name());
         if let Some(name) = self.name().filter(|_| socket != self.socket) {
@@ -106,7 +106,8 @@ impl std::ops::Deref for ListenAddress {
     }
 }
 
-/// A parser for listen addresses. A name with several addresses stands for its first IPv4 address.
+/// A parser for listen addresses. If a name resolves to several addresses, the parser takes the
+/// first IPv4 address, or the first IPv6 address if there is no IPv4 address.
 pub fn listen(default_port: u16) -> impl Fn(&str) -> Result<ListenAddress, AddressError> + Clone {
     move |text| {
         if let Ok(socket) = text.trim().parse() {

@@ -1,12 +1,12 @@
 //! Combines flags, environment variables and the `--config` file, in that order of precedence.
 //!
 //! Everything is derived from clap's definitions, so a new option needs no code here. The command
-//! line is parsed twice: once to find the command, the file and the options that are already set,
-//! and again with the file's other options appended as flags.
+//! line is parsed twice. The first parse finds the command, the file and the options that are
+//! already set. The file's remaining options are then appended as flags for the second parse.
 //!
-//! Top-level keys are the options of `quorate start`. Another command takes a key if its option has
-//! the same name and the same variable, as `--data-dir` does. A table named after a command, such
-//! as `[endpoint]`, holds options of that command.
+//! The file's top-level keys are the options of `quorate start`. Another command also uses such a
+//! key if it has an option with the same name and environment variable, such as `--data-dir`. A
+//! table named after a command, such as `[endpoint]`, holds options of that command.
 
 pub mod carried;
 mod file;
@@ -129,7 +129,8 @@ fn settings_from_file(root: &Command, arguments: &[OsString]) -> Result<Vec<Sett
             option(command, name).and_then(|one| matches.value_source(one.get_id().as_str()));
         source.is_some_and(|source| source != ValueSource::DefaultValue)
     };
-    // If `--host` is given, a client command ignores the `data-dir` key of the configuration file.
+    // `--host` takes precedence over the `data-dir` key of the configuration file, so a command
+    // ignores that key if `--host` is given.
     let is_overridden = |name: &str| is_set(name) || name == "data-dir" && is_set("host");
     ConfigFile::read(path)?.settings(root, command, is_overridden)
 }
@@ -150,7 +151,8 @@ fn with_settings(mut arguments: Vec<OsString>, settings: &[Setting]) -> Vec<OsSt
     arguments
 }
 
-/// The effective options as a configuration file.
+/// Formats the effective options as a configuration file, with the source of each value in a
+/// comment.
 fn describe(command: &Command, matches: &ArgMatches, settings: &[Setting]) -> String {
     let line = |(name, option): (&str, &Arg)| {
         let id = option.get_id().as_str();

@@ -1,8 +1,8 @@
-//! The node's side of `quorate backup` and `quorate cluster set --archive`: `POST /api/v1/backup`,
-//! which requires the node's bearer token.
+//! Serves `POST /api/v1/backup`, which `quorate backup` and `quorate cluster set --archive` call.
+//! The route requires the node's bearer token.
 //!
-//! The response headers are sent at once, and the JSON result when it is ready, because computing a
-//! digest of the data reads the whole database.
+//! A command can take long, because computing a digest of the data reads the whole database. So the
+//! response headers are sent at once, and the JSON result follows when it is ready.
 
 use std::convert::Infallible;
 use std::sync::Arc;

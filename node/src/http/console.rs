@@ -69,7 +69,8 @@ fn host_names(options: &StartOptions) -> Vec<String> {
     names.into_iter().flatten().map(str::to_owned).collect()
 }
 
-/// The address to open in a browser. Plain HTTP is only accepted on loopback.
+/// The console's URL, to open in a browser. The server accepts plain HTTP only on loopback
+/// addresses.
 pub fn url(status: &NodeStatus, options: &StartOptions) -> String {
     let address: SocketAddr = status.http_addr.parse().expect("the address of a listener");
     match (address.ip(), host_names(options).first()) {

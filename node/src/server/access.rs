@@ -34,7 +34,7 @@ pub struct Access {
     is_file_named: bool,
     /// The gateway that currently accepts clients.
     gateway: Mutex<Weak<Gateway>>,
-    /// Serializes reloads, and is held during file I/O.
+    /// This lock serializes reloads. It is held during file I/O.
     reloading: Mutex<()>,
     active: Mutex<Active>,
 }
@@ -199,8 +199,8 @@ impl Access {
         }
     }
 
-    /// The rows of `pg_hba_file_rules`: the file's current contents, which may not be loaded yet.
-    /// Without a file, the default rule.
+    /// Returns the rows of `pg_hba_file_rules`. They show the file's current contents, which may
+    /// not have been loaded yet. If there is no file, the only row is the default rule.
     pub fn shown_rules(&self) -> Vec<Vec<Datum>> {
         let read = match &self.credentials {
             None => Ok(None),

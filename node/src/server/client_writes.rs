@@ -1,5 +1,5 @@
-//! Decides the race between a client's first write and the node's decision to [abandon a cluster
-//! that it has just created](data_directory::rejoin), so that only one of the two happens.
+//! Resolves the race between a client's first write and the node's decision to [abandon a cluster
+//! that it has just created](data_directory::rejoin). Only one of the two can succeed.
 //!
 //! Upholds: D1
 

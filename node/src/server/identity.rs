@@ -68,8 +68,8 @@ pub fn certificate_source(options: &StartOptions) -> CertificateSource {
     CertificateSource { renewal: options.ca_dir.clone().map(renewal), folder }
 }
 
-/// Issues this node's certificate from `--ca-dir`, or generates a CA and a certificate if there is
-/// none.
+/// Issues this node's certificate with the CA in `--ca-dir`. Without that option, generates a CA
+/// and a certificate, unless the node already has a certificate.
 pub fn ensure_certificate(options: &StartOptions, node: u64) -> Result<(), Exit> {
     let mut hosts = vec![options.sql_addr.local_host()];
     let listening = [&options.http_addr].into_iter().chain(&options.reader_addr);

@@ -1,5 +1,5 @@
-//! Binds all of a node's ports, before any other work, so that a port conflict leaves nothing
-//! behind.
+//! Binds all of a node's ports before the node does any other work, so that a start that fails on a
+//! port conflict has changed nothing.
 
 use std::net::SocketAddr;
 

@@ -1,4 +1,4 @@
-//! The node's memory budgets: their options, and defaults that follow the machine or container.
+//! The node's memory budgets. Their defaults depend on the memory of the machine or container.
 
 use std::path::Path;
 
@@ -11,8 +11,8 @@ use crate::cli::StartOptions;
 /// left for stacks, fragmentation, and the memory that statements allocate between two checks of
 /// the limit.
 const NODE_PERCENT: u64 = 60;
-/// The memory, beyond its caches, that a node's default memory limit leaves for statements. The
-/// limit is raised to leave this much, but never above 80% of the available memory.
+/// The memory that a node should have for statements in addition to its caches. If the default
+/// memory limit leaves less, it is raised, but not above 80% of the available memory.
 const WORKING_BYTES: u64 = 256 << 20;
 
 pub fn budget(options: &StartOptions) -> Budget {

@@ -17,7 +17,7 @@ use tokio::time::{Instant, Sleep};
 
 use crate::sql::processors::Isolation;
 
-/// Descriptors for listeners, logs, locks and the journal.
+/// The file descriptors reserved for listeners, logs, locks and the journal.
 const FIXED_FILES: usize = 48;
 /// The file descriptors reserved per core, because each core has a connection thread with its own
 /// event loop.
@@ -25,10 +25,11 @@ const FILES_PER_CORE: usize = 4;
 /// The minimum number of file descriptors that must remain after the fixed reservations. With
 /// fewer, the node does not start.
 const MINIMUM_SHARED_FILES: usize = 64;
-/// An HTTP connection is closed after this long without a response, to free its slot.
+/// An HTTP connection is closed when the node has written nothing to it for this long. That frees
+/// its slot for another client.
 const HTTP_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The limits on open descriptors of each kind.
+/// The maximum number of open file descriptors for each purpose.
 #[derive(Clone, Copy, Debug)]
 pub struct FileBudget {
     pub sessions: usize,

@@ -24,8 +24,8 @@ pub fn exec(reason: &Exit) -> Exit {
     ))
 }
 
-/// After [`exec`] the kernel names the process `exe`. Restores the name, so that `ps` and `pgrep`
-/// find it.
+/// Restores the process name, so that `ps` and `pgrep` find the node. After [`exec`], the kernel
+/// names the process `exe`.
 pub fn restore_process_name() {
     let first = PathBuf::from(std::env::args_os().next().unwrap_or_default());
     if let Some(name) = first.file_name()
@@ -36,9 +36,9 @@ pub fn restore_process_name() {
     }
 }
 
-/// Reaps the query processor processes from before a restart by `exec`. The `exec` kills them, and
-/// also ends the threads that would have waited for them. Must run before any new child is started,
-/// or it could consume that child's exit status.
+/// Reaps the query processors that the node started before it restarted with `exec`. The `exec`
+/// kills them, and also ends the threads that would have waited for them. This function must run
+/// before any new child is started, or it could consume that child's exit status.
 pub fn reap_inherited_children() {
     while let Ok(Some(_)) = wait(WaitOptions::NOHANG) {}
 }

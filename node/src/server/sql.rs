@@ -21,8 +21,8 @@ use crate::sql::node_view::View;
 use crate::sql::processors::{self, Processors};
 use crate::sql::{bootstrap, peers};
 
-/// Starts the SQL services. Returns a function that opens the gateway, and the admin password if it
-/// was just generated.
+/// Starts the SQL services. Returns a function that opens the gateway. If this call generated the
+/// admin password, it also returns the password.
 pub(super) async fn start(server: &Server) -> Result<(OpenGateway, Option<String>), Exit> {
     let Server { options, directory, member, status, .. } = server;
     let services = make_services(server)?;

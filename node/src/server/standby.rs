@@ -160,9 +160,9 @@ fn failed(error: replication::Error) -> Exit {
     Exit::failure(format!("could not start replication: {error}"))
 }
 
-/// Initializes replication, and waits until a standby has its initial copy of the primary's rows.
-/// Returns a number that identifies this copy. [`until_reseeded`] uses it to detect that the
-/// standby has been copied anew.
+/// Initializes replication. On a standby, also waits until the initial copy of the primary's rows
+/// is complete. Returns a number that identifies this copy. [`until_reseeded`] uses the number to
+/// detect that a new copy has begun.
 pub(super) async fn prepare(server: &Server) -> Result<u64, Exit> {
     let Server { options, directory, member, status, .. } = server;
     let replication = &status.replication;
@@ -201,9 +201,9 @@ fn wrong_cluster(directory: &DataDirectory, problem: &str) -> Exit {
     )
 }
 
-/// Returns an error if `--standby-of` now names an unrelated cluster: one that is neither this
-/// cluster's primary nor a standby of that primary. Otherwise the future never completes. It also
-/// never completes if `check_upstream` skips the check.
+/// Returns an error if `--standby-of` now names a cluster that is neither this cluster's primary
+/// nor a standby of that primary. If `check_upstream` finds no such cluster or skips the check, the
+/// future never completes.
 pub(super) async fn detect_wrong_primary(server: &Server) -> Exit {
     match check_upstream(server).await {
         Ok(()) => std::future::pending().await,
@@ -256,8 +256,8 @@ async fn check_upstream(server: &Server) -> Result<(), Exit> {
 }
 
 /// Waits until the standby begins to copy the primary's rows again, and then returns a request to
-/// restart the node. Without a restart, sessions, caches and reserved sequence values would be
-/// stale.
+/// restart the node. The restart is needed because the new copy makes the node's sessions, caches
+/// and reserved sequence values stale.
 pub(super) async fn until_reseeded(server: &Server, run: u64) -> Exit {
     if !server.directory.identity.role.serves_sql() {
         return std::future::pending().await;

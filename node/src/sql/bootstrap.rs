@@ -34,8 +34,8 @@ pub async fn ensure(
     Ok(password)
 }
 
-/// Applies the options of `quorate restore` or `clone` at the first start. Returns the password if
-/// this call set it.
+/// Applies the options that `quorate restore` or `quorate clone` saved for the node's first start.
+/// Returns the password of `admin` if this call set it.
 async fn finish_restore(
     services: &Services,
     directory: &DataDirectory,
@@ -79,8 +79,8 @@ pub fn store_password(directory: &DataDirectory, password: &str) -> Result<(), E
     if path.exists() { Ok(()) } else { write_private(&path, format!("{password}\n").as_bytes()) }
 }
 
-/// Reads the admin password from the data directory, or generates and stores one. So the password
-/// stays the same if the first start is interrupted and repeated.
+/// Reads the admin password from the data directory, or generates one and stores it there. Storing
+/// it keeps the password the same if the first start is interrupted and repeated.
 fn password(directory: &DataDirectory) -> Result<String, Exit> {
     let path = directory.file(PASSWORD_FILE);
     if let Ok(text) = std::fs::read_to_string(&path)

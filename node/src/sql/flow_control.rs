@@ -31,13 +31,15 @@ use transport::{Caller, Class, Route, Service};
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 const WAIT_MAX: Duration = Duration::from_secs(3);
 const CONGESTION_POLL: Duration = Duration::from_millis(20);
-/// Flow control applies to an internal commit that has at least `LARGE_WRITES` writes or
-/// `LARGE_BYTES` bytes of values. It never applies to a commit that is submitted for a session.
+/// Flow control applies to a commit that the node submits internally, if the commit has at least
+/// `LARGE_WRITES` writes or `LARGE_BYTES` bytes of values. It never applies to a commit that is
+/// submitted for a session.
 const LARGE_WRITES: Threshold = Threshold::new(2_000, 16..=256);
 const LARGE_BYTES: Threshold = Threshold::new(256 << 10, 1_024..=16_384);
 
-/// A pending request that asks the other nodes to catch up. The future completes when all of them
-/// have caught up or timed out. Its result is true if one of them is still behind with compaction.
+/// A request that asks the other nodes to apply the commits up to this node's watermark. The future
+/// completes when all of them have done so or timed out. Its result is true if one of them is still
+/// behind with compaction.
 type Probe = Shared<BoxFuture<'static, bool>>;
 
 pub struct FlowControl {
@@ -62,12 +64,13 @@ impl FlowControl {
         FlowControl { commits, membership, heartbeats, storage, last_probe: Mutex::default() }
     }
 
-    /// Sends and tracks *probes*, which are requests to the other nodes to catch up. A new probe is
-    /// sent every `PROBE_INTERVAL`, or at once if the last one found a node behind with compaction.
+    /// Sends and tracks *probes*, which ask the other nodes to apply the commits up to this node's
+    /// watermark. Sends a new probe if the last one found a node behind with compaction, or if the
+    /// last one has completed and is at least `PROBE_INTERVAL` old.
     ///
     /// Returns the probe that a large commit must wait for, if any. A commit waits for a probe that
-    /// is still unanswered after `PROBE_INTERVAL`, and for one that was sent because a node was
-    /// behind with compaction.
+    /// is still unanswered after `PROBE_INTERVAL`. It also waits for a probe that was sent because
+    /// a node was behind with compaction.
     fn probe_to_await(&self) -> Option<Probe> {
         let mut last = self.last_probe.lock();
         let was_congested = match &*last {

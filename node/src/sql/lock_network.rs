@@ -136,9 +136,9 @@ impl LockService {
     /// Releases the locks of this node's sessions if the node's disk is still stalled after
     /// `STALL_GRACE`.
     ///
-    /// These sessions cannot finish their transactions, because storage applies no commits, or
-    /// because Raft cannot store a new term and so does not report the new leader. Their locks
-    /// would block sessions on other nodes until the locks' leases expire, or longer.
+    /// These sessions cannot finish their transactions. Either storage cannot apply commits, or
+    /// Raft cannot store a new term and so does not report the new leader. The sessions' locks
+    /// would block sessions on other nodes at least until the lock leases expire.
     async fn release_if_still_stalled(self: Arc<Self>, own_locks: CopiedLocks) {
         tokio::time::sleep(STALL_GRACE).await;
         if self.is_disk_stalled() {

@@ -23,8 +23,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// is short, so that a dead node does not slow down every statement.
 const SUSPECT_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// Enables requests between the nodes that serve SQL, such as listing or cancelling sessions: sets
-/// up this node's client and server for them.
+/// Sets up this node's client and server for requests between the nodes that serve SQL, such as
+/// requests to list or cancel sessions.
 pub fn connect(member: &Member, rpc: &transport::Services, services: &Arc<Services>) {
     let (membership, heartbeats) = (member.membership().clone(), member.heartbeats().clone());
     let (journals, shards) = (member.journals().clone(), member.shards());

@@ -143,7 +143,8 @@ fn launch(options: &StartOptions) -> Launch {
     }
 }
 
-/// Half of the machine's RAM; 0, which means no limit, if that is unknown.
+/// Returns half of the machine's RAM, in bytes. If the RAM size is unknown, returns 0, which means
+/// no limit.
 fn half_of_memory() -> u64 {
     let text = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
     let total = text.lines().find_map(|line| line.strip_prefix("MemTotal:"));
@@ -162,7 +163,7 @@ pub fn serve_control_socket(
     };
     let directory = File::open(data_directory).map_err(failed)?;
     let path = socket_path(&directory);
-    // Removes the socket that a killed node has left.
+    // Remove any socket file that a killed node left behind.
     let _ = std::fs::remove_file(&path);
     let listener = UnixListener::bind(&path).map_err(failed)?;
     std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o600)).map_err(failed)?;

@@ -16,7 +16,7 @@ use crate::check::{ProblemKind, Reporter};
 
 pub const FIX_ROWS: &str = "update or delete these rows";
 
-/// The name of a constraint in the report.
+/// Formats the name under which `quorate check` reports a constraint.
 pub fn object(constraint: &str, table: &str) -> String {
     format!("constraint {} on {table}", quote_identifier(constraint))
 }

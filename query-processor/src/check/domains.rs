@@ -1,5 +1,5 @@
-//! Checks stored values against the validated constraints of their domains, also inside arrays,
-//! composites and ranges.
+//! Checks stored values against the validated constraints of their domains. This includes values
+//! inside arrays, composites and ranges.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -17,16 +17,17 @@ use crate::check::{ProblemKind, Reporter, qualified};
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::expressions;
 
-/// Checks the values of one table, and caches the domain constraints that it has bound.
+/// Checks the values of one table against the constraints of their domains.
 #[derive(Default)]
 pub struct DomainCheck {
-    /// A cache of bound domain constraints. The key includes the constraint's text, because DDL may
-    /// change it between two snapshots of the check.
+    /// A cache of bound domain constraints. The key includes the constraint's text, because the
+    /// check reads at several snapshots, and DDL may change the constraint between them.
     bound: HashMap<(Oid, String), Expr>,
 }
 
-/// The domain constraints that a value fails. The key is the constraint's name in the report. The
-/// value is the kind of violation, or the error if the constraint could not be evaluated.
+/// The domain constraints that one value fails. Each entry maps the constraint's name, as the
+/// report shows it, to the kind of violation. The entry holds an error instead if the constraint
+/// could not be evaluated.
 type Failures = HashMap<String, SqlResult<ProblemKind>>;
 
 impl DomainCheck {

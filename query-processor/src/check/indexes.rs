@@ -37,9 +37,9 @@ pub struct IndexCheck {
     /// and the stored entries match.
     sums: Vec<u64>,
     is_vector: bool,
-    /// For a vector index, a cache of its sets of centroids (*generations*). The `State` is the one
-    /// that the index had when the centroids were read, and is used to detect that the cache is out
-    /// of date.
+    /// For a vector index, a cache of its sets of centroids (*generations*). The `State` is the
+    /// index's state when the cache was filled. If the index's current state differs, the cache is
+    /// out of date.
     generations: Mutex<(Option<State>, Vec<Generation>)>,
 }
 

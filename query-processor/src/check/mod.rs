@@ -49,8 +49,8 @@ pub struct Request {
     pub restore_missing: bool,
 }
 
-/// Runs the check on a thread that may block. Damage is reported, not returned: an error means that
-/// the check is incomplete.
+/// Runs the check. Call it on a thread that may block. Any damage that it finds goes to `reporter`.
+/// An `Err` means only that the check could not be completed.
 pub fn run(services: &Arc<Services>, request: &Request, reporter: &mut Reporter) -> SqlResult<()> {
     let tau = services.block_on(services.fresh_snapshot(Timestamp::ZERO))?;
     let databases = select(services.all_catalogs(tau)?, request)?;

@@ -32,7 +32,7 @@ pub struct Progress {
     pub expected_tables: u64,
 }
 
-/// The number of objects checked so far.
+/// How much has been checked so far: the bytes of storage, and the number of objects of each kind.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct Totals {
     pub storage_bytes: u64,
@@ -180,8 +180,8 @@ impl Reporter {
         }
     }
 
-    /// Reports that evaluating an expression of `object` failed. An error that is caused by the
-    /// node or the cluster, not by the object, is returned instead.
+    /// Records a violation for an expression of `object` whose evaluation failed. If the cause is
+    /// the node, the cluster or corrupt data, returns the error instead.
     pub(super) fn expression_error(
         &mut self,
         object: &str,

@@ -40,8 +40,8 @@ const TRANSACTION_TIME: Duration = Duration::from_millis(200);
 /// table between two of its snapshots.
 const MAXIMUM_ATTEMPTS: usize = 5;
 
-/// Checks the current version of a table. `listed` is the descriptor that the table had when the
-/// check began.
+/// Checks a table under its current definition. `listed` is the descriptor that the table had when
+/// the check began.
 pub fn check(
     system: &SystemSession,
     listed: &Relation,
@@ -88,7 +88,8 @@ fn altered(table: &Relation) -> SqlError {
     SqlError::new(sqlstate::SERIALIZATION_FAILURE, message)
 }
 
-/// A table being checked, within one transaction that runs as the table's owner and never commits.
+/// A table that is being checked. It is valid for one transaction, which runs as the table's owner
+/// and never commits.
 pub struct Table<'a> {
     pub environment: &'a StatementEnvironment,
     pub target: &'a Target,

@@ -1,9 +1,9 @@
-//! Chooses for each execution of a cached statement between its generic plan and a custom plan for
-//! the parameters' values.
+//! Chooses, for each execution of a cached statement, between its generic plan and a custom plan
+//! for the parameter values.
 //!
-//! Planning takes as long as running a short statement. So a custom plan is made only if the best
-//! plan may depend on the values, which the generic plan's [`Sensitivity`] tells. In doubtful cases
-//! the first executions try custom plans, as in PostgreSQL.
+//! Planning takes as long as running a short statement, so a custom plan is made only if the best
+//! plan may depend on the values. The generic plan's [`Sensitivity`] says whether it does. If that
+//! is uncertain, the first executions try custom plans, as in PostgreSQL.
 
 use std::sync::Arc;
 

@@ -62,8 +62,8 @@ pub struct StatementEnvironment {
     pub(super) caches: StatementCaches,
     pub(super) usage: StatementUsage,
     pub(super) literals: LiteralReader,
-    /// The session's `change_epoch` when this environment was created. If it differs now, a
-    /// function has changed the catalog or the transaction since.
+    /// The session's `change_epoch` when this environment was created. If the session's value now
+    /// differs, a function has since changed the catalog or the transaction.
     change_epoch: u64,
     /// Set if this environment runs the query of a cursor. It hides the writes that the transaction
     /// makes after the cursor was opened.

@@ -1,5 +1,5 @@
-//! Evaluates the expressions of CREATE STATISTICS over ANALYZE's sample. They may call functions,
-//! so they run as the table's owner.
+//! Evaluates the expressions of CREATE STATISTICS on the rows that ANALYZE has sampled. The
+//! expressions may call functions, so they run as the table's owner.
 
 use std::sync::Arc;
 
@@ -12,7 +12,8 @@ use crate::execution::expressions;
 use crate::execution::privileges::table_owner::as_owner;
 use crate::statistics::sample::Sample;
 
-/// Recomputes the statistics of the table's expressions in `statistics`.
+/// Returns `statistics` with recomputed entries for the expressions that CREATE STATISTICS has
+/// defined on the table.
 pub fn with_expressions(
     environment: &Arc<StatementEnvironment>,
     relation: &Arc<Relation>,

@@ -19,8 +19,8 @@ use crate::execution::environment::times::StatementTimes;
 /// Words whose meaning in a date or time literal depends on the current time.
 const RELATIVE_TIMES: [&str; 4] = ["now", "today", "tomorrow", "yesterday"];
 
-/// The settings under which the literals of one plan are parsed, and whether any literal, such as
-/// `'now'`, depends on the clock.
+/// The settings under which the literals of one plan are parsed. Also records whether any of those
+/// literals may depend on the clock, as `'now'` does.
 #[derive(Default)]
 pub struct LiteralReading {
     /// The settings under which literals are parsed. `None` means the session's current settings.

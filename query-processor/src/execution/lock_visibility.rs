@@ -44,8 +44,8 @@ impl CatalogPin {
         self.is_free.load(Ordering::Relaxed)
     }
 
-    /// A copy that is pinned or free exactly as `self` is now, for a function that the statement
-    /// calls.
+    /// Returns a copy of this pin in its current state, pinned or free. A function that the
+    /// statement calls starts with that copy.
     pub fn inherited(&self) -> CatalogPin {
         CatalogPin { is_free: AtomicBool::new(self.is_free()) }
     }
@@ -83,8 +83,10 @@ pub fn stale_schema() -> SqlError {
 }
 
 /// Makes the transaction's next statement see the commits of the earlier holders of the
-/// transaction's advisory locks. Returns `false` if the database's schema has changed since the
-/// snapshot, because this function does not replace the transaction's catalog. May block.
+/// transaction's advisory locks. May block.
+///
+/// Returns `false` if the database's schema has changed since the snapshot. The transaction then
+/// needs a newer catalog, which this function does not load.
 pub fn catch_up(
     services: &Services,
     transaction: &Transaction,
@@ -97,8 +99,8 @@ pub fn catch_up(
         let since = checked.unwrap_or(snapshot);
         if services.storage.catalog_changed_at() > since {
             // The catalog has changed since the snapshot. The transaction can continue if the
-            // descriptors of its own database are unchanged. It then keeps its snapshot, because
-            // cluster-wide objects such as roles may have changed.
+            // descriptors of its own database are unchanged. Its snapshot must not move forward,
+            // though, because cluster-wide objects such as roles may have changed.
             let schema_at = |tau| services.own_descriptors(catalog.database, tau);
             if schema_at(since)? != schema_at(horizon)? {
                 return Ok(false);
@@ -174,7 +176,7 @@ pub fn catch_up_in_function(environment: &StatementEnvironment) -> SqlResult<()>
     if environment.catalog_pin.is_free()
         && may_cross_ddl(&environment.services, &environment.transaction)
     {
-        // Ask the session to catch up, because a function cannot replace the catalog itself.
+        // A function cannot replace the transaction's catalog itself, so ask the session to do it.
         return session_requests::send(environment, session_requests::Operation::CatchUp).map(drop);
     }
     catch_up(&environment.services, &environment.transaction, &environment.catalog)?

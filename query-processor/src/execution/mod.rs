@@ -1,5 +1,5 @@
-//! Runs statements inside a transaction: connects the planner, the executor, DDL and functions to
-//! it. Does no client I/O.
+//! Runs statements inside a transaction. This module gives the planner, the executor, DDL and
+//! functions access to the transaction. It does no client I/O.
 
 pub(crate) mod bulk_load;
 pub(crate) mod current_of;

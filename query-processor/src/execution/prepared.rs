@@ -40,8 +40,8 @@ pub struct Prepared {
     /// The settings that were in effect when the statement was prepared. Later plans use them, so
     /// that literals are parsed to the same values.
     pub literal_settings: Option<Arc<LiteralSettings>>,
-    /// Whether the statement's last execution was short enough to run directly on the connection's
-    /// thread, rather than on a worker thread.
+    /// Whether the statement's last execution was short. If so, the next execution may run directly
+    /// on the task that serves the connection instead of on a worker thread.
     pub was_short: Arc<AtomicBool>,
     without_parameters: bool,
     /// Whether to plan for a fast first row, as for a cursor.
@@ -55,9 +55,9 @@ pub struct Prepared {
     counters: Mutex<Option<(CountedAs, Arc<Counters>)>>,
 }
 
-/// The role, the database and the epoch of [`crate::statistics::usage::Usage`] under which a
-/// statement's `pg_stat_statements` counters were cached. The cached counters are valid only while
-/// all three are unchanged.
+/// The role, the database and the [`crate::statistics::usage::Usage`] epoch at the time when a
+/// statement cached its `pg_stat_statements` counters. The cached counters are valid only while all
+/// three are unchanged.
 type CountedAs = (Oid, Oid, u64);
 
 struct CachedPlan {
@@ -104,7 +104,8 @@ impl Prepared {
         }
     }
 
-    /// The statement's entry in `pg_stat_statements`. `range` is its position in the text.
+    /// Returns the statement's counters in `pg_stat_statements`. `range` is the part of `self.text`
+    /// that holds the statement.
     pub fn counters(
         &self,
         usage: &Usage,
@@ -152,9 +153,8 @@ impl Prepared {
         fits.then(|| Arc::clone(&cached.generic))
     }
 
-    /// Whether this prepared statement can be reused for a new Parse message with `text` and the
-    /// parameter types `given_types`, because parsing again would produce the same statement and
-    /// plan.
+    /// Whether a Parse message with `text` and `given_types` would produce the same statement and
+    /// plan as this one. If so, this prepared statement can be reused.
     pub fn equals_new_parse(
         &self,
         text: &str,
@@ -187,8 +187,8 @@ impl Prepared {
         Ok(plan)
     }
 
-    /// Like [`Prepared::plan_for`], but does not count the execution in the generic and custom plan
-    /// counters. For an execution that is planned a second time.
+    /// Like [`Prepared::plan_for`], but does not increment the generic and custom plan counters.
+    /// Use it to replan an execution that has already been counted.
     pub fn plan_again_for(
         &self,
         values: &[Datum],
@@ -238,8 +238,8 @@ impl Prepared {
         environment: &StatementEnvironment,
     ) -> SqlResult<(planner::plan::Statement, LiteralReading)> {
         let statement = self.statement.as_ref().expect("only statements are planned");
-        // Parameters keep the types that were described to the client, even if DDL has changed
-        // their columns since.
+        // Parameters keep the types that were described to the client, even if DDL has since
+        // changed the columns from which those types were inferred.
         let described: Vec<Oid> = self.parameters.iter().map(|ty| ty.oid).collect();
         let types = if described.is_empty() { &self.given_types } else { &described };
         environment.literals.begin_plan(self.literal_settings.clone());

@@ -14,9 +14,9 @@ use crate::execution::privileges::superseded::check_superseded;
 use crate::execution::routines::session_requests::{self, Operation};
 use crate::governor::is_in_session_task;
 
-/// Called before each statement of a volatile function. Asks the session to reload privileges if
-/// another transaction has changed them. Does nothing while a running statement depends on the
-/// current catalog.
+/// Asks the session to reload privileges if another transaction has changed them. It is called
+/// before each statement of a volatile function. It does nothing while a running statement depends
+/// on the current catalog.
 pub fn follow_access_in_function(environment: &StatementEnvironment) -> SqlResult<()> {
     if environment.catalog_pin.is_free()
         && environment.services.has_newer_access(&environment.catalog)
@@ -50,16 +50,17 @@ pub fn check(statement: &Statement, environment: &StatementEnvironment) -> SqlRe
     check_superseded(environment, statement)
 }
 
-/// Whether `role` may see the values in the stored key `key`. The role must be allowed to select
-/// the key's columns in every row, either through the table or through one of its ancestors.
+/// Whether `role` may see the column values in `key`, a row key or index key of `table`. The role
+/// must be allowed to select those columns without row-level security, either from the table or
+/// from one of its ancestors.
 pub fn may_read_key(catalog: &Catalog, role: Oid, table: &Relation, key: &[u8]) -> bool {
     let Some(index) = index_of_key(table, key) else { return false };
     let ancestors = catalog.with_ancestors(table.oid);
     ancestors.iter().filter_map(|oid| catalog.relation(*oid)).any(|named| {
         let may_select = |part: &IndexColumn| {
             let IndexKey::Column(number) = part.key else { return false };
-            // Find the column in `named` by its name, because `named` may be a parent of `table`,
-            // with different column numbers.
+            // `named` is `table` or one of its ancestors. Look the column up by name, because an
+            // ancestor can have different column numbers.
             let column = table.column_by_number(number).and_then(|own| named.column(&own.name));
             column.is_some_and(|one| {
                 has_column_privilege(catalog, role, named, one.number, 'r', false)
@@ -71,7 +72,8 @@ pub fn may_read_key(catalog: &Catalog, role: Oid, table: &Relation, key: &[u8]) 
 }
 
 /// Fails if row-level security applies and the table's policies changed after the snapshot. The
-/// current policies may not fit the table's definition at the snapshot.
+/// statement uses the table's definition as of the snapshot, and the newer policies might not match
+/// that definition.
 fn check_policies(used: &RelationUse, catalog: &Catalog, role: Oid) -> SqlResult<()> {
     let role = used.check_as.unwrap_or(role);
     if !catalog.has_changed_policies(used.relation.oid)
@@ -88,8 +90,8 @@ fn check_policies(used: &RelationUse, catalog: &Catalog, role: Oid) -> SqlResult
     ))
 }
 
-/// Checks that `role` has the privilege for this use of a relation. The check is for `role` itself,
-/// even if the relation is reached through another role's view.
+/// Checks that `role` has the privilege for this use of a relation. The caller chooses `role`,
+/// which is not the current role if the relation is reached through another role's view.
 fn check_relation(used: &RelationUse, catalog: &Catalog, role: Oid) -> SqlResult<()> {
     let privilege = match used.access {
         Access::Select => 'r',

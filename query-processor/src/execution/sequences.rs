@@ -46,8 +46,8 @@ fn with_restarted<T>(
     })
 }
 
-/// The newest definition of the sequence, even if it was committed after the snapshot. The
-/// sequence's counter is not transactional, and already follows that definition.
+/// Returns the newest definition of the sequence, even if it was committed after the snapshot. The
+/// sequence's counter is not transactional, so it already follows the newest definition.
 fn newest_definition(
     services: &Services,
     catalog: &Catalog,

@@ -130,8 +130,8 @@ pub struct SessionCell {
     pub temporary: TemporaryObjects,
     pub temporary_growth: TableGrowth,
     pub fetched_values: FetchedValues,
-    /// Whether the running statements may be retried automatically, which requires that they have
-    /// had no non-transactional effects.
+    /// Whether the running statements may be retried automatically. They must not be retried once
+    /// they have had a non-transactional effect.
     may_retry: AtomicBool,
     /// The id of the open transaction, assigned on first use.
     xid: Mutex<Option<Xid>>,
@@ -183,7 +183,8 @@ impl SessionCell {
         }
     }
 
-    /// Applies a change that may affect the settings or `changed`, and publishes the new epoch.
+    /// Runs `apply`, which may modify the settings or `Inner::changed`. Then updates the lock-free
+    /// copy of the epoch.
     fn change<T>(&self, apply: impl FnOnce(&mut Inner) -> T) -> T {
         let mut inner = self.inner.lock();
         let result = apply(&mut inner);
@@ -309,8 +310,8 @@ impl SessionCell {
         self.inner.lock().settings.epoch()
     }
 
-    /// The current role, cached until a setting, the role or the catalog changes. The name is
-    /// looked up again, since the role may have been renamed.
+    /// The current role, cached until a setting, the role or the catalog changes. On a cache miss
+    /// the role's name is read from the catalog, because the role may have been renamed.
     pub fn current_role(&self, catalog: &Arc<Catalog>) -> CurrentRole {
         let mut inner = self.inner.lock();
         let (epoch, oid) = (inner.settings.epoch(), inner.current_user.0);
@@ -344,12 +345,13 @@ impl SessionCell {
         }
     }
 
-    /// Sets a validated parameter. A rollback undoes it; with `local`, so does a commit.
+    /// Sets a parameter to a value that the caller has validated. A rollback undoes the change. If
+    /// `local` is set, a commit undoes it too.
     pub fn set(&self, name: &str, value: Option<String>, local: bool) {
         self.change(|inner| {
             // Changing a `default_transaction_*` setting must not affect the open transaction. So
-            // set the matching `transaction_*` setting to its current value for the rest of the
-            // transaction, and SHOW still reports that value.
+            // first fix the matching `transaction_*` setting at its current value, as SET LOCAL
+            // would. SHOW then reports that value until the transaction ends.
             if let Some(mode) = mode_defaulted_by(name) {
                 let current = inner.settings.get(mode).map(str::to_owned);
                 inner.set(Assignment::Setting(mode.to_owned(), current), true);
@@ -483,8 +485,8 @@ impl SessionCell {
         self.inner.lock().sequence_values.get(&sequence).copied()
     }
 
-    /// Returns the number of changes to the session's `currval` and `lastval` state so far. Also
-    /// returns that state if the number differs from `changes`, the one that the caller saw last.
+    /// Returns how many times the session's `currval` and `lastval` state has changed. `changes` is
+    /// the count that the caller saw last. If the two counts differ, the state is returned too.
     pub fn sequences_since(&self, changes: u64) -> (u64, Option<SequenceValues>) {
         let inner = self.inner.lock();
         let changed = inner.sequence_changes != changes;
@@ -574,7 +576,7 @@ impl SessionCell {
     }
 
     /// Records the current values of the ParameterStatus settings as already sent to the client.
-    /// Used when a session arrives from another query processor, which has sent them.
+    /// This is for a session that has moved here, because its previous query processor sent them.
     pub fn assume_reported(&self) {
         self.take_reports();
     }
@@ -607,7 +609,7 @@ mod tests {
     }
 
     #[test]
-    fn epoch_follows_every_change_of_a_setting() {
+    fn session_epoch_changes_whenever_a_setting_changes() {
         let cell = cell();
         let value = || Some("1024".to_owned());
         let changes: [&dyn Fn(); 7] = [

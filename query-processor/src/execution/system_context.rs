@@ -98,8 +98,8 @@ impl SystemContext for StatementEnvironment {
     }
 
     fn stored_bytes(&self, table: TableId, index: Option<u16>) -> u64 {
-        // The node counts only a limited number of rows, so it underestimates a large table. Use
-        // the size from ANALYZE if that is larger.
+        // The node's estimate reads only a limited number of rows, so it is too low for a large
+        // table. Use the size from ANALYZE if that is larger.
         let relation = self.catalog.relation_of_table(table).filter(|_| index.is_none());
         let analyzed = relation.and_then(|relation| self.analyzed(relation.oid));
         let estimate = || self.services.node.stored_bytes(table, index);
@@ -220,9 +220,10 @@ impl SystemContext for StatementEnvironment {
         let wanted = advisory_request(self, request.key, request.is_shared);
         let locks = &self.services.shared.locks;
         if request.waits {
-            // Writers of a frequently written (hot) key queue for a permit. Release this
-            // transaction's permits before waiting, because the holder of the advisory lock may be
-            // queued for one of them, which would be a deadlock.
+            // Writers of a frequently written (hot) key wait in a queue, and the first one holds a
+            // lock called a permit. Release this transaction's permits before waiting. Otherwise
+            // the holder of the advisory lock could be waiting for one of them, which would be a
+            // deadlock.
             self.transaction.locks.release_permits();
         }
         let (taken, held) = with_waiter(self, |waiter| {

@@ -7,8 +7,8 @@ use crate::execution::session_cell::SessionCell;
 use crate::settings::MODES;
 use crate::transaction::Transaction;
 
-/// Rejects a plan that writes to permanent tables in a read-only transaction, even if it would
-/// match no rows.
+/// In a read-only transaction, rejects a plan that writes to permanent tables. The plan is rejected
+/// even if it would match no rows.
 pub fn check_read_only(plan: &planner::plan::Statement) -> SqlResult<()> {
     use planner::plan::{Access, StatementKind};
     let writes =
@@ -40,9 +40,9 @@ pub fn read_write_set_too_late() -> SqlError {
     SqlError::new(sqlstate::ACTIVE_SQL_TRANSACTION, message)
 }
 
-/// Handles a call of `set_config` on a setting such as `transaction_read_only`, and fails if it is
-/// too late in the transaction for that change. Returns whether `name` is one of these settings,
-/// [`MODES`].
+/// Handles a call of `set_config` on one of the settings in [`MODES`], such as
+/// `transaction_read_only`. Fails if it is too late in the transaction for the change. Returns
+/// whether `name` is one of those settings.
 pub fn change_transaction_mode(
     transaction: &Transaction,
     session: &SessionCell,

@@ -58,8 +58,8 @@ fn resolve(environment: &StatementEnvironment, xid: Xid) -> SqlResult<Status> {
         return Ok(status);
     }
     let now = now(services);
-    // Under cluster version 1, the status of another node's transaction cannot be determined: such
-    // a node assigns random ids, records no outcomes and does not list its sessions.
+    // Under cluster version 1, the status of another node's transaction cannot be determined. That
+    // node may assign random ids, record no outcomes and not list its sessions.
     let is_tracked = services.allows(ClusterVersion::V2) || xid.is_from(services.node.number());
     if !is_tracked || xid < Xid::first_at(now.minus_nanos(OUTCOME_RETENTION_NANOS)) {
         return Ok(Status::Unknown);
@@ -68,9 +68,9 @@ fn resolve(environment: &StatementEnvironment, xid: Xid) -> SqlResult<Status> {
         let message = format!("transaction ID {} is in the future", xid.0);
         return Err(SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message));
     }
-    // A transaction older than the maximum transaction age cannot commit. So it does not count as
-    // in progress, even if its session still exists because it has not noticed that the client is
-    // gone.
+    // A transaction older than the maximum transaction age cannot commit, so it does not count as
+    // in progress. This holds even if its session still exists, for example because the session has
+    // not noticed that the client is gone.
     let age_limit = u64::try_from(services.config.transaction_age.as_nanos()).unwrap_or(u64::MAX);
     let running = Request::Sessions(SessionFilter::Transaction(xid.0));
     if services.node.is_standby()

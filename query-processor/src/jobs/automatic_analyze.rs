@@ -1,9 +1,10 @@
-//! Auto-analyze, as in PostgreSQL's autovacuum.
+//! Automatic ANALYZE, as in PostgreSQL's autovacuum.
 //!
-//! Every ten seconds the node analyzes the tables whose changes exceed
-//! `autovacuum_analyze_threshold` plus `autovacuum_analyze_scale_factor` of their rows. It counts
-//! only its own commits, conflicts with no transaction and uses at most a fifth of a core. Counts
-//! are lost in a restart, so a large table without statistics is analyzed once.
+//! Every ten seconds, the node analyzes each table whose number of changed rows exceeds
+//! `autovacuum_analyze_threshold + autovacuum_analyze_scale_factor * rows`. The node counts only
+//! the changes of its own commits. The job conflicts with no transaction and uses at most a fifth
+//! of a core. A restart loses the counts, so the job also analyzes any large table that has no
+//! statistics.
 
 use std::collections::HashSet;
 use std::sync::{Arc, Weak};
@@ -22,7 +23,7 @@ use crate::{errors, settings};
 /// Sampling works for this long, then sleeps `REST_FACTOR` times as long as it worked.
 const TIME_SLICE: Duration = Duration::from_millis(20);
 const REST_FACTOR: u32 = 4;
-/// A table that any node has analyzed this recently is skipped.
+/// Automatic ANALYZE skips a table that any node has analyzed within this interval.
 const MINIMUM_INTERVAL_MICROSECONDS: i64 = 30_000_000;
 /// In one round, the automatic ANALYZE job checks the size of at most this many relations that have
 /// no statistics.
@@ -48,7 +49,7 @@ pub fn start(services: &Arc<Services>) {
 
 #[derive(Default)]
 struct Job {
-    /// The timestamp of storage's latest change when this job last ran.
+    /// The timestamp of the latest change in storage, as seen when this job last ran.
     seen: Timestamp,
     rounds: u64,
     /// Relations without statistics that are too small to analyze.

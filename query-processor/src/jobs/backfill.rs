@@ -59,8 +59,9 @@ async fn step(
     let mut contended: Vec<Bytes> = Vec::new();
     loop {
         let environment = system.begin().await?;
-        // Wait for the write permits of the rows on which earlier attempts conflicted. Other
-        // writers of these rows then queue behind this commit.
+        // Wait for the permits of the rows on which earlier attempts conflicted. A permit is the
+        // row lock for which the writers of a hot key queue, so other writers of these rows then
+        // wait for this commit.
         refresh_with_permits(&environment, &contended).await?;
         let (before, context, rows) = (job.clone(), Arc::clone(&environment), *limit);
         let written = system.run(move || write_entries(&context, before, rows)).await;
@@ -87,8 +88,8 @@ async fn step(
                 }
                 *limit = (*limit / 2).max(1);
             }
-            // Retry with a smaller batch, which is less likely to be hit by a leader change or to
-            // be refused as too old. The retry is safe even after an unknown outcome, because
+            // Retry with a smaller batch, which is less likely to be interrupted by a leader change
+            // or refused as too old. The retry is safe even after an unknown outcome, because
             // writing the entries is idempotent.
             Err(_) => {
                 *limit = (*limit / 2).max(1);
@@ -98,8 +99,8 @@ async fn step(
     }
 }
 
-/// Buffers the entries of up to `limit` rows and the job's progress in the transaction. Returns the
-/// updated job and whether rows remain.
+/// Adds the index entries of up to `limit` rows to the transaction's write set, along with the
+/// job's progress. Returns the updated job and whether rows remain.
 fn write_entries(
     environment: &Arc<StatementEnvironment>,
     mut job: Job,

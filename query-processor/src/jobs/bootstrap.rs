@@ -49,8 +49,8 @@ fn template_writes() -> Vec<Write> {
     writes_of(rows.collect()).collect()
 }
 
-/// Creates the template databases if they are missing. After a failure, the next start of a node
-/// retries.
+/// Creates the template databases if they are missing. A failure is only logged, and the next node
+/// that starts tries again.
 async fn ensure_templates(services: &Arc<Services>) {
     let created = services.run_internal_transaction(|tau| {
         let catalog = services.catalog_at(tau)?;

@@ -133,8 +133,8 @@ impl Migrator {
 }
 
 /// Opens an internal session as `role`, the owner of an object, with the settings that a new
-/// connection of that role would have. Parsing a constant in the object's definition may run a
-/// domain's check, which must run with the owner's privileges only.
+/// connection of that role would have. Parsing a constant in the object's definition may evaluate a
+/// domain's CHECK constraint, which must run with only the owner's privileges.
 async fn owner_session(
     services: &Arc<Services>,
     catalog: &Catalog,

@@ -59,8 +59,8 @@ const UNKNOWN_CATALOG: &str = "the definitions of that time are no longer known"
 pub struct CommitDescription {
     /// The result of `pg_current_xact_id()`, if the transaction called it.
     pub xid: Option<String>,
-    /// Set for a large transaction, which did not fit one commit. All parts of its description have
-    /// the same id.
+    /// The transaction's id, if it is a large transaction (one that did not fit in one commit). If
+    /// its description is split into several JSON lines, they all have this id.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub large_transaction: Option<TransactionId>,
     pub changes: Vec<Change>,
@@ -162,7 +162,7 @@ fn xid_of(commit: &DecidedTransaction) -> Option<String> {
     })
 }
 
-/// The sequence whose counter has this key.
+/// Returns the OID of a sequence if `key` is the key of that sequence's counter.
 fn sequence_of(key: &[u8]) -> Option<Oid> {
     let oid = Oid::from_be_bytes(*key.last_chunk()?);
     (crate::services::sequences::rows::key(oid)[..] == *key).then_some(oid)
@@ -209,14 +209,14 @@ struct Commits {
     history: History,
     old_rows: OldRows,
     spool: Spool,
-    /// The locations of large transactions' rows in the temporary spool file. Only transactions
-    /// that a lost commit published are included, not those published earlier.
+    /// For each large transaction that a lost commit published, the locations of its rows in the
+    /// temporary spool file. Transactions that were published before the fork have no entry.
     moved: HashMap<TransactionId, Vec<Extent>>,
     /// Bulk-loaded rows that were committed before their table's definition, by table. Each entry
     /// is a commit timestamp and the rows' location in the spool file.
     ahead: HashMap<TableId, Vec<(Timestamp, Extent)>>,
-    /// Sequence counters that were seen before the commit that creates their sequence. This happens
-    /// because a counter can be committed before its CREATE SEQUENCE.
+    /// Sequence counters whose sequence does not exist yet. A counter can be committed before the
+    /// transaction that runs CREATE SEQUENCE commits.
     early_counters: HashMap<Oid, Counter>,
     last_printer: Option<Arc<Printer>>,
 }
@@ -382,7 +382,7 @@ impl Commits {
     }
 
     /// Describes the bulk-loaded rows of `table` that reached the new primary before the failover.
-    /// They need a description because the later commit that creates the table was lost.
+    /// The replay must insert them too, because the later commit that creates the table was lost.
     fn describe_loaded_at_fork(
         &mut self,
         table: TableId,
@@ -468,8 +468,8 @@ impl Commits {
                 let (printer, write) = (self.printer(&catalog)?, (key, change, tau));
                 rows::describe((&printer, &relation), write, &mut self.old_rows, &mut out.replay)?
             }
-            // No table is stored under this id, so the write needs no description. The write comes
-            // from garbage collection, from a bulk load that never committed, or from a table that
+            // No table has this id, so the write needs no description. It comes from garbage
+            // collection or from a bulk load that never committed, or it belongs to a table that
             // this commit drops or truncates.
             None if self.history.is_exact() => None,
             None => match change {
@@ -482,9 +482,9 @@ impl Commits {
         described.map_or(Ok(()), |change| out.push(change, key.len() + bytes))
     }
 
-    /// Emits `setval` for the sequences that the commit changed. The emitted SQL never moves a
-    /// sequence backwards, unless the commit restarted it, because the new primary may have issued
-    /// later values.
+    /// Emits `setval` for the sequences that the commit changed. The new primary may have issued
+    /// later values, so the emitted SQL does not move a sequence backwards. The exception is a
+    /// sequence that the commit restarted.
     fn describe_counters(
         &mut self,
         commit: &DecidedTransaction,

@@ -39,9 +39,9 @@ const POLL: Duration = Duration::from_secs(1);
 /// The minimum delay before the rows of a dropped table or index are deleted. It leaves time for a
 /// heartbeat, through which this node learns which snapshots other nodes still use.
 const HEARTBEAT_DELAY: Duration = Duration::from_secs(5);
-/// The maximum delay, in milliseconds, before the rows of a dropped table or index are deleted. The
-/// deletion need not wait for historical reads, because they still see the old versions of the
-/// deleted rows.
+/// The upper limit, in milliseconds, on the fixed delay before the rows of a dropped table or index
+/// are deleted. An open snapshot can postpone the deletion further. Historical reads need no longer
+/// delay, because they still see the old versions of the deleted rows.
 const DELAY: Threshold = Threshold::new(60_000, 5_000..=6_000);
 /// The limits on the keys and bytes that the garbage collector deletes in one transaction.
 const BATCH_KEYS: Threshold = Threshold::new(5_000, 4..=64);
@@ -52,7 +52,8 @@ struct GarbageRange {
     prefix: Vec<u8>,
     since: Instant,
     /// The watermark when the collector first saw the prefix. Every transaction that wrote these
-    /// rows has a snapshot older than this, so the deletion waits until no such snapshot remains.
+    /// rows has a snapshot older than this watermark. The rows are deleted only when no such
+    /// snapshot remains.
     seen_at: Option<Timestamp>,
 }
 
@@ -74,9 +75,9 @@ impl GarbageCollector {
         self.waiting.lock().extend(prefixes.into_iter().filter(is_user_table).map(waiting));
     }
 
-    /// Schedules a dummy write for the time when the old row versions that exist now expire.
-    /// Storage garbage-collects old versions only when it applies a write, so without one an idle
-    /// node would keep them.
+    /// Schedules a dummy write, to be made once the current old row versions have passed their
+    /// retention time. Storage garbage-collects old versions only when it applies a write, so an
+    /// idle node would otherwise keep them.
     pub(crate) fn collect_versions_later(&self) {
         *self.superseded.lock() = Some(Instant::now());
     }
@@ -243,11 +244,11 @@ async fn remove_abandoned(services: &Services) {
     }
 }
 
-/// Deletes the rows under `prefix`, which were unused at the timestamp `tau`. Returns `false` if
-/// the caller should retry later.
+/// Deletes the rows under `prefix`. The caller has checked that they were unused at the timestamp
+/// `tau`. Returns `false` if the caller should retry later.
 async fn remove(services: &Services, prefix: &[u8], mut tau: Timestamp) -> bool {
     let Some(end) = prefix_end(prefix).map(Bytes::from) else { return true };
-    // Each scan resumes after the previous batch, to skip its tombstones.
+    // Each scan starts after the previous batch, so that it does not read that batch's tombstones.
     let (mut start, mut has_tombstone) = (Bytes::copy_from_slice(prefix), false);
     loop {
         let (direction, limit) = (Direction::Ascending, Some(BATCH_KEYS.get() as u64));

@@ -68,7 +68,7 @@ pub fn start(services: &Arc<Services>) {
             }
             let jobs = Arc::clone(&services.jobs);
             drop(services);
-            // Start the next round after a wakeup or after the poll interval, whichever comes
+            // Check for jobs again after a wakeup or after the poll interval, whichever comes
             // first.
             let _ = tokio::time::timeout(POLL_INTERVAL, jobs.woken()).await;
         }

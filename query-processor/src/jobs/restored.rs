@@ -22,9 +22,9 @@ use crate::services::{Services, scram};
 /// The number of sequences that a restore advances in one transaction.
 const BATCH: Threshold = Threshold::new(1_000, 1..=8);
 
-/// The tables of a backup that are still in use, as the [garbage collector](super::garbage) would
-/// decide. Every other table in the backup was dropped, replaced by a rewrite, or loaded by a
-/// transaction that did not commit.
+/// The tables of a backup that are still in use, by the same rules that the [garbage
+/// collector](super::garbage) applies. Every other table in the backup was dropped, replaced by a
+/// rewrite, or loaded by a transaction that did not commit.
 pub struct LiveTables(Vec<Catalog>);
 
 impl LiveTables {

@@ -51,9 +51,9 @@ const FEW_ROWS: Threshold = Threshold::new(500, 1..=8);
 /// The maximum number of passes in which a table rewrite copies concurrently changed rows. After
 /// that it blocks writers, however many rows are left.
 const CATCH_UP_ROUNDS: usize = 12;
-/// How long a table rewrite blocks writers, by setting `writers_wait_until` in the table's
-/// descriptor. The rewrite also holds a leased table lock, but during an upgrade, nodes of the
-/// first release honour only that field.
+/// How long a table rewrite blocks writers. It does so by setting `writers_wait_until` in the
+/// table's descriptor. The rewrite also holds a leased table lock, but that is not enough during an
+/// upgrade: nodes of the first release honour only `writers_wait_until`.
 const WAIT_MICROSECONDS: i64 = 600_000;
 /// To switch to the new table, a rewrite blocks writers for `WAIT_MICROSECONDS`. After this many
 /// failed attempts, each further attempt doubles that time, so that the rewrite also completes on
@@ -364,9 +364,9 @@ impl<'a> Rewrite<'a> {
         transaction.write(done.write(Some(ConflictClass::Exclusive))?)?;
         transaction.schema_use(SchemaUse::DefinitionAndRows(TableId(self.definitions.old.oid)));
         transaction.schema_use(SchemaUse::Definition(read_id(self.definitions.old.oid)));
-        // Abort concurrent writers of the tables whose foreign keys refer to this table. Their
-        // foreign key checks locked rows of this table's old copy, and those locks protect nothing
-        // after the switch to the new copy.
+        // Abort concurrent writers of the tables whose foreign keys refer to this table. The
+        // foreign key checks of those writers locked rows in this table's old copy. Those locks
+        // protect nothing after the switch to the new copy.
         for child in self
             .definitions
             .old

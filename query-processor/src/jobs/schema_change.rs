@@ -27,8 +27,8 @@ pub enum WorkResult<T> {
     Done(T),
 }
 
-/// Runs a job to completion. Its change either takes effect or is rolled back, with the reason in
-/// the job record.
+/// Runs a job to completion. The job's schema change either takes effect or is rolled back. After a
+/// rollback, the job record holds the reason.
 pub async fn run(services: &Arc<Services>, worker: WorkerName, job: Job) -> SqlResult<()> {
     let system = SystemSession::new(services, job.relation)?;
     let Some(mut job) = claim(services, worker, job).await? else { return Ok(()) };

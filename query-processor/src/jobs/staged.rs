@@ -15,8 +15,8 @@ use crate::services::staged::state::State;
 use crate::services::staged::steps::{finish, lease_end};
 
 const POLL: Duration = Duration::from_secs(1);
-/// If a lease expires this much later than a newly granted one would, it must have been written by
-/// a node with a wrong clock. It then counts as expired.
+/// A lease that ends at least this much later than a lease granted now must have been written by a
+/// node with a wrong clock. Such a lease counts as expired.
 const IMPLAUSIBLE_MICROSECONDS: i64 = 3_600_000_000;
 
 /// The large transactions that this node began before its restart, and whose sessions are therefore

@@ -1,9 +1,10 @@
 //! A background job for `hnsw` indexes that were created without trained centroids. It assigns
 //! their entries to lists, one list per centroid: see [`generations`].
 //!
-//! Every step is one small transaction that writes the index's state row, so the jobs of several
-//! nodes cannot interleave. A step checks that the rows it moves are unchanged, and takes no locks
-//! that could abort a writer or DDL.
+//! The job works in steps, each of which is one small transaction. Every step writes the index's
+//! state row, so concurrent steps on different nodes conflict. A step that moves newly written
+//! entries checks at commit that their rows are unchanged. No step takes locks that could abort a
+//! writer or DDL.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -35,8 +36,8 @@ const STEP_ENTRIES: usize = 1_000;
 /// A vector index's centroids are retrained when its number of entries has grown by this factor
 /// since the last training.
 const GROWTH: u64 = 3;
-/// After this many conflicts with writers, the job leaves a vector index until its next round. The
-/// entries of the conflicting rows remain unassigned to any centroid.
+/// A maintenance pass over a vector index stops after it has conflicted with writers on this many
+/// rows. The entries of those rows stay unassigned to a centroid until a later pass.
 const CONTENDED_MAX: usize = 32;
 
 /// Starts the background task that maintains vector indexes as their tables grow. It runs until
@@ -80,8 +81,7 @@ fn hnsw_indexes(services: &Services) -> Vec<(Oid, Oid)> {
 /// The progress of one maintenance pass over a vector index.
 #[derive(Clone, Default)]
 struct Progress {
-    /// Whether this pass has already checked the index's growth, which determines when new
-    /// centroids are trained.
+    /// Whether this pass has already checked if the index has grown enough to train new centroids.
     has_checked_growth: bool,
     /// The key range of the index entries that this pass still has to move. Each entry goes to the
     /// list of its nearest centroid.
@@ -134,8 +134,9 @@ struct Step<'a> {
 }
 
 impl<'a> Step<'a> {
-    /// Prepares one maintenance transaction on a vector index. `None` if the index was dropped, or
-    /// if its centroids were trained when it was built, so that it needs no maintenance.
+    /// Prepares one maintenance transaction on a vector index. Returns `None` if the index was
+    /// dropped. Also returns `None` if its centroids were trained when it was built, because such
+    /// an index needs no maintenance.
     fn new(
         environment: &'a Arc<StatementEnvironment>,
         table: Oid,

@@ -42,7 +42,7 @@ pub struct Channel {
     rpc: Arc<RpcClient>,
     slot: Arc<Slot>,
     incoming: BytesMut,
-    /// The bytes of the current frame from the node that have not been read yet.
+    /// The number of unread bytes in the current frame from the node.
     left: usize,
     outgoing: BytesMut,
     is_closed: bool,
@@ -193,8 +193,8 @@ pub enum Frame {
 #[derive(Default)]
 pub struct Frames {
     pub incoming: BytesMut,
-    /// The bytes of the current OUTPUT frame that have not been returned yet. Such a frame is
-    /// forwarded in pieces as it arrives.
+    /// The number of bytes in the current OUTPUT frame that have not been returned yet. An OUTPUT
+    /// frame is forwarded in pieces as it arrives.
     left: usize,
 }
 

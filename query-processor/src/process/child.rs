@@ -24,11 +24,12 @@ use crate::processor;
 use crate::services::Services;
 use crate::session::state_sync::StateReporter;
 
-/// The maximum number of threads for long-running statements in each connection runtime.
+/// The maximum number of threads that each runtime in `Process::threads` may use for long-running
+/// statements.
 const BLOCKING_THREADS: usize = 256;
 /// How often the process checks whether the node has newer planner statistics.
 const STATISTICS_TICK: Duration = Duration::from_secs(1);
-/// How often memory use is exchanged with the node.
+/// How often this process reports its heap size to the node.
 const MEMORY_TICK: Duration = Duration::from_millis(100);
 
 /// The state that the sessions of this process share.
@@ -36,7 +37,8 @@ struct Process {
     services: Arc<Services>,
     rpc: Arc<RpcClient>,
     registry: Arc<CancelRegistry>,
-    /// One single-threaded runtime per core, as the gateway has for its connections.
+    /// The runtimes that run sessions. There is one per core, and each has a single worker thread.
+    /// The gateway runs its connections in the same way.
     threads: Vec<Runtime>,
     next_thread: AtomicUsize,
 }
@@ -54,7 +56,8 @@ fn drop_privileges() -> io::Result<()> {
     raise_file_limit()
 }
 
-/// Serves the node at the other end of standard input, until the node closes that socket.
+/// Serves requests from the node. Standard input is a socket to the node, and this function returns
+/// when the node closes it.
 pub fn run(runtime: &Handle) -> io::Result<()> {
     drop_privileges()?;
     let control = Arc::new(ControlSocket::new(io::stdin().as_fd().try_clone_to_owned()?));
@@ -78,7 +81,7 @@ pub fn run(runtime: &Handle) -> io::Result<()> {
             |_| crate::process::remote_services::connect(&rpc),
         )
     };
-    // Loads the catalog now, so that the first session does not wait for it.
+    // Load the catalog now, so that the first session does not wait for it.
     services.latest_shared_catalog().map_err(|error| io::Error::other(error.to_string()))?;
     let buffer = MetricsBuffer::default();
     metrics::set_global_recorder(buffer.clone()).map_err(io::Error::other)?;

@@ -1,4 +1,4 @@
-//! Starts and monitors query processor processes, in the node.
+//! The node's code that starts and monitors query processors in child processes.
 
 use std::collections::HashMap;
 use std::io;
@@ -112,7 +112,7 @@ pub struct Attempt {
     /// The commit's sequence number within its query processor process.
     pub number: u64,
     /// Whether this commit, or an earlier one since the session was last idle, may have taken
-    /// effect. If so, a crash of the process is reported to the client as an unknown outcome.
+    /// effect. If so and the process crashes, the client is told that the outcome is unknown.
     pub is_open: bool,
 }
 
@@ -307,8 +307,8 @@ impl Host {
     }
 }
 
-/// Starts one process and serves it until it exits, on a dedicated thread: Linux sends the
-/// parent-death signal when the *thread* that started the process ends.
+/// Starts one process and serves it until it exits. This needs a dedicated thread, because Linux
+/// sends the child its parent-death signal as soon as the *thread* that started it ends.
 struct Launcher {
     launch: Launch,
     config: ProcessorConfig,
@@ -449,8 +449,8 @@ impl Launcher {
         }
     }
 
-    /// Handles one message from the child process. The server of each new RPC socket keeps a clone
-    /// of `rpc_guard` until that socket closes.
+    /// Handles one message from the child process. If the message carries a new RPC socket, the
+    /// server for that socket keeps a clone of `rpc_guard` until the socket closes.
     fn handle_report(
         &self,
         child: &Arc<Child>,
@@ -511,8 +511,8 @@ fn check_hello(hello: &str) -> Result<String, String> {
     }
 }
 
-/// Raises the limit on open files to its maximum, because each session needs sockets in both
-/// processes.
+/// Raises the limit on open files to its maximum, because each session needs sockets in both the
+/// node and the query processor process.
 pub fn raise_file_limit() -> io::Result<()> {
     use rustix::process::{Resource, getrlimit, setrlimit};
     let mut files = getrlimit(Resource::Nofile);
@@ -559,7 +559,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn node_rejects_a_query_processor_with_another_rpc_protocol() {
+    fn node_rejects_a_query_processor_whose_rpc_protocol_differs() {
         let hello = |protocol: &str| format!("{HELLO} {protocol} 9.9.9");
         assert_eq!(check_hello(&hello(&protocol())), Ok("9.9.9".to_owned()));
         let refused = check_hello(&hello("0-0")).expect_err("another protocol");

@@ -1,9 +1,9 @@
-//! Forwards a statement's cancellation or timeout from a query processor process to the node. The
-//! receiver is the node thread that serves the statement's blocking RPC, and that may be waiting
-//! for a quorum, for example.
+//! Forwards a statement's cancellation or timeout from a query processor's child process to the
+//! node. The receiver is the node thread that serves the statement's blocking RPC. That thread may
+//! be waiting for a quorum, for example.
 //!
-//! The query processor signals this by shutting down its sending half of the socket. It still reads
-//! the answer, so it always learns what the node did.
+//! The query processor signals the interrupt by shutting down its sending half of the socket. It
+//! still reads the answer, so it always learns what the node did.
 
 use std::error::Error;
 use std::io;
@@ -86,8 +86,8 @@ pub fn check_requester(socket: &UnixStream) -> SqlResult<()> {
 }
 
 /// Creates the resource account (`limits::Account`) for the node thread that serves the RPCs on
-/// `socket`. Under this account, [`check_thread`] calls [`check_requester`], which detects that the
-/// query processor has cancelled its request.
+/// `socket`. On a thread that uses this account, [`check_thread`] calls [`check_requester`] to find
+/// out whether the query processor has cancelled its request.
 pub fn account_of(socket: &UnixStream) -> io::Result<Arc<Account>> {
     Ok(Account::new(Arc::new(Requester(socket.try_clone()?))))
 }

@@ -1,8 +1,9 @@
 //! The messages between the node and its query processor processes.
 //!
-//! Each message is a length followed by postcard. A running node may start processes of another
-//! build that has the same [`protocol`]. Raise [`NUMBER`] when a type in this file changes; a
-//! checksum detects changes of imported types.
+//! Each message is a length followed by a postcard-encoded value. A running node may start query
+//! processors from a different build, if that build has the same [`protocol`] identifier. Increment
+//! [`NUMBER`] when a type in this file changes. The identifier also includes a checksum, which
+//! detects changes to imported types.
 
 use std::collections::BTreeMap;
 
@@ -28,7 +29,8 @@ use crate::statistics::usage::Counted;
 
 /// The version of the messages in this file.
 const NUMBER: u32 = 10;
-/// The longest message. It has room for a commit of the largest row, or a read of several.
+/// The maximum size of a message. It leaves room to commit a row of the maximum size, or to read
+/// several such rows.
 pub const MAXIMUM_MESSAGE_BYTES: usize = 1 << 30;
 const _: () = assert!(MAXIMUM_MOVED_CURSOR_BYTES <= MAXIMUM_MESSAGE_BYTES / 4 * 3);
 /// The prefix of a process's first message, which is the same in every release. It is followed by
@@ -192,7 +194,7 @@ pub enum Report {
     Memory { heap_bytes: usize },
 }
 
-/// The first message that the node sends on a session's socket to the query processor process.
+/// The first message on a session's socket. The node sends it to the query processor process.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Opening {
     pub state: Box<SessionState>,
@@ -206,7 +208,7 @@ pub struct WireLock {
     pub database: Oid,
     pub key: AdvisoryKey,
     pub is_shared: bool,
-    /// The mode's name in `pg_locks`. Only nodes of earlier releases read it.
+    /// The lock mode's name in `pg_locks`. Only nodes of earlier releases read this field.
     pub mode_name: String,
     pub for_transaction: bool,
 }
@@ -233,8 +235,8 @@ pub enum Request {
     /// Finds which of `keys` changed between the two timestamps. Response: `Result<Vec<Changed>,
     /// RemoteReadError>`.
     ChangedKeys { keys: Vec<Bytes>, before: Timestamp, after: Timestamp },
-    /// Reads up to `rows` rows from the beginning of the range. Response: `Result<Page,
-    /// RemoteReadError>`.
+    /// Reads the first `rows` rows of the key range, or fewer, in the direction of the scan.
+    /// Response: `Result<Page, RemoteReadError>`.
     Scan { start: Bytes, end: Bytes, tau: Timestamp, is_descending: bool, rows: u32 },
     /// Finds keys that cut the range into parts of about the same size. Response:
     /// `Result<Vec<Bytes>, RemoteReadError>`, in ascending order.
@@ -255,8 +257,9 @@ pub enum Request {
     Sessions,
     /// Allocates a transaction id. Response: `Xid`.
     NextXid,
-    /// Takes an advisory lock. With `waits`, the caller may send one more byte, which cancels the
-    /// wait. Response: `Result<bool, WireError>`.
+    /// Takes an advisory lock. If `waits` is set, the node waits for the lock, and the caller can
+    /// cancel that wait by sending one more byte on the socket. Response: `Result<bool,
+    /// WireError>`.
     Lock { lock: WireLock, waits: bool, timeout_millis: Option<u64>, now: i64 },
     /// Releases an advisory lock. Response: `bool`, whether it was held.
     Unlock { lock: WireLock },
@@ -264,7 +267,8 @@ pub enum Request {
     UnlockSession { process_id: i32 },
     /// Lists the advisory locks, for `pg_locks`. Response: `Vec<WireLockRow>`.
     Locks,
-    /// Lists the sessions that block this session's advisory lock request. Response: `Vec<i32>`.
+    /// Lists the sessions that block an advisory lock request of the session `process_id`.
+    /// Response: `Vec<i32>`.
     Blockers { process_id: i32 },
     /// Reserves at least one and at most `wanted` values of a sequence. The node first takes back
     /// the unused values in `left_over`. Response: `Result<ValueRange, WireError>`.
@@ -275,8 +279,8 @@ pub enum Request {
         left_over: Option<ValueRange>,
         wanted: i64,
     },
-    /// Draws sequence values in cluster-wide order, for locking mode. Response: `Result<ValueRange,
-    /// WireError>`.
+    /// Reserves sequence values that are ordered across all nodes, for locking mode. Response:
+    /// `Result<ValueRange, WireError>`.
     OrderedValues(OrderedRequest),
     /// Gives back unused sequence values. Response: `()`.
     ReturnValues { sequence: Oid, values: ValueRange },
@@ -294,8 +298,7 @@ pub enum Request {
     /// Applies a session's LISTEN and UNLISTEN commands. Response: its previous channels, as
     /// `BTreeMap<String, Timestamp>`.
     Listen { process_id: i32, database: Oid, changes: Vec<ListenAction> },
-    /// Resets a session's LISTEN channels to those that it had before a `Listen` request. Response:
-    /// `()`.
+    /// Undoes a `Listen` request: restores the session's earlier LISTEN `channels`. Response: `()`.
     RestoreChannels { process_id: i32, database: Oid, channels: BTreeMap<String, Timestamp> },
     /// Lists the channels that a session listens on. Response: `Vec<String>`.
     Channels { process_id: i32, database: Oid },
@@ -306,8 +309,9 @@ pub enum Request {
     TemporaryTable,
     /// Implements `pg_reload_conf()`. Response: `bool`.
     ReloadConfiguration,
-    /// Resets the statistics of the given statements, or those of all tables and databases if
-    /// `statements` is `None`. Response: `()`.
+    /// Resets the `pg_stat_statements` entries that match `statements`, which holds a user, a
+    /// database and a query id. If it is `None`, resets the statistics of all tables and databases
+    /// instead. Response: `()`.
     ResetUsage { statements: Option<(Oid, Oid, i64)> },
 }
 
@@ -338,8 +342,8 @@ impl Request {
     }
 }
 
-/// A request from a query processor to the node that may take long. The node serves it in an async
-/// task, so that it blocks no thread.
+/// A request from a query processor to the node. It may take a long time, so the node serves it in
+/// an async task, which blocks no thread.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum AsyncRequest {
     /// Submits a commit. `number` is its sequence number among the commits of this process.

@@ -13,18 +13,18 @@
 //! control socket, and all other sockets are passed over that one, so there is no address to
 //! connect to.
 //!
-//! - Every message of the node carries [`messages::NodeProgress`]. A snapshot is never older than
-//!   the one that came with its statement, so it includes every commit acknowledged before the
-//!   client sent it.
+//! - Every message from the node carries [`messages::NodeProgress`]. A snapshot is never older than
+//!   the progress that arrived with its statement. So the snapshot includes every commit that was
+//!   acknowledged before the client sent the statement.
 //! - A session is *idle* when no transaction is open and every message is answered. The end of a
 //!   response and the changes of the session state travel in one frame, so the node can resume an
-//!   idle session in another process without the previous one.
+//!   idle session in another process even if the previous process is gone.
 //! - The node keeps an incomplete client message and replays it to the next process.
-//! - Only the node commits, so after a crash it knows whether a transaction may have committed.
+//! - Only the node commits, so it knows whether a crashed child's transaction may have committed.
 //!
 //! Example: a process with three sessions is killed. The idle one resumes elsewhere. The one in a
-//! transaction gets 57P02. The one that waits for COMMIT gets 08007, or 57P02 if the commit was
-//! refused.
+//! transaction gets 57P02 (crash shutdown). The one that waits for COMMIT gets 08007 (outcome
+//! unknown), or 57P02 if the commit was refused.
 //!
 //! Upholds: S1, S2, A1.
 

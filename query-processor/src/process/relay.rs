@@ -113,8 +113,8 @@ struct Relay {
     /// The session has been idle at least once, so `state` is complete and the startup messages
     /// were sent.
     has_been_idle: bool,
-    /// Keeps garbage collection from removing the row versions that the session's statements may
-    /// read. `None` while the session is idle.
+    /// Prevents garbage collection of the row versions that the session's statements may read.
+    /// `None` while the session is idle.
     snapshot_pin: Option<SnapshotPin>,
     /// The client was sent an error that ends the session.
     is_terminated: bool,
@@ -123,8 +123,8 @@ struct Relay {
     charset: Charset,
 }
 
-/// A guard that, when dropped, removes a session from the node's records of a query processor
-/// process. The `i32` is the session's process id.
+/// Removes a session from the node's records of a query processor process when it is dropped. The
+/// `i32` is the session's process id (its PostgreSQL backend pid), not an operating system pid.
 struct Registration(Arc<Child>, i32);
 
 impl Drop for Registration {
@@ -146,8 +146,8 @@ pub async fn serve(
     let _registration = Registration(Arc::clone(&child), process_id);
     let is_new = session_start == SessionStart::NewSession;
     if is_new {
-        // Release the node's state for this process id, in case an earlier session with the same id
-        // ended without cleanup.
+        // An earlier session with the same process id may have ended without cleanup. Release any
+        // state that the node still holds for it.
         child.services.session_ended(process_id);
     }
     if *child.ended.borrow() {
@@ -206,7 +206,8 @@ async fn open(
     Ok((ours, BytesMut::from(&first[..])))
 }
 
-/// Sends on the control socket, and retries while a burst of new sessions has filled it.
+/// Sends a call on the control socket. Retries while the socket's buffer is full, which can happen
+/// when many sessions start at once.
 async fn send_control(child: &Child, call: &Call, socket: Option<OwnedFd>) -> io::Result<()> {
     let sending = async {
         loop {
@@ -315,9 +316,9 @@ impl Relay {
         let bytes = self.connection.take_input();
         self.unanswered.sent(&bytes);
         if self.snapshot_pin.is_none() && !self.unanswered.is_idle() {
-            // Pin a snapshot at the current watermark first. The watermark that is sent to the
-            // query processor is read afterwards, so no snapshot of the statement is older than the
-            // pinned one.
+            // Pin a snapshot at the current watermark before reading the watermark that is sent to
+            // the query processor. This order ensures that the statement uses no snapshot older
+            // than the pinned one.
             let storage = &self.child.services.storage;
             self.snapshot_pin = Some(storage.pin_snapshot(storage.watermark()));
         }
@@ -331,8 +332,9 @@ impl Relay {
         }
     }
 
-    /// Handles the query processor's report that a session has become idle: updates the node's copy
-    /// of the session state, and queues `bytes`, the end of the response, for the client.
+    /// Handles the query processor's report that the session has become idle. Updates the node's
+    /// copy of the session state, and queues `bytes` for the client. `bytes` is the last part of
+    /// the response.
     fn update(&mut self, update: StateUpdate, bytes: &[u8]) -> io::Result<()> {
         self.unanswered.answered(update.taken)?;
         let commits = update.commits;
@@ -342,9 +344,9 @@ impl Relay {
             self.apply_settings();
         }
         self.has_been_idle = true;
-        // Forget the session's last commit only if that commit was submitted before the query
-        // processor sent this update. The session's next commit may already be under way, and must
-        // stay recorded.
+        // Forget the session's recorded commit attempt only if it was submitted before the query
+        // processor sent this update. Otherwise the record belongs to the session's next commit,
+        // which is already under way, and must be kept.
         let is_answered = |attempt: &Attempt| attempt.number <= commits;
         self.child.attempts.remove_if(&self.handle.process_id, |_, one| is_answered(one));
         if self.unanswered.is_idle() {

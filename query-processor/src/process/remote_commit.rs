@@ -1,4 +1,4 @@
-//! Commits and node information by RPC.
+//! Lets a query processor in a child process commit and get node information, by RPC to its node.
 
 use std::sync::Arc;
 
@@ -97,8 +97,8 @@ impl NodeView for RemoteNodeView {
         self.rpc.known.commits_are_paused()
     }
 
-    /// Returns without an RPC. This call is followed by an [`AsyncRequest::Reach`] request, which
-    /// already tells the node that a transaction needs an up-to-date snapshot.
+    /// Makes no RPC. The caller next sends an [`AsyncRequest::Reach`] request, and that request
+    /// tells the node that a transaction needs an up-to-date snapshot.
     fn reader_begins(&self) -> Timestamp {
         self.rpc.known.floor()
     }
@@ -114,7 +114,7 @@ impl NodeView for RemoteNodeView {
 
     fn rows_dropped(&self, prefixes: Vec<Vec<u8>>) {
         if let Err(error) = self.rpc.call::<()>(&Request::RowsDropped { prefixes }) {
-            // Only log the error: the node garbage collects leftover rows at its next start.
+            // Only log the error. The node removes any leftover rows at its next start.
             tracing::warn!(%error, "could not schedule dropped rows for garbage collection");
         }
     }

@@ -47,8 +47,8 @@ impl RemoteLocks {
     }
 }
 
-/// Errors from releasing a lock are ignored: an unreachable node has exited, and its locks are
-/// gone.
+/// Errors from releasing a lock are ignored. If the node is unreachable, it has exited and its
+/// locks are gone.
 impl LockService for RemoteLocks {
     fn obtain(
         &self,
@@ -67,8 +67,8 @@ impl LockService for RemoteLocks {
         let _ = self.rpc.call::<()>(&Request::UnlockSession { process_id });
     }
 
-    /// Does nothing, because only the node knows whether the session has ended or moved to another
-    /// process.
+    /// Does nothing. Only the node knows whether the session has ended or has merely moved to
+    /// another process, so the node releases the locks.
     fn end_session(&self, _: i32) {}
 
     fn sessions(&self) -> Vec<i32> {
@@ -83,7 +83,8 @@ impl LockService for RemoteLocks {
         shown(&self.rpc)
     }
 
-    /// Does nothing: the node adds the advisory lock lease checks when it receives the commit.
+    /// Does nothing. When the node receives the commit, it adds the checks that the session still
+    /// holds its advisory locks.
     fn fence(&self, _: &Services, _: i32, _: &mut CommitRequest) -> Result<bool, Refusal> {
         Ok(false)
     }

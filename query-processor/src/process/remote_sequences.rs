@@ -1,8 +1,9 @@
-//! Sequence access from a query processor process. The node holds the reserved blocks of values.
+//! Access to sequences from a query processor's child process. The node holds the reserved blocks
+//! of values.
 //!
-//! Each value is fetched with its own request, so values are handed out in the node's order. Only a
-//! statement that draws many values in a row fetches several at a time. It returns the unused ones
-//! to the node, so there are no gaps while the process lives.
+//! Normally the child fetches each value with a separate request, so values are handed out in the
+//! node's order. It fetches several at a time only when `nextval` is called in quick succession. It
+//! returns unused values to the node, so there are no gaps while the child lives.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -117,7 +118,8 @@ impl SequenceAllocator for RemoteSequences {
 
     fn forget(&self, sequence: Oid) {
         self.runs.remove(&sequence);
-        // The error is ignored: an unreachable node has exited, and its block of values is gone.
+        // Ignore a failure. If the node is unreachable, it has exited, and so it has already lost
+        // the sequence values that it had reserved.
         let _ = self.rpc.call::<()>(&Request::ForgetSequence { sequence });
     }
 

@@ -1,4 +1,5 @@
-//! The RPC implementations of the services that exist once per node.
+//! RPC clients through which a query processor in a child process uses the services that exist once
+//! per node.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -98,8 +99,8 @@ impl Monitor for RemoteNode {
     fn commit_decided(&self, _: SubmittedCommit, _: i64, _: &Result<Timestamp, CommitFailure>) {}
 }
 
-/// The node holds the mailboxes and writes notifications to the client, so mailboxes here stay
-/// empty.
+/// The node holds the sessions' notification mailboxes, and itself sends the notifications to the
+/// clients. So the mailboxes in this process stay empty.
 impl NotificationService for RemoteNode {
     fn mailbox(&self, process_id: i32, database: Oid) -> Arc<Mailbox> {
         Mailbox::new(process_id, database)

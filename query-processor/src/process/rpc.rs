@@ -66,12 +66,13 @@ impl RpcSocket {
         &self.stream
     }
 
-    /// Sends one message that begins with `head`.
+    /// Sends one frame that holds the raw bytes `head`, followed by the serialized `message`.
     pub fn send(&mut self, head: &[u8], message: &impl Serialize) -> io::Result<()> {
         self.stream.write_all(&encode(head, message)?)
     }
 
-    /// The next message, including its head; `None` at end of file.
+    /// Receives the next message, including the `head` bytes that were passed to `send`. Returns
+    /// `None` at end of file.
     pub fn receive(&mut self) -> io::Result<Option<Vec<u8>>> {
         let mut filled = 0;
         while filled < 4 {
@@ -267,9 +268,9 @@ impl RpcClient {
     }
 
     /// Sends a request to the node and blocks until the response arrives. `T` must be the response
-    /// type that the `Request` variant documents. A read-only request is retried once on another
-    /// socket. This can help because each socket is served by its own thread in the node, and one
-    /// such thread can fail alone.
+    /// type that the `Request` variant documents. If the connection fails, a read-only request is
+    /// retried once on another socket. The retry can succeed because the node serves each socket on
+    /// its own thread, and only that thread may have failed.
     pub fn call<T: DeserializeOwned>(&self, request: &Request) -> Result<T, NodeUnreachable> {
         let answered = self.try_call(request).or_else(|error| {
             tracing::warn!(%error, "lost an RPC connection to the node");
@@ -295,7 +296,7 @@ impl RpcClient {
         Ok(answer)
     }
 
-    /// A new socket outside the pool.
+    /// Opens a new blocking socket to the node, instead of taking one from the pool.
     pub fn socket(&self) -> io::Result<RpcSocket> {
         self.open(&Report::BlockingSocket).map(RpcSocket::new)
     }

@@ -1,4 +1,5 @@
-//! Serves the RPC requests of query processor processes, in the node.
+//! Runs in the node's process, and serves the RPC requests of the query processors that run as
+//! child processes.
 
 use std::io;
 use std::sync::Arc;

@@ -91,8 +91,8 @@ async fn parse_statement(
     Ok(())
 }
 
-/// Whether the unnamed statement already has this text and these types. Most drivers parse the
-/// same text for each execution.
+/// Whether a Parse message can reuse the unnamed statement, because it has the same text and
+/// parameter types. Most drivers parse the same text for each execution.
 async fn is_unnamed_reusable(
     session: &mut Session,
     text: &str,
@@ -461,7 +461,7 @@ pub fn close_message(session: &mut Session, mut body: Body) -> SqlResult<()> {
     Ok(())
 }
 
-/// When the commit at a Sync message has failed and only one statement ran since the previous Sync,
+/// Handles a failed commit at a Sync message. If only one statement ran since the previous Sync,
 /// retries that statement. Sends the final result or error.
 pub async fn retry_at_sync(
     session: &mut Session,

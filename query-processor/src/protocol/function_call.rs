@@ -60,7 +60,7 @@ pub(super) async fn function_call_message(session: &mut Session, mut body: Body)
     Ok(())
 }
 
-/// The query that calls the function, and its parameter types.
+/// Returns the text of the query that calls the function, and the types of the query's parameters.
 fn call_text(
     environment: &StatementEnvironment,
     function: Oid,

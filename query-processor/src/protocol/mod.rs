@@ -86,7 +86,7 @@ pub async fn run_session(mut session: Session, draining: &AtomicBool) -> Served 
         }
         awaits_sync = matches!(frame.kind, b'P' | b'B' | b'D' | b'E' | b'C')
             || (awaits_sync && !matches!(frame.kind, b'S' | b'Q' | b'F'));
-        // A panic anywhere in a message ends only this session.
+        // A panic while a message is handled ends only this session.
         let result = AssertUnwindSafe(handle_message(&mut session, frame)).catch_unwind().await;
         match result.unwrap_or_else(|_| Err(panicked())) {
             Ok(Next::Continue) => skip_to_sync = false,
@@ -135,8 +135,8 @@ async fn wait_for_input(session: &mut Session, draining: &AtomicBool, is_movable
     if is_movable {
         report_state(session);
     }
-    // Update `pg_stat_activity` first: a client that has the reply must not find the session
-    // still active.
+    // Update `pg_stat_activity` before flushing the reply. A client that has received the reply
+    // must not see the session as still active.
     let state = match session.block.status() {
         wire::TransactionStatus::Idle => "idle",
         wire::TransactionStatus::Transaction => "idle in transaction",
@@ -153,8 +153,8 @@ async fn wait_for_input(session: &mut Session, draining: &AtomicBool, is_movable
     let timeout = limit.as_ref().map(|(millis, _)| *millis);
     let boundary = is_at_boundary(session);
     let handle = session.client.handle().clone();
-    // Subscribe before checking: a later signal wakes the wait, and an earlier one is seen
-    // below.
+    // Subscribe to signals before checking for a stop request. The check then sees any earlier
+    // signal, and a later signal ends the wait.
     let signalled = handle.signalled();
     if stop_if_requested(session, boundary) {
         return Next::End;
@@ -193,7 +193,8 @@ async fn wait_for_input(session: &mut Session, draining: &AtomicBool, is_movable
     }
 }
 
-/// The milliseconds that the session may stay idle from now, and the error to send after that.
+/// Returns how many more milliseconds the session may stay idle, and the error to send when that
+/// time is up.
 fn idle_limit(cell: &SessionCell, block: &BlockState) -> Option<(u64, SqlError)> {
     let limits = cell.with_settings(|settings| settings.idle_limits());
     let (millis, code, message) = match block.get() {
@@ -340,8 +341,9 @@ mod tests {
         size_of::<F>()
     }
 
-    /// The future of `handle_message` is moved for each message, and is as large as the state at
-    /// its largest await point. Large futures on rare paths must therefore be boxed.
+    /// The future of `handle_message` is moved for each message. Its size is that of the largest
+    /// state at any await point, even on a rare path. Large futures on rare paths must therefore be
+    /// boxed.
     #[test]
     fn protocol_message_handler_future_is_at_most_2_kib() {
         let bytes = bytes_of(handle_message);

@@ -80,7 +80,8 @@ async fn run_query_string(session: &mut Session, text: &Arc<str>) -> SqlResult<(
 }
 
 /// Sends a statement's notices and its error, if any. Returns whether to run the remaining
-/// statements of the query string. An error that allows a retry is returned instead of sent.
+/// statements of the query string. If the statement failed on an outdated snapshot and may be
+/// retried, the error is returned to the caller instead of being sent.
 async fn report_statement_end(
     session: &mut Session,
     result: SqlResult<()>,
@@ -160,8 +161,9 @@ fn simple_result_format(portals: &Portals, statement: &Statement) -> Format {
     }
 }
 
-/// The steps that begin every statement: rejects it if the transaction block has failed, logs it,
-/// updates the statistics, and chooses between a current, a stale and a historical snapshot.
+/// Runs the steps that begin every statement. It rejects the statement if the transaction block has
+/// failed. Otherwise it logs the statement, updates the statistics, and chooses between a current,
+/// a stale and a historical snapshot.
 pub async fn begin_statement(
     session: &mut Session,
     statement: &Statement,
@@ -181,8 +183,8 @@ pub async fn begin_statement(
     choose_age(session, statement).await
 }
 
-/// Runs `text` with the cached plan of a statement that differs only in constants. Returns `None`
-/// if `text` must be parsed normally.
+/// Runs `text` with the cached plan of a statement that differs from it only in its constants.
+/// Returns `None` if the caller must parse and plan `text` instead.
 async fn run_cached(session: &mut Session, text: &Arc<str>) -> Option<SqlResult<()>> {
     if session.block.is_failed() {
         return None;

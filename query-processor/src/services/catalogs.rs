@@ -68,8 +68,8 @@ impl Services {
     }
 
     /// The catalog of a database as of the watermark. While a node catches up, its watermark may
-    /// advance so fast that the versions being read are garbage collected. The read is then
-    /// repeated with a snapshot pin.
+    /// advance so fast that the row versions being read are garbage collected. In that case, this
+    /// function pins a snapshot and reads again.
     pub fn latest_catalog(&self, database: Oid) -> SqlResult<Arc<Catalog>> {
         let tau = self.storage.watermark();
         let loaded = self.catalog_of(database, tau);

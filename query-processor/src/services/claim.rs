@@ -52,7 +52,7 @@ impl Claim {
     }
 
     /// The keys that a commit request writes or locks, as claims in key order. A delta counts as a
-    /// write.
+    /// write. The claims omit the written values, so every write looks like a deletion.
     pub fn all_of(request: &CommitRequest) -> Vec<Claim> {
         let written = |key: &Bytes, class| Claim { key: key.clone(), class, write: Some(None) };
         let writes = request.writes.iter().map(|write| written(&write.key, write.class));
@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn encoding_of_spilled_writes_and_locks_round_trips_and_rejects_truncation() {
+    fn claim_encoding_round_trips_and_rejects_truncation() {
         for class in CLASSES {
             for write in [None, Some(None), Some(Some(Bytes::new())), Some(Some("value".into()))] {
                 let (claim, mut bytes) = (Claim { key: "key".into(), class, write }, Vec::new());

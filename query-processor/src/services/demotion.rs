@@ -21,7 +21,7 @@ use crate::services::Services;
 
 impl Services {
     /// Ends the sessions that listen on a channel or use advisory locks. The node calls this when
-    /// its cluster has stopped being the primary. May block.
+    /// its cluster has stopped being the primary. This function may block.
     pub fn end_sessions_of_primary(&self) {
         let open = self.registry.note_demotion();
         let locking: HashSet<i32> = self.shared.locks.sessions().into_iter().collect();

@@ -15,16 +15,15 @@ use crate::services::Services;
 /// How long a login waits for local storage to apply the commits of other nodes. It is longer than
 /// a Raft election takes.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
-/// A login uses this timeout instead of `CATCH_UP_TIMEOUT` if storage has stalled. Storage counts
-/// as stalled if an earlier login's wait for it has failed and the watermark has not advanced
-/// since.
+/// A login uses this timeout instead of `CATCH_UP_TIMEOUT` if storage has stalled. Storage has
+/// stalled if it did not catch up for the previous login, and its watermark has not advanced since.
 const STALLED_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A [`Directory`] that reads the newest catalog.
 pub struct CatalogDirectory {
     services: Arc<Services>,
-    /// The watermark at the end of the most recent wait in which a login waited for storage to
-    /// catch up. Set only if that wait failed.
+    /// If storage did not catch up during the latest login, the watermark at the end of that wait.
+    /// Otherwise `None`.
     stalled_at: Arc<Mutex<Option<Timestamp>>>,
 }
 

@@ -79,7 +79,7 @@ pub fn allocate(services: &Services) -> SqlResult<Oid> {
     Ok(oid)
 }
 
-/// Ids that must come from one allocator per node. Both methods may block.
+/// Allocates the ids that must come from a single allocator on each node. Both methods may block.
 pub trait IdAllocator: Send + Sync {
     fn xid(&self, services: &Arc<Services>) -> SqlResult<Xid>;
 

@@ -24,7 +24,8 @@ pub const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// healthy commit does not turn it into 08007.
 const COMMIT_GRACE: Duration = Duration::from_millis(600);
 
-/// Awaits `future` until `check` fails.
+/// Awaits `future`, and calls `check` every `POLL_INTERVAL`. If `check` fails, the wait ends with
+/// its error.
 pub async fn wait<T>(
     mut future: impl Future<Output = T> + Unpin,
     check: impl Fn() -> SqlResult<()>,
@@ -37,8 +38,8 @@ pub async fn wait<T>(
     }
 }
 
-/// Awaits `future` until `check` fails, like [`wait`], but without the cost of a timer. The future
-/// must wake its task at least every [`POLL_INTERVAL`].
+/// Like [`wait`], but calls `check` whenever the task is woken, which saves the cost of a timer.
+/// The future must wake its task at least every [`POLL_INTERVAL`].
 pub fn check_on_wake<T>(
     mut future: Pin<&mut impl Future<Output = SqlResult<T>>>,
     check: impl Fn() -> SqlResult<()>,
@@ -53,8 +54,8 @@ pub fn check_on_wake<T>(
     })
 }
 
-/// Like [`wait`], but awaits the outcome of a submitted commit. An interrupt that `check` reports
-/// can end the wait.
+/// Like [`wait`], but awaits the outcome of a submitted commit. If `check` reports an interrupt,
+/// the wait continues for at most `COMMIT_GRACE`. After that, the outcome is reported as unknown.
 pub async fn commit(
     mut acknowledgement: Acknowledgement,
     check: impl Fn() -> SqlResult<()>,
@@ -68,7 +69,7 @@ pub async fn commit(
     Box::pin(timeout(COMMIT_GRACE, acknowledgement)).await.unwrap_or(Err(unknown))
 }
 
-/// Fails if the statement that this thread is blocked for was interrupted.
+/// Fails if the statement that runs on this thread was interrupted.
 pub fn check_thread() -> SqlResult<()> {
     let checked = limits::catch(|| {
         limits::check();

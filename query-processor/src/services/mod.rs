@@ -2,8 +2,8 @@
 //! notifications.
 //!
 //! State that must exist once per node is behind the traits of `SharedServices`. The local
-//! implementations are in this folder. A query processor process gets RPC clients instead, when it
-//! starts; no caller knows which it has.
+//! implementations are in this folder. A query processor that runs as a child process uses RPC
+//! clients instead. Callers do not know which implementation they use.
 
 pub(crate) mod advisory;
 mod catalogs;
@@ -61,7 +61,7 @@ use crate::statistics::usage::Usage;
 /// Microseconds between 1970-01-01 and 2000-01-01.
 const EPOCH_DIFFERENCE: i64 = 946_684_800_000_000;
 
-/// The services that all sessions of a process share. Each one keeps its own state private.
+/// The services that all sessions of a process share. Each service keeps its state private.
 pub struct Services {
     pub storage: Arc<dyn ReadStorage>,
     pub commit: Arc<dyn Commit>,
@@ -218,9 +218,9 @@ impl Services {
     }
 }
 
-/// The key that both the garbage collector and a transaction lock when they commit: the collector
-/// when it deletes the rows under the key prefix `rows`, and the transaction if it has committed
-/// those rows ahead. This makes the two conflict.
+/// A conflict key for the rows under the key prefix `rows`. The garbage collector adds a conflict
+/// check on it when it deletes those rows. A transaction that has committed those rows ahead adds
+/// one at COMMIT. So the two conflict.
 pub(crate) fn reclaim_key(rows: &[u8]) -> Bytes {
     [&SystemIndex::Reclaim.prefix()[..], rows].concat().into()
 }

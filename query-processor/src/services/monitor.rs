@@ -17,7 +17,8 @@ pub type StatementFilter = (Oid, Oid, i64);
 pub trait Monitor: Send + Sync {
     fn sessions(&self, services: &Services) -> Vec<SessionActivity>;
 
-    /// The unfiltered rows of a statistics view; `None` for other views.
+    /// The rows of a statistics view, before they are filtered by the user's privileges. `None` if
+    /// `view` is not a statistics view.
     fn view_rows(&self, services: &Services, view: &str) -> Option<Vec<Row>>;
 
     /// Resets the `pg_stat_statements` entries that match `statements`. If `statements` is `None`,

@@ -1,4 +1,4 @@
-//! The configuration and the node interface that the query processor is given.
+//! The query processor's configuration, and its interface to the node.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -68,7 +68,8 @@ pub trait NodeView: Send + Sync {
 
     fn stored_bytes(&self, table: TableId, index: Option<u16>) -> u64;
 
-    /// Rows of a view of `sys` that the node fills; `None` if it does not know the view.
+    /// The rows of a view in the schema `sys` whose contents come from the node. `None` if the node
+    /// does not provide that view.
     fn system_rows(&self, relation: &str) -> Option<Vec<Vec<types::Datum>>>;
 
     /// Reloads the certificates and `pg_hba.conf`. Returns whether that succeeded.
@@ -110,9 +111,9 @@ pub trait NodeView: Send + Sync {
         1
     }
 
-    /// Tells the node that a transaction needs an up-to-date snapshot. The node then requests
-    /// closed timestamps in advance, so that they are ready for the next such transaction. Returns
-    /// the oldest snapshot that the adjudicators would still accept for a commit.
+    /// Tells the node that a transaction needs an up-to-date snapshot. The node then asks the
+    /// adjudicators to close timestamps in advance, so that the next such transaction need not wait
+    /// for them. Returns the oldest snapshot that the adjudicators would still accept for a commit.
     fn reader_begins(&self) -> Timestamp {
         Timestamp::ZERO
     }
@@ -134,8 +135,8 @@ pub struct TransactionLimits {
     pub written_bytes: usize,
     /// How much memory a transaction's writes and locks may use before they spill to disk.
     pub memory_bytes: usize,
-    /// Whether the transaction may spill its writes to disk. True for client transactions from
-    /// cluster version 2 on. All other transactions must fit in one journal entry.
+    /// Whether the transaction may spill its writes to disk. True for client transactions at
+    /// cluster version 2 or later. A transaction that cannot spill must fit in one journal entry.
     pub may_spill: bool,
     /// The maximum number of scanned key ranges that a SERIALIZABLE transaction records. Beyond
     /// this limit, the tables of those ranges count as read in full.

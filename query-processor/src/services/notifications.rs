@@ -39,8 +39,8 @@ use crate::wire::Notification;
 
 /// How often storage is polled for the notifications of other nodes.
 const POLL: Duration = Duration::from_millis(50);
-/// A commit with notifications becomes visible within this time after the key of its notification
-/// row was generated, or it never becomes visible.
+/// The time limit for a notification row to become visible, counted from when its key was
+/// generated. A row that is not visible by then never becomes visible.
 const WINDOW: Duration = Duration::from_secs(60);
 /// How long notification rows are retained.
 const KEPT: Duration = Duration::from_secs(180);
@@ -108,7 +108,7 @@ impl Mailbox {
         !self.waiting.lock().channels.is_empty()
     }
 
-    /// Resolves when a notification has arrived; at once if one arrived before the call.
+    /// Waits for a notification to arrive. Returns immediately if one arrived before the call.
     pub async fn arrived(&self) {
         self.wake.notified().await;
     }
@@ -187,7 +187,8 @@ pub fn new_key(services: &Services) -> Bytes {
     key.into()
 }
 
-/// The smallest key of the rows that are younger than `age`.
+/// The lower bound of the keys of all notification rows that are younger than `age`. A key contains
+/// the time at which it was generated.
 fn younger_than(services: &Services, age: Duration) -> Bytes {
     let age = u64::try_from(age.as_nanos()).unwrap_or(u64::MAX);
     key_at(services.clock.now().earliest.0.saturating_sub(age))
@@ -224,8 +225,8 @@ pub trait NotificationService: Send + Sync {
 
     fn channels(&self, mailbox: &Mailbox) -> Vec<String>;
 
-    /// Applies LISTEN and UNLISTEN just before their transaction commits; returns the previous
-    /// channels.
+    /// Applies a transaction's LISTEN and UNLISTEN statements just before it commits. Returns the
+    /// channels that the session listened on before.
     fn change(
         self: Arc<Self>,
         services: &Arc<Services>,
@@ -244,8 +245,8 @@ pub trait NotificationService: Send + Sync {
     /// Removes a session that has ended.
     fn forget(&self, process_id: i32);
 
-    /// How full the fullest session's queue of undelivered notifications is, as a fraction of its
-    /// limit.
+    /// The fill level of the fullest notification queue of any session, as a fraction of the
+    /// queue's limit.
     fn usage(&self) -> f64;
 
     /// Tells the service that a commit that writes the notification row `key` is being submitted.
@@ -348,7 +349,8 @@ impl NotificationService for Notifications {
 }
 
 impl Notifications {
-    /// Starts a task that polls for the commits of other nodes while this node has listeners.
+    /// Starts a task that polls storage for notifications committed on other nodes. The task runs
+    /// as long as this node has listeners.
     fn poll(self: Arc<Self>, services: &Arc<Services>) {
         if self.polls.swap(true, Ordering::SeqCst) {
             return;
@@ -361,8 +363,8 @@ impl Notifications {
                 let own = &self;
                 if own.listeners.is_empty() {
                     own.polls.store(false, Ordering::SeqCst);
-                    // Check again: a session may have started to listen before `polls` was cleared,
-                    // and then relies on this task.
+                    // Check again. A session that started to listen just before `polls` was cleared
+                    // has started no polling task of its own, and relies on this one.
                     if own.listeners.is_empty() || own.polls.swap(true, Ordering::SeqCst) {
                         return;
                     }
@@ -381,8 +383,8 @@ impl Notifications {
         let mut pump = self.pump.lock().await;
         self.clean(services, &mut pump);
         self.listeners.retain(|process_id, _| services.registry.contains(*process_id));
-        // Read notifications only up to the timestamp that new snapshots include, so that a client
-        // that queries after a notification sees the notifying commit.
+        // Read notifications only up to a timestamp that every new snapshot includes. A client that
+        // receives a notification and then runs a query thus sees the commit that sent it.
         let tau = services.readable_up_to();
         let oldest = younger_than(services, WINDOW);
         pump.handled = pump.handled.split_off(&oldest);

@@ -1,5 +1,5 @@
-//! Merges a storage scan with writes that are not in storage yet: a transaction's own, or those of
-//! a large transaction.
+//! Merges a storage scan with writes that are not yet in the table's stored rows. These are either
+//! the transaction's own writes, or the staged writes of a large transaction.
 
 use std::cmp::Ordering;
 
@@ -12,8 +12,8 @@ pub type Change = (Bytes, Option<Bytes>);
 /// Changes in the order of the scan.
 pub type Changes = Box<dyn Iterator<Item = Result<Change, ReadError>> + Send>;
 
-/// When pending writes have deleted stored rows, a scan makes up for them by reading more rows from
-/// storage at a time. It increases the read size up to this many rows.
+/// A scan reads more rows from storage at a time as it skips rows that pending writes have deleted.
+/// This is the limit of that increase, in rows per read.
 const READ_AHEAD_MAX: usize = 256;
 
 pub struct Empty;
@@ -39,15 +39,16 @@ pub fn scan_order(direction: Direction, left: &[u8], right: &[u8]) -> Ordering {
 /// Returns the request for the stored rows that the overlay's changes are merged with. It has no
 /// row limit, because the changes may delete any number of those rows.
 pub fn underlying(request: &ScanRequest) -> ScanRequest {
-    // Use `u64::MAX` instead of removing the limit, so that the scan, like any scan with a limit,
-    // does not fill the row cache.
+    // Replace a limit with `u64::MAX` instead of removing it. A scan with a limit does not fill the
+    // row cache, and this scan must not fill it either.
     ScanRequest { limit: request.limit.map(|_| u64::MAX), ..request.clone() }
 }
 
 /// A storage scan merged with changes. A change replaces the stored row with the same key.
 pub struct Overlay {
     stored: Box<dyn ScanCursor>,
-    /// Rows read from storage and not yet yielded, last one first.
+    /// Rows that were read from storage but not yet returned. They are in reverse scan order, so
+    /// `pop` gives the next row.
     pending: Vec<StoredRow>,
     exhausted: bool,
     changes: std::iter::Peekable<Changes>,

@@ -13,10 +13,11 @@ use crate::errors;
 use crate::services::interruptible::POLL_INTERVAL;
 use crate::services::{Services, micros_of};
 
-/// How long a transaction waits at its start for local storage to apply the commits of other nodes.
+/// How long a starting transaction waits for local storage to apply the commits of other nodes.
 pub const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How often a wait for a timestamp to pass checks whether the clock has been recalibrated.
+/// While a session waits for a timestamp to pass, it refreshes the clock calibration at this
+/// interval.
 const CLOCK_RECHECK: Duration = Duration::from_millis(50);
 
 /// How recent a transaction's snapshot must be: current, at most a given time old, or at a fixed
@@ -34,10 +35,10 @@ impl Services {
     /// the snapshot includes the session's `last_commit`.
     pub async fn snapshot(&self, age: Age, last_commit: Timestamp) -> SqlResult<Timestamp> {
         let snapshot = self.choose_snapshot(age, last_commit).await?;
-        // Reject the snapshot if, at that time, the cluster was a standby that was still copying
-        // the primary's rows. Only a current snapshot on a single-node primary can skip this check.
-        // In a cluster, a node that believes its cluster is the primary may have been partitioned
-        // while the role changed.
+        // Reject the snapshot if, at its timestamp, the cluster was a standby that was still
+        // copying the primary's rows. Only a current snapshot on a single-node primary can skip
+        // this check. A node with peers cannot skip it: its cluster may have become a standby while
+        // a network partition isolated the node.
         if age != Age::Now || self.node.others_commit() || self.node.is_standby() {
             self.check_not_seeding(snapshot)?;
         }
@@ -69,9 +70,9 @@ impl Services {
                 Ok(at)
             }
             Age::AtMost(allowed) => {
-                // Tell the node that a reader begins, even though this reader accepts a stale
-                // snapshot. That keeps the watermark advancing, so a recent snapshot is available
-                // if other nodes fail.
+                // Tell the node that a transaction is starting, even though this one accepts a
+                // stale snapshot. That keeps the watermark advancing, so a recent snapshot is
+                // available if other nodes fail.
                 self.node.reader_begins();
                 let allowed = u64::try_from(allowed.as_nanos()).unwrap_or(u64::MAX);
                 let oldest = self.clock.now().latest.minus_nanos(allowed).max(last_commit);
@@ -89,8 +90,8 @@ impl Services {
         self.storage.catalog_changed_at() > catalog.access_version()
     }
 
-    /// Updates `catalog`, the catalog of a transaction, with the newest privileges. `age` is the
-    /// age of that transaction's snapshot.
+    /// Updates a transaction's `catalog` with the newest privileges. `age` is the age of the
+    /// transaction's snapshot.
     pub fn apply_present_access(&self, catalog: &mut Arc<Catalog>, age: Age) -> SqlResult<()> {
         if self.has_newer_access(catalog) {
             let present = self.latest_catalog(catalog.database)?;
@@ -102,8 +103,8 @@ impl Services {
         Ok(())
     }
 
-    /// Fails if the versions that a read at `at` needs have been garbage collected. The caller has
-    /// pinned the snapshot.
+    /// Fails if garbage collection has removed versions that a read at `at` needs. The caller must
+    /// have pinned the snapshot.
     pub fn check_snapshot_retained(&self, at: Timestamp) -> SqlResult<()> {
         match self.storage.get(&[], at) {
             Err(ReadError::TooOld { oldest }) => {
@@ -119,8 +120,9 @@ impl Services {
     ///
     /// On a single node, storage has every acknowledged commit. In a cluster, an acknowledged
     /// commit's timestamp is in the past, and so below the upper bound of this node's clock.
-    /// Storage therefore has all such commits once it reaches that bound. The snapshot is no later
-    /// than the bound, because storage may have commits with future timestamps.
+    /// Storage therefore has all such commits once its watermark reaches that bound. A cluster does
+    /// not use the watermark itself as the snapshot, because storage may have commits with future
+    /// timestamps.
     pub async fn fresh_snapshot(&self, least: Timestamp) -> SqlResult<Timestamp> {
         let is_cluster = self.node.others_commit();
         if is_cluster && !self.clock.is_synchronized() {
@@ -167,9 +169,10 @@ impl Services {
     /// Waits until every commit in a snapshot is certainly in the past. This must happen before any
     /// result from the snapshot is returned.
     ///
-    /// A cluster's watermark comes from closed timestamps and may be ahead of the true time. So may
-    /// an unacknowledged commit below the watermark. If a client saw such a commit, a later
-    /// transaction on a node with a slower clock could get a snapshot without it.
+    /// A cluster's watermark comes from closed timestamps and may be ahead of the true time. So
+    /// storage may hold an unacknowledged commit whose timestamp is still in the future. If a
+    /// client saw such a commit, a later transaction on a node with a slower clock could get a
+    /// snapshot without it.
     pub async fn wait_until_past(&self, snapshot: Timestamp) {
         if !self.node.others_commit() {
             return;
@@ -205,7 +208,7 @@ pub fn snapshot_name(tau: Timestamp) -> String {
 }
 
 /// Parses the name of an exported snapshot into its timestamp. Returns `None` if the name is
-/// invalid or the timestamp is in the future relative to `now`.
+/// invalid, or if the timestamp is more than a second after `now`.
 pub fn parse_snapshot_name(name: &str, now: Timestamp) -> Option<Timestamp> {
     let tau = Timestamp(u64::from_str_radix(&name.strip_suffix("-1")?.replace('-', ""), 16).ok()?);
     // The exporter's clock may be a little ahead.

@@ -68,8 +68,8 @@ impl Services {
         self.tasks.runtime.spawn(Box::pin(work) as futures::future::BoxFuture<'static, ()>);
     }
 
-    /// Blocks a statement's thread on a future. If the thread is a runtime worker, its other tasks
-    /// move to another thread first.
+    /// Blocks a statement's thread until `future` completes. If the thread is a tokio worker, tokio
+    /// first moves its other tasks to another thread.
     pub fn block_on<T>(&self, future: impl Future<Output = T>) -> T {
         tokio::task::block_in_place(|| self.tasks.runtime.block_on(future))
     }

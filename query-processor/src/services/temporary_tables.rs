@@ -22,11 +22,11 @@ use types::{SqlError, SqlResult, sqlstate};
 use crate::services::node::Start;
 use crate::services::{Services, interruptible};
 
-/// Table ids in one range.
+/// The number of table ids in one range.
 const RANGE: u32 = 1 << 16;
 const RANGES: u32 = (u32::MAX - FIRST_TEMPORARY_TABLE) / RANGE + 1;
-/// The byte that begins the keys of reserved table id ranges in `SEQUENCE_TABLE`. 0 is used for the
-/// object counter and 1 for sequences.
+/// The first byte of the keys in `SEQUENCE_TABLE` that record reserved ranges of table ids. The OID
+/// counter uses 0, and sequences use 1.
 const TAG: u8 = 2;
 
 /// Allocates ids for temporary tables. `range` holds the unused ids of the range that this node has
@@ -39,7 +39,7 @@ pub struct TemporaryTables {
 /// A range of temporary table ids that this node reserved before a restart.
 pub struct Abandoned {
     key: Bytes,
-    /// The common key prefix of all tables whose ids are in the range.
+    /// The key prefix that all tables with an id in this range share.
     pub prefix: Vec<u8>,
 }
 

@@ -41,7 +41,8 @@ struct Savepoint {
 /// An open transaction block. The first statement that needs a snapshot starts its transaction.
 pub struct Block {
     kind: BlockKind,
-    /// A statement has failed. Only the end of the block and ROLLBACK TO are accepted.
+    /// Whether a statement has failed. The block then accepts only ROLLBACK TO and the statements
+    /// that end it.
     failed: bool,
     serializable: bool,
     read_only: bool,
@@ -252,9 +253,8 @@ impl Block {
     }
 
     /// Undoes the transaction's own DDL: restores the catalog `saved`, and keeps only the first
-    /// `drop_count` key prefixes of dropped tables and indexes. If the transaction has since
-    /// reloaded a newer catalog, that catalog is used instead of `saved`, because the snapshot
-    /// never moves back.
+    /// `drop_count` entries of `drops`. If the transaction has reloaded a catalog that is newer
+    /// than `saved`, the newer one is restored instead, because the snapshot never moves back.
     pub fn undo_ddl(&mut self, saved: Arc<Catalog>, drop_count: usize) {
         let reloaded = self.reloaded_catalog.clone().filter(|newer| newer.version > saved.version);
         self.catalog = reloaded.or(Some(saved));

@@ -54,7 +54,7 @@ impl BlockState {
         self.open.is_some()
     }
 
-    /// Whether a block is open that was started by BEGIN.
+    /// Whether the session is in a transaction block that BEGIN started.
     pub fn is_explicit(&self) -> bool {
         self.get().is_some_and(Block::is_explicit)
     }
@@ -100,7 +100,8 @@ impl BlockState {
         ))
     }
 
-    /// The block opened by BEGIN. Without one, fails with 25P01 for `command`.
+    /// Returns the block that BEGIN opened. If there is none, fails with a 25P01 error that names
+    /// `command`.
     pub fn require_explicit(&mut self, command: &str) -> SqlResult<&mut Block> {
         self.get_mut().filter(|block| block.is_explicit()).ok_or_else(|| {
             let message = format!("{command} can only be used in transaction blocks");
@@ -123,8 +124,9 @@ impl BlockState {
     }
 
     /// Whether the open transaction must try to advance its snapshot before its next statement.
-    /// Under READ COMMITTED the snapshot must include all commits. At other levels it must include
-    /// the commits of the sessions that held the transaction's advisory locks earlier.
+    /// Under READ COMMITTED the snapshot must include all commits. At other isolation levels, a
+    /// transaction that acquires an advisory lock must see the commits of that lock's earlier
+    /// holders.
     pub fn is_snapshot_behind(&self) -> bool {
         self.transaction().is_some_and(|open| match open.is_read_committed() {
             true => !self.is_snapshot_current,

@@ -1,4 +1,5 @@
-//! The connection to a session's client: buffered input and output, and why the session is ending.
+//! The connection to a session's client. It buffers input and output, and records why the session
+//! is ending.
 
 use std::future::Future;
 use std::time::Duration;
@@ -126,7 +127,8 @@ impl Client {
         self.connection.position()
     }
 
-    /// The output after `position`, unless some of it has been sent.
+    /// Returns the output that was written after `position`, or `None` if some of it has already
+    /// been sent.
     pub fn unsent_since(&self, position: u64) -> Option<&[u8]> {
         self.connection.unsent_since(position)
     }
@@ -189,7 +191,8 @@ impl Client {
         self.connection.output.len() >= session::connection::FLUSH_BYTES
     }
 
-    /// Flushes rows to a client that may be slow. A cancel, a stop or a timeout ends the wait.
+    /// Sends the buffered rows, and waits if the client reads slowly. A cancel request, a request
+    /// to stop the session or a timeout ends the wait.
     pub async fn flush_rows(&mut self, running: &Running) -> SqlResult<()> {
         let handle = self.handle.clone();
         loop {
@@ -236,7 +239,8 @@ impl Client {
         self.is_detached
     }
 
-    /// Returns `true` on the first call only, so that the client is warned once of a node drain.
+    /// Returns `true` on the first call only, so that the client gets only one warning that its
+    /// node is being drained.
     pub fn take_drain_warning(&mut self) -> bool {
         !std::mem::replace(&mut self.was_warned_of_drain, true)
     }

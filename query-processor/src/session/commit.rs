@@ -121,7 +121,7 @@ fn apply_committed_ddl(services: &Services, cell: &SessionCell, block: &mut Bloc
     if let Some(catalog) = block.catalog().filter(|_| block.defines_temporary()) {
         cell.temporary.keep(catalog);
     }
-    // A sequence that still exists keeps its cached values.
+    // Forget the cached values of dropped sequences only. A sequence that still exists keeps them.
     let is_dropped = |oid: &_| block.catalog().is_none_or(|after| after.relation(*oid).is_none());
     for sequence in block.changed_objects().iter().copied().filter(is_dropped) {
         services.shared.sequences.forget(sequence);

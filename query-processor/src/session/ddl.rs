@@ -20,7 +20,7 @@ use crate::session::execute::run_blocking;
 use crate::session::snapshot::statement_environment;
 use crate::transaction::Transaction;
 
-/// The tag of a command that fills a table but reports no row count.
+/// The tag of REFRESH. The command fills a table, but its tag has no row count.
 const REFRESHED: &str = "REFRESH MATERIALIZED VIEW";
 const TRUNCATED: &str = "TRUNCATE TABLE";
 
@@ -73,7 +73,8 @@ pub async fn apply(
             transaction.add_fresh_table(table);
         }
         let inserted = run_blocking(session, move || perform(&item, &context)).await?;
-        // CREATE TABLE AS and CREATE MATERIALIZED VIEW report the tag of their query.
+        // CREATE TABLE AS and CREATE MATERIALIZED VIEW report the command tag `SELECT n`, where `n`
+        // is the number of inserted rows.
         if let (Some(rows), true) = (inserted, effects.tag != REFRESHED) {
             tag = crate::execution::prepared::tag(StatementKind::Select, rows);
         }
@@ -207,7 +208,8 @@ fn check_on_commit_of_children(catalog: &Catalog, table: &Relation) -> SqlResult
     }
 }
 
-/// Rejects DDL that changes the layout of a table that a calling statement is writing.
+/// Rejects DDL in a function or trigger if it changes the layout of a table that the calling
+/// statement is still writing.
 fn check_tables_in_use(
     environment: &StatementEnvironment,
     changed: &Catalog,

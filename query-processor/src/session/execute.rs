@@ -82,8 +82,8 @@ fn result_columns(
     Ok(columns)
 }
 
-/// Runs `work` on a worker thread. Meanwhile this task serves requests from functions and reads
-/// the socket, so that a disconnect cancels the work.
+/// Runs `work` on a worker thread. Meanwhile this task serves the requests that SQL functions send
+/// to the session. It also reads the client's socket, so that a disconnect cancels the work.
 pub async fn run_blocking<T: Send + 'static>(
     session: &mut Session,
     work: impl FnOnce() -> SqlResult<T> + Send + 'static,
@@ -181,9 +181,9 @@ pub async fn start_plan(
         publish_system_views(&session.cell, &session.prepared, &session.portals);
     }
     environment.transaction.tables.note_plan(&plan);
-    // Record the statement's reads. After a lock wait, the snapshot can then advance if the rows
-    // that were read are unchanged. Skip this for a trivial statement that is alone in its query
-    // string, because such a statement takes no lock.
+    // Record the statement's reads, so that after a lock wait the snapshot can advance if those
+    // rows are unchanged. A trivial statement takes no lock, so skip this if it is the only
+    // statement in its query string.
     if !plan.is_trivial || session.simple_query.is_multi_statement() {
         environment.transaction.track_reads();
     }

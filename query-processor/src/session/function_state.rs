@@ -1,4 +1,4 @@
-//! The receiving end of the requests that running functions send to their session.
+//! The session's side of the channel on which running functions send it requests.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -50,7 +50,8 @@ impl FunctionState {
         self.depth > 0
     }
 
-    /// The role under which a function is currently running a utility statement, if one is.
+    /// If a function is currently running a utility statement, the role under which that statement
+    /// runs.
     pub fn role(&self) -> Option<&(Oid, Arc<str>)> {
         self.role.as_ref()
     }

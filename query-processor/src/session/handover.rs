@@ -1,8 +1,8 @@
-//! Prepared statements and held cursors as plain data, for a session that moves to another query
-//! processor.
+//! Saves and restores the prepared statements and WITH HOLD cursors of a session that moves to
+//! another query processor.
 //!
-//! Restoring them reads no catalog and needs no quorum: they keep the parameter and result types
-//! that were described to the client.
+//! Restoring them reads no catalog and needs no quorum, because the saved state includes the
+//! parameter and result types that were described to the client.
 
 use std::sync::Arc;
 
@@ -73,8 +73,9 @@ impl Prepared {
     }
 }
 
-/// Parses a saved prepared statement again from its text, which may hold several statements. For
-/// one that was created by PREPARE, returns the inner statement.
+/// Parses a saved prepared statement again. Its text may hold several statements, of which
+/// `saved.position` selects one. If that is the PREPARE that created it, returns the statement
+/// inside the PREPARE.
 fn parse_prepared(saved: &PreparedStatement) -> Option<Statement> {
     match syntax::parse(&saved.text).ok()?.into_iter().nth(saved.position)?.statement {
         Statement::Prepare(prepare) if saved.from_sql => Some(prepare.statement),

@@ -48,8 +48,8 @@ pub async fn run_queued(session: &mut Session, bound: BoundPlan) -> SqlResult<Bo
             .await?
         };
         session.services.wait_until_past(transaction.tau_start()).await;
-        // Another transaction has changed a row that this one has already written, so mark that key
-        // as hot too.
+        // If another transaction has changed a row that this transaction has already written, mark
+        // that row's key as hot too.
         if let Comparison::Changed(read) = &moved
             && transaction.has_written(read)
         {
@@ -62,7 +62,7 @@ pub async fn run_queued(session: &mut Session, bound: BoundPlan) -> SqlResult<Bo
     run_bound(session, bound).await
 }
 
-/// The error of a transaction that would lose a conflict on `key` at commit.
+/// The error for a transaction whose COMMIT would fail because of a conflict on `key`.
 fn conflict_on(
     retry: &mut RetryState,
     environment: &StatementEnvironment,

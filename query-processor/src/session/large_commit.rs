@@ -50,9 +50,9 @@ pub async fn check_not_reclaimed(
 ) -> Result<(), Refusal> {
     transaction.note_probe(probe.id);
     // If the snapshot of `probe` is too old for the adjudicators, `commit_ahead` checks for
-    // conflicts by reading storage instead. That check notices the garbage collector's deletions
-    // only if all nodes record what their commits locked, which `may_spill` guarantees. So use a
-    // plain commit if `may_spill` is false.
+    // conflicts by reading storage instead. That check detects the garbage collector's deletions
+    // only if every node records the keys that its commits locked. This is guaranteed only if
+    // `may_spill` is true, so use a plain commit otherwise.
     let probing = match transaction.may_spill() {
         true => services.commit_ahead(probe),
         false => services.commit_visibly(probe),

@@ -43,7 +43,8 @@ use crate::transaction::concurrency::rows_of;
 /// more, if the transaction is at least a second old, or if storage is remote.
 const INLINE_CLAIMS: Threshold = Threshold::new(64, 1..=4);
 
-/// Gives a READ COMMITTED transaction a snapshot with everything that was acknowledged so far.
+/// Advances a READ COMMITTED transaction's snapshot, so that it includes every commit that has been
+/// acknowledged so far.
 pub(super) async fn refresh_snapshot(
     services: &Services,
     governor: &Governor,
@@ -58,7 +59,7 @@ pub(super) async fn refresh_snapshot(
     Ok(())
 }
 
-/// Updates a READ COMMITTED transaction's catalog to the one at its current snapshot, unless the
+/// Reloads a READ COMMITTED transaction's catalog as of its current snapshot, unless the
 /// transaction has run DDL itself.
 pub fn follow_catalog(session: &mut Session, transaction: &Transaction) -> SqlResult<()> {
     let Some(mut timestamps) = transaction.timestamps() else { return Ok(()) };
@@ -177,7 +178,8 @@ pub(super) async fn run_locking(
     Err(not_repeatable())
 }
 
-/// Runs a statement to its end, so that no row is sent before all are locked.
+/// Runs one attempt of a statement to completion, so that no row is sent to the client until all
+/// rows are locked.
 async fn run_attempt(
     session: &mut Session,
     bound: BoundPlan,
@@ -294,8 +296,8 @@ pub(super) async fn validate_statements(
     Ok(Ok(()))
 }
 
-/// Ensures that the next holders of the transaction's locks see its commit. If the outcome is
-/// unknown, the current time stands in for the commit timestamp.
+/// Ensures that transactions that later acquire this transaction's locks see its commit. If the
+/// outcome is unknown, the current time is used as the commit timestamp.
 pub(super) fn note_commit(
     services: &Services,
     transaction: &Transaction,
@@ -310,8 +312,8 @@ pub(super) fn note_commit(
     }
 }
 
-/// Waits until other nodes have applied this session's lock requests and releases, so that a
-/// client can rely on their order.
+/// Waits until other nodes have applied this session's lock requests and releases. A client can
+/// then rely on them having taken effect before anything that it does next.
 pub async fn settle_locks(cell: &SessionCell) {
     if let Some(handle) = cell.unsettled_locks() {
         Box::pin(handle.settled()).await;

@@ -174,7 +174,8 @@ impl Session {
         Ok(self.cell.temporary.over(shared))
     }
 
-    /// The start time of the statement that the next message belongs to.
+    /// The start time of the extended-protocol statement in progress, or the current time if there
+    /// is none.
     pub fn statement_time(&self) -> i64 {
         self.extended_query.statement_time().unwrap_or_else(|| self.services.now())
     }

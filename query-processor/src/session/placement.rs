@@ -1,8 +1,10 @@
-//! Chooses the thread for a statement that is not trivial.
+//! Chooses the thread on which a statement runs. Trivial statements, such as point lookups, do not
+//! need this choice: they run on the connection's thread.
 //!
 //! Handing a statement to a worker thread and back costs as much as a short range scan or join. So
-//! a self-contained statement stays on the connection's thread if its previous execution was short.
-//! If that guess is wrong, its next batch goes to a worker, and during a long batch the
+//! a statement stays on the connection's thread if it cannot block, calls no user-defined function,
+//! and was short in its previous execution. If it takes longer this time, its next batch of rows
+//! runs on a worker. While a long batch occupies the connection's thread, the
 //! [governor](crate::governor) moves the other connections to another thread.
 
 use std::sync::Arc;
@@ -29,7 +31,7 @@ impl Placement {
         Placement { was_short: Some(Arc::clone(was_short)), is_inline, spent: Duration::ZERO }
     }
 
-    /// Whether the next batch runs on the connection's thread.
+    /// Whether the statement produces its next batch of rows on the connection's thread.
     pub fn is_inline(&self) -> bool {
         self.is_inline
     }

@@ -32,7 +32,8 @@ enum Entry {
 }
 
 impl PlanCache {
-    /// The parameterized statement, if the pattern was seen before and can be parameterized.
+    /// Returns the parameterized statement for `pattern`. Returns `None` the first time that a
+    /// pattern is seen, and for a pattern that is not cacheable.
     pub fn look_up(&mut self, pattern: &Pattern, now: i64) -> Option<Arc<Prepared>> {
         let Some(entry) = self.0.get_mut(pattern) else {
             if self.0.len() == MAXIMUM_PATTERNS.get() {
@@ -64,7 +65,7 @@ fn with_parameters(pattern: &Pattern, now: i64) -> Option<Prepared> {
     let mut parsed = guarded(|| Ok(syntax::parse(&pattern.text).ok())).ok()??;
     let statement = parsed.pop().filter(|_| parsed.is_empty())?.statement;
     let is_plain = match &statement {
-        // A column number in ORDER BY cannot be a parameter.
+        // In ORDER BY, a number refers to an output column, so a parameter cannot replace it.
         Statement::Query(query) => {
             let is_number = |by: &OrderBy| matches!(by.expr, Expr::Parameter { .. });
             statement.as_of().is_none() && !query.order_by.iter().any(is_number)

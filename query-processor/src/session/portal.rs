@@ -122,7 +122,8 @@ impl Portals {
         self.close_unless(cell, |portal| portal.savepoint_depth < depth);
     }
 
-    /// After RELEASE, moves the portals of the released savepoints to the enclosing one at `depth`.
+    /// After RELEASE, assigns the portals of the released savepoints to the enclosing savepoint,
+    /// which is at `depth`.
     pub fn release_savepoint(&mut self, depth: usize) {
         self.retain(|_, portal| {
             portal.savepoint_depth = portal.savepoint_depth.min(depth);
@@ -187,7 +188,7 @@ pub struct CursorRows {
     /// Whether rows may be evicted once the cursor has moved past them. True if the cursor has
     /// neither SCROLL nor WITH HOLD.
     pub is_window: bool,
-    /// The number of rows before `rows` that were evicted from the buffer.
+    /// The number of rows that were evicted from the front of `rows`.
     pub evicted: i64,
     /// The snapshot of the query.
     pub snapshot: Timestamp,
@@ -198,7 +199,7 @@ impl CursorRows {
         self.evicted + self.rows.len() as i64
     }
 
-    /// Evicts the rows before the given one, counted from 1.
+    /// Evicts the rows before row number `row`. The cursor's first row has the number 1.
     pub fn evict_before(&mut self, row: i64) {
         let count = (row.min(self.count()).saturating_sub(1 + self.evicted)).max(0);
         self.bytes -= self
@@ -255,8 +256,9 @@ impl Running {
 }
 
 impl Source {
-    /// Fetches up to `limit` rows; `limit` must be positive. Must not be called after a step has
-    /// returned the tag.
+    /// Fetches up to `limit` rows; `limit` must be positive. `sent` is the number of rows already
+    /// sent, for the command tag. This method must not be called again after it has returned the
+    /// tag.
     pub fn step(&mut self, limit: usize, sent: u64) -> SqlResult<Step> {
         match self {
             Source::Plan { execution, kind, placement } => {

@@ -72,8 +72,8 @@ impl PreparedStatements {
         }
     }
 
-    /// Clears the set of changed statements. Called when the node already has a copy of all of
-    /// them.
+    /// Clears the set of changed statements. Called after the session's state was restored from the
+    /// node, which therefore already has these statements.
     pub(super) fn mark_reported(&mut self) {
         if let Some(changed) = &mut self.changed {
             changed.clear();

@@ -26,8 +26,9 @@ use crate::session::client::Client;
 /// the row lock of the key that conflicted.
 const MAXIMUM_RETRIES: u32 = 10;
 
-/// How much of the retry budget an ordinary retry uses up. A retry caused by concurrent DDL costs
-/// only 1, because each migration in a series may abort the same writer once.
+/// How much of the retry budget an ordinary retry uses up. A retry caused by concurrent DDL uses up
+/// only 1, so this many DDL retries cost as much as one ordinary retry. They are cheaper because
+/// each migration in a series may abort the same writer once.
 const DDL_RETRIES: u32 = 10;
 
 /// The budget for the automatic retries of one transaction. Each retry uses up the amount that
@@ -67,8 +68,8 @@ pub fn may_retry_after(cell: &SessionCell, client: &Client, error: &SqlError) ->
         && !client.is_disconnected()
 }
 
-/// Remembers a statement so that it can be retried if its commit fails at Sync. It must be the only
-/// statement since the last Sync. Does nothing if the transaction has only read.
+/// Remembers a statement so that it can be retried if its commit fails at Sync. The statement must
+/// be the only one since the last Sync. Does nothing if the transaction has only read.
 pub fn remember_for_retry(
     session: &mut Session,
     prepared: &Arc<Prepared>,
@@ -91,8 +92,8 @@ pub fn remember_for_retry(
 pub struct RetryState {
     /// The key and time of the last conflict.
     conflict: Option<(Bytes, Instant)>,
-    /// The table lock ids of the session's last DDL whose commit was refused, and when it was
-    /// refused.
+    /// The ids of the table locks needed by the session's most recently refused DDL, and the time
+    /// at which its commit was refused.
     ddl_locks: Option<(BTreeSet<TableId>, Instant)>,
     /// The last commit was rejected because of another transaction's DDL.
     lost_to_ddl: bool,

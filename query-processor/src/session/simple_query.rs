@@ -1,7 +1,7 @@
 //! The state of the simple query protocol while a query string runs.
 
-/// The progress through a query string. Its last command tag is sent only after the implicit
-/// transaction has committed.
+/// Tracks which statement of a query string is running. The command tag of the last statement is
+/// held here until the implicit transaction has committed.
 #[derive(Default)]
 pub struct SimpleQueryState {
     position: usize,

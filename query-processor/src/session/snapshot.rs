@@ -24,7 +24,8 @@ use crate::session::table_locks::{Wait, lease_ids};
 use crate::settings::Concurrency;
 use crate::transaction::Transaction;
 
-/// Builds the environment of the next statement. Opens a block and takes the snapshot if needed.
+/// Builds the environment of the next statement. Opens a transaction block and takes its snapshot
+/// if needed.
 pub async fn statement_environment(session: &mut Session) -> SqlResult<Arc<StatementEnvironment>> {
     if session.block.is_snapshot_behind() && !session.functions.is_active() {
         Box::pin(catch_up_with_locks(session)).await?;
@@ -55,8 +56,8 @@ pub async fn statement_environment(session: &mut Session) -> SqlResult<Arc<State
     if environment.transaction.is_locking() {
         return Ok(environment);
     }
-    // A transaction that begins just after its session lost a conflict is probably the retry of the
-    // failed one. So first queue for the row lock of the key that conflicted.
+    // If the session's previous transaction failed with a conflict, this transaction is probably
+    // its retry. So it first waits its turn among the writers of the key that conflicted.
     if let Some(key) = conflict_key.filter(|_| !environment.modes.is_read_only()) {
         Box::pin(session.client.wait_for_lock(refresh_with_permits(&environment, &[key]))).await?;
     }
@@ -68,7 +69,7 @@ pub async fn statement_environment(session: &mut Session) -> SqlResult<Arc<State
     Ok(environment)
 }
 
-/// Takes the open block's snapshot, and loads the catalog at that snapshot.
+/// Takes the snapshot of the open transaction block, and loads the catalog at that snapshot.
 async fn start_transaction(session: &mut Session) -> SqlResult<()> {
     let block = session.block.get_mut().expect("a block is open");
     if block.is_read_only() && block.age() == Age::Now {
@@ -149,8 +150,8 @@ fn new_environment(
     Ok(Arc::new(environment))
 }
 
-/// As [`statement_environment`], but reuses the environment of the statement's previous
-/// protocol message if it is still valid.
+/// Like [`statement_environment`], but for the extended query protocol, where one statement takes
+/// several messages. Reuses the environment of the previous message if it is still valid.
 pub async fn reused_environment(session: &mut Session) -> SqlResult<Arc<StatementEnvironment>> {
     let transaction = session.block.transaction();
     let fits = |found: &Arc<StatementEnvironment>| {
@@ -169,8 +170,9 @@ pub(super) fn may_reload_catalog(block: &BlockState, portals: &Portals) -> bool 
     block.get().is_some_and(|block| !block.defines_temporary()) && !portals.has_running()
 }
 
-/// Whether a statement may be retried because it failed on an outdated snapshot. Such a snapshot
-/// lacks the commits of the sessions that held the transaction's advisory locks earlier.
+/// Whether a statement that failed with `error` may be retried with a newer snapshot. This requires
+/// that the snapshot is outdated: it may lack commits by the previous holders of the transaction's
+/// advisory locks.
 pub fn may_retry_stale_read(session: &Session, error: &SqlError) -> bool {
     let transaction = session.block.transaction();
     may_retry_after(&session.cell, &session.client, error)

@@ -41,8 +41,9 @@ enum AsOf {
     Nanos(u64),
 }
 
-/// Decides whether the block's snapshot is current, of bounded staleness or AS OF SYSTEM TIME.
-/// Called before a statement takes the snapshot.
+/// Chooses the kind of snapshot for the transaction block: current, stale by at most
+/// `quorate.max_staleness`, or AS OF SYSTEM TIME. It is called before a statement takes the
+/// snapshot.
 pub async fn choose_age(session: &mut Session, statement: &Statement) -> SqlResult<()> {
     let as_of = statement.as_of();
     let max_staleness = session.cell.with_settings(|settings| settings.max_staleness_millis());

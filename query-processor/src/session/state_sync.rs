@@ -22,8 +22,8 @@ pub struct StateReporter {
     settings: Option<(u64, types::Oid)>,
     sequences: u64,
     temporary: u64,
-    /// The WITH HOLD cursors whose rows were already sent to the node, by name. The `Prepared`
-    /// distinguishes a cursor from a later one of the same name.
+    /// The WITH HOLD cursors whose rows were already sent to the node, by name. The pointer to the
+    /// cursor's statement distinguishes the cursor from a later one of the same name.
     cursors: BTreeMap<String, Weak<Prepared>>,
 }
 
@@ -105,8 +105,8 @@ pub fn report_state(session: &mut Session) {
     reporter.slot.put(StateUpdate {
         taken,
         last_commit: session.block.last_commit(),
-        // This is a placeholder. The channel that sends the update to the node fills in the number
-        // of commits.
+        // This is a placeholder. The connection to the node fills in the number of commits when it
+        // sends the update.
         commits: 0,
         settings,
         prepared: session.prepared.take_changed(),
@@ -126,8 +126,9 @@ pub struct StateUpdate {
     /// query processor.
     pub taken: u64,
     pub last_commit: Timestamp,
-    /// The total number of commits that the query processor process had submitted, for any session,
-    /// when it sent this update. Every commit of this session is among them.
+    /// The total number of commits that the query processor process had submitted, for all
+    /// sessions, when it sent this update. The count includes every commit that this session had
+    /// made by then.
     pub commits: u64,
     pub settings: Option<ChangedSettings>,
     /// The changed prepared statements. `None` marks a removed one.

@@ -19,12 +19,15 @@ impl StatementTimer {
         *self = StatementTimer { began: Some(Instant::now()), range: None, counters: None };
     }
 
-    /// Sets the statement's position in the query string; `None` if it is the only statement.
+    /// Sets the range of the query string that holds this statement. `range` is `None` if the
+    /// string has only one statement.
     pub fn set_range(&mut self, range: Option<Range<usize>>) {
         self.range = range;
     }
 
-    /// Chooses the `pg_stat_statements` entry, unless an enclosing statement has chosen one.
+    /// Chooses the `pg_stat_statements` entry to which the running statement's time and rows are
+    /// added. Only the first call after `start` has an effect, so a nested statement does not
+    /// replace the entry of the statement that runs it.
     pub fn count_as(&mut self, counters: impl FnOnce(Option<Range<usize>>) -> Arc<Counters>) {
         if self.began.is_some() && self.counters.is_none() {
             self.counters = Some(counters(self.range.take()));

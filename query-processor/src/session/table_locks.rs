@@ -29,11 +29,10 @@ use crate::session::snapshot::statement_environment;
 use crate::transaction::Transaction;
 use crate::transaction::table_locks::{Lease, Leases, TableLock};
 
-/// The initial and the maximum interval between two checks of whether another transaction's table
-/// lease has been released.
+/// The initial and the maximum interval for polling another transaction's DDL lease.
 const POLL: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(20));
-/// How long even a NOWAIT request waits for another transaction's DDL lease (an expiring table
-/// lock). Leases are released in the background, so one may briefly outlast its transaction.
+/// How long a NOWAIT request still waits for another transaction's DDL lease. Leases are released
+/// in the background, so one may briefly outlast its transaction.
 const RELEASE_TIME: Duration = Duration::from_millis(500);
 
 const BARRIER_ATTEMPTS: usize = 10;
@@ -83,8 +82,8 @@ impl Poller<'_> {
     }
 }
 
-/// Takes a DDL lease, an expiring lock that makes writers wait at COMMIT, on the tables of `locks`.
-/// If possible, also advances the snapshot to include the last commits of those tables' writers.
+/// Takes a DDL lease on the tables of `locks`, which makes their writers wait at COMMIT. If
+/// possible, also advances the snapshot so that it includes the latest commits to those tables.
 pub async fn lease_tables(
     session: &mut Session,
     environment: &StatementEnvironment,
@@ -92,8 +91,8 @@ pub async fn lease_tables(
     wait: Wait,
 ) -> SqlResult<Locked> {
     let ids = environment.transaction.tables.unleased(locks);
-    // Take no table lease in a read-only transaction. Taking one may advance the snapshot, and the
-    // transaction may be a historical read, whose snapshot must not move.
+    // Take no DDL lease if the transaction is read-only or its snapshot is fixed. Taking a lease
+    // may advance the snapshot, and the snapshot of a historical read must not move.
     if ids.is_empty()
         || environment.modes.is_read_only()
         || environment.transaction.is_snapshot_fixed()
@@ -169,8 +168,9 @@ fn can_restart(
         && !portals.has_running()
 }
 
-/// Whether DDL in a locking-mode transaction should also take a DDL lease, which makes optimistic
-/// writers wait. It should if those writers would otherwise be likely to abort the DDL.
+/// Whether DDL in locking mode also needs a DDL lease, so that optimistic writers cannot abort it.
+/// It does if the session's DDL was rejected recently, or if the isolation level is above READ
+/// COMMITTED.
 pub fn locking_ddl_needs_lease(retry: &mut RetryState, transaction: &Transaction) -> bool {
     transaction.is_locking()
         && (retry.take_ddl_locks().is_some() || !transaction.is_read_committed())
@@ -189,8 +189,8 @@ pub async fn order_against_ddl(
         return Ok(());
     }
     metrics::counter!("quorate_table_lock_waits_total").increment(1);
-    // Before waiting for another transaction's DDL lease, release the row locks on contended keys.
-    // The lease's holder may be queued for those locks, which would be a deadlock.
+    // Release the row locks on contended keys before waiting. The holder of the DDL lease may be
+    // queued for one of them, and the two transactions would then deadlock.
     transaction.locks.release_permits();
     let environment = Box::pin(statement_environment(session)).await?;
     let mut poller = Poller::new(&environment);
@@ -245,8 +245,8 @@ fn must_wait(
     Ok(is_replaced(catalog) && is_replaced(&*services.catalog_of(database, tau)?))
 }
 
-/// A commit request without writes that marks the table lock ids `ids` as changed, as DDL does.
-/// Once it commits, concurrent writers of those tables conflict with it.
+/// Builds a commit request that writes no rows, but marks the tables `ids` as changed by DDL. Once
+/// it commits, concurrent writers of those tables conflict with it.
 fn claim(tau_start: Timestamp, ids: &BTreeSet<TableId>) -> CommitRequest {
     CommitRequest {
         id: TransactionId(Uuid::now_v7()),
@@ -273,9 +273,9 @@ pub async fn barrier(services: &Services, ids: &BTreeSet<TableId>) -> SqlResult<
     Ok(None)
 }
 
-/// Like [`barrier`], commits a request without writes that aborts concurrent writers of the tables
-/// `ids`. The same commit also checks that the catalog and everything this transaction has read are
-/// unchanged; if not, the result is `None`.
+/// Aborts the concurrent writers of the tables `ids`, as [`barrier`] does. The same commit checks
+/// that the catalog and this transaction's reads are unchanged. Returns `None` if they have
+/// changed.
 ///
 /// The abort and the check must happen in one commit. A separate commit that aborts the writers
 /// would also abort this transaction, unless this transaction's snapshot could advance past that
@@ -287,9 +287,10 @@ async fn validating_barrier(
     let services = &environment.services;
     match services.commit_visibly(validation(environment, ids)).await {
         Ok(tau) => Ok(Some(tau)),
-        // The refusal means that this snapshot already conflicts with an earlier DDL transaction.
-        // So it does no further harm to use two commits. The first aborts the concurrent writers.
-        // The second checks that this transaction's reads are unchanged.
+        // A schema refusal means that this snapshot already conflicts with earlier DDL, so separate
+        // commits do no further harm. An unknown outcome is handled in the same way. The first
+        // commit aborts the concurrent writers. The second checks that this transaction's reads are
+        // unchanged.
         Err(CommitFailure::Refused(Refusal::Schema { .. }) | CommitFailure::Unknown { .. }) => {
             barrier(services, ids).await?;
             Ok(services.commit_visibly(validation(environment, &BTreeSet::new())).await.ok())

@@ -50,13 +50,13 @@ pub enum Context {
 }
 
 /// How Quorate treats a value that a client sets. `docs/reference/settings.md` lists the parameters
-/// of each kind.
+/// with each effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
     Applied,
-    /// The parameter can be set, but only to values that would not change Quorate's behaviour.
+    /// The parameter can be set, but only to values that match what Quorate does anyway.
     Restricted,
-    /// Accepted and shown, but it controls something that Quorate does not have.
+    /// The parameter can be set and shown, but it controls a feature that Quorate does not have.
     Ignored,
     /// The parameter cannot be changed: SET fails.
     ReadOnly,
@@ -190,7 +190,7 @@ pub struct Settings {
     modes: Modes,
     connection: ConnectionSettings,
     is_replica: bool,
-    /// Whether the cluster is not the primary. If so, `in_hot_standby` reads as `on`.
+    /// Whether this node's cluster is a standby. If so, `in_hot_standby` reads as `on`.
     is_standby: bool,
     work_mem_bytes: usize,
     /// Incremented by every change.

@@ -27,7 +27,7 @@ fn source(path: &Path) -> String {
 }
 
 #[test]
-fn every_setting_that_claims_to_have_an_effect_is_read_by_the_code() {
+fn every_setting_marked_as_applied_is_read_by_the_code() {
     let source =
         ["sql", "query-processor", "libs/types"].map(|at| source(&root().join(at))).concat();
     for setting in SETTINGS.iter().filter(|setting| setting.effect == Effect::Applied) {

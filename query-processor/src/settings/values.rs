@@ -56,8 +56,8 @@ pub fn parse_bool(value: &str) -> Option<bool> {
     }
 }
 
-/// Returns whether `unit` is a memory unit rather than a time unit, and its size in bytes or
-/// microseconds respectively.
+/// Returns `true` and the size in bytes for a memory unit, or `false` and the length in
+/// microseconds for a time unit.
 fn unit_factor(unit: &str) -> Option<(bool, f64)> {
     Some(match unit {
         "B" => (true, 1.0),
@@ -230,8 +230,8 @@ fn canonical_text(setting: &Setting, value: &str) -> SqlResult<String> {
             .map(|zone| zone.name().to_owned())
             .map_err(|_| invalid(setting, value)),
         "application_name" | "cluster_name" => {
-            // PostgreSQL keeps printable ASCII and shows the rest as hexadecimal escapes, 63 bytes
-            // in all.
+            // Keep the first 63 bytes, as PostgreSQL does. Replace each byte that is not printable
+            // ASCII with a hexadecimal escape.
             let mut kept = String::new();
             for byte in value.bytes().take(63) {
                 match byte {

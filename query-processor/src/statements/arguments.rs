@@ -1,4 +1,5 @@
-//! Parameters of the query inside EXPLAIN, DECLARE and CREATE TABLE AS.
+//! Handles the parameters (`$1`, `$2` and so on) of a query that is nested in EXPLAIN, DECLARE or
+//! CREATE TABLE AS.
 
 use std::sync::Arc;
 

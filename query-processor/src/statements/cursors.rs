@@ -25,7 +25,8 @@ use crate::session::snapshot::statement_environment;
 use crate::statements::arguments::Arguments;
 use crate::statements::{UtilityResult, tag};
 
-/// A cursor without SCROLL evicts the rows that it has passed when they exceed this size.
+/// When the buffer of a cursor without SCROLL exceeds this size, the cursor evicts the rows that it
+/// has already passed.
 const WINDOW_BYTES: usize = 4 << 20;
 
 pub async fn declare_cursor(
@@ -199,8 +200,8 @@ async fn read_rows(
     Ok(())
 }
 
-/// Opens a cursor on behalf of a function, over rows read at `snapshot`. The returned `Rows` has
-/// one column, whose name is the name of the cursor.
+/// Opens a cursor on behalf of a function, over rows that were read at `snapshot`. The result has
+/// no rows and one column. The column's name tells the caller the name of the cursor.
 pub fn open_for_function(
     session: &mut Session,
     opened: NewCursor,
@@ -286,8 +287,8 @@ pub fn close_cursor(
     }
 }
 
-/// Rejects row locks in a holdable, scrollable or insensitive cursor, whose buffered rows may be
-/// stale or outlive the locks.
+/// Rejects FOR UPDATE and the other locking clauses in a WITH HOLD, SCROLL or INSENSITIVE cursor.
+/// The rows that such a cursor buffers may be stale, or may outlive their locks.
 fn check_read_only(declare: &ast::DeclareCursor) -> SqlResult<()> {
     let Some(locking) = declare.query.locking.first() else { return Ok(()) };
     let strength = match locking.strength {

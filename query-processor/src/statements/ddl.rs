@@ -24,7 +24,8 @@ use crate::statements::online_ddl::{
     SMALL_ROWS, check_index_build, is_sole_statement, jobs_for, run_ddl_online,
 };
 
-/// An evaluated DDL statement whose tables are locked.
+/// A DDL statement whose effects have been computed, and whose tables have been locked if
+/// necessary.
 struct PlannedDdl {
     environment: Arc<StatementEnvironment>,
     effects: DdlEffects,
@@ -98,8 +99,8 @@ async fn read_only_ddl_error(session: &mut Session, statement: &Statement) -> Sq
     crate::transaction::read_only_error(&tag)
 }
 
-/// Computes the effects of a DDL statement. Also takes a DDL lease (an expiring lock) on the
-/// affected tables, unless background jobs will process their rows.
+/// Computes the effects of a DDL statement. Also takes a DDL lease on the affected tables if one is
+/// needed. It takes no lease if background jobs will process the tables' rows.
 async fn plan_ddl(session: &mut Session, statement: &Arc<Statement>) -> SqlResult<PlannedDdl> {
     loop {
         let environment = statement_environment(session).await?;

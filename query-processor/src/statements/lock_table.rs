@@ -91,8 +91,8 @@ fn check(catalog: &Catalog, role: Oid, relation: &Relation, mode: LockMode) -> S
     }
 }
 
-/// The relations that the statement names, with the partitions of tables and the relations under
-/// views.
+/// Returns the relations that the statement names, together with the partitions of each table and
+/// the relations that each view reads.
 fn resolve(environment: &StatementEnvironment, lock: &LockTable) -> SqlResult<Vec<Arc<Relation>>> {
     let (catalog, user) = (&environment.catalog, environment.role.oid());
     let (mut relations, mut views) = (Vec::new(), BTreeSet::new());
@@ -182,9 +182,9 @@ pub async fn lock_tables(session: &mut Session, lock: &LockTable) -> SqlResult<U
 }
 
 /// Adds the conflict checks with which COMMIT enforces LOCK TABLE in SHARE or SHARE UPDATE
-/// EXCLUSIVE mode. Unlike DDL, these locks must not count as a change of the table's definition. If
-/// they did, they would abort transactions that they should allow: other holders of a SHARE lock,
-/// and writers that run alongside a SHARE UPDATE EXCLUSIVE lock.
+/// EXCLUSIVE mode. Unlike DDL, these locks must not count as a change of the table's definition.
+/// Otherwise a SHARE lock would abort other holders of a SHARE lock, and a SHARE UPDATE EXCLUSIVE
+/// lock would abort concurrent writers.
 fn claim_without_excluding(
     environment: &StatementEnvironment,
     relations: &[Arc<Relation>],
@@ -196,8 +196,8 @@ fn claim_without_excluding(
         if mode == Mode::TableShare {
             transaction.guard_table(relation.table_id);
         } else if !environment.modes.is_read_only() {
-            // Lock the key prefix of index number zero. No index has that number, so the key can
-            // stand for the whole table.
+            // Lock the key prefix of index number zero. No index has that number, so this key can
+            // represent the whole table.
             let key = bytes::Bytes::copy_from_slice(&protocol::key::prefix(relation.table_id, 0));
             environment.lock_keys(std::slice::from_ref(&key), Mode::Update)?;
             transaction.check(Check { key, class: ConflictClass::Exclusive });

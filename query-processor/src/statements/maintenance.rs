@@ -1,7 +1,7 @@
 //! VACUUM, ANALYZE, CLUSTER and CHECKPOINT.
 //!
-//! Storage collects old row versions, orders rows and flushes by itself. So only ANALYZE does work;
-//! the others check their input.
+//! Storage removes old row versions, keeps rows in key order and flushes to disk without being
+//! asked. So only ANALYZE has work to do. The other statements only validate their arguments.
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ use crate::statements::{UtilityResult, find_relation, tag};
 use crate::statistics::analyzed::Analyzed;
 use crate::statistics::sample::{Sample, rows_of};
 
-/// Runs VACUUM or ANALYZE; returns the tag.
+/// Runs VACUUM or ANALYZE, and returns the command tag.
 pub async fn run(session: &mut Session, vacuum: &ast::Vacuum) -> SqlResult<String> {
     let tag = if vacuum.vacuum { "VACUUM" } else { "ANALYZE" };
     if vacuum.vacuum {

@@ -1,5 +1,5 @@
-//! Online DDL: commits the new index or constraint as not yet valid, creates its job and waits for
-//! it.
+//! Runs online DDL. The statement commits the new index or constraint as not yet valid, creates a
+//! background job to build or validate it, and waits for that job.
 
 use std::sync::Arc;
 
@@ -24,7 +24,8 @@ use crate::session::execute::run_blocking;
 use crate::session::snapshot::statement_environment;
 use crate::statements::UtilityResult;
 
-/// DDL on a table with fewer rows runs inside its own transaction, without a job.
+/// If a table has fewer rows than this, DDL processes them in the statement's own transaction. It
+/// uses a background job only if the statement asks for one.
 pub const SMALL_ROWS: Threshold = Threshold::new(1_000, 1..=8);
 /// How long the records of finished jobs are kept.
 const RETENTION_MICROSECONDS: i64 = 24 * 60 * 60 * 1_000_000;
@@ -41,8 +42,9 @@ fn build(statement: &Statement) -> IndexBuild {
     }
 }
 
-/// Whether the statement changes anything besides one index or constraint. If a background job
-/// fails, it undoes only its own index or constraint.
+/// Whether the statement changes anything besides one index or constraint. Such a statement cannot
+/// leave its index or constraint to a background job, because a failed job would not undo the other
+/// changes.
 fn has_further_effects(statement: &Statement) -> bool {
     let Statement::AlterTable(alter) = statement else { return false };
     alter.actions.len() > 1 || matches!(alter.actions[..], [AlterTableAction::AddColumn { .. }])
@@ -81,7 +83,8 @@ pub fn jobs_for(
     effects: &DdlEffects,
 ) -> SqlResult<Vec<Job>> {
     // In locking mode, DDL without CONCURRENTLY or ASYNC uses no background job. Other writers are
-    // waiting for this statement's table lock, and the job's commits would abort them.
+    // waiting for this statement's table lock, and the job's commits would abort their
+    // transactions.
     let holds_locks =
         environment.transaction.is_locking() && build(statement) == IndexBuild::Blocking;
     if !is_sole_statement(session) || holds_locks {
@@ -158,8 +161,8 @@ pub async fn run_ddl_online(
 ) -> SqlResult<UtilityResult> {
     let rewritten = jobs.iter().find(|job| matches!(job.task, Task::Rewrite(_)));
     let tag = match rewritten {
-        // A table rewrite leaves the definition unchanged for now; its job changes it after writing
-        // the new rows.
+        // For a table rewrite, the table's definition is not changed here. The job changes it after
+        // it has written the new rows.
         Some(job) => {
             let others = job_record::read(&session.services, job.object)?;
             if others.is_some_and(|others| others.state == State::Running) {
@@ -195,8 +198,8 @@ pub async fn run_ddl_online(
         let environment = statement_environment(session).await?;
         let waited = run_blocking(session, move || wait(&environment, job.object)).await;
         if let Err(error) = waited {
-            // The wait has failed or was interrupted, so cancel the job. If the job itself failed,
-            // it is already cleaned up.
+            // The wait has failed or was interrupted, so cancel the job. If the wait failed because
+            // the job did, the job has already been cleaned up.
             schema_change::abandon(&session.services, job.object).await?;
             return Err(error);
         }

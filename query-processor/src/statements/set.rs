@@ -59,7 +59,7 @@ pub fn set_variable(session: &mut Session, set: &ast::SetVariable) -> SqlResult<
                         _ => Ok((String::new(), String::new())),
                     })?;
             }
-            // As in PostgreSQL, a custom parameter becomes empty after RESET, not unknown.
+            // As in PostgreSQL, a custom parameter stays defined after RESET, with an empty value.
             let is_known =
                 session.cell.with_settings(|settings| settings.get(&canonical).is_some());
             let left = (find(name).is_none() && is_known).then(String::new);
@@ -207,7 +207,8 @@ fn set_text(name: &str, items: &[SetItem]) -> SqlResult<String> {
         ));
     }
     if let [SetItem::Interval { text, .. }] = items {
-        // Only SET TIME ZONE takes an interval: the offset east of UTC, here in hours.
+        // Only SET TIME ZONE takes an interval. The interval is the offset east of UTC; convert it
+        // to hours.
         let offset = types::datetime::parse_interval(text, -1, Default::default())?;
         return Ok((types::datetime::interval_span(&offset) as f64 / 3.6e9).to_string());
     }

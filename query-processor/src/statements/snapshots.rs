@@ -1,5 +1,5 @@
-//! `SET TRANSACTION SNAPSHOT`: imports the snapshot that `pg_export_snapshot()` has named, on any
-//! node.
+//! `SET TRANSACTION SNAPSHOT`: imports a snapshot by the name that `pg_export_snapshot()` returned.
+//! The snapshot may have been exported on any node.
 
 use types::{SqlError, SqlResult, sqlstate};
 

@@ -53,7 +53,7 @@ impl ChangeCounts {
         self.changes.get(&table).map_or(0, |rows| *rows)
     }
 
-    /// Subtracts `rows` from the table's count of changes, because an ANALYZE has covered that many
+    /// Subtracts `rows` from the table's count of changed rows. ANALYZE has accounted for that many
     /// changes.
     pub fn forget_changes(&self, table: TableId, rows: u64) {
         self.changes.entry(table).and_modify(|left| *left -= rows.min(*left));

@@ -117,8 +117,9 @@ fn most_common(
     order.into_iter().map(combination).collect()
 }
 
-/// Computes n-distinct and the MCV list of the object's expression at `position`. Each row holds
-/// one value of the expression.
+/// Computes n-distinct and the MCV list for one expression of a statistics object. `position` is
+/// the expression's index in the object. Each of the `rows` holds one sampled value of the
+/// expression.
 pub fn gather_expression(
     statistics: &ExtendedStatistics,
     position: usize,

@@ -14,12 +14,14 @@ use parking_lot::RwLock;
 use protocol::TableId;
 use types::Oid;
 
-/// The most tables tracked. At this limit the map is cleared, which also removes dropped tables.
+/// The maximum number of tables that are tracked. At this limit all entries are discarded,
+/// including those of dropped tables.
 const MAXIMUM_TABLES: usize = 100_000;
 /// Cached plans are invalidated when a table has doubled and has gained at least this many rows.
 const MINIMUM_GROWTH_ROWS: i64 = 64;
-/// Special values of `outdated_at`. `NO_PLAN`: no statement on the table has been planned yet.
-/// `OUTDATED`: none has been planned since the table's plans were invalidated.
+/// Special values of `outdated_at`. `NO_PLAN` means that no statement on the table has been planned
+/// yet. `OUTDATED` means that the table's plans were invalidated, and no statement on it has been
+/// planned since.
 const NO_PLAN: i64 = i64::MAX;
 const OUTDATED: i64 = i64::MAX - 1;
 
@@ -34,23 +36,24 @@ pub struct TableGrowth {
 
 struct Growth {
     storage: TableId,
-    /// The row count of the last ANALYZE, as last reported by the planner.
+    /// The number of rows that the last ANALYZE counted. The planner supplies it with each new
+    /// plan.
     analyzed: AtomicI64,
     added: AtomicI64,
-    /// The value of `added` (the rows added since ANALYZE) at which the table's oldest cached plan
-    /// becomes out of date.
+    /// When `added` (the rows added since ANALYZE) reaches this value, the table's cached plans are
+    /// invalidated.
     outdated_at: AtomicI64,
 }
 
 impl TableGrowth {
-    /// A counter that changes whenever a table has grown so much that its cached plans are out of
-    /// date.
+    /// A counter that changes whenever cached plans become out of date, for example because a table
+    /// has grown or has new statistics.
     pub fn epoch(&self) -> u64 {
         self.epoch.load(Ordering::Relaxed)
     }
 
-    /// Returns the number of rows added since ANALYZE counted `analyzed` rows, and records that a
-    /// new plan depends on this table size.
+    /// Returns the number of rows added since the last ANALYZE, which counted `analyzed` rows. Also
+    /// records that a new plan depends on the table's current size.
     pub fn added_for_plan(&self, table: Table, analyzed: i64) -> i64 {
         self.with(table, |growth| {
             let added = growth.added.load(Ordering::Relaxed).max(0);

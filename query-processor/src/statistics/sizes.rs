@@ -1,8 +1,9 @@
-//! Caches the sizes of large tables for `pg_class`, and for `pg_database_size`, which monitoring
-//! tools call at every scrape.
+//! Caches the sizes of large tables for `pg_class` and `pg_database_size`. Monitoring tools call
+//! that function at every scrape.
 //!
-//! Measuring a table reads all of it. A slow measurement is reused for a hundred times as long as
-//! it took, so polling costs about 1% of a core per large table. Small tables are always measured.
+//! Measuring a table reads all of it. The result of a slow measurement is cached for a hundred
+//! times the duration of that measurement, so polling costs about 1% of a core per large table.
+//! Small tables are measured every time.
 
 use std::time::{Duration, Instant};
 
@@ -17,8 +18,8 @@ const REUSE_FACTOR: u32 = 100;
 const LARGE_BYTES: u64 = 1 << 20;
 const ESTIMATE_LIFETIME: Duration = Duration::from_secs(60);
 
-/// Identifies what a size belongs to: a table and one of its index numbers, or `None` for the
-/// table's rows.
+/// Identifies the table or index whose size is cached. The second field is the index's number, or
+/// `None` for the table's own rows.
 type Key = (TableId, Option<u16>);
 
 /// A cache of the sizes of tables and indexes in bytes, each with the time at which it expires.

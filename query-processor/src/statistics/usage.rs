@@ -16,8 +16,8 @@ use types::{Datum, Oid, Row};
 use super::database::{Counts, DatabaseCounters};
 use super::sizes::{RecentEstimates, RecentSizes};
 
-/// The most statements tracked, like `pg_stat_statements.max`. At this limit the least frequent are
-/// evicted.
+/// The maximum number of statements that are tracked, like `pg_stat_statements.max`. At this limit
+/// the statements with the fewest calls are evicted.
 const MAXIMUM_STATEMENTS: usize = 5_000;
 /// The number of statements evicted at a time.
 const EVICTION_BATCH: usize = MAXIMUM_STATEMENTS / 20;
@@ -143,7 +143,8 @@ impl Usage {
         self.epoch.load(Ordering::Relaxed)
     }
 
-    /// The counters of a statement. `text` is as the client sent it.
+    /// Returns the counters of a statement. `text` is the original statement text; this function
+    /// normalizes it.
     pub fn counters(&self, user: Oid, database: Oid, text: &str) -> Arc<Counters> {
         let text = text.trim_matches(|c: char| c.is_whitespace() || c == ';');
         let text = &text[..text.floor_char_boundary(MAXIMUM_TEXT_BYTES)];

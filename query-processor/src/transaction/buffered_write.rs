@@ -9,9 +9,9 @@ use protocol::transaction::{ConflictClass, Delta};
 pub struct BufferedWrite {
     pub value: Option<Bytes>,
     pub class: Option<ConflictClass>,
-    /// The increments to the row's counters. The list is empty unless these are the transaction's
-    /// only changes to the row. If it is not empty, `value` is the row as the transaction itself
-    /// reads it.
+    /// The increments to the row's `merge = delta` columns. The list is empty if the transaction
+    /// has also changed the row in any other way. If it is not empty, `value` is the row as the
+    /// transaction itself reads it.
     pub deltas: Vec<Delta>,
 }
 

@@ -39,9 +39,10 @@ pub fn scan(
     Ok(Box::new(CheckedScan { at_snapshot: Some(storage.scan(request)?), at_horizon }))
 }
 
-/// A scan that reads the same range at two timestamps, and fails if the rows differ. The first
-/// timestamp is the transaction's snapshot. The second includes the commits of the sessions that
-/// held the transaction's advisory locks earlier. Each cursor is `None` once it is exhausted.
+/// A scan that reads the same range at two timestamps, and fails if the rows differ. `at_snapshot`
+/// reads at the transaction's snapshot. `at_horizon` reads at a later timestamp, which includes the
+/// commits of earlier holders of the transaction's advisory locks. Each cursor is `None` once it is
+/// exhausted.
 struct CheckedScan {
     at_snapshot: Option<Box<dyn ScanCursor>>,
     at_horizon: Option<Box<dyn ScanCursor>>,

@@ -54,8 +54,8 @@ impl Transaction {
             request.writes.insert(position, marker);
         }
         let read = |key| Check { key, class: ConflictClass::Read };
-        // Makes the commit fail if a garbage collector has deleted the rows that were committed
-        // ahead, having mistaken them for the leftovers of a dead session.
+        // Make the commit fail if a garbage collector has deleted the rows that this transaction
+        // committed ahead. A collector does that if it wrongly concludes that the session has died.
         request.checks.extend(inner.fresh.reclaim_checks(ConflictClass::Exclusive));
         if self.serializable && has_written {
             // A FOR SHARE lock (conflict class `Delta`) already detects changes to its key. Remove

@@ -16,8 +16,9 @@ use crate::transaction::held_locks::LockMark;
 use crate::transaction::read_timestamps::{ReadTimestamps, TimestampMark};
 use crate::transaction::{Inner, Mark, Transaction};
 
-/// A point to which a rollback can return. It holds a position in the transaction's list of row
-/// locks, and a position in the records that READ COMMITTED keeps for its conflict checks.
+/// A point in the transaction to which a rollback can return. It holds two positions: one in the
+/// list of row locks, and one in the list of keys and ranges that COMMIT checks under READ
+/// COMMITTED.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ConcurrencyMark {
     locks: LockMark,

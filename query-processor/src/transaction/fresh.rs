@@ -42,8 +42,8 @@ struct Creation {
     undo: usize,
 }
 
-/// The batches of rows that were committed ahead during one step (like PostgreSQL's command id),
-/// with the commit timestamps of the first and the last batch.
+/// The batches of rows that were committed ahead during one step. `first` and `last` are the commit
+/// timestamps of the first and the last batch. A step is like PostgreSQL's command id.
 struct Batches {
     step: Step,
     /// The nesting depth of the statement that committed the batches: the number of calling
@@ -58,8 +58,8 @@ pub(super) struct Fresh {
     /// The tables and indexes that the transaction has created, keyed by their key prefix: 4 bytes
     /// for a table, 6 for an index.
     created: BTreeMap<Vec<u8>, Creation>,
-    /// The batches of rows that were committed ahead, oldest first, with one entry for each step
-    /// (like PostgreSQL's command id).
+    /// The batches of rows that were committed ahead, oldest first. All batches of one step share
+    /// one entry.
     batches: Vec<Batches>,
     /// The key prefixes of the tables and indexes that hold rows committed ahead. Those rows are
     /// garbage if the transaction does not commit.
@@ -75,8 +75,8 @@ impl Fresh {
         !self.flushed.is_empty()
     }
 
-    /// When the transaction first committed rows ahead. `None` if no permanent table or index that
-    /// still exists holds such rows.
+    /// When the transaction first committed rows ahead. `None` if all such rows are in tables or
+    /// indexes that are temporary or no longer exist.
     pub fn loaded_since(&self) -> Option<Timestamp> {
         self.reclaim_checks(ConflictClass::Read).next()?;
         self.batches.first().map(|batches| batches.first)
@@ -86,8 +86,8 @@ impl Fresh {
         self.created.remove(prefix);
     }
 
-    /// Yields the table that contains `key` if this transaction created it, and then the index that
-    /// contains `key` if this transaction created it.
+    /// Yields the key prefix and creation of the table that contains `key`, and then those of the
+    /// index that contains it. Skips either one unless this transaction created it.
     fn containing<'a>(&self, key: &'a [u8]) -> impl Iterator<Item = (&'a [u8], Creation)> {
         [size_of::<TableId>(), PREFIX_BYTES].into_iter().filter_map(move |length| {
             let prefix = key.get(..length)?;
@@ -101,9 +101,9 @@ impl Fresh {
         self.containing(key).any(|(_, creation)| creation.undo >= undo)
     }
 
-    /// The timestamp at which to read `key` from storage, so that the read sees only the rows that
-    /// were committed ahead before step `below` (like PostgreSQL's command id). `None` if the key
-    /// is not in a table or index that this transaction created.
+    /// The timestamp at which to read `key` from storage. A read at that timestamp sees the rows
+    /// committed ahead before step `below`, and no later ones. `None` if the key is not in a table
+    /// or index that this transaction created.
     pub fn read_at(&self, key: &[u8], below: Step, snapshot: Timestamp) -> Option<Timestamp> {
         let (_, creation) = self.containing(key).next()?;
         let hidden = self.batches.get(self.batches.partition_point(|one| one.step < below));
@@ -162,10 +162,10 @@ fn handler_position(inner: &Inner) -> usize {
 }
 
 impl Transaction {
-    /// Takes the running statement's inserts into tables that this transaction created, and returns
-    /// the request that commits them ahead. The inserts are removed from the write set, but only if
-    /// they amount to `at_least` bytes or more. Keys that the transaction has written before stay
-    /// in the write set.
+    /// Removes from the write set the running statement's inserts into tables that this transaction
+    /// created, and returns the request that commits them ahead. Does nothing if those inserts
+    /// amount to less than `at_least` bytes. Keys that the transaction has written before stay in
+    /// the write set.
     pub fn take_bulk(&self, at_least: usize) -> SqlResult<Option<CommitRequest>> {
         let mut guard = self.inner.lock();
         let inner = &mut *guard;
@@ -222,10 +222,10 @@ impl Transaction {
         }
     }
 
-    /// Builds a commit request without writes. Its purpose is to test that the rows which this
-    /// transaction committed ahead still exist: the request is refused if the garbage collector has
-    /// deleted any of them since the first batch. Returns `None` if no such test is needed, because
-    /// the final commit, whose snapshot is `tau_start`, checks the same time interval.
+    /// Builds a commit request without writes, to check that the rows committed ahead still exist.
+    /// The request is refused if the garbage collector has deleted any of them since the first
+    /// batch. Returns `None` if there is nothing to check, or if the first batch is not older than
+    /// `tau_start`. The final commit already checks the time from `tau_start` on.
     pub fn reclaim_probe(&self, tau_start: Timestamp) -> Option<CommitRequest> {
         let inner = self.inner.lock();
         let since = inner.fresh.batches.first()?.first;

@@ -1,5 +1,5 @@
-//! The key ranges that COMMIT checks for concurrent writes at every isolation level, such as the
-//! ranges in which exclusion constraints looked for conflicting rows.
+//! The key ranges that COMMIT checks for concurrent writes, regardless of the isolation level. An
+//! example is a range in which an exclusion constraint looked for conflicting rows.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -59,10 +59,9 @@ impl Guards {
         self.all.push(guard);
     }
 
-    /// Merges the ranges that exclusion constraints have checked, if they have the same `floor`
-    /// (the lowest key that could conflict). In locking mode, one lock covers all ranges with the
-    /// same `floor`, so the merged range causes no additional conflict with transactions in that
-    /// mode.
+    /// Merges the exclusion constraint ranges that have the same `floor` (the lowest key that could
+    /// conflict). This adds no conflicts with transactions in locking mode, because they already
+    /// use one lock for all ranges with the same `floor`.
     fn merge_gaps(&mut self) {
         self.all.sort_by(|left, right| left.floor.cmp(&right.floor));
         self.all.dedup_by(|next, kept| {
@@ -130,9 +129,9 @@ impl Transaction {
         inner.guards.add(gap.range, Some(gap.floor), self.limits.ranges);
     }
 
-    /// Makes COMMIT check `gaps` for concurrent writes. Each gap is an index range that an
-    /// exclusion constraint has checked. The range has since grown, because another transaction
-    /// deleted the index entry at its boundary.
+    /// Makes COMMIT check index ranges (`gaps`) that have grown since an exclusion constraint
+    /// checked them. Such a range grows when another transaction deletes the index entry at its
+    /// boundary.
     pub(crate) fn guard_grown_gaps(&self, gaps: Vec<Gap>) {
         let mut inner = self.inner.lock();
         for gap in gaps {
@@ -140,9 +139,9 @@ impl Transaction {
         }
     }
 
-    /// The index ranges that exclusion constraints have checked, as a map. The map key is a range's
-    /// end. The value is the lowest index key that could conflict (`floor`) among all ranges with
-    /// that end. The map is empty unless the transaction is READ COMMITTED.
+    /// Maps the end key of each range that an exclusion constraint has checked to the range's
+    /// `floor`, the lowest key that could conflict. If several ranges have the same end, the lowest
+    /// `floor` is used. The map is empty unless the transaction is READ COMMITTED.
     pub(crate) fn gap_floors(&self) -> BTreeMap<Bytes, Bytes> {
         let mut floors = BTreeMap::<Bytes, Bytes>::new();
         if !self.is_read_committed() {
@@ -164,7 +163,8 @@ impl Transaction {
 mod tests {
     use super::*;
 
-    /// Also checks that the ranges are widened to the whole index only if there are many floors.
+    /// The test also checks that the ranges are widened to the whole index only if they have many
+    /// distinct `floor` keys, and so cannot be merged enough by `merge_gaps`.
     #[test]
     fn merging_conflict_check_ranges_still_covers_every_original_range() {
         for (floors, is_widened) in [(3, false), (40, true)] {

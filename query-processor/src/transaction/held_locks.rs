@@ -52,16 +52,17 @@ struct State {
     /// The undo log of the locks, in the order in which they were granted. Each entry holds a key
     /// and the modes in which the transaction had locked that key before.
     log: Vec<(Bytes, ModeSet)>,
-    /// The row locks that were taken to queue for contended keys, each with its sequence number.
-    /// They may be released before the transaction ends.
+    /// The row locks that the transaction took only to wait for its turn on contended keys. Each
+    /// entry holds the lock request's sequence number and the key. These locks may be released
+    /// before the transaction ends.
     permits: Vec<(u64, Bytes)>,
-    /// Locks that have not been requested yet. They are requested at the end of the statement at
-    /// the latest, and taken only if they are free.
+    /// Locks that have not been requested yet. The requests are sent no later than the end of the
+    /// statement. Each lock is taken only if it is free.
     unsent: BTreeMap<Mode, Vec<Bytes>>,
     usage: Usage,
-    /// A timestamp that is at or after this transaction's commits, and the commits of the
-    /// transactions that held its locks earlier. It is sent when the locks are released, so that
-    /// the next lock holders take snapshots that include all these commits.
+    /// An upper bound on the commit timestamps of this transaction and of the earlier holders of
+    /// its locks. It is sent when the locks are released, so that the next lock holders take
+    /// snapshots that include all these commits.
     horizon: Timestamp,
 }
 

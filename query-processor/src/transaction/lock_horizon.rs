@@ -7,19 +7,19 @@ use protocol::Timestamp;
 
 use crate::services::snapshots::Age;
 
-/// The timestamp up to which a transaction must see other commits. Commits up to it include the
-/// writes of the sessions that held the transaction's advisory locks earlier.
+/// The timestamp up to which a transaction must see other commits. It covers the commits of all
+/// earlier holders of the transaction's advisory locks.
 #[derive(Default)]
 pub struct LockHorizon {
     /// The timestamp that the snapshot must reach so that it includes the commits of every session
     /// that earlier held one of this transaction's advisory locks.
     wanted: AtomicU64,
-    /// The transaction's reads must currently be correct as of this timestamp. After a new advisory
-    /// lock is granted, it stays behind `wanted` until the session has tried to advance its
+    /// The timestamp as of which the transaction's reads must be correct. A new advisory lock
+    /// raises only `wanted`. This field follows after the session has tried to advance its
     /// snapshot.
     enforced: AtomicU64,
-    /// Whether taking an advisory lock leaves the transaction's reads unaffected. Set under AS OF
-    /// SYSTEM TIME, which reads the past regardless of what the lock's previous holders committed.
+    /// If set, advisory locks do not raise `wanted`. It is set under AS OF SYSTEM TIME, which reads
+    /// the past regardless of what a lock's previous holders committed.
     is_ignored: AtomicBool,
 }
 
@@ -42,9 +42,9 @@ impl LockHorizon {
         self.wanted().0 > self.enforced.load(Ordering::Relaxed)
     }
 
-    /// Returns a timestamp after `snapshot` if the earlier holders of the transaction's advisory
-    /// locks may have committed after `snapshot`. Each read must give the same result at the
-    /// returned timestamp as at `snapshot`.
+    /// Returns the enforced timestamp if it is later than `snapshot`. In that case, earlier holders
+    /// of the transaction's advisory locks may have committed after `snapshot`. The caller must
+    /// then check that each read gives the same result at both timestamps.
     pub fn beyond(&self, snapshot: Timestamp) -> Option<Timestamp> {
         Some(Timestamp(self.enforced.load(Ordering::Relaxed))).filter(|horizon| *horizon > snapshot)
     }

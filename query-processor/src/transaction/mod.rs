@@ -73,8 +73,8 @@ const WRITE_OVERHEAD_BYTES: usize = 64;
 /// bytes, and then committed ahead.
 pub const BULK_BYTES: Threshold = Threshold::new(8 << 20, 16..=1_024);
 
-/// The most bytes and keys in one journal entry. These limits apply to all writes of a transaction
-/// that cannot spill to disk, and to the system rows of every transaction.
+/// The maximum numbers of bytes and keys in one journal entry. If a transaction cannot spill to
+/// disk, these limits apply to all of its writes. Otherwise they apply only to its system rows.
 const ENTRY_BYTES: usize = 64 << 20;
 const ENTRY_KEYS: usize = 1_000_000;
 /// The size of the largest row that nodes of cluster version 1 can send to each other, including
@@ -98,8 +98,8 @@ struct Inner {
     /// Whether this transaction's writes were moved out to be committed as a staged large
     /// transaction.
     has_staged: bool,
-    /// The ids of the probes: commit requests without writes, each of which checked part of this
-    /// transaction for conflicts before COMMIT. See [`Transaction::note_probe`].
+    /// The ids of this transaction's probes. A probe is a commit request without writes, which
+    /// checks part of the transaction for conflicts before COMMIT. See [`Transaction::note_probe`].
     probes: Vec<TransactionId>,
     ranges: Vec<RangeCheck>,
     guards: Guards,
@@ -108,7 +108,8 @@ struct Inner {
     deferred: Vec<DeferredCheck>,
     statement_deferred: Vec<DeferredCheck>,
     fresh: Fresh,
-    /// No rollback point (`Mark`) that is still in use lies beyond this position in the undo log.
+    /// An upper bound on the undo log position of every rollback point (`Mark`) that is still in
+    /// use.
     newest_mark: usize,
     bytes: usize,
     statement_bytes: usize,
@@ -120,14 +121,14 @@ struct Inner {
     absent: AbsentKeys,
     /// Transaction-level advisory locks.
     locks: Vec<HeldLock>,
-    /// Whether LOCK TABLE has requested that the snapshot advance to include the commits of the
-    /// lock's previous holders.
+    /// Whether LOCK TABLE has requested a newer snapshot, so that the transaction sees the commits
+    /// of the lock's previous holders.
     refreshes: bool,
     /// The contended keys. While this is set, a statement that is about to write one of them stops
     /// and queues for the key's row lock.
     hot_keys: Option<Arc<HotKeys>>,
-    /// The contended key for whose row lock the statement must wait. The statement was stopped just
-    /// before it wrote that key.
+    /// The contended key that the statement was about to write when it was stopped. The statement
+    /// must wait for this key's row lock.
     contended: Option<Bytes>,
 }
 
@@ -162,8 +163,9 @@ impl Inner {
         }
     }
 
-    /// Whether `key` was written since the running statement began, by a statement whose nesting
-    /// depth (its number of suspended callers) satisfies `is_wanted`.
+    /// Whether a statement has written `key` since the running statement began. A write counts only
+    /// if `is_wanted` accepts the nesting depth of the statement that made it. The depth is the
+    /// number of that statement's suspended callers.
     fn written_since_start(
         &mut self,
         storage: &dyn ReadStorage,
@@ -348,8 +350,8 @@ impl Transaction {
         self.inner.lock().hot_keys = None;
     }
 
-    /// Takes the contended key for whose row lock the last statement must wait. The statement was
-    /// stopped just before it wrote that key.
+    /// Takes the contended key that the last statement was about to write when it was stopped. The
+    /// statement must wait for this key's row lock.
     pub fn take_contended(&self) -> Option<Bytes> {
         self.inner.lock().contended.take()
     }
@@ -365,9 +367,9 @@ impl Transaction {
     /// Returns the timestamp at which to read `key` from storage. The read must see the writes that
     /// this transaction made before step `below`. Steps are like PostgreSQL's command ids.
     ///
-    /// The second result is set if the previous holder of one of the transaction's advisory locks
-    /// may have committed after the snapshot. It is a later timestamp at which the read must give
-    /// the same result.
+    /// The second result is a later timestamp, at which the caller must check that the read gives
+    /// the same result. It is set if this transaction holds an advisory lock whose previous holder
+    /// may have committed after the snapshot.
     fn read_at(
         &self,
         inner: &Inner,
@@ -385,7 +387,7 @@ impl Transaction {
         self.get_in(View::current(self), key)
     }
 
-    /// As [`Transaction::get`], without the writes that are newer than `view`.
+    /// Like [`Transaction::get`], but does not see the writes that are newer than `view`.
     pub fn get_in(&self, view: View<'_>, key: &[u8]) -> SqlResult<Option<Bytes>> {
         self.read(view, key, false)
     }
@@ -573,7 +575,7 @@ impl Transaction {
             inner.ranges.push(RangeCheck { start: start.clone(), end: end.clone() });
             return;
         }
-        // Too many ranges: their whole tables count as read instead.
+        // There are too many ranges to track. Treat every table that they touch as read in full.
         let mut tables: Vec<Vec<u8>> = inner
             .ranges
             .iter()
@@ -633,8 +635,9 @@ impl Transaction {
         let mut guard = self.inner.lock();
         let inner = &mut *guard;
         if self.serializable || is_fresh(inner, &key) {
-            // Write the whole row instead of a delta. Under SERIALIZABLE the row was read and must
-            // not change, and a row of a table that this transaction created has no other writers.
+            // Write the whole row instead of a delta. A SERIALIZABLE transaction has read the row,
+            // so no other transaction may change it. In a table that this transaction created, the
+            // row has no other writers.
             drop(guard);
             let class = Some(ConflictClass::NonKeyUpdate);
             return self.write(Write { key, value: Some(value), class });
@@ -747,7 +750,7 @@ impl Transaction {
         self.locks.finish_statement();
     }
 
-    /// The running statement failed: discards its writes, checks and reads.
+    /// Discards the writes, checks and reads of the running statement, after it has failed.
     pub fn abandon_statement(&self) {
         let inner = &mut *self.inner.lock();
         inner.reads.abandon_statement();

@@ -86,8 +86,8 @@ impl Drop for Suspension {
 
 impl Transaction {
     /// Suspends the running statement while a function or trigger runs nested statements. From then
-    /// on, the statement no longer queues for the row locks of contended keys, because that would
-    /// require undoing and restarting it.
+    /// on, the suspended statement does not queue for the row locks of contended keys, because a
+    /// statement that queues must be undone and run again.
     pub fn suspend_statement(self: &Arc<Self>) -> Suspension {
         let mut inner = self.inner.lock();
         inner.hot_keys = None;

@@ -26,7 +26,8 @@ pub fn gather(
     transaction.write(Write { key, value, class: None })
 }
 
-/// Replaces the buffered notifications with one row, without duplicates. Returns the row's key.
+/// Replaces the buffered notifications with one row that contains each distinct notification once.
+/// Returns the row's key, or `None` if there were no notifications.
 pub fn fold(
     services: &Services,
     transaction: &Transaction,

@@ -141,8 +141,9 @@ impl ReadTimestamps {
         if is_system_key(key) { self.catalog.min(self.statement) } else { self.statement }
     }
 
-    /// Records that `key` must be validated for conflicts in `class`. Called for every write and
-    /// lock that has a conflict check, so a key is validated even if no row lock was taken on it.
+    /// Records that COMMIT must check `key` for conflicts in `class`. This is called for every
+    /// written or locked key that needs a conflict check, even if the transaction holds no row lock
+    /// on it.
     pub fn note_claim(&mut self, key: &Bytes, class: ConflictClass) {
         self.note_key(key, class, self.earliest_read(key));
     }
@@ -157,9 +158,9 @@ impl ReadTimestamps {
         self.records.push(Subject::Gap(Box::new(gap.clone())), since);
     }
 
-    /// Records that COMMIT must fail if the table definition `id` has changed after `since`. If
-    /// `since` is `None`, the timestamp at which the transaction's catalog was last known to be
-    /// current is used.
+    /// Records that COMMIT must fail if the table definition `id` has changed after `since`.
+    /// `since` defaults to the latest timestamp at which the transaction's catalog is known to have
+    /// been current.
     pub fn note_definition(&mut self, id: TableId, since: Option<Timestamp>) {
         let since = since.unwrap_or(self.catalog);
         self.definitions.entry(id).or_insert_with(|| {
@@ -186,15 +187,15 @@ impl ReadTimestamps {
     }
 
     /// An upper bound on the number of keys, ranges and tables that [`ReadTimestamps::validate`]
-    /// must check for conflicts. It is zero only if there are none.
+    /// must check for conflicts up to `tau`. It is zero only if there is nothing to check.
     pub fn count_before(&self, tau: Timestamp) -> usize {
         let tables = self.tables.iter().filter(|(_, since)| *since < tau);
         self.records.count_before(tau) + tables.count()
     }
 
-    /// The tables that COMMIT must check for writes between some earlier timestamp and `tau`. They
-    /// are grouped by that earlier timestamp. Tables are handled separately from keys and ranges,
-    /// because the adjudicators check a whole table faster than a storage scan does.
+    /// The tables that COMMIT must check for writes up to `tau`, grouped by the timestamp at which
+    /// the check starts. Tables are handled separately from keys and ranges, because the
+    /// adjudicators check a whole table faster than a storage scan does.
     pub fn tables_before(&self, tau: Timestamp) -> BTreeMap<Timestamp, Vec<TableId>> {
         let (mut tables, mut seen) = (BTreeMap::<_, Vec<_>>::new(), BTreeSet::new());
         for (claim, since) in self.tables.iter().filter(|(_, since)| *since < tau) {
@@ -208,8 +209,8 @@ impl ReadTimestamps {
     }
 
     /// Checks the keys, ranges and table definitions that the transaction depends on for
-    /// conflicting changes up to `tau`. An index range that an exclusion constraint has checked can
-    /// widen when other transactions remove index entries. Returns the ranges that have widened.
+    /// conflicting changes up to `tau`. Returns the index ranges of exclusion constraint checks
+    /// that have widened. Such a range can widen when other transactions remove index entries.
     pub fn validate(
         &self,
         storage: &Arc<dyn ReadStorage>,
@@ -225,8 +226,8 @@ impl ReadTimestamps {
         Ok(grown)
     }
 
-    /// Checks whether a commit up to `tau` conflicts with any of `records`. Also checks whether the
-    /// table definitions changed between `oldest` and `tau`.
+    /// Checks whether any of `records` conflicts with a transaction that committed at or before
+    /// `tau`. Also checks whether the table definitions changed between `oldest` and `tau`.
     fn validate_part(
         &self,
         storage: &Arc<dyn ReadStorage>,

@@ -1,5 +1,5 @@
-//! Advances a transaction's snapshot after it has waited for the row lock of a contended key, an
-//! advisory lock or a table lock.
+//! Advances a transaction's snapshot after the transaction has waited for a lock. The lock is a row
+//! lock on a contended key, an advisory lock or a table lock.
 
 use std::sync::atomic::Ordering;
 
@@ -42,16 +42,17 @@ impl Transaction {
         self.tau_start.fetch_max(tau.0, Ordering::Relaxed);
     }
 
-    /// The keys read and the starts of the ranges read; `None` if not all were recorded.
+    /// Returns the keys that the transaction has read, and the start key of each range that it has
+    /// scanned. Returns `None` if some reads were not recorded.
     pub(crate) fn recorded_reads(&self) -> Option<(Vec<Bytes>, Vec<Bytes>)> {
         let inner = self.inner.lock();
         let (keys, ranges) = inner.reads.recorded()?;
         Some((keys.to_vec(), ranges.iter().map(|(start, _)| start.clone()).collect()))
     }
 
-    /// Returns a conflict check for each system row that the transaction has written, because its
-    /// read set may not include those rows. A deleted row gets an exclusive check, so that the
-    /// deletion also conflicts with new objects that depend on the row.
+    /// Returns a conflict check for each system row that the transaction has written, because the
+    /// transaction's read set may not include those rows. A deleted row gets an exclusive check, so
+    /// that the deletion also conflicts with the creation of objects that depend on the row.
     pub(crate) fn checks_of_system_writes(&self) -> Vec<Check> {
         let inner = self.inner.lock();
         let written =
@@ -80,7 +81,7 @@ impl Transaction {
     }
 
     /// Starts recording the transaction's reads. The snapshot can later advance only if these reads
-    /// are shown to be unchanged.
+    /// give the same results at the new timestamp.
     pub(crate) fn track_reads(&self) {
         self.inner.lock().reads.track();
     }

@@ -26,9 +26,9 @@ use crate::services::staged::temporary::Claims;
 use crate::services::{Services, interruptible};
 use crate::transaction::Transaction;
 
-/// In a cluster, a commit above this size is staged even if it fits in memory. A direct commit must
-/// finish while the shards' votes are valid, which is a quarter of a second; a link of 100 Mbit/s
-/// carries 3 MB in that time.
+/// In a cluster, a commit above this size is staged even if it fits in memory. A commit that is not
+/// staged must finish before the shards' votes expire, which they do after a quarter of a second. A
+/// link of 100 Mbit/s carries 3 MB in that time.
 const DIRECT_CLUSTER_BYTES: Threshold = Threshold::new(2 << 20, 128..=4_096);
 
 /// Why staging ended early.
@@ -52,8 +52,9 @@ impl<E: Into<Invalid>> From<E> for Failure {
     }
 }
 
-/// A large transaction that this session is staging. Dropping this value starts a background task
-/// that aborts the transaction or, if it is published, moves its writes to their tables.
+/// A large transaction that this session is staging. Dropping this value starts a background task.
+/// If the transaction is published, the task moves its writes to their tables. Otherwise the task
+/// aborts it.
 pub struct StagedCommit {
     services: Arc<Services>,
     state: State,
@@ -94,9 +95,9 @@ impl Transaction {
                 && services.node.others_commit()
     }
 
-    /// Stages a large transaction. Moves its writes and locks on user tables out of this
-    /// `Transaction`, and makes them ready for the final commit to publish. Blocks the calling
-    /// thread.
+    /// Stages a large transaction. Takes the writes and row locks on user tables out of this
+    /// `Transaction`, and stores them in a system table, so that one final commit can publish them.
+    /// Blocks the calling thread.
     pub fn stage(&self, services: &Arc<Services>) -> SqlResult<Result<StagedCommit, Refusal>> {
         let claims = {
             let inner = &mut *self.inner.lock();
@@ -170,9 +171,9 @@ impl StagedCommit {
         StagedCommit { services, state, renewed: None, is_shared: false, temporary }
     }
 
-    /// Commits one step of a large transaction. The commit renews the lease in the system row that
-    /// holds the transaction's state, writes the staged `blocks`, and makes the table-level
-    /// conflict checks in `schema`.
+    /// Makes one of the small commits of a large transaction. The commit renews the lease in the
+    /// system row that holds the transaction's state, writes the staged `blocks`, and makes the
+    /// table-level conflict checks in `schema`.
     fn commit(&mut self, blocks: &[Write], schema: &[SchemaUse]) -> SqlResult<Timestamp> {
         let make = |stored: Option<State>, request: &mut CommitRequest| {
             if stored.map_or(self.renewed.is_some(), |stored| stored.phase == Phase::Aborted) {
@@ -283,8 +284,9 @@ impl StagedCommit {
         let lease_until = lease_end(&self.services);
         let state = State { phase: Phase::Published, lease_until, ..self.state.clone() };
         // Write the large transaction's state row without a conflict check. A check would conflict
-        // with this session's own earlier writes of that row, which are newer than the snapshot.
-        // The check from `decision` guards against a concurrent abort instead.
+        // with this session's own earlier writes of that row, which are newer than the snapshot. A
+        // concurrent abort is still detected, because publishing and aborting both lock the key
+        // that `decision` returns.
         request.writes.extend(self.is_shared.then(|| Write { class: None, ..state.write() }));
         request.checks.push(decision(state.id));
     }

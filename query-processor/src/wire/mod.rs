@@ -174,8 +174,8 @@ pub fn row_description(
             output.put_i16(column.attribute);
             output.put_u32(column.ty.oid);
             output.put_i16(type_size(column.ty.oid));
-            // Send -1 as the type modifier of a record, because its real modifier is an internal id
-            // of its field names.
+            // Send -1 as the type modifier of a record. Its real modifier is an internal id that
+            // identifies the record's field names.
             let is_record = matches!(column.ty.oid, types::oid::RECORD | types::oid::RECORD_ARRAY);
             output.put_i32(if is_record { -1 } else { column.ty.modifier });
             output.put_i16(match formats.get(position).copied().unwrap_or_default() {
@@ -222,8 +222,8 @@ pub fn tuple(
     })
 }
 
-/// The fields of an error in the order PostgreSQL sends them. `text` is the statement that
-/// locations point into.
+/// The fields of an error, in the order in which PostgreSQL sends them. `text` is the SQL text to
+/// which the error's location refers.
 fn error_fields(error: &SqlError, text: &str) -> Vec<String> {
     let fields = error.fields();
     let mut out = vec![

@@ -36,7 +36,7 @@ impl Catalog {
         self.collations().find(|known| known.schema == schema && known.name == name)
     }
 
-    /// A collation in the named schema, or else along the search path.
+    /// Looks up a collation by name, in `schema` if one is given, and otherwise in the search path.
     pub fn find_collation(&self, path: &[Oid], schema: Option<&str>, name: &str) -> Option<Oid> {
         let schemas = match schema {
             Some(schema) => vec![self.schema_by_name(schema)?.oid],
@@ -68,7 +68,8 @@ pub fn is_visible(catalog: &Catalog, context: &dyn SystemContext, oid: Oid) -> b
     catalog.find_collation(&path, None, catalog.collation_parts(oid).1) == Some(oid)
 }
 
-/// The quoted name, qualified unless the search path finds it.
+/// Returns the collation's name for display, quoted if necessary. The name is schema-qualified
+/// unless the collation is visible in the search path.
 pub fn shown(catalog: &Catalog, context: &dyn SystemContext, oid: Oid) -> String {
     let (schema, name) = catalog.collation_parts(oid);
     match catalog.schema(schema).filter(|_| !is_visible(catalog, context, oid)) {

@@ -51,7 +51,8 @@ pub fn own_rows(database: Oid) -> [Vec<u8>; 2] {
     [start(DESCRIPTOR_TABLE, &next), start(NAME_TABLE, &next)]
 }
 
-/// Converts a descriptor or name key of `postgres` to the corresponding key of `database`.
+/// Converts a descriptor key or name key of the database `postgres` to the corresponding key of
+/// `database`.
 pub fn key_in(database: Oid, key: Bytes) -> Bytes {
     if database == BOOTSTRAP_DATABASE {
         return key;
@@ -66,17 +67,18 @@ impl Descriptor {
         matches!(self, Descriptor::Database(_) | Descriptor::Role(_))
     }
 
-    /// The key of the descriptor and the keys of its names.
+    /// Returns the key under which this descriptor is stored in `database`, and the keys of its
+    /// entries in the name table.
     pub fn keys_in(&self, database: Oid) -> (Bytes, Vec<Bytes>) {
         let database = if self.is_shared() { BOOTSTRAP_DATABASE } else { database };
         let names = self.name_keys().into_iter().map(|name| key_in(database, name));
         (key_in(database, crate::descriptor_key(self.oid())), names.collect())
     }
 
-    /// Converts a descriptor from its form in database `from` to its form in database `to`. Only
-    /// role descriptors differ between databases: `default_privileges` holds the entries for the
-    /// current database, and `default_privileges_elsewhere` those for all others. Storage holds the
-    /// form for the database `postgres`.
+    /// Converts a descriptor from the form that database `from` sees to the form that database `to`
+    /// sees. Only role descriptors differ: `default_privileges` holds the entries for the current
+    /// database, and `default_privileges_elsewhere` holds those for all others. Descriptors are
+    /// stored in the form that the database `postgres` sees.
     pub fn as_seen_by(mut self, from: Oid, to: Oid) -> Descriptor {
         if let Descriptor::Role(role) = &mut self {
             switch_default_privileges(role, from, to);

@@ -101,8 +101,8 @@ fn column_names(relation: &Relation, numbers: &[AttributeNumber]) -> String {
     numbers.iter().map(|number| column_name(relation, *number)).collect::<Vec<_>>().join(", ")
 }
 
-/// The key of one index column without its options: expressions that are not calls are in
-/// parentheses.
+/// The SQL text of one index column, without options such as DESC. An expression is put in
+/// parentheses unless it is a function call.
 pub fn key(scope: &Scope<'_>, relation: &Relation, column: &IndexColumn, pretty: bool) -> String {
     match &column.key {
         IndexKey::Column(number) => column_name(relation, *number),
@@ -333,12 +333,12 @@ pub fn domain_check(scope: &Scope<'_>, base: Oid, sql: &str, pretty: bool) -> St
     shown(scope, Owner::None, Usage::DomainCheck(types::SqlType::new(base)), sql, pretty)
 }
 
-/// `pg_get_viewdef`; `None` if the relation is not a view.
+/// Implements `pg_get_viewdef`. Returns `None` if the relation is not a view.
 pub fn view(scope: &Scope<'_>, relation: &Relation, pretty: bool) -> Option<String> {
     view_within(scope, relation, pretty, 0)
 }
 
-/// As [`view`], with several output columns on one line if they fit into `width`.
+/// Like [`view`], but puts several output columns on one line if they fit into `width`.
 pub fn view_within(
     scope: &Scope<'_>,
     relation: &Relation,

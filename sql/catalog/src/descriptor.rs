@@ -7,9 +7,10 @@ use types::Oid;
 /// An attribute number as PostgreSQL counts: 1 is the first column; dropped columns keep theirs.
 pub type AttributeNumber = i16;
 
-/// A stored object. The row's key is its OID, and the value is a version byte followed by this type
-/// in `postcard`. A struct may gain fields at its end if their defaults encode as zeros (`false`,
-/// `None`, an empty list): see [`Descriptor::decode`].
+/// A stored catalog object. Each is one row, whose key is the object's OID. The row's value is a
+/// version byte followed by the `postcard` encoding of this enum. New fields may be added at the
+/// end of a struct if their defaults encode as zeros (`false`, `None`, an empty list); see
+/// [`Descriptor::decode`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Descriptor {
     Database(Database),
@@ -33,8 +34,8 @@ pub struct Grant {
     /// The role that receives the privileges; 0 is PUBLIC.
     pub grantee: Oid,
     pub grantor: Oid,
-    /// One letter per privilege, as in PostgreSQL (`arwdDxtXUCTc`). `grantable` has those with the
-    /// grant option.
+    /// One letter per privilege, as in PostgreSQL (`arwdDxtXUCTc`). `grantable` lists the
+    /// privileges that were granted WITH GRANT OPTION.
     pub privileges: String,
     pub grantable: String,
 }
@@ -96,10 +97,10 @@ pub struct Role {
     pub member_of: Vec<Membership>,
     /// `ALTER ROLE … SET`.
     pub settings: Vec<(String, String)>,
-    /// `ALTER DEFAULT PRIVILEGES` in this database.
+    /// The role's `ALTER DEFAULT PRIVILEGES` entries for the current database.
     pub default_privileges: Vec<DefaultPrivileges>,
     pub comment: Option<String>,
-    /// `ALTER DEFAULT PRIVILEGES` in other databases, by database.
+    /// The role's `ALTER DEFAULT PRIVILEGES` entries for all other databases, by database OID.
     pub default_privileges_elsewhere: Vec<(Oid, Vec<DefaultPrivileges>)>,
     /// Whether administering this role requires the ADMIN option on it. False for roles that were
     /// created by the first release, which did not record a role's creator: any role with
@@ -115,8 +116,9 @@ pub struct DefaultPrivileges {
     /// The kind of object that the defaults apply to: `r` table or view, `S` sequence, `f`
     /// function, `n` schema.
     pub kind: char,
-    /// The schema that the entry applies to; its grants are added to the global defaults there. If
-    /// 0, the entry applies to all schemas and replaces the built-in defaults.
+    /// The schema that the entry applies to. In that schema, the entry's grants are added to the
+    /// global defaults. An entry with schema 0 is global: it applies to all schemas and replaces
+    /// the built-in defaults.
     pub schema: Oid,
     pub grants: Vec<Grant>,
 }
@@ -245,9 +247,9 @@ pub struct Relation {
     pub partition: Option<crate::partitions::Partition>,
     /// The table's partitions, in the order in which they were attached.
     pub partitions: Vec<Oid>,
-    /// Writers of the table wait until this time (in microseconds since 2000-01-01 UTC) or until
-    /// its definition changes, because a table rewrite is about to replace the rows. This is only a
-    /// hint; correctness does not depend on it.
+    /// A table rewrite is about to replace the rows, so writers wait until this time or until the
+    /// table's definition changes. The time is in microseconds since 2000-01-01 UTC. The wait is
+    /// only a hint; correctness does not depend on it.
     pub writers_wait_until: i64,
     pub marks: Marks,
     pub inheritance: crate::inheritance::Inheritance,
@@ -421,7 +423,8 @@ pub struct Exclusion {
     /// The index that enforces the constraint. The columns that are compared for equality come
     /// first in it.
     pub index: Oid,
-    /// Each element's position among the index's columns and its operator, in written order.
+    /// One pair per element of the constraint, in the order of the `EXCLUDE` clause. A pair holds
+    /// the element's position among the index's columns, and the element's operator.
     pub elements: Vec<(u16, String)>,
 }
 
@@ -488,7 +491,8 @@ pub struct Routine {
     /// `sql` or `plpgsql`.
     pub language: String,
     pub body: String,
-    /// The body was written `RETURN …` (`r`) or `BEGIN ATOMIC … END` (`a`), not as a string.
+    /// How a SQL-standard body was written: `r` for `RETURN …`, `a` for `BEGIN ATOMIC … END`.
+    /// `None` if the body is a string.
     pub standard_body: Option<char>,
     pub arguments: Vec<RoutineArgument>,
     pub result: Oid,
@@ -662,8 +666,8 @@ impl Relation {
         self.comment = None;
         self.marks.clustered_on = 0;
         self.index_statistics.clear();
-        // Keep only the option `home_region`. A view loses nothing by this, because those of its
-        // options that have an effect are also stored in `self.view`.
+        // Keep only the option `home_region`. This does not hide a change to a view, because every
+        // view option that has an effect is also stored in `self.view`.
         self.options.retain(|(name, _)| name == "home_region");
         for column in &mut self.columns {
             (column.comment, column.statistics_target) = (None, None);
@@ -706,7 +710,8 @@ impl Relation {
         index.primary || self.constraints.iter().any(owns_index)
     }
 
-    /// Whether the index's keys are unique, at the latest when the transaction ends.
+    /// Whether the index's keys must be unique, either immediately or by the end of the
+    /// transaction.
     pub fn is_key(&self, index: &Index) -> bool {
         index.unique || self.deferrable_key(index).is_some()
     }

@@ -157,8 +157,8 @@ fn parse_rows() -> HashMap<&'static str, Vec<Row>> {
 }
 
 /// Appends the operator classes of inverted indexes to the rows of `pg_opclass` or `pg_opfamily`.
-/// Each class forms its own family, and a `pg_opfamily` row is a prefix of the `pg_opclass` row, so
-/// each row is cut to `width` columns.
+/// Each class forms its own family. A `pg_opfamily` row consists of the first columns of the
+/// `pg_opclass` row, so the caller passes the number of columns to keep as `width`.
 fn add_listed_classes(rows: &mut Vec<Row>, width: usize) {
     const FIRST_CLASS: Oid = 14_000;
     for (class, number) in functions::inverted::OperatorClass::all().iter().zip(FIRST_CLASS..) {

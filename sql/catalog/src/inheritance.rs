@@ -28,8 +28,8 @@ pub struct Inheritance {
     pub(crate) children: Children,
 }
 
-/// The inheritance children of a table. They are derived from the children's descriptors, so
-/// equality ignores them.
+/// The inheritance children of a table. This set is derived from the children's descriptors, so any
+/// two sets compare as equal.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Children(pub BTreeSet<Oid>);
 

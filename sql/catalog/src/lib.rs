@@ -46,8 +46,9 @@ pub use system::{
 
 use types::{Datum, Oid, Row, SqlError, SqlResult, sqlstate};
 
-/// The rows of one of the [`system_relations`], with all columns. Rows that do not match `equals`
-/// (0-based column, value) may be left out.
+/// Returns the rows of one of the [`system_relations`], with all columns. `equals` lists the
+/// query's equality conditions, each as a 0-based column position and a value. Rows that do not
+/// satisfy them may be left out.
 pub fn virtual_rows(
     catalog: &Catalog,
     relation: &Relation,

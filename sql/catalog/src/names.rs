@@ -1,8 +1,8 @@
-//! Names as SQL text.
+//! Formats object names as SQL text, with quotes where needed.
 
 pub use syntax::{quote_identifier, quote_literal};
 
-/// `schema.name`, each quoted where it must be.
+/// Formats `schema.name`, quoting each part if necessary.
 pub fn qualified(schema: &str, name: &str) -> String {
     format!("{}.{}", quote_identifier(schema), quote_identifier(name))
 }

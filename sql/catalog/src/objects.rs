@@ -182,7 +182,7 @@ pub fn type_oid(catalog: &Catalog, context: &dyn SystemContext, name: &str) -> O
     {
         return Some(found);
     }
-    // The fields of `interval day to second` are a modifier too.
+    // In `interval day to second`, the fields are a type modifier, so they are ignored too.
     let mut words = plain.split_whitespace();
     let fields = ["year", "month", "day", "hour", "minute", "second", "to"];
     if words.next().is_some_and(|word| word.eq_ignore_ascii_case("interval"))

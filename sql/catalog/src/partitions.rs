@@ -20,7 +20,8 @@ use crate::descriptor::{IndexColumn, Relation};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Partitioning {
     pub strategy: Strategy,
-    /// Columns or expressions with their collations and operator classes; never descending.
+    /// The columns or expressions of the partition key, with their collations and operator classes.
+    /// None of them is marked as descending.
     pub keys: Vec<IndexColumn>,
 }
 
@@ -48,7 +49,8 @@ pub struct Partition {
     pub bound: StoredBound,
     /// The partition's indexes, each with the parent's index that it is attached to.
     pub indexes: Vec<(Oid, Oid)>,
-    /// The partition's cloned constraints and triggers, each with the parent's original.
+    /// The constraints and triggers that were cloned from the parent, as pairs of the clone and the
+    /// original.
     pub inherited: Vec<(Oid, Oid)>,
 }
 
@@ -369,7 +371,8 @@ impl Members {
             })
             .collect();
         let Some(choices) = choices else { return Ok(true) };
-        // Checking every combination of values over several columns would cost too much.
+        // Assume a match if the key has several columns and one of them has several values.
+        // Checking every combination would cost too much.
         if choices.len() > 1 && choices.iter().any(|values| values.len() > 1) {
             return Ok(true);
         }

@@ -37,8 +37,8 @@ pub struct PresentAccess {
     superseded: BTreeSet<Oid>,
     /// Whether the catalog is used by a historical read, such as AS OF SYSTEM TIME.
     is_past: bool,
-    /// In an open transaction's catalog, the committed catalog from which it last took its
-    /// privileges. `None` if this catalog is itself a committed one.
+    /// For an open transaction's catalog, this is the committed catalog that its privileges were
+    /// last taken from. `None` if this catalog is itself a committed one.
     committed: Option<Arc<Catalog>>,
     /// Roles that have gained a privilege since an open transaction's snapshot.
     roles_with_new_access: BTreeSet<Oid>,
@@ -117,9 +117,9 @@ impl Catalog {
         catalog
     }
 
-    /// Whether the access rules that involve the object `oid` differ in the catalog `later`. For a
-    /// role or a row security descriptor, any change counts. Any other object must exist in both
-    /// catalogs, with a different owner or different grants.
+    /// Whether the access rules of the object `oid` differ between this catalog and `later`. For a
+    /// role or a row security descriptor, any change counts. Any other object counts only if it
+    /// exists in both catalogs and its owner or grants differ.
     pub fn differs_in_access(&self, later: &Catalog, oid: Oid) -> bool {
         let is_rule =
             |one: &Descriptor| matches!(one, Descriptor::Role(_) | Descriptor::RowSecurity(_));

@@ -63,7 +63,8 @@ pub fn reachable_roles(catalog: &Catalog, role: Oid, follows: fn(&Membership) ->
     })
 }
 
-/// Whether `role` has the privileges of `of` without `SET ROLE`: it is `of`, or inherits from it.
+/// Whether `role` has the privileges of the role `of` without `SET ROLE`. It does if the two are
+/// the same role, if `role` is a superuser, or if `role` inherits from the other.
 pub fn has_privileges_of(catalog: &Catalog, role: Oid, of: Oid) -> bool {
     role == of
         || is_superuser(catalog, role)
@@ -195,7 +196,8 @@ fn holds(
         || granted(catalog, role, grants, privilege, option)
 }
 
-/// Whether the role holds a privilege on the whole relation, or with `grant_option` may grant it.
+/// Whether the role holds a privilege on the whole relation. If `grant_option` is set, returns
+/// whether the role may grant that privilege.
 pub fn has_relation_privilege(
     catalog: &Catalog,
     role: Oid,
@@ -216,7 +218,8 @@ pub fn has_relation_privilege(
         || holds(catalog, role, relation.owner, &relation_grants(relation), privilege, grant_option)
 }
 
-/// Whether the role holds a privilege on one column, by the column's grants or by the table's.
+/// Whether the role holds a privilege on one column, through a grant on the column or on the whole
+/// table.
 pub fn has_column_privilege(
     catalog: &Catalog,
     role: Oid,
@@ -309,8 +312,8 @@ pub fn check_relation(
         return Ok(());
     }
     let by_column = matches!(privilege, 'r' | 'a' | 'w' | 'x');
-    // System columns have numbers below 1 and no grants of their own; a grant on any column covers
-    // them.
+    // Check only the user columns. System columns have numbers below 1 and no grants of their own,
+    // so a grant on any column also allows access to them.
     let mut named = columns.iter().filter(|number| **number > 0).peekable();
     let allowed = by_column
         && if named.peek().is_none() {
@@ -378,7 +381,8 @@ pub fn check_system_function(catalog: &Catalog, role: Oid, name: &str) -> SqlRes
     }
 }
 
-/// Whether the role may execute the routine, or with `grant_option` may grant that.
+/// Whether the role may execute the routine. If `grant_option` is set, returns whether the role may
+/// grant EXECUTE on it.
 pub fn has_routine_privilege(
     catalog: &Catalog,
     role: Oid,

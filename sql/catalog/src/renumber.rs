@@ -13,7 +13,8 @@ use crate::descriptor::Descriptor;
 /// The `u32` fields that are not OIDs: those of a hash partition's bound.
 const NON_OID_FIELDS: &[&str] = &["modulus", "remainder"];
 
-/// The descriptor with its OIDs mapped through `new`. OIDs that are not in the map stay.
+/// Returns a copy of the descriptor in which each OID is replaced according to the map `new`. An
+/// OID that is not in the map is unchanged.
 pub fn renumbered<T: Serialize + serde::de::DeserializeOwned>(
     descriptor: &T,
     new: &HashMap<Oid, Oid>,

@@ -132,7 +132,7 @@ pub fn options(options: &[(String, String)]) -> Datum {
     text_array(oid::TEXT, options.iter().map(|(name, value)| format!("{name}={value}")))
 }
 
-/// A role's name as aclitem quotes it.
+/// Quotes a role's name, if necessary, for the text of an `aclitem`.
 fn acl_name(name: &str) -> String {
     let safe = name.chars().all(|letter| letter.is_ascii_alphanumeric() || letter == '_');
     if safe { name.to_owned() } else { syntax::quote_always(name) }
@@ -166,8 +166,9 @@ pub fn opt_acl(catalog: &Catalog, grants: Option<&Vec<Grant>>) -> Datum {
     grants.map_or(Datum::Null, |grants| acl(catalog, grants))
 }
 
-/// Derives an OID for a part of an object that has no OID of its own. The result is unique within
-/// one system catalog, stable across snapshots, and above the OIDs of all user-defined objects.
+/// Derives an OID for a part of the object `whole`, for parts that have no stored OID. The result
+/// is unique within one system catalog, stable across snapshots, and above the OIDs of all
+/// user-defined objects.
 pub fn part_oid(whole: Oid, part: u32) -> Oid {
     0x8000_0000 | ((whole & 0x000F_FFFF) << 11) | (part & 0x7FF)
 }

@@ -364,7 +364,7 @@ impl Catalog {
         }
     }
 
-    /// Whether a relation of the schema has a constraint of this name.
+    /// Whether any relation in the schema has a constraint with this name.
     pub fn has_constraint_named(&self, schema: Oid, name: &str) -> bool {
         self.constraint_names.contains_key(&(schema, name.to_owned()))
     }

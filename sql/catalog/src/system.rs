@@ -249,7 +249,8 @@ pub trait SystemContext: EvalContext {
     /// Advances a sequence.
     fn next_value(&self, sequence: Oid) -> SqlResult<i64>;
 
-    /// The session's last result of `nextval` for this sequence, or for any sequence with `None`.
+    /// The session's last result of `nextval` for `sequence`, as `currval` returns it. If
+    /// `sequence` is `None`, the last result for any sequence, as `lastval` returns it.
     fn current_value(&self, sequence: Option<Oid>) -> SqlResult<i64>;
 
     fn set_value(&self, sequence: Oid, value: i64, is_called: bool) -> SqlResult<()>;

@@ -346,8 +346,8 @@ fn equality_conditions_filter_system_catalog_rows() {
 }
 
 #[test]
-// This crate has no binder, so the expected texts show expressions as they are stored.
-// `tests/differential` compares the output for bound expressions with PostgreSQL's.
+// This crate has no binder, so the expected texts show expressions as they are stored. The output
+// for bound expressions is compared with PostgreSQL's in `tests/differential`.
 fn definition_functions_match_postgresql() {
     for (object, number, pretty, expected) in [
         (30_001, 0, false, "CREATE UNIQUE INDEX orders_pkey ON public.orders USING btree (id)"),
@@ -455,7 +455,7 @@ fn privilege_functions_parse_lists_and_acl_items() {
 /// A relation descriptor that was written before the fields for partitions and ON COMMIT were added
 /// is four bytes shorter, and must still decode.
 #[test]
-fn descriptor_without_appended_fields_decodes() {
+fn relation_descriptor_in_the_older_format_still_decodes() {
     for relation in catalog().relations() {
         let relation = Descriptor::Relation(Box::new((**relation).clone()));
         let bytes = relation.encode();

@@ -10,8 +10,8 @@ use types::{Datum, Oid, SqlError, SqlResult, sqlstate};
 use crate::descriptor::UserTypeKind;
 use crate::snapshot::Catalog;
 
-/// The maximum nesting depth of domains over domains. It also limits the text input of a composite
-/// value, to `MAX_NESTING * 64` opening parentheses.
+/// The maximum nesting depth of domains over domains. The text form of a composite value may also
+/// contain at most `MAX_NESTING * 64` opening parentheses.
 const MAX_NESTING: usize = 32;
 
 /// A field of a composite type: its name, type and modifier.

@@ -384,7 +384,7 @@ fn validate_constraint(ddl: &mut DdlContext<'_>, mut table: Relation, name: &str
     Ok(())
 }
 
-/// The name of an action that only tables allow.
+/// The name of `action` for error messages, if the action is allowed only on tables.
 fn table_only_action_name(action: &AlterTableAction) -> Option<&'static str> {
     Some(match action {
         AlterTableAction::AddColumn { .. } => "ADD COLUMN",

@@ -18,7 +18,8 @@ fn invalid(message: impl Into<String>) -> SqlError {
     error(sqlstate::INVALID_OBJECT_DEFINITION, message)
 }
 
-/// Whether the two types have the same internal representation.
+/// Whether both types are among the built-in types that are stored as text. These share one
+/// internal representation.
 fn has_same_representation(source: Oid, target: Oid) -> bool {
     let is_text =
         |ty: Oid| matches!(ty, oid::TEXT | oid::VARCHAR | oid::BPCHAR | oid::JSON | oid::XML);
@@ -202,7 +203,8 @@ fn require_binary_compatible(scope: &Scope<'_>, source: Oid, target: Oid) -> Sql
     Err(invalid("source and target data types are not physically compatible"))
 }
 
-/// Finds a user-defined cast by its types. The current role must own one of them.
+/// Finds a user-defined cast by its source and target type. The current role must own one of the
+/// two types.
 fn find_owned_cast(scope: &Scope<'_>, reference: &ObjectReference) -> SqlResult<Cast> {
     let ObjectReference::Cast { source, target } = reference else {
         return Err(unsupported("objects of this kind are not supported"));

@@ -17,7 +17,8 @@ use crate::lookup::{self, referenced_name};
 use crate::option_values::{parse_boolean, parse_name, parse_text};
 use crate::{index_method, privileges, set_schema};
 
-/// The locale of a [`Collation`], as the pair `(collation.locale, collation.libc)`.
+/// The `locale` and `libc` fields of a [`Collation`]. The first is the language tag of the sort
+/// order. The second holds LC_COLLATE and LC_CTYPE if the provider is `libc`.
 type Locale = (Option<String>, Option<(String, String)>);
 
 const OPTIONS: [&str; 8] =

@@ -48,8 +48,8 @@ pub(crate) fn reset(column: &mut Column, options: &[OptionItem]) {
     column.options.retain(|(known, _)| !names.contains(known));
 }
 
-/// A `merge = delta` column must be `bigint`: deltas are added in place to an eight-byte value,
-/// which is unlikely to overflow.
+/// Fails unless `column` is a `bigint`, as `merge = delta` requires. Deltas are added in place to
+/// the stored eight-byte value, and a value of that size is unlikely to overflow.
 pub(crate) fn require_delta_type(column: &Column) -> SqlResult<()> {
     if column.type_oid == oid::INT8 {
         return Ok(());

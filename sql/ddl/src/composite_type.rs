@@ -97,8 +97,8 @@ fn rewrite_composites(ddl: &mut DdlContext<'_>, sources: FieldSources) -> SqlRes
     Ok(())
 }
 
-/// Rejects dropping or retyping a field that stored expressions read. With CASCADE, drops the
-/// objects that hold those expressions instead.
+/// Refuses to drop a field or change its type if stored expressions read the field. DROP ATTRIBUTE
+/// with CASCADE instead drops the objects that hold those expressions.
 fn release_field_dependents(
     ddl: &mut DdlContext<'_>,
     composite: Oid,

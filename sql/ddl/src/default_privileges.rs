@@ -164,7 +164,8 @@ pub(crate) fn alter_default_privileges(
     Ok(())
 }
 
-/// Removes the role's own default privileges, and its entries in those of other roles.
+/// Removes the default privileges that `role` has defined, and those that other roles have defined
+/// with `role` as the grantee.
 pub(crate) fn remove_role(ddl: &mut DdlContext<'_>, role: Oid) {
     let mut changed = Vec::new();
     for known in ddl.catalog().roles().filter(|known| !known.default_privileges.is_empty()) {

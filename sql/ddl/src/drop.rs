@@ -324,8 +324,9 @@ pub(crate) fn drop_with_dependents(
 ) -> SqlResult<()> {
     let reached = dependents::find_all(ddl.scope(), &targets)?;
     let all: Vec<Object> = reached.iter().map(|found| found.object).collect();
-    // Collect the dependents that need CASCADE. This excludes those that are dropped automatically,
-    // and the parts of a table that is itself dropped; these are not reported either.
+    // Collect the dependents that need CASCADE. Objects that are dropped automatically do not need
+    // it, nor do the parts of a table or column that is itself dropped. No message lists those
+    // objects.
     let mut cascaded: Vec<(Object, Object)> = Vec::new();
     for found in &reached {
         let owning_table = found.object.table().map(Object::Relation);
@@ -503,8 +504,8 @@ fn remove_objects(ddl: &mut DdlContext<'_>, all: &[Object]) -> SqlResult<()> {
     Ok(())
 }
 
-/// Removes columns, indexes, constraints and other parts from a table, along with its references to
-/// dropped tables.
+/// Removes columns, indexes, constraints and other parts from a table. Also removes the table's
+/// references to tables that were dropped.
 fn remove_table_parts(ddl: &mut DdlContext<'_>, oid: Oid, parts: &[Object]) -> SqlResult<()> {
     let old = (*lookup::relation_by_oid(ddl.catalog(), oid)?).clone();
     let mut table = old.clone();

@@ -23,8 +23,8 @@ pub(crate) fn require_extension_owner(scope: &Scope<'_>, name: &str) -> SqlResul
     }
 }
 
-/// The extension's member objects. They are built in, so they can have dependents but have no
-/// descriptors.
+/// The extension's member objects. They are built in, so they have no descriptors in the catalog.
+/// Other objects can still depend on them.
 pub(crate) fn members(catalog: &Catalog, extension: Oid) -> Vec<Object> {
     let Some(extension) = catalog.extensions().find(|known| known.oid == extension) else {
         return Vec::new();

@@ -50,8 +50,8 @@ fn allowed_privileges(kind: &str) -> &'static str {
     }
 }
 
-/// Converts the privileges in a GRANT or REVOKE to their ACL letters, skipping those with a column
-/// list. An empty list means ALL privileges of this kind of object.
+/// Converts the privileges in a GRANT or REVOKE to their ACL letters. Privileges that name columns
+/// are skipped. If `privileges` is empty, returns ALL privileges for this kind of object.
 pub(crate) fn privilege_letters(privileges: &[Privilege], kind: &str) -> SqlResult<String> {
     if privileges.is_empty() {
         return Ok(allowed_privileges(kind).to_owned());
@@ -315,8 +315,8 @@ fn grant_relation(
 }
 
 /// Handles GRANT and REVOKE on a built-in object, whose privileges are fixed. `public_privileges`
-/// holds the privileges that PUBLIC has on it. Revoking any of these from PUBLIC fails, and
-/// granting a privilege that PUBLIC lacks raises a warning. All other cases are accepted as no-ops,
+/// holds the privileges that PUBLIC has on it. Revoking any of these from PUBLIC fails. Granting
+/// any other privilege to any role raises a warning. All other cases are accepted as no-ops,
 /// because they would have no effect in PostgreSQL either.
 fn grant_built_in(
     effects: &mut EffectLog,

@@ -17,8 +17,7 @@ use crate::storage_parameters::ValidValues;
 use crate::table::constraints;
 use crate::{display, index, vector_index};
 
-/// Whether the index access method is one whose operator classes are described by
-/// [`OperatorClass`].
+/// Whether the operator classes of this index access method are listed as [`OperatorClass`] values.
 pub(crate) fn has_listed_classes(method: &str) -> bool {
     matches!(method, "gin" | "gist" | "spgist" | "brin")
 }
@@ -92,7 +91,8 @@ pub(crate) fn choose_structure(index: &mut Index) {
     };
 }
 
-/// The operator class of an index column, by its name or as the type's default.
+/// Resolves the operator class of an index column: the class `name` if it is given, and otherwise
+/// the type's default class.
 pub(crate) fn resolve_listed_class(
     scope: &Scope<'_>,
     method: &str,
@@ -164,8 +164,8 @@ pub(crate) fn indexes_of_extension(catalog: &Catalog, extension: Oid) -> Vec<Obj
 pub(crate) fn reclassify_indexes(scope: &Scope<'_>, table: &mut Relation) -> SqlResult<()> {
     for index in &mut table.indexes {
         let method = index.access_method().to_owned();
-        // Treat the index of an exclusion constraint as an ordered index, whatever access method
-        // the constraint names.
+        // Treat the index of an exclusion constraint as an ordered index, regardless of the access
+        // method that the constraint names.
         let is_listed = has_listed_classes(&method)
             && !table.constraints.iter().any(|one| constraint_index(one) == Some(index.oid));
         for column in &mut index.columns {

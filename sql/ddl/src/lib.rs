@@ -52,8 +52,8 @@ pub trait DdlEnvironment: CatalogView {
         Ok(())
     }
 
-    /// Evaluates an expression without columns; `None` if the implementation cannot run
-    /// expressions.
+    /// Evaluates an expression that refers to no columns. Returns `None` if this environment cannot
+    /// evaluate expressions.
     fn evaluate(&self, _expr: &planner::expression::Expr) -> SqlResult<Option<types::Datum>> {
         Ok(None)
     }
@@ -61,8 +61,8 @@ pub trait DdlEnvironment: CatalogView {
     /// The catalog of another database.
     fn catalog_of(&self, database: Oid) -> SqlResult<Arc<Catalog>>;
 
-    /// The number of other sessions connected to a database. With `ends_them`, first terminates
-    /// them and waits a limited time for them to exit.
+    /// The number of other sessions connected to a database. If `ends_them` is set, first
+    /// terminates those sessions and waits a limited time for them to exit.
     fn other_sessions(&self, database: &str, ends_them: bool) -> SqlResult<usize>;
 
     /// The session's current role.
@@ -164,8 +164,8 @@ pub fn execute(statement: &Statement, environment: &dyn DdlEnvironment) -> SqlRe
     dispatch::execute(statement, environment)
 }
 
-/// Fails if an object outside the table, such as a view, forbids a change of a column's type. It
-/// checks each column whose type differs between `old` and `new`.
+/// Checks each column whose type differs between `old` and `new`. Fails if an object outside the
+/// table, such as a view, prevents the type change.
 pub fn check_type_changes(
     old: &catalog::Relation,
     new: &catalog::Relation,

@@ -167,8 +167,9 @@ impl Locks {
         locks
     }
 
-    /// Sorts locks into the order in which applications expect them to be taken, to avoid
-    /// deadlocks: the named tables first, and a table before its descendants.
+    /// Sorts locks into the order that applications expect, to avoid deadlocks. The tables that the
+    /// statement names come first, each grouped with its ancestors and descendants. A table comes
+    /// before its descendants.
     pub fn sort<M>(&self, catalog: &Catalog, locks: &mut [(Oid, M)]) {
         let mut ranks = BTreeMap::new();
         for (rank, named) in self.named.iter().enumerate() {
@@ -187,10 +188,11 @@ impl Locks {
         *held = stronger(*held, mode);
     }
 
-    /// Extends each table lock that blocks writers to the table's partitions. The exception is a
-    /// statement that adds or removes a partition: it leaves the other partitions unlocked, but
-    /// takes ACCESS EXCLUSIVE on the partitioned table, because it changes what that table's
-    /// readers see.
+    /// Extends each table lock that blocks writers, so that it also covers the table's partitions.
+    ///
+    /// A statement that adds or removes a partition is an exception. It leaves the other partitions
+    /// unlocked. It takes ACCESS EXCLUSIVE on the partitioned table, because it changes what that
+    /// table's readers see.
     fn extend_to_partitions(&mut self, before: &Catalog, after: &Catalog) {
         for (oid, mode) in self.modes.clone() {
             let Some((old, new)) = before.relation(oid).zip(after.relation(oid)) else { continue };

@@ -12,8 +12,8 @@ use crate::display::{self, dotted_name};
 use crate::errors::{error, undefined_relation, unsupported, without_position};
 use crate::{DdlEnvironment, privileges};
 
-/// Returns the name from an object reference that consists of only a name, as for a table or type.
-/// Fails for other references, such as one with argument types.
+/// Returns the name in a reference to an object that is identified by name alone, such as a table
+/// or type. Fails for other references, such as a function with argument types.
 pub(crate) fn referenced_name(object: &ObjectReference) -> SqlResult<ObjectName> {
     match object {
         ObjectReference::Name(name) => Ok(name.clone()),

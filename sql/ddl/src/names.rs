@@ -77,8 +77,8 @@ pub(crate) fn require_free(catalog: &Catalog, schema: Oid, name: &str) -> SqlRes
     Ok(())
 }
 
-/// Whether a relation or index has the name. Also searches `table`, whose current version is not in
-/// the catalog yet.
+/// Whether a relation or index is called `name`. Also checks `table` and its indexes, because its
+/// current version is not in the catalog yet.
 pub(crate) fn is_taken(
     catalog: &Catalog,
     schema: Oid,

@@ -52,7 +52,8 @@ impl Attributes {
         Ok(true)
     }
 
-    /// Rejects attributes that are valid only for binary or Boolean operators.
+    /// Rejects an attribute that requires a binary operator or a Boolean result, if this operator
+    /// does not meet that requirement.
     fn require_applicable(&self, is_binary: bool, result: Oid) -> SqlResult<()> {
         let has = [
             (self.commutator.is_some(), "have commutators", "binary"),

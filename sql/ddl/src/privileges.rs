@@ -108,8 +108,9 @@ pub(crate) fn can_create_in_database(scope: &Scope<'_>) -> bool {
     })
 }
 
-/// Fails unless the current role has USAGE on `schema`. The check is skipped inside
-/// `Scope::with_stored_text`, so it applies only to schemas that the statement itself names.
+/// Fails unless the current role has USAGE on `schema`. SQL text that comes from the catalog is
+/// exempt (see `Scope::with_stored_text`), so only schemas that the statement itself names are
+/// checked.
 pub(crate) fn check_schema_usage(scope: &Scope<'_>, schema: Option<&str>) -> SqlResult<()> {
     let schema = schema.filter(|_| !scope.is_in_stored_text());
     catalog::privileges::check_schema_usage(scope.catalog(), scope.role(), schema)

@@ -150,7 +150,8 @@ impl Options {
     }
 }
 
-/// The text of an SQL-standard body: `RETURN` or `BEGIN ATOMIC`.
+/// Converts a SQL-standard function body (`RETURN` or `BEGIN ATOMIC`) to the text of its
+/// statements.
 fn standard_body_text(body: &SqlBody) -> SqlResult<String> {
     let unsupported_statement =
         || unsupported("this statement in a SQL-standard function body is not supported");

@@ -119,7 +119,7 @@ pub(crate) fn is_built_in(scope: &Scope<'_>, reference: &ObjectReference) -> Sql
         && user_defined_candidates(scope, name.schema(), name.name()).is_empty())
 }
 
-/// Finds a routine. The inner `Err` is the message for one that does not exist.
+/// Finds a routine. If it does not exist, the inner `Err` holds the error message.
 fn find_routine(
     scope: &Scope<'_>,
     kind: ObjectType,

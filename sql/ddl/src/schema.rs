@@ -78,8 +78,8 @@ pub(crate) fn create_schema(ddl: &mut DdlContext<'_>, create: &CreateSchema) -> 
     Ok(())
 }
 
-/// Qualifies the name in an element of CREATE SCHEMA with `schema`. Fails if it names another
-/// schema.
+/// Qualifies the object name in one subcommand of CREATE SCHEMA with `schema`. Fails if the name is
+/// already qualified with another schema.
 fn qualify_element(statement: &mut Statement, schema: &str) -> SqlResult<()> {
     let place = |name: &mut ObjectName| {
         if name.parts.len() == 1 {

@@ -103,8 +103,9 @@ fn change_defaults(
     Ok(())
 }
 
-/// Raises a notice if the role named in `ALTER ROLE` or `ALTER DATABASE … SET role` cannot be used
-/// yet. This is not an error, because the setting is checked at each login.
+/// Raises a notice if a default for the setting `role` names a role that does not exist, or that
+/// the session user may not switch to. This is not an error, because the setting is checked at each
+/// login.
 fn report_unusable_role(ddl: &mut DdlContext<'_>, name: &str) {
     let user =
         lookup::resolve_role(ddl.scope(), &RoleName::SessionUser).unwrap_or_else(|_| ddl.role());

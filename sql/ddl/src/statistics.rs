@@ -251,7 +251,7 @@ pub(crate) fn rebind_statistics(ddl: &mut DdlContext<'_>, table: &Relation) -> S
     Ok(())
 }
 
-/// Finds a statistics object that the current role owns.
+/// Finds a statistics object by name. Fails unless the current role has the rights of its owner.
 fn find_owned_statistics(scope: &Scope<'_>, name: &ObjectName) -> SqlResult<ExtendedStatistics> {
     let (schema, last) = lookup::split_name(scope.environment(), name)?;
     let schemas = match schema {

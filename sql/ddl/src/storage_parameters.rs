@@ -59,7 +59,8 @@ const VIEW_PARAMETERS: &[(&str, ValidValues)] = &[
     ("check_option", ValidValues::Word(&["local", "cascaded"])),
 ];
 
-/// Whether the parameter affects no stored data, so that changing it need not exclude writers.
+/// Whether the parameter has no effect on stored data. ALTER TABLE can change such a parameter
+/// without blocking writers.
 pub(crate) fn has_no_effect(option: &OptionItem) -> bool {
     let found = TABLE_PARAMETERS.iter().find(|(name, _)| *name == option.name);
     found.is_some_and(|(_, valid_values)| !matches!(valid_values, ValidValues::Region))

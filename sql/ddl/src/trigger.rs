@@ -202,7 +202,8 @@ pub(crate) fn create_trigger(ddl: &mut DdlContext<'_>, create: &CreateTrigger) -
     recursion::propagate_new_objects(ddl, &relation)
 }
 
-/// Removes the triggers that `new` replaces from a table and its partitions.
+/// Removes the existing triggers that the trigger `new` replaces. They are removed from the table
+/// `root` and from its partitions.
 fn remove_replaced(ddl: &mut DdlContext<'_>, root: &Relation, new: &Trigger) -> SqlResult<()> {
     for oid in locks::partition_tree(ddl.catalog(), root) {
         let table = lookup::relation_by_oid(ddl.catalog(), oid)?;
@@ -452,9 +453,9 @@ fn rename_trigger_tree(
     Ok(())
 }
 
-/// Enables or disables the foreign keys of a table and its partitions. Only a superuser can disable
-/// them; for any other role the request has no effect. This follows PostgreSQL, which enforces
-/// foreign keys with triggers that only a superuser can disable.
+/// Enables or disables the foreign keys of a table and its partitions. A request to disable them
+/// has no effect unless the role is a superuser and the cluster version is at least 2. PostgreSQL
+/// also requires a superuser, because it enforces foreign keys with internal triggers.
 fn set_foreign_keys_disabled(
     ddl: &mut DdlContext<'_>,
     table: &Relation,

@@ -1,4 +1,5 @@
-//! TRUNCATE: gives tables, their descendants and the tables that reference them new, empty storage.
+//! TRUNCATE: replaces the storage of tables and their descendants with new, empty storage. With
+//! CASCADE, it does the same for the tables that reference them.
 
 use std::collections::BTreeSet;
 

@@ -145,8 +145,8 @@ impl RowCopier {
         })
     }
 
-    /// Whether [`RowCopier::encode`] can be used instead of [`RowCopier::insert`]. This is so if no
-    /// constraint needs to search other rows, as an exclusion constraint does.
+    /// Whether [`RowCopier::encode`] can replace [`RowCopier::insert`]. It cannot if the table has
+    /// an exclusion constraint, because checking one requires a search of the other rows.
     pub fn can_encode(target: &Target) -> bool {
         target.exclusions.is_empty()
     }
@@ -177,10 +177,10 @@ impl RowCopier {
     }
 }
 
-/// Builds the writes for the entries of one index, for a batch of existing rows, each given with
-/// its key. For a unique index, a duplicate within the batch fails with SQLSTATE 23505. The caller
-/// must detect duplicates of entries from earlier batches: for each write whose conflict class is
-/// `Exclusive`, it must check that [`Write::key`] does not exist yet.
+/// Builds the writes that add a batch of existing rows to one index. Each row comes with its row
+/// key. For a unique index, a duplicate within the batch fails with SQLSTATE 23505. The caller must
+/// detect duplicates across batches. To do so, it must check that [`Write::key`] does not exist yet
+/// for each write whose conflict class is `Exclusive`.
 pub fn build_index_entries(
     env: &dyn Environment,
     codec: &RowCodec,

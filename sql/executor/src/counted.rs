@@ -94,10 +94,9 @@ impl Context {
         Ok(values)
     }
 
-    /// Adds to the EXPLAIN ANALYZE counts of a plan node for rows that bypassed it, because an
-    /// optimization handled them elsewhere. `node` is the node's address. `returned` is the number
-    /// of rows that the node would have returned, and `removed` the number that its filter would
-    /// have dropped.
+    /// Adds rows to a plan node's EXPLAIN ANALYZE counts when an optimization has processed them
+    /// outside that node. `node` is the node's address. `returned` is the number of rows that the
+    /// node would have returned, and `removed` is the number that its filter would have dropped.
     pub(crate) fn count_bypassed(&self, node: usize, returned: u64, removed: u64) {
         if !self.instrumented {
             return;

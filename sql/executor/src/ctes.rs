@@ -9,9 +9,9 @@ use crate::context::{Context, internal};
 use crate::node::Node;
 use crate::spill::RowBuffer;
 
-/// The result of a WITH query is computed on demand, in chunks. Up to this many rows, each chunk is
-/// a single batch, so that no rows are computed before they are needed. After that, each new chunk
-/// doubles the buffered result, which limits the number of spill files.
+/// The result of a WITH query is computed on demand, in chunks. Until this many rows are buffered,
+/// each chunk is a single batch, so that no rows are computed before they are needed. After that,
+/// each new chunk doubles the buffered result, which limits the number of spill files.
 const EXACT_ROWS: u64 = 1024;
 
 /// The runtime state of a WITH query.

@@ -126,7 +126,8 @@ pub trait Environment: EvalContext {
         Ok(true)
     }
 
-    /// Runs a trigger's function. A BEFORE ROW trigger returns the row to continue with.
+    /// Runs a trigger's function. For a BEFORE ROW trigger, returns the row that the statement must
+    /// use from then on.
     fn fire_trigger(&self, firing: &Firing<'_>) -> SqlResult<Option<Row>> {
         Err(types::SqlError::new(
             types::sqlstate::FEATURE_NOT_SUPPORTED,
@@ -162,9 +163,9 @@ pub trait Environment: EvalContext {
         false
     }
 
-    /// Adds to the cumulative statistics of a table: `scans` new scans or lookups, and `rows`
-    /// examined since the last call. `index` is the position of the index used; `None` for a
-    /// sequential scan.
+    /// Adds to the cumulative statistics of a table. `scans` counts new scans or lookups, and
+    /// `rows` counts the rows examined since the last call. `index` is the position of the index
+    /// used, or `None` for a sequential scan.
     fn note_read(&self, _relation: &Relation, _index: Option<usize>, _scans: u64, _rows: u64) {}
 
     /// Reports the number of rows that a sequential scan has examined since it began.
@@ -198,8 +199,8 @@ pub struct DeferredCheck {
     /// constraint, whose check reads the row.
     pub values: Row,
     /// The key of one referencing row to check. The field `rows` says whether other rows with the
-    /// same foreign key values are checked too. The check passes if all rows to be checked have
-    /// been deleted.
+    /// same foreign key values are checked too. If all these rows have been deleted, the check
+    /// passes.
     pub row_key: Bytes,
     pub rows: CheckedRows,
     /// The constraint trigger to fire, if this entry stands for a deferred trigger instead of a

@@ -138,7 +138,8 @@ impl<'a> Scope<'a> {
 
 /// Whether a condition is true. NULL counts as false.
 pub fn is_true(expression: &Expr, row: &[Datum], scope: &Scope<'_>) -> SqlResult<bool> {
-    // Stop at a NULL conjunct as at a false one: the later conjuncts might raise errors.
+    // Stop at the first conjunct that is false or NULL, because the later conjuncts might raise
+    // errors.
     if let Expr::And(parts) = expression {
         for part in parts {
             if !matches!(*evaluate_borrowed(part, row, scope)?, Datum::Bool(true)) {
@@ -239,9 +240,9 @@ fn evaluate_any(expression: &Expr, row: &[Datum], scope: &Scope<'_>) -> SqlResul
             collections::any_all(operand, array, function, *all, row, scope)
         }
         Expr::Array { elements, element, nested } => {
-            // Keep the field names in an array of anonymous records. The type `record` has no field
-            // names, so use as the element type the internal OID that identifies the first record's
-            // fields, if there is one.
+            // The type `record` has no field names, so an array of anonymous records would lose
+            // them. To keep them, the element type is the internal OID that identifies the fields
+            // of the first record, if there is one.
             let element = match elements.first() {
                 Some(first) if *element == oid::RECORD && !nested => {
                     functions::record_shapes::identifier(expression_type(first))

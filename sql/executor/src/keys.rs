@@ -253,8 +253,8 @@ impl SortOrder {
         SortOrder { items, plain }
     }
 
-    /// The order that sorts rows of `columns` key values by each value in turn, ascending with
-    /// NULLs last.
+    /// Creates a sort order for rows that consist of `columns` key values. It compares the values
+    /// from left to right, ascending with NULLs last.
     pub fn ascending(columns: usize) -> SortOrder {
         let items = (0..columns)
             .map(|column| OrderItem { column, descending: false, nulls_first: false })

@@ -45,7 +45,8 @@ pub trait Locks {
     /// error.
     fn reads_latest(&self) -> bool;
 
-    /// Locks rows that were read at the statement's snapshot, in order.
+    /// Locks the rows at `keys`, in the given order. The statement has read these rows at its
+    /// snapshot.
     fn lock_rows(&self, keys: &[Bytes], mode: Mode, wait: LockWait) -> SqlResult<Locked>;
 
     /// Locks keys, in order. Returns `true` if the caller must repeat its earlier `get_latest` or
@@ -57,8 +58,8 @@ pub trait Locks {
     fn lock_entry(&self, key: &Bytes, mode: Mode);
 
     /// Records that the index entry `key`, which belongs to a locked row, was just read with
-    /// `get_latest`. At COMMIT, the entry then conflicts only with commits after that read, instead
-    /// of with all commits since the start of the statement.
+    /// `get_latest`. COMMIT then checks the entry only against commits after that read. Otherwise
+    /// it would check against all commits since the start of the statement.
     fn note_entry_read(&self, key: &Bytes);
 
     /// Under READ COMMITTED, makes `get_latest` and `scan_latest` see all commits so far. Returns
@@ -92,9 +93,8 @@ pub trait Locks {
     /// those rows. Without this call, it considers all rows.
     fn end_candidates(&self);
 
-    /// Whether the statement is going to be retried but must first read its remaining rows. The
-    /// retry needs a complete record of the rows that satisfied the statement's filter in this
-    /// execution.
+    /// Whether the statement must finish reading its rows before it is retried. The retry needs the
+    /// complete set of rows that satisfied the statement's filter in this execution.
     fn awaits_candidates(&self) -> bool;
 }
 

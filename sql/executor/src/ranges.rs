@@ -289,8 +289,8 @@ fn first_key(prefix: &[u8], bound: Option<&BoundValue>, column: &KeyColumn) -> S
     Ok(match bound {
         Some((value, true)) => with_value(prefix, value, column)?.into(),
         Some((value, false)) => after(&with_value(prefix, value, column)?),
-        // The condition has no bound at this end of the range, but its bound at the other end
-        // excludes NULL. NULLs sort first in this column, so start after them.
+        // The range has no bound at its start. It must still exclude NULLs, because NULL cannot
+        // satisfy the other bound. NULLs sort first in this column, so start after them.
         None if column.nulls_first => after(&with_value(prefix, &Datum::Null, column)?),
         None => Bytes::copy_from_slice(prefix),
     })

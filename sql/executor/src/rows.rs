@@ -9,12 +9,13 @@
 //! vector entry   prefix(table, n) ‖ 1 ‖ list ‖ suffix        → suffix length ‖ suffix
 //! ```
 //!
-//! A row has one entry in each index, and any number of inverted ones (`USING gin`): see
-//! [`functions::inverted`]. *column* is the position among the index's columns, one byte.
+//! A row has one entry in an ordinary index, but any number of entries in an inverted index
+//! (`USING gin`): see [`functions::inverted`]. In an inverted entry, *column* is one byte that
+//! holds the column's position in the index.
 //!
-//! The *suffix* is the row's key without its prefix. A unique entry with a NULL among its columns
-//! does not exclude others (unless NULLS NOT DISTINCT), so it carries the suffix too. A row written
-//! before a column was added has that column's `missing` value.
+//! The *suffix* is the row's key without its prefix. In a unique index, entries that contain a NULL
+//! may be duplicates (unless NULLS NOT DISTINCT), so their keys end with the suffix too. A row
+//! written before a column was added has that column's `missing` value.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -235,7 +236,7 @@ impl RowCodec {
         Ok(bytes)
     }
 
-    /// The value of a column in rows written before the column was added.
+    /// The value that `column` has in rows that were written before the column was added.
     pub fn missing(&self, column: usize) -> Option<&Datum> {
         self.missing.get(column)
     }
@@ -275,7 +276,7 @@ impl RowCodec {
     }
 
     /// Returns all entries of a row in a secondary index, sorted by key. For a vector index,
-    /// `lists` is called to get the index's cluster centres.
+    /// `lists` is called to get the index's centroids.
     pub fn index_entries(
         &self,
         position: usize,
@@ -354,7 +355,8 @@ impl RowCodec {
         Ok(IndexEntry { key: bytes.into(), value: value.into(), exclusive })
     }
 
-    /// The key that a unique entry with these values has.
+    /// Encodes the storage key of the entry with these values in the unique index at `position`.
+    /// For the primary key, this is the row's key.
     pub fn unique_key(&self, position: usize, values: &[Datum]) -> SqlResult<Bytes> {
         let index = self.index(position)?;
         if index.primary {
@@ -449,8 +451,9 @@ pub fn entry_bytes(column: usize, entry: &[u8]) -> SqlResult<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Encodes the key prefix for a prefix search in an inverted index. An entry's key has this prefix
-/// if its indexed item starts with `beginning`.
+/// Encodes the key prefix for a prefix search in an inverted index. The result is the middle part
+/// of a key, without the index prefix. It matches the entries of `column` whose indexed item starts
+/// with `beginning`.
 pub fn entry_prefix_bytes(column: usize, beginning: &[u8]) -> SqlResult<Vec<u8>> {
     let mut bytes = entry_bytes(column, beginning)?;
     bytes.truncate(bytes.len() - TERMINATOR_BYTES);

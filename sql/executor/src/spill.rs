@@ -76,7 +76,8 @@ impl SpillWriter {
 pub struct SpillFile(Run);
 
 impl SpillFile {
-    /// The rows between two results of [`SpillWriter::offset`], clamped to the end of the file.
+    /// Returns the rows in a range of file offsets, which must come from [`SpillWriter::offset`].
+    /// The range is clamped to the end of the file.
     pub fn part(&self, offsets: Range<u64>) -> SpillFile {
         SpillFile(self.0.part(offsets))
     }

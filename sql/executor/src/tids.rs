@@ -1,8 +1,8 @@
 //! Translates a `ctid` value that a client passes in a statement to the key of the row that it
 //! identifies (see [`types::tid`]).
 //!
-//! If this session has returned the `ctid` for exactly one row, it resolves directly to that row's
-//! key. Otherwise the keys of the statement's tables are searched for it. It is an error if two
+//! If this session has returned that `ctid` for exactly one row, the result is that row's key.
+//! Otherwise the statement's tables are scanned for a key with that `ctid`. It is an error if two
 //! rows have the same `ctid`.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,5 +1,6 @@
-//! Choosing among several functions or operators of one name: exact matches, preferred types, the
-//! category of unknown literals. The rules are those of chapter 10 of PostgreSQL's manual.
+//! Overload resolution for functions and operators. It considers exact matches, preferred types,
+//! and the type category of untyped literals. The rules are those of chapter 10 of PostgreSQL's
+//! manual.
 
 use types::{Oid, oid};
 

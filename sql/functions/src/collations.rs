@@ -89,7 +89,7 @@ pub fn user_oid(stored: &str) -> Option<Oid> {
     stored.strip_prefix('\0')?.parse().ok()
 }
 
-/// The OID of a collation, by its built-in name or its [`stored_name`].
+/// Returns the OID of a collation, given its built-in name or its [`stored_name`].
 pub fn by_name(name: &str) -> Option<Oid> {
     static NAMES: OnceLock<HashMap<&'static str, Oid>> = OnceLock::new();
     match name {

@@ -32,8 +32,8 @@ pub enum TypeLayout {
 pub trait EvalContext: Send + Sync {
     fn formats(&self) -> &Formats;
 
-    /// Whether only ASCII characters have a case or a class, as under the collation `C` (see
-    /// [`crate::collations::ascii`]).
+    /// Whether case conversion and character classes apply only to ASCII characters, as under the
+    /// collation `C` (see [`crate::collations::ascii`]).
     fn is_ascii_locale(&self) -> bool {
         false
     }
@@ -98,8 +98,8 @@ pub trait EvalContext: Send + Sync {
         Ok(())
     }
 
-    /// The longest value a function may build, in bytes (PostgreSQL's 1 GiB − 1, or the query's
-    /// memory).
+    /// The size of the largest value that a function may build, in bytes. The default is
+    /// PostgreSQL's limit of 1 GiB − 1.
     fn maximum_value_bytes(&self) -> usize {
         (1 << 30) - 1
     }

@@ -27,8 +27,9 @@ pub enum FunctionKind {
     Procedure,
 }
 
-/// A scalar function. The arguments have exactly the declared types, and variadic ones are packed
-/// into one array unless their type is "any". A strict function is never called with NULL.
+/// A scalar function. The arguments have exactly the declared types. Variadic arguments are packed
+/// into one array, unless their declared type is `"any"`. A strict function is never called with
+/// NULL.
 pub type ScalarFn = fn(&dyn EvalContext, &[Datum]) -> SqlResult<Datum>;
 
 /// A set-returning function. It passes each row, with one datum per output column, to the callback,
@@ -55,7 +56,8 @@ pub enum FunctionBody {
     Catalog,
     /// As [`FunctionBody::Catalog`], but returns rows.
     CatalogSet,
-    /// Defined by CREATE FUNCTION and run by [`EvalContext::call_routine`]. Returns a set if `set`.
+    /// A function defined by CREATE FUNCTION and run by [`EvalContext::call_routine`]. The field
+    /// `set` says whether it is set-returning.
     Routine {
         set: bool,
         leakproof: bool,
@@ -126,8 +128,8 @@ pub struct FunctionDef {
 }
 
 impl FunctionDef {
-    /// Whether the result is a row: the function has several output columns, or returns a composite
-    /// type with one field.
+    /// Whether the result is a row. It is if the function has several output columns, or if it
+    /// returns a composite type whose only field is its single output column.
     pub fn gives_row(&self) -> bool {
         match self.columns.as_slice() {
             [] => false,
@@ -295,8 +297,8 @@ impl AggregateDef {
     }
 }
 
-/// An aggregate defined by CREATE AGGREGATE. At each call, the binder appends the resolved state
-/// and result types to the list of argument types.
+/// An aggregate defined by CREATE AGGREGATE. When the binder binds a call to it, the binder appends
+/// the resolved state type and result type to the call's argument types.
 pub struct UserDefinedAggregate {
     /// SFUNC: computes the next state from the state and the arguments.
     pub transition: FunctionRef,

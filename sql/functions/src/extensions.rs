@@ -1,6 +1,6 @@
 //! Maps built-in objects to the extensions that provide them in PostgreSQL. Quorate has all these
-//! objects built in. The mapping is needed because users and dumps qualify them with the
-//! extension's schema, as PostgreSQL requires.
+//! objects built in. It needs the mapping because users and dumps qualify the objects' names with
+//! the extension's schema, as PostgreSQL requires.
 
 use types::{Oid, oid};
 

@@ -52,8 +52,8 @@ pub fn output(context: &dyn EvalContext, type_oid: Oid, value: &Datum) -> SqlRes
                 .or_else(|| text_search::builtin_name(type_oid, object))
                 .unwrap_or_else(|| object.to_string()),
         }),
-        // Printing an object name, such as a `regclass`, needs the session's catalog, so convert
-        // the array's elements to text here before printing the array.
+        // Only the session's catalog can turn a value such as a `regclass` into a name. So convert
+        // the elements to text first, and then print the array as `text[]`.
         Datum::Array(array) if names_an_object(array.element) => {
             let texts = mapped(array, oid::TEXT, |item| match item {
                 Datum::Null => Ok(Datum::Null),

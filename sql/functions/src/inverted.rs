@@ -304,7 +304,7 @@ fn trigram_query(operator: &str, text: &str) -> EntryQuery {
 }
 
 /// The trigrams that every match of the LIKE pattern must contain. Each word of the pattern is
-/// padded with blanks, except at an end that touches a wildcard.
+/// padded with blanks, except on a side that is next to a wildcard.
 fn pattern_trigrams(pattern: &str) -> Vec<[char; 3]> {
     let mut pieces: Vec<Option<char>> = Vec::new();
     let mut letters = pattern.chars();

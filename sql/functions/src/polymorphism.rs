@@ -74,8 +74,8 @@ fn pseudo_name(declared: Oid) -> &'static str {
 
 /// Determines the concrete types that the polymorphic types in `declared` stand for, given the
 /// `actual` argument types. With `lenient`, a call is accepted even if all its polymorphic
-/// arguments are untyped literals, because overload candidates are tested before literals get a
-/// type.
+/// arguments are untyped literals. Overload resolution needs this, because it tests candidates
+/// before literals get a type.
 pub fn bind(
     types: &dyn TypeCatalog,
     actual: &[Oid],
@@ -187,8 +187,9 @@ fn bind_simple(
     Ok(())
 }
 
-/// Derives the range type from a bound multirange, then the element and multirange types from the
-/// range, and checks that they agree.
+/// Derives the range type from the multirange type, if that is known. Then derives the element and
+/// multirange types from the range type. Fails if a derived type differs from one that an argument
+/// has determined.
 fn bind_ranges(types: &dyn TypeCatalog, bindings: &mut Bindings) -> Result<(), ResolveError> {
     if bindings.multirange != 0 {
         let row = types.range_row(bindings.multirange).filter(|row| row.2 == bindings.multirange);

@@ -1,4 +1,5 @@
-//! Overload resolution: selects the function or operator of a call, and the types of its arguments.
+//! Overload resolution: selects the function or operator that a call refers to, and the types to
+//! which its arguments are coerced.
 //!
 //! The binder calls [`resolve_function`] and [`resolve_operator`] with the argument types
 //! ([`types::oid::UNKNOWN`] for untyped literals), then coerces each argument to the resolved type.
@@ -120,7 +121,8 @@ pub struct Call<'a> {
     pub name: &'a str,
     /// Types of all arguments in the order written.
     pub arguments: &'a [Oid],
-    /// Names of the last arguments, if written `name => value`.
+    /// The names of the arguments that are written as `name => value`. These are always the last
+    /// arguments of the call.
     pub names: &'a [&'a str],
     /// The last argument was written `VARIADIC array`.
     pub variadic: bool,
@@ -260,8 +262,8 @@ fn given_types(candidate: &Candidate, call: &Call<'_>) -> Vec<Oid> {
         .collect()
 }
 
-/// The candidates that a function contributes: its declared signature, and the signature with its
-/// variadic argument expanded.
+/// The overload candidates that one function provides for `call`: its declared signature, and the
+/// signature with its variadic argument expanded.
 fn candidates_of(definition: &FunctionRef, call: &Call<'_>) -> Vec<Candidate> {
     let mut found = Vec::new();
     if let Some(candidate) = plain_candidate(definition, call) {
@@ -360,7 +362,8 @@ fn insert_candidate(types: &dyn TypeCatalog, found: &mut Vec<Candidate>, candida
 }
 
 /// If the call is a cast written as a function, such as `int4('42')`, returns the target type. The
-/// call must have a type's name and one argument that can be cast to that type.
+/// call must have a built-in type's name and one argument. That argument must be an untyped
+/// literal, be binary-coercible to the type, or be convertible through its text form.
 fn coercion_target(types: &dyn TypeCatalog, call: &Call<'_>) -> Option<Oid> {
     let [source] = call.arguments else { return None };
     if !call.names.is_empty() || call.variadic {
@@ -526,7 +529,7 @@ pub fn resolve_operator_among(
     })
 }
 
-/// Finds an operator with exactly these operand types. An unknown literal is assumed to have the
+/// Finds an operator with exactly these operand types. An untyped literal is assumed to have the
 /// type of the other operand.
 fn exact_operator(types: &dyn TypeCatalog, given: &[Oid], declared: &[Vec<Oid>]) -> Option<usize> {
     let find = |wanted: &[Oid]| declared.iter().position(|declared| declared == wanted);

@@ -29,7 +29,7 @@ pub struct TypeFacts {
     pub preferred: bool,
     /// The element type if this is an array, else 0.
     pub element: Oid,
-    /// The array type over this type, or 0.
+    /// The array type whose elements have this type, or 0 if there is none.
     pub array: Oid,
     pub kind: TypeKind,
     /// The base type if this is a domain, else 0.
@@ -129,12 +129,12 @@ pub fn is_preferred(types: &dyn TypeCatalog, type_oid: Oid) -> bool {
     types.facts(type_oid).is_some_and(|facts| facts.preferred)
 }
 
-/// The element type of an array type (seen through domains), or 0.
+/// The element type of an array type or of a domain over one. Returns 0 for other types.
 pub fn element_type(types: &dyn TypeCatalog, type_oid: Oid) -> Oid {
     types.facts(base_type(types, type_oid)).map_or(0, |facts| facts.element)
 }
 
-/// The array type over an element type, or 0.
+/// The array type whose elements have the given type, or 0 if there is none.
 pub fn array_type(types: &dyn TypeCatalog, type_oid: Oid) -> Oid {
     types.facts(type_oid).map_or(0, |facts| facts.array)
 }

@@ -1,9 +1,9 @@
 //! Runs user-defined aggregates, which consist of a state, a transition function and an optional
 //! final function.
 //!
-//! A strict transition function is not called for rows with a NULL. If the initial state is also
-//! NULL, the first row's argument becomes the state. Once a strict function returns NULL, the state
-//! stays NULL.
+//! A strict transition function is not called for rows with a NULL argument. If the function is
+//! strict and the initial state is NULL, the first row's argument becomes the state. Once a strict
+//! function returns NULL, the state stays NULL.
 
 use std::sync::Arc;
 
@@ -23,7 +23,8 @@ pub(crate) struct UserDefinedAccumulator {
     result: Oid,
     /// The transition state. It is `None` until the first call of `add` or `result`.
     state: Option<Datum>,
-    /// Whether the state is still the initial NULL, which the value of the first row will replace.
+    /// Whether the initial state is NULL and no row has replaced it yet. With a strict transition
+    /// function, the first row's value then becomes the state.
     awaits_first_row: bool,
     direct: Vec<Datum>,
 }

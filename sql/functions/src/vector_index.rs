@@ -63,9 +63,9 @@ impl VectorClass {
     }
 
     /// The distance metric by which the index clusters rows into lists. An inner product index
-    /// clusters by Euclidean distance, because the inner product does not measure similarity. This
-    /// works because vectors that are close in Euclidean distance have similar inner products with
-    /// any query vector.
+    /// clusters by Euclidean distance, because the inner product is not a true distance. This works
+    /// because vectors that are close in Euclidean distance have similar inner products with any
+    /// query vector.
     pub fn clustering_class(self) -> VectorClass {
         match self {
             VectorClass::InnerProduct => VectorClass::Euclidean,

@@ -22,8 +22,8 @@ pub trait CatalogView {
     /// session's settings during analysis.
     fn evaluation(&self) -> &dyn EvalContext;
 
-    /// Parses a literal in the statement's own text. A prepared statement gets the value that the
-    /// literal had when it was prepared.
+    /// Parses a literal that appears in the statement's text. For a prepared statement, returns the
+    /// value that the literal had when the statement was prepared.
     fn read_literal(&self, type_oid: Oid, text: &str, modifier: i32) -> SqlResult<Datum> {
         functions::input_output::input(self.evaluation(), type_oid, text, modifier)
     }
@@ -58,8 +58,8 @@ pub trait CatalogView {
         false
     }
 
-    /// The catalog snapshot in which the OIDs of stored definitions are looked up. The default is
-    /// an empty catalog, which is enough for a `CatalogView` without stored, bound definitions.
+    /// The catalog snapshot that resolves the OIDs in stored definitions. The default is an empty
+    /// catalog, which is enough if no stored definition refers to an object by OID.
     fn catalog_snapshot(&self) -> &Catalog {
         static EMPTY: LazyLock<Catalog> = LazyLock::new(Catalog::default);
         &EMPTY
@@ -111,8 +111,9 @@ pub trait CatalogView {
         None
     }
 
-    /// The number of rows known to have been added to the relation since ANALYZE counted `analyzed`
-    /// rows. Unlike the results of the other methods, this may change while a statement is planned.
+    /// The number of rows known to have been added to the relation since the last ANALYZE.
+    /// `analyzed` is the row count that ANALYZE found. Unlike the results of the other methods,
+    /// this number may change while a statement is planned.
     fn added_rows(&self, _relation: Oid, _analyzed: f64) -> f64 {
         0.0
     }

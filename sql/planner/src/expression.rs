@@ -270,7 +270,7 @@ pub struct SortKey {
     pub nulls_first: bool,
 }
 
-/// One window function call of a window node; all calls of a node share partition and order.
+/// One function call of a window node. All calls of a node have the same PARTITION BY and ORDER BY.
 #[derive(Clone)]
 pub struct WindowCall {
     pub function: FunctionRef,

@@ -125,7 +125,7 @@ fn common_type(left: Oid, right: Oid) -> Option<Oid> {
     both.iter().copied().rfind(|ty| *ty == left || *ty == right)
 }
 
-/// The `=` of a built-in type that is not polymorphic.
+/// The function that implements the `=` operator for a built-in, non-polymorphic type.
 pub fn equality(ty: Oid) -> Option<&'static FunctionDef> {
     let operators = tables::operators_named("=");
     tables::function(operators.iter().find(|one| one.left == ty && one.right == ty)?.function)

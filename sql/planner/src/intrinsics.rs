@@ -10,9 +10,9 @@ use crate::expression::{Call, Expr};
 use crate::families::Family;
 use crate::walk::type_of;
 
-/// Converts `ctid` values that a client sent, as a `tid` or `tid[]`, to row keys. The function's
-/// arguments are that value, whether each row must exist, and the ids of the tables to search. The
-/// executor implements it.
+/// Converts `ctid` values that a client sent to row keys. The arguments are the `tid` or `tid[]`
+/// value, a flag that says whether each row must exist, and the ids of the tables to search. The
+/// executor implements this function.
 pub static RESOLVE_TID: FunctionDef = define("resolve_tid", FunctionBody::Catalog);
 /// A function that returns its argument. Wrapping an expression in it lets the expression appear in
 /// FROM as a function call.
@@ -38,17 +38,17 @@ pub(crate) static AS_TIMESTAMP: FunctionDef =
 pub(crate) static AS_TIMESTAMPTZ: FunctionDef =
     define("timestamptz", FunctionBody::Scalar(as_timestamptz));
 
-/// Takes a `timestamptz` and the flag `is_high`, and returns a `timestamp`. The result is a lower
-/// bound on the `timestamp` values that are >= the first argument. With `is_high`, it is an upper
-/// bound on the values that are <= the first argument.
+/// Converts a `timestamptz` to a bound for `timestamp` values. If the second argument is false, the
+/// result is a lower bound on the values that are >= the `timestamptz`. If it is true, the result
+/// is an upper bound on the values that are <= the `timestamptz`.
 pub(crate) static TIMESTAMP_BOUND: FunctionDef = define(
     "timestamp_bound",
     FunctionBody::Scalar(|session, arguments| {
         Ok(local_bound(session, arguments).map_or(Datum::Null, Datum::Timestamp))
     }),
 );
-/// Like [`TIMESTAMP_BOUND`], but returns a `date`. The result bounds the dates that satisfy a
-/// comparison with the argument, which is a `timestamp` or `timestamptz`.
+/// Like [`TIMESTAMP_BOUND`], but returns a lower or upper bound for `date` values. The first
+/// argument is a `timestamp` or a `timestamptz`.
 pub(crate) static DATE_BOUND: FunctionDef = define(
     "date_bound",
     FunctionBody::Scalar(|session, arguments| {

@@ -52,7 +52,7 @@ pub struct PlanOptions<'a> {
     /// Whether the statement was generated from a definition in the catalog. Privileges on the
     /// schemas that it names were checked when the definition was stored.
     pub is_stored: bool,
-    /// Variables of the function that the statement is in.
+    /// The variables of the function that contains the statement.
     pub variables: &'a [bind::Variable],
     /// Whether a function's variable takes precedence over a column with the same name.
     pub prefers_variables: bool,
@@ -86,8 +86,8 @@ pub fn plan_statement(
     })
 }
 
-/// Binds a table's constraints and indexes as a write target. The executor uses it for foreign key
-/// cascades.
+/// Binds a table as the target of a write, with its constraints and indexes. The executor uses the
+/// result for foreign key cascades.
 pub fn bind_target(relation: Oid, catalog: &dyn CatalogView) -> SqlResult<plan::Target> {
     let relation = catalog.relation_by_oid(relation).ok_or_else(|| {
         SqlError::new(

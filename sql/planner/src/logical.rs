@@ -5,10 +5,11 @@
 //! physical plan is built). So a condition can move between nodes unchanged, and a derived table
 //! that only selects columns needs no node.
 //!
-//! Subqueries of expressions are stored outside the tree. Until one is planned, its
-//! [`crate::expression::SubPlan`] holds an [`Operator::CteScan`] whose id is an index into
-//! [`Columns::subqueries`]. Its outer columns are passed as execution parameters that the `SubPlan`
-//! lists, so a walk over expressions finds them.
+//! A subquery in an expression is stored outside the tree, in [`Columns::subqueries`]. Until the
+//! subquery is planned, its [`crate::expression::SubPlan`] holds a placeholder: an
+//! [`Operator::CteScan`] whose id is the index into that list. The subquery receives the columns of
+//! outer queries as execution parameters. The `SubPlan` lists these columns, so a walk over the
+//! expressions finds them.
 
 use std::sync::Arc;
 
@@ -58,9 +59,9 @@ pub struct ColumnFacts {
 pub struct Columns {
     /// The tables whose `ctid` column the statement refers to.
     pub addressed_tables: Vec<Oid>,
-    /// The marker columns that no whole-row reference has used so far. A marker column is added to
-    /// the nullable side of an outer join. It tells a whole-row reference whether the join found a
-    /// match.
+    /// The marker columns that no whole-row reference has used so far. A marker column is an extra
+    /// column on the nullable side of an outer join. It shows whether the join found a match. If
+    /// there was none, a whole-row reference to that side must be NULL.
     pub unused_markers: std::collections::BTreeSet<ColumnId>,
     pub facts: Vec<ColumnFacts>,
     pub subqueries: Vec<Option<Subquery>>,
@@ -74,8 +75,8 @@ pub struct Columns {
     /// For the working table of each recursive query, how many times the query's recursive term
     /// refers to it.
     pub working_uses: Vec<usize>,
-    /// For the working table of each recursive query, the hidden SEARCH and CYCLE columns of the
-    /// scan that reads it. Each working table is read by only one scan.
+    /// The hidden SEARCH and CYCLE columns of each recursive query's working table. Only one scan
+    /// reads a working table, and these are the column ids in that scan.
     pub working_hidden: Vec<Vec<ColumnId>>,
 }
 
@@ -568,9 +569,9 @@ pub struct BoundInsert {
     pub input: Logical,
     /// The plan columns that hold the values to insert, one for each column of the table.
     pub columns: Vec<ColumnId>,
-    /// The id of the first column of the row as it is stored in the table. RETURNING reads this
-    /// row, and in ON CONFLICT it is the existing row. The next field, `proposed`, is the id of the
-    /// first column of the EXCLUDED row.
+    /// The id of the first column of the stored row. RETURNING reads this row. In ON CONFLICT,
+    /// `stored` refers to the existing row, and `proposed` refers in the same way to the EXCLUDED
+    /// row.
     pub stored: ColumnId,
     pub proposed: ColumnId,
     pub arbiters: Option<Vec<usize>>,

@@ -1,5 +1,5 @@
-//! Custom plans: substitutes parameter values into a statement, and estimates whether they could
-//! change its generic plan.
+//! Supports custom plans. Substitutes parameter values into a statement, and estimates whether
+//! those values could lead to a better plan than the generic one.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -15,9 +15,8 @@ use crate::optimize::selectivity;
 use crate::plan::{EqualTo, Operator, Plan, Scan, Statement};
 use crate::{tree, walk};
 
-/// Cost thresholds for a scan that filters by a parameter. Above the threshold, planning again for
-/// each parameter value is cheap compared with the scan. The first threshold is for full scans, the
-/// second for range scans.
+/// The costs above which a full scan and a range scan count as costly. If a costly scan filters by
+/// a parameter, planning again for each value is cheap compared with the scan.
 const COSTLY_FULL_SCAN: f64 = 50.0;
 const COSTLY_RANGE_SCAN: f64 = 1_000.0;
 /// A value counts as unusually common if it occurs in at least `COMMON_ROWS` rows, and in at least
@@ -88,8 +87,9 @@ pub fn dependence(generic: &Statement, catalog: &dyn CatalogView) -> Dependence 
     if generic.is_trivial || generic.parameters.is_empty() || generic.relations.is_empty() {
         return found;
     }
-    // The flags below detect a plan that reads every table by a unique key, and does so for a known
-    // number of rows. Knowing the parameter values cannot improve such a plan.
+    // These flags detect a plan that reads tables only by unique key, and has no set-returning
+    // function that could multiply those lookups. Knowing the parameter values cannot improve such
+    // a plan.
     let (mut has_choice, mut has_scan, mut has_function) = (false, false, false);
     each_node(generic, &mut |plan, deciding| {
         let mut sensitivity = match deciding.iter().any(|expr| has_parameter(expr)) {

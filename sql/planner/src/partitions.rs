@@ -165,7 +165,7 @@ impl Keys<'_> {
                 if !walk::same(stripped(operand), key) || !value.is_none_or(is_free) {
                     continue;
                 }
-                // The modifier of `char(n)` is n + 4.
+                // The type modifier of `char(n)` is n + 4.
                 let padded_to = usize::try_from(walk::type_of(key).modifier - 4).ok();
                 let ty = walk::type_of(operand).oid;
                 let is_padded = Family::of(ty) == Family::Padded;
@@ -196,8 +196,8 @@ fn either(arms: impl Iterator<Item = Vec<Term>>) -> Vec<Term> {
 /// Rewrites a restriction on a `char(n)` partition key so that it applies to the key's padded
 /// bytes. Every matching row still satisfies the result. The rewrite is needed because rows are
 /// routed to partitions by their padded bytes, whereas comparisons ignore the padding. Returns
-/// `None` for an upper bound that contains a character below the blank, because padded and unpadded
-/// values sort differently around such characters.
+/// `None` for an upper bound that contains a character that sorts before the space, because such a
+/// character can make padded and unpadded values sort differently.
 fn on_padded_key(mut restriction: Restriction, length: usize) -> Option<Restriction> {
     for value in &mut restriction.values {
         let Datum::Text(text) = &*value else { continue };

@@ -64,8 +64,8 @@ pub enum Operator {
         input: Box<Plan>,
         expressions: Vec<Expr>,
     },
-    /// Set-returning functions in the select list: each input row yields as many rows as the
-    /// longest function returns.
+    /// Evaluates the set-returning functions in the select list. Each input row yields as many rows
+    /// as the function that returns the most rows.
     ProjectSet {
         input: Box<Plan>,
         items: Vec<ProjectSetItem>,
@@ -196,9 +196,9 @@ pub struct Statement {
     /// Whether the statement does only small, bounded work, such as point lookups or a short VALUES
     /// list. It may then run directly on the task that serves the connection.
     pub is_trivial: bool,
-    /// Whether the statement never blocks and calls no user-defined function. Such a statement may
-    /// run directly on the task that serves the connection, but only as long as it finishes
-    /// quickly. Statements with `is_trivial` set also run on that task.
+    /// Whether the statement never blocks and calls no user-defined function. While its executions
+    /// stay short, such a statement may run directly on the task that serves the connection, as a
+    /// trivial statement does.
     pub is_self_contained: bool,
 }
 
@@ -264,8 +264,8 @@ pub struct Scan {
     /// A bitmap scan: indexes select the rows, which are read in storage order. `index` and
     /// `ranges` are then empty.
     pub bitmap: Option<Box<Bitmap>>,
-    /// An approximate nearest-neighbor search, below a sort by distance with a limit. `index` is
-    /// then the vector index, and `ranges` is empty.
+    /// If set, the scan is an approximate nearest-neighbor search that feeds `ORDER BY distance
+    /// LIMIT n`. `index` is then the vector index, and `ranges` is empty.
     pub nearest: Option<Box<Nearest>>,
 }
 
@@ -313,8 +313,8 @@ impl Effort {
 #[derive(Clone)]
 pub struct Bitmap {
     pub source: BitmapSource,
-    /// The conditions that the index searches use; the next field, `rest`, holds the scan's other
-    /// conditions. Both are expressions over the scan's columns, and are kept for EXPLAIN.
+    /// The conditions that the index searches use. `rest` holds the scan's other conditions. Both
+    /// fields are expressions over the scan's columns, and are kept for EXPLAIN.
     pub recheck: Expr,
     pub rest: Option<Expr>,
 }
@@ -414,9 +414,9 @@ pub enum EqualTo {
     /// `= ANY (array)`: one look-up per distinct element, in the index's order.
     AnyOf(Expr),
     IsNull,
-    /// A skip scan: one search for each distinct value of the column. If the column has too many
-    /// values, the scan reads all entries instead, without applying the conditions on later
-    /// columns.
+    /// A skip scan, which searches once for each distinct value of the column. If the column has
+    /// too many values, the scan reads all entries instead, and does not use the conditions on
+    /// later index columns to skip any.
     Each,
 }
 

@@ -250,8 +250,8 @@ fn ctes(with: &mut Option<With>, visit: Visit<'_>) {
     }
 }
 
-/// Visits a query, INSERT, UPDATE or DELETE, except for subscripts of assigned columns. Other
-/// statements are skipped.
+/// Visits the expressions and FROM items of a query, INSERT, UPDATE or DELETE. Subscripts in the
+/// target of an assignment are not visited. Other kinds of statement are skipped.
 pub fn statement(whole: &mut Statement, visit: Visit<'_>) {
     limits::check();
     let (with, from, filter, returning) = match whole {

@@ -266,7 +266,7 @@ fn own_volatility(expr: &Expr) -> Volatility {
         Expr::Call(call) => call.function.volatility,
         Expr::Cast(cast) => match cast.path.user_defined_function() {
             Some(function) => function.volatility,
-            // A cast through text may depend on settings.
+            // A cast that converts the value to text and parses it again may depend on settings.
             None if matches!(cast.path, functions::CastPath::InputOutput { .. }) => {
                 Volatility::Stable
             }

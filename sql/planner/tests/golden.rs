@@ -1,7 +1,7 @@
 //! Golden tests: queries with the plan or the error they must give.
 //!
-//! A file holds blocks `query`, a line `----`, the expected lines, and an empty line.
-//! `UPDATE_GOLDEN=1` rewrites them.
+//! Each test case in a golden file consists of a query, a line `----`, the expected output and an
+//! empty line. `UPDATE_GOLDEN=1` rewrites the expected output.
 
 mod fake;
 

@@ -34,7 +34,7 @@ pub(crate) struct Enclosing {
 pub(crate) type Names = Vec<(String, bool)>;
 
 impl Parser<'_> {
-    /// An error located at the token with this index.
+    /// Builds an error whose position is the token at index `token`.
     pub(crate) fn error_at(
         &self,
         token: usize,
@@ -74,8 +74,8 @@ impl Parser<'_> {
         }
     }
 
-    /// Checks that EXIT or CONTINUE has an enclosing loop or label. `word` is the index of the
-    /// keyword, and the label follows it.
+    /// Checks that EXIT or CONTINUE is inside a loop, or inside the block or loop that its label
+    /// names. `word` is the token index of the keyword, and the label is the next token.
     pub(crate) fn require_exit_target(
         &self,
         is_continue: bool,

@@ -185,8 +185,9 @@ impl Interpreter<'_> {
         Ok(changed)
     }
 
-    /// Whether `parts` select one element of an array variable that can be modified in place. A
-    /// domain is excluded, because its constraints may reject the modified array.
+    /// Whether the variable `index` is an array, and `parts` select one element that can be
+    /// modified in place. Returns false for a domain, because its constraints may reject the
+    /// modified array.
     pub(crate) fn is_element_of(&self, index: usize, parts: &[Part]) -> bool {
         let (ty, count) = (self.variables[index].ty, leading_subscripts(parts).count());
         (1..=MAXIMUM_DIMENSIONS).contains(&count)

@@ -1,5 +1,5 @@
-//! The fast path for simple expressions: each is prepared once per call, then evaluated directly
-//! over the values of the variables.
+//! The fast path for simple PL/pgSQL expressions. Each is prepared once per call of the routine,
+//! and then evaluated directly over the values of the variables.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -12,13 +12,15 @@ use crate::interpreter::Interpreter;
 use crate::scopes::{Scope, Slot};
 use crate::tree::{Part, Sql};
 
-/// What one call has resolved for one expression or SQL statement of the body.
+/// The cached state of one expression or SQL statement in a routine's body. It lasts for one call
+/// of the routine.
 #[derive(Default)]
 pub(crate) struct Site<'a> {
-    /// The scope of the previous execution.
+    /// The variable scope in which this expression or statement last ran.
     pub scope: RefCell<Option<Arc<Scope>>>,
     preparation: RefCell<Preparation<'a>>,
-    /// The variable that an assignment sets as a whole. It is known after the first execution.
+    /// The index of the assigned variable, if the statement assigns to a whole variable and not to
+    /// a field or element. The first execution sets it.
     target: Option<usize>,
 }
 
@@ -26,7 +28,7 @@ pub(crate) struct Site<'a> {
 enum Preparation<'a> {
     #[default]
     Pending,
-    /// The expression must run as a statement.
+    /// The expression cannot use the fast path, and must run as an SQL statement.
     Statement,
     Simple(Box<Prepared<'a>>),
 }
@@ -35,8 +37,8 @@ struct Prepared<'a> {
     expression: Box<dyn Expression + 'a>,
     result_type: SqlType,
     inputs: Vec<Input>,
-    /// The parameters of an expression that reads a field, an alias or FOUND, which are not in
-    /// [`Interpreter::values`]. The inputs are copied here for one evaluation.
+    /// Holds copies of the inputs during one evaluation. Only an expression that reads a field, an
+    /// alias or FOUND needs this buffer, because those values are not in [`Interpreter::values`].
     buffer: Option<RefCell<Vec<Datum>>>,
     /// The expression `x`, if the statement is `a := a || x` or `a := array_append(a, x)`.
     appended: Option<Box<dyn Expression>>,
@@ -54,7 +56,7 @@ struct Input {
 }
 
 impl Input {
-    /// The variable that the input reads as a whole.
+    /// The index of the variable that this input reads. `None` if it reads a field or FOUND.
     fn variable(&self) -> Option<usize> {
         match self.slot {
             Slot::Variable { index, .. } => Some(index),
@@ -64,7 +66,8 @@ impl Input {
 }
 
 impl<'a> Interpreter<'a> {
-    /// Like [`Interpreter::evaluate`], but evaluates a simple expression without a statement.
+    /// Like [`Interpreter::evaluate`], but evaluates a simple expression directly, without running
+    /// an SQL statement.
     pub(crate) fn evaluate_in_body(&self, sql: &Sql) -> SqlResult<(Datum, SqlType)> {
         let mut preparation = self.sites[sql.number].preparation.borrow_mut();
         let is_current = match &*preparation {
@@ -120,8 +123,8 @@ impl<'a> Interpreter<'a> {
         self.assign_with_checks(path, parts, sql)
     }
 
-    /// Runs an assignment that may have to find its target, prepare its expression, or check or
-    /// convert its value.
+    /// The slow path of an assignment. As needed, it looks up the target, prepares the expression,
+    /// and checks or converts the value.
     fn assign_with_checks(&mut self, path: &[String], parts: &[Part], sql: &Sql) -> SqlResult<()> {
         let (value, ty) = self.evaluate_in_body(sql)?;
         if let Some(index) = self.sites[sql.number].target {
@@ -140,8 +143,8 @@ impl<'a> Interpreter<'a> {
         Ok(())
     }
 
-    /// Records that `sql` has been assigned to the variable `index`, and whether it appends to that
-    /// variable.
+    /// Caches `index` as the variable to which the expression `sql` is assigned. If the expression
+    /// appends an element to that same variable, also caches the element's expression.
     fn set_target(&mut self, sql: &Sql, index: usize) {
         let site = &mut self.sites[sql.number];
         site.target = Some(index);
@@ -193,7 +196,8 @@ impl<'a> Interpreter<'a> {
         prepared.inputs.iter().all(is_unchanged) && prepared.expression.is_current()
     }
 
-    /// Evaluates `expression`, which is the expression of `prepared` or a part of it.
+    /// Evaluates `expression` with the inputs of `prepared`. `expression` is either the whole
+    /// prepared expression or a part of it.
     #[inline]
     fn value_of(&self, expression: &dyn Expression, prepared: &Prepared<'_>) -> SqlResult<Datum> {
         match &prepared.buffer {
@@ -203,7 +207,7 @@ impl<'a> Interpreter<'a> {
     }
 
     /// Evaluates `expression` over copies of its inputs. The copies are dropped afterwards, because
-    /// an array is changed in place only while it is not shared.
+    /// a remaining reference to an array would prevent later assignments from changing it in place.
     fn value_with(
         &self,
         expression: &dyn Expression,

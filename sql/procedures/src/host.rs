@@ -10,17 +10,18 @@ use crate::tree::Direction;
 pub struct Binding {
     /// The names that may qualify the variable, as in `label.name`.
     pub qualifiers: Vec<String>,
-    /// Whether the unqualified name refers to the variable.
+    /// Whether the variable can be referred to by its name alone, without a qualifier.
     pub bare: bool,
     pub name: String,
     pub ty: SqlType,
-    /// The position of the variable's value among the statement's parameters. A list of bindings
-    /// uses each position below its length once.
+    /// The position of the variable's value among the statement's parameters. In a list of `n`
+    /// bindings, each position from 0 to `n - 1` occurs exactly once.
     pub parameter: usize,
 }
 
-/// Identifies a statement of a function's body together with the names and types of its variables.
-/// Executions with the same id can share a plan, among the calls that share one [`crate::Scopes`].
+/// Identifies a statement in a function's body, together with the names and types of its variables.
+/// Two executions with the same id can share a plan if their function calls use the same
+/// [`crate::Scopes`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct StatementId {
     pub(crate) statement: usize,
@@ -90,7 +91,7 @@ pub trait Expression {
     fn as_append(&self) -> Option<(usize, Box<dyn Expression>)>;
 }
 
-/// The session and transaction around a function.
+/// The interface through which a running function uses its session and transaction.
 pub trait Host {
     /// Runs SQL until it has returned `limit` rows. A limit of 0 runs it to completion and only
     /// counts the rows. `values` holds the values of the variables, by [`Binding::parameter`].
@@ -103,7 +104,7 @@ pub trait Host {
         limit: usize,
     ) -> SqlResult<(Command, Rows)>;
 
-    /// As [`Host::execute`], for the rows of a statement that has no id.
+    /// Runs SQL like [`Host::execute`], but without a statement id, and returns only the rows.
     fn query(
         &self,
         sql: &str,
@@ -114,7 +115,7 @@ pub trait Host {
         self.execute(sql, None, variables, values, limit).map(|(_, rows)| rows)
     }
 
-    /// Prepares `SELECT expression` for variables of these types. Returns `None` if the SQL cannot
+    /// Prepares `SELECT expression` for the types of `variables`. Returns `None` if the SQL cannot
     /// be evaluated as a plain expression and must run as a statement.
     fn prepare(
         &self,
@@ -123,14 +124,15 @@ pub trait Host {
         variables: &[Binding],
     ) -> SqlResult<Option<Box<dyn Expression + '_>>>;
 
-    /// The variables that a CALL passes for its procedure's output parameters.
+    /// Returns the variables that a CALL statement passes as the procedure's OUT and INOUT
+    /// arguments. Each variable is given as the parts of its possibly qualified name.
     fn call_targets(&self, sql: &str, variables: &[Binding]) -> SqlResult<Vec<Vec<String>>>;
 
     fn setting(&self, name: &str) -> Option<String>;
 
-    /// Rewrites a cursor's query to return the row keys of its tables after its columns. Returns
-    /// the new query and the tables, or `None` if the keys cannot be determined or would change the
-    /// result.
+    /// Rewrites a cursor's query so that each result row ends with the row keys of the tables that
+    /// the query reads. Returns the new query and those tables. Returns `None` if the keys cannot
+    /// be determined, or if adding them would change the result.
     fn with_row_keys(&self, sql: &str, variables: &[Binding]) -> Option<(String, Vec<Oid>)>;
 
     /// Converts a value as an assignment to a variable of type `to` does.
@@ -159,7 +161,7 @@ pub trait Host {
         value: Datum,
     ) -> SqlResult<Datum>;
 
-    /// The element type of an array, or 0.
+    /// The element type of the array type `array`, or 0 if it is not an array type.
     fn element_type(&self, array: Oid) -> Oid;
 
     /// Sets the part of `json` (a `jsonb` value or NULL) at `path`. Object keys in the path are

@@ -1,4 +1,5 @@
-//! Executes a block: variables, control flow and exception handlers. The host runs all SQL.
+//! Executes a PL/pgSQL block: variables, control flow and exception handlers. All SQL runs through
+//! the `Host` trait, which represents the calling session and its transaction.
 
 use types::{Datum, SqlError, SqlResult, SqlType, oid, sqlstate};
 
@@ -29,7 +30,8 @@ pub struct Argument {
 /// The name and result type of the function being called.
 #[derive(Clone, Debug)]
 pub struct Signature {
-    /// The function's name, which may qualify its arguments. Empty for DO.
+    /// The function's name. The body may use it to qualify an argument, as in `name.argument`.
+    /// Empty for DO.
     pub name: String,
     pub frame: std::sync::Arc<CallFrame>,
     pub result: SqlType,
@@ -80,7 +82,7 @@ pub struct Interpreter<'a> {
     pub(crate) row_count: u64,
     /// Errors being handled, innermost last.
     pub(crate) handled: Vec<SqlError>,
-    /// The state of each expression and SQL statement of the body, by its number.
+    /// The resolved state of each expression and SQL statement of the body, indexed by its number.
     pub(crate) sites: Vec<Site<'a>>,
     steps: u32,
 }
@@ -137,17 +139,20 @@ impl<'a> Interpreter<'a> {
         }
     }
 
-    /// Adds `$0`, through which a polymorphic function declares variables of its result type.
+    /// Declares the variable `$0`, which has the function's result type. A polymorphic function
+    /// uses it to declare other variables of that type.
     pub fn declare_result(&mut self) {
         let (index, ty) = (self.variables.len(), self.signature.result);
         self.push("$0", None, ty, Datum::Null);
         self.variables[index].fields = self.host.fields_of(ty);
     }
 
-    /// Runs the body, and returns its result or the members of its result set.
+    /// Runs the function's body. Returns its result, or all its results if the function returns a
+    /// set.
     pub fn run(mut self, block: &Block) -> SqlResult<Vec<Datum>> {
         self.sites.resize_with(block.sql_count, Site::default);
-        // An expression that exceeds a limit unwinds to here, or to a block with handlers.
+        // An expression that exceeds a resource limit unwinds the stack. The unwinding is caught
+        // here, unless a block with exception handlers catches it first.
         let finished = limits::catch(|| self.block(block).and_then(|flow| self.finish(flow)));
         match finished {
             Ok(()) => Ok(self.returned),
@@ -222,7 +227,8 @@ impl<'a> Interpreter<'a> {
         let fatal = failure.fields().severity != types::Severity::Error;
         let Some(handler) = handler.filter(|_| !fatal) else { return Err(failure) };
         self.truncate_variables(inside);
-        // An exceeded limit may have unwound out of the handler of an inner block.
+        // Exceeding a resource limit unwinds the stack. If that happened in an inner block's
+        // exception handler, the error that it was handling is still in `self.handled`.
         self.handled.truncate(handled);
         self.host.roll_back_to(mark)?;
         self.host.forget_mark();
@@ -238,7 +244,7 @@ impl<'a> Interpreter<'a> {
         flow.map(|flow| leave_block(flow, block.label.as_ref()))
     }
 
-    /// Runs an expression or SQL statement of the body as a statement.
+    /// Asks the host to execute an SQL statement or an expression from the function's body.
     fn execute(&self, sql: &Sql, limit: usize) -> SqlResult<(Command, Rows)> {
         let (scope, text) = (self.scope_of(sql), sql.statement());
         self.host

@@ -4,8 +4,9 @@
 //! transactions, catalogs or plans: it passes every expression and statement to its [`Host`] as
 //! SQL, together with the variables in scope.
 //!
-//! The parser numbers the expressions and statements of a body. A call keeps what it has resolved
-//! for each of them in an array, and the calls of one function share their [`Scopes`].
+//! The parser numbers the expressions and statements of a body. A function call caches what it has
+//! resolved for each of them in an array, indexed by that number. All calls of one function share
+//! its [`Scopes`], which list the variables that each statement can refer to.
 
 mod call_stack;
 mod compile;

@@ -1,4 +1,5 @@
-//! The `#` directives at the start of a body, and the `plpgsql.*` settings.
+//! Handles the `#` directives at the start of a PL/pgSQL function body, and the `plpgsql.*`
+//! settings.
 
 use types::{Severity, SqlError, SqlResult, sqlstate};
 
@@ -48,8 +49,9 @@ impl Parser<'_> {
 
 type Settings<'a> = &'a dyn Fn(&str) -> Option<String>;
 
-/// Applies `plpgsql.extra_errors` and `plpgsql.extra_warnings` to a failed optional check:
-/// `problem` is raised, returned as a warning, or dropped.
+/// Handles a failed optional check according to `plpgsql.extra_errors` and
+/// `plpgsql.extra_warnings`. Depending on these settings, `problem` is raised as an error, returned
+/// as a warning, or ignored.
 fn extra_check(
     settings: Settings<'_>,
     check: &str,

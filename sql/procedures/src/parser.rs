@@ -99,7 +99,7 @@ pub(crate) struct Parser<'a> {
     /// The cursor variables in scope that are bound to queries.
     pub(crate) cursors: Vec<std::sync::Arc<Cursor>>,
     shadowing: Vec<String>,
-    /// The number of the next expression or SQL statement.
+    /// The number to assign to the next expression or SQL statement that is parsed.
     sql_count: usize,
     /// The variables in scope. `None` disables the compile-time checks, which ran at CREATE
     /// FUNCTION.

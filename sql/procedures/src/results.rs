@@ -19,7 +19,8 @@ impl Interpreter<'_> {
         Ok(Flow::Return)
     }
 
-    /// The result of a function without a RETURN expression.
+    /// The function's result when RETURN has no expression. The result consists of the output
+    /// parameters, if there are any.
     pub(crate) fn output_value(&self) -> Datum {
         match self.outputs.as_slice() {
             [] if self.signature.result.oid == oid::VOID => Datum::text(""),

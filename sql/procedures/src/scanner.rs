@@ -1,6 +1,7 @@
-//! Splits a body into tokens, so that the parser can find where embedded SQL ends.
+//! Splits the body of a PL/pgSQL routine into tokens, so that the parser can find where embedded
+//! SQL ends.
 
-/// A word, literal or symbol of the body.
+/// A word, literal or symbol in the body of a PL/pgSQL routine.
 #[derive(Clone, Debug)]
 pub struct Token {
     /// The token's text. An unquoted word is folded to lower case.

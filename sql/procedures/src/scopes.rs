@@ -1,10 +1,10 @@
-//! Resolves the variables in scope to the parameters of a SQL statement, once for all calls of a
-//! function.
+//! Maps the PL/pgSQL variables in scope to the parameters of a SQL statement. The mapping is
+//! cached, and all calls of a function share it.
 //!
-//! The place of a statement determines the names in its scope, but not their types. A record takes
-//! the shape of each row that is assigned to it, a trigger function may serve several tables, and
-//! an argument may be polymorphic. Each combination of names and types is a scope of its own, with
-//! its own plans.
+//! A statement's position in the function determines the names in its scope, but not their types. A
+//! record takes the shape of each row that is assigned to it, a trigger function may serve several
+//! tables, and an argument may be polymorphic. Each combination of names and types is a separate
+//! scope with its own plans.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -14,13 +14,16 @@ use crate::host::{Binding, StatementId};
 use crate::interpreter::{Interpreter, Variable};
 use crate::tree::Sql;
 
-/// The number of scopes cached per function, which bounds the search for one.
+/// The maximum number of cached scopes per function. The limit keeps the linear search of the cache
+/// short.
 const MAXIMUM_SCOPES: usize = 256;
-/// The total number of bindings in the cached scopes of a function, which bounds their memory.
+/// The maximum total number of bindings in a function's cached scopes. The limit bounds the cache's
+/// memory.
 const MAXIMUM_BINDINGS: usize = 16_384;
 
-/// The storage that a name refers to. `index` is the variable that holds the value. `named` is the
-/// variable that supplies the name: `index` itself or an alias of it.
+/// Where the value of a name is stored. `index` is the position of the variable that holds the
+/// value. `named` is the position of the variable that supplies the name. The two differ only for
+/// an alias.
 #[derive(Clone, Copy)]
 pub(crate) enum Slot {
     Found,
@@ -30,13 +33,14 @@ pub(crate) enum Slot {
 
 /// The variables that a statement can refer to.
 pub(crate) struct Scope {
-    /// The position in [`Scopes`]. It is `None` if the cache was full, and the host then finds a
-    /// plan by the statement's text and bindings.
+    /// This scope's index in the [`Scopes`] cache, or `None` if the cache was full. Without an
+    /// index, the `Host` looks up a plan by the statement's text and bindings.
     number: Option<usize>,
     /// The variables from which a cached scope was resolved.
     variables: Vec<Variable>,
-    /// The slot of each parameter. The variables come first, in the order of
-    /// [`Interpreter::values`], so the arguments are `$1`, `$2` …. FOUND and the fields follow.
+    /// The source of each SQL parameter's value. The variables come first, in the order of
+    /// [`Interpreter::values`], so the function's arguments are `$1`, `$2` and so on. `FOUND` and
+    /// the fields of records come after them.
     pub slots: Vec<Slot>,
     pub bindings: Vec<Binding>,
 }
@@ -61,8 +65,8 @@ impl Scope {
     }
 }
 
-/// The scopes that the calls of one function have resolved. A scope does not depend on the catalog
-/// or on a setting, so it stays valid when the function's plans are discarded.
+/// A cache of the scopes that the calls of one function have resolved. A scope does not depend on
+/// the catalog or on a setting, so it stays valid when the function's plans are discarded.
 #[derive(Default)]
 pub struct Scopes(Mutex<Vec<Arc<Scope>>>);
 
@@ -91,8 +95,8 @@ impl Scopes {
 }
 
 impl Interpreter<'_> {
-    /// The scope of `sql`, which is about to run. It is the scope of the previous execution, unless
-    /// a variable has changed its type.
+    /// Returns the scope in which to run `sql`. Reuses the scope of the statement's previous
+    /// execution, unless a variable's type has changed.
     pub(crate) fn scope_of(&self, sql: &Sql) -> Arc<Scope> {
         let mut previous = self.sites[sql.number].scope.borrow_mut();
         if let Some(scope) = previous.as_ref().filter(|scope| scope.has_types_of(&self.variables)) {

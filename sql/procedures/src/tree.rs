@@ -1,4 +1,5 @@
-//! The PL/pgSQL syntax tree. Expressions and SQL statements are kept as numbered text.
+//! The PL/pgSQL syntax tree. Each embedded expression or SQL statement is kept as text, with a
+//! number that identifies it.
 
 /// The hidden variable that holds the operand of CASE.
 pub const CASE_OPERAND: &str = "case operand";
@@ -6,11 +7,11 @@ pub const CASE_OPERAND: &str = "case operand";
 /// The prefix that turns an expression into a query.
 const SELECT: &str = "SELECT ";
 
-/// An expression or a SQL statement at one place in a body.
+/// One occurrence of an expression or a SQL statement in a function body.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Sql {
-    /// Identifies the place, and so also the variables in scope. The numbers of a body start at 0
-    /// and have no gaps.
+    /// Identifies this piece of SQL within its function body, and so also the variables in scope.
+    /// Numbering starts at 0 and has no gaps.
     pub number: usize,
     statement: String,
     /// The offset in `statement` of the text as written.
@@ -265,8 +266,8 @@ pub struct Raise {
     /// written.
     pub level: String,
     pub format: Option<String>,
-    /// The format literal as written, if it has escapes or continuation lines. It is then evaluated
-    /// as SQL.
+    /// The format literal as written, if it contains a backslash or consists of several adjacent
+    /// strings. Such a literal is evaluated as a SQL expression.
     pub format_literal: Option<Sql>,
     pub arguments: Vec<Sql>,
     /// A condition's name or SQLSTATE.

@@ -142,7 +142,8 @@ impl Interpreter<'_> {
         )
     }
 
-    /// The variable that a dotted name starts with, and the field names after it.
+    /// Resolves a dotted name. Returns the index of the variable that the name starts with, and the
+    /// field names that follow.
     pub(crate) fn find<'p>(&self, path: &'p [String]) -> Option<(usize, &'p [String])> {
         let (first, rest) = path.split_first()?;
         if let Some(number @ 1..) =
@@ -217,7 +218,8 @@ impl Interpreter<'_> {
         Ok(())
     }
 
-    /// Sets a whole variable. A record takes the type of its new value.
+    /// Assigns `value`, of type `given`, to a variable rather than to one of its fields. A record
+    /// variable takes the type of its new value.
     pub(crate) fn store(&mut self, index: usize, value: Datum, given: SqlType) -> SqlResult<()> {
         if self.variables[index].not_null && value.is_null() {
             return Err(self.null_not_allowed(&self.variables[index].name));

@@ -180,7 +180,7 @@ proptest::proptest! {
     }
 
     #[test]
-    fn accepted_random_token_sequences_round_trip(
+    fn random_statements_that_parse_round_trip_through_the_deparser(
         words in proptest::collection::vec(proptest::sample::select(vec![
             "select", "from", "where", "(", ")", ",", "a", "1", "'x'", "+", "-", "=", "and", "not",
             "in", "between", "is", "null", "[", "]", "::", "int", "case", "when", "then", "end",

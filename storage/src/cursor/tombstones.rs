@@ -50,8 +50,8 @@ pub struct TombstoneRun {
     end: Vec<u8>,
     count: usize,
     newest: Option<Timestamp>,
-    /// Set if the index was written after the scan began. The scan then stops reporting tombstones
-    /// to the row cache.
+    /// Set if the row cache has rejected a report because the index was written after the scan
+    /// began. The scan then stops reporting tombstones to the row cache.
     is_outdated: bool,
 }
 

@@ -66,7 +66,7 @@ fn range(
 }
 
 #[test]
-fn write_batch_keeps_key_spaces_apart_and_last_write_to_a_key_wins() {
+fn write_batch_keeps_the_last_write_per_key_and_key_space() {
     on_both(|engine| {
         let mut batch = WriteBatch::new();
         batch.put(Space::Latest, b"k", &[b"1", b"2"]);

@@ -66,7 +66,7 @@ pub(super) fn verify_files(
     tree: &Keyspace,
     proceed: &mut dyn FnMut(u64) -> bool,
 ) -> Result<(), EngineError> {
-    // Compaction does not delete a file while its handle is held.
+    // Hold a handle to each SSTable, so that compaction cannot delete its file during the check.
     let tables: Vec<_> = tree.tree.current_version().iter_tables().cloned().collect();
     let mut buffer = vec![0; READ_BYTES];
     for table in tables {

@@ -1,13 +1,13 @@
-//! The disk engine: one fjall keyspace.
+//! The disk engine, which stores all data in one keyspace of the fjall LSM tree library.
 //!
-//! All spaces share the keyspace and are distinguished by the key's first byte. A single memtable
-//! holds whole batches, so a crash always leaves a prefix of the batches, whatever the order of
-//! flushes and journal syncs. There is also only one memtable to flush instead of six.
+//! The first byte of each key identifies its `Space`. All spaces share one memtable, which holds
+//! whole batches. So a crash always leaves a prefix of the batches, whatever the order of flushes
+//! and journal syncs. There is also only one memtable to flush, rather than one per space.
 //!
 //! With fjall 3.1, the engine uses no `clear`, no FIFO compaction and no key-value separation. A
-//! poisoned database or a panic in fjall is fatal: the process restarts from the disk, and the
-//! journals redeliver the rest. fjall poisons itself when a write fails, so writes are rejected
-//! before they reach it once free space falls below a reserve.
+//! poisoned database or a panic in fjall is fatal: the process restarts from the data on disk, and
+//! the Raft journals redeliver the later transactions. fjall poisons the database when a write
+//! fails. To prevent that, the engine rejects writes once free space falls below a reserve.
 
 mod folder;
 mod ingest;
@@ -40,7 +40,8 @@ use super::{EngineError, KvEngine, KvView, Space, WriteBatch};
 /// full.
 const CHECK_SPACE_EVERY_BYTES: u64 = 4 << 20;
 
-/// The space preallocated for each of fjall's sparse journal files. It equals their length.
+/// The disk space that is preallocated for each of fjall's journal files. fjall creates them as
+/// sparse files of this length.
 const FJALL_JOURNAL_BYTES: u64 = 64 << 20;
 
 /// The size of a data block, the unit of disk reads and of the block cache.
@@ -50,14 +51,15 @@ const BLOCK_BYTES: u32 = 16 << 10;
 const RESTART_INTERVAL: u8 = 4;
 /// For each LSM level, whether the index and the filter of an SSTable are partitioned into blocks.
 /// They are partitioned from level 2 on, where files are compressed and one file may hold gigabytes
-/// of rows. Partitioning saves memory while such a file is built. Each index key keeps the block
-/// that it came from in memory, and releases it only when the key's partition is written.
+/// of rows. Partitioning saves memory while such a file is built: each index key keeps its source
+/// block in memory until the key's partition is written.
 const IS_PARTITIONED: [bool; 3] = [false, false, true];
 
 /// Keys no longer than this are looked up without allocating.
 const SHORT_KEY_BYTES: usize = 256;
 
-/// The most bytes verified to diagnose a failed write. The verification delays the process's exit.
+/// The maximum number of bytes that are checked for corruption after a failed write. The limit
+/// exists because the check delays the process's exit.
 const DIAGNOSIS_BYTES: u64 = 2 << 30;
 
 /// The disk engine's resource limits.
@@ -184,8 +186,9 @@ impl DiskEngine {
         })
     }
 
-    /// Searches the files for a corrupt block, and returns that corruption in place of `error` if
-    /// there is one. When a compaction meets such a block, fjall reports only that it is poisoned.
+    /// Searches the files for a corrupt block. Returns a corruption error if it finds one, and
+    /// `error` otherwise. The search is needed because, when a compaction reads a corrupt block,
+    /// fjall reports only that the database is poisoned.
     fn diagnose(&self, error: EngineError) -> EngineError {
         let mut total = 0;
         let verified = self.verify(&mut |bytes| {
@@ -305,8 +308,8 @@ impl Memtables {
     }
 }
 
-/// Runs a call into fjall. A panic leaves its locks poisoned, so it becomes a fatal error. Blocks
-/// that fjall caches are not charged to the calling statement's memory limit.
+/// Runs a call into fjall. A panic becomes a fatal error, because it leaves fjall's locks poisoned.
+/// Blocks that fjall caches are not charged to the calling statement's memory limit.
 fn guarded<T>(action: impl FnOnce() -> Result<T, EngineError>) -> Result<T, EngineError> {
     limits::uncharged(|| catch_unwind(AssertUnwindSafe(action))).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().map(String::as_str);
@@ -416,8 +419,8 @@ impl KvEngine for DiskEngine {
 
     fn persist(&self) -> Result<(), EngineError> {
         guarded(|| {
-            // Sync most of the data first, without holding fjall's lock. fjall's own sync blocks
-            // writers while it runs, and this leaves it little to write.
+            // fjall's own sync blocks writers while it runs. So sync most of the data first,
+            // without holding fjall's lock, which leaves fjall's sync little to write.
             self.database.persist(PersistMode::Buffer).map_err(translate)?;
             self.sync_journal_files();
             self.database.persist(PersistMode::SyncAll).map_err(translate)?;
@@ -495,7 +498,7 @@ mod tests {
     const LIMIT: Duration = Duration::from_secs(60);
 
     #[test]
-    fn memtables_are_flushed_and_freed_after_flushing_was_blocked() {
+    fn memtables_are_flushed_and_freed_once_flushing_resumes() {
         let folder = tempfile::tempdir().expect("a temporary directory can be made");
         let options =
             DiskOptions { memtable_bytes: 64 << 10, reserve_bytes: 0, ..Default::default() };

@@ -125,8 +125,8 @@ impl Tables {
 }
 
 impl Shared {
-    /// The batch numbers at which the oldest and the newest open view were opened. Without open
-    /// views, returns `u64::MAX` and `None`.
+    /// Returns the batch numbers of the oldest and the newest open view. If no view is open,
+    /// returns `u64::MAX` and `None`.
     fn views_from_to(&self) -> (u64, Option<u64>) {
         let views = self.views.lock();
         let oldest = views.first_key_value().map_or(u64::MAX, |(at, _)| *at);

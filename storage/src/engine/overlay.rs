@@ -1,8 +1,9 @@
 //! The copy-on-write engine of a clone: a local engine over a read-only base of user rows.
 //!
-//! Reads of `Latest` fall through to the base when the local engine lacks the key. When MVCC
-//! garbage collection removes the tombstone of a base row, that row would reappear. So the removal
-//! is stored as a *whiteout*: an empty value, which no version has.
+//! A read of the `Latest` key space goes to the base if the local engine lacks the key. So if MVCC
+//! garbage collection simply removed the tombstone of a base row, the row would reappear. Instead,
+//! the removal is stored as a *whiteout*. A whiteout is an empty value, and real row versions are
+//! never empty.
 //!
 //! The base's name is stored in the local engine but hidden from scans. A snapshot for another node
 //! therefore contains all rows and no reference to the base.
@@ -20,8 +21,8 @@ use super::{EngineError, KvEngine, KvView, Pair, PairStream, Pairs, Space, Write
 use crate::layout::encode_latest;
 
 const BASE_KEY: &[u8] = b"base";
-/// Only keys from this one on, those of user tables, are looked up in the clone's read-only base.
-/// System tables are always stored locally.
+/// The first key of the user tables. Only keys at or above it are looked up in the clone's
+/// read-only base. System tables are always stored locally.
 pub const BASE_START: &[u8] = &FIRST_USER_TABLE.to_be_bytes();
 
 /// The read-only rows, as of one timestamp, on top of which a clone stores its own changes. Reads

@@ -1,9 +1,9 @@
-//! Key ranges in which every row is deleted, so that scans of a queue table need not pass its
-//! tombstones again and again.
+//! Caches key ranges in which every row is deleted, so that scans of a queue table need not read
+//! the same tombstones repeatedly.
 //!
-//! An ascending scan that begins with tombstones reports them. A write into a known range ends the
-//! range at its key, before the batch is written, as with spans. Garbage collection only removes
-//! tombstones, and so leaves a range valid.
+//! An ascending scan reports the tombstones that it finds before its first live row. A write into a
+//! cached range truncates the range at the written key. This happens before the write's batch
+//! reaches the engine. Garbage collection only removes tombstones, so a range stays valid.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -13,8 +13,8 @@ use protocol::Timestamp;
 use protocol::threshold::Threshold;
 
 const RANGES_MAX: Threshold = Threshold::new(1_024, 1..=4);
-/// The maximum number of `Step`s per deleted key range. A step records since when a prefix of the
-/// range has been empty. At this limit, every second step is dropped.
+/// The maximum number of `Step`s per deleted key range. When a range reaches this limit, every
+/// second step is dropped.
 const STEPS_MAX: usize = 33;
 
 /// A leading part of a deleted range. A read at `since` or later finds no row from the start of the
@@ -26,9 +26,8 @@ struct Step {
 }
 
 /// The key ranges in which all rows are deleted, indexed by each range's first key. The ranges do
-/// not overlap. Each range has a list of `Step`s in key order. A step says that the range has been
-/// empty up to some key since some timestamp. So a scan at an older snapshot can still skip the
-/// beginning of the range.
+/// not overlap. Each range has a list of `Step`s in key order, which record when each prefix of the
+/// range became empty. So a scan at an older snapshot can still skip the beginning of the range.
 #[derive(Default)]
 pub struct DeletedRanges(BTreeMap<Bytes, Vec<Step>>);
 

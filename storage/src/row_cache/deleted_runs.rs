@@ -1,10 +1,10 @@
-//! Runs of consecutive tombstones that descending scans have passed, recorded so that later scans
+//! Records runs of consecutive tombstones that descending scans have passed, so that later scans
 //! can skip them.
 //!
-//! New rows usually arrive above the deleted ones, so a write into a run splits the run, and both
-//! parts stay recorded. The split happens before the write's batch reaches the engine, just as
-//! cached spans are invalidated first. Garbage collection only removes tombstones, and so leaves a
-//! run valid.
+//! A write into a run splits the run. Both parts stay recorded, because new rows usually arrive
+//! above the deleted ones. Like the invalidation of cached spans, the split happens before the
+//! write's batch reaches the engine. Garbage collection leaves a run valid, because it only removes
+//! tombstones.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -15,12 +15,12 @@ use protocol::threshold::Threshold;
 
 use super::successor;
 
-/// The most runs of consecutive tombstones that the cache records. At this limit it forgets all
-/// runs, including those whose tombstones were garbage collected long ago.
+/// The maximum number of tombstone runs that the cache records. At this limit the cache forgets all
+/// runs. This also discards the runs whose tombstones have been garbage collected.
 const RUNS_MAX: Threshold = Threshold::new(4_096, 2..=64);
-/// The maximum number of adjacent ranges of tombstones that the cache keeps separate. Beyond this
-/// number, neighbours are merged in pairs. Each separate range has its own deletion timestamp, so a
-/// scan at an older snapshot can still skip some of the ranges.
+/// The maximum number of adjacent tombstone runs that the cache keeps separate. Beyond this number,
+/// neighbours are merged in pairs. Separate runs keep their own timestamps, so a scan at an older
+/// snapshot can still skip the older runs.
 const ADJACENT_MAX: usize = 32;
 
 /// A run of consecutive tombstones. A read at `since` or later finds no row from `start` up to the
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn descending_scan_skips_only_tombstones_that_are_valid_for_its_snapshot() {
+    fn descending_scan_skips_only_keys_that_its_snapshot_sees_as_deleted() {
         let mut runs = DeletedRuns::default();
         runs.add(&[20], &[30], Timestamp(5));
         runs.add(&[10], &[25], Timestamp(9));

@@ -1,10 +1,12 @@
-//! Caches the newest versions of single, recently read rows. It serves rows that change too often
-//! to be cached as part of a key range (a span).
+//! Caches the newest versions of individual rows that were read recently. This cache is for rows
+//! that change too often to be cached as part of a key range (a span).
 //!
-//! A transaction reads a row, its commit reads the row again to supersede it, and the next
-//! transaction reads a hot row too. Each key maps to one slot. A slot is emptied before its key is
-//! written, and gets the new version afterwards. A reader fills a slot only if no batch has been in
-//! progress since just before its read.
+//! Such a row is read repeatedly: by a transaction that updates it, by storage when it applies that
+//! commit, and by the next transaction.
+//!
+//! Each key maps to one slot. Before a batch writes a cached key, the slot is emptied. After the
+//! write, the slot gets the new version. A reader fills a slot only if no write batch was in
+//! progress at any time since just before its read.
 //!
 //! A cached tombstone may already have been garbage collected in the engine. No read at or above
 //! the horizon can tell the difference.
@@ -33,8 +35,8 @@ pub struct RecentPairs {
     slots: Box<[Slot]>,
 }
 
-/// The keys that a batch removed from the cache, with the new versions to cache once the batch is
-/// written.
+/// The keys that were removed from the cache because a batch writes them. Each key is paired with
+/// its new version, which is cached after the batch is written.
 #[derive(Default)]
 pub struct Replacements<'a>(Vec<(&'a [u8], Option<&'a [u8]>)>);
 

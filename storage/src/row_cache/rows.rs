@@ -1,9 +1,9 @@
 //! A sorted buffer of keys and values, with interpolation search.
 //!
-//! Each probe costs a CPU cache miss, and a binary search of two thousand rows makes eleven. Row
-//! keys are often consecutive numbers, so the search interpolates the position between the first
-//! and last keys, then gallops from there. A good guess takes one probe, and a bad one about twice
-//! as many as a binary search.
+//! Each probe costs a CPU cache miss, and a binary search of two thousand rows needs eleven probes.
+//! Row keys are often consecutive numbers, so the search estimates the position by interpolating
+//! between the first and last keys. It then moves from there in exponentially growing steps. A
+//! correct estimate needs one probe, and a bad one about twice as many as a binary search.
 
 use std::cmp::Ordering;
 

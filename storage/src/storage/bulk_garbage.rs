@@ -16,8 +16,7 @@ pub(super) struct BulkGarbage {
     bytes: u64,
     /// All the counted garbage is collectable once the horizon reaches this timestamp.
     due_at: Timestamp,
-    /// The amount of garbage (`bytes`) at the last time that the engine declined to run a full
-    /// compaction.
+    /// The value of `bytes` when the engine last declined to run a full compaction.
     declined_bytes: u64,
 }
 

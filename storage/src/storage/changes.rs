@@ -24,8 +24,8 @@ impl Storage {
         let view = self.engine.view();
         let mut versions =
             view.range(Space::History, Included(&start), Included(&end), Direction::Ascending);
-        // `previous` becomes the value that the key had before its last change, once the loop has
-        // found that change.
+        // The loop reads the versions from newest to oldest. When it finds the key's last change,
+        // it sets `previous` to the value before that change.
         let mut previous: Option<Option<Vec<u8>>> = None;
         while let Some((_, stored)) = versions.next()? {
             let value = split_history(stored)?;

@@ -1,4 +1,5 @@
-//! The garbage collection of a [`Storage`], in steps between which transactions are applied.
+//! The garbage collection of a [`Storage`]. It runs in steps, so that transactions can be applied
+//! between them.
 
 use std::sync::Arc;
 
@@ -45,8 +46,8 @@ impl Storage {
             let (next, bytes) = deletion.purge_step(engine, &from, &mut batch)?;
             let removed = batch.len() as u64;
             // Count at least one byte of garbage even if this step found no rows to remove. The
-            // deleted range's SSTables may have been dropped whole, and only the next compaction
-            // deletes those files.
+            // purge may have dropped whole SSTables of the deleted range, and their files stay on
+            // disk until the next compaction.
             writer.bulk_garbage.note_purge(bytes.max(1) as u64, &mut batch);
             engine.write(&batch)?;
             if next.is_none() {

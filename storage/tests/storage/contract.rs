@@ -273,7 +273,7 @@ fn split_scan_returns_the_remaining_rows_in_order() {
 }
 
 #[test]
-fn scan_is_isolated_from_applies_and_gc() {
+fn scan_is_unaffected_by_concurrent_writes_and_gc() {
     on_both(|engine| {
         let storage = open(engine);
         let write_all = |tau: u64| {
@@ -316,7 +316,7 @@ fn scan_is_isolated_from_applies_and_gc() {
 }
 
 #[test]
-fn gc_keeps_only_pinned_versions() {
+fn gc_keeps_old_versions_only_while_a_pinned_snapshot_needs_them() {
     on_both(|engine| {
         let storage = open(engine.clone());
         for tau in (100..=1_000).step_by(100) {
@@ -365,7 +365,7 @@ fn hot_row_read_is_never_stale() {
 }
 
 #[test]
-fn bulk_delete_space_is_reclaimed_after_restart() {
+fn storage_reclaims_space_of_deleted_rows_after_restart() {
     let folder = tempfile::tempdir().expect("a temporary directory");
     let open_disk = || {
         let options = DiskOptions { reserve_bytes: 0, ..Default::default() };

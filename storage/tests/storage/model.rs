@@ -45,8 +45,7 @@ struct World {
     pins: Vec<(u64, SnapshotPin)>,
     /// Storage may reject reads below this timestamp as too old.
     may_refuse_below: u64,
-    /// Until this timestamp, the test writes no keys in the range that the latest range tombstone
-    /// deleted.
+    /// Until this timestamp, the test writes no keys in the range that was most recently deleted.
     unwritten_until: u64,
 }
 
@@ -322,8 +321,8 @@ fn journal_replay_recovers_from_random_crashes() {
     world.check_everything();
 }
 
-/// Copies an engine's folder, and truncates its journal file at a random offset after the durable
-/// part.
+/// Copies a storage engine's folder, and truncates the copy of the engine's own write-ahead log
+/// (`*.jnl`) at a random offset at or after `durable_bytes`.
 fn copy_as_if_power_failed(
     from: &std::path::Path,
     to: &std::path::Path,

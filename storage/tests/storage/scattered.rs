@@ -1,4 +1,5 @@
-//! Reads from sharded replicas that fail at random must equal reads from one full replica.
+//! Tests that sharded replicas return the same rows as one full replica, even if they fail at
+//! random.
 //!
 //! Checks: I2
 
@@ -25,8 +26,8 @@ use storage::{MemoryEngine, Storage, StorageOptions};
 const SHARES: [&str; 6] = ["1/2", "2/2", "1/4", "2/4", "3/4", "4/4"];
 const COMMITS: u64 = 10;
 
-/// Test replicas that behave unreliably. Each read gets them in a new random order, and a randomly
-/// chosen replica fails.
+/// Test replicas that fail at random. Each call of `holders` lists them in a new random order, and
+/// chooses one of them to be unreachable.
 struct Unreliable {
     replicas: Vec<Arc<Storage>>,
     state: Mutex<(StdRng, u32)>,
@@ -92,8 +93,8 @@ fn copy(of: &Storage, share: StorageShard) -> Arc<Storage> {
     Storage::open(engine, StorageOptions { share, ..StorageOptions::default() }).expect("opens")
 }
 
-/// Creates a replica with all rows, and replicas that each store one storage shard. The latter are
-/// copied from the full replica after half of its commits.
+/// Creates one full replica, and one replica for each storage shard in `shares`. The shard replicas
+/// are copied from the full replica after it has applied half of the test's commits.
 fn world(random: &mut StdRng, shares: &[&str]) -> (Arc<Storage>, Scattered) {
     let whole =
         Storage::open(Arc::new(MemoryEngine::default()), StorageOptions::default()).expect("opens");

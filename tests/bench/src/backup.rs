@@ -1,9 +1,9 @@
-//! `cargo xtask bench backup`: measures lag, overhead, memory, and the time to restore and to
-//! clone.
+//! `cargo xtask bench backup`: measures the lag and overhead of backup, memory use, and the time to
+//! restore and to clone.
 //!
-//! Two single nodes, one with a directory archive, get the same pgbench data and alternating TPC-B
-//! runs. The restore is compared with `pg_restore` of a dump of the same database, with one job per
-//! core.
+//! The benchmark starts two standalone nodes, one of which backs up to a directory. Both get the
+//! same pgbench data, and TPC-B runs alternate between them. The restore is compared with
+//! `pg_restore`, which loads a dump of the same database with one job per core.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -48,8 +48,8 @@ pub struct Options {
 struct Figure {
     name: &'static str,
     value: String,
-    /// The acceptable range of the figure, as text. The benchmark fails if the figure is outside
-    /// it.
+    /// The acceptable range of the measured value, as text. The benchmark fails if the value is
+    /// outside this range.
     limit: &'static str,
     is_within_limit: bool,
 }
@@ -88,8 +88,8 @@ impl Bench<'_> {
         output(&mut command, name)
     }
 
-    /// Runs pgbench, and returns its output and the highest backup lag during the run. The node
-    /// without backup is sampled too, so that both bear the cost of sampling.
+    /// Runs pgbench, and returns its output and the highest backup lag during the run. The lag is
+    /// also sampled on the node that has no backup, so that sampling slows both nodes equally.
     fn pgbench(
         &self,
         name: &str,
@@ -114,8 +114,9 @@ impl Bench<'_> {
         })
     }
 
-    /// Restores or clones the source as it is now, and checks its rows. Returns the seconds until
-    /// the new node has answered a query for an account, and the command's peak memory.
+    /// Restores or clones the current state of `source` into a new node, and checks the new node's
+    /// rows. Returns the seconds until the new node answers a query for one account, and the peak
+    /// memory of the restore or clone command.
     fn fork(&self, method: &str, name: &str, source: &QuorateServer) -> Result<(f64, f64), String> {
         output(&mut self.quorate("source", &["backup", "create", name]), "quorate backup create")?;
         let (started, mut memory) = (Instant::now(), 0.0);

@@ -160,7 +160,8 @@ struct Run<'a> {
     size: Size,
     folder: &'a Path,
     process: u32,
-    /// The session stays open until counting ends, so that PostgreSQL's backend does not exit.
+    /// The benchmark's connection. It stays open until counting ends, so that PostgreSQL's backend
+    /// does not exit.
     session: Session,
     /// The node's metrics; `None` for PostgreSQL.
     metrics: Option<NodeMetrics>,

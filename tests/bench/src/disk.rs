@@ -11,7 +11,8 @@ use crate::versus_postgres::report::median;
 const FSYNCS: usize = 500;
 const RECORD_BYTES: usize = 512;
 
-/// A folder that other users can access, because PostgreSQL does not run as root.
+/// Creates a temporary folder that other OS users can access. If the benchmark runs as root,
+/// PostgreSQL runs as another user.
 pub fn temporary_folder(parent: Option<&Path>) -> Result<tempfile::TempDir, String> {
     let mut builder = tempfile::Builder::new();
     builder.prefix("quorate-versus-").permissions(fs::Permissions::from_mode(0o755));

@@ -1,11 +1,12 @@
-//! `cargo xtask bench cluster peers`: three copies each of Quorate, PostgreSQL and MariaDB Galera,
-//! on one machine and disk.
+//! `cargo xtask bench cluster peers`: compares three-node clusters of Quorate, PostgreSQL and
+//! MariaDB Galera, all on one machine and disk.
 //!
-//! One sysbench script drives all three systems with prepared one-row inserts in autocommit mode,
-//! on one node. Each round runs every system, in rotating order. Then the node that receives the
-//! writes is killed, several times, and the clock runs until a new client has written to a
-//! survivor; this includes starting the client, for each system. At the end each table must have as
-//! many rows as were acknowledged.
+//! The same sysbench script drives each system. It sends prepared one-row inserts in autocommit
+//! mode to one node. Each round runs every system, in rotating order.
+//!
+//! The benchmark then kills the node that receives the writes, several times, for Quorate and
+//! Galera. It measures the time until a new client has written to a surviving node, including the
+//! client's startup. At the end, each table must have as many rows as were acknowledged.
 
 mod galera;
 mod report;
@@ -32,8 +33,8 @@ use crate::servers::Binaries;
 const REST: Duration = Duration::from_secs(1);
 const RETRY: Duration = Duration::from_millis(5);
 const FAILOVER_LIMIT: Duration = Duration::from_secs(60);
-/// The number of rows in the INSERT that times a failover. With this many random keys, it almost
-/// certainly writes to the shards that the killed node led.
+/// The number of rows in the INSERT that measures how long a failover takes. With this many random
+/// keys, the INSERT almost certainly writes to the shards that the killed node led.
 const PROBE_ROWS: u64 = 32;
 
 #[derive(clap::Args)]

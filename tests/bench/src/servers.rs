@@ -82,8 +82,8 @@ pub struct Target {
     pub process: u32,
 }
 
-/// Parses `/proc/PID/stat` into the CPU ticks, including those of exited children, and the parent's
-/// process id.
+/// Parses `/proc/PID/stat`. Returns the CPU ticks of the process and its exited children, and the
+/// process id of its parent.
 pub fn times(stat: &str) -> Option<(u64, u32)> {
     // The program's name in parentheses may contain spaces.
     let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
@@ -229,7 +229,7 @@ pub struct QuorateServer {
 }
 
 impl QuorateServer {
-    /// Starts a node with `more` options, and waits until it answers.
+    /// Starts a node with the additional options in `more`, and waits until it answers.
     pub fn start(
         program: &Path,
         binaries: &Binaries,

@@ -45,7 +45,8 @@ impl Authority {
         number
     }
 
-    /// Adds the options that give a node the certificate for id `number` and trust authentication.
+    /// Adds the options that make a node use the certificate for node id `number`, and the `trust`
+    /// authentication method.
     pub fn with(&self, options: Options, number: u64) -> Options {
         Options { secure: true, ..options }
             .with(&["--certs-dir", &self.folder_of(number).to_string_lossy()])

@@ -37,8 +37,8 @@ const FAILED_LIMIT: Duration = Duration::from_secs(20);
 /// To cause a torn write, the node's file size limit is set at most this many bytes beyond the end
 /// of an existing file.
 const TORN_BYTES: u64 = 8 << 10;
-/// The size of the file system for the full-disk fault. `SPACE_LEFT` lists the two amounts of free
-/// space that the fault can leave: less than the node's reserve, or none at all.
+/// `DISK_MEBIBYTES` is the size of the file system for the full-disk fault. The fault leaves one of
+/// the amounts in `SPACE_LEFT` free: less than the node's disk space reserve, or nothing.
 const DISK_MEBIBYTES: u32 = 700;
 pub(crate) const SPACE_LEFT: [u64; 2] = [100 << 20, 0];
 /// Options that give nodes a fixed clock bound. Nodes in separate network namespaces cannot detect
@@ -77,7 +77,8 @@ pub struct Cluster {
     pub(crate) authority: Option<Authority>,
     nemesis: Nemesis,
     home_regions: Vec<String>,
-    /// A counter with which some faults rotate through the nodes or through their own variants.
+    /// A counter that some faults use to choose the next node, or the next variant of the fault, in
+    /// turn.
     pub(crate) next: usize,
     /// Holds the fault injection library, certificates and binaries; removed on drop.
     pub(crate) folder: Option<TempDir>,

@@ -58,14 +58,14 @@ impl Faults {
         Faults { file, path, library: folder.join(LIBRARY) }
     }
 
-    /// Adds the environment that preloads the library.
+    /// Adds the environment variables that preload the fault injection library into the node.
     pub fn with(&self, mut options: Options) -> Options {
         options.environment.push(("LD_PRELOAD".into(), self.library.clone().into()));
         options.environment.push(("QUORATE_TEST_FAULTS".into(), self.path.clone().into()));
         options
     }
 
-    /// Sets the offset from the machine's clock.
+    /// Sets the offset of the node's wall clock from the machine's clock.
     pub fn clock(&self, offset_nanos: i64) {
         self.set(CLOCK_AT, offset_nanos);
     }

@@ -14,8 +14,8 @@ use crate::session::{Failure, Outcome, Row, Session, number, rows};
 const ROWS: u64 = 120;
 const VALUES: u64 = 16;
 const PAGE: usize = 7;
-/// An upper bound on the number of `LIMIT PAGE` queries that keyset pagination needs to read the
-/// whole table.
+/// An upper bound on the number of queries that keyset pagination needs to read the whole table, at
+/// `PAGE` rows per query.
 const MOST_PAGES: u64 = ROWS / PAGE as u64 + 2;
 
 pub const SCHEMA: &str = "drop table if exists items;

@@ -25,13 +25,13 @@ const POLL: Duration = Duration::from_millis(10);
 /// The probability that `Nemesis::Storm` kills a query processor when a fault is due. It is small,
 /// because the supervisor backs off after crashes in close succession.
 const STORM_KILLS: f64 = 0.1;
-/// The time budget for one fault of `Nemesis::Mixed`, whose fourteen kinds of faults take a few
-/// seconds each. The budget determines how many different kinds a valid test run must inject: `1 +
-/// duration / (MIXED_LIMIT + 2 * pause)`, but at most `MIXED_KINDS`.
+/// The time allowed for one fault of `Nemesis::Mixed`, which has fourteen kinds of faults that take
+/// a few seconds each. A valid test run must inject one kind, plus one more for each `MIXED_LIMIT +
+/// 2 * pause` of its duration. It never needs more than `MIXED_KINDS` kinds.
 const MIXED_LIMIT: Duration = Duration::from_secs(20);
 const MIXED_KINDS: u64 = 7;
-/// The duration of a long pause. It often exceeds the lease of an advisory lock, and is always
-/// shorter than the client timeout.
+/// The duration of a long pause of a node's process. It often exceeds the lease of an advisory
+/// lock, and is always shorter than the client timeout.
 const LONG_PAUSE_MS: std::ops::Range<u64> = 6_000..13_000;
 
 /// The faults of a run, and what was observed during them.
@@ -40,7 +40,7 @@ pub struct FaultLog {
     pub faults: u64,
     /// The injected faults that had a distinct start and end, with their time ranges.
     pub timeline: Vec<Fault>,
-    /// Behaviour of a node that no fault explains.
+    /// Reports of unexpected node behaviour that the injected faults do not explain.
     pub findings: Vec<String>,
     /// The number of replacement query processors that were started, that is, all but the first of
     /// each node.
@@ -50,9 +50,9 @@ pub struct FaultLog {
 }
 
 impl FaultLog {
-    /// The number of faults so far, for comparison with the target in [`crate::Length::Counts`]. If
-    /// the nemesis recycles query processors, each replaced processor counts as one fault. The
-    /// callback `replaced` returns the number of replaced processors.
+    /// The number of faults so far, for comparison with the required number in
+    /// [`crate::Length::Counts`]. For `Recycle` and `Storm`, each replaced query processor counts
+    /// as one fault, and `replaced` returns their number.
     fn counted(&self, nemesis: Nemesis, replaced: impl FnOnce() -> u64) -> u64 {
         match nemesis {
             Nemesis::Storm if self.timeline.is_empty() => 0,
@@ -130,8 +130,9 @@ pub(crate) fn inject_faults(
         let until = Instant::now() + pause + Duration::from_millis(random.random_range(GAP_MS));
         let is_due = || Instant::now() >= until && progress.is_fault_due(&commits);
         fault_log.wait_for(&cluster, progress, begun, is_due);
-        // Check for completion only here, after the wait above. A clock jump stays in effect until
-        // the next fault, so the last jump needs that wait in order to affect the clients.
+        // Check for completion only here, after the wait above. An injected clock jump stays in
+        // effect until the next fault, and the clients experience it during that wait. An earlier
+        // check would end the run before the last jump had any effect.
         let is_complete = progress.wanted_faults().is_some_and(|wanted| {
             let replaced = || cluster.processors_replaced().saturating_sub(replaced_before);
             !fault_log.findings.is_empty() || fault_log.counted(nemesis, replaced) >= wanted

@@ -1,9 +1,10 @@
-//! Cuts the link between two nodes that both lead a journal, and requires that writes resume while
+//! Cuts the link between two nodes that each lead a journal, and requires that writes resume while
 //! the link is still cut.
 //!
-//! To take a snapshot, each of the two nodes needs the closed timestamps of the other's journal. No
-//! election resolves this, because both leaders still reach a majority. The test uses home regions
-//! to put a leader on every full node.
+//! To take a snapshot, each of the two nodes needs the closed timestamps of the other's journal,
+//! and the cut blocks them. Raft starts no election, because both leaders still reach a majority.
+//! The test puts a leader on every full node by setting each journal's home region, where its
+//! leader is placed.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -25,7 +26,8 @@ const MINIMUM_CUT: Duration = Duration::from_secs(6);
 /// How long leaders may take to return to their home regions after an earlier fault.
 const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Cuts one link of a healthy cluster, probes both ends, and heals the link.
+/// Cuts one link of a healthy cluster, runs test writes on the nodes at both ends, and heals the
+/// link.
 pub(crate) fn cut(
     kind: Nemesis,
     random: &mut StdRng,

@@ -22,8 +22,8 @@ const KEYS: u64 = 8;
 /// The average number of appends to a key before the workload stops using that key.
 const APPENDS_PER_KEY: u64 = 12;
 const MOST_OPERATIONS: usize = 4;
-/// At the end of a test run, all lists are read. Each of those final transactions reads this many
-/// keys.
+/// The number of keys that each final read transaction covers. Those transactions read all lists at
+/// the end of a test run.
 const FINAL_KEYS: u64 = 200;
 
 /// The isolation level that transactions request.
@@ -67,7 +67,7 @@ pub fn schema(isolation: Isolation) -> String {
     )
 }
 
-/// The query form of a read.
+/// How a read finds its rows: by primary key, secondary index, range scan or join.
 #[derive(Clone, Copy)]
 enum AccessPath {
     Key,
@@ -234,9 +234,9 @@ fn floors(seconds: u64, isolation: Isolation) -> MinimumCoverage {
     }
 }
 
-/// Whether an unfinished transaction history is expected to reach the minimum coverage `floors` by
-/// its end. The history's counts can only grow, so they are checked as they are. Its fraction of
-/// failed transactions can still fall, so that fraction must be twice its minimum.
+/// Whether a run that is still in progress can be expected to end with the minimum coverage
+/// `floors`. The counts can only grow, so they must just meet their minimums now. The fraction of
+/// failed transactions can still fall, so it must be twice its minimum now.
 pub(crate) fn will_reach(report: &Report, floors: MinimumCoverage) -> bool {
     report
         .vacuity(&MinimumCoverage { failed_per_mille: 2 * floors.failed_per_mille, ..floors })
@@ -280,8 +280,8 @@ fn statement(table: &str, step: &Operation, path: AccessPath) -> String {
     }
 }
 
-/// Converts the rows that a statement returned into the operations to record, with their results. A
-/// range read becomes two reads, of adjacent keys.
+/// Converts the rows that a statement returned into operations for the history. A range read covers
+/// two adjacent keys, and is recorded as one read of each.
 fn observed(step: &Operation, path: AccessPath, found: &[Row]) -> Vec<Operation> {
     match step {
         Operation::Append { .. } => vec![step.clone()],

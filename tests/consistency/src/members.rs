@@ -64,7 +64,7 @@ impl Cluster {
         taken_back
     }
 
-    /// Replaces a random node by a new one. Every second time, the old node is killed first.
+    /// Replaces a random node with a new one. About half of the calls kill the old node first.
     pub(crate) fn replace(&mut self, random: &mut StdRng) -> Result<(), String> {
         let index = random.random_range(0..self.nodes.len());
         let number = self.nodes[index].node_id()?;
@@ -77,7 +77,7 @@ impl Cluster {
         if is_lost { Ok(()) } else { old.await_clean_exit() }
     }
 
-    /// Replaces the node with this index and id: a new node joins, and the old one is
+    /// Replaces `nodes[index]`, whose node id is `number`. A new node joins, and the old one is
     /// decommissioned. Returns the old node.
     pub(crate) fn replace_node(&mut self, index: usize, number: u64) -> Result<LocalNode, String> {
         let other = &self.nodes[(index + 1) % self.nodes.len()];
@@ -87,7 +87,8 @@ impl Cluster {
         Ok(std::mem::replace(&mut self.nodes[index], new))
     }
 
-    /// Upgrades the query processors of a random node to a copy of the binary.
+    /// Runs `quorate upgrade` on a random node that serves SQL. Its query processors switch to a
+    /// copy of the binary under test.
     pub(crate) fn upgrade(&mut self, random: &mut StdRng) -> Result<(), String> {
         let folder = self.folder.as_ref().expect("nodes of our own have a folder").path();
         let file = folder.join(format!("quorate-{}", self.next % 2));
@@ -126,7 +127,7 @@ impl LocalNode {
         run_command(&self.server, &["node", "decommission", &number.to_string()])
     }
 
-    /// Requires a decommissioned node to exit successfully by itself.
+    /// Waits for a decommissioned node to exit by itself. Fails unless its exit status is success.
     pub(crate) fn await_clean_exit(&mut self) -> Result<(), String> {
         match self.server.wait_exit() {
             status if status.success() => Ok(()),

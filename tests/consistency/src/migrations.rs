@@ -1,9 +1,11 @@
-//! Schema migrations under writers: no acknowledged write is lost, and the migrations finish.
+//! Runs schema migrations while clients write. Checks that no acknowledged write is lost, and that
+//! the migrations finish.
 //!
-//! Clients insert, increment and delete rows, one client per row at a time, so the model knows each
-//! row's value. A row whose write has an unknown outcome is never written again and may hold either
-//! value. About twice a second one client runs a migration instead. Every migration ends with the
-//! columns that it started with, so it can follow one with an unknown outcome.
+//! Clients insert, increment and delete rows. Only one client writes a row at a time, so the model
+//! knows each row's value. If a write has an unknown outcome, its row may hold the old or the new
+//! value, and is never written again. About twice a second, one client runs a migration instead of
+//! a write. A migration leaves the table with the same column names, so the next migration can run
+//! even if the outcome of the previous one is unknown.
 
 mod model;
 
@@ -30,8 +32,7 @@ const SECONDS_PER_MIGRATION: u64 = 15;
 /// The number of column copies after which the table is replaced. Each copy drops a column, and
 /// dropped columns count towards the limit of 1,600 per table.
 const COPIES_PER_TABLE: u64 = 100;
-/// How often the workload rolls back a large index build: once per `BUILDS_PER_ROLLBACK` ordinary
-/// builds, just before one of them.
+/// The workload rolls back one large index build for every this many ordinary index builds.
 const BUILDS_PER_ROLLBACK: u64 = 200;
 /// The padding per row for the index build that the workload rolls back. It makes the index larger
 /// than the 8 MiB that a transaction buffers in memory, so index entries have already been written
@@ -190,7 +191,8 @@ impl Migrations {
         }
     }
 
-    /// Reads all rows through the index and through the table, in one snapshot.
+    /// Reads all rows through the index and through the table, in one snapshot. Records a finding
+    /// if the results differ.
     async fn compare_index(&self, session: &mut Session) {
         let table = self.kind.table();
         let body = async |client: &Client| {

@@ -191,8 +191,8 @@ impl Nemesis {
         matches!(self, Nemesis::Link | Nemesis::OneWayLink | Nemesis::MixedLinks)
     }
 
-    /// Whether the nemesis must be invisible to clients, which may then see no errors other than
-    /// transaction conflicts.
+    /// Whether the faults must be invisible to clients. If so, the only errors that clients may see
+    /// are transaction conflicts.
     pub fn is_transparent(self) -> bool {
         use Nemesis::{Clock, ClockBounds, ClockDrift, Recycle, Surplus, Upgrade};
         matches!(

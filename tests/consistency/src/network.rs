@@ -139,7 +139,8 @@ pub struct Place {
     pub advertised: SocketAddr,
 }
 
-/// The proxies of all nodes, or their packet switch. They run on a separate thread.
+/// The simulated network: either one proxy per node, or a packet switch between the nodes' network
+/// namespaces. It runs on a separate thread.
 pub struct Network {
     pub places: Vec<Place>,
     pub links: Links,

@@ -27,7 +27,8 @@ table{border-collapse:collapse}td,th{padding:2px 10px;text-align:left;border-bot
 svg{width:100%;background:#fafafa}.bad{color:#b00;font-weight:bold}pre{white-space:pre-wrap}\
 rect{fill:#e8a33d;opacity:.25}polyline{fill:none;stroke-width:1.3}text{font-size:9px;fill:#666}";
 
-/// A table with a row for each nemesis and a column for each layout.
+/// Formats a table with a row for each nemesis (kind of injected fault) and a column for each
+/// cluster layout.
 pub fn table(entries: &[Entry], layouts: &[Option<Layout>]) -> String {
     let names: Vec<String> = layouts.iter().map(|layout| layout_name(*layout)).collect();
     let mut text =

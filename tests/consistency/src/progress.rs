@@ -8,9 +8,8 @@ use std::time::{Duration, Instant};
 use crate::nemesis::Nemesis;
 use crate::workload::Work;
 
-/// An estimate of how many commits a workload needs: `BASE_COMMITS`, plus `COMMITS_PER_SECOND` for
-/// each fault-free second. By then it has usually made enough commits and conflicts for a valid
-/// test run.
+/// A workload needs about `BASE_COMMITS` commits, plus `COMMITS_PER_SECOND` for each fault-free
+/// second. After that many, it usually has enough commits and conflicts for a valid test run.
 const BASE_COMMITS: u64 = 15;
 const COMMITS_PER_SECOND: u64 = 15;
 /// The maximum overtime for a test run of fixed duration (`Length::Time`). On a busy machine, a run
@@ -187,12 +186,12 @@ mod tests {
     use super::*;
     use crate::workload::Workload;
 
-    /// A very short test run. It has to reach only these two counts: the workloads require no
-    /// further commits or conflicts of a run this short.
+    /// A very short test run. With these counts, its estimated fault-free time is zero, so the
+    /// workloads need only their minimum of commits and conflicts.
     const COUNTS: Length = Length::Counts { faults: 1, commits: 20 };
 
     #[test]
-    fn consistency_run_with_fixed_fault_count_requires_commits_after_the_last_fault() {
+    fn counted_run_requires_commits_after_the_last_fault() {
         let work = Work::new(Workload::Bank);
         let progress = Progress::new(COUNTS, Nemesis::Kill, 2, Arc::default());
         progress.add_commits(0, 100);

@@ -214,9 +214,10 @@ fn orders(done: &[Done], findings: &mut Vec<String>) -> BTreeMap<u64, BTreeMap<u
 }
 
 /// Infers the values of register versions that no committed transaction wrote or read. Every
-/// version below a known version must have existed, so some transaction with an unknown outcome
-/// wrote it. If there is only one candidate, its value is used. If there are several, a candidate
-/// is chosen only if it alone made another write that is known to have taken effect.
+/// version below a known version must have existed, so a transaction with an unknown outcome wrote
+/// it. If only one such transaction wrote that version, its value is used. If several did, the
+/// value comes from the one that has another write known to have taken effect. Unless exactly one
+/// has such a write, the version stays unknown.
 fn fill_holes(orders: &mut BTreeMap<u64, BTreeMap<u64, u64>>, done: &[Done]) {
     let unknown: Vec<Vec<(u64, u64, u64)>> = done
         .iter()

@@ -23,8 +23,8 @@ const COUNTERS: u64 = 4;
 const MUTEXES: u64 = 2;
 /// The pause between the read and the write, so that faults often occur while a lock is held.
 const HOLD: Duration = Duration::from_millis(3);
-/// Sets the minimum commit rate. Each combination of concurrency mode and isolation level must
-/// commit at least once per `SECONDS_PER_COMMIT` seconds of fault-free time.
+/// Each combination of concurrency mode and isolation level must commit at least once in this many
+/// seconds of fault-free time, on average.
 const SECONDS_PER_COMMIT: u64 = 5;
 /// The minimum number of commits that this workload must make in any test run. In addition, each
 /// concurrency mode must commit at least once at READ COMMITTED.

@@ -30,7 +30,8 @@ use crate::network::Links;
 pub(crate) use identity::SURPLUS;
 pub(crate) use outages::NO_QUORUM;
 
-/// The minimum duration of a fault that stops no node. It spans several elections.
+/// The minimum duration of a fault during which all nodes keep running. It is long enough for
+/// several Raft elections.
 const LENGTH: Duration = Duration::from_secs(6);
 /// How long a node may take to exit or to detect a fault, on a busy machine.
 const REACTION_LIMIT: Duration = Duration::from_secs(20);
@@ -81,13 +82,13 @@ pub struct Availability {
     /// The duration of the slowest commit on a healthy node during a fault; `None` if no node was
     /// healthy.
     pub longest: Option<Duration>,
-    /// How often a node at one end of a cut link failed to commit while the link was cut.
+    /// How many times a node failed to commit while one of its links to another node was cut.
     pub stopped_ends: u64,
 }
 
 impl Availability {
-    /// Describes how soon writes resumed during the faults. Returns `None` unless some node
-    /// committed during a lasting fault.
+    /// Describes how soon writes resumed during the faults. Returns `None` if no commit was timed
+    /// during a fault.
     pub fn summary(&self) -> Option<String> {
         let resumed = format!("writes resumed within {:.2} s", self.longest?.as_secs_f64());
         Some(match self.stopped_ends {
@@ -113,8 +114,7 @@ struct Scenario<'a> {
 }
 
 /// Runs one failure scenario, and requires a healthy cluster before and after it. A scenario's
-/// fault can have two variants, which successive calls take in turn. `seed` selects which variant
-/// comes first.
+/// fault can have two variants. `turn` and `seed` select the variant.
 pub(crate) fn once(
     nemesis: Nemesis,
     turn: usize,
@@ -129,9 +129,9 @@ pub(crate) fn once(
     all_serve(cluster).map_err(|finding| format!("before a fault: {finding}"))?;
     let (led, victim, number) = choose_victim(cluster, turn)?;
     availability.leaders_hit += u64::from(led > 0);
-    // Choose one of the fault's two variants. `turn` counts how often this fault has been injected.
-    // The formula uses both variants within the first two turns. Within the first three turns, it
-    // also applies each variant to a leader.
+    // Choose one of the fault's two variants. `turn` is the number of earlier faults. The formula
+    // gives the sequence 0, 1, 1, 0 or its opposite, so the first two turns use both variants. Even
+    // turns hit a journal leader, so turns 0 and 2 apply each variant to a leader.
     let form = (turn.div_ceil(2) + usize::from(seed.is_multiple_of(2))) % 2;
     let mut scenario = Scenario { cluster, random, availability, links, victim, number, form };
     let outcome = procedure(&mut scenario).and_then(|()| match scenario.cluster.all_run() {
@@ -193,8 +193,8 @@ impl Scenario<'_> {
         self.others().into_iter().map(|other| (place(self.victim), place(other))).collect()
     }
 
-    /// Runs `fault`, and requires the `healthy` nodes to commit throughout and once more
-    /// afterwards.
+    /// Runs `fault`, and requires each of the `healthy` nodes to keep committing while it runs, and
+    /// to commit once more after it returns.
     fn expect_commits(
         &mut self,
         healthy: &[usize],

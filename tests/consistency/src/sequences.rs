@@ -1,12 +1,12 @@
-//! A sequence is one object across all nodes.
+//! Checks that a sequence behaves as a single object across all nodes.
 //!
 //! - `nextval` never returns a value twice.
 //! - After `setval` has returned, `nextval` on any node continues above its value.
 //! - `last_value`, which `pg_dump` saves, is at least every value that was returned before it was
 //!   read.
 //!
-//! One `setval` runs at a time, and always moves forward. One that is not acknowledged could still
-//! take effect after a later one, so the workload then moves on to a new sequence.
+//! The workload runs one `setval` at a time, and each moves the sequence forward. An unacknowledged
+//! `setval` could still take effect after a later one, so the workload then uses a new sequence.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashSet;
@@ -130,7 +130,7 @@ impl Sequences {
     }
 }
 
-/// Returns the result of a query and increments `count`, if the query succeeds.
+/// Runs `sql`. If it succeeds, increments `count` and returns the number in its first row.
 async fn value_of(session: &mut Session, sql: &str, count: &Cell<u64>) -> Option<u64> {
     let rows = session.autocommit(sql).await.1?;
     count.update(|count| count + 1);

@@ -30,7 +30,7 @@ pub enum Outcome {
 /// Each client's cancel token, with which its running statement can be cancelled.
 pub type CancelTokens = Rc<RefCell<Vec<Option<CancelToken>>>>;
 
-/// A row of a simple query: text or NULL.
+/// A row that a simple query returns. Each column is text, or `None` for NULL.
 pub type Row = Vec<Option<String>>;
 
 /// The SQL address of a node, and the TLS configuration if it needs one.
@@ -124,8 +124,8 @@ impl Session {
         Err(format!("no answer to {sql}"))
     }
 
-    /// Runs BEGIN, the body and COMMIT. The body's result is returned whenever the body completed,
-    /// whatever the outcome.
+    /// Runs `begin`, then `body`, then COMMIT. If `body` succeeds, its result is returned even if
+    /// the COMMIT fails or has an unknown outcome.
     pub async fn transact<T>(
         &mut self,
         begin: &str,
@@ -282,7 +282,7 @@ pub fn force_write(node: &SqlTarget) {
     let _ = execute_once(node, WRITE, CONNECT_LIMIT * 2);
 }
 
-/// The rows of the last statement.
+/// Runs `sql` as a simple query, and returns the rows of all its statements.
 pub async fn rows(client: &Client, sql: &str) -> Result<Vec<Row>, Failure> {
     let messages = client.simple_query(sql).await?;
     let rows = messages.iter().filter_map(|message| match message {
@@ -298,7 +298,7 @@ pub async fn rows(client: &Client, sql: &str) -> Result<Vec<Row>, Failure> {
 pub fn number(row: &Row, column: usize) -> u64 {
     let text = row.get(column).and_then(Option::as_deref);
     let number = text.and_then(|text| text.parse::<i64>().ok());
-    // Negative numbers wrap, because the invariant checkers expect two's complement.
+    // A negative number wraps to a `u64`, because the invariant checkers expect two's complement.
     number
         .map(i64::cast_unsigned)
         .unwrap_or_else(|| panic!("no number in column {column}: {row:?}"))

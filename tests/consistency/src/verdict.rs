@@ -34,7 +34,7 @@ pub struct Report {
     /// The total number of faults injected, and the time range of each fault that had a distinct
     /// start and end.
     pub faults: (u64, Vec<Fault>),
-    /// The samples of resource use.
+    /// The measurements of the nodes' resource use during the run.
     pub gauges: Vec<Gauge>,
     /// How well the cluster kept committing during failure scenarios and link cuts.
     pub availability: Availability,

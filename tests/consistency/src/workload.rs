@@ -139,7 +139,7 @@ impl Work {
         }
     }
 
-    /// Reads the final state after the faults, which the checker needs.
+    /// Reads the final state of the database for the checker, after the faults have ended.
     pub async fn finish(&self, session: &mut Session) -> Result<(), String> {
         if !session.ready().await {
             return Err("no node takes connections after the faults".to_owned());
@@ -158,14 +158,15 @@ impl Work {
         }
     }
 
-    /// Whether this workload records a transaction history. For such a workload,
-    /// [`Work::has_enough`] has to run the checker on that history.
+    /// Whether this workload records a transaction history. If so, [`Work::has_enough`] is
+    /// expensive, because it runs the checker on that history.
     pub fn has_history(&self) -> bool {
         matches!(self, Work::Lists(_) | Work::Registers(_))
     }
 
     /// Whether the workload has made enough commits and conflicts for a valid test run. The
-    /// required numbers depend on `seconds`, the run's fault-free time.
+    /// required numbers grow with `seconds`, an estimate of how long the run's work would take
+    /// without faults.
     pub fn has_enough(&self, seconds: u64) -> bool {
         match self {
             Work::Lists(work) => work.has_enough(seconds),
@@ -181,7 +182,8 @@ impl Work {
     }
 
     /// Runs the workload's checker. The checker also verifies that the workload made enough commits
-    /// and conflicts. The required numbers depend on `seconds`, the test run's fault-free time.
+    /// and conflicts. The required numbers grow with `seconds`, an estimate of how long the test
+    /// run's work would take without faults.
     pub fn evaluate(self, seconds: u64) -> Evaluation {
         let (history, report, short) = match self {
             Work::Lists(work) => work.evaluate(seconds),

@@ -10,7 +10,7 @@ use super::runner::Reference;
 
 const UPDATE_COMMAND: &str = "cargo xtask diff-postgres --update-answers";
 const MAJOR_VERSION: &str = "16";
-/// How much of a changed answer is shown.
+/// The maximum number of lines that are shown of a changed answer.
 const MOST_LINES_SHOWN: usize = 4;
 
 /// `answers/AREA/NAME.txt` holds the answers to `corpus/AREA/NAME.sql`.
@@ -24,8 +24,8 @@ impl Answers {
         Answers { corpus: folder.join("corpus"), answers: folder.join("answers") }
     }
 
-    /// Reads the stored answers, indexed by file and statement. Fails if they were recorded for
-    /// other statements than those in `scripts`.
+    /// Reads the stored answers, indexed by file and statement. Fails if the statements for which
+    /// they were recorded differ from those in `scripts`.
     pub fn read(&self, scripts: &[Script]) -> Result<Vec<Vec<Response>>, String> {
         let mut problems = Vec::new();
         let mut responses = Vec::new();
@@ -41,8 +41,8 @@ impl Answers {
         Ok(responses)
     }
 
-    /// Fails if the stored answers differ from PostgreSQL's `current` answers. The release that is
-    /// recorded in each file is not compared.
+    /// Fails if the stored answers differ from PostgreSQL's `current` answers. The PostgreSQL
+    /// version that each file records is not compared.
     pub fn check(&self, scripts: &[Script], current: &Reference) -> Result<(), String> {
         let problems = scripts.iter().zip(&current.responses).filter_map(|(script, responses)| {
             self.check_file(script, responses, &current.version).err()

@@ -80,8 +80,8 @@ pub fn compare(sql: &str, postgres: &Outcome, quorate: &Outcome) -> Vec<Differen
         });
         let [postgres, quorate] = texts;
         let only_errors = left.tags.is_empty() != right.tags.is_empty();
-        // Do not report different command tags if only one server failed: `compare_errors` reports
-        // that case as an SQLSTATE difference.
+        // Skip the tag difference if only one server failed and only one returned tags.
+        // `compare_errors` reports that case as an SQLSTATE difference.
         if !only_errors || left.error.is_some() == right.error.is_some() {
             found.push(difference(Kind::Tag, postgres, quorate));
         }
@@ -237,7 +237,8 @@ fn show_columns(columns: &[Vec<Column>]) -> String {
     results.collect::<Vec<String>>().join(" / ")
 }
 
-/// Formats a few of the rows that only one side has, for each side.
+/// Formats a sample of each side's rows. The sample shows rows that the other side lacks. If there
+/// are none, it shows the first rows.
 fn show_rows(left: &[Row], right: &[Row]) -> (String, String) {
     const MOST_SHOWN: usize = 4;
     let show = |rows: &[Row], others: &[Row]| {
@@ -286,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn row_order_counts_only_with_top_level_order_by() {
+    fn row_order_matters_only_with_top_level_order_by() {
         let (left, right) = (answer(&["a", "b"]), answer(&["b", "a"]));
         assert_eq!(kinds("select x from t", &left, &right), []);
         assert_eq!(kinds("select x from t order by x", &left, &right), [Kind::Rows]);
@@ -294,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn binary_answers_differ_by_bytes_and_by_sqlstate() {
+    fn binary_comparison_detects_different_bytes_and_sqlstates() {
         assert!(compare_binary(&answer(&["a", "b"]), &answer(&["a", "b"])).is_none());
         let found = compare_binary(&answer(&["a", "b"]), &answer(&["a", "c"])).expect("differs");
         assert_eq!((found.postgres.as_str(), found.quorate.as_str()), ("62", "63"));

@@ -6,14 +6,14 @@
 //! - `--! let type = int4 // text // date` defines a list of values. A later statement that
 //!   contains `@type@` is expanded once per value, or once per combination if it names several
 //!   lists. A second `let` replaces the first.
-//! - `--! two words` on the line before a statement sets flags of that statement; see [`Flags`].
+//! - `--! text-only` on the line before a statement sets a flag of that statement; see [`Flags`].
 //!
 //! The input lines of a `COPY … FROM STDIN;` follow it, and end with a line `\.`.
 
 use std::fs;
 use std::path::Path;
 
-/// The most statements that one statement may expand to.
+/// The maximum number of statements that value lists may generate from one corpus statement.
 const MAX_EXPANSIONS: usize = 5_000;
 
 /// The flags that a `--! …` line sets for the next statement.
@@ -211,7 +211,7 @@ fn after<'a>(text: &'a str, end: &str) -> Option<&'a str> {
     text.find(end).map(|index| &text[index + end.len()..])
 }
 
-/// The `$tag$` that a text begins with.
+/// Returns the dollar-quote delimiter (`$tag$`) at the start of `text`, if there is one.
 fn dollar_tag(text: &str) -> Option<&str> {
     let inner = text.strip_prefix('$')?;
     let end = inner.find(|c: char| !c.is_ascii_alphanumeric() && c != '_')?;

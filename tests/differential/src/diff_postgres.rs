@@ -25,7 +25,8 @@ use crate::report::{Finding, Report};
 use crate::servers::{Instance, Servers};
 use crate::{random, runner, tiny_thresholds};
 
-/// How far a rate may fall below the recorded one, which is rounded to two decimals.
+/// How far an area's pass rate may fall below the recorded rate. This allows for the rounding of
+/// the recorded rate to two decimals.
 const TOLERANCE_PERCENT: f64 = 0.01;
 
 #[derive(Args)]
@@ -115,7 +116,7 @@ pub fn start_postgres(options: &Options) -> Result<Instance, String> {
     options.postgres.as_deref().map_or_else(Instance::start_postgres, Instance::at)
 }
 
-/// The given server, or `count` new ones.
+/// Returns the running server that `--quorate` names. Without that option, starts `count` servers.
 pub fn start_quorate(options: &Options, count: usize) -> Result<Vec<Instance>, String> {
     if let Some(url) = &options.quorate {
         return Ok(vec![Instance::at(url)?]);
@@ -170,7 +171,8 @@ fn report_differences(
     check_rates(&report, folder, options.record)
 }
 
-/// Compares the pass rates with the recorded ones; with `record`, stores the higher of each.
+/// Fails if an area's pass rate is below the recorded rate. With `record`, stores the higher of the
+/// two rates for each area.
 fn check_rates(report: &Report, folder: &Path, record: bool) -> Result<(), String> {
     let mut rates = Rates::read(folder)?;
     let mut worse = Vec::new();
@@ -200,7 +202,8 @@ fn differences(sql: &str, postgres: &Response, quorate: &Response) -> Vec<Differ
     found
 }
 
-/// Looks a statement's differences up in `known`, and marks the entries that match.
+/// Looks up a statement's differences in `known`, the list of known differences. Sets `is_used` for
+/// each entry that matches.
 fn explain(
     script: &Script,
     statement: &Statement,

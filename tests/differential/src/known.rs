@@ -15,8 +15,8 @@ struct File {
     known: Vec<Known>,
 }
 
-/// A known difference between Quorate's and PostgreSQL's answers, with its recorded reason. It may
-/// be intended.
+/// A known difference between Quorate's and PostgreSQL's answers, with its recorded reason. Some of
+/// these differences are intentional.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Known {
@@ -49,7 +49,7 @@ pub fn read(folder: &Path) -> Result<Vec<Known>, String> {
 }
 
 /// The recorded pass rates: for each area of the corpus, the percentage of statements with equal
-/// answers on both servers. A later test must not fall below these rates.
+/// answers on both servers. Later runs must not fall below these rates.
 #[derive(Debug, Default, Deserialize, Serialize)]
 pub struct Rates {
     #[serde(flatten)]

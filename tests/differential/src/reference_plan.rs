@@ -1,9 +1,9 @@
-//! `cargo xtask reference-plan`: generated queries under the normal plan and under
-//! `quorate.reference_plan`.
+//! `cargo xtask reference-plan`: runs generated queries with the normal plan and with
+//! `quorate.reference_plan`, and compares the results.
 //!
 //! The reference plan runs a query as it is written, so a difference is a bug in a rewrite, an
-//! access path or a join method. An error that only the normal plan raises is a difference too. A
-//! round depends only on its seed.
+//! access path or a join method. An error that only the normal plan raises is a difference too. The
+//! test runs in rounds, and each round's tables and queries depend only on its seed.
 
 mod queries;
 mod rules;
@@ -41,8 +41,8 @@ const TIME_ZONES: [&str; 3] = ["UTC", "America/New_York", "Asia/Tokyo"];
 /// The highest acceptable percentage of queries that fail under the reference plan. Such a query
 /// checks nothing, and a higher percentage means that the generator is broken.
 const MAXIMUM_REFUSED_PERCENT: u64 = 15;
-/// The minimum number of rounds for the coverage check. A test with this many rounds fails unless
-/// the planner applied every targeted rule at least once.
+/// A run of at least this many rounds also checks coverage: it fails unless the planner applied
+/// each rule that the generated queries target.
 const ROUNDS_FOR_ALL_RULES: u64 = 10;
 
 #[derive(Args)]
@@ -302,7 +302,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn plan_comparison_accepts_an_error_of_the_unoptimized_plan_but_not_of_the_optimized_plan() {
+    fn optimized_plan_may_avoid_an_error_but_not_introduce_one() {
         let (none, one): (Rows, Rows) = (Ok(Vec::new()), Ok(vec![vec![None]]));
         let refused: Rows = Err(Failure::Refused(String::new()));
         let broken: Rows = Err(Failure::Broken(String::new()));

@@ -36,7 +36,8 @@ pub struct Count {
 }
 
 impl Count {
-    /// The percentage of statements that are equal apart from message texts.
+    /// The percentage of statements whose answers are equal on both servers, ignoring message
+    /// texts.
     pub fn rate(self) -> f64 {
         percent(self.statements - self.differing, self.statements)
     }
@@ -76,7 +77,8 @@ impl Report {
         })
     }
 
-    /// Prints every difference, followed by the table of areas.
+    /// Prints the differences, followed by the table of areas. Known differences are printed only
+    /// if `with_listed` is set.
     pub fn print(&self, with_listed: bool) {
         for finding in &self.findings {
             if finding.reason.is_some() && !with_listed {

@@ -1,7 +1,7 @@
-//! Runs corpus files on a server and collects its canonical answers.
+//! Runs corpus files on a server and collects its answers in canonical form.
 //!
-//! Files create roles, casts and extensions, so a server runs one file at a time. Quorate's work is
-//! divided among several servers in advance, so no answer depends on timing.
+//! Files create roles, casts and extensions, so a server runs one file at a time. For Quorate, the
+//! files are divided among several servers before the run starts, so no answer depends on timing.
 
 use std::cmp::Reverse;
 use std::thread;
@@ -12,8 +12,9 @@ use super::servers::Instance;
 use super::side::Side;
 use super::wire::{Address, Connection};
 
-/// Lists the user-created objects. Kinds that are not listed, such as indexes and extensions,
-/// always depend on a listed object.
+/// A query that lists the user-created objects. It omits some kinds, such as indexes and
+/// extensions, because an object of those kinds always depends on an object that the query does
+/// list.
 const USER_OBJECTS: &str = "
     select pg_describe_object(tableoid, oid, 0) from (
         select tableoid, oid from pg_authid union all select tableoid, oid from pg_database
@@ -124,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn corpus_files_are_each_assigned_to_one_server_with_balanced_costs() {
+    fn corpus_files_are_divided_among_servers_by_cost() {
         assert_eq!(divide(&[1, 6, 2, 3], 2), [vec![1], vec![0, 2, 3]]);
         assert_eq!(divide(&[1, 6, 2, 3], 1), [vec![0, 1, 2, 3]]);
     }

@@ -83,8 +83,8 @@ impl Instance {
         }
         let command = |name: &str| {
             let mut command = Command::new(programs.join(name));
-            // Fix `TZ` and `PGDATESTYLE`, because they set the server's defaults, which RESET
-            // returns to.
+            // Set `TZ` and unset `PGDATESTYLE`, because they determine the server's defaults, which
+            // RESET restores.
             command.current_dir(&base).env("TZ", "UTC").env_remove("PGDATESTYLE");
             if let Some((user, group)) = user {
                 command.uid(user).gid(group);

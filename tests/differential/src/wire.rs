@@ -105,8 +105,8 @@ impl Connection {
         blocking::Connection::open(stream, &login, MAX_MESSAGE_BYTES).map(Connection).map_err(to_io)
     }
 
-    /// Runs statements through the simple protocol. `copy` is the input of a COPY FROM STDIN among
-    /// them.
+    /// Runs statements through the simple protocol. If one of them is COPY FROM STDIN, `copy` is
+    /// its input.
     pub fn simple(&mut self, sql: &str, copy: Option<&str>) -> io::Result<Answer> {
         self.0.send(&frontend::query(sql)?)?;
         self.read_answer(copy)

@@ -81,12 +81,14 @@ pub fn free_port() -> Result<u16, String> {
     Ok(listener.local_addr().map_err(|error| format!("port: {error}"))?.port())
 }
 
-/// The ids of the user `postgres` and its group, if this process is root.
+/// If this process runs as root, returns the uid and gid of the user `postgres`. Otherwise returns
+/// `None`.
 pub fn server_user() -> Result<Option<(u32, u32)>, String> {
     instead_of_root("postgres")
 }
 
-/// The ids of the user `name` and its group, if this process is root.
+/// If this process runs as root, returns the uid and gid of the user `name`. Otherwise returns
+/// `None`.
 pub fn instead_of_root(name: &str) -> Result<Option<(u32, u32)>, String> {
     if !geteuid().is_root() {
         return Ok(None);

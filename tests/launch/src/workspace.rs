@@ -10,7 +10,8 @@ pub fn root() -> PathBuf {
     here.ancestors().nth(2).expect("this crate is in tests/launch").to_owned()
 }
 
-/// The cargo that runs this program, or the one on the path.
+/// Returns a `cargo` command that runs in the workspace root. It uses the cargo that started this
+/// program, or else the one on `PATH`.
 pub fn cargo() -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     command.current_dir(root());
@@ -31,7 +32,7 @@ pub fn release_program() -> Result<PathBuf, String> {
     build_program(&["build", "--release"], "release")
 }
 
-/// Builds the server for packages, with link-time optimization.
+/// Builds the server binary that is shipped in release packages, with link-time optimization.
 pub fn dist_program() -> Result<PathBuf, String> {
     build_program(&["build", "--profile", "dist"], "dist")
 }
@@ -46,8 +47,8 @@ fn build_program(arguments: &[&str], folder: &str) -> Result<PathBuf, String> {
     Ok(target_folder().join(folder).join("quorate"))
 }
 
-/// Builds the program of a test package with the features of the tests, so that no dependency is
-/// compiled twice. `options` are further arguments for cargo.
+/// Builds the binary of the test package `package`. It enables the same Cargo features as a test
+/// build, so that no dependency is compiled twice. `options` are further arguments for cargo.
 pub fn test_program(package: &str, options: &[&str]) -> Result<PathBuf, String> {
     let mut build = cargo();
     build.args(["build", "--package", package, "--package", "workspace-hack"]).args(options);

@@ -53,8 +53,8 @@ async fn cluster(mut deployment: Deployment, archive: &str) {
         let locality = ["--locality", &format!("region={place}"), "--tags", name];
         deployment.prepare(name, false, &[&LIMITS[..], &HOMES, &locality].concat())
     });
-    // Nodes that join after these writes start from a storage snapshot, which they write as
-    // SSTables.
+    // Write the data before the other nodes join. They then start from a storage
+    // snapshot, which they write as SSTables.
     one.restart();
     write(&one, &OBJECTS).await;
     start_with(&mut two, "--join", &one);
@@ -130,8 +130,8 @@ async fn backup(mut deployment: Deployment, archive: &str) {
     let is_committed = || async { rows(&observer, "select from unpublished limit 1").await.pop() };
     poll_async(global::LIMIT, is_committed).await.expect("the second large transaction commits");
     last_step(&mut source, 4).await;
-    // Pack only the backup archive. The source's data directory would duplicate the golden data of
-    // `node`, and its WAL would add all the writes made here.
+    // Pack only the backup archive. The source's data directory would duplicate the golden archive
+    // `node`, and would also hold a WAL with all the writes made here.
     deployment.pack(archive, &[]);
 }
 
@@ -159,7 +159,7 @@ async fn encrypted(mut deployment: Deployment, archive: &str) {
 }
 
 /// Records the expected `.out` file of each golden script that has none yet. Existing files are
-/// left alone. To check them, run the tests against the release.
+/// neither changed nor checked. To check them, run the tests on the release's binary.
 async fn record_answers(release: &str) {
     let deployment = Deployment::unpack(&format!("{release}-node"), &[]);
     let [node] = deployment.open(["node"]);

@@ -1,4 +1,4 @@
-//! Measures online schema changes under concurrent writers: their errors, their latency and the
+//! Measures online schema changes under concurrent writers: client errors, client latency and the
 //! final table contents. Each change is also interrupted once by `kill -9` of the node.
 //!
 //! ```sh
@@ -25,7 +25,7 @@ const STALL_MAX: Duration = Duration::from_secs(1);
 struct Arguments {
     rows: i64,
     clients: i64,
-    /// The 1-based index of the only change to run; `None` runs all.
+    /// If set, only the schema change with this 1-based index runs. Otherwise all of them run.
     only: Option<i64>,
     json: bool,
 }

@@ -10,8 +10,8 @@ use crate::server::Server;
 use crate::wait::poll_async;
 use crate::writers::{Model, WriteStats, Writers};
 
-/// How often a schema change is attempted. An attempt can fail with 40001 because of concurrent
-/// DDL.
+/// The maximum number of attempts at a schema change. An attempt can fail with 40001 because of
+/// concurrent DDL.
 const TRIES: usize = 5;
 const JOB_LIMIT: Duration = Duration::from_secs(900);
 /// Commits that the writers must make before a change, and again after it.

@@ -15,7 +15,7 @@ pub struct Finished {
     pub stderr: String,
 }
 
-/// `quorate ARGUMENTS --data-dir DIRECTORY`, unaffected by the caller's environment.
+/// Runs `quorate ARGUMENTS --data-dir DIRECTORY` without the caller's environment variables.
 pub fn run(directory: &Path, arguments: &[&str]) -> Finished {
     run_with(directory, arguments, &[])
 }

@@ -1,4 +1,4 @@
-//! Connections of tokio-postgres to a node, plain and with TLS.
+//! Connects to a node with tokio-postgres, with or without TLS.
 
 use std::future::Future;
 use std::io;

@@ -47,7 +47,7 @@ pub fn nodes_of(each: Vec<Options>, founder_address: Option<SocketAddr>) -> Vec<
     servers
 }
 
-/// Starts nodes that join a member, at the same time.
+/// Starts one node for each entry of `each`. The nodes join the cluster of `member` concurrently.
 pub fn join(member: &Server, each: Vec<Options>) -> Vec<Server> {
     let address = member.node_address().to_string();
     std::thread::scope(|scope| {

@@ -15,7 +15,7 @@ pub fn path(file: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../golden").join(file)
 }
 
-/// Starts a node on a copy of an archive that holds just one data directory.
+/// Extracts a golden archive that holds a single data directory, and starts a node on that copy.
 pub fn open(archive: &str, options: Options) -> Server {
     let mut server = Server::prepare(options);
     std::fs::create_dir(server.data_directory()).expect("the folder is writable");

@@ -1,10 +1,11 @@
-//! Anonymous network namespaces with a TUN device each. Creating one needs root.
+//! Anonymous network namespaces, each with a TUN device. Creating one requires root.
 //!
-//! No cleanup is needed, however a test ends: the kernel removes a namespace with its last thread
-//! and handle, and a device with its handle. The host's network is never changed.
+//! No cleanup is needed, no matter how a test ends. The kernel removes a namespace when no thread
+//! or file descriptor refers to it, and removes a device when its file is closed. The host's
+//! network is never changed.
 //!
-//! Two system calls here have no safe form in rustix, and Miri can run neither; the tests of the
-//! packet switch in `tests/consistency` make both.
+//! This module makes two system calls that have no safe wrapper in rustix and that Miri cannot run.
+//! The tests of the packet switch in `tests/consistency` exercise both.
 
 use std::fs::File;
 use std::io;
@@ -37,9 +38,9 @@ struct DeviceRequest {
 pub struct Namespace(Arc<File>);
 
 impl Namespace {
-    /// Creates a namespace whose device has `address` in a /24, and returns it with the device's
-    /// non-blocking file. A read returns a packet sent from the namespace; a write delivers a
-    /// packet into it.
+    /// Creates a namespace whose TUN device has `address` in a /24 network. Returns the namespace
+    /// and the device's non-blocking file. Reading the file returns a packet sent from the
+    /// namespace, and writing to it delivers a packet to the namespace.
     pub fn create(address: Ipv4Addr) -> io::Result<(Namespace, File)> {
         on_another_thread(|| {
             unshare_network()?;
@@ -85,8 +86,8 @@ fn open_device() -> io::Result<File> {
     let device = rustix::fs::open("/dev/net/tun", flags, Mode::empty())?;
     let mut request = DeviceRequest { flags: BARE_PACKETS, ..DeviceRequest::default() };
     request.name[..DEVICE.len()].copy_from_slice(DEVICE.as_bytes());
-    // SAFETY: TUNSETIFF reads and writes one `struct ifreq`, whose size the request has; any bytes
-    // are valid in it.
+    // SAFETY: TUNSETIFF reads and writes one `struct ifreq`. `DeviceRequest` has the size of that
+    // struct, and every bit pattern is a valid `DeviceRequest`.
     unsafe { ioctl(&device, Updater::<ATTACH, DeviceRequest>::new(&mut request)) }?;
     Ok(device.into())
 }

@@ -1,8 +1,8 @@
-//! pgbench against one node through its restarts, and a check that every transaction it counted is
-//! stored.
+//! Runs pgbench against one node while that node restarts, and checks that every transaction that
+//! pgbench counted is stored.
 //!
-//! The script is pgbench's TPC-B, except that it has 5,000 accounts and each history row names its
-//! run. `PGBENCH` overrides the binary.
+//! The script is pgbench's TPC-B, except that it has 5,000 accounts and each history row records
+//! the id of its pgbench run. The environment variable `PGBENCH` overrides the pgbench binary.
 
 use std::io::Write;
 use std::net::SocketAddr;

@@ -1,8 +1,8 @@
-//! Ports that stay free while a node restarts.
+//! Provides ports that stay free while a node restarts.
 //!
 //! The kernel may give an ephemeral port to any connection as soon as its listener closes, so these
-//! ports lie below that range. A test process reserves a block of them by holding a UDP socket on
-//! the block's first port.
+//! ports lie below the ephemeral range. A test process reserves a block of them by holding a UDP
+//! socket on the block's first port.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::ops::Range;

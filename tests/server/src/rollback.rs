@@ -32,8 +32,8 @@ pub fn roll_back(server: &mut Server, snapshot: &Path) {
     std::fs::rename(snapshot, server.data_directory()).expect("renamed");
 }
 
-/// Makes the journals grow without any commit. It runs reads above the adjudicators' ceilings, and
-/// each such read appends a higher ceiling to the journal.
+/// Makes the journals grow without any commit. Each query here reads at a timestamp above the
+/// adjudicators' ceilings, which makes them append higher ceilings to their journals.
 pub async fn raise_ceilings(server: &Server, times: usize) {
     let client = connect(server).await;
     for _ in 0..times {

@@ -21,8 +21,8 @@ use crate::wait::poll;
 /// keys and a catalog, and the machine may be busy with other tests.
 const READY_LIMIT: Duration = Duration::from_secs(60);
 const STOP_LIMIT: Duration = Duration::from_secs(30);
-/// How often the start of a node is attempted. A start fails if another process takes one of its
-/// ports between the check that the port is free and the node's bind.
+/// The maximum number of attempts to start a node. An attempt fails if another process takes a port
+/// after the test has chosen it but before the node has bound it.
 const START_TRIES: usize = 5;
 const EXIT_PORT_IN_USE: i32 = 5;
 
@@ -358,8 +358,8 @@ fn build() -> PathBuf {
         .args(["build-server", "--message-format", "json-render-diagnostics"])
         .current_dir(env!("CARGO_MANIFEST_DIR"))
         .stderr(Stdio::inherit());
-    // Remove the variables that cargo has set for this test. Build scripts watch them, and would
-    // otherwise run again.
+    // Remove the environment variables that cargo has set for this test. Build scripts watch these
+    // variables, so passing them on would make cargo rerun the scripts.
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy();
         if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
@@ -390,7 +390,7 @@ pub fn http_get(address: SocketAddr, path: &str) -> std::io::Result<(u16, String
     Ok((status.unwrap_or(0), body))
 }
 
-/// The process ids of the node's query processors, the serving one first.
+/// The process ids of the node's query processors. The one that is currently serving comes first.
 pub fn processors(server: &Server) -> Vec<u32> {
     let answer = http_get(server.http_address(), "/api/v1/status").expect("the node answers");
     let document: serde_json::Value = serde_json::from_str(&answer.1).expect("a document");

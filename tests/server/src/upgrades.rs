@@ -45,8 +45,9 @@ pub fn script(path: PathBuf, text: &str) -> PathBuf {
     path
 }
 
-/// Writes the file from a child process. A write descriptor in this process could leak into another
-/// test's fork, and make `exec` fail with ETXTBSY.
+/// Writes an executable file by running the shell `command`, with `path` as `$1` and `source` as
+/// `$2`. If this process opened the file for writing, a child forked by another test could inherit
+/// the descriptor, and `exec` would fail with ETXTBSY.
 fn write_executable(path: &Path, command: &str, source: impl AsRef<std::ffi::OsStr>) {
     let status = Command::new("sh").args(["-c", command, "sh"]).arg(path).arg(source).status();
     assert!(status.expect("sh runs").success());

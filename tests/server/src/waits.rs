@@ -33,7 +33,8 @@ struct Session {
     running: Option<JoinHandle<Outcome>>,
 }
 
-/// Runs all test cases, and describes the first unexpected result of each case that has one.
+/// Runs all test cases. For each case that fails, returns a description of its first unexpected
+/// result.
 pub async fn deviations(
     servers: &[Server],
     cases: &'static str,

@@ -82,8 +82,8 @@ pub fn state(messages: &[Message]) -> char {
 }
 
 pub struct Wire {
-    /// The socket. Read from it directly only before the first [`Wire::receive`], because that
-    /// method buffers input beyond the message that it returns.
+    /// The socket. Read from it directly only before the first call of [`Wire::receive`], which may
+    /// read ahead and buffer further messages.
     pub stream: TcpStream,
     decoder: Decoder,
     pub process_id: u32,
@@ -114,7 +114,7 @@ impl Wire {
         wire
     }
 
-    /// Sends the start-up message and reads up to ReadyForQuery or the end.
+    /// Sends the start-up message, and reads until ReadyForQuery arrives or the connection closes.
     pub fn start_up(&mut self, protocol: u32, parameters: &[(&str, &str)]) -> Vec<Message> {
         self.send(&frontend::start_up(protocol, parameters));
         self.until_ready()
@@ -254,7 +254,7 @@ fn is_end(error: &io::Error) -> bool {
     )
 }
 
-/// `pg-client`'s encoders in the form that tests use: a value that cannot be encoded panics.
+/// Wrappers of `pg-client`'s encoders for tests. They panic if a value cannot be encoded.
 pub mod frontend {
     pub use pg_client::frontend::{
         copy_data, copy_done, flush, gss_request, ssl_request, sync, terminate, untyped,

@@ -1,8 +1,9 @@
-//! Clients that write one table during DDL, and a model of the table's expected contents.
+//! Clients that write to one table during DDL, and a model of the table's expected contents.
 //!
-//! Each client owns the rows whose id modulo the client count is its number, so it knows their
-//! values. All clients increment row 0. The [`Model`] records acknowledged writes; writes left in
-//! doubt by a crash are looked up afterwards.
+//! The clients are numbered, and each owns the rows where `id % clients` equals its number. Only
+//! the owner writes a row, so it knows the row's value. The exception is row 0, which all clients
+//! increment. The [`Model`] records acknowledged writes. If a crash leaves a write's outcome
+//! unknown, the row is read afterwards to find out.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! A smoke test of a real cluster: three nodes run bank transfers and lose their leader, and a
-//! restore from the backup must contain every transfer.
+//! A smoke test of a real three-node cluster. The leader is killed while clients run bank
+//! transfers. A restore from the backup must then contain every transfer.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;

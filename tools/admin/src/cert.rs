@@ -262,8 +262,8 @@ fn rotate(
             true => Authority::create(issue::AUTHORITY_DAYS)?,
             false => signer,
         };
-        // A new CA replaces the current one. Only these two stay trusted, because any older CA was
-        // already replaced by an earlier rotation.
+        // When a new CA is created, only it and the current CA are trusted from now on. Any older
+        // CA was already replaced by an earlier rotation.
         let older = match authority {
             true => Authority::read(directory)?.newest_pem(),
             false => String::new(),

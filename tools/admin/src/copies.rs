@@ -1,5 +1,6 @@
-//! `quorate cluster detach` and `quorate node confirm-move`: declare a copied data directory
-//! independent or moved. Its node must be stopped.
+//! `quorate cluster detach` declares that a copied data directory is independent of the original.
+//! `quorate node confirm-move` declares that a directory was moved. For both commands, the
+//! directory's node must be stopped.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

@@ -94,8 +94,8 @@ pub async fn run(
     })
 }
 
-/// If `report` says that the primary has changed, waits until the `quorate endpoint` processes
-/// route writers to the new primary.
+/// If `report` says that the switch or rollback is complete, waits until the `quorate endpoint`
+/// processes route writers to the new primary.
 async fn after_endpoints(
     report: Report,
     survey: &Survey,

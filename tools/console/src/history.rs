@@ -30,7 +30,8 @@ const MAXIMUM_BYTES: usize = 32 << 20;
 
 const _: () = assert!((MAXIMUM_NODES + 1) * SLOTS * size_of::<Sample>() <= MAXIMUM_BYTES);
 
-/// The upper bounds, in seconds, of the commit latency buckets. Slower commits count in the last.
+/// The upper bounds, in seconds, of the commit latency buckets. A commit that exceeds all bounds
+/// counts in the last bucket.
 const LATENCY_BOUNDS: [f64; 15] = [
     0.000_1, 0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5,
     10.0,

@@ -38,7 +38,7 @@ pub trait Host: Send + Sync {
     fn security(&self) -> Security;
 
     /// The current TLS configuration, if any. This must be cheap, because it is called for each TLS
-    /// connection and for each request to a host name.
+    /// connection, and to check the `Host` header of HTTP requests.
     fn tls(&self) -> Option<Arc<Tls>>;
 
     /// The host names that the process was configured with.
@@ -47,8 +47,8 @@ pub trait Host: Send + Sync {
     /// Fetches a report from every node that answers within about a second, and returns each report
     /// with its node's id. The node that serves the console comes first.
     ///
-    /// A report contains only the metrics samples that the caller lacks. For each node, `known`
-    /// gives the sampling interval of the caller's newest sample.
+    /// A report contains only the metrics samples that the caller lacks. `known` maps each node's
+    /// id to the time slot of the newest sample that the caller has from that node.
     fn reports<'a>(&'a self, known: &'a BTreeMap<u32, u64>) -> BoxFuture<'a, Vec<(u32, Report)>>;
 
     /// Opens a connection to the gateway of `node`, ready for the startup message. The node's
@@ -74,9 +74,9 @@ pub struct Report {
     pub samples: Vec<Sample>,
 }
 
-/// Whether the cluster would keep all data readable and writable after a further failure, given the
-/// nodes that are already down. Each field is one case: no further failure (`nothing`), the loss of
-/// any one zone, and the loss of any one region.
+/// Whether the cluster would keep all data readable and writable, given the nodes that are already
+/// down. `nothing` is the answer if no other node fails. `any_zone` is the answer if any one zone
+/// fails too, and `any_region` if any one region does.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Survives {
     pub nothing: bool,

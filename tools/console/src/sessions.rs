@@ -21,7 +21,7 @@ const MAXIMUM_AGE: Duration = Duration::from_secs(12 * 60 * 60);
 /// on the node, whereas an SQL client derives it on its own machine.
 const CONCURRENT_LOGINS: usize = 2;
 const LOGIN_QUEUE_TIMEOUT: Duration = Duration::from_secs(20);
-/// After a failure, the next attempt from the same address waits this long.
+/// After a failed sign-in, the next attempt from the same client address waits this long.
 const FAILURE_DELAY: Duration = Duration::from_millis(250);
 
 struct Entry {
@@ -48,8 +48,8 @@ impl Drop for Entry {
 pub struct Sessions(Mutex<HashMap<Uuid, Entry>>);
 
 impl Sessions {
-    /// Adds a session and returns its token. If the session limit is reached, one session is
-    /// evicted first. The role with the most sessions loses its least recently used one.
+    /// Adds a session and returns its token. If the session limit is reached, this first evicts the
+    /// least recently used session of the database role that has the most sessions.
     pub fn insert(&self, session: Session, now: Instant) -> Uuid {
         let mut entries = self.0.lock();
         if entries.len() == MAXIMUM_SESSIONS {
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn role_with_many_console_sessions_evicts_only_its_own() {
+    fn console_evicts_a_session_of_the_role_with_the_most_sessions() {
         let (sessions, start) = (Sessions::default(), Instant::now());
         let admin = sessions.insert(session("admin"), start);
         let at = |second| start + Duration::from_secs(second);

@@ -62,7 +62,8 @@ pub struct Nodes {
     region_delay: Duration,
 }
 
-/// Finds free ports. The listeners stay open until all are chosen, so that the ports differ.
+/// Finds `count` free ports. The listeners stay open until all ports are chosen, so that no port is
+/// chosen twice.
 async fn free_addresses(count: usize) -> std::io::Result<Vec<SocketAddr>> {
     let mut held = Vec::with_capacity(count);
     for _ in 0..count {
@@ -222,7 +223,8 @@ impl Nodes {
         found.ok_or_else(|| Exit::failure(format!("there is no node {number}")))
     }
 
-    /// Waits until all started nodes are ready and all journals have a leader and their voters.
+    /// Waits until all started nodes are ready, and every journal has a leader and its full number
+    /// of voters.
     pub async fn become_ready(&mut self) -> Result<(), Exit> {
         let voters = self.all.iter().filter(|node| !node.is_standby).count().min(3);
         let begun = Instant::now();
@@ -293,7 +295,8 @@ impl Nodes {
         Ok(found)
     }
 
-    /// Applies `change` to every link between two nodes or regions. Returns the number of links.
+    /// Applies `change` to every link between `left` and `right`, each of which names a node or a
+    /// region. Returns the number of links.
     pub fn change(
         &self,
         left: &str,

@@ -21,7 +21,7 @@ const POLL: Duration = Duration::from_millis(100);
 pub async fn take_move(nodes: &Mutex<Nodes>) -> Option<shell::Move> {
     let begun = Instant::now();
     loop {
-        // The lock is released while waiting, so that the console can restart a node.
+        // Do not hold the lock on `nodes` while waiting, so that the console can restart a node.
         let running = candidates(&mut *nodes.lock().await)?;
         let mut answers = Vec::new();
         for (number, http_addr) in &running {
@@ -62,8 +62,9 @@ fn candidates(nodes: &mut Nodes) -> Option<Vec<(u32, String)>> {
     Some(all).filter(|running| !running.is_empty())
 }
 
-/// Whether the node is ready and all its journal leaders are running. A node still reports ready
-/// for a while after a leader has died, but its statements would wait for the election, or fail.
+/// Whether the node is ready, and the nodes that it reports as journal leaders are all running.
+/// After a leader has died, a node still reports ready for a while, but its statements would wait
+/// for the election or fail.
 fn can_serve(status: &StatusDocument, answers: &[(u32, StatusDocument)]) -> bool {
     let is_running = |node: u64| {
         answers.iter().any(|(_, other)| {

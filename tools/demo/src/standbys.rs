@@ -33,7 +33,7 @@ async fn choose<'a>(nodes: &'a Nodes, name: Option<&str>) -> Result<&'a Node, Ex
     })
 }
 
-/// Makes a standby the primary, and moves the shell to it.
+/// Promotes a standby to primary, and tells the SQL shell to reconnect to the new primary.
 pub async fn promote(
     nodes: &mut Nodes,
     operation: Operation,

@@ -1,4 +1,4 @@
-//! Reports to the nodes, with each poll, the primary to which this endpoint routes writers.
+//! Each time this endpoint polls a node, it reports the primary to which it routes writers.
 //! `quorate blue-green switch` waits for these reports.
 
 use std::hash::{BuildHasher, RandomState};

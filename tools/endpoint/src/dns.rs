@@ -36,8 +36,8 @@ use crate::error::Error;
 use crate::routes::{Routes, Service};
 
 const TTL_SECONDS: u32 = 5;
-/// The maximum number of addresses in one answer, chosen to fit a 512-byte datagram. If a name has
-/// more, successive answers rotate through them.
+/// The maximum number of addresses in one answer, chosen so that the answer fits a 512-byte
+/// datagram. If a name has more addresses, successive answers rotate through them.
 const MAXIMUM_RECORDS: usize = 15;
 const NAME_SERVER: &str = "ns";
 /// The maximum size of a DNS message over UDP. This is the usual EDNS limit, which avoids IP
@@ -237,7 +237,8 @@ impl Zone {
         self.zone.prepend_label(NAME_SERVER).unwrap_or_else(|_| self.zone.clone())
     }
 
-    /// The zone's SOA record. Its last field limits how long resolvers cache a negative answer.
+    /// The zone's SOA record. Its last field (MINIMUM) limits how long resolvers cache a negative
+    /// answer.
     fn soa(&self) -> Record {
         let soa = SOA::new(self.name_server(), self.zone.clone(), 1, 60, 60, 60, TTL_SECONDS);
         Record::from_rdata(self.zone.clone(), TTL_SECONDS, RData::SOA(soa))

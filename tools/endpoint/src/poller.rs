@@ -119,9 +119,8 @@ impl Poller {
         let router = Router::new(global_id.clone(), &config.seeds, config.preferences.clone());
         let mut poller = Poller { router, routes, problems };
         poller.apply(polled);
-        // Poll the newly discovered nodes once before publishing routes. All configured seed nodes
-        // may belong to a former primary, and then only the other nodes would report the new
-        // primary.
+        // Poll the newly discovered nodes once before publishing routes. If all seed nodes belong
+        // to a former primary, only the discovered nodes can report the new primary.
         let discovered = poller.router.addresses().filter(|one| !config.seeds.contains(one));
         let polled = poll_once(discovered).await;
         poller.apply(polled);

@@ -294,14 +294,16 @@ async fn connect_and_send(address: &str, packet: &Packet) -> io::Result<TcpStrea
     Ok(stream)
 }
 
-/// Resolves when a waiting client disconnects. Never resolves for one that has sent more data.
+/// Resolves when a waiting client disconnects. Never resolves if the client has sent data that has
+/// not been read yet.
 async fn closed(client: &TcpStream) {
     if matches!(client.peek(&mut [0]).await, Ok(1..)) {
         std::future::pending::<()>().await;
     }
 }
 
-/// Sets the TCP options. Errors are ignored, because they only delay the detection of a dead peer.
+/// Sets the TCP options. Errors are ignored, because the connection works without the options. At
+/// worst, it has more latency and a dead peer is noticed later.
 fn configure(socket: &TcpStream) {
     let _ = socket.set_nodelay(true);
     let _ = sockopt::set_socket_keepalive(socket, true);

@@ -29,7 +29,7 @@ use self::members::Members;
 use crate::config::Preferences;
 use crate::routes::{Backend, NodeKey, Routes, Service};
 
-/// Connections to a node are closed when its polls have failed for this long.
+/// The endpoint closes its connections to a node once polls of that node have failed for this long.
 const ABANDON_AFTER: Duration = Duration::from_secs(8);
 /// How long the endpoint keeps polling an address that does not answer and that no node lists in
 /// its topology.
@@ -140,13 +140,14 @@ impl Router {
         Ok(())
     }
 
-    /// Whether the router should switch to the different database that now answers at `address`. It
-    /// should if three conditions hold: `address` belonged to the primary, no other node of the
-    /// primary answers, and the answering database was restored from a backup of the current one.
+    /// Called when a different database answers at `address`. Returns whether the router should
+    /// switch to it. Three conditions must hold: `address` belonged to the primary, no other node
+    /// of the primary answers, and the answering database was restored from a backup of the current
+    /// one.
     ///
     /// The router never switches to a new, empty database, because successful writes there would
-    /// hide that the data is missing. It does switch back to a database that a restore replaced,
-    /// because the restore may have been a trial.
+    /// hide that the data is missing. It does switch back to the original database if that returns
+    /// after a restore, because the restore may have been a trial.
     fn is_restored_in_place(&self, address: &str, topology: &Topology) -> bool {
         let is_primary = |report: &Report| {
             matches!(report.role, ClusterRole::Primary | ClusterRole::Switching)

@@ -1,4 +1,4 @@
-//! The router's output: where new connections go, and which open ones must end.
+//! The endpoint's routes: which nodes get new connections, and which open connections must close.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -61,9 +61,9 @@ impl Routes {
     }
 
     /// Whether an open connection to `backend` may stay open. `epoch` is the replication epoch in
-    /// which the connection was routed; the epoch rises with each change of primary. A node that
-    /// merely stops getting new connections keeps its open ones, so that a drain or an abandoned
-    /// switchover interrupts no transaction.
+    /// which the connection was routed; the epoch rises with each change of primary. A node that is
+    /// only excluded from new connections keeps its open ones. A drain or an abandoned switchover
+    /// therefore interrupts no transaction.
     pub(crate) fn keeps(&self, service: &Service, backend: &Backend, epoch: u64) -> bool {
         let is_superseded = *service == Service::Writer
             && self.epoch > epoch

@@ -34,8 +34,8 @@ const FOLDER: &str = "rollout";
 /// The file that stores a node's [`Launch`] (its command line and environment). The environment may
 /// hold secrets, so the file is removed when the rollout ends.
 const LAUNCH_FILE: &str = "rollout/launch.json";
-/// The file in which the agent records the node process that it has started ([`Spawned`]), and that
-/// process's [`Binary`].
+/// The file in which the agent records the node process that it has started ([`Spawned`]), together
+/// with the [`Binary`] that the process runs.
 const PROCESS_FILE: &str = "rollout/process.json";
 const LOG_FILE: &str = "rollout/node.log";
 
@@ -146,9 +146,9 @@ impl<A: NodeApi> Agent<A> {
 
     fn process(&self, data_dir: &Path) -> Result<Option<Process>, String> {
         let holder = process::lock_holder(data_dir);
-        // If the agent started this process, report the binary that the agent recorded at the
-        // start. `/proc` could show the wrong file, because the binary may be a script that has
-        // since executed another program.
+        // If the agent started this process, report the binary that the agent recorded then.
+        // `/proc` could show the wrong file, because the binary may be a script that has since
+        // executed another program.
         if let Some((spawned, binary)) = spawned(data_dir)?
             && process::is_alive(spawned.process)
             && holder.is_none_or(|holder| holder == spawned.process)

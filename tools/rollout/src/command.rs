@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn errors_of_external_commands_in_a_rollout_name_their_cause() {
+    async fn failed_command_reports_its_cause() {
         let long = Duration::from_secs(60);
         assert_eq!(succeed(&words(&["cat"]), b"in", long).await, Ok(b"in".to_vec()));
         for (command, timeout, cause) in [

@@ -11,7 +11,7 @@
 //! | --- | --- |
 //! | [`policy`] | the policy file and its maintenance windows |
 //! | [`observation`], [`health`] | what is known of a node, and the health gates |
-//! | [`preflight`] | what is refused before anything changes |
+//! | [`preflight`] | the checks that can refuse a rollout before it changes anything |
 //! | [`machine`], [`progress`] | the decisions, without I/O, and their durable state |
 //! | [`runner`] | the loop that observes, saves and acts |
 //! | [`agent`] | observes, stops and starts one node |

@@ -1,7 +1,9 @@
-//! The data that the rollout agent, a helper on each node's host, reports about a node.
+//! The data that the rollout agent reports about a node. The agent is a helper that runs on each
+//! node's host.
 //!
-//! [`Status`] is the part of a node's status document that a rollout needs. It must be readable
-//! from every release that can be upgraded, so fields that the first release lacks are optional.
+//! [`Status`] is the part of a node's status document that a rollout needs. It must parse the
+//! document of every release that can be upgraded, so fields that the first release lacks are
+//! optional.
 
 use std::path::PathBuf;
 
@@ -33,7 +35,7 @@ pub struct Release {
 }
 
 impl Release {
-    /// The reason why the binary cannot run the node of this data directory, if any.
+    /// Returns why this release cannot run the node that `identity` describes, or `None` if it can.
     pub fn incompatibility(&self, identity: &Identity) -> Option<String> {
         let (oldest, latest) = (self.oldest_cluster_version, self.latest_cluster_version);
         let (active, format) = (identity.cluster_version, identity.format);

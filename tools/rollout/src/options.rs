@@ -24,7 +24,8 @@ pub enum Class {
     Mode,
     /// The option is a limit. A blue-green upgrade copies it from the old (blue) cluster to the new
     /// (green) one. Clients may switch to green only if green's limit is at least as high as
-    /// blue's. If blue's limit is set explicitly, green's must be set explicitly too.
+    /// blue's. If blue's limit is set explicitly and green's is higher, green's must be set
+    /// explicitly too.
     Limit(Unit),
 }
 
@@ -165,8 +166,8 @@ pub fn default_statement_memory(query_memory: u64) -> u64 {
     query_memory.saturating_mul(SPILL_FACTOR).max(LEAST_BYTES)
 }
 
-/// Whether option `name` permits a node of the new (green) cluster to take over the clients of a
-/// node of the old (blue) cluster. This requires the two nodes' values to be compatible.
+/// Whether the values of option `name` on two nodes are compatible, so that the node of the new
+/// (green) cluster may take over the clients of the node of the old (blue) cluster.
 fn replaces(name: &str, class: Class, blue: &Options, green: &Options) -> bool {
     let (Some(old), Some(new)) = (blue.get(name), green.get(name)) else { return true };
     let (old_text, new_text) = (old.value.as_deref(), new.value.as_deref());
@@ -184,8 +185,8 @@ fn replaces(name: &str, class: Class, blue: &Options, green: &Options) -> bool {
 
 /// Compares the start options of the old (blue) and the new (green) cluster, and lists the
 /// differences that prevent green from becoming the primary. The options in `allowed` are ignored.
-/// For each other option, every node must have a counterpart in the other cluster whose value is
-/// compatible.
+/// For every other option, each node's value must be compatible with the value of at least one node
+/// in the other cluster.
 pub fn violations(blue: &[Options], green: &[Options], allowed: &[String]) -> Vec<String> {
     if blue.is_empty() || green.is_empty() {
         return Vec::new();

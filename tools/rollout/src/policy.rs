@@ -50,8 +50,8 @@ pub struct Ring {
 #[derive(Clone, Debug)]
 pub struct ClusterSpec {
     pub name: String,
-    /// The tag of the ring (upgrade group) that the cluster belongs to. If `None`, the `--tags` of
-    /// its nodes decide.
+    /// The tag of the ring (upgrade group) that the cluster belongs to. If `None`, the ring is
+    /// chosen by the `--tags` option of the cluster's nodes.
     pub tag: Option<String>,
     pub id: Option<String>,
     pub nodes: Vec<NodeSpec>,
@@ -93,9 +93,9 @@ pub struct Gates {
     /// How long the cluster may be unhealthy while no node is being restarted.
     #[serde(deserialize_with = "file::duration")]
     pub grace: Duration,
-    /// The interval between health checks while the rollout is waiting. It waits for a maintenance
-    /// window, or for the end of the bake time (the period for which an upgraded cluster is
-    /// watched).
+    /// The interval between health checks while the rollout waits for a maintenance window or for
+    /// the end of the bake time. The bake time is the period for which upgraded clusters are
+    /// observed.
     #[serde(deserialize_with = "file::duration")]
     pub interval: Duration,
     #[serde(deserialize_with = "file::duration")]

@@ -95,8 +95,8 @@ pub fn prepare_abort(
     }
 }
 
-/// Returns the id of the cluster that the policy's nodes belong to. Fails unless they all belong to
-/// the same one.
+/// Returns the id of the cluster that the nodes in `spec` belong to. Fails unless they all belong
+/// to the same cluster, and `spec` lists each of its members exactly once.
 fn identify(spec: &ClusterSpec, view: &ClusterView) -> Result<String, String> {
     let (mut expected, mut seen) = (spec.id.clone(), BTreeSet::new());
     for (node, observed) in spec.nodes.iter().zip(&view.nodes) {

@@ -20,7 +20,7 @@ pub struct ClusterProgress {
     pub tag: String,
     pub phase: Phase,
     pub hold: Hold,
-    /// The binary that each restarted node ran before.
+    /// The binary that each restarted node ran before this rollout restarted it.
     pub previous: BTreeMap<u32, Binary>,
     /// Nodes that this rollout may have drained.
     pub drained: BTreeSet<u32>,

@@ -157,7 +157,7 @@ impl<A: NodeApi> Runner<'_, A> {
     }
 
     /// Runs the checks that precede an abort. Unlike a rollout, an abort does not need the new
-    /// binary. It also needs access only to the clusters that it rolls back.
+    /// binary, and needs access only to the clusters that it rolls back.
     fn prepare_abort(
         &self,
         views: &[ClusterView],
@@ -180,7 +180,8 @@ impl<A: NodeApi> Runner<'_, A> {
         join_all(rollout.watched().into_iter().map(observe)).await.into_iter().collect()
     }
 
-    /// Runs the observe, decide, save and act loop. Returns `None` if interrupted.
+    /// Repeatedly observes the clusters, chooses the next step, saves the progress and performs the
+    /// step. Returns `None` if interrupted.
     async fn drive(
         &mut self,
         rollout: &mut Rollout,
@@ -259,8 +260,8 @@ impl<A: NodeApi> Runner<'_, A> {
         result.inspect_err(|error| self.show(format!("{name}: node {node}: {error}")))
     }
 
-    /// Deletes the nodes' saved command lines in each cluster that can no longer be rolled back.
-    /// They were saved only for a rollback.
+    /// Deletes the nodes' saved command lines in each cluster whose upgrade or rollback has
+    /// finished. The command lines are needed only for a rollback.
     async fn clean(&self, progress: &Progress) {
         for spec in &self.policy.clusters {
             let cluster = &progress.clusters[&spec.name];

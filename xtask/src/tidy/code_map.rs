@@ -1,4 +1,5 @@
-//! The code map of `ARCHITECTURE.md` names every crate, and only paths and items that exist.
+//! Checks that the code map in `ARCHITECTURE.md` lists every crate, and that the folders and Rust
+//! items which it names exist.
 
 use serde_json::Value;
 
@@ -60,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tidy_reports_crates_folders_and_items_that_differ_from_the_code_map() {
+    fn code_map_check_reports_unlisted_crates_and_missing_folders_and_items() {
         let metadata = serde_json::json!({
             "workspace_root": "/w",
             "packages": [{ "manifest_path": "/w/libs/a/Cargo.toml" }],

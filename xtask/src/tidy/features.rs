@@ -59,7 +59,7 @@ pub fn check(metadata: &Value, files: &[SourceFile]) -> Vec<Finding> {
 }
 
 fn covers(unified: &Value, asked: &Value) -> bool {
-    // tokio has no default features, and its feature `full` includes all others except `test-util`.
+    // tokio has no default features. Its feature `full` includes every feature except `test-util`.
     let has_all = name(unified) == "tokio" && list(&unified["features"]).contains(&"full".into());
     let has = |feature: &Value| {
         list(&unified["features"]).contains(feature) || (has_all && feature != "test-util")

@@ -1,4 +1,4 @@
-//! A Rust file has at most 1,000 lines.
+//! Checks that no Rust file has more than 1,000 lines.
 
 use super::{Finding, SourceFile};
 

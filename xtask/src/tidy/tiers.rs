@@ -13,7 +13,7 @@ use crate::tiers::{self, CLIENT_PARTS, OTHER_CLIENT_PARTS, name};
 
 const RULE: &str = "tier";
 pub const CLIENT_SCRIPT: &str = "tests/run";
-/// The info strings of code blocks that rustdoc compiles.
+/// The code fence labels, such as `rust`, that make rustdoc compile a code block.
 const RUST_BLOCKS: &[&str] = &["", "rust", "no_run", "should_panic", "compile_fail"];
 
 pub fn check(metadata: &Value, files: &[SourceFile]) -> Vec<Finding> {
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_test_file_that_no_module_declares_is_found() {
+    fn tidy_reports_a_test_file_that_no_module_declares() {
         let files = [
             ("a/main.rs", "mod b;\npub(crate) mod c;\n// mod lost;\n"),
             ("a/b.rs", "mod d;\n#[path = \"b_tests.rs\"]\nmod tests;\n"),

@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn tidy_reports_banned_words_only_as_whole_words_of_prose() {
+    fn tidy_matches_banned_words_only_as_whole_words_in_prose() {
         assert_eq!(count("a.md", "This is obviously right."), 1);
         assert_eq!(count("a.md", "leveraged"), 0);
         assert_eq!(count("a.rs", "let fixme = 1; // FIXME later"), 1);

@@ -136,8 +136,8 @@ enum Text {
     CreditCustomer,
     DistrictNext,
     LowStock,
-    /// The statement that takes items from stock. It has one version for each of the ten districts;
-    /// this variant is the index of the first, and the other nine follow it.
+    /// The statement that takes items from stock. It has ten versions, one for each district. This
+    /// variant's value is the index of the first version, and the other nine follow it.
     TakeStock,
 }
 

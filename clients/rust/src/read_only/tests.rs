@@ -1,4 +1,4 @@
-//! Which statements may run on a reader.
+//! Tests which statements the driver treats as read-only, and which it sends to the writer.
 
 use super::*;
 

@@ -11,8 +11,8 @@ pub(crate) struct Members {
     /// The highest epoch that each cluster has reported. The epoch rises with every switchover or
     /// failover.
     epochs: BTreeMap<String, u64>,
-    /// For each cluster that has answered a probe as the primary: the ids of all clusters (the
-    /// primary and its standbys) that it listed in its last such answer.
+    /// For each cluster, the cluster ids that it listed when it last answered a probe as the
+    /// primary. A list names the primary and its standbys.
     listed: BTreeMap<String, BTreeSet<String>>,
     removed: BTreeSet<String>,
 }
@@ -57,9 +57,9 @@ impl Members {
     /// Forgets the epoch of `cluster`, because that cluster has reported that it now belongs to
     /// `global_id`, a different global database (a primary with its standbys).
     pub(crate) fn note_independent(&mut self, cluster: &str, global_id: &str) {
-        // A node that has not yet learned the id of its global database (the primary and its
-        // standbys) reports its own cluster's id in its place. Ignore such a report: it does not
-        // mean that the cluster has left the global database.
+        // A node may not yet know the id of its global database (the primary and its standbys). It
+        // then reports its own cluster's id as `global_id`. Ignore such a report: it does not mean
+        // that the cluster has left the global database.
         if global_id != cluster {
             self.epochs.remove(cluster);
         }

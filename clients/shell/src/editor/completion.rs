@@ -90,7 +90,8 @@ enum NameKind {
 }
 
 struct Collector<'a, C> {
-    /// The part of the word before the cursor, with its opening quote if it has one.
+    /// The part of the current word that precedes the cursor, including its opening quote if it has
+    /// one.
     typed: &'a str,
     names: &'a mut NameCache<C>,
     candidates: Vec<Candidate>,
@@ -143,8 +144,9 @@ impl<C: Catalog> Collector<'_, C> {
         }
     }
 
-    /// Adds the completion candidates for a position in an expression. Columns and aliases take
-    /// precedence over the thousands of functions and keywords.
+    /// Adds the completion candidates for a position in an expression. There are thousands of
+    /// functions and keywords, so they and the schemas are offered only if something has been typed
+    /// and no column or alias matches it.
     fn add_for_expression(&mut self, scope: &Scope<'_>) {
         for reference in scope.references().take(MAXIMUM_REFERENCES) {
             let columns = scope.columns(reference, self.names);
@@ -186,8 +188,8 @@ impl<C: Catalog> Collector<'_, C> {
         self.add_lookup(Lookup::Relations { schema }, NameKind::Relation);
     }
 
-    /// Adds the names that the catalog returns for `lookup`. System objects are offered only once
-    /// `pg` or their schema has been typed.
+    /// Adds the names that the catalog returns for `lookup`. A system object is offered only if the
+    /// user has typed the prefix `pg` or has named the object's schema.
     fn add_lookup(&mut self, lookup: Lookup, kind: NameKind) {
         let is_unqualified = matches!(
             lookup,
@@ -213,7 +215,8 @@ impl<C: Catalog> Collector<'_, C> {
                 Some(typed) if name.starts_with(typed.as_str()) => quote_always(&name),
                 Some(_) => continue,
                 None if !name.to_lowercase().starts_with(&folded) => continue,
-                // Functions such as `left` are keywords, and are called without quotes.
+                // Do not quote a function name that is also a keyword, such as `left`. A call needs
+                // no quotes.
                 None if kind == NameKind::Function && keywords::find(&name).is_some() => name,
                 None => quote_identifier(&name),
             };

@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn highlight_preserves_every_prefix_and_suffix_of_the_input() {
+    fn highlight_preserves_the_text_of_incomplete_input() {
         let text = "with recursive \"É\"(a) as not materialized (values (1e, 0x, .5.)) select \
             U&'\\00', e'\\u1', $q$ ü $q$, $1, a.*, x._y\r\nfrom only (s.t as u(a int) join f(1) g \
             using (a)), lateral (select) q; -- 😀\n)) update t set a = b'1' /* /* */ */ from . \0";

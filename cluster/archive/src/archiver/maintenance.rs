@@ -85,8 +85,8 @@ impl Archiver {
         if !error.is_damage() {
             return Err(error);
         }
-        // Check that this is still the archiver. If it was replaced, the new archiver may have
-        // deleted the job's input, which is not damage.
+        // Check that this process is still the active archiver. If another archiver has replaced
+        // it, that archiver may have deleted the job's input, which is not damage.
         self.archive.refresh()?.check_writer(self.writer)?;
         tracing::error!(%error, "some times cannot be restored; run quorate backup verify");
         self.archive.commit(&Edit::ReportDamage { until })
@@ -121,8 +121,9 @@ impl Archiver {
     }
 
     /// Merges the small layers of changes that were archived after `busy_until`, so that they do
-    /// not pile up while a long maintenance job is running. The long job calls this between its
-    /// output files. Large layers are left alone, so that the long job still finishes.
+    /// not pile up while a long maintenance job is running. That job calls this function between
+    /// two of its output files. Large layers are not merged, because that could keep the job from
+    /// finishing.
     fn between_files(&self, busy_until: Timestamp) -> Result<()> {
         self.epoch()?;
         let manifest = self.archive.manifest();

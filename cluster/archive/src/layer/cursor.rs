@@ -1,5 +1,5 @@
-//! A cursor over a key range of one archive layer, in either direction. The more records it has
-//! returned, the further it reads ahead.
+//! A cursor over a key range of one archive layer, in either direction. Its read-ahead grows with
+//! the number of records that it has returned.
 
 use std::ops::Range;
 use std::sync::Arc;

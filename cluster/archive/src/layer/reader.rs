@@ -48,7 +48,7 @@ struct Slot {
 }
 
 /// A decoded block of a layer file. It lists only the records that its reader may return. If the
-/// reader has an `as_of` timestamp, that is one version per key.
+/// reader has an `as_of` timestamp, the block lists at most one version per key.
 #[derive(Default)]
 pub(super) struct Block {
     bytes: Vec<u8>,
@@ -196,8 +196,8 @@ impl LayerReader {
         Ok(slots)
     }
 
-    /// Looks up the encoded change of one key. Panics unless the reader was created with a
-    /// timestamp to read at.
+    /// Returns the encoded change to `key` that is visible at the reader's `as_of` timestamp.
+    /// Panics if the reader has no such timestamp.
     pub fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>> {
         let wanted = (key, self.as_of.expect("point reads are as of a timestamp"));
         let find = |extents: &[Extent]| {

@@ -1,4 +1,5 @@
-//! Writes a layer, with one file in memory at a time.
+//! Writes a layer: a set of archive files whose records are sorted by key and timestamp. Only one
+//! file is in memory at a time.
 
 use std::ops::Range;
 
@@ -19,7 +20,7 @@ pub struct LayerWriter<'a> {
     layer: Layer,
     file: OpenFile,
     block: Vec<u8>,
-    /// The position in the buffer `block` of the key that was written last.
+    /// The byte range in `block` that holds the most recently written key.
     last_key: Range<usize>,
 }
 

@@ -1,5 +1,5 @@
-//! The edits by which the manifest changes. Each edit is stored as an object. Edits are idempotent,
-//! because a writer that does not learn that its edit succeeded will repeat it.
+//! The edits that change the manifest. Each edit is stored as an object in the archive. Edits are
+//! idempotent, because a writer repeats an edit if it does not know whether the edit succeeded.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,13 +1,15 @@
-//! Stores the manifest as numbered edits and checkpoints, using nothing but create-only writes.
+//! Stores the manifest as numbered edits and checkpoints, using only writes that create a new
+//! object.
 //!
 //! The writer that creates `edits/N` has made the N-th edit. `checkpoints/N` is the manifest after
-//! it. The last two checkpoints and the edits after the older one are kept, so one damaged
+//! that edit. The last two checkpoints and the edits after the older one are kept, so one damaged
 //! checkpoint loses nothing. Each edit contains a copy of its predecessor, so one damaged edit
 //! loses nothing unless it is the last.
 //!
-//! A deleted number can be created again by a writer that was stalled. Edits are deleted only up to
-//! a checkpoint, so every read and write ends by listing the checkpoints. If there is a new one, it
-//! starts over from there.
+//! After an old edit has been deleted, a stalled writer can create another edit with the same
+//! number. Edits are deleted only up to a checkpoint, so every read and write detects this risk by
+//! listing the checkpoints at its end. If there is a new checkpoint, the operation starts over from
+//! that checkpoint.
 
 use std::sync::Arc;
 
@@ -20,8 +22,9 @@ use crate::error::{Error, Result};
 use crate::layer::Layer;
 use crate::store::{Store, map_concurrently};
 
-/// The bounds on the number of manifest edits between two checkpoints. Within them, the number
-/// grows with the manifest's size, which keeps the checkpoint cost per edit constant.
+/// The minimum and maximum number of manifest edits between two checkpoints. Between these bounds,
+/// a larger manifest gets more edits per checkpoint, which keeps the checkpoint cost per edit
+/// constant.
 const MIN_EDITS: usize = 32;
 const MAX_EDITS: usize = 1024;
 const FILES_PER_EDIT: usize = 64;
@@ -103,8 +106,9 @@ impl ManifestLog {
         if newest > self.end.checkpoint {
             return self.reload().map(|()| false);
         }
-        // The newest checkpoint has disappeared. Fail if the whole archive was replaced. Otherwise
-        // keep the in-memory manifest, from which the scrubber will rewrite the checkpoint.
+        // If the newest checkpoint has disappeared, check whether the whole archive was replaced,
+        // and fail if it was. Otherwise keep the in-memory manifest, from which the scrubber will
+        // rewrite the checkpoint.
         if newest < self.end.checkpoint {
             self.objects.check_identity()?;
         }
@@ -144,13 +148,13 @@ impl ManifestLog {
         }
     }
 
-    /// Appends an edit to the stored manifest durably, and returns the layers that are no longer
+    /// Durably appends an edit to the stored manifest, and returns the layers that are no longer
     /// referenced.
     ///
-    /// If an earlier edit's object has been lost, the only edit accepted is `Edit::Claim`, by which
-    /// a new archiver takes over, and it makes the loss permanent. Until then the lost edit can
-    /// still be recovered: by a running archiver, which has the whole manifest in memory, or by an
-    /// operator with a copy of the object.
+    /// If an earlier edit has been lost from the store, only `Edit::Claim` is accepted. A new
+    /// archiver takes over with that edit, which makes the loss permanent. Until then, the lost
+    /// edit can still be recovered. A running archiver has the whole manifest in memory, and an
+    /// operator may have a copy of the lost object.
     pub fn commit(&mut self, edit: &Edit) -> Result<Vec<Arc<Layer>>> {
         for attempt in 0..ATTEMPTS {
             let (mut next, number) = (Manifest::clone(&self.manifest), self.end.number + 1);
@@ -229,9 +233,9 @@ impl ManifestLog {
     }
 
     /// Checks the manifest's stored edits and checkpoints, including the redundant ones that
-    /// loading skips. `known` is the end of the edits as the caller last saw it; if the stored
-    /// edits end earlier, that counts as damage too. Returns the first damage found, and the
-    /// approximate number of objects.
+    /// loading skips. `known` holds the last edit and checkpoint that the caller has seen. If the
+    /// store no longer reaches them, that also counts as damage. Returns the first damage found,
+    /// and the approximate number of objects.
     pub fn find_damage(objects: &Arc<Objects>, known: LogEnd) -> Result<(Option<Error>, u64)> {
         let store = objects.store();
         for _ in 0..ATTEMPTS {

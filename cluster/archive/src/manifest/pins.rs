@@ -72,10 +72,9 @@ pub(super) fn read_all(objects: &Objects) -> Result<Vec<Manifest>> {
     Ok(all)
 }
 
-/// Helps to detect lost manifest edits. Each pin (a timestamp that is kept restorable) is also
-/// stored as a separate object, with an edit number. Reads the objects of the pins that `manifest`
-/// does not list, and returns their highest edit number, or 0. An edit with that number must once
-/// have existed.
+/// Returns the highest manifest edit number among the stored pin copies that `manifest` does not
+/// list, or 0 if there are none. An edit with that number must once have existed, so the caller can
+/// use the number to detect lost edits.
 pub(super) fn last_edit_of_unknown(objects: &Objects, manifest: &Manifest) -> Result<u64> {
     let known: BTreeSet<String> =
         lasting(manifest).map(|(name, pin)| object_name(name, pin)).collect();
@@ -101,8 +100,8 @@ pub fn find_damage(objects: &Objects, listed: &[String]) -> Result<Vec<(String, 
 }
 
 /// Deletes and writes the separately stored copies of the pins until they match the pins in
-/// `manifest`. `listed` names the existing copies, and must have been listed before `manifest` was
-/// read. Returns the first damage that was repaired.
+/// `manifest`. `listed` names the existing copies. The caller must list them before it reads
+/// `manifest`. Damaged copies are repaired too, and the error of the first one is returned.
 pub fn reconcile(
     objects: &Objects,
     manifest: &Manifest,

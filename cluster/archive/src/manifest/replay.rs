@@ -37,8 +37,8 @@ pub(super) fn numbers(store: &dyn Store, folder: &str) -> Result<Vec<u64>> {
     Ok(numbers)
 }
 
-/// Returns an error about a damaged or missing object as `Ok(Err(_))`. Other errors, such as an
-/// outage, say nothing about the object and stay in the outer `Err`.
+/// Moves an error about a damaged or missing object into the inner result, `Ok(Err(_))`. Other
+/// errors, such as an outage, say nothing about the object and stay in the outer `Err`.
 pub(crate) fn separate_damage<T>(read: Result<T>) -> Result<Result<T>> {
     match read {
         Err(error) if !error.is_damage() => Err(error),
@@ -145,14 +145,14 @@ pub(super) fn replay(objects: &Objects, checkpoints: &[u64]) -> Result<Replayed>
         }
         next += 1;
     }
-    // Detect whether the manifest's last edits were deleted. There are two signs. One is a missing
-    // edit with the number of the newest checkpoint, because that edit is always kept. The other is
-    // that data files exist although there is no edit at all.
+    // Detect whether the manifest's last edits were deleted. The edit with the same number as the
+    // newest checkpoint is always kept, so the listed edits must reach that number. Also, if data
+    // files exist, there must be at least one edit.
     let has_lost_its_end =
         listed.last() < checkpoints.last() || number == 0 && !store.list(layer::FOLDER)?.is_empty();
-    // Each separately stored pin records the number of the last manifest edit at the time that the
-    // pin was stored. If that number is above the last listed edit, either the edit was lost or it
-    // was created after the listing. List the edits again to tell which.
+    // Each pin is also stored outside the manifest, with the number of the manifest's last edit at
+    // that time. If that number is above the last listed edit, the edit was either lost or created
+    // after the listing. List the edits again to tell which.
     let has_lost_a_pin = next > number
         && manifest.keeps_copies()
         && pins::last_edit_of_unknown(objects, &manifest)? > number

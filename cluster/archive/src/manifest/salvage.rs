@@ -36,8 +36,8 @@ pub(super) struct Loss {
 }
 
 impl Manifest {
-    /// Applies a manifest edit although an earlier edit is missing or damaged. The parts of the
-    /// edit that are no longer valid are skipped.
+    /// Applies a manifest edit that follows a missing or damaged edit. Skips the parts of `edit`
+    /// that are not valid without that earlier edit.
     pub(super) fn salvage(&mut self, edit: &Edit) {
         match edit {
             Edit::Claim { writer, epoch } => {
@@ -58,9 +58,9 @@ impl Manifest {
     }
 
     fn salvage_update(&mut self, update: &Update) {
-        // The archive's epoch rises when a new archiver takes over and before each sweep for
-        // orphaned files, and the lost edit may have raised it. So take the epoch from the id of
-        // this update's layer, which is correct because the update was valid when it was written.
+        // The lost edit may have raised the archive's epoch, which rises when a new archiver takes
+        // over and before each sweep for orphaned files. So take the epoch from the id of this
+        // update's layer. That epoch is correct, because the update was valid when it was written.
         if let Update::Append { layer: Some(layer), .. } | Update::AddLayer(layer) = update {
             self.epoch = layer.id.epoch;
         }
@@ -68,9 +68,9 @@ impl Manifest {
             && *from >= self.end()
         {
             self.include_span(*from, *from);
-            // Set the watermark of the archive's recorded end (`tip`) back to `from`, the start of
-            // this edit. If `tip` were already at the end of the edit, `update` would ignore the
-            // edit as a duplicate.
+            // `tip` records where the archive ends. Set its watermark to `from`, where this update
+            // starts. If it were already at the update's end, `self.update` would ignore the update
+            // as a duplicate.
             self.tip = Some(tip.clone());
             self.tip.iter_mut().for_each(|before| before.watermark = *from);
         }
@@ -99,9 +99,9 @@ impl Manifest {
         self.spans.splice(touched, [joined]);
     }
 
-    /// Adds a pin (a timestamp that is kept restorable) back to a damaged manifest, from the pin's
-    /// separately stored copy. That copy, `single`, is a manifest that contains only the pin. The
-    /// list of layers in `single` is authoritative.
+    /// Restores a pin to a damaged manifest. A pin is a timestamp that is kept restorable. `single`
+    /// is the pin's separately stored copy: a manifest that contains only that pin and its layers.
+    /// These layers replace any with the same ids.
     pub(super) fn salvage_pin(&mut self, single: Manifest) {
         let age = |shape: &ClusterShape| (shape.version, shape.home_regions.len());
         if age(&self.shape) < age(&single.shape) {

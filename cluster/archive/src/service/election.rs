@@ -1,9 +1,9 @@
-//! Decides when a node tries to become the archiver. A state machine without I/O.
+//! Decides when a node tries to become the archiver. This is a state machine without I/O.
 //!
 //! A node remains the archiver as long as it makes progress. If it reports none for a while, the
 //! other candidates try to take over, in the order of their ids. The timing affects only the
-//! backup's lag, not its correctness: the manifest's epoch admits one writer even if several nodes
-//! try.
+//! backup's lag, not its correctness. Even if several nodes try, the epoch number in the manifest
+//! lets only one of them write.
 
 use std::time::Duration;
 
@@ -19,7 +19,8 @@ const MAX_RANK: usize = 4;
 /// this long for another node to become the archiver. Then it continues the archive itself, leaving
 /// a gap.
 const GAP_DELAY: Duration = Duration::from_secs(15);
-/// An archiver whose request has hung for this long lets another node take over.
+/// An archiver that has made no progress for this long, because a request hangs, lets another node
+/// take over.
 const STALL: Duration = Duration::from_secs(60);
 
 /// One node's state in the election of the archiver, the node that writes the cluster's backup.

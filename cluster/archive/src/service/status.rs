@@ -1,4 +1,4 @@
-//! The state of backup as one node knows it, for status and metrics.
+//! The backup status as this node sees it, for the status document and the metrics.
 
 use std::fmt;
 use std::sync::Weak;
@@ -52,7 +52,7 @@ pub struct Status {
     pub retention_seconds: u64,
     /// The node that is the archiver, or was the last one.
     pub archiver: Option<u32>,
-    /// The backup's lag in seconds: the age of the latest time up to which every commit is
+    /// The backup's lag: the number of seconds since the latest time up to which all commits are
     /// archived.
     pub lag_seconds: Option<f64>,
     /// If set, nothing was committed between the latest restorable time and this time.

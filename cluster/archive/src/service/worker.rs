@@ -13,11 +13,11 @@ use super::{BackupService, blocking, monotonic};
 use crate::{Archiver, Error, ExpiryClock, Location, OnGap, Result, Scrubber, Tuning};
 
 const SHIP_INTERVAL: Duration = Duration::from_secs(1);
-/// While nothing is committed, the archiver checks at this interval whether it must extend the
-/// archive's restorable time range.
+/// While nothing is committed, the archiver checks at this interval whether it must extend the time
+/// range to which the archive can be restored.
 const IDLE_NANOS: u64 = 2_500_000_000;
-/// In an idle cluster the archiver makes a heartbeat commit this often. That lets the journals be
-/// trimmed, and keeps the last archived commit recent.
+/// In an idle cluster, the archiver makes a dummy commit (a heartbeat commit) at this interval.
+/// That lets the journals be trimmed, and keeps the last archived commit recent.
 const HEARTBEAT_COMMIT_NANOS: u64 = 600 * 1_000_000_000;
 /// How often a node that is not the archiver checks that it could open the archive.
 /// `S3_PROBE_INTERVAL` applies instead for S3, and `PROBE_RETRY` after a failed check.
@@ -118,8 +118,8 @@ async fn claim(service: &Arc<BackupService>, settings: &Settings, on_gap: OnGap)
     if matches!(claimed, Err(Error::NotReady(_))) {
         // This node's journals end before the position that the archive has reached. Either the
         // node lags, or it runs on an old copy of the cluster's data. Make a dummy commit, which
-        // lets the next attempt tell the two cases apart. It must be made now, before a copy's
-        // journals have grown past the archived positions.
+        // lets the next attempt tell the two cases apart. Make it now, because the journals of an
+        // old copy could later grow past the archived positions.
         service.commit_heartbeat().await;
     }
     let archiver = Arc::new(claimed?);
@@ -224,9 +224,9 @@ async fn maintain(service: Arc<BackupService>, archiver: Arc<Archiver>) {
             }
             Err(_) => {
                 tokio::time::sleep(backoff).await;
-                // Back off further only if the object store is reachable, because the failed job
-                // may then have uploaded a lot of data, which each retry would upload again. During
-                // an outage of the store, attempts fail at once and cost little.
+                // Increase the backoff only if the object store is reachable. In that case the
+                // failed job may have uploaded a lot of data, and each retry would upload it again.
+                // During an outage of the store, attempts fail at once and cost little.
                 if service.state.lock().error.is_none() {
                     backoff = (backoff * 2).min(MAX_BACKOFF);
                 }

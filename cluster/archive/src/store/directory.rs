@@ -37,8 +37,8 @@ fn create_folder(root: &Path, folder: &Path, header: &Metadata) -> io::Result<()
     File::open(root)?.sync_all()
 }
 
-/// Creates the header file of a new archive, accessible only to its owner. Also creates the root
-/// directory if it is missing.
+/// Creates the header file of a new archive. Only the file's owner can access it. Also creates the
+/// root directory if it is missing.
 pub fn create_first(root: &Path, name: &str, bytes: &[u8]) -> io::Result<bool> {
     let missing: Vec<&Path> = root.ancestors().take_while(|folder| !folder.exists()).collect();
     DirBuilder::new().recursive(true).mode(0o700).create(root)?;
@@ -123,7 +123,7 @@ mod tests {
     use crate::Location;
 
     #[test]
-    fn directory_archive_is_closed_to_other_users() {
+    fn directory_archive_denies_access_to_other_users() {
         let root = tempfile::TempDir::new().expect("a directory");
         let set = |name: &str, mode| {
             std::fs::set_permissions(root.path().join(name), Permissions::from_mode(mode))

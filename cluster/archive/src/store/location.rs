@@ -47,7 +47,7 @@ fn check_endpoint(text: &str) -> Result<()> {
     }
 }
 
-/// Makes `path` the absolute location of an archive. `..` is resolved now, because the working
+/// Converts `path` to an absolute archive location. Any `..` is resolved now, because the working
 /// directory may be deleted while the archive is still in use.
 fn directory(path: PathBuf) -> Result<Location> {
     let mut resolved = PathBuf::new();
@@ -134,8 +134,8 @@ impl Location {
     }
 }
 
-/// Builds the S3 store. `AWS_TIMEOUT` normally limits a whole request; here it limits only the time
-/// for which a request makes no progress.
+/// Builds the S3 store. In the `object_store` crate, `AWS_TIMEOUT` limits the duration of a whole
+/// request. Here it limits only how long a request may go without progress.
 pub(super) fn connect_s3(
     builder: AmazonS3Builder,
     url: &Url,

@@ -24,8 +24,8 @@ fn read(file: Option<String>) -> Result<String> {
     }
 }
 
-/// The settings of an INI file's sections with one of these titles. Indented lines belong to nested
-/// settings.
+/// Returns the settings in those sections of an INI file whose title is in `titles`. Indented lines
+/// after a setting with an empty value are nested settings, and are skipped.
 fn section(text: &str, titles: &[&str]) -> BTreeMap<String, String> {
     let (mut found, mut is_inside) = (BTreeMap::new(), false);
     let mut is_nested = false;
@@ -45,8 +45,9 @@ fn section(text: &str, titles: &[&str]) -> BTreeMap<String, String> {
     found
 }
 
-/// Adds the settings of the profile `AWS_PROFILE`, or else of the default one. `variable` reads the
-/// environment.
+/// Adds the settings of an AWS profile to `builder`. The environment variable `AWS_PROFILE` names
+/// the profile; if it is unset, the default profile is used. `variable` reads an environment
+/// variable.
 pub fn apply(
     mut builder: AmazonS3Builder,
     variable: impl Fn(&str) -> Option<String>,

@@ -14,15 +14,17 @@ use parking_lot::Mutex;
 
 use super::Activity;
 
-/// The initial and the minimum expected upload rate, in bytes a second.
+/// The initial and the minimum expected upload rate, in bytes per second. The initial rate is also
+/// the maximum.
 const FIRST_RATE: u64 = 128 << 10;
 const MIN_RATE: u64 = 1 << 10;
 /// Uploads smaller than this are not used to estimate the upload rate.
 const LARGE_BYTES: u64 = 64 << 10;
 const FIRST_PAUSE: Duration = Duration::from_millis(200);
 const MAX_PAUSE: Duration = Duration::from_secs(10);
-/// The number of attempts for a request that S3 throttles or answers with 409 Conflict. Including
-/// the pauses and the S3 client's own retries, these attempts take about two minutes.
+/// The maximum number of attempts for a request that S3 throttles or answers with 409 Conflict.
+/// These attempts take about two minutes in total, including the pauses and the S3 client's own
+/// retries.
 const THROTTLED_ATTEMPTS: u32 = 14;
 const BROKEN_ATTEMPTS: u32 = 4;
 
@@ -61,8 +63,8 @@ pub struct Requests {
     /// How long an S3 request may make no progress before it times out.
     silence: Duration,
     rate: &'static AtomicU64,
-    /// Whether the store has ever answered a request. If not, it is probably misconfigured, so its
-    /// failures are reported without retries.
+    /// Whether any request to the store has succeeded. If none has, the store is probably
+    /// misconfigured, so only throttling, temporary server errors and 409 Conflict are retried.
     has_answered: AtomicBool,
     begun: AtomicU64,
     /// The requests in flight, each with its last failure.
@@ -118,8 +120,8 @@ impl Requests {
         self.run(false, attempt).await
     }
 
-    /// Runs an upload with retries. A large one is also retried after a broken connection, because
-    /// one failed file would restart a whole snapshot.
+    /// Runs an upload with retries. A large upload is also retried after a broken connection,
+    /// because the archiver would otherwise have to restart the whole snapshot for one failed file.
     pub async fn upload<T, F>(&self, bytes: u64, attempt: impl Fn() -> F) -> Result<T, Failure>
     where
         F: Future<Output = Result<T, Failure>>,

@@ -29,9 +29,10 @@ enum Reply {
 
 struct Server {
     bucket: Bucket,
-    /// The replies to requests other than HEAD, in order. Later requests succeed.
+    /// The replies to requests other than HEAD, in order. Once these are used up, every request
+    /// succeeds.
     script: Vec<Reply>,
-    /// The results of the client's `activity()`, sampled during each request except HEAD requests.
+    /// The result of the client's `activity()` during each request other than HEAD.
     seen: Mutex<Vec<Activity>>,
 }
 
@@ -107,7 +108,7 @@ fn s3_create_retries_409_and_treats_412_as_name_taken() {
 }
 
 #[test]
-fn throttled_upload_shows_as_failing_until_it_succeeds() {
+fn throttled_upload_is_reported_as_failing_until_it_succeeds() {
     let mut script = vec![Reply::Status(200)];
     script.extend([Reply::Status(503); 6]);
     let server = Server::start(&script, &RATE);
@@ -120,7 +121,7 @@ fn throttled_upload_shows_as_failing_until_it_succeeds() {
 }
 
 #[test]
-fn download_times_out_only_without_progress() {
+fn download_times_out_only_if_it_stalls() {
     let server =
         Server::start(&[Reply::Silence, Reply::Status(200), Reply::Silence, Reply::Trickle], &RATE);
     let read = || server.bucket.read("layers/1", None);

@@ -11,9 +11,10 @@ use super::Positions;
 /// The *head* of each journal: the timestamp of its last commit up to some point in time, or zero
 /// if it has no such commit.
 ///
-/// Heads detect a data directory that was rolled back to an older copy. A rollback only removes the
-/// end of a journal, and a later commit gets another timestamp, so equal heads mean equal sets of
-/// commits. Before cluster version 3 heads are not recorded, and the map is empty.
+/// Comparing heads detects a data directory that was rolled back to an older copy. Such a rollback
+/// only removes the end of a journal, and the commits after the rollback get different timestamps
+/// from the removed ones. Equal heads therefore mean equal sets of commits. Before cluster version
+/// 3, heads are not recorded and the map is empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct JournalHeads(BTreeMap<JournalId, Timestamp>);
 
@@ -54,7 +55,7 @@ impl FromIterator<(JournalId, Timestamp)> for JournalHeads {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct StreamPosition {
     pub watermark: Timestamp,
-    /// For each journal, the position to continue reading after. All commits in the entries up to
+    /// The position in each journal after which reading continues. All commits in the entries up to
     /// that position are at or before `watermark`.
     pub positions: Positions,
     /// The last commit that the stream's reader (the archive or a standby) has received.

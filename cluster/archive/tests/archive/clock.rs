@@ -1,4 +1,5 @@
-//! Tests of expiry, and of the displayed restorable time range, while the wall clock is wrong.
+//! Tests of backup expiry while the wall clock is wrong. They also check the restorable time range
+//! that is shown to the operator.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -85,7 +85,8 @@ impl Sample {
     }
 
     /// Lists every combination of a stored object and a way to corrupt it. At cluster version 2 the
-    /// header is left out: it has no second copy there, so nothing could be read without it.
+    /// archive's header is left out. That version keeps only one copy of the header, and nothing
+    /// can be read without it.
     fn corruptions(&self) -> Vec<(String, Corruption)> {
         let objects = self.store.objects.lock();
         let has_copy = self.version == ClusterVersion::V3;
@@ -130,9 +131,9 @@ impl Sample {
             let is_nearer = |(other, other_at): &(Target, Timestamp)| {
                 matches!(other, Target::Time(_)) && other_at.0.abs_diff(at.0) + 2_000 < distance
             };
-            // If a manifest edit is lost and the target is a named snapshot, do not check the
-            // nearest restorable time that the error suggests. The snapshot's own time may have
-            // been lost with that edit.
+            // The time that the error suggests must be the nearest restorable one. Skip this check
+            // for a named snapshot if a manifest edit is lost, because the snapshot's timestamp may
+            // have been lost with that edit.
             let has_time =
                 !matches!(target, Target::Name(_)) || archive.manifest().loss().is_none();
             assert!(!has_time || !exact.iter().any(is_nearer), "{case}: {target:?}: {nearest:?}");
@@ -147,7 +148,7 @@ impl Sample {
 }
 
 #[test]
-fn restore_from_damaged_archive_gives_correct_rows_or_names_the_nearest_restorable_time() {
+fn damaged_archive_restores_correctly_or_suggests_the_nearest_time() {
     for sample in VERSIONS.map(Sample::new) {
         let (all, mut refusals) = (sample.targets.len(), 0);
         for (name, how) in sample.corruptions() {
@@ -200,7 +201,7 @@ fn named_snapshot_survives_deletion_of_its_manifest_edit_and_later_ones() {
 }
 
 #[test]
-fn deletion_of_the_last_manifest_edits_is_detected_from_orphaned_archive_files() {
+fn orphaned_archive_files_reveal_deleted_manifest_edits() {
     let sample = Sample::new(ClusterVersion::V3);
     assert_eq!(open(&sample.store).has_files_beyond_end(), Ok(false));
     while open(&sample.store).resolve(&Target::Latest) == Ok(sample.database.now) {
@@ -241,7 +242,7 @@ fn archive_scrubber_detects_and_repairs_damage_to_any_object() {
 }
 
 #[test]
-fn new_archiver_continues_after_a_lost_manifest_edit_and_keeps_restorable_times() {
+fn new_archiver_keeps_restorable_times_after_a_manifest_edit_is_lost() {
     for mut sample in VERSIONS.map(Sample::new) {
         let mut corruptions = sample.corruptions();
         corruptions.retain(|(name, how)| {
@@ -264,9 +265,9 @@ fn new_archiver_continues_after_a_lost_manifest_edit_and_keeps_restorable_times(
             for (target, at) in before.into_iter().chain([(Target::Latest, sample.database.now)]) {
                 assert_eq!(sample.restore(&archive, &target), Ok(at), "{case}");
             }
-            // A time that is later than the lost manifest edit may be restorable again once the new
-            // archiver has taken over. A restore may be refused, but if it succeeds it must give
-            // the right rows, which `restore` asserts.
+            // After the new archiver has taken over, a time after the lost manifest edit may or may
+            // not be restorable. A restore that succeeds must give the right rows, which `restore`
+            // asserts.
             for (target, _) in &sample.targets {
                 let restored = sample.restore(&archive, target);
                 assert!(matches!(

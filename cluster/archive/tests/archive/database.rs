@@ -224,7 +224,7 @@ impl Database {
         };
     }
 
-    /// Deletes all rows with a range tombstone, at a timestamp of its own.
+    /// Advances the clock, and deletes all rows with a range tombstone at the new timestamp.
     pub fn delete_all(&mut self, journal: usize) {
         self.now = self.now.next();
         let key = protocol::key::range_deletion_key(&key(0)[..size_of::<TableId>()]).into();
@@ -311,9 +311,9 @@ impl Database {
         );
     }
 
-    /// Asserts that every state of the database within the restorable time ranges restores
-    /// correctly. Each state is restored at both its first and its last timestamp. Returns the
-    /// number of states checked.
+    /// Asserts that every state of the database that the archive can restore is restored correctly.
+    /// Each state is restored at both the first and the last timestamp at which it held. Returns
+    /// the number of states checked.
     pub fn assert_windows_restore(&self, archive: &Archive) -> usize {
         let mut instants = Vec::new();
         for (first, last) in archive.manifest().windows() {

@@ -43,8 +43,8 @@ fn write(location: &Location, key: Option<Key>) -> archive::Result<()> {
         settle(&archiver, DAY)
     })?;
     archiver.archive().create_snapshot("golden", START.plus_nanos(12 * SECOND))?;
-    // Pad only the unencrypted archive with edits until it has a manifest checkpoint. One golden
-    // archive is then read from a checkpoint, and the other from edits alone.
+    // Add manifest edits to the unencrypted archive until it has a manifest checkpoint. The test
+    // then reads that archive from a checkpoint, and the encrypted one from edits alone.
     if database.key.is_none() {
         (0..22).try_for_each(|_| archiver.archive().unpin("padding"))?;
     }

@@ -35,8 +35,8 @@ fn tip(archiver: &Archiver) -> Timestamp {
     archiver.archive().manifest().tip().expect("a tip").watermark
 }
 
-/// Builds an archive on a store that charges for requests, and advances it to three seconds after
-/// the last commit.
+/// Builds an archive on a store that charges for requests. The database then idles for three
+/// seconds after its last commit, and the archive is brought up to that time.
 fn settled(version: ClusterVersion) -> (Database, Arc<TestStore>, Archiver) {
     let (mut database, store) = (Database::empty(), Arc::<TestStore>::default());
     *store.is_metered.lock() = true;
@@ -100,7 +100,7 @@ fn idle_archiver_detects_missing_files_and_a_takeover_by_another_archiver() {
 }
 
 #[test]
-fn archiver_records_pending_idle_time_when_the_clock_offset_changes() {
+fn idle_archiver_advances_the_archive_when_the_clock_offset_changes() {
     for version in [ClusterVersion::V2, ClusterVersion::V3] {
         let (mut database, _, archiver) = settled(version);
         idle(&mut database, 30);

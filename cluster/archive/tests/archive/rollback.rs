@@ -51,8 +51,8 @@ fn simulate(seed: u64) -> usize {
                     1 => copies.choose(random).expect("at least one").copy(),
                     _ => copies.last().expect("at least one").copy(),
                 };
-                // In half of the rollbacks of the data directory, the clock keeps its current time.
-                // In the others, the clock is rolled back together with the data.
+                // In half of the rollbacks, only the data directory is rolled back and the clock
+                // keeps its current time. In the other half, the clock is rolled back too.
                 if random.random() {
                     database.now = database.now.max(now);
                 }

@@ -62,7 +62,7 @@ fn folder() -> TempDir {
 }
 
 #[test]
-fn range_tombstone_deletes_older_rows_from_restores_to_any_later_time() {
+fn archived_range_tombstone_applies_to_every_later_restore_point() {
     let mut fixture = Fixture::new();
     for rounds in [0, 1, 3, 40] {
         fixture.run(2, 10, 1);
@@ -147,7 +147,7 @@ fn restore_skips_unselected_tables_whatever_their_size() {
 }
 
 #[test]
-fn trimmed_journals_leave_a_recorded_gap_and_a_new_snapshot() {
+fn archiver_records_a_gap_and_takes_a_snapshot_after_journals_are_trimmed() {
     let mut fixture = Fixture::new();
     let before = fixture.database.now;
     fixture.database.work(&mut fixture.random, 10, 10);
@@ -194,7 +194,7 @@ fn archive_refuses_other_clusters_copied_clusters_and_wrong_keys() {
 }
 
 #[test]
-fn no_damaged_or_missing_object_gives_wrong_rows() {
+fn damaged_or_missing_archive_object_never_yields_wrong_rows() {
     let mut fixture = Fixture::new();
     fixture.run(30, 2, 1);
     let (at, objects) = (fixture.database.now, fixture.store.objects.lock().clone());
@@ -282,7 +282,7 @@ fn archive_pin_racing_with_expiry_keeps_its_data_or_is_refused() {
 }
 
 #[test]
-fn interrupted_restore_keeps_its_data_from_expiring_and_resumes() {
+fn interrupted_restore_pins_its_archive_data_and_resumes() {
     let mut fixture = Fixture::new();
     let large = (0..40)
         .map(|number| (Bytes::from(vec![0, 0, 9, 9, number]), Bytes::from(vec![number; 100_000])));
@@ -315,7 +315,7 @@ fn interrupted_restore_keeps_its_data_from_expiring_and_resumes() {
 }
 
 #[test]
-fn restore_without_write_access_survives_compaction() {
+fn restore_from_a_read_only_store_survives_archive_compaction() {
     let mut fixture = Fixture::new();
     let (archive, at, target) = (fixture.open(), fixture.database.now, folder());
     fixture.run(10, 3, 1);

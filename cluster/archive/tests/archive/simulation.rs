@@ -20,8 +20,9 @@ use crate::store::{Fault, TestStore};
 const DAYS: u64 = 40;
 const HOUR_SECONDS: u64 = 3_600;
 const MAX_CLONES: usize = 3;
-/// The archive size that the test allows for each day of changes and snapshots. `BYTES_PER_PIN` is
-/// the size allowed for each named snapshot or clone, which keeps its data from expiring.
+/// `BYTES_PER_DAY` is the archive size that the test allows for one day of changes and snapshots.
+/// `BYTES_PER_PIN` is the size allowed for each pin: a named snapshot or clone that keeps its data
+/// from expiring.
 const BYTES_PER_DAY: u64 = 6_000;
 const BYTES_PER_PIN: u64 = 14_000;
 

@@ -11,8 +11,8 @@ use archive::{Error, Result};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-/// What happens to the request during which a client crashes. All later requests of that client are
-/// lost.
+/// The outcome of the request that is in flight when a client crashes. All later requests of that
+/// client are lost.
 #[derive(Clone, Copy)]
 pub enum Fault {
     Lost,

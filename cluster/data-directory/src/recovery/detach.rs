@@ -69,8 +69,8 @@ impl DetachRecovery {
     }
 
     /// Stores the recovery plan in the directory, so that the node carries it out at its next
-    /// start. The directory must already have been given a cluster id of its own; otherwise the
-    /// node would tell the original cluster's members that they were removed.
+    /// start. The directory must already have its own cluster id. Otherwise the node would tell the
+    /// original cluster's members that they were removed.
     pub fn store(&self, directory: &Path) -> Result<(), Exit> {
         self.record.write(directory)
     }

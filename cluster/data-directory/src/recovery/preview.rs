@@ -37,7 +37,7 @@ pub struct DataLoss {
     pub journals: Vec<JournalSource>,
 }
 
-/// The surviving node whose log a journal continues from after the recovery.
+/// Names the surviving node whose copy of a journal's log is used after the recovery.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct JournalSource {
     pub journal: u32,
@@ -57,8 +57,8 @@ struct PreviewRequest {
 struct SurvivorState {
     survey: Survey,
     rows: StorageShard,
-    /// The position that the node's storage has applied in each journal. Indexed by journal, as is
-    /// `has_majority`.
+    /// The position that the node's storage has applied in each journal. Both this vector and
+    /// `has_majority` are indexed by journal.
     positions: Vec<Position>,
     has_majority: Vec<bool>,
     nodes: BTreeSet<u32>,

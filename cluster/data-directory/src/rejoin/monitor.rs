@@ -16,10 +16,10 @@ use crate::copies::Provenance;
 use crate::{DataDirectory, recovery};
 
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
-/// A node may create a new cluster by mistake, when it should have rejoined its old one. If it
-/// learns of the mistake within this time of its start, it abandons the new cluster. The members of
-/// the old cluster notice such a mistake much sooner, so a cluster that has run for longer was
-/// probably created on purpose.
+/// A node may create a new cluster by mistake, when it should have rejoined its old one. It
+/// abandons the new cluster only if it learns of the mistake within this time after it started. The
+/// members of the old cluster need much less time to report the mistake, so a cluster that has run
+/// for longer was probably created on purpose.
 const CLAIM_WINDOW: Duration = Duration::from_secs(15);
 
 /// The parts of a running node that are needed to detect that it must rejoin.
@@ -74,9 +74,10 @@ impl Monitor<'_> {
         if restart.code == Code::Restart { restart } else { exit }
     }
 
-    /// Waits until this running node must discard its data and join the cluster again, and returns
-    /// the `Exit` that restarts it for that purpose. While the node has no peers, it waits only for
-    /// a `Claim` from another cluster.
+    /// Waits until this running node must discard its data and join the cluster again. Returns the
+    /// `Exit` that restarts the node for that purpose. While the node has no peers, the only
+    /// trigger is a `Claim`: another cluster reports that this node's address belongs to one of its
+    /// members.
     pub async fn watch(&self) -> Exit {
         let membership = self.member.membership();
         let mut changes = membership.subscribe();
@@ -151,9 +152,9 @@ impl Monitor<'_> {
         std::future::pending().await
     }
 
-    /// Checks whether a node of another cluster answers at the address of one of this cluster's
-    /// members. If so, sends that node a [`Claim`], which says that the address belongs to this
-    /// cluster.
+    /// Periodically sends a [`Claim`] to the address of each unreachable member. The claim says
+    /// that the address belongs to this cluster, in case a node there has created a new cluster by
+    /// mistake.
     async fn claim_addresses(&self) -> std::convert::Infallible {
         let membership = self.member.membership();
         loop {

@@ -38,15 +38,14 @@ const LEASE: i64 = 5 * SECOND;
 /// A peer's clock counts in the estimate of cluster time for this long after the peer last answered
 /// a probe.
 const PEER_EXPIRY: i64 = 7 * SECOND;
-/// Two wall clocks contradict each other if their difference exceeds their error bounds by more
-/// than this.
+/// Two wall clocks contradict each other if they differ by more than the sum of their error bounds
+/// plus this margin.
 const JUMP_LIMIT: i64 = 500 * MILLISECOND;
 /// If this node's clock is this far behind the nodes' wall clocks, it steps forward instead of
 /// slewing.
 const WALL_STEP: i64 = 100 * MILLISECOND;
-/// If this node's clock is more than this far behind another node's, it steps forward instead of
-/// slewing. Smaller differences are slewed, because the other nodes might not notice so small a
-/// step.
+/// If this node's clock is more than this far behind another node's, it steps forward. It corrects
+/// a smaller difference by slewing, because the other nodes might not notice so small a step.
 const PEER_STEP: i64 = 20 * MILLISECOND;
 /// This node's clock is not slewed towards the wall clocks while it is within this distance of
 /// them.
@@ -54,8 +53,9 @@ const DEAD_BAND: i64 = MILLISECOND / 20;
 /// The kernel's clock error bound is used only if the uncertainty from probing the peers exceeds
 /// this value. That happens between regions.
 const POOR_MEASUREMENT: i64 = 5 * MILLISECOND;
-/// The time of day that SQL shows is cluster time minus the offset by which cluster time is ahead
-/// of the wall clocks. That offset is updated only when it has changed by more than this.
+/// SQL shows the time of day as cluster time minus a correction, `ahead_of_wall`, which says how
+/// far cluster time is ahead of the wall clocks. The correction is updated only when it is off by
+/// more than this.
 const TIME_OF_DAY_STEP: i64 = 10 * MILLISECOND;
 /// With correct clocks, a timestamp in a journal (such as a ceiling) is at most this far ahead of
 /// the present.
@@ -98,9 +98,9 @@ pub struct Estimator {
 }
 
 impl Estimator {
-    /// Creates an estimator. `declared_error` is the value of `--max-clock-offset`. Until the clock
-    /// is first set, its offset from the hardware counter is `initial`, which must not put it ahead
-    /// of cluster time.
+    /// Creates an estimator. `declared_error` is the value of `--max-clock-offset`. Until the
+    /// estimator first sets this node's clock, the clock reads the hardware counter plus `initial`.
+    /// That sum must not be ahead of cluster time.
     pub fn new(
         node: u32,
         is_loopback: bool,
@@ -119,15 +119,15 @@ impl Estimator {
         }
     }
 
-    /// Sets this node's clock to `offset` from the hardware counter, for example when a single node
-    /// gets its first peer.
+    /// Sets this node's clock to the hardware counter plus `offset`. This is done, for example,
+    /// when a single node gets its first peer.
     pub fn set(&mut self, offset: i64) {
         (self.clock, self.source) = (offset, Source::Measured);
     }
 
-    /// Steps this node's clock forward to `floor`, the highest timestamp in the journals, if that
-    /// is far ahead of all known clocks. This happens if the wall clocks were set back while all
-    /// nodes were down.
+    /// Steps this node's clock forward to `floor`, the highest timestamp in the journals, if
+    /// `floor` is far ahead of all known clocks. That is the case if the wall clocks were set back
+    /// while all nodes were down.
     pub fn observe_floor(&mut self, floor: i64, now: i64) {
         let peers =
             self.peers.values().map(|peer| peer.translate(peer.report.bounds.high, now).high);
@@ -187,9 +187,8 @@ impl Estimator {
         peers.retain(|peer| peer.source != Source::LegacyWall || self.is_near(peer));
         let (own, confirmed) = self.choose_bounds(local, voters, &peers, walls);
         let mut bounds = own;
-        // Compare this node's bounds on cluster time with each peer's. Skip a peer if this node and
-        // the peer each take their time from a trusted wall clock. Neither then has to widen its
-        // bounds for the other's clock.
+        // Compare this node's bounds on cluster time with each peer's. Skip the peer if both nodes
+        // have trusted wall clocks, because their bounds then do not depend on each other.
         for peer in
             peers.iter().filter(|peer| self.source != Source::Wall || !self.can_follow(peer))
         {
@@ -232,9 +231,9 @@ impl Estimator {
         self.peers.iter().map(observe).collect()
     }
 
-    /// Computes lower and upper bounds on the median of one value over all voters. `own` is this
-    /// node's value, and `value` gives a peer's. Returns `None` unless the value is known for a
-    /// majority of the voters.
+    /// Computes lower and upper bounds on the voters' median of some quantity, such as their
+    /// wall-clock time. `own` is this node's value, and `value` gives a peer's. Returns `None`
+    /// unless the value is known for a majority of the voters.
     fn quorum(
         &self,
         voters: &[u32],
@@ -249,8 +248,8 @@ impl Estimator {
     }
 
     fn initialize(&mut self, peers: &[Observed], walls: Option<Bounds>) -> bool {
-        // Start from the lower median of the peers' clocks, because a clock can step forward later
-        // but never back.
+        // Start from the median of the peers' clocks. If there are two middle values, take the
+        // lower one, because a clock can step forward later but never back.
         let mut clocks: Vec<Bounds> = peers.iter().map(|peer| peer.clock).collect();
         clocks.sort_unstable_by_key(|clock| clock.middle());
         let running = clocks.get(clocks.len().saturating_sub(1) / 2).map(|clock| clock.middle());
@@ -280,9 +279,10 @@ impl Estimator {
         peer.source != Source::Measured && self.is_near(peer)
     }
 
-    /// Chooses the bounds on cluster time from, in order of preference: this node's trusted wall
-    /// clock, peers with trusted wall clocks, or the median of the voters' clocks. Also returns the
-    /// counter value at which the bounds were last confirmed.
+    /// Chooses the bounds on cluster time. The first choice is this node's wall clock, if it is
+    /// trusted, which means that it has a reliable error bound. The second is the peers with
+    /// trusted wall clocks, and the last is the median of the voters' clocks. Also returns the
+    /// hardware counter's value at the time when the bounds were last confirmed.
     fn choose_bounds(
         &mut self,
         local: Local,
@@ -308,8 +308,8 @@ impl Estimator {
         }
         let sent = self
             .quorum(voters, peers, Bounds::exact(local.counter), |peer| Bounds::exact(peer.sent));
-        // The bounds to use if no majority has answered. This node's clock may be up to `PEER_STEP`
-        // ahead of the peers' clocks, because they do not step forward for a smaller difference.
+        // If no majority of the voters has answered, use the bounds `alone`. They begin `PEER_STEP`
+        // below this node's clock, because a peer may lag by that much without stepping forward.
         let alone = Bounds { low: self.clock - PEER_STEP, high: self.clock };
         (median(self).unwrap_or(alone), sent.map(|sent| sent.low))
     }
@@ -344,8 +344,8 @@ impl Estimator {
     }
 
     /// Derives this node's bounds on cluster time from the peers that have a trusted wall clock.
-    /// The result agrees with the bounds of all those peers. Also returns the time at which this
-    /// node last sent a probe to one of them.
+    /// The result agrees with the bounds of all those peers. Also returns the send time of the
+    /// latest probe that one of them has answered.
     fn follow(&self, peers: &[Observed]) -> Option<(Bounds, i64)> {
         let trusted = || peers.iter().filter(|peer| self.can_follow(peer));
         let mut low = trusted().map(|peer| peer.earliest.low).max()?;
@@ -372,13 +372,13 @@ impl Estimator {
         }
     }
 
-    /// Checks whether the peers' wall clocks disprove this node's `--max-clock-offset`. If so,
-    /// returns the contradicting nodes, each with how far its wall clock is ahead of this node's.
+    /// Checks whether the peers' wall clocks show that this node's wall clock is off by more than
+    /// `--max-clock-offset`. If so, returns those peers, each with how far its wall clock is ahead
+    /// of this node's.
     ///
-    /// The contradicting nodes count only if they agree with each other and outnumber the nodes
-    /// that agree with this one, so that two groups cannot both be declared wrong. `own_votes` is
-    /// the weight of this node's own clock in that comparison. A starting node passes zero, so that
-    /// running nodes win a tie.
+    /// Those peers must agree with each other and outnumber the nodes that agree with this node, so
+    /// that two groups cannot both be declared wrong. This node's own clock counts as `own_votes`
+    /// nodes. A starting node passes zero, so that running nodes win a tie.
     pub fn outvoted_by(&self, local: Local, own_votes: usize) -> Option<Vec<(u32, i64)>> {
         let wall = |bounds: Bounds, error: i64| bounds.widened(error + JUMP_LIMIT / 2);
         let own = wall(Bounds::exact(local.wall), self.declared_error?);

@@ -73,8 +73,8 @@ pub enum Source {
     /// or the kernel.
     Wall,
     /// The node runs a binary of cluster version 1, and takes its time from its own wall clock.
-    /// Unlike a `Wall` node, it reports the raw wall clock, even if that clock has jumped and the
-    /// node's timestamps have not.
+    /// Unlike a `Wall` node, it reports the raw wall clock. After a jump of that clock, the report
+    /// may therefore differ from the timestamps that the node uses.
     LegacyWall,
 }
 
@@ -98,7 +98,8 @@ pub struct Report {
 }
 
 impl Report {
-    /// Whether all values are small enough to compute with: within 136 years of 1970.
+    /// Whether the report is well formed, and its values are small enough to compute with. Each
+    /// time must lie between about one year before 1970 and 136 years after it.
     pub fn is_plausible(&self) -> bool {
         let Bounds { low, high } = self.bounds;
         let offsets = [0, self.wall, self.wall_error, self.clock, low, high];
@@ -123,8 +124,8 @@ pub struct Peer {
 
 impl Peer {
     /// Estimates a peer's clock from `report`, which the peer created at some point during the
-    /// probe's `round_trip`. The estimate from `earlier` probes narrows the result, so one slow
-    /// response does not widen it.
+    /// probe's `round_trip`. The result is intersected with the estimate from `earlier` probes, so
+    /// that one slow response does not make the estimate less precise.
     pub fn new(
         report: Report,
         round_trip: Bounds,

@@ -146,9 +146,9 @@ impl World {
         }
     }
 
-    /// Asserts two things for every connected node: it can serve fresh reads with a clock
-    /// uncertainty of at most `bound`, and the error of its time of day is within a second of
-    /// `wall_error`.
+    /// Asserts two things for every connected node. The node can serve fresh reads with a clock
+    /// uncertainty of at most `bound`. Its time of day is the true time plus `wall_error`, to
+    /// within a second.
     fn assert_healthy(&self, bound: i64, wall_error: i64) {
         for machine in self.machines.iter().filter(|machine| !machine.is_cut_off) {
             let (local, calibration) = (machine.local(self.now), machine.calibration);
@@ -179,7 +179,7 @@ impl World {
 }
 
 #[test]
-fn timesyncd_with_partitions_and_restarts_keeps_reads_fresh() {
+fn reads_stay_fresh_under_timesyncd_despite_partitions_and_restarts() {
     for mut world in worlds(Daemon::Timesyncd, LAN, [None; 4]) {
         for _ in 0..20 {
             let errors = [(); 4].map(|()| world.random.random_range(-400..400) * MILLISECOND);

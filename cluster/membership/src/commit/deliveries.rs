@@ -25,7 +25,7 @@ use tokio::sync::oneshot;
 /// A commit request's transaction id and snapshot.
 type RequestKey = (TransactionId, Timestamp);
 
-/// The commits of this node that wait for the delivery of their entry.
+/// This node's commit requests that are waiting for a journal to deliver their entries.
 #[derive(Default)]
 pub(crate) struct AwaitedCommits {
     senders: Mutex<BTreeMap<RequestKey, oneshot::Sender<Timestamp>>>,
@@ -67,8 +67,8 @@ pub(crate) struct DeliveryWatch {
 }
 
 impl DeliveryWatch {
-    /// Waits for the delivery and returns the commit timestamp. Returns `None` if a concurrent copy
-    /// of the same request has displaced this registration.
+    /// Waits for the delivery and returns the commit timestamp. Returns `None` if a newer watch for
+    /// the same request has replaced this one.
     pub async fn delivered(mut self) -> Option<Timestamp> {
         (&mut self.receiver).await.ok()
     }
@@ -78,7 +78,8 @@ impl Drop for DeliveryWatch {
     fn drop(&mut self) {
         self.receiver.close();
         let mut senders = self.awaited.senders.lock();
-        // A sender that is still open belongs to a watch that has displaced this one.
+        // Remove the sender only if it is closed. An open sender belongs to a newer watch for the
+        // same request, which has replaced this one.
         if senders.get(&self.key).is_some_and(oneshot::Sender::is_closed) {
             senders.remove(&self.key);
         }
@@ -120,7 +121,8 @@ mod tests {
         TransactionId(uuid::Uuid::from_u128(number.into()))
     }
 
-    /// An entry in which each transaction `number` commits at `10 + number`.
+    /// Builds a journal entry with one transaction for each of `numbers`. Transaction `n` commits
+    /// at timestamp `10 + n`.
     fn entry(numbers: &[u64]) -> (Position, Arc<JournalEntry>) {
         let decided = |number: &u64| DecidedTransaction {
             id: id(*number),

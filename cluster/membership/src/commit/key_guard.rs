@@ -8,8 +8,9 @@ use storage::engine::long_keys::needs_overflow;
 /// Refuses a commit request if one of its keys is too long for some node's storage.
 ///
 /// `has_old_nodes` returns whether some node may be unable to store long keys, and `is_stored`
-/// returns whether a key exists. Deleting an existing oversized key is always allowed, because any
-/// node that cannot store the key already stopped when the key was written.
+/// returns whether a key exists. Deleting an existing key that is longer than
+/// `MAXIMUM_ENCODED_KEY_BYTES` is always allowed. The delete cannot stop any further node: a node
+/// that cannot store the key already stopped when it applied the key's write.
 pub fn check(
     request: &CommitRequest,
     has_old_nodes: impl Fn() -> bool,

@@ -1,14 +1,16 @@
 //! Determines the final status of a submitted commit from its transaction id alone.
 //!
-//! The lookup splits time at a *cutoff*, the current time. For commits up to the cutoff it asks
-//! storage, which records every commit up to its watermark. For later commits it asks every shard,
-//! as if the transaction's snapshot were the cutoff. A shard that has not committed the transaction
-//! refuses it from then on, and so do the shard's later leaders, whose floors lie above the cutoff.
-//! The real snapshot is not after the cutoff, because a commit is reported as unknown only once its
-//! snapshot is in the past.
+//! The lookup uses the current time as a *cutoff*. It first asks storage whether the transaction
+//! committed at or before the cutoff; storage records every commit up to its watermark. It then
+//! asks every shard whether the transaction committed later, and gives the cutoff as the
+//! transaction's snapshot. The real snapshot cannot be later than the cutoff, because a commit is
+//! reported as unknown only once its snapshot is in the past.
 //!
-//! Storage must be asked first. A shard's leader does not know what earlier leaders committed, and
-//! would wrongly record such a transaction as refused.
+//! A shard that has not committed the transaction refuses it from then on. The shard's later
+//! leaders refuse it too, because their floors are above the cutoff.
+//!
+//! Storage must be asked first. A shard's leader does not know which transactions earlier leaders
+//! committed, and would wrongly record one of them as refused.
 
 use std::sync::Arc;
 use std::time::Duration;

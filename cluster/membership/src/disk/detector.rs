@@ -1,12 +1,13 @@
 //! Classifies a disk's health from samples of its progress. A state machine without I/O.
 //!
 //! Below, the *limit* is two seconds or the minimum election timeout, whichever is longer. The
-//! *peers' wait* is the lower median of the longest recent waits that the other nodes report.
+//! *peers' wait* is the lower median of the longest recent waits that the other nodes report. A
+//! WAL write is *slow* if it takes at least a fifth of the limit.
 //!
 //! | health | begins when | ends when |
 //! | --- | --- | --- |
-//! | stalled | one operation has taken both the limit and four times the peers' wait, or has taken five times the limit | the operation finishes |
-//! | slow | within ten seconds, WAL writes that each take at least a fifth of the limit add up to twice the limit, and they take four times the peers' wait | that no longer holds |
+//! | stalled | one operation has reached the limit and has also taken four times the peers' wait; or it has taken five times the limit | the operation finishes |
+//! | slow | the last ten seconds had at least three slow WAL writes, their total is at least twice the limit, and their mean is at least four times the peers' wait | that no longer holds |
 //! | full | free space is below the reserve, or a write of the WAL or of storage fails for lack of space | there is space |
 //!
 //! Nodes on one overloaded machine or disk all wait, so the comparison with the peers marks none of
@@ -24,8 +25,8 @@ use super::{DiskHealth, FreeSpace};
 /// The minimum stall limit. An I/O operation must take at least this long before the disk counts as
 /// stalled.
 const STALL_LIMIT: Duration = Duration::from_secs(2);
-/// A disk operation counts as stalled once its duration reaches the stall limit multiplied by this
-/// number. The peers' disks are then not consulted.
+/// An operation that takes this many times the stall limit counts as stalled without a comparison
+/// with the peers' disks.
 const LIMITS_WITHOUT_COMPARISON: u32 = 5;
 /// A WAL write counts as slow if it takes at least the disk stall limit divided by this number.
 const SLOW_DIVISOR: u32 = 5;
@@ -36,10 +37,10 @@ const WORSE_FACTOR: u32 = 4;
 const WINDOW: Duration = Duration::from_secs(10);
 /// How long a disk must be healthy again before leadership is moved back to its node.
 const PROBATION: Duration = Duration::from_secs(10);
-/// Before it is compared with the stall limit, an operation's duration is divided by one of these
-/// values. They apply, in order, to a WAL write, a storage batch, a storage flush and a WAL segment
-/// allocation. The later operations move much more data, so they take longer even on a healthy
-/// disk.
+/// An operation's duration is divided by one of these values before it is compared with the stall
+/// limit. They apply, in order, to a WAL write, a storage batch, a storage flush and a WAL segment
+/// allocation. The last three move much more data than a WAL write, so they take longer even on a
+/// healthy disk.
 const DIVISORS: [u32; 4] = [1, 2, 2, 5];
 const WAL: usize = 0;
 
@@ -79,7 +80,7 @@ pub struct Detector {
     now: Duration,
     pending: [Pending; DIVISORS.len()],
     /// The recently finished disk operations, with their durations. An operation is kept only if it
-    /// was pending in at least two samples, so only a bounded number of them fit within `WINDOW`.
+    /// was pending in at least two samples. This bounds the number of operations within `WINDOW`.
     finished: VecDeque<Finished>,
     space: FreeSpace,
     is_stalled: bool,
@@ -125,8 +126,8 @@ impl Detector {
         while self.finished.front().is_some_and(|one| self.now - one.at > WINDOW) {
             self.finished.pop_front();
         }
-        // Ignore storage's disk-full flag once there is enough space. Only the next write clears
-        // the flag, and an idle cluster makes none.
+        // Ignore storage's disk-full flag once there is enough space. Only a write clears the flag,
+        // and an idle cluster does not write.
         let is_refused = log.is_full || is_storage_full && space != FreeSpace::Enough;
         self.space = if is_refused { FreeSpace::BelowReserve } else { space };
         let wait = self.current_wait();
@@ -279,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn slow_writes_count_only_when_the_peers_are_much_faster() {
+    fn disk_counts_as_slow_only_when_its_peers_are_much_faster() {
         let every = |ticks: [u64; 3]| move |tick: u64| ticks.map(|ticks| writing(tick / ticks));
         for (ticks, expected) in [
             ([10, 1, 1], DiskHealth::Slow),

@@ -1,8 +1,8 @@
-//! Forwards drain and undrain to a peer when this node cannot commit them, because its disk is full
-//! or stalled.
+//! Forwards drain and undrain commands to a peer when this node cannot commit them, because its
+//! disk is full or stalled.
 //!
-//! The node may not be able to apply the change either. It learns its own state from
-//! [heartbeats](crate::heartbeat).
+//! This node may also be unable to apply the change that the peer commits. It therefore learns from
+//! [heartbeats](crate::heartbeat) whether it is being drained.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +26,8 @@ struct Request {
     is_drained: bool,
 }
 
-/// The message for the operator, or the reason for a refusal.
+/// The peer's response: a success message for the operator, or the reason why the peer refused the
+/// command.
 type Response = Result<String, String>;
 
 /// Forwards a drain or undrain command to a peer if this node's disk is full or stalled, and

@@ -31,8 +31,8 @@ const TICK: Duration = Duration::from_millis(100);
 const LONGEST_TICK: Duration = Duration::from_millis(200);
 /// The interval between repeated leader transfer requests.
 const STEP_DOWN_RETRY: Duration = Duration::from_secs(1);
-/// A node with a full, stalled or slow disk stays out of a journal's elections. It becomes a
-/// candidate again if the journal has gone this long without a live peer as its leader.
+/// A node with a full, stalled or slow disk stays out of a journal's elections. It may become a
+/// candidate again if no responsive peer has led the journal for this long.
 const ABSTENTION_LIMIT: Duration = Duration::from_secs(5);
 const ALLOCATION_RETRY: Duration = Duration::from_secs(2);
 
@@ -47,8 +47,8 @@ struct Abstention {
     /// The later of two times: when this node began to avoid leading the journal, and when it last
     /// saw a responsive peer leading the journal.
     led_at: Instant,
-    /// The time at which this node last asked to step down as the journal's leader. The second
-    /// element is the task that runs the first transfer attempt.
+    /// The time at which this node last asked to step down as the journal's leader, and the task
+    /// that runs its first leader transfer attempt.
     step_down: Option<(Instant, JoinHandle<()>)>,
 }
 

@@ -1,5 +1,5 @@
-//! The member's side of a join: validates the request, assigns an id, and waits until the node is a
-//! Raft learner.
+//! The part of a join that runs on an existing member. It validates the request, assigns a node id,
+//! and waits until the joining node is a Raft learner.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -317,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn retried_join_gets_the_same_id_until_complete() {
+    fn retried_join_reuses_the_id_until_the_node_is_a_member() {
         for (state, expected) in [(NodeState::Joining, 2), (NodeState::Member, 3)] {
             let first = NodeRecord { node: 1, ..NodeRecord::default() };
             let nodes = vec![first, NodeRecord { state, ..request().record(2) }];

@@ -1,9 +1,11 @@
-//! Decides from heartbeats which nodes have been silent for long enough to lose their votes.
+//! Decides from heartbeats which nodes have been silent for so long that they should be replaced as
+//! voters.
 //!
-//! Each node has a counter of silent time. It rises while the node misses heartbeats, and falls
-//! three times as fast while it responds. The node is *failed* from when the counter reaches the
-//! delay until it is back at zero. So a node that is down most of the time fails, a slow one does
-//! not, and one that returns must stay up before it displaces another voter.
+//! Each node has a counter of silent time. The counter rises while the node misses heartbeats, and
+//! falls three times as fast while the node responds. The node becomes *failed* when the counter
+//! reaches the repair delay, and stays failed until the counter is back at zero. So a node that is
+//! down most of the time fails, but a slow one does not. A node that returns must stay up for a
+//! while before it can displace another voter.
 //!
 //! Time with a full or stalled disk counts as silence, because such a voter acknowledges no
 //! entries.
@@ -18,8 +20,8 @@ use std::time::Duration;
 /// response. The duration is longer than a heartbeat round, so that a node does not become late
 /// just because it has newly joined or has missed a single round.
 const LATE_AFTER: Duration = Duration::from_millis(2_500);
-/// The failure detector counts at most this much of a peer's silence between two checks of the
-/// heartbeats. If the checks are further apart, this process itself was not running.
+/// One check of the heartbeats adds at most this much to a peer's silent time. A longer gap between
+/// two checks means that this process itself was not running.
 const MAX_STEP: Duration = Duration::from_secs(1);
 const RECOVERY_RATE: u32 = 3;
 
@@ -118,8 +120,8 @@ impl FailureDetector {
         }
     }
 
-    /// Whether the node has not answered a single heartbeat during `self.delay`, the time after
-    /// which a silent voter is replaced.
+    /// Whether the node has failed and has answered no heartbeat for at least `self.delay`. A node
+    /// that answers but cannot write to its disk can fail, but it is not dead.
     pub fn is_dead(&self, node: u32) -> bool {
         self.nodes.get(&node).is_some_and(|one| one.has_failed && one.since_answer >= self.delay)
     }

@@ -5,8 +5,8 @@
 //! configuration, so a new leader continues where the old one stopped. The leader of journal 0 also
 //! removes dead nodes that are being decommissioned or were started with `--ephemeral`.
 //!
-//! Every node watches the heartbeats of all others, whether or not it is a leader. So an election
-//! does not restart the wait after which a silent voter is replaced.
+//! A voter is replaced after it has been silent for some time. Every node, leader or not, watches
+//! the heartbeats of all others, so an election does not restart that timer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -173,8 +173,8 @@ impl Reconciler {
             step => step,
         };
         let is_settled = matches!(step, Step::Done | Step::Wait) && !status.is_changing;
-        // Gather the journals' leaders on one node only from cluster version 3 on. At earlier
-        // versions, open transactions lose their locks in a leader transfer.
+        // Move the leaders of all journals to one node only if the cluster version is at least 3.
+        // At earlier versions, open transactions lose their locks in a leader transfer.
         let may_regroup = is_settled && membership.version().allows(ClusterVersion::V3);
         let lower = (0..journal.0).map(|lower| journals.leader(JournalId(lower)));
         let target = placement.group_leader(lower).filter(|_| may_regroup);
@@ -182,8 +182,9 @@ impl Reconciler {
         Ok(target.map_or(step, Step::TransferLeader))
     }
 
-    /// Finds an ephemeral node that has died. Missed heartbeats are not enough: connections to it
-    /// must fail too, because a node that is copying storage in a resync also misses heartbeats.
+    /// Finds an ephemeral node that has died. A node counts as dead only if it misses heartbeats
+    /// and connections to it fail. Heartbeats alone are not enough, because a live node also misses
+    /// them while it copies another node's storage (a resync).
     fn find_dead_ephemeral_node(&self) -> Option<u32> {
         let membership = &self.context.membership;
         let nodes = membership.nodes().into_iter();
@@ -207,7 +208,7 @@ impl Reconciler {
 fn last_answer(context: &Context, node: u32) -> Answer {
     match context.heartbeats.disk_health(node) {
         // This node never counts itself as failed. If its disk fails, it transfers its leadership,
-        // and the new leader replaces it as a voter.
+        // and the new leader gives its place as a voter to another node.
         _ if node == context.membership.node_id() => Answer::Healthy,
         Some(DiskHealth::Full | DiskHealth::Stalled) => Answer::CannotWrite,
         _ if context.heartbeats.last_response(node).is_some() => Answer::Healthy,

@@ -15,8 +15,8 @@ use tokio::time::Instant;
 
 use super::Placement;
 
-/// To group the leaders on one node, a journal's leadership is moved to the node that leads another
-/// journal. The move happens only after both journals have kept their leaders for this long.
+/// A journal's leadership moves to the node that leads another journal only after this delay. The
+/// journal's Raft term and the target node must stay the same throughout it.
 const DELAY: Duration = Duration::from_secs(3);
 
 impl Placement<'_> {
@@ -25,7 +25,7 @@ impl Placement<'_> {
     pub fn group_leader(&self, lower: impl IntoIterator<Item = Option<u64>>) -> Option<u64> {
         let own_rank = self.leader_rank(self.own)?;
         for leader in lower {
-            // Move no leadership while a lower-numbered journal has no leader.
+            // Leave this journal's leader in place until the lower-numbered journal has a leader.
             let leader = leader?;
             if self.leader_rank(leader) == Some(own_rank) {
                 let member = self.status.members.iter().find(|member| member.node == leader)?;
@@ -67,8 +67,8 @@ mod tests {
     use crate::placement::failure_detector::Liveness;
     use crate::record::{ClusterSettings, Locality, NodeRecord};
 
-    /// Test helper that computes where a journal led by node 1 should move. Nodes 1 to 3 are in the
-    /// east and node 4 is in the west; node 3 does not vote.
+    /// Returns the node that should take over a journal that node 1 leads. Nodes 1 to 3 are in the
+    /// east and node 4 is in the west. Node 3 does not vote, and node `sick` may not lead.
     fn target(lower: &[Option<u64>], home: Option<&str>, sick: u32) -> Option<u64> {
         let record = |(node, region): (u32, &str)| {
             let locality = Locality { region: region.to_owned(), zone: "a".to_owned() };
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn colocating_journal_leaders_waits_until_raft_term_and_target_node_are_stable() {
+    fn leadership_move_waits_for_a_stable_term_and_target() {
         let (mut regrouping, start) = (Regrouping::default(), Instant::now());
         let mut at = |seconds, term, target| {
             regrouping.settled(JournalId(1), term, target, start + Duration::from_secs(seconds))

@@ -50,8 +50,8 @@ impl Journal {
         placement.next_step()
     }
 
-    /// Sets the liveness of `nodes` and returns the resulting voters. Asserts that one step
-    /// suffices.
+    /// Sets the liveness of `nodes`, runs one placement step and returns the resulting voters.
+    /// Asserts that a second step would not change the voters again.
     fn after(&mut self, nodes: &[u32], liveness: Liveness) -> Vec<u64> {
         self.liveness.extend(nodes.iter().map(|node| (*node, liveness)));
         if let Step::SetVoters(voters) = self.step() {

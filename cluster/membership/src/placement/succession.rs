@@ -16,9 +16,10 @@ use crate::record::{NodeRecord, NodeState};
 /// heartbeat round reveal this, so that the leadership is not handed back to a stopping node.
 const MINIMUM_TENURE: Duration = Duration::from_secs(2);
 
-/// Chooses the node to which a stopping node transfers its leadership: the best caught-up voter
-/// among `nodes`. Any transfer is better than waiting for the election timeout, because the row
-/// locks are then lost.
+/// Chooses the node to which a stopping node transfers its leadership. The successor is a voter
+/// that has caught up. The order of preference is: allowed to lead, an active member that stores
+/// rows, and in the same region. Even a poor successor is better than none, because the row locks
+/// are lost if the cluster has to wait for an election timeout.
 pub fn successor_at_stop(
     own: u64,
     status: &GroupStatus,
@@ -60,9 +61,9 @@ mod tests {
     use super::*;
     use crate::record::Role;
 
-    /// Test helper that returns the node to which node 1 transfers its leadership when it stops.
-    /// The cluster has nodes 1 to 3; `change` modifies node 2, and the nodes in `silent` may not
-    /// lead.
+    /// Returns the node to which node 1 transfers its leadership when it stops. The cluster has
+    /// nodes 1 to 3. `change` modifies node 2's record, and the nodes in `silent` are not allowed
+    /// to lead.
     fn successor(change: impl Fn(&mut NodeRecord), silent: &[u32]) -> Option<u64> {
         let mut nodes = [1, 2, 3].map(|node| NodeRecord { node, ..NodeRecord::default() });
         change(&mut nodes[1]);
@@ -73,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn leader_that_shuts_down_prefers_a_successor_that_may_remain_leader() {
+    fn stopping_leader_prefers_a_successor_that_can_keep_the_leadership() {
         assert_eq!(successor(|_| {}, &[]), Some(2));
         assert_eq!(successor(|_| {}, &[2]), Some(3));
         assert_eq!(successor(|_| {}, &[2, 3]), Some(2));

@@ -10,9 +10,9 @@ use std::collections::{BTreeMap, VecDeque};
 
 /// The number of recent heartbeat rounds whose commit counts decide which region should lead.
 const ROUNDS: usize = 20;
-/// The journals' leaders move to the region that makes most commits, once that region has won this
-/// many of the recent heartbeat rounds. A region wins a round if it makes at least [`PERCENT`]
-/// percent of the round's commits, and at least [`COMMITS_MIN`] commits.
+/// The journals' leaders move to a region once it has won this many of the recent heartbeat rounds.
+/// A region wins a round if it makes at least [`PERCENT`] percent of the round's commits, and at
+/// least [`COMMITS_MIN`] commits.
 const ROUNDS_WON: usize = 15;
 const PERCENT: u64 = 80;
 const COMMITS_MIN: u64 = 5;
@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn region_is_chosen_for_leaders_after_making_most_commits() {
+    fn write_locality_chooses_the_region_with_most_commits() {
         let (mut writers, mut counts) = (WriteLocality::default(), (0, 0));
         let mut after = |rounds: usize, east: u64, west: u64| {
             for _ in 0..rounds {

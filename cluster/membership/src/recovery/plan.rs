@@ -42,7 +42,7 @@ pub struct Replica {
 pub struct Plan {
     /// The recovery drops all commits after this timestamp.
     pub cut: Timestamp,
-    /// For each journal, the node whose log the journal continues from.
+    /// For each journal, the surviving node whose copy of the log is used after the recovery.
     pub sources: Vec<u32>,
     /// The highest term that a survivor has seen in any journal.
     pub term: u64,
@@ -74,8 +74,8 @@ impl Plan {
         }
     }
 
-    /// The Raft configuration entry that the surviving node `own` appends to its log of `journal`
-    /// in the recovery.
+    /// The Raft configuration entry that the surviving node `own` appends to its copy of `journal`
+    /// during the recovery. Each survivor gets a different term.
     pub fn takeover(&self, journal: usize, own: u32) -> Takeover {
         let voter = self.sources[journal];
         let rank = match own == voter {
@@ -89,8 +89,8 @@ impl Plan {
         }
     }
 
-    /// Counts the hash slots (partitions of the rows) that the recovery would lose. A slot is lost
-    /// if no surviving node that stores it can catch up from the logs that the plan has chosen.
+    /// Counts the hash slots (partitions of the rows) that the recovery would lose. A slot is kept
+    /// only if a surviving node stores it and can catch up from the logs that the plan has chosen.
     pub fn missing_slots(&self, surveys: &BTreeMap<u32, Survey>, replicas: &[Replica]) -> usize {
         let can_catch_up = |replica: &&Replica| {
             let mut journals = self.sources.iter().zip(&replica.positions).enumerate();

@@ -26,9 +26,9 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 /// After this long without an answer, a read is also sent to a second replica. This applies even if
 /// the first replica answers liveness probes, because that replica may be blocked on its disk.
 const BUSY_LIMIT: Duration = Duration::from_secs(2);
-/// Limits hedged reads: those that are also sent to a second replica as soon as the first is slow,
-/// without checking whether the first is alive. After a burst of `HEDGES_IN_A_BURST` hedged reads,
-/// at most one read in `READS_PER_HEDGE` is hedged in that way.
+/// A short read can be hedged (also sent to a second replica) as soon as the first replica is slow,
+/// without probing it. After a burst of `HEDGES_IN_A_BURST` such hedges, at most one read in
+/// `READS_PER_HEDGE` is hedged without a probe.
 const READS_PER_HEDGE: u32 = 10;
 const HEDGES_IN_A_BURST: u32 = 20;
 
@@ -86,7 +86,7 @@ impl Budget {
     }
 }
 
-/// Waits until the replica that was asked last is overdue with its answer, and returns the replica
+/// Waits until the most recently asked replica is overdue with its answer, and returns the replica
 /// to try next. `None` means that the read must be split among several replicas.
 async fn overdue(read: &impl Read, budget: &Budget, asked: Vec<u32>) -> Option<u32> {
     let (begun, node) = (Instant::now(), *asked.last().expect("one was asked"));
@@ -110,9 +110,9 @@ async fn overdue(read: &impl Read, budget: &Budget, asked: Vec<u32>) -> Option<u
     }
 }
 
-/// Sends the read to the replica `first`, and to further replicas if that one is late or fails.
-/// Returns the first answer. Fails when all replicas that were asked have failed, or when the
-/// caller should divide the read among several other replicas.
+/// Sends the read to the replica `first`, and to further replicas if that one is late. Returns the
+/// first successful answer. Fails when all replicas that were asked have failed, or when the caller
+/// should divide the read among several other replicas.
 pub async fn run<R: Read>(read: &R, budget: &Budget, first: u32) -> Result<R::Answer, ReadError> {
     budget.earn();
     let send = |node: u32| read.send(node).map(move |answer| (node, answer));
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn hedging_bounds_the_delay_of_a_frozen_replica() {
+    async fn hedging_limits_the_delay_caused_by_a_frozen_replica() {
         assert_eq!(outcome(&short(&[FROZEN, 1])).await, (Some(1), 0, 2));
         assert_eq!(outcome(&scan(&[FROZEN, 1])).await, (Some(1), 2, 2));
         let two_frozen = scan(&[FROZEN, FROZEN, 1]);

@@ -20,8 +20,9 @@ use crate::platform::blocking;
 use crate::{NodeState, Role, wire};
 
 const CHUNK_BYTES: usize = 256 << 10;
-/// How long the source keeps an unfinished snapshot after sending its last chunk, so that the
-/// transfer can resume. While it is kept, the storage files that it reads cannot be deleted.
+/// How long this node keeps a partly sent snapshot, so that the transfer can resume. The time
+/// counts from the most recently sent chunk. While the snapshot is kept, the storage files that it
+/// reads cannot be deleted.
 const KEPT_FOR: Duration = Duration::from_secs(600);
 
 /// Serves storage snapshots to nodes that run cluster version 1, which cannot resume a transfer.

@@ -10,11 +10,11 @@ use protocol::journal::Position;
 
 use crate::record::NodeRecord;
 
-/// The default size limit of the WAL that all journals share is never below this value.
+/// The lower bound on the default size limit of the WAL. All journals share that WAL.
 const DEFAULT_LIMIT_BYTES: u64 = 1 << 30;
 
-/// The size limit of the log. By default it is at least the size of storage, because replaying a
-/// smaller log is cheaper than copying storage.
+/// The size limit of the log. The default is at least the size of storage, because replaying a log
+/// that is smaller than storage is cheaper than copying storage.
 pub fn limit_bytes(configured: Option<u64>, storage_bytes: u64) -> u64 {
     configured.unwrap_or(storage_bytes.max(DEFAULT_LIMIT_BYTES))
 }
@@ -28,8 +28,8 @@ pub struct Progress {
     pub durable: Position,
 }
 
-/// Chooses the position up to which a journal is trimmed. `at_limit` is the position at which
-/// trimming would bring the log down to its size limit.
+/// Chooses the position up to which a journal is trimmed. Trimming up to `at_limit` would bring the
+/// log down to its size limit.
 pub fn trim_position(own: &Progress, others: &[Progress], at_limit: Position) -> Position {
     let in_snapshot = |member: &NodeRecord| {
         let can_seed = |source: &NodeRecord| source.can_seed(member.role, member.share);
@@ -70,8 +70,9 @@ mod tests {
 
     #[test]
     fn journal_over_its_size_limit_is_trimmed_only_if_lagging_nodes_can_copy_storage() {
-        // Each case has the members with their durable positions (this node first), the position
-        // that meets the size limit, and the expected trim position.
+        // Each case lists three things: the members with their durable positions (this node first),
+        // the trim position that would bring the log down to its size limit, and the expected trim
+        // position.
         for (members, at_limit, expected) in [
             ([("full", 90), ("full", 80), ("full", 10)], 0, 10),
             ([("full", 90), ("full", 80), ("full", 10)], 50, 50),

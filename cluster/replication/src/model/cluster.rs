@@ -35,8 +35,9 @@ pub enum Fetched {
     Snapshot { run: u64, at: Checkpoint, rows: Rows },
 }
 
-/// A cluster's simulated clock. It advances by `step` for each journal entry. A rollback shifts it
-/// by less than `step`, so that no timestamp is used twice.
+/// A cluster's simulated clock. It advances by `step` for each journal entry. When the cluster is
+/// rolled back to an older copy, the clock is shifted by less than `step`, so that no timestamp is
+/// used twice.
 #[derive(Clone, Copy)]
 pub struct Clock {
     pub now: Timestamp,
@@ -59,8 +60,8 @@ pub struct Cluster {
     /// The other clusters that have told this cluster that it was removed as a standby.
     pub informants: BTreeSet<Uuid>,
     /// Three cached hashes: of the field `journal`, of the field `announced`, and of the whole
-    /// cluster. The first two are updated incrementally. They are cached because hashing dominates
-    /// the model checker's time.
+    /// cluster. Caching matters because hashing dominates the model checker's time. The first two
+    /// hashes are updated incrementally.
     pub digests: [u64; 3],
 }
 
@@ -149,7 +150,7 @@ impl Cluster {
         self.directory.is_removed(self.id())
     }
 
-    /// Describes the cluster in the report of a violation.
+    /// A one-line description of this cluster, for the model checker's report of a violation.
     pub fn outline(&self) -> String {
         let timelines = Vec::from_iter(self.state.history().iter().map(|one| one.id));
         let (id, role, directory) = (self.id(), self.state.role(), &self.directory);
@@ -269,10 +270,11 @@ impl Cluster {
     }
 
     /// At the end of a switchover, checks that this cluster's commit stream contains the *fork*:
-    /// the position from which the new primary `peer` continues. Returns `None` unless `peer`
-    /// announces that this cluster's switchover is complete. A cluster in the model has only one
-    /// node, so it cannot lag behind its own commits. If its journal ends before the fork, it was
-    /// therefore rolled back.
+    /// the position at which the new primary `peer` took over. Returns `None` unless `peer`
+    /// announces that the switchover is complete.
+    ///
+    /// A journal that ends before the fork counts as diverged. A cluster in the model has only one
+    /// node, which cannot lag behind its own commits, so such a journal must have been rolled back.
     pub fn check_fork(&self, peer: &Announcement) -> Option<ForkCheck> {
         let fork = self.state.switchover_fork(peer)?;
         Some(match self.judge(&fork.position, fork.last_write) {
@@ -289,10 +291,10 @@ impl Cluster {
     }
 
     /// Simulates a standby's request for one batch of this cluster's commit stream. The batch
-    /// starts at `from`. It ends at the first commit that changes either rows or the record of a
-    /// switchover in progress. If there is no such commit, it ends at the end of the stream. In
-    /// that case it is returned only if `to_end` is set, or if the stream has reached `until` or
-    /// the end of its timeline.
+    /// starts at `from`. It ends at the first commit that changes rows, or that starts or ends a
+    /// switchover attempt. It also ends where the stream reaches `until` or the end of its
+    /// timeline. If none of these happens before the end of the journal, the batch is returned only
+    /// if `to_end` is set.
     pub fn send(
         &self,
         from: &Checkpoint,

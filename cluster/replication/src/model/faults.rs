@@ -1,5 +1,5 @@
-//! Operator actions in the model: removing standbys, and copying, rolling back and wiping data
-//! directories.
+//! Models the operator's actions: removing a standby, and copying, rolling back or wiping a data
+//! directory.
 
 use protocol::ClusterVersion;
 use uuid::Uuid;

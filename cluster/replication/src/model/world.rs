@@ -133,8 +133,8 @@ impl World {
         world
     }
 
-    /// Simulates closed connections: drops the state announcements between clusters that are still
-    /// in the network, except the last one of each cluster.
+    /// Simulates closed connections by dropping the state announcements that are still in flight.
+    /// Only the last announcement of each cluster is kept.
     pub(super) fn end_connections(&mut self) {
         for cluster in &mut self.clusters {
             let announced = &mut Rc::make_mut(cluster).announced;
@@ -176,9 +176,8 @@ impl World {
             Action::Expire => 4,
             Action::Receive(..) | Action::RollBack { .. } => 2,
             Action::FailOver | Action::Reseed | Action::Remove(_) => 1,
-            // Allow a wipe only when exactly one replacement of a data directory is left in the
-            // simulation's budget. The earlier replacements are then rollbacks, which need data to
-            // roll back.
+            // A wipe may only be the last replacement of a data directory in a simulation. The
+            // earlier replacements are rollbacks, and a wipe would leave them no data to roll back.
             Action::Wipe { .. } => u32::from(self.budget.replacements == 1),
         }
     }
@@ -249,9 +248,9 @@ impl World {
         world
     }
 
-    /// Finds the primary that writes the history `timeline`. Returns `None` if there is no such
-    /// cluster, or if the cluster `own` cannot exchange messages with it. A real standby would
-    /// report an error in those cases.
+    /// Finds the primary that writes `timeline`. Returns `None` if there is no such cluster, or if
+    /// the cluster `own` cannot exchange messages with it. A real standby would report an error in
+    /// those cases.
     fn source_of(&self, own: &Cluster, timeline: TimelineId) -> Option<(usize, &Cluster)> {
         let at = self.clusters.iter().position(|one| one.id() == timeline.primary)?;
         let source = &*self.clusters[at];
@@ -275,9 +274,8 @@ impl World {
                     Some(Verdict::Diverged) if !own.state.has_diverged() => {
                         Some(self.with(at, |own| own.commit(own.state.diverged(), &[])))
                     }
-                    // The standby needs commits of a former primary and cannot get them. This
-                    // models the timeout of its wait for that primary, after which it copies all
-                    // rows again.
+                    // The standby needs commits of a former primary and cannot get them. A real
+                    // standby times out waiting for that primary, and then copies all rows again.
                     _ if until.is_some() => self.seed(at),
                     _ => None,
                 }
@@ -455,8 +453,9 @@ impl World {
                 return Err("the clusters have not converged".to_owned());
             }
             // Check that every acknowledged write was either kept or exported as lost. Skip the
-            // check if concurrent failovers created competing primaries. A primary exports its lost
-            // writes only when a failover has replaced it.
+            // check if a cluster was removed. Also skip it if concurrent failovers created
+            // competing primaries, because a primary exports its lost writes only when a failover
+            // has replaced it.
             if !self.has_removal && primary.state.history().len() == self.timelines.len() {
                 let mut all = [&primary.rows[..], &self.exported].concat();
                 all.sort_unstable();

@@ -1,5 +1,5 @@
-//! The standby's side of replication. The node that coordinates replication performs the next step
-//! of the replication state machine, which is usually to apply the primary's commits.
+//! The standby's side of replication. One node of the cluster coordinates replication. That node
+//! runs the replication state machine, and spends most of its time applying the primary's commits.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -117,9 +117,9 @@ impl Replication {
         round: usize,
         failures: &mut Failures,
     ) -> Result<()> {
-        // Take over as the primary now if this standby has already applied the commit with which
-        // the primary stopped writes for the switchover. This covers a crash of the node that
-        // applied that commit, before it could complete the takeover.
+        // In a switchover, the primary stops writes with a final marker commit. If this standby is
+        // the target and has already applied that commit, it takes over now. This is needed if a
+        // node applied the commit and then crashed before it took over.
         self.take_over_if_marked().await?;
         let source = stored.timeline.primary;
         let subscription =
@@ -179,9 +179,9 @@ impl Replication {
     }
 
     /// Commits `changes`. The same transaction moves the standby's stored position (its checkpoint)
-    /// from `from` to `to`. Returns `false` if the position is not `to` afterwards. That happens if
-    /// the position has moved on into the next primary's history, or if another node has changed
-    /// it.
+    /// from `from` to `to`. Returns `false` if the position is not `to` afterwards. Either the
+    /// position has advanced into the commit stream of the next primary, or another node has
+    /// changed it.
     async fn commit_batch(
         &self,
         changes: &Changes,

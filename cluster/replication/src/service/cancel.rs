@@ -1,8 +1,8 @@
 //! Passes cancel requests between clusters.
 //!
 //! A proxy that balances connections over several clusters cannot read an encrypted cancel request,
-//! and sends it to any of them. Process ids repeat between clusters, so the request is forwarded to
-//! all. Its secret key matches in only one.
+//! so it may send the request to the wrong cluster. Process ids are not unique across clusters, so
+//! the request is forwarded to all of them. Its secret key matches a session in only one.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,8 +1,8 @@
 //! Switchover, failover and the other operator commands. Each command checks its preconditions,
 //! commits a transition of the replication state, and waits for its effects.
 //!
-//! All progress is stored in the replication record. An interrupted operation therefore completes
-//! or is cancelled without its command, and the command can be repeated.
+//! All progress is stored in the replication record. So if a command is interrupted, the cluster
+//! still completes or cancels the operation, and the operator can safely repeat the command.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,8 +24,8 @@ use crate::wire::check_versions;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The timeout for contacting other clusters and nodes, which may be down.
 const CONTACT_LIMIT: Duration = Duration::from_millis(1_500);
-/// Before a switchover stops writes, it waits up to [`CATCH_UP_LIMIT`] for the lag to fall below
-/// this.
+/// Before a switchover stops writes, it waits up to [`CATCH_UP_LIMIT`] for the standby's lag to
+/// fall below this many seconds.
 const SMALL_LAG_SECONDS: f64 = 1.0;
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(5);
 /// A stream that has not advanced for this long counts as interrupted.
@@ -230,8 +230,9 @@ impl Run<'_> {
         Ok(finish(Report { write_gap_seconds: Some(gap), ..self.report(Outcome::Done, message) }))
     }
 
-    /// Contacts the primary until it has stopped writes, so that it learns of the switchover
-    /// request sooner than through the periodic exchange. Never returns.
+    /// Contacts the primary repeatedly until the primary has stopped writes. The primary thus
+    /// learns of the switchover request without waiting for the next periodic contact. Never
+    /// returns.
     async fn announce_request(&self, primary: Uuid) {
         let is_switching = |summary: Summary| summary.announcement.role == ClusterRole::Switching;
         while !self.service.contact(primary, false).await.is_ok_and(is_switching) {
@@ -396,8 +397,9 @@ impl Run<'_> {
             }
             ClusterRole::Standby | ClusterRole::Fenced => {}
         }
-        // Require a reachable primary. Without one, the standby would give up its position in the
-        // commit stream but could not copy the rows again, and so could no longer fail over.
+        // Require a reachable primary. Otherwise the standby would discard its position in the
+        // commit stream without being able to copy the rows again, and a failover to it would
+        // become impossible.
         let primary = record.state.timeline().primary;
         self.retry(|| service.contact(primary, false)).await?;
         if self.command.dry_run {

@@ -18,14 +18,16 @@ pub const COPY_ADVICE: &str = "This data directory is a copy, so it is cut off f
     archive and clients. Stop the node. Then run quorate cluster detach to make it an independent database, or quorate \
     node confirm-move if it replaces the original for good.";
 
-/// Adapts replication state that was copied with the data directory to the copy's cluster id
-/// `cluster`. The result keeps the role of the original, but lists no other clusters.
+/// Converts the replication record that was copied with the data directory, so that it belongs to
+/// the copy, whose cluster id is `cluster`. The result keeps the role of the original, but lists no
+/// other clusters.
 pub(super) fn without_other_clusters(inherited: &Record, cluster: Uuid) -> Record {
     Record { state: inherited.state.of_copy(cluster), directory: Directory::new(cluster) }
 }
 
-/// Replaces replication state that was copied from another cluster's data directory with that of an
-/// independent primary. Does nothing if the stored state is this cluster's own.
+/// Makes a cluster whose data directory was copied from another cluster an independent primary, by
+/// replacing the copied replication state. Does nothing if the stored state is already this
+/// cluster's own.
 pub(super) async fn detach(store: &Store, cluster: Uuid) -> Result<()> {
     let decide = |record: Option<&Record>, start: &StreamPosition| {
         let Some(record) = record.filter(|record| record.state.cluster() != cluster) else {

@@ -26,8 +26,8 @@ use crate::store::Record;
 use crate::timeline::TimelineId;
 use crate::wire::{self, Description, Exchanged, Header, Request};
 
-/// A cluster is contacted directly if its last status summary, which the primary normally relays,
-/// is older than this.
+/// The primary normally relays the status summaries of the other clusters. If a cluster's last
+/// summary is older than this, that cluster is contacted directly.
 const SILENCE: Duration = Duration::from_secs(2);
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// Two clusters exchange status summaries periodically. Every `RELAY_EVERY`th request also asks the
@@ -272,10 +272,10 @@ impl Replication {
                 None => None,
             };
             self.update(Changes::NONE, |record, _| {
-                // Use `check` only if it is still valid. It says whether this cluster's journals
-                // contain `fork`, the position at which the peer took over. But `fork` was computed
-                // from cached state, and the current state may give a different position. The next
-                // exchange then checks the new position.
+                // `check` says whether this cluster's journals contain `fork`, the position at
+                // which the peer took over. `fork` was computed from cached state, and the current
+                // state may give a different position. In that case, discard `check`. The next
+                // exchange checks the new position.
                 let is_checked = record.state.switchover_fork(&peer.announcement) == fork;
                 receive(record, &peer, check.filter(|_| is_checked))
             })

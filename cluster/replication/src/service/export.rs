@@ -1,5 +1,5 @@
-//! Writes to files the transactions that a former primary lost in a failover. This happens before
-//! its rows are overwritten with those of the new primary.
+//! Exports to files the transactions that a former primary lost in a failover. The export runs
+//! before the new primary's rows overwrite the former primary's.
 
 use std::fs::File;
 use std::io::{BufWriter, Write};

@@ -20,7 +20,8 @@ impl Gauges {
             metrics::gauge!("quorate_replication_role", "role" => role.name())
                 .set(f64::from(role == status.role));
         }
-        // A diverged standby has no measurable lag, and must not look up to date.
+        // If the lag is unknown and the standby has an error, such as a divergence, report an
+        // infinite lag. A lag of zero would make the standby look up to date.
         let no_lag = if status.role == ClusterRole::Standby && status.error.is_some() {
             f64::INFINITY
         } else {

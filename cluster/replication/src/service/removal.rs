@@ -22,8 +22,8 @@ use crate::store::Record;
 use crate::wire::{Header, Request};
 
 /// Returns the replication state to store when the cluster `informant` reports that an operator has
-/// removed this cluster as a standby; `None` if nothing changes. If `informant` is the nil UUID, it
-/// is the cluster at the `--standby-of` address. `informants` are all clusters that have reported
+/// removed this cluster as a standby. Returns `None` if nothing changes. A nil `informant` stands
+/// for the cluster at the `--standby-of` address. `informants` are all clusters that have reported
 /// the removal.
 pub fn after_removal(
     record: &Record,
@@ -38,9 +38,9 @@ pub fn after_removal(
         // This cluster was promoted before it learned that an operator had removed it as a standby.
         // It becomes independent, under a new global id, only if every other cluster has reported
         // the removal. A cluster that has not reported it may already be following this cluster,
-        // and would then make the old primary stop writing. The old primary must be among the
-        // reporters, unless it is this cluster itself. That is so if this cluster failed over
-        // during its own switchover.
+        // and would then make the old primary stop writing. The old primary must also have reported
+        // the removal. The exception is a cluster that failed over during its own switchover, and
+        // so is itself the old primary.
         let old_primary = fork.timeline.primary;
         let was_removed_first = timeline.is_forced
             && (informants.contains(&old_primary) || old_primary == state.cluster())

@@ -62,7 +62,9 @@ struct Pages {
 }
 
 impl Pages {
-    /// The rows of the next part of the range: more than `min_bytes` of them, or all that are left.
+    /// Reads the next part of the range. Returns that part's key range and its rows, which take
+    /// more than `min_bytes` bytes unless the range ends first. Returns `None` once the whole range
+    /// has been read.
     async fn next(&mut self, min_bytes: usize) -> Result<Option<(Range, Rows)>> {
         let Some(Range { start, end }) = self.left.take() else { return Ok(None) };
         let (storage, mut rows, mut bytes) = (self.storage.clone(), Rows::new(), 0);
@@ -180,8 +182,8 @@ impl Replication {
     }
 
     /// Records that this standby begins a full copy of the primary's rows (seeding), and returns
-    /// the number that identifies the copy. Fails if the replication state has changed, so that its
-    /// next step is no longer `reason`.
+    /// the number that identifies the copy. `reason` is the step that the replication state
+    /// required when the caller read it. Fails if the state now requires another step.
     async fn begin_seeding(&self, reason: &Step) -> Result<u64> {
         let begin = |record: Option<&Record>, _: &_| {
             let record = record.filter(|record| record.state.next_step() == *reason);
@@ -277,9 +279,9 @@ impl Replication {
         let record = self.record().ok_or_else(superseded)?;
         let timeline =
             record.state.history().last().filter(|timeline| timeline.id.primary == owner);
-        // The archive is usable only if it ends after the current primary took over. The first
-        // primary needs no such check, because its history also includes everything that it wrote
-        // before it had standbys.
+        // Streaming can continue from the archive only if the archive reaches the point at which
+        // the current primary took over. The first primary needs no such check, because its history
+        // also includes everything that it wrote before it had standbys.
         let continues =
             |(timeline, tip): &(&crate::timeline::Timeline, archive::stream::StreamPosition)| {
                 timeline.fork.is_none() || tip.watermark >= timeline.start.watermark

@@ -60,8 +60,8 @@ impl Replication {
         }
     }
 
-    /// Fails unless `position` belongs to the history in this cluster's journals. `position` is a
-    /// point at which the primary role passed from one cluster to another.
+    /// Fails unless `position` is part of the history in this cluster's journals. `position` is the
+    /// stream position at which a switchover or failover changed the primary.
     pub(super) async fn check_continues(&self, position: &StreamPosition) -> Result<()> {
         let record = self.record();
         let timelines = record.iter().flat_map(|record| record.state.history());
@@ -79,9 +79,9 @@ impl Replication {
             Ok(()) => Ok(ForkCheck::OnHistory),
             Err(Error::Diverged) => Ok(ForkCheck::Diverged),
             // The journals are trimmed, so check the stored replication state instead. During a
-            // switchover, the commit that last changed that state is the one that stopped writes.
-            // The standby should have taken over at that commit. If it did not, this cluster's data
-            // directory was rolled back, and may have commits that the new primary lacks.
+            // switchover, the last commit to change that state is the one that stopped writes, and
+            // the standby takes over at that commit. If `fork` does not end there, this cluster's
+            // data directory was rolled back, and may have commits that the new primary lacks.
             Err(Error::Trimmed) => match self.store.state_written_at()? {
                 Some(marker_at) if fork.ends_at(marker_at) => Ok(ForkCheck::Trimmed),
                 Some(_) | None => Ok(ForkCheck::Diverged),

@@ -29,8 +29,9 @@ pub struct Status {
     pub lag_seconds: Option<f64>,
     pub rpo_limit_seconds: Option<f64>,
     pub commits_paused: bool,
-    /// Whether the data directory is a copy of another cluster's, and the operator has neither made
-    /// it independent nor confirmed that the original was moved.
+    /// Whether the data directory was copied from another cluster and the operator has not resolved
+    /// this yet. The operator either makes the copy independent, or confirms that the original
+    /// cluster was moved here.
     pub is_copy: bool,
     /// The error that keeps this standby from following the primary, if any.
     pub error: Option<String>,
@@ -76,8 +77,9 @@ impl std::fmt::Display for Status {
 }
 
 impl Replication {
-    /// The timestamp up to which this standby has applied all commits. It refers to one primary's
-    /// history: the history that contains the standby's stored position.
+    /// The timestamp up to which this standby has applied all commits. It refers to the timeline
+    /// (one primary's history) of the standby's stored checkpoint. Progress on any other timeline
+    /// is ignored.
     pub(super) fn complete(&self, state: &State) -> Option<Timestamp> {
         let stored = state.checkpoint()?;
         let progress = self

@@ -18,8 +18,8 @@ use crate::table::RowLocks;
 /// the locks. Two nodes can hand shards to each other, so without a limit the request could loop.
 const MAXIMUM_HOPS: u8 = 4;
 
-/// Represents the handover of one shard's row locks to its next leader, while the leader transfer
-/// is in progress. Drop this value when another node leads the shard or the transfer has failed.
+/// The handover of one shard's row locks to its next leader. Keep this value while the leader
+/// transfer is in progress. Drop it when another node leads the shard or the transfer has failed.
 pub struct Departing {
     router: Arc<NodeRouter>,
     shard: ShardId,
@@ -30,8 +30,7 @@ pub struct Departing {
 }
 
 impl Departing {
-    /// Selects, from the locks that were copied to the next leader, those of the sessions in
-    /// `process_ids`.
+    /// Returns the locks of the sessions in `process_ids` that were copied to the next leader.
     pub fn locks_of(&self, process_ids: Range<i32>) -> CopiedLocks {
         let mut owners = self.owners.clone();
         owners.retain(|owner, _| process_ids.contains(&owner.process_id));
@@ -79,8 +78,8 @@ impl Drop for Departing {
 }
 
 impl NodeRouter {
-    /// Copies the shard's row locks to its next leader `to`, and from now on rejects requests for
-    /// them on this node. Requires cluster version 3.
+    /// Copies the shard's row locks to its next leader `to`. From now on, this node rejects lock
+    /// requests for the shard. Requires cluster version 3.
     pub async fn hand_over(self: Arc<Self>, shard: ShardId, to: u32) -> Departing {
         let (_sending, sent) = tokio::sync::watch::channel(());
         self.copies.lock().insert(shard, sent);
@@ -112,8 +111,8 @@ impl NodeRouter {
             Request::Forwarded { owner, sequences, horizon, hops } => {
                 self.release(owner, sequences, horizon, hops).await;
             }
-            // Ignore an import that arrives after this node became the leader. It must not replace
-            // the locks granted since the election.
+            // Ignore copied locks that arrive after this node became the leader. They must not
+            // replace the locks granted since the election.
             Request::Import { shard, .. } if self.leads(shard) => {}
             Request::Import { shard, rows } => {
                 self.server.import(self.network.shards(), shard, rows);
@@ -138,8 +137,8 @@ impl NodeRouter {
         let mut nodes = Vec::new();
         for (shard, node) in successors {
             // Wait until the locks have been copied to the next leader, so that the release does
-            // not arrive there before them. The channel signals this by closing, so the error is
-            // expected.
+            // not arrive there before them. The channel closes when the copy ends, so the error
+            // from `changed` is expected.
             let copy = self.copies.lock().get(&shard).cloned();
             if let Some(mut sent) = copy {
                 let _ = sent.changed().await;

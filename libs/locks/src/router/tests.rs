@@ -177,7 +177,7 @@ async fn locks_copied_in_a_leader_transfer_can_be_released_for_selected_sessions
 }
 
 #[test]
-fn leader_transfer_omits_sessions_with_the_most_row_locks_when_over_size_limit() {
+fn oversized_lock_transfer_omits_the_sessions_with_the_most_locks() {
     let (mut old, mut new) = (LockTable::new(1 << 20), LockTable::new(1 << 20));
     old.acquire(&request(owner(1), "abcdefgh", Wait::No));
     old.acquire(&request(owner(2), "xy", Wait::No));

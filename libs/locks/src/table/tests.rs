@@ -47,7 +47,7 @@ fn lock_release_frees_only_requests_in_its_sequence_range() {
 }
 
 #[test]
-fn table_lock_requests_queue_in_order_unless_from_a_holder_or_moved_ahead() {
+fn table_lock_queue_lets_only_holders_and_overtaking_requests_skip_ahead() {
     let mut table = LockTable::new(0);
     ask(&mut table, 1, Mode::AccessShare, "t", Wait::Queue);
     ask(&mut table, 2, Mode::AccessExclusive, "t", Wait::Queue);

@@ -131,8 +131,8 @@ impl LockTable {
             if lease.waiting.is_none() {
                 lease.waiting = Some(RequestedKey { sequence, key: key.clone() });
                 self.locks.entry(key.clone()).or_default().queue.push(waiter);
-                // Grant the lock if it is free. The previous leader may have left this key's holder
-                // out of the copied locks because of their size limit.
+                // Grant the lock if it is free. The previous leader may have omitted this key's
+                // holder to keep the exported locks within their size limit.
                 self.grant_waiters(key);
             }
         }

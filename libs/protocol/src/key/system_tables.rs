@@ -6,7 +6,7 @@
 use super::{PREFIX_BYTES, prefix};
 use crate::identity::TableId;
 
-/// Defines a constant for each table, and lists them all for the test.
+/// Defines a constant for each table, and a list of all tables for this module's tests.
 macro_rules! system_tables {
     ($($(#[$doc:meta])* $name:ident = $number:literal;)*) => {
         $($(#[$doc])* pub const $name: TableId = TableId($number);)*
@@ -21,7 +21,7 @@ system_tables! {
     DESCRIPTOR_TABLE = 1;
     /// Maps (parent, kind, name) to a descriptor.
     NAME_TABLE = 2;
-    /// Maps a transaction id to its commit timestamp, for
+    /// Maps a transaction id to its commit timestamp. Each entry is kept for
     /// [`OUTCOME_RETENTION_NANOS`](crate::transaction::OUTCOME_RETENTION_NANOS).
     OUTCOME_TABLE = 3;
     /// The next unallocated block of each sequence.
@@ -41,9 +41,11 @@ system_tables! {
     /// Whether the cluster is a primary or a standby, and how far a standby has applied the
     /// primary's commits.
     REPLICATION_TABLE = 11;
-    /// The event log of DDL and roles, which is archived and replicated. Since cluster version 3.
+    /// The log of DDL statements and role changes. It is archived and replicated, and exists from
+    /// cluster version 3.
     DEFINITION_EVENT_TABLE = 12;
-    /// The event log of the cluster's own nodes and journals. Since cluster version 3.
+    /// The log of events that concern this cluster's nodes and journals. It exists from cluster
+    /// version 3.
     CLUSTER_EVENT_TABLE = 13;
     /// Holds the writes of large transactions, from staging until they have been copied to their
     /// target tables.
@@ -62,8 +64,8 @@ pub enum SystemIndex {
     /// records are separate from the outcome table's primary index, in which storage itself lists
     /// the commits.
     OutcomeRecords = index_of(OUTCOME_TABLE, 2),
-    /// Each table's counter for new index numbers. Nodes of the first release never read this
-    /// index.
+    /// Stores, for each table, the counter that allocates its index numbers. Nodes of the first
+    /// release never read these counters.
     IndexIdCounters = index_of(SEQUENCE_TABLE, 100),
     /// A version stamp for each relation's statistics.
     StatisticsStamps = index_of(STATISTICS_TABLE, 2),
@@ -76,21 +78,20 @@ pub enum SystemIndex {
     /// appending the commit timestamp and the transaction id. The record is garbage collected
     /// together with the row versions of that timestamp.
     LockLog = index_of(LOCK_TABLE, 101),
-    /// Has one key for each key prefix under which a bulk load has written rows. Both the loading
-    /// transaction and the cleanup job that would delete the rows lock this key, so only one of the
-    /// two can commit.
+    /// Conflict keys for rows that were committed ahead, one for each key prefix of such rows. The
+    /// transaction that wrote the rows and the garbage collector that would delete them both lock
+    /// this key, so only one of the two can commit.
     Reclaim = index_of(LOCK_TABLE, 102),
     /// The ids of the primary's commits that a standby has applied.
     StandbyOutcomes = index_of(REPLICATION_TABLE, 2),
-    /// The descriptors that a commit replaces. They are needed to export the commits that were lost
-    /// in a failover.
+    /// The previous versions of the descriptors that a commit replaces. A former primary needs them
+    /// to export the commits that it lost in a failover.
     PreviousDefinitions = index_of(REPLICATION_TABLE, 0x20),
     /// Marks the tables that a commit truncates, for the export of commits that were lost in a
     /// failover.
     TruncatedMarkers = index_of(REPLICATION_TABLE, 0x21),
-    /// Records when a bulk load committed its first batch of rows; such batches are committed
-    /// before the client sends COMMIT. A former primary needs this time to export the commits that
-    /// it lost in a failover.
+    /// Records when a transaction first committed rows ahead, before the client sent COMMIT. A
+    /// former primary needs this time to export the commits that it lost in a failover.
     LoadedSinceMarkers = index_of(REPLICATION_TABLE, 0x22),
     /// The state of the cluster's nodes and journals at the time when the event log was last
     /// updated.
@@ -99,7 +100,8 @@ pub enum SystemIndex {
     /// index number, so this index and `StagedDecisions` are on the same shard as the table's
     /// primary index.
     StagedBlocks = index_of(STAGED_TABLE, 0x101),
-    /// The key that is locked to publish or abort a large transaction.
+    /// One conflict key for each large transaction. The commit that publishes the transaction and
+    /// the commit that aborts it both lock this key, so only one of them can succeed.
     StagedDecisions = index_of(STAGED_TABLE, 0x201),
 }
 

@@ -18,8 +18,8 @@ fn error_bound(
     max_error_micros: i64,
     estimate_micros: i64,
 ) -> Option<Duration> {
-    // Also require a positive `estimate_micros`, because systemd-timesyncd sets both error values
-    // to zero however far off the clock is.
+    // Treat an estimated error of zero as unsynchronized. systemd-timesyncd sets both the maximum
+    // and the estimated error to zero, no matter how wrong the clock is.
     if state == libc::TIME_ERROR || status & libc::STA_UNSYNC != 0 || estimate_micros <= 0 {
         return None;
     }

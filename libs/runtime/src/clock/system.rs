@@ -17,12 +17,13 @@ use super::{Clock, machine_time};
 /// When this clock is ahead of the wall clock, it loses one nanosecond in every `CATCH_UP_DIVISOR`
 /// until the wall clock has caught up.
 const CATCH_UP_DIVISOR: u64 = 1_024;
-/// The clock's offset from the hardware counter (`SystemClock::anchor`) is updated only in steps of
-/// at least this size, so that most clock readings need not write to it.
+/// `SystemClock::anchor` is the clock's offset from the hardware counter. It is raised to follow
+/// the wall clock only if it lags by more than this, so that most clock readings need not write to
+/// it.
 const ANCHOR_STEP_NANOS: u64 = 10_000;
-/// The check whether the machine was suspended is skipped if less than this time has passed since
-/// the previous check. That is safe, because suspending and resuming always advances the raw
-/// hardware counter by more than this.
+/// `counter_nanos` checks at most once in this interval whether the machine was suspended. It
+/// cannot miss a suspension, because suspending and resuming always advances the raw hardware
+/// counter by more than this.
 const SUSPEND_CHECK_NANOS: i64 = 200_000;
 
 /// A clock's serialized state. Another process on this machine uses it to keep the same time.

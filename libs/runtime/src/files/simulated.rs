@@ -518,7 +518,7 @@ mod tests {
     }
 
     #[test]
-    fn simulated_disk_can_lose_writes_after_a_failed_sync_despite_a_later_successful_sync() {
+    fn simulated_disk_can_lose_writes_whose_first_sync_failed() {
         let mut lost = false;
         for seed in 0..64 {
             let files = SimulatedFiles::new();

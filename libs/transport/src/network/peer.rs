@@ -30,7 +30,7 @@ use crate::handshake::{self, Established};
 use crate::link::Link;
 use crate::service::Caller;
 
-/// How long a replaced connection is kept for its requests and streams.
+/// How long a replaced connection stays open, so that its requests and streams can finish.
 const DRAIN_LIMIT: Duration = Duration::from_secs(30);
 /// After a direct connection replaces a relayed one for journal traffic, the relayed connection
 /// stays open this long for its streams. The time is short because journal streams never end by
@@ -261,9 +261,9 @@ impl Dialer {
         }
     }
 
-    /// Waits until the connection has been silent for `SILENT_PROBES` probe intervals in a row, and
-    /// pings it whenever it is idle. Silence counts only while relaying is allowed. Returns the
-    /// [`Link::activity`] counter at the end of the wait.
+    /// Waits until the connection has been silent for `SILENT_PROBES` probe intervals in a row.
+    /// Sends a ping after each silent interval. An interval counts as silent only if relaying is
+    /// allowed. Returns the [`Link::activity`] counter at the end of the wait.
     async fn until_silent(&self, link: &Link) -> u64 {
         let (mut activity, mut silent) = (link.activity(), 0);
         while silent < SILENT_PROBES {

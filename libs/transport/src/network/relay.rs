@@ -36,7 +36,8 @@ const CHUNK_BYTES: usize = 64 << 10;
 /// `probe_interval`.
 const SEARCH_PROBES: u32 = 4;
 
-/// Connects to `target` through the node with the fastest path to it; also returns that node.
+/// Connects to `target` through a relay: the first node to report that it can reach `target`.
+/// Returns the connection and the relay's node id.
 pub(super) async fn dial(
     network: &Arc<Inner>,
     target: u64,
@@ -71,7 +72,8 @@ async fn find(network: &Arc<Inner>, target: u64) -> Option<u64> {
     }
 }
 
-/// One round trip to a node's relay service over the direct link.
+/// Sends one request to the relay service of `node`, over the direct link. Returns `Some` if the
+/// request succeeds in time.
 async fn probe(network: &Arc<Inner>, node: u64, body: Bytes) -> Option<()> {
     network.check(node).ok()?;
     let limit = network.config.probe_interval * SEARCH_PROBES;

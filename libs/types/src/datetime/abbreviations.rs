@@ -1,5 +1,4 @@
-//! PostgreSQL's default abbreviations of time zones: seconds east of UTC, and whether it is
-//! daylight saving time.
+//! PostgreSQL's default time zone abbreviations.
 
 /// Each time zone abbreviation, with its offset in seconds east of UTC and whether it is daylight
 /// saving time. Sorted by abbreviation.
@@ -151,7 +150,8 @@ pub(super) static ABBREVIATIONS: &[(&str, i32, bool)] = &[
     ("ZULU", 0, false),
 ];
 
-/// The IANA zone that defines an abbreviation whose offset has changed over time.
+/// For an abbreviation whose offset has changed over time, returns the IANA zone that defines the
+/// offset.
 pub(super) fn defining_zone(abbreviation: &str) -> Option<&'static str> {
     Some(match abbreviation {
         "ART" | "ARST" => "America/Argentina/Buenos_Aires",

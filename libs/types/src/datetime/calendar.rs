@@ -29,7 +29,7 @@ pub(crate) fn interval_out_of_range() -> SqlError {
     SqlError::new(sqlstate::DATETIME_FIELD_OVERFLOW, "interval out of range")
 }
 
-/// Whether the number is a date or an infinity.
+/// Whether `date` is within the valid range or is infinite.
 pub fn is_valid_date(date: i32) -> bool {
     is_infinite_date(date) || (MIN_DATE..=MAX_DATE).contains(&date)
 }
@@ -38,7 +38,7 @@ pub fn is_infinite_date(date: i32) -> bool {
     date == i32::MIN || date == i32::MAX
 }
 
-/// Whether the number is a timestamp or an infinity.
+/// Whether `timestamp` is within the valid range or is infinite.
 pub fn is_valid_timestamp(timestamp: i64) -> bool {
     is_infinite_timestamp(timestamp) || (MIN_TIMESTAMP..END_TIMESTAMP).contains(&timestamp)
 }

@@ -214,7 +214,8 @@ impl Fields {
         };
         match keyword {
             Keyword::Month(month) => {
-                // In `8 January`, the 8 was first read as the month; it is the day.
+                // In `8 January`, the 8 was first read as the month. The month name shows that it
+                // is the day.
                 if !self.has_month_name && self.day.is_none() && matches!(self.month, Some(1..=31))
                 {
                     self.day = self.month.take();

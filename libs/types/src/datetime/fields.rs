@@ -99,7 +99,8 @@ fn infinite_part(unit: Unit, positive: bool) -> Option<Numeric> {
     }
 }
 
-/// `extract(field from …)`; `None` where PostgreSQL gives NULL (a field of an infinite value).
+/// Computes `extract(field from …)` for a date. Returns `None` where PostgreSQL returns NULL, which
+/// it does for some fields of an infinite date.
 pub fn extract_date(field: &str, date: i32) -> SqlResult<Option<Numeric>> {
     let unit = Unit::parse(field).ok_or_else(|| not_recognized(field, "date"))?;
     let epoch = i64::from(date) * 86_400 + UNIX_EPOCH_SECONDS;

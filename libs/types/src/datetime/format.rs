@@ -23,7 +23,8 @@ fn write_bc(bc: bool, out: &mut String) {
     }
 }
 
-/// Equivalent to formatting with `{number:0WIDTH$}`, but several times faster.
+/// Writes `number` padded with zeros to `WIDTH` characters. This is several times faster than
+/// `write!`.
 fn write_padded<const WIDTH: usize>(number: i64, out: &mut String) {
     let (mut digits, mut rest) = (['0'; WIDTH], number.unsigned_abs());
     for digit in digits.iter_mut().rev() {

@@ -148,7 +148,8 @@ pub fn justify_interval(interval: &Interval) -> SqlResult<Interval> {
     Ok(result)
 }
 
-/// Keeps the fields and digits that `interval`'s modifier allows.
+/// Truncates and rounds `interval` to the fields and the fractional digits that the type modifier
+/// allows.
 pub fn apply_interval_modifier(interval: &Interval, modifier: i32) -> SqlResult<Interval> {
     if modifier < 0 {
         return Ok(*interval);

@@ -1,4 +1,4 @@
-//! Interval input: PostgreSQL's units, SQL's fields and ISO 8601 durations.
+//! Parses intervals in PostgreSQL's format, the SQL standard's format and ISO 8601.
 
 use super::calendar::interval_out_of_range;
 use super::tokens::{Failure, Token, clock, fraction, leading, tokens};
@@ -11,8 +11,7 @@ use crate::formats::IntervalFormat;
 use crate::{Interval, SqlError, SqlResult, sqlstate};
 
 const MAX_LENGTH: usize = 1_000;
-/// The bit that stands for each field in the type modifier of an `interval`, from the smallest
-/// field to the largest.
+/// Each field of an `interval` and its bit position in the type modifier, from seconds to years.
 const FIELD_BITS: [(i32, Unit); 6] = [
     (12, Unit::Second),
     (11, Unit::Minute),
@@ -93,7 +92,8 @@ impl Sum {
         })
     }
 
-    /// Adds a number in `unit`, or `years-months`. Returns the unit that was used.
+    /// Adds `text`, which is either a number of `unit`s or a pair such as `2-3` (years and months).
+    /// Returns the unit that was used.
     fn add_number(&mut self, sign: i32, text: &str, mut unit: Unit) -> Result<Unit, Failure> {
         let (whole, mut rest) = leading::<u64>(text)?;
         let mut whole = i128::from(whole);

@@ -174,7 +174,7 @@ fn make_interval_rejects_out_of_range_seconds() {
 }
 
 #[test]
-fn numeric_time_zone_setting_is_hours_east() {
+fn numeric_time_zone_means_hours_east_of_utc() {
     for (setting, seconds) in [("-3", -10_800), ("5.5", 19_800), ("1e300", 0), ("nan", 0)] {
         let formats = Formats { time_zone: setting.into(), ..Formats::default() };
         assert_eq!(Zone::of(&formats).offset_at(0), seconds, "{setting}");

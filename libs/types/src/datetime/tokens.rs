@@ -20,16 +20,18 @@ pub(super) enum Token<'a> {
     Number(&'a str),
     /// A time written as digits with colons, such as `12:30:00`.
     Clock(&'a str),
-    /// Parts joined by punctuation: a date such as `2024-01-08`, a zone name such as
-    /// `America/New_York`, or a time without colons and with an offset, such as `040506-08`.
+    /// Parts joined by punctuation. Examples are the date `2024-01-08`, the zone name
+    /// `America/New_York`, and `040506-08`, which is a time without colons followed by a zone
+    /// offset.
     Compound(&'a str),
     Word(&'a str),
     /// A sign (1 or -1) and the number, time or word that follows it.
     Signed(i32, &'a str),
 }
 
-/// Splits `text`, which must be in lower case, into tokens. `continues` decides whether a word and
-/// the byte after it start a `Token::Compound`.
+/// Splits `text`, which must be in lower case, into tokens. `continues` is called with each word
+/// and the byte after it. If it returns true, the word begins a `Token::Compound`, such as a zone
+/// name.
 pub(super) fn tokens(
     text: &str,
     continues: fn(&str, u8) -> bool,
@@ -133,7 +135,8 @@ pub(super) fn clock(text: &str) -> Result<i64, Failure> {
     }
 }
 
-/// The size of an ISO zone offset in seconds: `h`, `hhmm`, `hhmmss`, `h:m` or `h:m:s`.
+/// Parses an ISO zone offset without its sign, and returns it in seconds. The forms are `h`,
+/// `hhmm`, `hhmmss`, `h:m` and `h:m:s`.
 pub(super) fn offset(text: &str) -> Result<i32, Failure> {
     let number = |text| leading::<i32>(text).map_err(|_| Failure::Displacement);
     let (first, mut rest) = number(text)?;

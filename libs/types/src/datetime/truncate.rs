@@ -30,7 +30,7 @@ fn precision(name: &str) -> Option<Unit> {
     })
 }
 
-/// The length in microseconds of an hour or a smaller unit.
+/// The length of `unit` in microseconds. `None` if `unit` is longer than an hour.
 fn time_unit(unit: Unit) -> Option<i64> {
     Some(match unit {
         Unit::Microsecond => 1,
@@ -48,8 +48,8 @@ fn truncate(unit: Unit, timestamp: i64) -> Option<SqlResult<i64>> {
         return Some(Ok(timestamp - time % length));
     }
     let (year, month, _) = date_fields(date);
-    // Returns the first year of the century or millennium. These periods begin at years 1, 101, and
-    // so on.
+    // `period` returns the first year of the century or millennium that contains `year`. Centuries
+    // begin in the years 1, 101 and so on, and millennia in the years 1, 1001 and so on.
     let period = |length: i32| (year - 1).div_euclid(length) * length + 1;
     let first_of = |year: i32, month: u32| days_from_fields(year.into(), month, 1);
     let day = match unit {

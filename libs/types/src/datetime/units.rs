@@ -1,4 +1,4 @@
-//! The names of fields: `extract`, `date_trunc` and intervals use them.
+//! The names of date and time fields, as used by `extract`, `date_trunc` and intervals.
 
 /// A field of a date, time or interval.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -25,8 +25,8 @@ enum Rules {
     /// Seconds east of UTC.
     Fixed(i32),
     Table(TimeZone),
-    /// An abbreviation whose offset has changed over time. It takes the offset of its most recent
-    /// use in this zone.
+    /// An abbreviation whose offset has changed over time. At a given instant, its offset is the
+    /// one that it most recently had in this zone.
     Abbreviation(TimeZone),
 }
 
@@ -45,8 +45,8 @@ const MAX_POSIX_HOURS: i32 = 167;
 /// The default transition dates for a POSIX zone that names daylight saving time without giving
 /// dates. They are those of the US.
 const DEFAULT_DAYLIGHT_RULE: &str = ",M3.2.0,M11.1.0";
-/// The search limit for resolving an abbreviation such as `MSK`. At most this many of the zone's
-/// offset changes before and after an instant are checked for that abbreviation.
+/// The search limit for resolving an abbreviation such as `MSK` at an instant. The search checks at
+/// most this many of the zone's offset changes before the instant, and as many after it.
 const MAX_TRANSITIONS: usize = 4;
 
 fn cached(cache: &Cache, name: &str, look_up: fn(&str) -> Option<Zone>) -> SqlResult<Zone> {
@@ -166,7 +166,8 @@ impl Zone {
         Some(Zone { name, rules })
     }
 
-    /// Whether a time of day in this zone is ambiguous without a date.
+    /// Whether the zone's offset depends on the date, so that a time of day alone is not enough to
+    /// determine it.
     pub(super) fn needs_date(&self) -> bool {
         matches!(&self.rules, Rules::Table(zone) if zone.following(instant(i64::MIN)).next().is_some())
     }

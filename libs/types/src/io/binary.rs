@@ -46,8 +46,8 @@ fn wrong_format() -> SqlError {
     malformed("incorrect binary data format")
 }
 
-/// Appends the binary form, without a length. NULL appends nothing: the caller writes its length of
-/// −1.
+/// Appends the binary form of `datum`, without a length prefix. For NULL it appends nothing, and
+/// the caller writes the length −1.
 pub fn send(type_oid: Oid, datum: &Datum, formats: &Formats, out: &mut BytesMut) -> SqlResult<()> {
     limits::check();
     match datum {
@@ -546,9 +546,9 @@ fn receive_array(
     })
 }
 
-/// Reads the binary form of an array or composite value whose member types only the caller can
-/// decode. `element` is the array's element type, or `None` for a composite value. `member` decodes
-/// one member from its type and bytes.
+/// Reads the binary form of an array or composite value, and lets the caller decode its members.
+/// `element` is the array's element type, or `None` for a composite value. `member` decodes one
+/// element or field, given its type and bytes.
 pub fn receive_members(
     element: Option<Oid>,
     bytes: &[u8],

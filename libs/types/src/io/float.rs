@@ -1,4 +1,5 @@
-//! Printing floats: the shortest digits that read back exactly, in the layout PostgreSQL uses.
+//! Formats floats as PostgreSQL does, by default with the fewest digits that parse back to the same
+//! value.
 
 /// Text of a `float8` as PostgreSQL prints it.
 pub fn write_float8(value: f64, extra_float_digits: i32, out: &mut String) {

@@ -96,7 +96,8 @@ pub fn apply_modifier(
     })
 }
 
-/// The byte offset after `count` characters; `None` if the text has no more than that.
+/// The byte offset after the first `count` characters. `None` if the text has at most `count`
+/// characters.
 fn position_after(text: &str, count: usize) -> Option<usize> {
     if text.len() <= count {
         return None;

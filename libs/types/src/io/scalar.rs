@@ -78,8 +78,8 @@ pub fn parse_integer(text: &str, low: i64, high: i64, type_name: &str) -> SqlRes
         .ok_or_else(|| out_of_range(type_name, text))
 }
 
-/// The checks common to both float types. Returns `Ok` with the digits to parse, or `Err` with the
-/// value of NaN or an infinity.
+/// Checks the syntax that both float types share. The inner result is `Ok` with the text that
+/// remains to be parsed, or `Err` with the finished value if the text is NaN or an infinity.
 fn float_body<'a>(text: &'a str, type_name: &str) -> SqlResult<Result<&'a str, f64>> {
     let body = trim(text);
     let (negative, word) = match body.as_bytes().first() {

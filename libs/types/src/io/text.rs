@@ -23,8 +23,8 @@ use crate::numeric::{Numeric, trim};
 use crate::oid::{self, Oid};
 use crate::{Array, Datum, datetime, ltree, money, network, range, sqlstate, text_search, vector};
 
-/// Reads the text form of a value and fits it to the type modifier, as a literal or a parameter
-/// does.
+/// Parses the text form of a value and applies the type modifier, as is done for a literal or a
+/// parameter.
 pub fn input(
     type_oid: Oid,
     text: &str,

@@ -10,8 +10,8 @@ pub const MAX_DEPTH: usize = 1_000;
 /// Longest excerpt of the text in an error's context.
 const CONTEXT_BYTES: usize = 50;
 
-/// Checks that `text` is valid JSON without building a value. The type `json` needs no more,
-/// because it stores the input text.
+/// Checks that `text` is valid JSON without building a value. This is enough for the type `json`,
+/// which stores the input text.
 pub fn validate(text: &str) -> SqlResult<()> {
     let mut parser = Parser { text, position: 0, build: false };
     parser.document().map(|_| ())

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn jsonb_prints_as_postgresql() {
+fn jsonb_text_output_matches_postgresql() {
     for (text, expected) in [
         (
             r#"{"bb":1,"a":2,"c":[1,2.50,"x\n\u00e9"],"a":3}"#,

@@ -1,4 +1,4 @@
-//! The grammar of `jsonpath`, by precedence climbing.
+//! Parses `jsonpath` expressions by precedence climbing.
 
 use super::lexer::{Lexeme, Token, syntax_error, tokens};
 use super::{Accessor, Arithmetic, Comparison, JsonPath, LAST_LEVEL, Method, Node, RegexFlags};

@@ -61,8 +61,8 @@ impl<'a> PathQuery<'a> {
     /// labels.
     pub fn matches(&self, path: &str) -> bool {
         let labels: Vec<&str> = labels(path).collect();
-        // `reached` lists, in ascending order, the length in labels of each path prefix that
-        // matches the pattern's levels so far.
+        // `reached` has one entry for each prefix of the path that matches the pattern's levels so
+        // far. An entry is the prefix's number of labels. The entries are in ascending order.
         let mut reached = vec![0];
         for level in &self.0 {
             limits::check();

@@ -6,7 +6,8 @@ use std::fmt;
 use super::{LabelPattern, Reader, labels};
 use crate::SqlResult;
 
-/// The maximum number of terms in an `ltxtquery`, which bounds the height of its tree.
+/// The maximum number of terms in an `ltxtquery`. This limit also bounds the height of the query's
+/// tree.
 const MAX_TERMS: usize = 4_000;
 
 pub struct TextQuery<'a>(Node<'a>);

@@ -1,4 +1,4 @@
-//! Numbers as groups of four decimal digits: the arithmetic that has no size limit.
+//! Arithmetic on numbers of any size, which are represented as groups of four decimal digits.
 
 use std::cmp::Ordering;
 
@@ -8,8 +8,8 @@ pub(crate) const GROUP_BASE: u32 = 10_000;
 pub(crate) const GROUP_DIGITS: i32 = 4;
 const POWERS: [u16; 4] = [1_000, 100, 10, 1];
 
-/// The four-digit groups of a number, the most significant first. Those of a small number need no
-/// heap allocation.
+/// The four-digit groups of a number, the most significant first. Up to 16 groups are stored
+/// without a heap allocation.
 pub type GroupVec = SmallVec<[u16; 16]>;
 
 /// A number of any size, as groups of four decimal digits. Its value is `±Σ groups[i] ·

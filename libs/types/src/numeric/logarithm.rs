@@ -1,5 +1,5 @@
-//! Logarithms. The result's scale is chosen from an estimate of its size, so that 16 digits are
-//! significant.
+//! Logarithms of `numeric` values. The result's scale is chosen from an estimate of its magnitude,
+//! so that it has 16 significant digits.
 
 use super::digits::{Digits, GROUP_BASE, GROUP_DIGITS};
 use super::functions::square_root;

@@ -143,7 +143,7 @@ fn exponential(value: &Digits, scale: i32) -> SqlResult<Digits> {
 /// `base^exponent` for an exponent that is not a small integer; `base` is positive.
 fn general_power(base: &Digits, exponent: &Digits) -> SqlResult<Digits> {
     let logarithm_size = logarithm_exponent(base);
-    // A first estimate of the logarithm of the result decides its scale.
+    // A rough estimate of the result's logarithm determines the result's scale.
     let rough_scale = (8 - logarithm_size).max(0);
     let rough = natural_logarithm(base, rough_scale).mul(exponent, rough_scale);
     let size = to_float(&rough);
@@ -161,7 +161,7 @@ fn general_power(base: &Digits, exponent: &Digits) -> SqlResult<Digits> {
 
 /// `base^exponent` by repeated squaring, keeping only the precision that the result needs.
 fn integer_power(base: &Digits, exponent: i32, exponent_scale: i32) -> SqlResult<Digits> {
-    // The decimal exponent of the result.
+    // Estimate the base-10 logarithm of the result.
     let mut decimal = 0.0;
     if !base.is_zero() {
         let mut leading = f64::from(base.groups[0]);

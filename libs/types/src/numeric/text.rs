@@ -172,7 +172,7 @@ fn integer_of_radix(bytes: &[u8], radix: u32, negative: bool, text: &str) -> Sql
     let mut underscore = true;
     for (index, &byte) in bytes.iter().enumerate() {
         if byte == b'_' {
-            // One underscore is allowed before the first digit and between digits.
+            // A single underscore is allowed before the first digit, and between any two digits.
             if (!underscore && index > 0) || index + 1 == bytes.len() {
                 return Err(syntax_error(text));
             }

@@ -1,4 +1,4 @@
-//! The binary form of numbers.
+//! The binary wire format of `numeric` values.
 
 use super::digits::{Digits, GROUP_BASE, GroupVec};
 use super::{Form, MAX_SCALE, Numeric};
@@ -44,7 +44,7 @@ impl Numeric {
         }
     }
 
-    /// Reads the binary form, all of `bytes`.
+    /// Parses the binary form, which must take up all of `bytes`.
     pub fn from_wire(bytes: &[u8]) -> SqlResult<Numeric> {
         let field = |index: usize| -> SqlResult<u16> {
             let pair = bytes.get(index * 2..index * 2 + 2).ok_or_else(|| {

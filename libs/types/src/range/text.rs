@@ -43,7 +43,7 @@ fn bound_text<'a>(rest: &'a str, whole: &str) -> SqlResult<(Option<String>, &'a 
     }
 }
 
-/// Parses one range at the start of `text`, and returns the remaining input with it.
+/// Parses one range at the start of `text`. Returns the range and the remaining input.
 fn take_range<'a>(
     element_type: Oid,
     text: &'a str,

@@ -27,7 +27,8 @@ pub fn matches(vector: &Vector, query: &Query) -> bool {
     })
 }
 
-/// Whether the query is true. A phrase that depends on unknown positions is false.
+/// Whether the document that `lookup` searches matches the query. A phrase does not match if it
+/// depends on a word whose positions are unknown.
 pub fn holds(query: &Query, lookup: Lookup<'_>) -> bool {
     limits::check();
     match query {
@@ -40,8 +41,9 @@ pub fn holds(query: &Query, lookup: Lookup<'_>) -> bool {
     }
 }
 
-/// The positions at which a subquery's matches end, or their complement if `negated`. `width` is
-/// the distance from a match's first word to its last.
+/// The positions at which the matches of a part of a `tsquery` end. If `negated` is set, the part
+/// matches at all positions except these. `width` is the distance from a match's first word to its
+/// last.
 #[derive(Default)]
 pub struct MatchPositions {
     pub at: Vec<i32>,

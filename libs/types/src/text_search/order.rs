@@ -28,8 +28,8 @@ impl Vector {
 }
 
 impl Query {
-    /// Queries order by size, then by structure. The text breaks ties between queries that differ
-    /// only in weights and prefix flags.
+    /// A key that sorts `tsquery` values by size, then by structure. The text form breaks ties
+    /// between queries that differ only in weights and prefix flags.
     pub fn sort_key(&self) -> Vec<u8> {
         let mut words = Vec::new();
         self.operands(&mut words);

@@ -157,8 +157,9 @@ impl fmt::Display for Query {
     }
 }
 
-/// Removes stop words. Returns the remaining query, and the distances to add to enclosing phrases
-/// on its left and right.
+/// Removes stop words. Returns the remaining query and two distances, which count the word
+/// positions removed at its left and right ends. An enclosing phrase operator must add them to its
+/// own distance.
 fn remove_stop_words(query: Query) -> (Option<Query>, u16, u16) {
     limits::check();
     let (left, right, distance) = match query {

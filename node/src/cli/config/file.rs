@@ -72,7 +72,8 @@ impl ConfigFile {
         Ok(ConfigFile { path: path.to_owned(), text })
     }
 
-    /// Checks all keys, and returns those that apply to `command` and are not overridden.
+    /// Validates all keys of the file. Returns the settings that apply to `command`, except those
+    /// for which `is_overridden` returns true.
     pub fn settings(
         &self,
         root: &Command,

@@ -7,8 +7,8 @@ use std::time::Duration;
 use super::*;
 use crate::cli::{self, StartOptions};
 
-/// Parses `quorate ARGUMENTS --config FILE`. The file's directory is written as `DIR` in the
-/// result.
+/// Parses `quorate ARGUMENTS --config FILE`, where FILE holds `contents`. In the returned text, the
+/// path of the file's directory is replaced by `DIR`.
 fn run(contents: &[u8], arguments: &[&str]) -> Result<(CommandLine, String), String> {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let file = directory.path().join("quorate.toml");
@@ -38,7 +38,7 @@ fn cli_definition_with_the_config_option_passes_clap_debug_assert() {
 }
 
 #[test]
-fn config_accepts_toml_types_and_flags_override_it() {
+fn config_file_values_apply_unless_a_flag_overrides_them() {
     let file = br#"
         data_dir = "/srv/quorate"
         sql-addr = "localhost:6000"

@@ -26,12 +26,13 @@ pub fn measure(status: &NodeStatus) -> Option<Usage> {
     Some(Usage { cpu, memory_bytes, disk_used_bytes, disk_size_bytes: disk.size_bytes })
 }
 
-/// The CPU time, including that of children that have ended, and the resident bytes.
+/// Returns a process's CPU time and its resident memory in bytes. The CPU time includes that of its
+/// child processes that have ended.
 fn of_process(pid: u32) -> Option<(Duration, u64)> {
     let read = |file| std::fs::read_to_string(format!("/proc/{pid}/{file}")).ok();
     let (stat, status) = (read("stat")?, read("status")?);
-    // Count fields from the end of the command name, which may contain spaces. Fields 14 to 17 are
-    // utime, stime, cutime and cstime.
+    // The command name may contain spaces, so start splitting after it, at field 3. Fields 14 to 17
+    // are utime, stime, cutime and cstime.
     let times = stat.rsplit_once(") ")?.1.split(' ').skip(11).take(4);
     let ticks: u64 = times.map(|field| field.parse::<u64>().ok()).sum::<Option<u64>>()?;
     let resident = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;

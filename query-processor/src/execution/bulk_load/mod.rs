@@ -25,7 +25,7 @@ use crate::services::Services;
 use crate::transaction::BULK_BYTES;
 
 /// The size of one bulk-load commit in a multi-node cluster. The commit must be small enough to
-/// cross a slow link before the other shards' votes for it expire.
+/// cross a slow link before the votes of the other shards expire.
 const CLUSTER_BATCH_BYTES: Threshold = Threshold::new(2 << 20, 16..=1_024);
 const BATCH_WRITES: usize = 100_000;
 /// Rows scanned between two progress reports.
@@ -96,7 +96,8 @@ impl Batches {
         Ok(Batches { sorted, relation, batch_bytes, done_bytes: 0, last_key: Vec::new() })
     }
 
-    /// The next batch of writes, which need no conflict check. Empty at the end.
+    /// Returns the next batch of writes, or an empty batch at the end. The writes need no conflict
+    /// check.
     pub fn next(&mut self) -> SqlResult<Vec<Write>> {
         let (mut bytes, mut lengths) = (Vec::new(), Vec::new());
         while bytes.len() < self.batch_bytes.after(self.done_bytes)
@@ -131,8 +132,8 @@ impl Batches {
             || self.relation.indexes.iter().any(|index| index.unique && is_in(index.number))
     }
 
-    /// If batching stopped at a duplicate key, returns the unique violation for that key.
-    /// `environment` must see the writes of the last batch.
+    /// Call this after the last batch. If the batches ended at a duplicate key, returns the unique
+    /// violation for that key. `environment` must see the writes of the last batch.
     pub fn duplicate(&self, environment: &StatementEnvironment) -> SqlResult<Option<SqlError>> {
         let Some((key, value)) = self.sorted.peek() else { return Ok(None) };
         let target = environment.target(self.relation.oid)?;

@@ -43,8 +43,8 @@ impl Conversion {
         Ok(Conversion { old: RowCodec::new(old)?, new: RowCodec::new(new)?, columns })
     }
 
-    /// Returns the converted row, and the row id to use if the new table has no primary key. A row
-    /// keeps the id that it already has.
+    /// Returns a row id and the converted row. The id is used only if the new table has no primary
+    /// key. If the old table had none either, the row keeps its id.
     pub fn convert(
         &self,
         key: &[u8],
@@ -74,8 +74,8 @@ impl Conversion {
         self.columns.iter().flatten()
     }
 
-    /// Whether converting the same row twice always gives the same key. That is not so if, for
-    /// example, a primary key column is computed by a volatile expression.
+    /// Whether a row gets the same key every time that it is converted. The key can differ if, for
+    /// example, a volatile expression computes a primary key column.
     pub fn keeps_keys(&self) -> bool {
         let relation = self.new.relation();
         let Some(primary) = relation.primary_key() else { return self.old.primary().is_none() };

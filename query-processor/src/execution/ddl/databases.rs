@@ -1,5 +1,5 @@
-//! The work on storage for CREATE DATABASE, which copies the template, and for DROP DATABASE, which
-//! deletes the contents. Also waits for a database's other sessions to end.
+//! The storage side of CREATE DATABASE and DROP DATABASE: copies a template, and deletes a
+//! database's contents. This module also waits for a database's other sessions to end.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};

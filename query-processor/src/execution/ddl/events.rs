@@ -1,8 +1,8 @@
 //! Records DDL in the event log, and shows the log as `sys.events`.
 //!
-//! The event is a write of the statement's own transaction, so it commits or rolls back with it. It
-//! is described from the changed descriptors and never from the statement's text, which may hold
-//! passwords and other secrets.
+//! A DDL statement writes its event in its own transaction, so both commit or roll back together.
+//! The event's text is built from the changed descriptors. It never includes the statement's text,
+//! which may hold passwords and other secrets.
 
 use catalog::privileges::{has_privileges_of, reads_all_statistics};
 use catalog::{Catalog, Descriptor, DescriptorChange, Relation, Role};
@@ -72,8 +72,8 @@ pub fn retract(environment: &StatementEnvironment, job: &Job) -> SqlResult<()> {
 }
 
 /// The rows of `sys.events` that the current role may see. Cluster events are visible to all roles.
-/// The event of a DDL statement requires the privileges of the role that ran it, or of
-/// `pg_read_all_stats`.
+/// To see the event of a DDL statement, a role needs the privileges of the role that ran the
+/// statement, or those of `pg_read_all_stats`.
 pub fn visible_rows(environment: &StatementEnvironment) -> SqlResult<Vec<Row>> {
     let (services, catalog) = (&environment.services, &*environment.catalog);
     let tau = environment.transaction.tau_start().max(services.storage.watermark());
@@ -136,7 +136,8 @@ fn describe(catalog: &Catalog, changes: &[DescriptorChange]) -> Option<String> {
         let old_name = before.as_ref().map(|before| name_of(catalog, before));
         details.extend(old_name.filter(|old| *old != name).map(|old| format!("was {old}")));
         // List updated objects after created and dropped ones, because an update is often only a
-        // side effect: creating or dropping an object also updates the objects that refer to it.
+        // side effect. For example, creating or dropping an object also updates the objects that
+        // refer to it.
         let is_updated = before.is_some() && after.is_some();
         objects.push(match details.is_empty() {
             true => (is_updated, name),

@@ -126,8 +126,9 @@ impl Job {
         }
     }
 
-    /// Whether this stored record still describes `job`, and that job is still running. A later
-    /// schema change of the same table stores a new job under the same key.
+    /// Whether this record is still open: it belongs to `job`, and its state is `Running`. The
+    /// record may belong to another job, because a later schema change of the same table uses the
+    /// same key.
     pub fn is_open(&self, job: &Job) -> bool {
         self.created_at == job.created_at && self.state == State::Running
     }
@@ -148,8 +149,8 @@ impl Job {
         postcard::from_bytes(rest).ok()
     }
 
-    /// Whether the current role may see this job. Only the table's owner and readers of all
-    /// statistics may, because the job's description and error can quote the table's definition and
+    /// Whether the current role may see this job. It must own the table or be allowed to read all
+    /// statistics, because the job's description and error can quote the table's definition and
     /// rows.
     fn is_visible_in(&self, environment: &StatementEnvironment) -> bool {
         let (catalog, role) = (&environment.catalog, environment.role.oid());
@@ -241,8 +242,9 @@ pub fn require_visible(environment: &StatementEnvironment, object: Oid) -> SqlRe
 
 /// The rows of `sys.jobs` that the current role may see.
 pub fn rows(environment: &StatementEnvironment) -> Vec<Vec<Datum>> {
-    // Read at a timestamp that new snapshots already include, not at the watermark. Otherwise a job
-    // could be shown as finished before a new statement can see its result.
+    // Read at a timestamp that every new snapshot includes. Storage's watermark can be later than
+    // that, and reading there could show a job as finished before a new statement can see its
+    // result.
     let tau = environment.services.readable_up_to().max(environment.snapshot());
     match all_at(&environment.services, tau) {
         Ok(jobs) => jobs

@@ -1,4 +1,5 @@
-//! Applies evaluated DDL to a transaction: catalog writes, conflict checks and work on rows.
+//! Applies the result of a DDL statement to a transaction: writes the catalog changes, registers
+//! the conflict checks, and does the work on table rows.
 
 mod composites;
 pub(crate) mod conflicts;

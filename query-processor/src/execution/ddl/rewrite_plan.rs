@@ -43,7 +43,7 @@ pub fn decoded(bytes: &[u8]) -> SqlResult<Relation> {
 impl RewritePlan {
     /// Returns the plan for an online rewrite, or `None` if the statement cannot run online. To run
     /// online, the statement must convert the rows of one ordinary table and need no other work on
-    /// rows. Converting a row twice must also give the same key.
+    /// rows. Also, a row must get the same key every time that it is converted.
     pub fn of(
         environment: &StatementEnvironment,
         effects: &DdlEffects,
@@ -80,9 +80,9 @@ impl RewritePlan {
         if !is_plain || depends_on_session(environment, old, new, columns) {
             return Ok(None);
         }
-        // Return `None` if an earlier action of the same ALTER TABLE added a column, which `old`
-        // then includes. The conversion expressions may refer to that column, but the stored rows
-        // do not have it.
+        // Return `None` if an earlier action of the same ALTER TABLE added a column. In that case
+        // `old` includes the column and the conversion expressions may refer to it, but the stored
+        // rows do not have it.
         let Some(before) = environment.catalog.relation(old.oid) else { return Ok(None) };
         if before.columns.len() != old.columns.len() {
             return Ok(None);

@@ -1,7 +1,8 @@
 //! Decides whether a background job could evaluate an expression differently from the session that
 //! starts the job.
 //!
-//! A job runs with the default settings and its own role, since another node may take it over.
+//! A job runs with the default settings and its own role, not those of the session, because another
+//! node may take the job over.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,8 +21,8 @@ use types::{Oid, SqlResult};
 use crate::execution::environment::StatementEnvironment;
 use crate::settings::Settings;
 
-/// Built-in functions that are not immutable, but depend only on formatting settings such as
-/// `DateStyle`. [`has_other_formats`] checks those settings.
+/// Built-in functions that are not immutable, but read nothing from the session except formatting
+/// settings such as `DateStyle`. [`has_other_formats`] checks those settings.
 const FORMATTING_FUNCTIONS: [&str; 14] = [
     "anytextcat",
     "array_to_string",
@@ -39,8 +40,8 @@ const FORMATTING_FUNCTIONS: [&str; 14] = [
     "to_timestamp",
 ];
 
-/// What one node of an expression tree reads from the session. Its operands do not count, and
-/// neither do formatting settings such as `DateStyle`.
+/// What one node of an expression tree reads from the session. This ignores what the node's
+/// operands read, and it ignores formatting settings such as `DateStyle`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Dependence {
     None,

@@ -60,8 +60,8 @@ impl Interrupts {
         self.timeouts = outer.timeouts;
     }
 
-    /// Whether code that polls for interrupts in a tight loop should run [`Interrupts::check`] now.
-    /// True after a cancel request, and otherwise once in `CLOCK_PERIOD` calls.
+    /// Whether a loop that polls for interrupts should run [`Interrupts::check`] now. Returns true
+    /// after a cancel request, and otherwise once every `CLOCK_PERIOD` calls.
     pub fn is_check_due(&self) -> bool {
         self.handle.is_cancelled()
             || self.calls.fetch_add(1, Ordering::Relaxed).is_multiple_of(CLOCK_PERIOD)

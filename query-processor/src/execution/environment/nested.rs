@@ -8,8 +8,8 @@ use types::Oid;
 use crate::execution::environment::{StatementEnvironment, StatementScope};
 
 impl StatementEnvironment {
-    /// The environment of a called function. `role` is its owner, if it runs with the owner's
-    /// rights.
+    /// Creates the environment for a called function. If the function runs with its owner's rights,
+    /// `role` is that owner.
     pub fn for_routine(&self, role: Option<Oid>) -> StatementEnvironment {
         let mut inner = self.without_view();
         if let Some(role) = role {
@@ -20,8 +20,8 @@ impl StatementEnvironment {
         inner
     }
 
-    /// An environment for another statement at the same depth, with the session's current catalog,
-    /// transaction and settings.
+    /// Creates an environment for another statement at the same call depth, with the session's
+    /// current catalog, transaction and settings.
     pub fn again(&self) -> StatementEnvironment {
         let mut inner = self.without_view();
         inner.inherit_view(self);

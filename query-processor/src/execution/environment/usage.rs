@@ -8,14 +8,15 @@ use types::Oid;
 
 #[derive(Default)]
 pub struct StatementUsage {
-    /// The tables that the statement has already locked, and has registered with the transaction as
-    /// tables that it writes.
+    /// The tables that the statement has already locked and registered for writing with its
+    /// transaction.
     touched: Mutex<Vec<Oid>>,
     /// A lower bound on the bytes of bulk-loaded rows that this statement has already committed
     /// ahead of the transaction's COMMIT.
     flushed_bytes: AtomicUsize,
-    /// For each sequence, how many values the statement has drawn in locking mode, where values are
-    /// handed out in one order across the cluster.
+    /// For each sequence, how many values the statement has drawn. Values are counted only in
+    /// locking mode when other nodes commit too, because the sequence then hands them out in one
+    /// order across the cluster.
     sequence_draws: Mutex<HashMap<Oid, i64>>,
 }
 

@@ -57,12 +57,12 @@ struct State {
     /// The keys of the rows that have matched the statement in this execution. A restart processes
     /// only these rows. `None` if this execution does not collect them.
     seen: Option<Vec<Bytes>>,
-    /// Whether `seen` holds the key of every row that matches the statement. It may not, because an
-    /// execution of the statement can end before it has read all rows.
+    /// Whether `seen` holds the key of every row that matches the statement. This stays false if
+    /// the execution ends before it has read all rows.
     has_seen_all: bool,
     candidates: Option<Candidates>,
-    /// The tables in which a primary key has been updated since `candidates` were collected, up to
-    /// the current snapshot. Loaded when first needed.
+    /// The tables in which a primary key was updated between the snapshot of `candidates` and the
+    /// current snapshot. The set is loaded when it is first needed.
     key_changes: Option<BTreeSet<TableId>>,
 }
 
@@ -120,8 +120,8 @@ impl Attempt {
         state.candidates = match &ended.restart {
             None => None,
             // A restarted statement normally processes only the rows that matched before the
-            // restart. Do not restrict it in this way after a wait for a table lock: as in
-            // PostgreSQL, a statement sees what was committed while it waited for a table.
+            // restart. A wait for a table lock does not add this restriction. As in PostgreSQL, the
+            // statement sees the rows that were committed while it waited for the table.
             Some(Restart::WaitFor(_, mode)) if mode.is_for_table() => ended.candidates,
             Some(Restart::Outdated | Restart::WaitFor(..)) => {
                 let seen = ended.seen.filter(|_| ended.has_seen_all);
@@ -225,8 +225,8 @@ pub fn refresh_in_function(environment: &StatementEnvironment) -> SqlResult<()> 
 }
 
 /// Takes locks while the executor is running, and blocks the thread if they are busy. If the
-/// statement is not allowed to block its thread, its execution is aborted instead. It then waits
-/// outside the executor until it gets the locks in the mode `wait_mode`, and is restarted.
+/// statement is not allowed to block its thread, its execution is aborted instead. The statement
+/// then waits outside the executor until it gets the locks in `wait_mode`, and runs again.
 pub(super) fn acquire_in_place(
     environment: &StatementEnvironment,
     keys: &[Bytes],

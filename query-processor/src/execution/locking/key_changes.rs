@@ -1,10 +1,11 @@
 //! Finds the tables in which primary keys changed between two executions of a restarted statement.
 //!
 //! In storage, an UPDATE of a primary key looks the same as a DELETE and an INSERT. A statement
-//! that waited for the row must process the updated row, but not a newly inserted one. So each
-//! table has a marker key. A transaction that changes a row's key takes a `KeyShare` lock on the
-//! marker key of the row's table, which is the new table if the row has moved. This lock conflicts
-//! with nothing, but it appears in the [`lock_log`].
+//! that waited for the row must process the updated row, but not a newly inserted one. To tell the
+//! two cases apart, each table has a marker key. A transaction that changes a row's key takes a
+//! `KeyShare` lock on the marker key of the row's table. If the row moves to another table, it
+//! locks that table's marker key. This lock conflicts with nothing, but it appears in the
+//! [`lock_log`].
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,8 +21,8 @@ use crate::services::commit::revalidation::published_by;
 use crate::services::staged::blocks::BlockReader;
 
 /// The key that a transaction locks to record that it has changed primary keys in `table`. It
-/// starts with the table's key prefix for index number zero, a number that no index uses. One more
-/// byte distinguishes it from the key that LOCK TABLE uses.
+/// starts with the table's key prefix for index number zero, which no index uses. A final byte
+/// distinguishes it from the key that LOCK TABLE uses.
 fn marker_key(table: TableId) -> Bytes {
     [&prefix(table, 0)[..], &[1]].concat().into()
 }
@@ -40,9 +41,8 @@ pub(super) fn tables(
     lock_log::visit::<ReadError>(&**storage, interval, |tau, _, lock| {
         let Lock::Key(lock) = lock else { return Ok(()) };
         tables.extend(table_of(&lock.key).filter(|table| lock.key == marker_key(*table)));
-        // A transaction that changes primary keys locks a marker key of the table. For a large
-        // transaction, look for the marker keys in the blocks that hold its staged writes, because
-        // its locks are recorded there and not in `lock_log`.
+        // A large transaction's locks are recorded in the blocks that hold its staged writes, not
+        // in `lock_log`. So look in those blocks for the marker key of each of its tables.
         if let Some(large) = published_by(storage, &lock, tau)? {
             let mut blocks = BlockReader::new(storage, &large, tau);
             for table in &large.tables {

@@ -53,8 +53,9 @@ fn class_of(mode: Mode) -> Option<ConflictClass> {
     }
 }
 
-/// The subset of `keys` that need a lock, because other transactions can also access them. It is
-/// empty in a read-only transaction, where the caller will reject the write or row lock anyway.
+/// Returns the keys that need a lock, which are those that other transactions can also access.
+/// Returns no keys in a read-only transaction, because the caller will reject the write or row lock
+/// anyway.
 fn shared_keys(transaction: &Transaction, modes: &StatementModes, keys: &[Bytes]) -> Keys {
     let is_shared = |key: &&Bytes| !modes.is_read_only() && transaction.is_shared(key);
     keys.iter().filter(is_shared).cloned().collect()
@@ -245,9 +246,9 @@ impl Locks for StatementEnvironment {
         self.attempt.is_candidate(key, |since, mut keys| {
             let (storage, now) = (&self.services.storage, self.snapshot());
             // A transaction that changes primary keys announces this by locking a marker key of the
-            // table. Nodes of release 0.2.0 do not lock that key, and the cluster version shows
-            // whether such nodes may exist. Use the version from the start of the transaction,
-            // because the upgrade may have been finalized while the statement waited.
+            // table. Nodes of release 0.2.0 do not lock that key, and they may exist before cluster
+            // version 3. Use the cluster version from the start of the transaction, because the
+            // upgrade may have been finalized while the statement waited.
             let has_markers = self.transaction.first_cluster_version >= ClusterVersion::V3;
             if !has_markers && self.services.node.others_commit() && since < now {
                 keys.sort_unstable();

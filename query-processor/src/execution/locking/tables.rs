@@ -115,7 +115,8 @@ pub(crate) fn lock_table_in_place(
     Ok(())
 }
 
-/// The descriptor keys of the relation and its descendants that changed between the two timestamps.
+/// Returns the keys of the descriptors that changed between `known_at` and `latest`. Only the
+/// descriptors of `relation` and its descendants are checked.
 fn changed_descriptors(
     services: &Services,
     catalog: &Catalog,

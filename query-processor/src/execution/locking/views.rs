@@ -8,8 +8,8 @@ use types::{Oid, SqlError, sqlstate};
 
 use crate::services::Services;
 
-/// The OID of the relation that a lock belongs to, for `pg_locks`. For a row lock in another
-/// database, it is the id under which the table is stored.
+/// The OID of the relation that a lock belongs to, for `pg_locks`. If a locked row is in another
+/// database, this returns the storage id of its table instead.
 fn relation_of_lock(catalog: &Catalog, entry: &Entry) -> Oid {
     let Some(table) = table_of(&entry.key) else { return 0 };
     let stored = catalog.relation_of_table(table).filter(|_| !entry.mode.is_for_table());
@@ -43,8 +43,8 @@ pub fn listed_locks(services: &Services, catalog: &Catalog) -> Vec<AdvisoryLock>
     entries.iter().filter(|entry| !is_partial(entry)).map(shown).collect()
 }
 
-/// The sessions that hold, or are queued ahead for, a row or table lock that `process_id` waits
-/// for.
+/// Returns the sessions that block `process_id` on a row or table lock: those that hold the lock,
+/// and those that are ahead of `process_id` in its queue.
 pub fn lock_blockers(services: &Services, process_id: i32) -> Vec<i32> {
     let entries = services.block_on(services.locks.list(false));
     let own = entries.into_iter().filter(|entry| entry.owner.process_id == process_id);

@@ -29,12 +29,13 @@ const PERMIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause between requests while a shard has no leader.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// Sessions in overlapping deadlock cycles may each expect a different session to abort, so that
-/// none does. After finding a cycle this many times in a row, a waiting session acts itself: it
-/// aborts, or moves ahead in the lock's queue.
+/// none does. So a session that has found a cycle this many times in a row, and has waited this
+/// many times `STALLED_HOLDER`, breaks the cycle itself. It aborts, or moves ahead in the lock's
+/// queue.
 const MAXIMUM_DETECTIONS: u32 = 3;
 /// A session that waits for a table lock checks for deadlocks at least this often, even if its own
-/// `deadlock_timeout` is longer. The reason is that another session's deadlock may end only when
-/// this session moves ahead in the lock's queue.
+/// `deadlock_timeout` is longer. Its check may move it ahead in the lock's queue, which can be the
+/// only way to end a deadlock that another session has detected.
 const TABLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of threads per core that may be blocked waiting for a lock. The limit keeps
 /// threads available for the statements that hold the locks.
@@ -137,8 +138,8 @@ pub async fn acquire_locks(
             outcome = Outcome::NoRoom;
             break;
         }
-        // First ask the leaders of all the keys' shards at once, without waiting. If any key is
-        // busy, lock the keys in order, to avoid deadlocks.
+        // First request all keys from their shards' leaders in parallel, and do not wait for busy
+        // keys. If any key is busy, lock the keys in order instead, to avoid deadlocks.
         let tries_all = missing.len() > 1 && wait != Wait::No && !mode.is_for_table();
         outcome = match tries_all && environment.services.node.others_commit() {
             true => request_locks(environment, &missing, mode, Wait::No).await?,
@@ -344,9 +345,9 @@ async fn check_for_deadlock(
     Ok(())
 }
 
-/// Writers of a frequently written (hot) key queue for a permit. This waits for the permits of
-/// `keys`, then advances the transaction's snapshot to include the commits of the writers that were
-/// ahead in the queues. The transaction must not have read anything yet.
+/// Waits for the permits of `keys`. A permit is the row lock for which the writers of a frequently
+/// written (hot) key queue. Then advances the transaction's snapshot to include the commits of the
+/// writers that were ahead in the queues. The transaction must not have read anything yet.
 pub async fn refresh_with_permits(
     environment: &StatementEnvironment,
     keys: &[Bytes],

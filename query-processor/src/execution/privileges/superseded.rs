@@ -40,9 +40,9 @@ pub(super) fn check_superseded(
     }
     let superseded = statement.routines.iter().filter(|oid| catalog.is_superseded(**oid));
     for routine in superseded.filter_map(|oid| catalog.routine(*oid)) {
-        // The plan does not record whether the statement calls the function directly or through a
-        // stored definition, such as a view. An indirect call needs a stricter check. Assume one if
-        // the statement has a relation that evaluates stored expressions when it is read.
+        // An indirect call, through a stored definition such as a view, needs a stricter check than
+        // a direct call. The plan does not record which kind a call is. So treat the call as
+        // indirect if reading any of the statement's relations evaluates stored expressions.
         if statement.relations.iter().any(|used| calls_when_read(catalog, &used.relation)) {
             check_superseded_routine(environment, routine, view_owners())?;
         }
@@ -53,9 +53,9 @@ pub(super) fn check_superseded(
 /// Checks that the session may run the old definition of a function that was replaced after the
 /// snapshot.
 ///
-/// The check is skipped if the client calls the function directly and it runs with the caller's
-/// privileges, because the client could run the body itself. A historical read skips it for every
-/// direct call, even of a SECURITY DEFINER function.
+/// The check is skipped if the client directly calls a SECURITY INVOKER function, because the
+/// client could run the function's body itself. In an `AS OF SYSTEM TIME` read, the check is
+/// skipped for every direct call, even of a SECURITY DEFINER function.
 pub fn check_superseded_call(
     environment: &StatementEnvironment,
     routine: &Routine,

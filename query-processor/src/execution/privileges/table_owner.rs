@@ -1,4 +1,4 @@
-//! Evaluates a table's own expressions as the table's owner.
+//! Evaluates the expressions in a table's definition with the privileges of the table's owner.
 //!
 //! The owner chooses the functions in indexes, constraints and materialized views. When a superuser
 //! maintains the table, these functions must not gain the superuser's privileges, either directly

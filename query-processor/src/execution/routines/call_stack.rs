@@ -22,7 +22,7 @@ pub struct CallStack {
 }
 
 impl CallStack {
-    /// A copy of this call stack, for another statement of the same function.
+    /// Copies this call stack for another statement of the same function.
     pub fn inherited(&self) -> CallStack {
         CallStack {
             frame: self.frame.clone(),

@@ -1,8 +1,8 @@
-//! Keeps the parsed bodies and the plans of functions for the duration of a client's statement.
+//! Caches the parsed bodies and the plans of functions for the duration of a client's statement.
 //!
-//! A function in a select list or a row trigger is called once per row. Its entry is replaced when
-//! the catalog, a setting or the role changes, so a plan is used only under the conditions for
-//! which it was made and checked.
+//! The cache matters because a function in a select list or a row trigger is called once per row. A
+//! function's entry is replaced when the catalog, a setting or the role changes. A plan is
+//! therefore used only under the conditions for which it was made and checked.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -54,7 +54,8 @@ pub struct Compiled {
     /// The scopes of a PL/pgSQL body, to which the keys of `plans` refer.
     pub scopes: Scopes,
     /// The role, `change_epoch` and `settings_epoch` under which the function was compiled. The
-    /// entry is reused only while all three are unchanged.
+    /// epochs advance when the catalog, the transaction or a setting changes. The cache entry is
+    /// reused only while all three values are unchanged.
     conditions: (Oid, u64, u64),
 }
 
@@ -99,8 +100,9 @@ pub(super) fn compiled_routine(
     if let Some(known) = known.filter(|known| known.conditions == conditions) {
         return Ok(known);
     }
-    // `routine` comes from the calling statement's catalog, and a function may have replaced it
-    // since. Later statements reuse the entry, so it must hold the body that is current now.
+    // `routine` comes from the calling statement's catalog snapshot, and a function may since have
+    // run CREATE OR REPLACE on it. Later statements reuse the cache entry, so compile the current
+    // definition.
     let current = environment.catalog.routine(routine.oid).map_or(routine, |found| &**found);
     let body = parse_body(environment, current)?;
     let compiled =

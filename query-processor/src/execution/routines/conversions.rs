@@ -44,8 +44,8 @@ impl Call {
         Ok(converted)
     }
 
-    /// Tries an explicit cast as the last resort of an assignment, for example from a boolean to an
-    /// integer. It is never used where it could truncate the value.
+    /// Tries an explicit cast, for example from boolean to integer, after the other conversions for
+    /// an assignment have failed. Returns `None` if the cast could truncate the value.
     fn cast_explicitly(&self, value: Datum, from: Oid, to: SqlType) -> Option<Datum> {
         let path = find_cast(&BuiltinTypes, from, to.oid, CastContext::Explicit)?;
         let is_text = matches!(path, CastPath::InputOutput { .. });

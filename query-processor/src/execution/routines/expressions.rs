@@ -11,17 +11,19 @@ use types::{Datum, Oid, SqlResult, SqlType};
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::routines::statements::without_position;
 
-/// `array_append`, which is also the function of `array || element`.
+/// The OID of `array_append`. The operator `array || element` calls the same function.
 const ARRAY_APPEND: Oid = 378;
 
 #[derive(Clone)]
 pub struct SimpleExpression {
     plan: Arc<Statement>,
-    /// Whether evaluation returns only the element to append instead of the whole array. Set only
-    /// for a call of `array_append`.
+    /// If set, the expression is a call of `array_append`, and evaluation returns only the element
+    /// to append, not the whole array.
     is_element: bool,
     environment: Arc<StatementEnvironment>,
-    /// The session's epoch for which `environment` is current.
+    /// The session's epoch when `environment` was built. The epoch changes when a setting changes,
+    /// or when a function changes the session's catalog or transaction. `environment` is then out
+    /// of date.
     epoch: u64,
 }
 

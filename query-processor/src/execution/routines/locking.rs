@@ -1,5 +1,5 @@
-//! Runs a function's statement in locking mode: takes its snapshot and table locks, and restarts it
-//! when needed.
+//! Runs one statement of a function body in locking mode. Takes the statement's snapshot and table
+//! locks, and restarts the statement when needed.
 
 use std::sync::Arc;
 

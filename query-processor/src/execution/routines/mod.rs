@@ -30,7 +30,7 @@ use crate::execution::routines::statements::{Call, Source, fields_of, refused};
 /// The deepest nesting of function calls.
 const MAXIMUM_DEPTH: u32 = 256;
 
-/// Runs the body of DO. Error positions are relative to the body.
+/// Runs the body of a DO statement. Error positions are relative to the body.
 pub fn run_block(environment: &StatementEnvironment, body: &str) -> SqlResult<()> {
     let surroundings = CompileContext { returns: Returns::Nothing, variables: Vec::new() };
     let block = procedures::compile(&with_escapes(&environment.session, body), &surroundings)?;
@@ -193,7 +193,8 @@ fn run_plpgsql(
     interpreter.run(block)
 }
 
-/// The routine with the types of this call in place of polymorphic ones.
+/// Returns a copy of the routine in which the actual types of this call replace the polymorphic
+/// types.
 fn resolve_polymorphic(
     environment: &StatementEnvironment,
     routine: &Routine,

@@ -1,7 +1,7 @@
 //! Requests from a running function to its session: DDL, SET, cursors and a procedure's COMMIT.
 //!
-//! The function runs on a worker thread while the connection task waits. That task serves the
-//! request and publishes the catalog and the transaction that apply afterwards.
+//! The function runs on a worker thread while the session's task waits for it. The session's task
+//! executes each request, and then gives the function the resulting catalog and transaction.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
@@ -27,8 +27,8 @@ pub struct FunctionChange {
     /// Under READ COMMITTED, the timestamp up to which `catalog` is known to be current.
     pub catalog_at: protocol::Timestamp,
     pub transaction: Arc<Transaction>,
-    /// The number of entries in the transaction block's list of dropped tables and indexes, after
-    /// the function's statement has run.
+    /// The length of the transaction block's list of dropped tables and indexes, after the
+    /// function's statement has run.
     pub drops: usize,
 }
 
@@ -50,8 +50,8 @@ pub enum Operation {
     Close {
         cursor: String,
     },
-    /// Reloads the catalog. The function has acquired a lock, and must see the DDL that another
-    /// transaction committed before that.
+    /// Reloads the catalog after the function has acquired a lock. The function must see all DDL
+    /// that other transactions committed before it got the lock.
     CatchUp,
     /// Refreshes the privileges that the running function sees, because another transaction may
     /// have changed them.
@@ -81,9 +81,10 @@ pub fn send(environment: &StatementEnvironment, operation: Operation) -> SqlResu
     let session_ended = || {
         SqlError::new(sqlstate::QUERY_CANCELED, "canceling function because its session has ended")
     };
-    // Fail if the function is running on the session's own task, where waiting for the session's
-    // reply would deadlock. That happens only if the planner did not see the call, for example when
-    // parsing an array from text evaluates a domain's CHECK.
+    // Fail if the function is running on the session's own task, because waiting for the session's
+    // reply would then deadlock. A function runs there only if the planner did not see its call.
+    // For example, parsing an array from text can evaluate a domain's CHECK, which calls the
+    // function.
     if crate::governor::is_in_session_task() {
         return Err(SqlError::new(
             sqlstate::FEATURE_NOT_SUPPORTED,

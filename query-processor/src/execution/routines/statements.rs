@@ -46,8 +46,8 @@ pub enum Source<'a> {
     Text(&'a str),
     /// A statement of a PL/pgSQL body, whose id is its key in the plan cache.
     Numbered(StatementId, &'a str),
-    /// A statement of a function body that was parsed and resolved at CREATE FUNCTION. `position`,
-    /// its index in the body, is its key in the plan cache.
+    /// A statement of a function body that was parsed and resolved at CREATE FUNCTION. `position`
+    /// is the statement's index in the body, and serves as its key in the plan cache.
     Bound {
         position: usize,
         syntax: &'a Statement,
@@ -82,8 +82,9 @@ impl<'a> Source<'a> {
 
 /// Runs the SQL statements of one function call.
 pub struct Call {
-    /// The environment of the function's statements, and the session's epoch for which that
-    /// environment is current.
+    /// The environment of the function's statements, and the session's epoch when it was built. The
+    /// epoch changes with the session's catalog, transaction or settings, and the environment is
+    /// then rebuilt.
     environment: Mutex<(Arc<StatementEnvironment>, u64)>,
     volatile: bool,
     conflicts: VariableConflict,
@@ -116,8 +117,9 @@ impl Call {
         volatile: bool,
         conflicts: VariableConflict,
     ) -> Call {
-        // The environment's own `change_epoch` may be behind the session's. The first statement
-        // then replaces the environment.
+        // `epoch` identifies the state of the session that `environment` reflects. If a function
+        // has changed the session's catalog or transaction since `environment` was built, `epoch`
+        // differs from the session's epoch, and the first statement builds a new environment.
         let epoch = environment.change_epoch() + environment.session.settings_epoch();
         Call {
             environment: Mutex::new((environment, epoch)),
@@ -152,7 +154,7 @@ impl Call {
         Call::new(Arc::new(environment), volatile, conflicts.unwrap_or(VariableConflict::Error))
     }
 
-    /// Shares the plan cache with the function's other calls.
+    /// Makes this call use `plans`, the plan cache that all calls of the function share.
     pub(super) fn sharing(self, plans: &Plans) -> Call {
         Call { plans: Arc::clone(plans), ..self }
     }
@@ -207,8 +209,9 @@ impl Call {
         Arc::new(atomic)
     }
 
-    /// Plans a statement with these PL/pgSQL variables as its parameters. If the statement reads no
-    /// table or `values` is empty, the plan is valid for any values of the variables.
+    /// Plans a statement with these PL/pgSQL variables as its parameters. The result is a generic
+    /// plan, valid for any values of the variables, if `values` is empty or if the statement reads
+    /// no table.
     fn plan(
         &self,
         source: Source<'_>,
@@ -216,8 +219,8 @@ impl Call {
         values: &[Datum],
     ) -> SqlResult<Planned> {
         let key = source.key(variables);
-        // Get the environment before the cache lookup, because that call clears the plan cache if
-        // the catalog or a setting has changed.
+        // Call `environment()` before the cache lookup, because it clears the plan cache if the
+        // catalog or a setting has changed.
         let environment = self.environment();
         let known = self.plans.lock().get(&key).cloned();
         if let Some(known) = known.filter(|known| known.generic.is_current(&environment)) {
@@ -625,8 +628,8 @@ impl Host for Call {
     fn mark(&self) -> procedures::Mark {
         let environment = self.environment();
         // Set a savepoint for an exception handler. Even a non-volatile function needs one, because
-        // it may call functions that write. But only a volatile function begins a new statement
-        // here; any other must keep seeing the same rows as its caller.
+        // it may call functions that write. Only a volatile function also begins a new statement
+        // here. A non-volatile function must keep seeing the same rows as its caller.
         if self.volatile {
             self.begin_statement();
         } else {

@@ -3,9 +3,9 @@
 //! table.
 //!
 //! The entries are computed from one snapshot. Each commit checks that the table has not changed
-//! since the previous commit, so every entry is correct when it is committed, and writers maintain
-//! it from then on. After a conflict the row-by-row backfill takes over, which tolerates the
-//! entries already written.
+//! since the previous commit. So every entry is correct when it is committed, and writers maintain
+//! it from then on. After a conflict, the row-by-row backfill takes over. It tolerates the entries
+//! that are already written.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -26,8 +26,8 @@ use crate::services::Services;
 use crate::services::commit::acknowledgement::Acknowledgement;
 use crate::services::commit::submit::{new_commit_id, request_at};
 
-/// How often the scan of the table commits the job's progress. Such a commit fails with a conflict
-/// if the table has been written in the meantime.
+/// The interval at which the job commits its progress while it scans the table. Such a commit fails
+/// with a conflict if another transaction has written to the table since the previous one.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A chain of commits, each of which uses the previous commit's timestamp as its snapshot.
@@ -78,8 +78,9 @@ pub fn fill(environment: &Arc<StatementEnvironment>, job: Job) -> SqlResult<Opti
     };
     let mut writes = batches.next()?;
     while !writes.is_empty() {
-        // In a unique index, write the entries as `Exclusive`. A concurrent transaction that
-        // inserts the same key, and whose snapshot lacks the entry, then conflicts.
+        // In a unique index, write the entries with the conflict class `Exclusive`. A concurrent
+        // transaction that inserts the same key then gets a conflict, even though it cannot see the
+        // entry in its snapshot.
         let class = index.unique.then_some(ConflictClass::Exclusive);
         writes.iter_mut().for_each(|write| write.class = class);
         // Count each written entry as half a row of progress; scanning the row counted as the other

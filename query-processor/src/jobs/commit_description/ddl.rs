@@ -1,5 +1,5 @@
-//! Reconstructs the DDL of a lost commit from the catalog descriptors before and after it, because
-//! the journals do not hold the SQL statements.
+//! Reconstructs the DDL of a commit that a failover lost. The journals do not hold SQL statements,
+//! so the DDL is derived from the catalog descriptors before and after the commit.
 //!
 //! Each new descriptor is compared with the descriptor that the reconstructed statements would
 //! produce. If they differ, the replay script fails at that transaction.
@@ -83,8 +83,7 @@ struct Planner<'a> {
     /// Whether renamed objects first get temporary names, as they must when the commit swaps two
     /// names.
     reuses_names: bool,
-    /// Whether the commit is known to have truncated the current table, the one whose DDL is being
-    /// generated.
+    /// Whether the commit is known to have truncated the table whose DDL is being generated.
     is_truncated: bool,
     /// Whether the DDL emitted so far recreates the current object exactly as the commit defined
     /// it.
@@ -127,7 +126,7 @@ pub fn restarts(change: &Redefinition, sequence: Oid) -> bool {
     generation(&change.before).zip(generation(&change.after)).is_some_and(|(old, new)| old != new)
 }
 
-/// Whether the row format has changed, which implies a rewrite and not just a TRUNCATE.
+/// Whether the row format has changed. If so, the table was rewritten and not merely truncated.
 fn has_new_row_format(before: &Relation, after: &Relation) -> bool {
     let form = |table: &Relation| {
         let columns = table.columns.iter().map(|one| (one.type_oid, one.modifier, one.generated));
@@ -249,9 +248,9 @@ pub fn plan<'a>(
         if planner.is_exact {
             planner.object(change.before.as_ref(), change.after.as_ref())?;
         } else if has_database {
-            // The object is in another database, so its DDL cannot be replayed. Do not record that
-            // as a reason for the replay to fail, because there already is one: this commit also
-            // changes a database itself.
+            // The object is in another database, so its DDL cannot be replayed. This commit also
+            // creates, alters or drops a database, which already makes the replay fail. A second
+            // reason is not needed.
             continue;
         }
         if !planner.is_exact {
@@ -413,8 +412,8 @@ impl<'a> Planner<'a> {
         let defaults = new.catalog.roles().flat_map(|role| &role.default_privileges);
         let grants = defaults.filter(|one| one.kind == kind).flat_map(|one| &one.grants);
         let mut grantees: BTreeSet<Oid> = grants.map(|grant| grant.grantee).collect();
-        // Do not revoke from the owner, and for a function do not revoke from PUBLIC. They have
-        // their privileges even without ALTER DEFAULT PRIVILEGES.
+        // Do not revoke from the owner, or from PUBLIC if the object is a function. These grantees
+        // have their privileges even without ALTER DEFAULT PRIVILEGES.
         grantees.retain(|&role| role != owner && (kind, role) != ('f', 0));
         if !grantees.is_empty() {
             let roles = list(grantees.into_iter().map(|role| new.role(role)));

@@ -1,5 +1,6 @@
-//! Reconstructs the catalogs of all databases as of each commit that a failover lost. It starts
-//! from the *fork*, the last timestamp that the new primary received.
+//! Reconstructs the catalogs of all databases as of each *lost commit*: a commit that did not reach
+//! the new primary before a failover. The reconstruction starts at the *fork*, the last timestamp
+//! that the new primary received.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -38,11 +39,10 @@ pub struct History {
     /// The encoded descriptors as they were before the first commit that the failover lost. Only
     /// descriptors that the lost commits write are included.
     at_fork: BTreeMap<Bytes, Option<Bytes>>,
-    /// The keys of the descriptors whose value at the current lost commit is unknown. The value
-    /// that a later commit writes is used in its place.
+    /// The keys of the descriptors whose value is unknown at the lost commit that is being
+    /// described. For each of them, the first value that a lost commit writes serves as a guess.
     unknown: HashSet<Bytes>,
-    /// The table ids of the tables that the lost commits define. A lost commit is one that did not
-    /// reach the new primary before a failover.
+    /// The ids of the tables whose descriptors the lost commits write.
     defined_tables: HashSet<TableId>,
 }
 
@@ -159,8 +159,7 @@ impl History {
         Ok(changes)
     }
 
-    /// Whether all descriptors are known exactly, without guessing, at the time of the lost commit
-    /// that is being described.
+    /// Whether no descriptor has a guessed value at the lost commit that is being described.
     pub fn is_exact(&self) -> bool {
         self.unknown.is_empty()
     }

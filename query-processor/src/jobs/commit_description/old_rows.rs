@@ -19,8 +19,8 @@ use crate::services::Services;
 /// The maximum number of rows in `OldRows::remembered`, which holds the latest row versions for
 /// tables without a primary key.
 const MAXIMUM_REMEMBERED: usize = 900_000;
-/// In a table without a primary key, each row id starts with the clock time of the node that
-/// generated it. That time is at most this far ahead of the row's commit timestamp.
+/// How far the time in a row id can be ahead of the row's commit timestamp. In a table without a
+/// primary key, each row id starts with the clock time of the node that generated it.
 const CLOCK_MARGIN_NANOS: u64 = 5_000_000_000;
 
 pub enum OldRow {
@@ -38,9 +38,9 @@ pub struct OldRows {
     /// Set if storage still has all row versions since the *fork*, the last timestamp that the new
     /// primary received. The pin keeps them from being garbage-collected.
     pin: Option<SnapshotPin>,
-    /// The latest version that the lost commits wrote of each row, for tables without a primary
-    /// key. The replay script inserts such rows under new keys, so it must find them by their
-    /// values. Used only if storage no longer has the old versions (`pin` is `None`).
+    /// For tables without a primary key, the latest version of each row that the lost commits
+    /// wrote. The replay script inserts such rows under new keys, so it must find them by their
+    /// values. This map is used only if storage no longer has the old versions (`pin` is `None`).
     remembered: HashMap<Box<[u8]>, Extent>,
     has_overflowed: bool,
     spool: Spool,

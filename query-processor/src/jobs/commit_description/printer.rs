@@ -1,5 +1,5 @@
-//! Formats the names, values and definitions of one catalog as text. Used to describe the commits
-//! that a failover lost.
+//! Formats the names, values and definitions of one catalog as text. The text is used to describe
+//! the commits that were lost in a failover.
 
 use std::sync::Arc;
 

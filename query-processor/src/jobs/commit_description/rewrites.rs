@@ -1,6 +1,7 @@
-//! Safety checks for the script that replays a table rewrite lost in a failover. The rewrite's
-//! expressions are unknown, so the script replaces all rows of the table. These checks make it fail
-//! if that would discard changes made on the new primary.
+//! Safety checks for the script that replays a table rewrite that was lost in a failover. The
+//! expressions with which the rewrite computed its rows are unknown, so the script replaces all
+//! rows of the table. These checks make the script fail if it would discard changes made on the new
+//! primary.
 
 use std::sync::Arc;
 
@@ -49,8 +50,8 @@ fn digest_query<'c>(table: &str, columns: impl Iterator<Item = &'c Column>) -> S
     format!("(SELECT count(*) || ' ' || coalesce(sum({hash}), 0) FROM ONLY {table} t)")
 }
 
-/// Builds SQL for the replay script that fails unless the table has exactly the rows that it had
-/// just before the lost commit at `tau` rewrote it.
+/// Builds an SQL check for the replay script. The lost commit at `tau` rewrote the table. The check
+/// fails unless the table has exactly the rows that it had just before that commit.
 pub fn check_rows(
     services: &Services,
     (printer, table): (&Printer, &Arc<Relation>),

@@ -48,8 +48,8 @@ pub fn fail_if(condition: &str, message: &str) -> String {
     block(&format!("BEGIN IF {condition} THEN {raise}; END IF; END"))
 }
 
-/// Returns two pieces of SQL: one disables triggers of the table, and the other enables them again.
-/// They cover the triggers that fire even under `session_replication_role = replica`.
+/// Returns two pieces of SQL. The first disables the table's triggers that fire even under
+/// `session_replication_role = replica`. The second enables those triggers again.
 pub fn trigger_switches(table: &str, relation: &Relation) -> (String, String) {
     let (mut off, mut on) = (String::new(), String::new());
     for trigger in relation.triggers.iter().filter(|one| matches!(one.enabled, 'A' | 'R')) {
@@ -92,10 +92,11 @@ fn key_condition(key: &Fields<'_>) -> String {
 /// The statement template that the rows of one batch share.
 #[derive(PartialEq)]
 enum Template {
-    /// A statement made of `head`, the batch's items joined by `separator`, and `tail`.
+    /// A statement that consists of `head`, then the batch's items, then `tail`. The items are
+    /// joined by `separator`.
     Joined { head: String, separator: &'static str, tail: &'static str },
-    /// A DELETE that finds rows by their values. Each item of the batch is a value of the SQL
-    /// expression `image`, which joins a row's columns into one string.
+    /// A DELETE that finds rows by their values. `image` is an SQL expression that joins a row's
+    /// columns into one string. Each item of the batch is that string for one row to delete.
     DeleteByImage { table: String, image: String },
 }
 
@@ -201,12 +202,14 @@ impl Replay<'_> {
         if self.script.database.as_ref() != Some(database) {
             self.commit()?;
             self.script.database = Some(database.clone());
-            // The name is quoted for libpq, and the result is quoted for psql.
+            // Quote the database name for a libpq connection string, and then quote that string for
+            // psql.
             let quoted = database.replace('\\', "\\\\").replace('\'', "\\'");
             let quoted = format!("dbname='{quoted}'").replace('\\', "\\\\").replace('\'', "''");
             let quoted = quoted.replace('\n', "\\n").replace('\r', "\\r");
-            // Double each quotation mark, because psql unquotes the argument of `\connect` once
-            // more, as an identifier.
+            // Write each double quote as four, because psql unquotes the argument of `\connect`
+            // once more, as an identifier. The outer two open and close a quoted identifier, and
+            // the inner two stand for the character.
             let quoted = quoted.replace('"', r#""""""#);
             self.write(&format!("\n\\connect -reuse-previous=on '{quoted}'\n"))?;
             self.write("SET client_encoding = 'UTF8';\n")?;
@@ -228,7 +231,8 @@ impl Replay<'_> {
         self.write(text)
     }
 
-    /// Adds a statement to the script that makes the replay of this transaction fail with `reason`.
+    /// Adds a statement that fails with `reason`, so that the replay of this transaction stops
+    /// there. A reason that was already added is not added again.
     pub fn stop(&mut self, printer: &Printer, reason: &str) -> SqlResult<()> {
         if self.stops.iter().any(|known| known == reason) {
             return Ok(());

@@ -40,8 +40,8 @@ impl Rewrite<'_> {
         }
         let mut sorter = new_sorter(&self.system.services);
         while let Some(rows) = self.read(&mut start, SORT_STEP_ROWS).await? {
-            // The copy first scans the rows and then writes them. Count each scanned row as half a
-            // row of progress.
+            // The copy handles each row twice: it first scans all rows and then writes them. So
+            // each scanned row counts as half a row of progress.
             let progress = rows.len().div_ceil(2) as u64;
             let encoded = self.write(Step::Encode(rows), progress).await?;
             let push = move || {

@@ -1,4 +1,5 @@
-//! Converts, encodes and writes the rows of one transaction of an online table rewrite.
+//! Converts, encodes and writes rows for an online table rewrite. Each step runs in one
+//! transaction.
 
 use std::sync::Arc;
 
@@ -14,8 +15,8 @@ use crate::execution::environment::StatementEnvironment;
 /// Keys with their values.
 pub type Pairs = Vec<(Bytes, Bytes)>;
 
-/// The row work of one transaction of a table rewrite. Its input rows are in the old table's
-/// format.
+/// The work that one transaction of a table rewrite does on rows. The input rows are in the old
+/// table's format.
 pub enum Step {
     /// Removes the rows `before` from the new table, and inserts the rows `after`.
     Replace { before: Pairs, after: Pairs },
@@ -51,8 +52,9 @@ impl Encoded {
 }
 
 impl Step {
-    /// Converts the rows and applies this step in the transaction of `environment`, which must see
-    /// the table's new definition. Blocks the thread.
+    /// Converts this step's rows to the new table's format, then writes or encodes them. It runs in
+    /// the transaction of `environment`, which must see the table's new definition. Blocks the
+    /// thread.
     pub fn run(
         &self,
         environment: &Arc<StatementEnvironment>,

@@ -38,8 +38,8 @@ use crate::services::advisory::{
 use crate::services::{Services, interruptible};
 
 const LONGEST_RENEWAL_INTERVAL: Duration = Duration::from_secs(2);
-/// A node grants no advisory locks for this long after its start. This gives a node that was
-/// running alone time to store its in-memory locks as system rows.
+/// A node grants no advisory locks for this long after it starts. Another node may have been
+/// running alone, with its locks only in memory, and needs this time to store them as system rows.
 const STARTUP_DELAY: Duration = Duration::from_secs(2);
 /// A waiter polls the lock's row at an interval that starts at `FIRST_POLL` and doubles up to
 /// `LONGEST_POLL`.
@@ -55,8 +55,8 @@ pub struct ClusterLocks {
     parent: Weak<AdvisoryLocks>,
     began: Instant,
     sessions: Mutex<LeasedSessions>,
-    /// Held while the node's advisory lock lease is renewed, so that two sessions do not each start
-    /// a new epoch of the lease.
+    /// Held while the node's advisory lock lease is renewed. Otherwise two sessions could each
+    /// replace an expired lease with a new one.
     renewing: tokio::sync::Mutex<()>,
 }
 
@@ -64,9 +64,9 @@ pub struct ClusterLocks {
 #[derive(Clone, Copy)]
 struct Actor {
     owner: LockOwner,
-    /// Whether the outcome of one of the session's commits is still unknown. If so, changing the
-    /// lock's row must also make that commit fail, so that it cannot take effect after the session
-    /// has released the lock.
+    /// Whether one of the session's commits has an unknown outcome. If so, a change to the lock's
+    /// row also aborts that pending commit. Otherwise it could take effect after the session has
+    /// released the lock.
     is_in_doubt: bool,
 }
 
@@ -110,7 +110,8 @@ impl ClusterLocks {
         self.services.upgrade().is_some_and(|services| services.node.others_commit())
     }
 
-    /// Identifies a session for changing a lock's row. `None` if the session has no advisory locks.
+    /// Returns the `Actor` for the session `process_id`, or `None` if the session has no advisory
+    /// locks.
     fn actor(&self, services: &Services, process_id: i32) -> Option<Actor> {
         self.sessions
             .lock()
@@ -240,9 +241,8 @@ impl ClusterLocks {
     fn release_scopes(services: &Services, actor: Actor, scopes: &[Scope]) -> SqlResult<()> {
         let (owner, tau) = (actor.owner, services.storage.watermark());
         let leases = Leases::read(services, tau)?;
-        // If the lease has lapsed, a session that keeps running must get an error, so that it
-        // learns that its locks are lost. A session that is ending releases all scopes and needs no
-        // error.
+        // If the lease has expired, return an error so that the session learns that its locks are
+        // lost. `ALL_SCOPES` means that the session is ending, so it needs no error.
         if !leases.covers(owner) && scopes != ALL_SCOPES {
             return Err(lease::lost());
         }
@@ -267,8 +267,8 @@ impl ClusterLocks {
         }
     }
 
-    /// Makes the commit of a session that holds advisory locks fail if their lease was lost. See
-    /// [`super::LockService::fence`].
+    /// Adds checks to `request`, so that the commit fails if the session has lost its advisory
+    /// locks. See [`super::LockService::fence`].
     pub fn fence(
         &self,
         services: &Services,
@@ -348,8 +348,8 @@ impl ClusterLocks {
         all.map(|all| pg_locks_rows(&all)).unwrap_or_default()
     }
 
-    /// Stores an in-memory advisory lock in the cluster's system rows. The lock was granted while
-    /// this node was the only one. Fails if another node has taken the lock first.
+    /// Moves an in-memory advisory lock into the cluster's system rows. This node granted the lock
+    /// while it was the only node. Fails if another node has taken the lock since.
     pub fn adopt(&self, name: LockName, holders: &[Holder<LockOwner>]) -> SqlResult<()> {
         let services = self.services()?;
         let enter = |held: &Holder<LockOwner>| {
@@ -415,7 +415,8 @@ impl ClusterLocks {
         lost.into_iter().for_each(|process_id| terminate(services, process_id, &lease::lost()));
     }
 
-    /// One round of the task that renews the lease; `false` when no session needs it any more.
+    /// Makes one attempt to renew the lease, and terminates the sessions whose locks are lost.
+    /// Returns `false` if no session needs the lease any more.
     async fn renew(&self, services: &Services) -> bool {
         if !self.sessions.lock().keeps_renewer() {
             return false;
@@ -424,7 +425,7 @@ impl ClusterLocks {
         let mut renewal = std::pin::pin!(self.lease_valid_for(services, duration));
         loop {
             self.terminate_lost(services);
-            // A renewal that fails is tried again in the next round.
+            // The loop also ends if the renewal fails. The next call of `renew` tries again.
             if tokio::time::timeout(renewal_interval(services) / 4, &mut renewal).await.is_ok() {
                 self.terminate_lost(services);
                 return true;
@@ -476,8 +477,8 @@ fn wait(
         }
         let tau = services.storage.watermark();
         let lock = rows::read(services, &Leases::read(services, tau)?, name, tau)?;
-        // Try to take the lock if nothing blocks this session. Nothing blocks a session that is
-        // missing from the queue either; `attempt` then queues it again.
+        // Try to take the lock if this session has no blockers. A session that is missing from the
+        // queue also has none. In that case `attempt` takes the lock or queues the session again.
         if lock.blockers_of(owner).is_empty() && attempt()? {
             return Ok(());
         }

@@ -32,7 +32,8 @@ use types::{SqlError, SqlResult, sqlstate};
 use crate::services::Services;
 use crate::services::advisory::LockOwner;
 
-/// A node gives up its lease this long before others may revoke it.
+/// A node stops relying on its lease this long before the lease expires and other nodes may revoke
+/// it.
 const MARGIN: Duration = Duration::from_secs(2);
 
 const LEASE_ROW: u8 = 0;
@@ -64,8 +65,8 @@ pub fn session_fence(owner: LockOwner) -> Bytes {
     [&lease_fence(owner.node, owner.epoch)[..], &owner.process_id.to_be_bytes()].concat().into()
 }
 
-/// Whether the key `refused`, on which a commit conflicted, is a fence: a key that is written in
-/// order to revoke advisory locks. If so, the committing session had lost its advisory locks.
+/// Whether `refused`, the key on which a commit conflicted, is a fence. Fences are written to
+/// revoke advisory locks, so such a conflict means that the committing session has lost its locks.
 pub fn is_fence(refused: &[u8]) -> bool {
     refused.starts_with(&key(&[&[FENCE]]))
 }
@@ -118,8 +119,8 @@ impl Leases {
         self.by_node.get_valid(owner.node, self.now) == Some(&owner.epoch)
     }
 
-    /// The writes that revoke all expired advisory lock leases. A transaction must include these
-    /// writes if it removes a session from a lock's row because the session's lease has expired.
+    /// The writes that revoke all expired advisory lock leases. A transaction that takes a lock
+    /// away from a session whose lease has expired must include these writes.
     pub fn revocations(&self) -> impl Iterator<Item = Write> {
         let expired = self.by_node.expired(self.now);
         expired.flat_map(|(node, epoch)| [row_key(node), lease_fence(node, *epoch)]).map(deletion)

@@ -16,10 +16,10 @@ use crate::services::advisory::{Lock, LockName, LockOwner, LockRequest, Waiter};
 const WAITING_TICK: Duration = Duration::from_millis(50);
 /// The longest time for which a runtime worker thread may block while it waits for the mutex.
 const SHORT_MUTEX_WAIT: Duration = Duration::from_millis(10);
-/// The most advisory locks that may be in use at the same time.
+/// The maximum number of advisory locks that may be in use at the same time.
 const MAXIMUM_LOCKS: usize = 100_000;
-/// The most sessions that may wait for advisory locks at the same time. Each waiting session
-/// occupies a thread.
+/// The maximum number of sessions that may wait for advisory locks at the same time. Each waiting
+/// session occupies a thread.
 const MAXIMUM_WAITING: usize = 256;
 
 /// The outcome of a request for an in-memory lock.
@@ -75,8 +75,9 @@ impl State {
 }
 
 impl LocalLocks {
-    /// Locks the state without blocking a runtime worker for long. [`LocalLocks::move_holders`]
-    /// holds the mutex across commits, and those commits need the workers.
+    /// Locks the state. After a short wait for the mutex, this thread hands its other async tasks
+    /// to another thread. That is needed because [`LocalLocks::move_holders`] holds the mutex
+    /// across commits, and those commits need the runtime's worker threads.
     fn lock(&self) -> MutexGuard<'_, State> {
         let guard = self.state.try_lock_for(SHORT_MUTEX_WAIT);
         guard.unwrap_or_else(|| tokio::task::block_in_place(|| self.state.lock()))
@@ -101,7 +102,8 @@ impl LocalLocks {
         Ok(if is_granted { Attempt::Granted } else { Attempt::Busy })
     }
 
-    /// Queues for the lock, and blocks until it is granted or `has_cluster` is true.
+    /// Queues for the lock, and blocks until it is granted. Returns `Attempt::InCluster` instead
+    /// once `has_cluster` returns true, which means that locks are no longer kept in memory.
     pub fn wait(
         &self,
         wanted: &LockRequest,
@@ -144,8 +146,8 @@ impl LocalLocks {
             if let Err(error) = (waiter.interrupted)() {
                 break Err(error);
             }
-            // A session that has ended without cleanup, as after a lost connection, no longer holds
-            // its locks.
+            // Release the lock for any holder whose session ended without cleanup, for example
+            // after a lost connection.
             let is_alive = |holder: LockOwner| waiter.registry.contains(holder.process_id);
             state.update(name, |lock| lock.retain_holders(is_alive));
         };
@@ -191,8 +193,8 @@ impl LocalLocks {
     }
 
     /// Removes the holders of each in-memory lock and passes them to `publish`, which stores them
-    /// in the cluster. The mutex is held throughout, so a concurrent release finds its lock either
-    /// in memory or in the cluster.
+    /// in the cluster's system rows. The mutex is held throughout, so a concurrent release finds
+    /// its lock either in memory or in those rows.
     pub fn move_holders(&self, publish: impl Fn(LockName, &[Holder<LockOwner>])) {
         self.lock().locks.retain(|name, lock| {
             let holders = lock.take_holders();

@@ -33,7 +33,8 @@ use crate::services::advisory::local::{Attempt, LocalLocks};
 pub use lease::{is_fence, lost};
 pub use locks::advisory::Mode;
 
-/// How often a single node with locks checks whether other nodes have joined.
+/// How often a single node checks whether other nodes have joined. It checks only while advisory
+/// locks are held in memory.
 const JOIN_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 const ALL_SCOPES: &[Scope] = &[Scope::Session, Scope::Transaction];
 
@@ -75,14 +76,15 @@ impl LockRequest {
 pub struct Waiter<'a> {
     /// The longest time to wait, from the setting `lock_timeout`.
     pub timeout: Option<Duration>,
-    /// Fails when the statement is cancelled.
+    /// Returns an error if the statement has been cancelled.
     pub interrupted: &'a dyn Fn() -> SqlResult<()>,
     pub registry: &'a CancelRegistry,
     /// The start of the wait, in microseconds since 2000-01-01 UTC.
     pub now: i64,
 }
 
-/// The node's advisory locks. Taking and releasing may block.
+/// The interface to the node's advisory locks. A call that takes or releases a lock may block the
+/// thread.
 pub trait LockService: Send + Sync {
     /// Takes a lock; without a `waiter`, only if it is free. Returns whether it was taken.
     fn obtain(
@@ -165,7 +167,7 @@ pub struct AdvisoryLocks {
     /// The locks that are stored in system rows, for use in a cluster. `None` only in unit tests.
     cluster: Option<ClusterLocks>,
     this: Weak<AdvisoryLocks>,
-    /// The task of [`AdvisoryLocks::watch_for_join`] is running.
+    /// Whether the task that [`AdvisoryLocks::watch_for_join`] starts is running.
     is_watching: AtomicBool,
 }
 
@@ -251,8 +253,8 @@ impl AdvisoryLocks {
         false
     }
 
-    /// Moves all in-memory advisory locks to the cluster's system rows. Does nothing while this
-    /// node is the only one.
+    /// Moves all in-memory advisory locks to the cluster's system rows. Does nothing while the
+    /// cluster has no other node.
     fn move_to_cluster(&self) {
         let Some((cluster, services)) = self.in_cluster().zip(self.services()) else { return };
         self.local.move_holders(|name, holders| {
@@ -426,7 +428,7 @@ mod tests {
     }
 
     #[test]
-    fn in_memory_advisory_lock_request_is_redirected_to_the_cluster_once_a_node_joins() {
+    fn advisory_lock_request_goes_to_the_cluster_after_a_node_joins() {
         let (local, registry) = (LocalLocks::default(), registry());
         for process_id in [1, 2] {
             let shared = wanted(process_id, 7, Mode::Shared);
@@ -442,7 +444,7 @@ mod tests {
     }
 
     #[test]
-    fn advisory_lock_wait_that_completes_a_cycle_gets_a_deadlock_error() {
+    fn advisory_lock_wait_fails_if_it_would_deadlock() {
         let (locks, registry) = (Arc::new(AdvisoryLocks::default()), registry());
         locks.acquire(&wanted(1, 7, Mode::Exclusive), None).expect("no error");
         locks.acquire(&wanted(2, 8, Mode::Exclusive), None).expect("no error");

@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn advisory_lock_row_excludes_other_nodes_until_release_or_lease_expiry() {
+    fn advisory_lock_blocks_other_nodes_until_release_or_lease_expiry() {
         let mut lock = Lock::default();
         assert!(lock.try_acquire(ONE, Exclusive, Session));
         let before = loaded(&stored(&lock), |_| true);

@@ -8,15 +8,15 @@ use protocol::Timestamp;
 
 use crate::services::advisory::lease::Lease;
 
-/// A session that holds advisory locks, waits for one, or may still be listed in the system row of
-/// one.
+/// A session that depends on the node's advisory lock lease. It holds an advisory lock, waits for
+/// one, or may still be listed in a lock's system row.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LeasedSession {
     /// The epoch of the node's lease at the time when the session took its advisory locks. The node
     /// starts a new epoch whenever its lease has lapsed.
     pub epoch: u64,
-    /// How many advisory lock acquisitions the session has, summed over all locks. A lock that it
-    /// is waiting for counts too.
+    /// The number of times that the session has acquired the advisory locks that it holds, summed
+    /// over all locks. A lock that it is waiting for counts too.
     pub locks: Counts,
     /// The number of the session's commits that were submitted and may still take effect.
     pub undecided_commits: u32,

@@ -18,16 +18,16 @@ pub struct DescriptorChanges {
     /// Reports which descriptor keys have changed in storage. `None` before the first update, and
     /// in a query processor child process.
     watch: Option<Arc<dyn ChangeWatch>>,
-    /// The keys of the changed descriptors, in ascending timestamp order. Each key's timestamp is
-    /// at or after the time at which the descriptor changed.
+    /// The keys of the changed descriptors, in ascending timestamp order. An entry's timestamp is
+    /// the watermark at which the change was noticed, so it is at or after the change itself.
     log: VecDeque<(Timestamp, Bytes)>,
     /// `log` has all changes after this timestamp.
     complete_after: Timestamp,
 }
 
 impl DescriptorChanges {
-    /// Appends to `log` the keys of the descriptors that have changed since the last update, up to
-    /// the watermark.
+    /// Appends to `log` the keys of the descriptors that changed between the last update and
+    /// storage's current watermark.
     pub fn update(&mut self, storage: &dyn ReadStorage) {
         let watermark = storage.watermark();
         let Some(keys) = self.watch.as_ref().and_then(|watch| watch.take(watermark)) else {

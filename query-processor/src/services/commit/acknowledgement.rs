@@ -1,9 +1,9 @@
 //! Waits until a commit is durable and visible, with a single wake-up of the connection task.
 //!
-//! The commit's outcome arrives on one thread, and the news that storage has applied it on a
-//! crossbar thread. Waking the connection task is a large part of the cost of a short commit. So
-//! the thread that gets the outcome does not wake the task; it registers the task's waker to be
-//! called when the commit is visible.
+//! One thread receives the commit's outcome, and a crossbar thread later reports that storage has
+//! applied the commit. Waking the connection task is a large part of the cost of a short commit. So
+//! the first thread does not wake the task. It registers the task's waker instead, which is called
+//! when the commit is visible.
 
 use std::pin::Pin;
 use std::sync::Arc;

@@ -1,8 +1,9 @@
-//! The lock log: what each commit locked, for conflict checks that row versions cannot answer.
+//! The lock log records what each commit locked. It serves the conflict checks that cannot be
+//! decided from row versions alone.
 //!
-//! Each commit also writes a list of the row locks that it took, the table definitions that it
-//! used or changed, and the system rows that it wrote. Storage keeps these lists in commit order,
-//! for as long as it keeps row versions of the same age. Only
+//! Along with its rows, each commit writes a list of the row locks that it took, the table
+//! definitions that it used or changed, and the system rows that it wrote. Storage keeps these
+//! lists in commit order, and retains them as long as it retains old row versions. Only
 //! [`revalidation`](super::revalidation) reads them.
 
 use bytes::Bytes;
@@ -18,8 +19,8 @@ use uuid::Uuid;
 use crate::services::claim::{self, Claim};
 use crate::services::staged::state::is_fence;
 
-/// One lock in the stored list of what a commit locked. Both variants are encoded as a `Claim`; a
-/// `Definition` is encoded as a `Claim` without a conflict class.
+/// One lock in a commit's record in the lock log. Both variants are stored as a `Claim`. For a
+/// `Definition`, the `Claim` has no conflict class.
 pub enum Lock {
     Key(Claim),
     Definition(TableId),

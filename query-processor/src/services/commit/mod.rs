@@ -22,13 +22,13 @@ use crate::services::commit::revalidation::{Revalidation, Scope};
 use crate::services::snapshots::SNAPSHOT_TIMEOUT;
 use crate::services::{Services, micros_of};
 
-/// Table-level conflict checks use two ids for each relation: one for its writers, which is its
-/// OID, and one for its readers, which is the OID with this bit set. No OID has this bit.
+/// Table-level conflict checks use two ids for each relation. The OID stands for writes to the
+/// relation, and the OID with this bit set stands for reads. No OID has this bit set.
 const READ_BIT: u32 = 1 << 31;
 
-/// The pseudo table id that stands for reads of `relation` in table-level conflict checks. A commit
-/// that has read the relation lists this id. DDL in ACCESS EXCLUSIVE mode lists it as changed, and
-/// so conflicts with that commit.
+/// The pseudo table id that stands for reads of `relation` in table-level conflict checks. A
+/// transaction that has read the relation lists this id in its commit request. DDL in ACCESS
+/// EXCLUSIVE mode lists the id as changed, and so conflicts with that transaction.
 pub fn read_id(relation: Oid) -> TableId {
     TableId(relation | READ_BIT)
 }
@@ -74,9 +74,10 @@ impl Services {
         self.commit_with(tries, Some(session), request, scope)
     }
 
-    /// Like [`Services::commit_visibly`], but for rows that are committed ahead. They go into a
-    /// table that their own transaction created, so they cannot conflict. A request that is refused
-    /// as too old is therefore retried with a later snapshot.
+    /// Like [`Services::commit_visibly`], but if the request is refused as too old, this node
+    /// checks for conflicts by reading storage and retries with a later snapshot. Rows that are
+    /// committed ahead use it. They cannot conflict, because no other transaction can see their
+    /// table.
     pub(crate) fn commit_ahead(&self, request: CommitRequest) -> Acknowledgement {
         self.commit_with(submit::TRIES, None, request, Some(Scope::default()))
     }
@@ -139,8 +140,9 @@ impl Services {
         acknowledgement
     }
 
-    /// Runs a small internal transaction, such as a counter update, and retries it while it is
-    /// rejected. `make` reads at the given snapshot and returns the writes with a result.
+    /// Runs a small internal transaction, such as a counter update, and retries it if its commit is
+    /// refused. `make` reads at the given snapshot, and returns the writes to commit and the value
+    /// to return to the caller.
     pub async fn run_internal_transaction<T>(
         &self,
         make: impl Fn(Timestamp) -> SqlResult<(Vec<Write>, T)>,

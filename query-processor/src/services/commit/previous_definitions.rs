@@ -14,8 +14,8 @@ use protocol::storage::ReadStorage;
 use protocol::transaction::{CommitRequest, DecidedTransaction, Write};
 
 /// The maximum total size of the old descriptor values that one commit writes to the journal.
-/// Descriptors beyond the limit are left out. If a failover loses the commit and it is exported,
-/// their old values are treated as unknown.
+/// Values beyond the limit are left out. The export of commits lost in a failover treats those
+/// values as unknown.
 const MAXIMUM_BYTES: usize = 1 << 20;
 
 /// Descriptor keys with their values before the commit; `None` for a new object.

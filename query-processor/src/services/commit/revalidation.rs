@@ -71,9 +71,9 @@ pub async fn catch_up(storage: &dyn ReadStorage, tau: Timestamp) -> Result<(), R
     reached.unwrap_or_else(|_| Err(ReadError::NotYet { watermark: storage.watermark() }))
 }
 
-/// Returns the state of the large transaction that the commit at `tau` published. `lock` is one of
-/// that commit's locks. Returns `None` unless `lock` is on the key that decides a large
-/// transaction's outcome and that transaction is published.
+/// Returns the state of the large transaction that the commit at `tau` published, or `None` if
+/// `lock` shows no such transaction. `lock` is one of that commit's locks. A commit that publishes
+/// or aborts a large transaction locks a special key, which contains the large transaction's id.
 pub fn published_by(
     storage: &Arc<dyn ReadStorage>,
     lock: &Claim,
@@ -84,7 +84,8 @@ pub fn published_by(
 }
 
 /// Checks a transaction's writes and locks for conflicts with the commits of one time interval.
-/// Call [`Validator::check_locks`] before the other checks.
+/// Call [`Validator::check_locks`] first, because it finds the large transactions that the other
+/// checks must consider.
 pub struct Validator<'a> {
     storage: &'a Arc<dyn ReadStorage>,
     interval: (Timestamp, Timestamp),
@@ -130,8 +131,8 @@ impl<'a> Validator<'a> {
 
     /// Fails unless this cluster was the primary throughout the checked interval, because only a
     /// primary records what each commit locked. The check compares only the replication table's
-    /// `state` row, which changes with every change of role. The table's other rows also change
-    /// when a standby's nodes or settings change.
+    /// `state` row, which changes whenever the cluster becomes a primary or a standby. It ignores
+    /// the table's other rows, because they also change with a standby's nodes or settings.
     pub fn check_stayed_primary(&self) -> Result<(), Invalid> {
         let role = [&prefix(REPLICATION_TABLE, PRIMARY_INDEX)[..], b"state"].concat();
         let end = prefix_end(&role).expect("not the last key").into();
@@ -274,11 +275,17 @@ pub struct Revalidation {
 
 impl Revalidation {
     /// Whether the refusal might not be a real conflict, so that it is worth reading storage to
-    /// check for conflicts. There are four such cases. First, the snapshot is merely too old.
-    /// Second, the commit conflicted with a large transaction on a fence id, which several tables
-    /// share. Third, the conflict is in a range that an exclusion constraint checked, where
-    /// adjudicators cannot tell a removed entry from an added one. Fourth, the refusal is `Fenced`,
-    /// and either names no key or concerns a transaction in locking mode (see
+    /// check for conflicts.
+    ///
+    /// `TooOld` only means that the adjudicator could not check the snapshot.
+    ///
+    /// `Schema` may name a fence id, which represents several tables in conflict checks against
+    /// large transactions. The two transactions may have used different tables.
+    ///
+    /// `Data` may name a key in a range that an exclusion constraint checked. There, adjudicators
+    /// cannot tell a removed index entry from an added one.
+    ///
+    /// `Fenced` may be spurious if it names no key, or if the transaction is in locking mode (see
     /// [`Scope::is_locking`]).
     pub fn may_be_spurious(&self, refusal: &Refusal) -> bool {
         match refusal {
@@ -319,11 +326,13 @@ impl Revalidation {
         validating.await.unwrap_or_else(|_| Err(refusal.clone()))
     }
 
-    /// Submits a separate commit without writes. It runs the request's table-level checks that
-    /// depend on a table's rows, such as the checks of DDL. Reading storage cannot replace these
-    /// checks, because storage does not record a table's readers. The separate commit succeeds only
-    /// if the adjudicators' conflict history reaches back to the snapshot. Returns its id and
-    /// timestamp, or `None` if it was not needed or gave no answer about conflicts.
+    /// Submits a *probe*: a separate commit without writes. The probe carries those table-level
+    /// checks of the request that depend on a table's rows, such as the checks of DDL. Reading
+    /// storage cannot replace these checks, because storage does not record a table's readers. The
+    /// probe succeeds only if the adjudicators' conflict history reaches back to the snapshot.
+    ///
+    /// Returns the probe's id and commit timestamp. Returns `None` if no probe was needed, if its
+    /// outcome is unknown, or if it was refused for a reason other than a table-level conflict.
     async fn probe_rows(
         &self,
         commit: &dyn Commit,

@@ -1,8 +1,9 @@
 //! Submits a commit and retries transient refusals.
 //!
-//! Expired votes and a change of leader are not conflicts. The refused attempt can never commit, so
-//! the same request is submitted again under a new id, with the same snapshot or a revalidated one.
-//! The ids of all attempts can be derived from any one of them: [`attempt_ids`].
+//! A commit may be refused without any conflict, because a shard's vote has expired or its leader
+//! has changed. The refused attempt can never commit, so the request is submitted again under a new
+//! id. It keeps its snapshot, or moves to a later one after a check for conflicts in storage
+//! (revalidation). [`attempt_ids`] derives the ids of all attempts from any one of them.
 
 use std::time::Duration;
 
@@ -22,13 +23,13 @@ pub const TRIES: usize = 6;
 /// this mode do not retry transactions, so the submissions must outlast leader elections in several
 /// shards.
 pub const LOCKING_TRIES: usize = 8;
-/// The maximum number of times that a commit is submitted while a shard elects a leader. The shard
-/// refuses immediately until its new leader has synced an entry; the pauses between the submissions
-/// add up to six seconds.
+/// The maximum number of times that a commit is submitted while a shard elects a leader. Until its
+/// new leader has synced an entry, the shard refuses each submission at once. The pauses between
+/// the submissions add up to about six seconds.
 const LEADER_TRIES: usize = 8;
-/// If a request has at most this many writes, a copy of it is always kept so that it can be
-/// resubmitted. A larger request is copied only if it may need to be checked for conflicts in
-/// storage and submitted again.
+/// If a request has at most this many writes, `decide` always keeps a copy of it for resubmission.
+/// It copies a larger request only if the caller passes a `Revalidation`, which checks a refused
+/// commit for conflicts in storage before it is submitted again.
 const WRITES_MAX: usize = 10_000;
 /// The pause before a commit is submitted for the second time when its shard has no leader. The
 /// pause doubles for each later submission.
@@ -37,9 +38,9 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// happens while a shard's yes vote for the earlier submission still fences the keys. Such a vote
 /// expires after a little over a second.
 const OWN_VOTE_PAUSE: Duration = Duration::from_millis(500);
-/// The total time for which a commit is retried while a shard has no leader. One slow refusal does
-/// not mean that the quorum is lost: a leader with a slow disk may transfer its leadership while it
-/// holds the request.
+/// The total time for which a commit is retried while a shard has no leader. A refusal that took
+/// long to arrive is still retried within this time, because it does not prove that the quorum is
+/// lost. A leader with a slow disk may have transferred its leadership while it held the request.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// When a commit is resubmitted, its new id differs from the original id only in these bits.
@@ -54,7 +55,7 @@ pub fn new_commit_id(time: Timestamp) -> TransactionId {
     TransactionId(builder.into_uuid())
 }
 
-/// A request with nothing but writes.
+/// Builds a commit request that has only writes: no deltas and no further conflict checks.
 pub fn request_at(id: TransactionId, tau_start: Timestamp, writes: Vec<Write>) -> CommitRequest {
     let (row_deltas, checks, ranges, schema) = Default::default();
     CommitRequest { id, tau_start, writes, row_deltas, checks, ranges, schema }
@@ -265,7 +266,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn commit_is_retried_until_timeout_when_lost_leadership_is_reported_late() {
+    async fn commit_is_retried_after_a_slow_refusal_unless_the_leader_timeout_has_passed() {
         let refusal = || Refusal::unavailable("leadership lost");
         let committed = || Outcome::Committed { tau_commit: Timestamp(7) };
         let (result, attempts) =

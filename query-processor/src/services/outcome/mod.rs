@@ -1,17 +1,17 @@
-//! Resolves a COMMIT whose reply was lost: `pg_current_xact_id`, `pg_xact_status` and
-//! `sys.transaction_status`.
+//! Finds the outcome of a COMMIT whose reply was lost. Implements `pg_current_xact_id`,
+//! `pg_xact_status` and `sys.transaction_status`.
 //!
-//! 1. A transaction gets an [`Xid`] when it asks for one. Transactions that never ask pay nothing.
-//! 2. Its commit includes the outcome record `committed`, in every internal retry.
-//! 3. A status query that finds no record, and no session that runs the transaction, commits the
-//!    record `aborted`.
+//! A transaction gets an [`Xid`] only when it asks for one, so other transactions pay nothing. Its
+//! commit then includes the outcome record `committed`, in every internal retry. If a status query
+//! finds no record, and no session that runs the transaction, the query commits the record
+//! `aborted`.
 //!
-//! Both write the same key after finding it absent, so at most one of them commits and the answer
-//! never changes.
+//! The transaction and the status query write the same key after finding it absent. So at most one
+//! of them commits, and the answer never changes.
 //!
-//! Example with a fault: node 2 freezes while it sends a commit. The client asks node 1, which
-//! cannot reach node 2 and records `aborted`. Node 2 resumes; its commit conflicts on the record
-//! and is refused.
+//! For example, node 2 freezes while it sends a commit. The client asks node 1, which cannot reach
+//! node 2 and records `aborted`. When node 2 resumes, its commit conflicts on the record and is
+//! refused.
 
 pub mod records;
 mod xid;
@@ -39,8 +39,8 @@ pub enum Status {
     Committed,
     Aborted,
     InProgress,
-    /// The outcome is not known: the transaction is too old, or may be from a release that kept no
-    /// outcome records.
+    /// The outcome is not known. Either the transaction is too old, or it may have run on a release
+    /// that kept no outcome records.
     Unknown,
 }
 
@@ -101,7 +101,8 @@ pub fn declared_aborted() -> SqlError {
 }
 
 /// Adds to `request` the row that records `xid` as committed. Fails if a status query has already
-/// declared `xid` aborted. The request's snapshot must be final.
+/// declared `xid` aborted. The check reads at `request.tau_start`, so the caller must not change
+/// that timestamp afterwards.
 pub fn record_commit(services: &Services, xid: Xid, request: &mut CommitRequest) -> SqlResult<()> {
     if records::read(services, xid, request.tau_start)?.is_some() {
         return Err(declared_aborted());

@@ -64,8 +64,8 @@ pub fn read(services: &Services, xid: Xid, tau: Timestamp) -> SqlResult<Option<S
     }
 }
 
-/// The writes that delete the next batch of records below `oldest`; none if there are no such
-/// records.
+/// Returns the writes that delete the next batch of outcome records with ids below `oldest`. The
+/// result is empty if there are no such records.
 fn expiry_batch(services: &Services, oldest: Xid, tau: Timestamp) -> SqlResult<Vec<Write>> {
     let from = horizon(services, tau)?;
     if from >= oldest {
@@ -80,8 +80,8 @@ fn expiry_batch(services: &Services, oldest: Xid, tau: Timestamp) -> SqlResult<V
     let Some(last) = rows.last() else { return Ok(Vec::new()) };
     let horizon = put(horizon_key(), &(trailing_xid(&last.key)?.0 + 1).to_be_bytes());
     // The deletions need no conflict check. If two nodes delete expired records at the same time,
-    // they conflict on the row `horizon`. That row stores the transaction id up to which records
-    // have been deleted.
+    // they conflict on the `horizon` row, which stores the transaction id below which records have
+    // been deleted.
     let deletions = rows.into_iter().map(|row| Write { key: row.key, value: None, class: None });
     Ok(deletions.chain([horizon]).collect())
 }

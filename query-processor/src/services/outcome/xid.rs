@@ -8,9 +8,9 @@ use uuid::Uuid;
 
 const NODE_BITS: u32 = 12;
 const NODE_MASK: i64 = (1 << NODE_BITS) - 1;
-/// These low bits of a transaction id's time field are replaced with the low bits of the
-/// replication epoch. The epoch increases with each switchover or failover. Thus a new primary
-/// whose clock is behind does not repeat the last ids of earlier primaries.
+/// The low bits of a transaction id's time field that hold the low bits of the replication epoch
+/// instead of the time. The epoch increases with each switchover or failover, so a new primary does
+/// not repeat the last ids of earlier primaries, even if its clock is behind.
 const EPOCH_MASK: i64 = 0b11;
 /// The smallest numeric difference between two transaction ids that the same node assigns.
 const STEP: i64 = (EPOCH_MASK + 1) << NODE_BITS;
@@ -26,7 +26,7 @@ const UUID_TAG: u128 = (0x8 << 76) | (0x2 << 62);
 pub struct Xid(pub i64);
 
 impl Xid {
-    /// The least id that can be assigned at this time.
+    /// The smallest id that can be assigned at `time`.
     pub fn first_at(time: Timestamp) -> Xid {
         let micros = (time.0 / 1_000).saturating_sub(EPOCH_MICROS) as i64;
         Xid(micros.min(i64::MAX >> NODE_BITS) << NODE_BITS)
@@ -36,7 +36,8 @@ impl Xid {
         self.0 & NODE_MASK == node_bits(node)
     }
 
-    /// The upper half of the id becomes the UUID's first bytes, and the lower half its last.
+    /// Converts the id to a UUID. The upper 32 bits of the id become the UUID's first four bytes,
+    /// and the lower 32 bits become its last four.
     pub fn to_uuid(self) -> Uuid {
         let (high, low) = ((self.0 >> 32) as u32, self.0 as u32);
         Uuid::from_u128((u128::from(high) << 96) | UUID_TAG | u128::from(low))
@@ -49,9 +50,9 @@ impl Xid {
     }
 }
 
-/// The bits of a transaction id that identify the node. A node may have a successor id, which is
-/// its original id plus a multiple of a million. The bits then come from the original id, because
-/// the low bits of the successor id could equal those of another live node.
+/// The bits of a transaction id that identify the node. They come from the id under which the node
+/// first joined. A node's id grows by a million each time that it loses its data and rejoins, and
+/// the low bits of that new id could equal those of another live node.
 fn node_bits(node: u32) -> i64 {
     i64::from(node_id::original(node)) & NODE_MASK
 }

@@ -75,11 +75,13 @@ pub trait PeerNetwork: Send + Sync {
     /// stored under `key`.
     fn sequence_allocator(&self, key: &[u8]) -> u32;
 
-    /// Runs [`answer`] on another node. Resolves within a bounded time; `None` without a response.
+    /// Runs [`answer`] on another node. The future completes within a bounded time, and yields
+    /// `None` if the node did not respond.
     fn send(self: Arc<Self>, node: u32, request: Request) -> BoxFuture<Option<Response>>;
 }
 
-/// Lists the sessions of the node's query processor processes. Blocks the calling thread.
+/// Lists the sessions that run in the node's child processes (query processors). Blocks the calling
+/// thread.
 pub(crate) trait SessionSource: Send + Sync {
     fn sessions(&self) -> Vec<SessionActivity>;
 }
@@ -97,8 +99,8 @@ impl Broadcast for LocalBroadcast {
     }
 }
 
-/// The means to reach other nodes and this node's child processes. The node sets them after it has
-/// created its [`Services`]. In a query processor process they stay unset.
+/// The handles through which a node reaches other nodes and its own child processes. The node sets
+/// them after it has created its [`Services`]. In a query processor process they stay unset.
 #[derive(Default)]
 pub struct Peers {
     network: OnceLock<Arc<dyn PeerNetwork>>,

@@ -1,5 +1,5 @@
-//! Listing, cancelling and terminating sessions on any node. Privileges are checked on the node
-//! that asks.
+//! Lists, cancels and terminates sessions on any node. The node that sends the request checks the
+//! privileges.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -58,7 +58,7 @@ impl Signal {
     }
 }
 
-/// The sessions of this node.
+/// Lists the sessions of this node that match `filter`.
 pub(super) async fn list(
     services: &Services,
     filter: &SessionFilter,
@@ -91,7 +91,7 @@ pub(super) async fn list(
 }
 
 impl Replies {
-    /// The answers to `Request::Sessions`, by process id.
+    /// Merges the nodes' answers to `Request::Sessions` into one list, sorted by process id.
     pub fn into_sessions(self) -> Vec<SessionActivity> {
         let mut sessions = Vec::new();
         for response in self.responses {

@@ -53,7 +53,8 @@ impl Counter {
         })
     }
 
-    /// Adjusts to a changed increment: the next value is the last one plus the new increment.
+    /// Adjusts the counter after the increment changes from `before` to `now`. The next value
+    /// becomes the last reserved value plus the new increment.
     pub fn with_increment(mut self, before: i64, now: i64) -> Counter {
         if self.is_called && !self.exhausted {
             self.next = self.next.wrapping_sub(before).wrapping_add(now);
@@ -69,8 +70,8 @@ impl Counter {
         };
         match self.is_called {
             true if self.exhausted => (self.next, true),
-            // The counter has just wrapped around, so the last value used was the sequence's final
-            // one.
+            // The counter has just wrapped around, so the last value used was the sequence's limit:
+            // its maximum, or its minimum if it descends.
             true if definition.cycle && self.next == first => (last, true),
             true => (self.next.wrapping_sub(definition.increment), true),
             false => (self.next, false),

@@ -1,6 +1,6 @@
 //! Sequences: each node hands out values from a block that a small transaction has reserved.
 //!
-//! | operation | how the other nodes follow |
+//! | operation | how the nodes stay consistent |
 //! | --- | --- |
 //! | `nextval` | Blocks never overlap: reservations conflict on the stored counter. |
 //! | `setval`, `RESTART` | These commands store a new *epoch*, a random value. A block is valid only in the epoch of its reservation. |
@@ -8,8 +8,8 @@
 //!
 //! Example: node 2 holds 1..=32 and has used 1. `setval(500)` on node 1 commits a counter and an
 //! epoch. Node 2 sees the epoch at its next `nextval`, drops its block and reserves 501..=532. If
-//! it crashes after using 501, `last_value` is 532 on every node: a gap, as PostgreSQL leaves one,
-//! and never less than a value in use.
+//! it crashes after using 501, `last_value` is 532 on every node. This leaves a gap, as a crash
+//! does in PostgreSQL, but `last_value` is never less than a value in use.
 
 mod blocks;
 pub mod counter;
@@ -49,7 +49,8 @@ pub trait SequenceAllocator: Send + Sync {
         is_called: bool,
     ) -> SqlResult<()>;
 
-    /// `last_value` and `is_called` of each sequence, over all nodes.
+    /// Returns `last_value` and `is_called` of each sequence. The result includes values that other
+    /// nodes have handed out.
     fn states(
         &self,
         services: &Arc<Services>,
@@ -81,6 +82,7 @@ pub trait SequenceAllocator: Send + Sync {
     /// have been handed out in the meantime.
     fn give_back(&self, oid: Oid, values: ValueRange);
 
-    /// This process's position in its reserved block of the sequence's values, if it holds a block.
+    /// How far this process has used its reserved block of the sequence's values. Returns `None` if
+    /// it holds no block.
     fn position(&self, sequence: Oid) -> Option<BlockPosition>;
 }

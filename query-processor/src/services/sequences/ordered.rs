@@ -1,5 +1,5 @@
-//! Sequence values that increase in the order of the requests across all nodes, for transactions in
-//! locking mode.
+//! Allocates sequence values for transactions in locking mode. These values increase in the order
+//! of the requests, across all nodes.
 //!
 //! For each sequence, one node (its allocator) serves all such requests from the most recently
 //! reserved block of values. If the allocator does not answer, the requesting node reserves a newer
@@ -54,9 +54,9 @@ pub(super) fn forward(
     })
 }
 
-/// For each sequence, the values that the session's bulk statements have prefetched but not used.
-/// They are stored together with the generation that the sequence had when they were fetched. ALTER
-/// SEQUENCE increments the generation.
+/// For each sequence, the values that the session has prefetched but not used. The `u64` is the
+/// sequence's generation at the time of the fetch. ALTER SEQUENCE increments the generation, which
+/// invalidates the values.
 #[derive(Default)]
 pub struct FetchedValues(Mutex<HashMap<Oid, (ValueRange, u64)>>);
 

@@ -12,11 +12,13 @@ use protocol::{Timestamp, TransactionId};
 use crate::services::claim::Claim;
 use crate::services::staged::state::{State, block_key, last_key_of};
 
-/// The target size of a block of a large transaction's staged writes. While the transaction is
-/// published but its writes are not yet in their tables, a point read must decode a whole block.
+/// The target size of a block of a large transaction's staged writes. The size determines the cost
+/// of a point read, which must decode a whole block until the published writes have been moved to
+/// their tables.
 pub const BLOCK_BYTES: Threshold = Threshold::new(16 << 10, 16..=512);
 
-/// One staged block of a large transaction: at least one of its writes or locks, in key order.
+/// One staged block of a large transaction. It holds one or more of the transaction's writes and
+/// locks, in key order.
 pub struct Block {
     /// The block's key in the staged table.
     key: Bytes,
@@ -51,8 +53,8 @@ pub struct BlockReader {
     id: TransactionId,
     tau: Timestamp,
     first_key: Bytes,
-    /// The key and result of the last `seek`. The result is also valid for all keys from that key
-    /// to the end of the block that was found.
+    /// The key and result of the last `seek`. That result also applies to every later key up to the
+    /// end of the block that was found.
     last: Option<(Bytes, Option<Arc<Block>>)>,
 }
 
@@ -64,7 +66,8 @@ impl BlockReader {
         BlockReader { storage, id: state.id, tau, first_key, last: None }
     }
 
-    /// Reads the first staged block, in the given direction, whose last key is in `start..end`.
+    /// Among the staged blocks whose last key is in `start..end`, reads the one that comes first in
+    /// `direction`.
     fn read(
         &self,
         start: &[u8],

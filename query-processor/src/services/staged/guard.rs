@@ -28,9 +28,9 @@ use crate::services::staged::storage::StagedStorage;
 /// be published or aborted.
 const DECISION_TIMEOUT: Duration = Duration::from_secs(30);
 const DECISION_POLL: Duration = Duration::from_millis(25);
-/// The maximum number of attempts to move the writes in one staged block of a large transaction to
-/// their tables. An attempt fails only if another writer has moved the block first, or if a leader
-/// has changed.
+/// The maximum number of attempts to resolve one staged block of a large transaction, that is, to
+/// move its writes to their tables. An attempt is repeated if another writer has moved the block
+/// first, or if a leader has changed.
 const RESOLVE_ATTEMPTS: usize = 10;
 
 #[derive(Clone)]
@@ -82,10 +82,10 @@ impl StagedGuard {
             return self.forward(session, request);
         }
         let tables = tables_of(&request);
-        // Make the commit conflict with large transactions on the same tables. To do so, check each
-        // table's fence: a reserved id that a large transaction on the table claims. Skip a table
-        // on which the request has no conflict checks, because no other transaction uses such a
-        // table.
+        // Make the commit conflict with large transactions on the same tables. Each table has a
+        // *fence*: a reserved id that a large transaction claims when it prepares. Add these ids to
+        // the request's conflict checks. Skip temporary tables, and tables for which the request
+        // has no conflict checks, because no other transaction uses them.
         let shared =
             tables.iter().filter(|(table, checked)| *checked && table.0 < FIRST_TEMPORARY_TABLE);
         request.schema.extend(shared.map(|(table, _)| SchemaUse::Rows(fence_of(*table))));

@@ -18,10 +18,10 @@ use protocol::{TableId, Timestamp, TransactionId};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-/// The first of the `FENCES` reserved table ids that make commits notice large transactions. Each
-/// table maps to one of these ids, called its fence. A large transaction claims the fences of its
-/// tables as DDL claims a table definition, and other commits check them. Tables share the ids,
-/// which bounds the adjudicators' memory.
+/// The first of `FENCES` reserved table ids, through which commits detect conflicts with large
+/// transactions. Each table maps to one of these ids, called its fence. A large transaction claims
+/// the fences of its tables, in the same way that DDL claims a table definition. Other commits
+/// check those fences. Many tables map to the same fence, which bounds the adjudicators' memory.
 const FIRST_FENCE: u32 = 0xFFFF_F000;
 const FENCES: u32 = 4_096;
 
@@ -40,7 +40,8 @@ pub struct State {
     /// The node that runs the transaction's session.
     pub node: u32,
     /// When the large transaction's lease ends, in microseconds since 2000-01-01 UTC. After that,
-    /// any node may abort the transaction or, if it is published, move its writes to their tables.
+    /// any node may abort the transaction if it is unpublished. If it is published, any node may
+    /// move its staged writes into their tables.
     pub lease_until: i64,
     /// The tables that the large transaction writes or locks, in ascending order. Set when the
     /// transaction is prepared.

@@ -20,9 +20,9 @@ use crate::services::{Services, interruptible};
 /// other commits wait behind it, on a slow link and in storage.
 pub const STEP_BYTES: Threshold = Threshold::new(512 << 10, 64..=2_048);
 pub const STEP_KEYS: Threshold = Threshold::new(4_096, 2..=32);
-/// The maximum numbers of bytes and of keys in one staging commit of a large transaction on a
-/// single node. A single node has no network limits, so these maximums are high enough for storage
-/// to write the commit straight to a file.
+/// The maximum numbers of bytes and of keys in one of a large transaction's small commits when
+/// there is only one node. No network is involved, so the limits are higher. They are high enough
+/// for storage to write the commit straight to a file.
 const LOCAL_STEP: (Threshold, Threshold) =
     (Threshold::new(4 << 20, 64..=2_048), Threshold::new(32 << 10, 2..=32));
 /// The maximum total size of the staged blocks that one commit deletes when it cleans up an aborted
@@ -81,9 +81,9 @@ pub fn commit_step(
                 | Refusal::TooOld { .. }
                 | Refusal::Unavailable { .. }
         );
-        // After `Fenced` or `Expired`, retry the commit with the same snapshot. A new snapshot
-        // would not help: an adjudicator lets a transaction with an older snapshot wait for a
-        // fenced key, but refuses one with a newer snapshot.
+        // After `Fenced` or `Expired`, retry the commit with the same snapshot. A newer snapshot
+        // would not help. A transaction may wait for a fenced key only if it is older than the
+        // transaction that holds the fence, and is refused otherwise.
         let is_early = matches!(refusal, Refusal::Fenced { .. } | Refusal::Expired);
         if !(is_stale || is_early) || began.elapsed() >= STEP_TIMEOUT {
             return Err(errors::from_refusal(refusal, |_, _| None));

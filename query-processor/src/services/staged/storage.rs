@@ -23,8 +23,8 @@ use crate::services::overlay::{Changes, Overlay, underlying};
 use crate::services::staged::blocks::BlockReader;
 use crate::services::staged::state::{Phase, State};
 
-/// The maximum number of timestamps for which the list of prepared or published large transactions
-/// is cached.
+/// The maximum number of entries in the cache of prepared or published large transactions. Each
+/// entry is for one timestamp.
 const CACHED: Threshold = Threshold::new(64, 1..=4);
 /// The maximum number of keys that one poll for changed keys returns while a large transaction is
 /// in the published phase. If more keys have changed, the poll returns `None`.
@@ -32,9 +32,9 @@ const WATCHED_KEYS_MAX: usize = 4_000_000;
 
 pub struct StagedStorage {
     tables: Arc<dyn ReadStorage>,
-    /// Caches the result of a check that no large transaction is prepared or published. It holds
-    /// the value that `staged_changed_at` had during that check. While `staged_changed_at` still
-    /// has this value, reads need not look for staged writes.
+    /// Caches the finding that no large transaction is prepared or published. It holds the value
+    /// that `staged_changed_at` had when this was found. While `staged_changed_at` still has this
+    /// value, reads need not look for staged writes.
     quiet_at: AtomicU64,
     /// A cache that holds, for recently read timestamps, the states of the large transactions that
     /// were prepared or published then. An entry's key is the earlier of the read's timestamp and

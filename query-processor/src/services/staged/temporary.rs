@@ -19,7 +19,8 @@ use crate::services::commit::CommitFailure;
 use crate::services::commit::submit::{new_commit_id, request_at};
 use crate::services::staged::steps::{PAUSE, STEP_BYTES, STEP_KEYS, STEP_TIMEOUT};
 
-/// The writes and locks of a large transaction in key order. Those of temporary tables come last.
+/// The writes and locks of a large transaction, in key order. The keys of temporary tables come
+/// last.
 pub type Claims = Peekable<Box<dyn Iterator<Item = SqlResult<Claim>> + Send>>;
 
 /// Commits the writes that a large transaction made to temporary tables. Uses several small

@@ -1,7 +1,7 @@
 //! Converts the input of a text or CSV COPY to UTF-8, and drops a leading byte order mark.
 //!
-//! Conversion comes before any parsing: in SJIS, BIG5 and GBK the second byte of a character can
-//! look like a backslash.
+//! The input is converted before it is parsed, because in SJIS, BIG5 and GBK the second byte of a
+//! character can look like a backslash.
 
 use types::charset::Charset;
 use types::{SqlError, SqlResult, sqlstate};
@@ -10,8 +10,8 @@ const UTF8_MARK: &[u8] = "\u{feff}".as_bytes();
 
 pub struct InputDecoder {
     charset: Charset,
-    /// Input that cannot be converted yet. This is either the start of the input, which may be a
-    /// byte order mark, or an incomplete line, which may end inside a character.
+    /// Input that cannot be converted yet. At the start of the input, these bytes may be part of a
+    /// byte order mark. Later they are an incomplete line, which may end inside a character.
     pending: Vec<u8>,
     is_started: bool,
 }

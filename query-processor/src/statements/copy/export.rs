@@ -82,7 +82,7 @@ pub async fn copy_out(session: &mut Session, copy: &ast::Copy, text: &Arc<str>) 
     Ok(())
 }
 
-/// Starts the query; also returns its column names.
+/// Starts the query of a COPY TO. Returns the running query and its column names.
 async fn start(
     session: &mut Session,
     copy: &ast::Copy,

@@ -31,8 +31,8 @@ pub struct Importer {
     options: CopyOptions,
     /// The input columns, in input order.
     columns: Vec<InputColumn>,
-    /// Default expressions by row position, for columns that the input omits and for `DEFAULT`
-    /// markers.
+    /// Default expressions, each paired with its column's position in the row. They are used for
+    /// columns that the input omits, and for fields that equal the string in COPY's DEFAULT option.
     defaults: Vec<(usize, Expr)>,
     width: usize,
     table: String,
@@ -413,7 +413,8 @@ impl Importer {
     }
 }
 
-/// `ON_ERROR ignore` skips bad values, but not a cancel or a failure of the server.
+/// Whether the error is a data exception or a constraint violation, which `ON_ERROR ignore` skips.
+/// It does not skip a cancellation or a server failure.
 fn is_data_error(error: &SqlError) -> bool {
     matches!(error.sqlstate().get(..2), Some("22" | "23"))
 }

@@ -1,4 +1,4 @@
-//! The text and CSV forms of rows.
+//! Reads and writes rows in COPY's text and CSV formats.
 
 use types::charset::Charset;
 use types::{SqlError, SqlResult, sqlstate};
@@ -31,7 +31,7 @@ fn bad(message: impl Into<String>) -> SqlError {
     SqlError::new(sqlstate::BAD_COPY_FILE_FORMAT, message)
 }
 
-/// The longest line, in bytes.
+/// The maximum length of a line, in bytes.
 pub const MAXIMUM_LINE_BYTES: usize = 520 << 20;
 
 impl LineReader {
@@ -236,7 +236,7 @@ fn text_fields(line: &[u8], options: &CopyOptions, width: usize) -> SqlResult<Ve
     }
 }
 
-/// One record of the CSV format.
+/// Splits one CSV record into fields.
 fn csv_fields(line: &[u8], options: &CopyOptions, names: &[String]) -> SqlResult<Vec<Field>> {
     let mut fields = Vec::new();
     let mut position = 0;
@@ -407,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn copy_csv_reader_keeps_quoted_newlines_and_separates_empty_from_null() {
+    fn copy_csv_reader_keeps_quoted_newlines_and_distinguishes_empty_from_null() {
         let rows = read("csv", b"1,\"a\n\"\"b\"\"\",\n\"\",x,y\n").expect("valid");
         assert_eq!(rows[0], [text("1"), text("a\n\"b\""), Field::Null]);
         assert_eq!(rows[1], [text(""), text("x"), text("y")]);

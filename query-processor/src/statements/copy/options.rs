@@ -298,7 +298,7 @@ impl CopyOptions {
         )))
     }
 
-    /// The FORCE options may name only columns that exist.
+    /// Fails if a FORCE option names a column that does not exist.
     pub fn check_columns(&self, copied: &[String], relation: Option<&Relation>) -> SqlResult<()> {
         for columns in [&self.force_quote, &self.force_not_null, &self.force_null] {
             let Columns::Some(names) = columns else { continue };

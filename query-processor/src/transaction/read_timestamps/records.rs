@@ -18,8 +18,8 @@ use spill::{FileOwner, TemporaryFile};
 use types::SqlResult;
 
 /// When the records in memory exceed either limit, the older half is spilled to disk. The newer
-/// half stays, so that the write of a row still finds the record that was made when the row was
-/// locked.
+/// half stays in memory, so that a statement that locks a row and then writes it still finds the
+/// record of the lock.
 const MEMORY_RECORDS: Threshold = Threshold::new(200_000, 16..=64);
 const MEMORY_KEY_BYTES: usize = 8 << 20;
 
@@ -156,7 +156,7 @@ impl Records {
         spilled.sum::<usize>() + self.memory.iter().filter(|record| record.since < tau).count()
     }
 
-    /// Reads back, one at a time, the batches of records that were spilled to disk and may hold a
+    /// Reads spilled batches of records from disk, one at a time. Skips the batches that have no
     /// timestamp below `tau`.
     pub fn spilled_before(&self, tau: Timestamp) -> impl Iterator<Item = SqlResult<Vec<Record>>> {
         let parts = self.parts.iter().filter(move |part| part.oldest < tau);
@@ -182,7 +182,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn read_committed_conflict_check_records_match_a_model_across_spills_and_rollbacks() {
+    fn read_committed_records_match_a_model_across_spills_and_rollbacks() {
         let (directory, mut random) = (std::env::temp_dir(), StdRng::seed_from_u64(1));
         let (mut records, mut expected) = (Records::default(), Vec::<(Bytes, Timestamp)>::new());
         for step in 0..1_000 {

@@ -54,9 +54,9 @@ struct State {
     created: BTreeSet<Oid>,
     locks: Vec<TableLock>,
     lease: Option<Arc<Lease>>,
-    /// The keys are the table lock ids that the transaction's DDL lease covers. After leasing an
-    /// id, the transaction makes an empty commit, which aborts the writers that have not seen the
-    /// lease. Each value says whether the transaction's snapshot includes that empty commit.
+    /// The table ids that the transaction's DDL lease covers. After leasing an id, the transaction
+    /// makes an empty commit, which aborts the writers that have not seen the lease. The value for
+    /// each id says whether the transaction's snapshot includes that empty commit.
     leased: BTreeMap<TableId, bool>,
 }
 
@@ -93,13 +93,14 @@ impl TableAccess {
         state.locks.extend(existing);
     }
 
-    /// The position that [`TableAccess::roll_back_to`] returns to.
+    /// The number of table locks taken so far. Passing it to [`TableAccess::roll_back_to`] forgets
+    /// the locks that are taken later.
     pub fn mark(&self) -> usize {
         self.0.lock().locks.len()
     }
 
-    /// Forgets all table locks except the first `mark`. If that removes the last one, also releases
-    /// the transaction's DDL lease (its expiring lock on tables).
+    /// Keeps the first `mark` table locks and forgets the rest. If locks were forgotten and none
+    /// remains, also releases the transaction's DDL lease.
     pub fn roll_back_to(&self, mark: usize) {
         let undone = self.mark() > mark;
         self.0.lock().locks.truncate(mark);
@@ -128,7 +129,7 @@ impl TableAccess {
         self.0.lock().locks.iter().flat_map(TableLock::ids).collect()
     }
 
-    /// The ids of the table locks in `locks` that the transaction's DDL lease does not cover yet.
+    /// The table ids that `locks` need and that the transaction's DDL lease does not cover yet.
     /// Relations that the transaction has created need no lease.
     pub fn unleased(&self, locks: &[TableLock]) -> BTreeSet<TableId> {
         let state = self.0.lock();
@@ -152,7 +153,8 @@ impl TableAccess {
         if !state.locks.is_empty() {
             state.add_claims(&mut request.schema);
         }
-        // For conflict detection, a transaction that wrote only temporary tables is read-only.
+        // A request without table-level or key checks needs no checks for its reads either. For
+        // example, a transaction that wrote only temporary tables counts as read-only.
         if request.schema.is_empty() && request.checks.is_empty() {
             return;
         }

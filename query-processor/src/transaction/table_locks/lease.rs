@@ -179,8 +179,8 @@ impl Lease {
         self.waited.store(true, Ordering::Relaxed);
     }
 
-    /// Adds the table lock ids `ids` to this lease, unless another transaction has leased one of
-    /// them. Returns whether they were added.
+    /// Extends this lease to the table locks in `ids`. Returns `false`, and adds none, if another
+    /// transaction has leased any of them.
     pub async fn try_add(&self, services: &Services, ids: &BTreeSet<TableId>) -> SqlResult<bool> {
         let grant = |leases: &mut Leases| leases.grant(self.holder, ids, lease_end(services));
         update(services, self.database, grant).await
@@ -196,7 +196,7 @@ mod tests {
     const TWO: Uuid = Uuid::from_u128(2);
 
     #[test]
-    fn ddl_table_lock_lease_is_granted_on_all_tables_or_none() {
+    fn ddl_lease_is_granted_on_all_tables_or_none() {
         let mut leases = Leases::default();
         assert!(leases.grant(ONE, &[TableId(1)].into(), 0));
         assert!(!leases.grant(TWO, &[TableId(1), TableId(2)].into(), 0));
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn ddl_table_lock_lease_expires_without_renewal_or_when_the_clock_is_set_back() {
+    fn ddl_lease_expires_if_not_renewed_or_if_the_clock_is_set_back() {
         for end in [2 * LEASE_MICROSECONDS + 1, -3_600_000_000] {
             let mut leases = Leases::default();
             assert!(leases.grant(ONE, &[TableId(1)].into(), LEASE_MICROSECONDS));

@@ -2,10 +2,10 @@
 //! makes the locks safe, and DDL leases let the lock holder commit despite steady writes.
 //!
 //! Each relation has two lock ids, which the adjudicators check for conflicts as they check table
-//! definitions ([`access`]). A transaction that commits writes reports the *write id* of the
-//! relations it wrote and the *read id* of those it only read. DDL claims the write id from mode
-//! SHARE upwards, and both ids in ACCESS EXCLUSIVE. Of two overlapping transactions, the second to
-//! commit gets 40001.
+//! definitions ([`access`]). At COMMIT, a writing transaction reports the *write id* of each
+//! relation that it wrote, and the *read id* of each that it only read. A lock in SHARE mode or
+//! stronger claims the write id, and ACCESS EXCLUSIVE claims both ids. If one transaction claims an
+//! id that a concurrent one reports, the second to commit gets 40001.
 //!
 //! Under steady writers the DDL transaction would always be the second to commit. So DDL also takes
 //! these steps:
@@ -18,7 +18,7 @@
 //!
 //! Example with a crash: the node of a migration is killed after step 2. Its lease expires
 //! ([`lease`]) and the writers go on. If the node was only paused, its COMMIT finds their writes
-//! and fails with 40001. No result depends on a lease.
+//! and fails with 40001. Correctness never depends on a lease.
 
 mod access;
 mod lease;

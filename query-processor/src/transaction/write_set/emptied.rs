@@ -1,9 +1,10 @@
-//! Key ranges in which the transaction has deleted every row. Scans skip them, so a transaction
-//! that consumes a queue table does not rescan the deleted rows.
+//! Tracks key ranges in which the transaction has deleted every row. Scans skip them, so a
+//! transaction that consumes a queue table does not rescan the deleted rows.
 //!
-//! When a scan begins with many deleted rows, it reads their range from storage without its filter.
-//! If there is no other row, the range is recorded as empty. The record stays valid until a row is
-//! written into the range, a deletion is rolled back, or a later snapshot has different rows.
+//! If a scan begins with many deleted rows, their key range is read from storage without the scan's
+//! filter. If the range has no live row, it is recorded as empty. The record stays valid until a
+//! row is written into the range, a deletion is rolled back, or a later snapshot has different
+//! rows.
 
 use std::ops::Range;
 
@@ -88,7 +89,7 @@ fn skip(request: &mut ScanRequest, range: &Range<Bytes>) {
 impl WriteSet {
     /// Moves the start of a scan past rows that this transaction has deleted. This may leave the
     /// scan's range empty. The scan sees the writes that the transaction made before step `below`.
-    /// `is_same` returns whether storage has the same rows at a given timestamp as at the scan's
+    /// `is_same(tau)` returns whether the stored rows at `tau` are the same as those at the scan's
     /// timestamp.
     pub fn skip_deleted(
         &mut self,
@@ -129,8 +130,9 @@ impl WriteSet {
         Ok(())
     }
 
-    /// Returns the range from the start of a scan through its first `count` changes, if there are
-    /// that many and all are deletions.
+    /// Looks at the transaction's first `count` writes in the scan's range, in scan order. If all
+    /// of them are deletions, returns the key range from the start of the scan through the last of
+    /// them. Returns `None` otherwise, or if there are fewer than `count` writes.
     fn leading_deletions(
         &self,
         request: &ScanRequest,

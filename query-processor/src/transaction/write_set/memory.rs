@@ -1,10 +1,10 @@
-//! The in-memory versions of a write set. Open scans share them, and read them in chunks of growing
-//! size.
+//! The row versions that a write set holds in memory. Open scans share them, and read them in
+//! chunks of growing size.
 //!
-//! A scan must see the versions that existed when it was opened. Writes of later steps (like
-//! PostgreSQL's command ids) need no special handling, because the scan ignores them. Before any
-//! other change, such as a rollback or a spill, each affected scan gets a copy of the versions that
-//! it has not read yet.
+//! A scan must see the versions that existed when it was opened. It ignores the writes of later
+//! steps, so these need no special handling. (A step is like a PostgreSQL command id.) Before any
+//! other change, such as a rollback or a spill to disk, each affected scan gets a copy of the
+//! versions that it has not read yet.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -1,9 +1,9 @@
-//! A transaction's writes or locks, with all their versions. They are kept in memory, and spilled
-//! to sorted runs when they grow large.
+//! A set of a transaction's writes or locks, with all their versions. They are kept in memory, and
+//! spilled to sorted runs when they grow large.
 //!
-//! Each version has the *step* in which it was made. Steps only grow, and a new one begins whenever
-//! a statement ends or calls another. So a statement's view, a cursor's view and a savepoint are
-//! each just a step, as with PostgreSQL's command ids.
+//! Each version records the *step* in which it was made. Step numbers only increase, and a new step
+//! begins whenever a statement ends or calls another. So one step number defines which writes a
+//! statement or a cursor sees, or where a savepoint is, as with PostgreSQL's command ids.
 //!
 //! Rows of system tables are never spilled.
 
@@ -243,8 +243,8 @@ impl WriteSet {
         fold(versions)
     }
 
-    /// Discards all writes under `prefix`. Returns the last values of those in memory, in key
-    /// order.
+    /// Discards the writes of all keys that start with `prefix`. Returns the newest value of each
+    /// discarded key that was in memory, in key order.
     pub fn remove_prefix(&mut self, prefix: &[u8]) -> Vec<Bytes> {
         self.emptied.forget_since(0);
         let memory = self.memory.read();
@@ -258,9 +258,9 @@ impl WriteSet {
         keys.iter().filter_map(|key| self.remove(key)?.value).collect()
     }
 
-    /// Removes the values that were written in `step`, and returns them in key order. `step` must
-    /// be the newest step. Takes only the keys that satisfy `is_wanted` and were not also written
-    /// in an earlier step. If this fails, the caller must roll the step back.
+    /// Removes the values that were first written in `step`, and returns them in key order. A key
+    /// is removed only if it satisfies `is_wanted` and has no version from an earlier step. `step`
+    /// must be the newest step. If this call fails, the caller must roll the step back.
     pub fn take_new(
         &mut self,
         step: Step,
@@ -289,7 +289,7 @@ impl WriteSet {
         failure.map_or(Ok(taken), Err)
     }
 
-    /// For each system table key that was written, its versions merged into one write.
+    /// Returns each written key of a system table, with its versions merged into one write.
     pub fn system_writes(&self) -> Vec<(Bytes, BufferedWrite)> {
         let memory = self.memory.read();
         let system = memory.iter().take_while(|(key, _)| is_system_key(key));

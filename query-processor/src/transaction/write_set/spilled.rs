@@ -34,8 +34,8 @@ const HEADER_BYTES: usize = 22;
 struct SpilledRun {
     run: Arc<IndexedRun>,
     level: u32,
-    /// The first step whose versions in this file were rolled back. Versions of this step or a
-    /// later one must be ignored. Steps are like PostgreSQL's command ids.
+    /// Versions in this file are valid only if their step is below this one; the others were rolled
+    /// back. Steps are like PostgreSQL's command ids.
     valid_below: Step,
     /// Key prefixes whose writes were discarded.
     discarded: Vec<Bytes>,
@@ -49,9 +49,9 @@ impl SpilledRun {
     }
 }
 
-/// The encoded versions of one key in each spill file that has the key, newest file first. Each
-/// entry also holds the file's `valid_below`: versions of that step (like PostgreSQL's command id)
-/// or a later one were rolled back.
+/// The encoded versions of one key, with one entry for each spill file that has the key, newest
+/// file first. Each entry also holds the file's `valid_below`. Versions written at that step or
+/// later were rolled back.
 type Parts = SmallVec<[(Bytes, Step); 2]>;
 
 /// Encodes a version for a spill file. A delta is stored as an ordinary update of the whole row. A
@@ -184,8 +184,8 @@ impl Spilled {
         Ok(None)
     }
 
-    /// Yields the last write of each spilled key in `range`, ignoring the writes of step `before`
-    /// and later. Steps are like PostgreSQL's command ids.
+    /// For each spilled key in `range`, yields its last write whose step is below `before`. Steps
+    /// are like PostgreSQL's command ids.
     pub fn changes(
         &self,
         range: (Bytes, Bytes),
@@ -235,13 +235,14 @@ impl Cursor for EntryCursor {
                 return Ok(true);
             }
         }
-        // Drop the key and the versions, because they keep the last block that was read in memory.
+        // Clear the key and the versions. They point into the last block that was read, and would
+        // keep that block allocated.
         (self.key, self.versions) = Default::default();
         Ok(false)
     }
 }
 
-/// Returns each key of several runs once, with its versions from all of them.
+/// Merges several runs. It yields each key once, with its versions from all the runs.
 struct KeyMerge {
     /// The cursors are newest first, so the stable merge returns a key's newest versions first.
     merge: Merge<EntryCursor>,

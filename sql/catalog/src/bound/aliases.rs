@@ -23,9 +23,9 @@ pub(super) struct Aliases<'a> {
     /// True if the names go into a syntax tree that the binder will read. False if they are only
     /// displayed; they then follow PostgreSQL's output.
     is_executable: bool,
-    /// Whether to add an alias (`USING (…) AS alias`) to a join that has a cast or a COALESCE among
-    /// its USING columns. Such a column can then be qualified with the alias, so other columns with
-    /// the same name need not be renamed.
+    /// Whether to add an alias (`USING (…) AS alias`) to a join that computes a USING column with a
+    /// cast or a COALESCE. The alias can then qualify that column, so other columns with the same
+    /// name need not be renamed.
     aliases_using: bool,
     using_aliases: HashMap<usize, String>,
     ranges: HashMap<usize, String>,
@@ -142,10 +142,10 @@ impl<'a> Aliases<'a> {
             self.reserve(&name);
             self.ranges.insert(item.range, name);
         }
-        // Collect in `reserved` the column names that are printed without a table qualifier;
-        // generated names must not collide with them. In SQL for display, only this query's names
-        // count, as in PostgreSQL. In SQL that will be bound again, the names of the enclosing
-        // queries count too.
+        // Collect in `reserved` the column names that are printed without a table qualifier. No
+        // other column may be given one of these names. If the SQL is only displayed, `reserved`
+        // holds just this query's names, as in PostgreSQL. If the SQL will be bound again, it also
+        // holds the names of the enclosing queries.
         let first_bare = if self.is_executable { 0 } else { scope.bare_names };
         for item in &select.from {
             self.name_using_columns(item, &[], has_bare_names.then_some(first_bare))?;

@@ -26,7 +26,7 @@ impl<'a> SqlSyntaxCall<'a> {
     }
 }
 
-/// Whether the grammar accepts the node wherever it accepts a function call.
+/// Whether the grammar accepts this kind of expression everywhere that it accepts a function call.
 pub fn looks_like_call(node: &Node) -> bool {
     matches!(
         node,

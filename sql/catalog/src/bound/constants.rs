@@ -1,5 +1,5 @@
-//! The text of a stored constant, with the current labels of enums and the current fields of
-//! composite types.
+//! Produces the text of a stored constant. The text uses the current labels of enums and the
+//! current fields of composite types.
 
 use functions::context::NoSession;
 use functions::input_output::output;
@@ -26,7 +26,7 @@ pub(super) fn current_fields<'v, T>(
     Some(fields.iter().map(|(name, ty, _)| (*ty, value_of(name))).collect())
 }
 
-/// The text of a `reg*` constant, produced without a session or catalog in which to look up the
+/// The text of a `reg*` constant when there is no session or catalog in which to look up the
 /// object's name.
 pub(super) fn object_without_session(ty: Oid, object: Oid) -> Option<String> {
     output(&NoSession::default(), ty, &Datum::Oid(object)).ok()

@@ -62,9 +62,9 @@ fn lowered_or_parsed<T>(
     }
 }
 
-/// Whether every composite-type field that the tree names still exists. If a field was renamed and
-/// the tree was not updated, lowering would treat the renamed field as newly added and give it the
-/// value NULL.
+/// Whether every field of a composite type that the tree names still exists. A tree can still have
+/// the old name of a renamed field. Converting that tree back to syntax would treat the field as
+/// newly added, and give it the value NULL.
 fn has_current_fields(tree: &Tree, catalog: &Catalog) -> bool {
     // Check only the fields of composite types. Skip table columns (`composite` is 0) and dropped
     // fields (the name is empty).

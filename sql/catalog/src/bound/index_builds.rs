@@ -7,17 +7,17 @@ use types::Oid;
 /// The version of the ICU data crates. A test compares it with `Cargo.lock`.
 pub(super) const ICU_VERSION: &str = "2.4";
 
-/// What is known about how an index was built. Stored only for an index that depends on Unicode
-/// data, or whose entries may not match its definition (`suspicion`).
+/// Records how an index was built. The record is stored only if the index depends on Unicode data,
+/// or if its entries may not match its definition (see `suspicion`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IndexBuild {
     pub index: Oid,
     /// The [`unicode_version`] of the binary that built the index; `None` if the entries do not
     /// depend on Unicode data.
     pub unicode_version: Option<String>,
-    /// If set, the reason why the index's entries may not match its definition. Only entries
-    /// written while the index's expressions were still stored as plain SQL text, rather than as
-    /// bound trees, can be affected.
+    /// If set, the reason why the index's entries may not match its definition. This can only
+    /// affect entries that were written while the catalog stored the index's expressions as SQL
+    /// text instead of bound trees.
     pub suspicion: Option<String>,
 }
 

@@ -10,7 +10,7 @@
 //!
 //! `TREE` is the definition (postcard, base64). The planner gets it through [`expression`],
 //! [`query`] and [`statements`]. `SQL` is the deparsed form of what these return, and has `LENGTH`
-//! bytes. Nodes of release 0.2.0 plan from it, so it is generated again when an object that it
+//! bytes. Nodes of release 0.2.0 plan from `SQL`, so it is generated again when an object that it
 //! names changes. A string without the comment is *unbound*: the format of cluster version 1. See
 //! `docs/internals/decisions/bound-definitions.md`.
 
@@ -165,9 +165,9 @@ impl Tree {
         self.fields.iter().filter(|field| field.composite == 0).map(|field| field.name.as_str())
     }
 
-    /// The objects that the stored expression or query depends on. A column or a composite type's
-    /// field is returned as a `Reference::Column`. Its OID is that of the table or, for a
-    /// standalone composite type, of the type.
+    /// The objects that the stored expression or query depends on. A table's column and a composite
+    /// type's field are both returned as a `Reference::Column`. That reference holds the OID of the
+    /// table, or of the type if it is a standalone composite type.
     pub fn dependencies(&self, catalog: &Catalog, owner: Option<&Relation>) -> BTreeSet<Reference> {
         let resolve = |reference: &Reference| {
             let Reference::Field(field) = reference else { return Some(*reference) };

@@ -55,8 +55,8 @@ fn icu_version_matches_cargo_lock() {
     }
 }
 
-/// `format-1.txt` is a stored view with most kinds of nodes, as release 0.2.0 stored it. Never
-/// regenerate it.
+/// `format-1.txt` is a view as release 0.2.0 stored it, and contains most kinds of tree nodes.
+/// Never regenerate the file.
 #[test]
 fn view_stored_by_release_0_2_deparses_to_the_same_sql() {
     let stored = include_str!("format-1.txt").trim_end();
@@ -66,8 +66,8 @@ fn view_stored_by_release_0_2_deparses_to_the_same_sql() {
     let released = statements(&catalog, Owner::None, sql(stored)).expect("it parses");
     assert_eq!(without_locations(&lowered.expect("it lowers")), without_locations(&released));
     let encoded = tree.encode(&catalog, Owner::None, Usage::Query).expect("it lowers");
-    // Nodes of release 0.2.0 parse the SQL that is stored with the tree, so its exact spelling is
-    // part of the format.
+    // Servers that run release 0.2.0 parse the SQL text that is stored with the tree, so the exact
+    // spelling of that text is part of the format.
     let expected = include_str!("format-1-deparsed.txt").trim_end();
     let (released_tree, ..) = split(stored).expect("it is bound");
     assert_eq!(encoded, format!("/*bound:1:{}:{released_tree}*/{expected}", expected.len()));

@@ -22,8 +22,8 @@ pub struct Tree {
     pub references: BTreeSet<Reference>,
     /// Whether the expression's result depends on Unicode or ICU tables.
     pub uses_unicode: bool,
-    /// If the tree is an index or partition key expression, the text with which error messages show
-    /// it. Otherwise empty.
+    /// The text that error messages show for an index expression or a partition key expression.
+    /// Empty for any other tree.
     pub label: String,
 }
 
@@ -122,8 +122,7 @@ pub enum Callee {
     Constructor(Oid),
 }
 
-/// For an expression that belongs to a table, which row of that table it reads, such as OLD or NEW
-/// in a trigger condition.
+/// The row that a table's stored expression reads, such as OLD or NEW in a trigger condition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OwnRow {
     Table,
@@ -188,7 +187,8 @@ pub enum Node {
     NullIf(Box<Comparison>),
     /// Both sides are row constructors.
     RowComparison(Box<Comparison>),
-    /// `left op ANY (right)`; `is_list` if it was written with IN.
+    /// `left op ANY (right)`, or `left op ALL (right)` if `all` is set. `is_list` is set if the
+    /// expression was written with IN.
     Quantified {
         comparison: Box<Comparison>,
         all: bool,
@@ -281,7 +281,7 @@ pub struct Call {
     /// The arguments in written order, each with its parameter name if one was given.
     pub arguments: Vec<(Option<String>, Node)>,
     pub variadic: bool,
-    /// Written in SQL's own syntax, such as `EXTRACT(f FROM x)`.
+    /// Whether the call was written in special SQL syntax, such as `EXTRACT(f FROM x)`.
     pub sql_syntax: bool,
     pub clauses: CallClauses,
 }
@@ -357,7 +357,8 @@ pub struct Query {
 pub enum Body {
     Select(Box<Select>),
     Values(Vec<Vec<Node>>),
-    /// A left-associative chain; each further operand comes with its keywords, such as `UNION ALL`.
+    /// A left-associative chain of set operations. Each query in `rest` is paired with the operator
+    /// before it, such as `UNION ALL`.
     SetOperation {
         first: Box<Query>,
         rest: Vec<(String, Query)>,
@@ -480,8 +481,8 @@ pub struct RangeColumn {
     pub field: Option<(usize, usize)>,
 }
 
-/// The column number of a WITH ORDINALITY column that comes after the columns of a relation's row
-/// type.
+/// The column number of the WITH ORDINALITY column when a function in FROM returns a relation's row
+/// type. The other columns then use that relation's attribute numbers.
 pub const ORDINALITY: AttributeNumber = AttributeNumber::MAX;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -1,4 +1,5 @@
-//! `pg_describe_object`: an object address from `pg_depend` as a phrase.
+//! Implements `pg_describe_object`, which describes a database object in words, given its address
+//! as in `pg_depend`.
 
 use types::{Oid, oid};
 

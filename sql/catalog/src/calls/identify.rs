@@ -1,5 +1,5 @@
-//! `pg_identify_object`: an object address from `pg_depend` as a name that does not depend on the
-//! search path.
+//! Implements `pg_identify_object`, which converts an object address from `pg_depend` to a name.
+//! The name does not depend on the search path.
 
 use types::{Datum, Oid, oid};
 

@@ -67,7 +67,8 @@ impl Arguments<'_> {
     }
 }
 
-/// Calls a function by name. Each submodule returns `None` for names that it does not implement.
+/// Calls a function by name. The submodules are tried in turn, and each returns `None` for a name
+/// that it does not implement.
 pub fn call(
     catalog: &Catalog,
     context: &dyn SystemContext,

@@ -27,8 +27,8 @@ pub const WORDS: &[(char, &str)] = &[
     ('A', "ALTER SYSTEM"),
 ];
 
-/// Parses a list such as `SELECT, UPDATE WITH GRANT OPTION` into ACL letters, each with its grant
-/// option.
+/// Parses a list such as `SELECT, UPDATE WITH GRANT OPTION`. Returns the ACL letter of each
+/// privilege, and whether `WITH GRANT OPTION` followed it.
 fn parse(text: &str, allowed: &str) -> SqlResult<Vec<(char, bool)>> {
     text.split(',')
         .map(|word| {

@@ -138,7 +138,7 @@ fn parameters(scope: &Scope<'_>, oid: Oid) -> Datum {
     )
 }
 
-/// `pg_stat_get_*`. Counters that Quorate does not keep are 0.
+/// Implements the `pg_stat_get_*` functions. They return 0 for counters that Quorate does not keep.
 fn statistic(scope: &Scope<'_>, name: &str, arguments: &Arguments<'_>) -> Datum {
     let analyzed = || scope.context.relation_statistics(arguments.oid(0));
     let used = || {

@@ -9,7 +9,7 @@ use crate::privileges::has_privileges_of;
 use crate::scope::{Scope, array};
 use crate::system::{AdvisoryKey, AdvisoryRequest, SystemContext};
 
-/// Exclusive limits for the length of a notification's payload and of a channel name.
+/// A notification's payload and a channel name must be shorter than these numbers of bytes.
 const PAYLOAD_BYTES: usize = 8_000;
 const NAME_BYTES: usize = 64;
 
@@ -124,7 +124,8 @@ const TERMINATE: SignalErrors = SignalErrors {
     others: "Only roles with privileges of the role whose process is being terminated or with privileges of the \"pg_signal_backend\" role may terminate this process.",
 };
 
-/// Whether the session exists; an error if the current role may not signal it.
+/// Returns whether the session with `process_id` exists. Fails if the current role may not signal
+/// it.
 fn check_signal(scope: &Scope<'_>, process_id: i32, errors: &SignalErrors) -> SqlResult<bool> {
     let Some(session) = scope.context.cluster_sessions(Some(process_id))?.pop() else {
         let message = format!("PID {process_id} is not a PostgreSQL backend process");
@@ -158,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn advisory_lock_function_name_determines_waiting_scope_and_lock_mode() {
+    fn advisory_lock_options_are_parsed_from_the_function_name() {
         let key = AdvisoryKey::default();
         let request = |name| {
             let request = lock_request(name, key)?;

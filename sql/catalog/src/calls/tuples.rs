@@ -1,7 +1,8 @@
-//! The extension pgstattuple: the live rows of a table or entries of an index.
+//! The extension pgstattuple, which reports the live rows of a table or the live entries of an
+//! index.
 //!
-//! Dead tuples and free space are properties of heap pages. Storage has none, so those columns are
-//! NULL.
+//! Dead tuples and free space are properties of heap pages. Quorate's storage has no heap pages, so
+//! those columns are NULL.
 
 use types::{Datum, Oid, SqlError, SqlResult, oid, sqlstate};
 

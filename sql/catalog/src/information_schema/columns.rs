@@ -11,7 +11,7 @@ use crate::facts::text;
 use crate::scope::Scope;
 use crate::snapshot::PG_CATALOG;
 
-/// `data_type`: a built-in type by SQL's name, `ARRAY`, or `USER-DEFINED`.
+/// The `data_type` column of a type: the SQL name of a built-in type, `ARRAY`, or `USER-DEFINED`.
 pub(super) fn data_type(scope: &Scope<'_>, type_oid: Oid) -> Datum {
     let base = base_type(scope.catalog, type_oid);
     let is_array = scope.catalog.facts(base).is_some_and(|facts| facts.category == 'A');

@@ -1,4 +1,4 @@
-//! `table_privileges`, `column_privileges`, and the roles that are enabled.
+//! The `information_schema` views that list table privileges, column privileges and enabled roles.
 
 use types::{Datum, Oid};
 
@@ -15,7 +15,8 @@ fn role_name(builder: &Builder<'_>, role: Oid) -> Datum {
 fn concerns(builder: &Builder<'_>, grant: &Grant) -> bool {
     let scope = builder.scope;
     let role = scope.context.current_role();
-    // The role_* views show only what is granted to or by the enabled roles.
+    // The `role_*` views show only privileges granted to or by an enabled role. The other views
+    // also show privileges granted to PUBLIC.
     let public = grant.grantee == 0 && !scope.relation.name.starts_with("role_");
     public
         || privileges::has_privileges_of(scope.catalog, role, grant.grantee)

@@ -95,7 +95,8 @@ fn is_column_shown(scope: &Scope<'_>, relation: &Relation, column: AttributeNumb
     holds_on_column(scope, relation, column, "arwx")
 }
 
-/// Whether the current role may see a table's constraints and triggers. SELECT alone is not enough.
+/// Whether the current role may see a table's constraints and triggers. It must own the table, or
+/// hold a privilege other than SELECT.
 fn may_change(scope: &Scope<'_>, relation: &Relation) -> bool {
     holds_any(scope, relation, "awdDxt")
 }
@@ -109,7 +110,8 @@ fn shown_types<'a>(scope: &Scope<'a>) -> Vec<&'a UserType> {
     scope.catalog.user_types().map(|one| &**one).filter(is_usable).collect()
 }
 
-/// The visible tables and views that match the query's equality conditions.
+/// The tables and views that the current role may see. If the query requires `table_name` or
+/// `table_schema` to equal a value, returns only the matching ones.
 fn shown_relations<'a>(scope: &Scope<'a>) -> Vec<&'a Relation> {
     let (name, schema) = (scope.equal_text("table_name"), scope.equal_text("table_schema"));
     scope

@@ -1,5 +1,5 @@
-//! The `*_usage` views, which list the objects that stored definitions refer to. They show only
-//! objects that the role owns.
+//! The `*_usage` views, which list the objects that stored definitions refer to. A referenced
+//! object is listed only if the current role has the privileges of its owner.
 
 use types::{Datum, Oid};
 
@@ -8,8 +8,8 @@ use crate::bound::{self, Reference, Site, Stored};
 use crate::facts::text;
 use crate::{Catalog, RelationKind, Routine, UserTypeKind, definitions, privileges};
 
-/// The schema and the name of an object. A name fills three columns of a view: database, schema and
-/// name.
+/// The schema and the name of an object. Each `Name` fills three columns of a `*_usage` view:
+/// database, schema and name.
 type Name = (Oid, String);
 
 fn specific_name(routine: &Routine) -> Name {

@@ -141,8 +141,8 @@ pub fn pg_stat_gssapi(scope: &Scope<'_>) -> SqlResult<Vec<Row>> {
         .collect())
 }
 
-/// `pg_stat_bgwriter` and `pg_stat_archiver`. Neither process exists, so nothing has been counted
-/// since the node started.
+/// The row of `pg_stat_bgwriter` or `pg_stat_archiver`. Quorate has neither process, so the
+/// counters are zero and `stats_reset` is the node's start time.
 pub fn background_process_statistics(scope: &Scope<'_>) -> Vec<Row> {
     let row = scope.relation.columns.iter().map(|column| match column.type_oid {
         oid::INT8 => Datum::Int8(0),
@@ -155,7 +155,8 @@ pub fn background_process_statistics(scope: &Scope<'_>) -> Vec<Row> {
     vec![row.collect()]
 }
 
-/// Each database's sessions on all nodes, and its counters on this node.
+/// The rows of `pg_stat_database`. A database's session count covers all nodes. Its other counters
+/// cover only this node.
 pub fn pg_stat_database(scope: &Scope<'_>) -> SqlResult<Vec<Row>> {
     let counts = scope.context.system_rows("database_use").unwrap_or_default();
     let sessions = scope.context.cluster_sessions(None)?;

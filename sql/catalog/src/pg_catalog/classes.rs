@@ -619,8 +619,8 @@ fn pg_index_row(scope: &Scope<'_>, relation: &Relation, index: &Index) -> Row {
     ]
 }
 
-/// The initial grants of a system schema. Returns `None` for other schemas, and for a system schema
-/// whose grants were changed by GRANT or REVOKE.
+/// The initial grants of a built-in schema, including `public`. Returns `None` if a user created
+/// the schema, or if GRANT or REVOKE has changed its grants.
 fn initial_schema_grants(schema: &Schema) -> Option<Vec<Grant>> {
     let grants = privileges::schema_grants(schema);
     let is_open = grants.iter().any(|grant| grant.grantee == 0);

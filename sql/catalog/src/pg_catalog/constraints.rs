@@ -231,7 +231,7 @@ pub fn pg_constraint(scope: &Scope<'_>) -> Vec<Row> {
     rows
 }
 
-/// Each view has one rule, `_RETURN`.
+/// The rows of `pg_rewrite`. Each view has one rule, `_RETURN`.
 pub fn pg_rewrite(scope: &Scope<'_>) -> Vec<Row> {
     scope
         .relations("ev_class")
@@ -272,8 +272,8 @@ pub fn pg_sequence(scope: &Scope<'_>) -> Vec<Row> {
         .collect()
 }
 
-/// All `COMMENT ON` texts, or only those on the object `wanted`. Each is (object, system catalog,
-/// column number or 0, text).
+/// Returns all `COMMENT ON` texts, or only those on the object `wanted`. Each tuple holds the
+/// object's OID, the OID of its system catalog, the column number or 0, and the text.
 pub fn comments(scope: &Scope<'_>, wanted: Option<Oid>) -> Vec<(Oid, Oid, i32, String)> {
     let fixed =
         crate::facts::rows("pg_description").iter().filter_map(|row| match row.as_slice() {

@@ -1,4 +1,4 @@
-//! `pg_depend`: the dependencies between objects, by which pg_dump orders its output.
+//! Builds `pg_depend`, the dependencies between objects. pg_dump uses them to order its output.
 
 use types::{Datum, Oid, Row, oid};
 

@@ -1,7 +1,7 @@
-//! Shows the built-in objects of extensions in the system catalogs.
+//! Shows the types, functions and operators of the built-in extensions in the system catalogs.
 //!
-//! Drivers look for a type in the schema of its extension. Functions and operators stay in
-//! `pg_catalog`.
+//! A type is shown in the schema of its extension, because drivers look for it there. Functions and
+//! operators stay in `pg_catalog`.
 
 use functions::extensions::{is_usable, of_function, of_operator, of_type};
 use types::builtin::TYPE_INFO;

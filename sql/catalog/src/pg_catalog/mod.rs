@@ -120,7 +120,8 @@ fn base_rows(scope: &Scope<'_>) -> SqlResult<Vec<Row>> {
     })
 }
 
-/// The access methods of an extension are listed only after CREATE EXTENSION.
+/// Whether the catalog lists the access method. An extension's access methods are listed only after
+/// CREATE EXTENSION.
 fn is_shown_method(scope: &Scope<'_>, method: Oid) -> bool {
     !matches!(method, IVFFLAT | HNSW)
         || scope.catalog.extensions().any(|known| known.name == "vector")

@@ -252,8 +252,8 @@ fn condition(scope: &Scope<'_>, parent: &Relation, bound: &Bound) -> Vec<String>
         Bound::Default => {
             let Some(members) = members(scope, parent) else { return Vec::new() };
             // The default partition's constraint negates the bounds of all other partitions. As in
-            // PostgreSQL, the NOT NULL tests appear once for all ranges, and all lists are merged
-            // into one.
+            // PostgreSQL, range bounds share one set of NOT NULL tests, and list bounds are merged
+            // into one list.
             let mut ranges = Vec::new();
             let mut listed = Vec::new();
             for (_, bound) in members.iter() {

@@ -1,4 +1,4 @@
-//! `pg_proc` and the extensions.
+//! The rows of `pg_proc`, and the list of available extensions.
 
 use std::borrow::Cow;
 
@@ -15,7 +15,7 @@ use crate::snapshot::{BOOTSTRAP_ROLE, PG_CATALOG, SYS};
 const INTERNAL_LANGUAGE: Oid = 12;
 const SQL_LANGUAGE: Oid = 14;
 const PLPGSQL_LANGUAGE: Oid = 12_760;
-/// The OID of `plpgsql`, which is installed in every database.
+/// The OID of the `plpgsql` extension, which is installed in every database.
 pub const PLPGSQL_EXTENSION: Oid = 12_756;
 
 pub fn function_schema(function: &FunctionDef) -> Oid {
@@ -115,7 +115,7 @@ fn outputs(function: &FunctionDef) -> (Datum, Datum, Datum) {
     )
 }
 
-/// The row of a type's input or output function. Clients join these with `pg_type`.
+/// The `pg_proc` row of a type's input or output function. Clients join these rows with `pg_type`.
 fn type_function_row(function: &TypeFunction) -> Row {
     let shown = FunctionDef {
         oid: function.oid,
@@ -138,7 +138,7 @@ fn type_function_row(function: &TypeFunction) -> Row {
     row
 }
 
-/// The row of a user-defined routine.
+/// The `pg_proc` row of a user-defined routine.
 fn routine_row(scope: &Scope<'_>, routine: &Routine) -> Row {
     let inputs: Vec<Oid> = routine.input_types();
     let has_modes = routine.arguments.iter().any(|argument| argument.mode != 'i');

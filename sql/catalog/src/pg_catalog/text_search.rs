@@ -173,7 +173,8 @@ pub fn by_oid(catalog: &Catalog, object: Oid) -> Option<Arc<TextSearchObject>> {
     all(catalog).find(|known| known.oid == object)
 }
 
-/// Resolves a name, along `path` if it has no schema.
+/// Finds a text search object by name. A name without a schema is looked up in the search path
+/// `path`.
 pub fn find(
     catalog: &Catalog,
     path: &[Oid],
@@ -205,8 +206,8 @@ pub fn is_visible(catalog: &Catalog, path: &[Oid], object: Oid) -> Option<bool> 
     )
 }
 
-/// The name of a text search object, qualified with its schema unless the search path `path` finds
-/// it.
+/// The name of a text search object. The name is schema-qualified unless the object is visible in
+/// the search path `path`.
 pub fn name(catalog: &Catalog, path: &[Oid], object: Oid) -> Option<String> {
     let known = by_oid(catalog, object)?;
     if is_visible(catalog, path, object)? {

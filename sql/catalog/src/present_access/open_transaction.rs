@@ -26,17 +26,18 @@ use crate::snapshot::{Catalog, DescriptorChange};
 const ALL_ROLES: Oid = 0;
 
 impl Catalog {
-    /// Like [`Catalog::with_changes`], but for changes that only this session sees. These changes
-    /// are preserved when [`Catalog::with_access_changes`] later merges in the privilege changes of
-    /// other transactions.
+    /// Like [`Catalog::with_changes`], but for changes that only this session sees.
+    /// [`Catalog::with_access_changes`] preserves them when it later merges in the privilege
+    /// changes of other transactions.
     pub fn with_own_changes(self: &Arc<Self>, changes: &[DescriptorChange]) -> Catalog {
         let mut catalog = self.with_changes(changes);
         catalog.present_access.committed.get_or_insert_with(|| Arc::clone(self));
         catalog
     }
 
-    /// Returns this open transaction's catalog, updated with the changes of roles, owners, grants
-    /// and policies that have been committed up to the catalog `now`.
+    /// Returns this open transaction's catalog, updated with other transactions' changes of roles,
+    /// owners, grants and policies. `now` is the newest committed catalog, which contains these
+    /// changes.
     pub fn with_access_changes(&self, now: &Arc<Catalog>) -> Catalog {
         let base = self.present_access.committed.as_deref().unwrap_or(self);
         let mut access = self.present_access.clone();
@@ -182,8 +183,8 @@ impl Merge<'_> {
     }
 
     /// Three-way merge of an object's grants, with the result written to `stored`. `own` is the
-    /// transaction's version, `base` the common ancestor and `now` the newly committed version. If
-    /// a version has no ACL, its list must hold the default grants.
+    /// transaction's version, `base` the common ancestor and `now` the newly committed version. For
+    /// a version that has no ACL, the caller must pass the default grants.
     fn grants(&mut self, stored: &mut Option<Vec<Grant>>, [own, base, now]: [Vec<Grant>; 3]) {
         if base == now {
             return;
@@ -304,8 +305,8 @@ impl Merge<'_> {
     }
 
     /// Whether a policy that another transaction committed can be applied in this transaction. The
-    /// tables, columns and routines that its conditions use must be the same in this transaction's
-    /// catalog as in the newest committed one.
+    /// policy's conditions use tables, columns and routines. Each of these must be the same in this
+    /// transaction's catalog and in the newest committed catalog.
     fn can_apply(&self, policy: &Policy) -> bool {
         let is_current = |oid: &Oid| !self.access.superseded.contains(oid);
         let has_column = |(table, number): &(Oid, i16)| {

@@ -110,8 +110,8 @@ pub(super) fn name_key(kind: u8, parent: Oid, name: &str) -> Bytes {
     [&prefix[..], &[kind], &parent.to_be_bytes(), name.as_bytes()].concat().into()
 }
 
-/// Returns the storage key of a descriptor. It applies to objects that all databases share, such as
-/// roles, and to objects of the database `postgres`. See [`crate::databases`].
+/// Returns the storage key of a descriptor. Use it only for objects that all databases share, such
+/// as roles, and for objects of the database `postgres`. See [`crate::databases`].
 pub fn descriptor_key(oid: Oid) -> Bytes {
     let mut key = prefix(DESCRIPTOR_TABLE, PRIMARY_INDEX).to_vec();
     key.push(crate::databases::OF_CLUSTER);

@@ -1,9 +1,9 @@
 //! Builds a catalog from stored rows, some of which may be damaged or written by a newer binary.
 //!
-//! | stored descriptor | queries | DDL |
+//! | stored descriptor | effect on queries | effect on DDL |
 //! | --- | --- | --- |
-//! | has extra fields at its end | work | refused on that object, because rewriting it would drop the fields |
-//! | cannot be decoded | fail on that object and on relations that need it | may only create objects, because its dependencies are unknown |
+//! | has extra fields at its end | None. | DDL on that object is refused, because rewriting the descriptor would drop the fields. |
+//! | cannot be decoded | Queries fail on that object and on relations that need it. | DDL may only create objects, because the object's dependencies are unknown. |
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -90,10 +90,10 @@ impl Catalog {
                         descriptors.push(descriptor.as_seen_by(BOOTSTRAP_DATABASE, database));
                     }
                     None if is_own => gaps.unreadable.extend([trailing_oid(&row.key)]),
-                    // This descriptor could not be decoded. It may be an object of the database
-                    // `postgres`, which does not matter to this catalog. But roles and databases
-                    // are stored in the same key range. If it is a role or a database, keep its
-                    // name reserved.
+                    // This descriptor could not be decoded. Its key range holds the objects of the
+                    // database `postgres`, and also all roles and databases. This catalog does not
+                    // need the former. If the descriptor is a role or a database, keep its name
+                    // reserved.
                     None => {
                         let oid = trailing_oid(&row.key);
                         for kind in [b'a', b'd'] {
@@ -193,8 +193,8 @@ impl Catalog {
         &self.gaps.unreadable
     }
 
-    /// Fails unless every descriptor was decoded in full. If one was not, stored rows that seem to
-    /// belong to no relation may still be in use.
+    /// Fails unless every descriptor was decoded in full. With an incomplete catalog, stored rows
+    /// that seem to belong to no relation may still be in use.
     pub fn check_complete(&self) -> SqlResult<()> {
         let error =
             self.gaps.unreadable.first().map(|oid| unreadable("read the whole database", *oid));

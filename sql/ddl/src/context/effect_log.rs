@@ -72,9 +72,9 @@ impl EffectLog {
         });
     }
 
-    /// Records that the statement relies on the relation's definition. Like a transaction that
-    /// writes rows, it then conflicts with concurrent changes of that definition, but not with
-    /// writers of rows.
+    /// Records that the statement relies on the relation's definition. The statement then conflicts
+    /// with concurrent changes of that definition, as a transaction that writes rows does. It does
+    /// not conflict with transactions that only write rows.
     pub fn record_schema_use(&mut self, relation: Oid) {
         let table = TableId(relation);
         if self.schema_uses.iter().all(|earlier| earlier.table() != table) {

@@ -1,4 +1,4 @@
-//! The transaction's catalog with the changes of the running statement.
+//! The transaction's catalog, including the changes that the running statement has made so far.
 
 use std::cell::OnceCell;
 
@@ -10,10 +10,10 @@ use crate::uses::UsageIndex;
 /// A catalog, and the changes that the statement has made to it.
 pub(super) struct UncommittedCatalog {
     current: Catalog,
-    /// The last change of each object, in the order in which they were made.
+    /// The last change to each object, in the order in which these changes were made.
     changes: Vec<DescriptorChange>,
-    /// The index from each object to the stored definitions that reference it. It is computed from
-    /// `current` on first use.
+    /// Maps each object to the stored definitions that reference it. It is computed from `current`
+    /// on first use.
     usage_index: OnceCell<UsageIndex>,
 }
 
@@ -30,8 +30,8 @@ impl UncommittedCatalog {
         &self.changes
     }
 
-    /// The index from each object to the stored definitions that reference it, for the current
-    /// catalog. Calls `build` to compute it unless it is cached.
+    /// Returns the map from each object in the current catalog to the stored definitions that
+    /// reference it. Calls `build` to compute the map unless it is cached.
     pub fn usage_index(&self, build: impl FnOnce() -> UsageIndex) -> &UsageIndex {
         self.usage_index.get_or_init(build)
     }

@@ -145,8 +145,8 @@ fn choose_grantor(
         .unwrap_or_default())
 }
 
-/// Applies a GRANT or REVOKE to the ACL `list`, for those privileges in `wanted` that the current
-/// role may grant. Returns the number of these privileges.
+/// Applies a GRANT or REVOKE to the ACL `list`. `wanted` holds one letter per privilege. Only the
+/// privileges that the current role may grant are applied, and the result is their number.
 pub(crate) fn change_acl(
     scope: &Scope<'_>,
     grant: &ast::Grant,

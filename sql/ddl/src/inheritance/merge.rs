@@ -11,8 +11,9 @@ use crate::table::columns::NewColumn;
 use crate::table::{self, MAXIMUM_COLUMNS};
 use crate::{display, partition, stored};
 
-/// The attribute number for a column definition named `name`. If the table inherits a column of
-/// that name, the two merge and its number is returned. Otherwise returns the next free number.
+/// Chooses the attribute number for a column definition named `name`. If the table inherits a
+/// column of that name, the two merge, and this returns the inherited column's number. Otherwise it
+/// returns the next free number.
 pub(crate) fn column_number(table: &Relation, name: &str) -> SqlResult<AttributeNumber> {
     match table.column(name) {
         Some(column) if table.inheritance.columns.contains(&column.number) => Ok(column.number),

@@ -68,8 +68,8 @@ fn link_parent(
     }
     table.inheritance.parents.push(parent.oid);
     if table.is_temporary() == parent.is_temporary() {
-        // Writing the parent's descriptor makes this statement conflict with concurrent DDL on the
-        // parent, which would miss the new child.
+        // Write the parent's descriptor, so that this statement conflicts with concurrent DDL on
+        // the parent. Otherwise that DDL would miss the new child.
         ddl.update_relation(parent.oid, |parent| parent.inheritance.had_children = true)?;
         ddl.effects_mut().record_schema_change(parent.oid, Rows::Unaffected);
     }

@@ -74,8 +74,8 @@ fn alter_table_alone(
     Ok(())
 }
 
-/// When a column or CHECK constraint is dropped from the parent with ONLY, the children keep their
-/// copies. This marks those copies as locally defined.
+/// Marks the children's copies of a column or CHECK constraint as locally defined. The children
+/// keep these copies when ALTER TABLE ONLY drops the parent's column or constraint.
 fn keep_in_children(
     ddl: &mut DdlContext<'_>,
     parent: &Relation,

@@ -125,7 +125,7 @@ fn require_partition_type(scope: &Scope<'_>, type_oid: Oid, strategy: Strategy) 
     })
 }
 
-/// Whether [`functions::partition_hash`] takes values of the type.
+/// Whether [`functions::partition_hash`] can hash values of this type.
 fn has_partition_hash(catalog: &Catalog, type_oid: Oid) -> bool {
     use types::oid::{BIT, MACADDR, MACADDR8, MONEY, PG_LSN, VARBIT, VECTOR, XID8};
     const WITHOUT_HASH: [Oid; 8] = [BIT, MACADDR, MACADDR8, MONEY, PG_LSN, VARBIT, VECTOR, XID8];

@@ -100,8 +100,8 @@ pub(crate) fn inherit_index(
     Ok(())
 }
 
-/// If the table has partitions, marks its new indexes as invalid. New indexes are those that the
-/// table's earlier version, `before`, lacks. An index created with `ON ONLY` stays invalid until
+/// For an index created with `ON ONLY`: if the table has partitions, marks as invalid each index
+/// that is missing from `before`, the table's earlier version. Such an index stays invalid until
 /// every partition has attached a matching index.
 pub(crate) fn invalidate_new_indexes(ddl: &mut DdlContext<'_>, before: &Relation) -> SqlResult<()> {
     if before.partitions.is_empty() {

@@ -245,7 +245,9 @@ pub(crate) fn inherit_objects(
         .try_for_each(|trigger| inherit_trigger(ddl.environment(), parent, table, trigger))
 }
 
-/// Returns an equivalent foreign key that the partition already has under any name, or adds one.
+/// Gives the partition `table` a foreign key of its parent, and returns the OID of the partition's
+/// constraint. If the partition already has an equivalent foreign key under any name, that one is
+/// reused.
 fn inherit_foreign_key(
     ddl: &mut DdlContext<'_>,
     table: &mut Relation,

@@ -1,7 +1,8 @@
 //! GRANT and REVOKE of roles.
 //!
-//! A role can be granted once by each grantor. The grantor is the bootstrap superuser or holds the
-//! ADMIN option, and its grants depend on that option.
+//! A member can hold several grants of the same role, one from each grantor. A grantor is either
+//! the bootstrap superuser or a role with the ADMIN option on the granted role. In the second case,
+//! the grants depend on the grantor keeping that option.
 
 use catalog::databases::DATABASE_OWNER;
 use catalog::privileges::{holds_admin_option, is_admin_of, is_superuser, reachable_roles};
@@ -106,8 +107,8 @@ fn is_grantor(catalog: &Catalog, grantor: Oid, group: Oid) -> bool {
     grantor == BOOTSTRAP_ROLE || holds_admin_option(catalog, grantor, group)
 }
 
-/// Whether `grantor` owes its ADMIN option on `group` entirely to `member`: every chain of grants
-/// that gives `grantor` the option starts at `member`.
+/// Whether `grantor` has the ADMIN option on `group` only through `member`. That is the case if
+/// `member` is part of every chain of grants that gives `grantor` the option.
 fn derives_admin_from(catalog: &Catalog, grantor: Oid, group: Oid, member: Oid) -> bool {
     let sources = catalog::inheritance::closure(grantor, |role| {
         let held = catalog
@@ -173,7 +174,8 @@ pub(crate) fn add_member(
     Ok(())
 }
 
-/// Revokes the named options, or the membership if there are none.
+/// Revokes the listed `options` of a membership. If `options` is empty, revokes the membership
+/// itself.
 pub(crate) fn remove_member(
     ddl: &mut DdlContext<'_>,
     group: Oid,

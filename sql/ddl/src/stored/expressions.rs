@@ -77,8 +77,8 @@ pub(crate) fn bind_default(
     Ok(((is_coerced || !is_null(&bound.tree)).then_some(text), bound.is_volatile()))
 }
 
-/// The value that existing rows get from a new column's default; `None` if it must be computed or
-/// checked for each row.
+/// The single value that all existing rows get from a new column's default. Returns `None` if the
+/// default must be computed or checked for each row.
 pub(crate) fn constant_default(
     scope: &Scope<'_>,
     table: &Relation,

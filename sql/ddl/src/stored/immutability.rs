@@ -1,7 +1,8 @@
-//! Whether an expression is immutable, as indexes, partition keys and generated columns require.
+//! Decides whether an expression is immutable, as indexes, partition keys and generated columns
+//! require.
 //!
-//! PostgreSQL decides this after inlining simple SQL functions, so the body of such a function
-//! counts, not its declared volatility.
+//! PostgreSQL decides this after it has inlined simple SQL functions. For such a function, the
+//! result therefore depends on its body and not on its declared volatility.
 
 use std::collections::BTreeMap;
 

@@ -61,8 +61,8 @@ pub(crate) fn uses_unicode(catalog: &Catalog, table: &Relation, index: &Index) -
     !table.is_partitioned() && (folds_case || trees.any(|tree| tree.uses_unicode))
 }
 
-/// Whether this built-in function returns other results, for some arguments, than it did in
-/// Quorate's first release.
+/// Whether this built-in function's results have changed since Quorate's first release, for at
+/// least some arguments.
 fn has_changed(function: &FunctionDef) -> bool {
     const NAME_PARTS: [&str; 7] =
         ["regex", "to_ts", "tsquery", "ts_match", "ts_rank_cd", "ts_headline", "jsonb_path"];
@@ -77,9 +77,9 @@ fn has_changed(function: &FunctionDef) -> bool {
     }
 }
 
-/// Returns the reason why an index's entries may not match its definition, or `None` if there is
-/// none. It examines only the expressions that are stored as plain SQL text, without a bound
-/// (name-resolved) tree.
+/// Returns the reason why an index's entries may not match its definition, or `None` if no reason
+/// is found. The function examines only expressions that are stored as plain SQL text. It skips
+/// those that are stored as a bound (name-resolved) tree.
 pub(crate) fn stale_reason(scope: &Scope<'_>, table: &Relation, index: &Index) -> Option<String> {
     let mut unbound = expressions(table, index)
         .filter(|one| !table.is_partitioned() && !bound::is_bound(one.text));

@@ -24,7 +24,7 @@ use crate::errors::error;
 pub use indexes::{StaleIndex, stale_indexes};
 pub use migration::{Migration, migrate, unmigrated};
 
-/// The binder context for a stored definition in the session's own catalog.
+/// Builds the context for binding a stored definition against the session's catalog.
 pub(crate) fn context_of<'a>(
     session: &'a dyn DdlEnvironment,
     stored: &Stored<'a>,
@@ -54,9 +54,9 @@ pub(crate) fn oid_of(reference: &Reference) -> Option<Oid> {
     }
 }
 
-/// Encodes a definition, such as a view's query, for storage. As a check, its generated SQL is
-/// parsed and bound again, so that a bug in generating SQL fails this DDL statement instead of
-/// every later use.
+/// Encodes a definition, such as a view's query, for storage. This also parses and binds the SQL
+/// generated from the definition. A bug in SQL generation then fails this DDL statement, instead of
+/// every later use of the definition.
 pub(crate) fn checked_text(
     context: Context<'_>,
     bound: &BoundDefinition,

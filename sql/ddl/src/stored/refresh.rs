@@ -107,8 +107,8 @@ fn encode_new(scope: &Scope<'_>, stored: &Stored<'_>) -> Option<String> {
 }
 
 /// Regenerates the SQL text of a stored definition, such as a view, after the statement has changed
-/// names that it uses. Returns `None` if the old text should be kept. The old text is also kept if
-/// the definition was already invalid, so that it does not block the statement.
+/// names that the definition uses. Returns `None` if the old text should be kept. This includes a
+/// definition that was already invalid, which must not make the statement fail.
 fn regenerate(
     scope: &Scope<'_>,
     old: &Stored<'_>,

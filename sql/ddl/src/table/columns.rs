@@ -24,7 +24,7 @@ pub(crate) struct NewColumn {
 /// The names of PostgreSQL's system columns.
 pub(crate) const SYSTEM_COLUMNS: &[&str] = &["tableoid", "ctid", "xmin", "xmax", "cmin", "cmax"];
 
-/// The integer type behind a serial type's name.
+/// If the column has a serial type, returns the underlying integer type.
 fn serial_type(definition: &ColumnDefinition) -> Option<(Oid, &'static str)> {
     let name = definition.type_name.as_ref()?;
     let [only] = name.names.as_slice() else {

@@ -201,8 +201,8 @@ fn references_itself(
             schema == display::schema_name(scope.catalog(), table.schema) && name == table.name
         }
         (None, name) => {
-            // A new table is not in the catalog yet, but it hides tables of the same name later in
-            // the search path.
+            // A table that is being created is not in the catalog yet. It still hides tables of the
+            // same name in the schemas that come later in the search path.
             let first = scope.search_path().into_iter().find(|schema| {
                 *schema == table.schema || scope.catalog().relation_name_taken(*schema, name)
             });

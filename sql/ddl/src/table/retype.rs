@@ -1,5 +1,5 @@
-//! The effects of a column type change on foreign keys and on stored values of the table's row
-//! type.
+//! Handles the effects of a column type change on foreign keys, and on columns that store values of
+//! the altered table's row type.
 
 use catalog::{Catalog, Column, ConstraintKind, Relation};
 use syntax::ast::{AlterColumnAction, AlterTableAction, ColumnSelector, Expr};
@@ -109,8 +109,8 @@ pub(crate) fn require_not_member_of_itself(
     invalid_table(format!("composite type {name} cannot be made a member of itself"))
 }
 
-/// Fails if a column of any table stores values of `table`'s row type. Such values would keep the
-/// old type of a field whose column type is being changed.
+/// Fails if a column of any table stores values of `table`'s row type. When a column of `table`
+/// changes its type, the matching field of those stored values would keep the old type.
 pub(crate) fn require_row_type_unstored(catalog: &Catalog, table: &Relation) -> SqlResult<()> {
     for other in catalog.relations().filter(|other| catalog::is_stored(other.kind)) {
         let mut columns = other.live_columns();

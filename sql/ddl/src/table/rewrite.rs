@@ -33,8 +33,9 @@ pub(crate) fn rewrite_table(
     ddl.effects_mut().cancel_index_builds(table.oid);
     table.table_id = table_ids::allocate_table_id(ddl.environment(), table)?;
     ddl.effects_mut().record_schema_change(table.oid, Rows::Affected);
-    // Concurrent writers of referencing tables have locked this table's rows under its old table
-    // id. Those locks do not protect the rewritten rows, so the writers must conflict with this
+    // A concurrent transaction that writes a referencing table locks the referenced rows under this
+    // table's old table id. Those locks do not protect the rewritten rows. So record a schema
+    // change for each referencing table, which makes such a transaction conflict with this
     // statement.
     for (child, _) in ddl.catalog().foreign_keys_into(table.oid) {
         ddl.effects_mut().record_schema_change(child.oid, Rows::Unaffected);

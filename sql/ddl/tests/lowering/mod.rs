@@ -69,7 +69,7 @@ fn stored_definition_tree_agrees_with_its_sql_text() {
 }
 
 #[test]
-fn sql_generated_from_stored_definition_has_same_column_types() {
+fn stored_definition_keeps_its_column_types_when_converted_to_sql() {
     let session = session_with(include_str!("corpus.sql"));
     let catalog = session.catalog();
     for Stored { owner, usage, text, .. } in bound::all_stored(catalog) {

@@ -1,5 +1,5 @@
-//! Generates the reference page of statements. An example of each is parsed and checked for
-//! support, and the DDL examples are run.
+//! Generates the reference page of SQL statements. An example of each statement is parsed and
+//! checked for support, and the DDL examples are also run.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;

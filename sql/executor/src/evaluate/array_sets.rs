@@ -8,8 +8,8 @@ use types::{Array, Datum, Oid};
 use super::{HASHED_LIST_LENGTH, InSet};
 use crate::keys::{FastMap, HashKey, KeySet};
 
-/// An array is hashed after this many linear searches, which together cost about as much as hashing
-/// it.
+/// The number of linear searches of an array after which it is hashed. That many searches cost
+/// about as much as building the hash set.
 const SEARCHES_BEFORE_HASHING: usize = 4;
 
 /// The OIDs of the `=` and `<>` functions, in pairs, for which `ANY` and `ALL` can use a hash set.
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn repeated_any_search_hashes_array_and_keeps_null_semantics() {
+    fn any_search_keeps_null_semantics_once_the_array_is_hashed() {
         let sets = ArraySets::default();
         for (last, absent) in [(Datum::Int8(-1), Some(false)), (Datum::Null, None)] {
             let elements = (0..20).map(Datum::Int8).chain([last]).collect();

@@ -6,7 +6,7 @@ use types::{Array, ArrayDimension, Datum, Oid, SqlError, SqlResult, sqlstate};
 
 use super::{Scope, evaluate, evaluate_borrowed};
 
-/// The most elements an array may grow to by assignment.
+/// The maximum number of elements to which an assignment may extend an array.
 const MAXIMUM_ELEMENTS: i64 = 1 << 24;
 
 /// Evaluates an assignment to a part of a column, such as `SET a[1] = x`, and returns the column's

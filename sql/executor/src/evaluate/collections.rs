@@ -197,7 +197,7 @@ fn slice(
             Array { element: array.element, dimensions: Vec::new(), elements: Vec::new() }.into(),
         )
     };
-    // In a slice a plain `[n]` means `[1:n]`; dimensions not named are taken whole.
+    // In a slice, a plain `[n]` means `[1:n]`. A dimension without a subscript is included in full.
     let mut ranges = Vec::with_capacity(array.dimensions.len());
     for (number, dimension) in array.dimensions.iter().enumerate() {
         let first = i64::from(dimension.lower);

@@ -1,15 +1,15 @@
 //! Exclusion constraints and deferrable unique keys.
 //!
 //! The backing index starts with the columns that must be equal. A new row is compared with the
-//! rows in the index range that could conflict with it. At every isolation level that range is
-//! validated again at COMMIT, so that two transactions cannot miss each other's inserts: an entry
-//! that another transaction has added since is a conflict (40001). Locking transactions avoid this
-//! conflict by locking the equality values. Removing an entry takes no such lock, and only READ
-//! COMMITTED distinguishes a removal from an insertion.
+//! rows in the index range that could conflict with it. At every isolation level, COMMIT checks
+//! that range again, so that two transactions cannot miss each other's inserts. It fails with 40001
+//! if another transaction has added an entry there. Transactions in locking mode avoid this failure
+//! by locking the equality values. Removing an entry takes no such lock. A concurrent removal also
+//! makes COMMIT fail, except under READ COMMITTED.
 //!
-//! Usually one entry decides. With `=` columns and one `&&` on ranges, the stored ranges for the
-//! same equality values never overlap. So only the last one that starts before the new range ends
-//! can conflict:
+//! One comparison is usually enough. With `=` columns and one `&&` on ranges, the stored ranges for
+//! the same equality values never overlap. So only the last one that starts before the new range
+//! ends needs to be checked:
 //!
 //! ```text
 //! stored    [──a──)    [──b──)        [──c──)
@@ -46,8 +46,7 @@ struct SearchRange {
     lock: Bytes,
     start: Bytes,
     end: Bytes,
-    /// Whether comparing the new row with the last index entry in the range is enough to detect a
-    /// conflict.
+    /// Whether the new row needs to be compared only with the last index entry in `start..end`.
     last_decides: bool,
 }
 
@@ -102,8 +101,8 @@ fn search_range(
     Ok(Some(SearchRange { lock, start, end, last_decides: true }))
 }
 
-/// Returns the key and index values of a row that conflicts with `values`. `own` holds the keys of
-/// the row being written, which are skipped.
+/// Finds a row that conflicts with `values`, and returns its key and its index values. `own` holds
+/// the keys of the row being written, so that the row does not conflict with itself.
 pub fn conflicting(
     env: &dyn Environment,
     codec: &RowCodec,
@@ -161,10 +160,10 @@ pub fn conflicting(
 
 /// Runs a deferred exclusion check on the current version of a row, if the row still exists.
 ///
-/// Until the deferred checks run, the index may hold overlapping ranges. Even so, one comparison is
-/// enough: with the last index entry that starts before the row's range ends. If any two ranges
-/// overlap, then some two adjacent index entries overlap. This transaction wrote one of those two
-/// rows, and the check of that row finds the other.
+/// Until the deferred checks run, the index may hold overlapping ranges. It is still enough to
+/// compare the row with the last index entry that starts before the row's range ends. If any two
+/// ranges overlap, then some two adjacent index entries overlap. This transaction wrote one of
+/// those two rows, and the check of that row finds the other.
 pub fn run_deferred(
     env: &dyn Environment,
     target: &Target,

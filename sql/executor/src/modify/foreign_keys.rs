@@ -385,8 +385,8 @@ fn require_parent(
         return Ok(());
     }
     // Before failing, look for the parent again among the latest commits. Another transaction may
-    // have committed it after this statement began, and taking the lock does not make such a new
-    // row visible.
+    // have committed the parent after this statement began. In locking mode, locking the parent's
+    // key does not make such a new row visible.
     if let Some(locks) = locking::for_writes(env)
         && locks.refresh_latest()?
         && mark_parent(env, child, key, values)?

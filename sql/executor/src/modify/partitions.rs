@@ -1,8 +1,8 @@
 //! Routes rows to the partitions of a table, and moves a row when its partition key changes.
 //!
-//! A statement uses the column order of the table that it names. A partition's order can differ,
-//! because the partition was attached or has other dropped columns. A [`Layout`] converts between
-//! the two.
+//! A statement uses the column order of the table that it names. A partition's columns can be at
+//! other positions, because it was created separately and then attached, or because its dropped
+//! columns differ. A [`Layout`] converts between the two orders.
 
 use std::borrow::Cow;
 use std::cell::RefCell;
@@ -265,8 +265,8 @@ fn no_partition(env: &dyn Environment, table: &Relation, key: &[Datum]) -> SqlEr
     ))
 }
 
-/// Returns the position of the partition's index that is attached to `index` of the ancestor
-/// `table`.
+/// Finds the index of `partition` that is attached to `index` of its ancestor `table`. Returns its
+/// position in the partition's index list.
 pub fn part_of(
     env: &dyn Environment,
     table: &Relation,
@@ -389,8 +389,8 @@ impl<'a> Writers<'a> {
         Ok(Some((new, key)))
     }
 
-    /// Adds a row of a partition or child to the transition tables of the table that the statement
-    /// names.
+    /// Records a changed row of a partition or inheritance child in the transition tables of the
+    /// statement's target table.
     pub fn changed_in(
         &self,
         destination: &Destination<'_, 'a>,
@@ -406,8 +406,8 @@ impl<'a> Writers<'a> {
         }
     }
 
-    /// If the statement's table is partitioned, adds a changed row to its transition tables, which
-    /// its statement triggers read.
+    /// If the statement's target table is partitioned, adds a changed row to that table's
+    /// transition tables. Statement-level triggers read them.
     pub fn changed(&self, event: Event, old: Option<&[Datum]>, new: Option<&Row>) -> SqlResult<()> {
         match self.partitions {
             Some(_) => self.table.queue_triggers(event, old, new),

@@ -25,10 +25,10 @@ impl<'a> TargetRows<'a> {
 
     /// Calls `change` with each row to update or delete, and with the row's key.
     ///
-    /// When READ COMMITTED retries the statement at a later snapshot, only the rows that satisfy
-    /// the statement's filter at both snapshots are changed, as in PostgreSQL. This also avoids a
-    /// second retry. The restriction applies only if the filter depends on nothing but the row's
-    /// own values.
+    /// READ COMMITTED may retry the statement at a later snapshot. As in PostgreSQL, the retry
+    /// changes only the rows that satisfy the statement's filter at both snapshots. This
+    /// restriction also avoids a second retry. It applies only if the filter depends on nothing but
+    /// the row's own values.
     pub fn for_each(
         mut self,
         context: &Context,

@@ -198,7 +198,8 @@ pub fn after_row(
     Ok(firing)
 }
 
-/// Fires BEFORE ROW triggers. Returns the row to continue with, or `None` to skip the operation.
+/// Fires BEFORE ROW triggers. Returns the row that the statement must use from then on, or `None`
+/// to skip the operation.
 pub fn before_row(
     env: &dyn Environment,
     relation: &Arc<Relation>,
@@ -337,9 +338,9 @@ impl TriggerQueue {
         self.groups.len()
     }
 
-    /// Reorders the queue so that the AFTER triggers of the statement's WITH queries fire before
-    /// the statement's own, because those queries finished earlier. The statement's own entries
-    /// start at position `first` in `groups`, and `own` is their number.
+    /// Reorders the queue so that the AFTER triggers of the statement's WITH queries fire first,
+    /// because those queries finished earlier. The main statement has `own` entries in `groups`,
+    /// starting at position `first`.
     pub fn move_behind_ctes(&mut self, first: usize, own: usize) {
         if let Some(since) = self.groups.get_mut(first..).filter(|since| since.len() >= own) {
             since.rotate_left(own);
@@ -429,7 +430,7 @@ fn deferred(
     }
 }
 
-/// Fires a deferred trigger, unless it was dropped since.
+/// Fires a deferred trigger, unless the trigger was dropped after it was queued.
 pub fn run_deferred(
     env: &dyn Environment,
     relation: &Arc<Relation>,

@@ -33,12 +33,12 @@ use crate::rows::RowCodec;
 /// The largest amount that one update may add to a `merge = delta` column as a delta. Even if 2^31
 /// such deltas commit while one transaction is running, they change the column by at most 2^62.
 pub const MAXIMUM_DELTA: i64 = 1 << 31;
-/// The largest absolute value at which a `merge = delta` column is still updated by deltas. This
-/// leaves room in a `bigint` for concurrent deltas that add up to 2^62.
+/// A `merge = delta` column is updated by deltas only while its absolute value is at most this. The
+/// limit leaves room in a `bigint` for concurrent deltas that add up to 2^62.
 const MAXIMUM_COUNTER: u64 = 1 << 62;
 
-/// The description of a table to write to. It is borrowed from the plan for the table that the
-/// statement names, and looked up at run time for a partition or inheritance child.
+/// The description of a table to write to. For the table that the statement names, it is borrowed
+/// from the plan. For a partition or inheritance child, it is looked up at run time.
 pub enum TargetRef<'a> {
     Borrowed(&'a Target),
     Shared(Arc<Target>),
@@ -208,8 +208,8 @@ impl<'a> TableWriter<'a> {
             return Ok(Some(new));
         }
         let columns = self.assigned.borrow().clone();
-        // Show the triggers NULL in generated columns, because those are computed only after the
-        // triggers have run.
+        // Set the generated columns to NULL for the triggers, because their values are computed
+        // only after the triggers have run.
         for (position, _) in &self.target.generated {
             new[*position] = Datum::Null;
         }
@@ -255,9 +255,9 @@ impl<'a> TableWriter<'a> {
         self.events.borrow_mut().triggers.row(relation, event, &columns, (old, new), Vec::new())
     }
 
-    /// Copies the list of columns that the UPDATE assigns from the writer `ancestor`, and
-    /// translates it to this table's column numbers. This table's `UPDATE OF` triggers need the
-    /// list.
+    /// Copies the list of columns that the UPDATE assigns. `ancestor` is the writer of an ancestor
+    /// table, so its column numbers are translated to those of this table. This table's `UPDATE OF`
+    /// triggers need the list.
     pub(super) fn inherit_assigned_columns(&self, ancestor: &TableWriter<'_>) {
         if self.relation().triggers.is_empty() {
             return;
@@ -321,7 +321,8 @@ impl<'a> TableWriter<'a> {
         self.insert_as(row, || self.env.new_row_id())
     }
 
-    /// As [`TableWriter::insert`]; `id` is the row's key if the table has no primary key.
+    /// Inserts a row as [`TableWriter::insert`] does. If the table has no primary key, `id`
+    /// supplies the row id that forms the row's key.
     pub fn insert_as(&self, row: &Row, id: impl FnOnce() -> [u8; 16]) -> SqlResult<Bytes> {
         self.count(Event::Insert);
         let key = self.codec.row_key(row, id)?;

@@ -1,10 +1,11 @@
 //! GROUP BY, by hashing or over sorted rows, with grouping sets.
 //!
-//! The hash table holds as many groups as the budget allows. Once it is full, rows of new groups
-//! are partitioned to disk by hash, while existing groups still accumulate. The table's groups are
-//! returned first, and each partition is then aggregated separately. At twice the budget, groups
-//! spill the inputs buffered for ORDER BY and DISTINCT. Only a huge result, as of `array_agg`,
-//! fails with 53200.
+//! The hash table holds as many groups as the memory budget allows. Once it is full, rows of new
+//! groups are partitioned to disk by hash, while existing groups still accumulate. The table's
+//! groups are returned first, and each partition is then aggregated separately. When memory use
+//! reaches twice the budget, the groups spill the inputs that they have buffered for ORDER BY and
+//! DISTINCT. The statement fails with 53200 only if the aggregate states themselves are too large,
+//! as for a huge `array_agg`.
 
 use std::sync::Arc;
 
@@ -93,8 +94,8 @@ impl Group {
         Group { set, hash, keys, calls, has_failed: false }
     }
 
-    /// Creates the group that a grouping set returns when the input has no rows. All its keys are
-    /// NULL.
+    /// Creates a group without rows, whose keys are all NULL. An empty grouping set returns such a
+    /// group even if the input has no rows.
     fn empty(grouping: &Grouping<'_>, set: usize) -> Group {
         let keys = vec![Datum::Null; grouping.keys.len()];
         Group::new(grouping, set, hash_of(set, &[], &BorrowedKeys::new()), keys)

@@ -26,9 +26,9 @@ pub struct AggregateCall {
     /// The sort keys and the arguments of each input row so far. Set only if the inputs must be
     /// sorted before they are aggregated.
     collected: Option<Vec<Keyed>>,
-    /// The sorted spill files of this call's inputs, oldest first. Under DISTINCT, a row that has
-    /// only sort keys and no arguments stands for a value that the accumulator has already
-    /// received.
+    /// The sorted spill files of this call's inputs, oldest first. Under DISTINCT, the files also
+    /// list the values that the accumulator received before the first spill, so that they are not
+    /// added again. The rows for those values have sort keys but no arguments.
     runs: Vec<SpillFile>,
     size: usize,
 }
@@ -60,8 +60,8 @@ impl AggregateCall {
         self.accumulator.state()
     }
 
-    /// Merges into this aggregate a partial `state` that was computed from later input rows.
-    /// Returns the number of bytes by which the aggregate's own state grew.
+    /// Merges a partial `state` into this aggregate. The input rows of `state` must come after this
+    /// aggregate's own. Returns the number of bytes by which this aggregate's state grew.
     pub fn merge(&mut self, state: &[Datum], session: &dyn EvalContext) -> SqlResult<usize> {
         self.accumulator.merge(session, state)?;
         Ok(self.grown())

@@ -28,8 +28,9 @@ const SUFFIX_OVERHEAD_BYTES: usize = 48;
 /// table.
 type Rows = Option<Vec<Bytes>>;
 
-/// Runs the index lookups of a bitmap scan. Returns the sorted keys of the rows that may match, and
-/// the memory reservation that accounts for those keys.
+/// Runs the index lookups of a bitmap scan. Returns the sorted key ranges to read, and the memory
+/// reservation that accounts for them. There is one range for each candidate row, or a single range
+/// if the whole table must be scanned.
 pub(crate) fn bitmap_ranges(
     scan: &Scan,
     source: &BitmapSource,

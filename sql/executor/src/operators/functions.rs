@@ -137,8 +137,9 @@ impl FunctionScanState {
         let mut parts = Vec::with_capacity(results.len());
         for (buffer, cursor) in results.iter_mut() {
             let mut rows = Vec::new();
-            // Read until the batch is full, because a single read stops early where the buffer's
-            // rows in memory end and those on disk begin.
+            // Keep reading until the batch is full. One read may return fewer rows than requested,
+            // because it stops at the boundary between the buffer's in-memory rows and its spilled
+            // rows.
             while rows.len() < BATCH_ROWS.get() {
                 match buffer.read(cursor, BATCH_ROWS.get() - rows.len())? {
                     Some(more) => rows.extend(more),

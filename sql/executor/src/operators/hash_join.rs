@@ -537,8 +537,8 @@ fn key_filter(join: &HashJoin, table: &Table) -> Option<KeyFilter> {
         return None;
     }
     let columns = plain_columns(&join.left_keys)?;
-    // Right rows with a NULL key are included with the hash 0. That is harmless: it only lets left
-    // keys with that hash pass as false positives.
+    // Right rows with a NULL key enter the filter with the hash 0. That is harmless: at worst, a
+    // left key with that hash passes as a false positive.
     let hashes = table.rows.iter().map(|entry| entry.hash);
     Some(KeyFilter { keys: Arc::new(KeyBloomFilter::new(table.rows.len(), hashes)), columns })
 }

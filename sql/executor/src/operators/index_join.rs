@@ -1,4 +1,5 @@
-//! Joins that look up the other side by an index, a batch of left rows at a time.
+//! The index join. It takes one batch of left rows at a time, and looks up their matching right
+//! rows in an index.
 
 use bytes::Bytes;
 use planner::plan::{IndexJoin, JoinKind, Plan};
@@ -27,7 +28,8 @@ pub struct IndexJoinState {
     done: bool,
     /// The number of left rows whose index lookups are done together in one batch.
     size: BatchSize,
-    /// The last left row of the previous batch of lookups, if some of its matches are still unread.
+    /// The unfinished lookup for the last left row of the previous batch. It is set if some of that
+    /// row's matches are still unread.
     unfinished: Option<Probe>,
 }
 
@@ -182,10 +184,11 @@ fn needs_one_match(join: &IndexJoin) -> bool {
 }
 
 impl Probe {
-    /// Continues the index lookup for one left row, and adds the entries found to `round`, the
-    /// current batch of lookups. Stops early when `round` has `entries` index entries, or when a
-    /// semi- or anti-join should first test the entries so far for a match. Returns `true` if the
-    /// lookup is complete.
+    /// Continues the index lookup for one left row, and adds the entries that it finds to `round`,
+    /// the current batch of lookups. Returns `true` if the lookup is complete.
+    ///
+    /// Stops early when the number of index entries in `round` reaches `entries`. A semi- or
+    /// anti-join also stops early to test the entries read so far for a match.
     fn read_more(
         &mut self,
         join: &IndexJoin,

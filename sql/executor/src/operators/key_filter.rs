@@ -21,8 +21,8 @@ const BITS_PER_KEY: usize = 16;
 /// The maximum number of keys in a Bloom filter, which then takes 2 MiB. A larger filter is not
 /// worth its memory.
 pub const KEYS_MAX: Threshold = Threshold::new(1 << 20, 2..=64);
-/// The number of rows on which the Bloom filter's selectivity is measured. A filter that rejects
-/// too few of them is no longer applied.
+/// The number of rows that are tested to measure a Bloom filter's selectivity. If the filter
+/// rejects too few of these rows, the scan stops applying it.
 const TRIAL_ROWS: Threshold = Threshold::new(8192, 1..=16);
 /// If a join side has at most this many key hashes, the Bloom filter also keeps them as a list.
 /// Scans of system catalogs use the list to look up matching rows directly.

@@ -1,5 +1,5 @@
-//! Merges inputs with the same sort order, such as the partitions of a table. Equal rows keep the
-//! order of their inputs.
+//! Merges inputs that have the same sort order, such as the partitions of a table. If rows have
+//! equal sort keys, the row from the earlier input comes first.
 
 use planner::expression::SortKey;
 use planner::partitions::Pruning;

@@ -70,8 +70,8 @@ impl NestedLoopState {
         let (mut steps, size) = (0usize, self.size.take());
         while output.len() < size {
             if self.current.is_none() {
-                // A LATERAL right side may have side effects. Return the rows found so far, so that
-                // it runs for the next left row only if the caller asks for more rows.
+                // A LATERAL right side may have side effects, so it must not run for the next left
+                // row until the caller asks for more rows. Return the rows found so far.
                 if !join.parameters.is_empty() && !output.is_empty() {
                     break;
                 }

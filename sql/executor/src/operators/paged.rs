@@ -1,6 +1,6 @@
-//! A list with random access that continues on disk when the statement's budget is used up.
+//! A random-access list that spills to disk when the statement's memory budget is used up.
 //!
-//! The part on disk is read in pages, of which the most recently used stay in memory.
+//! The spilled elements are read in pages. The most recently used pages are cached in memory.
 
 use std::collections::VecDeque;
 use std::ops::{Deref, Range};

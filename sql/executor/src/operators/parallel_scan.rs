@@ -2,8 +2,9 @@
 //!
 //! The scan is split into parts (`ScanCursor::split`). Helper threads claim one part at a time,
 //! read and decode it, and queue its batches. The statement's thread returns the batches in the
-//! order of the parts, so the output equals that of a serial scan. It reads an unclaimed part
-//! itself rather than wait for a helper. Helpers pause when they are [`AHEAD_BYTES`] ahead.
+//! order of the parts, so the output equals that of a serial scan. If no helper has claimed the
+//! part that it needs next, the statement's thread reads that part itself. Helpers pause when the
+//! queued batches reach [`AHEAD_BYTES`].
 
 use std::collections::VecDeque;
 use std::error::Error;
@@ -212,8 +213,8 @@ struct Part {
 
 #[derive(Default)]
 struct PartState {
-    /// The cursor over this part of the scan. `None` while a thread has taken it to read, and once
-    /// the part has been read to its end.
+    /// The cursor over this part of the scan. It is `None` while a thread is reading from it, and
+    /// after the part has been read to its end.
     cursor: Option<Box<dyn ScanCursor>>,
     being_read: bool,
     batches: VecDeque<(SqlResult<PartBatch>, usize)>,
@@ -268,8 +269,8 @@ impl ParallelScan {
         Ok(Ok(scan))
     }
 
-    /// Starts helper threads if some parts of the scan are not yet claimed by a thread and the
-    /// read-ahead buffer has room.
+    /// Starts helper threads if some parts of the scan are unclaimed and the read-ahead buffer is
+    /// at most half full.
     fn start_helpers(&self) {
         let shared = &self.shared;
         if shared.all_taken.load(Ordering::Relaxed)

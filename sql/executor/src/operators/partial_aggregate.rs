@@ -51,8 +51,8 @@ pub struct PartialProgram {
     exec: Vec<Datum>,
     in_sets: FastMap<usize, Arc<InSet>>,
     array_sets: Arc<ArraySets>,
-    /// Set once a full batch had too many groups, or any batch too many join matches. Later batches
-    /// are then passed on unaggregated.
+    /// Set when a full batch has too many groups, or when any batch has too many join matches.
+    /// Later batches are then passed on unaggregated.
     is_disabled: AtomicBool,
 }
 
@@ -112,8 +112,8 @@ impl PartialProgram {
     /// Aggregates one batch of scanned rows into partial groups. Returns `None` if the caller
     /// should pass the rows on unaggregated instead.
     ///
-    /// `is_full` is false for the last batch of a part. That batch may have any number of rows, so
-    /// its rows per group say nothing about other batches.
+    /// `is_full` is false for the last batch of each part of the parallel scan. That batch may be
+    /// small, so having too few rows per group in it does not disable partial aggregation.
     pub fn groups<'a>(
         &self,
         rows: impl ExactSizeIterator<Item = &'a [Datum]>,
@@ -140,7 +140,7 @@ impl PartialProgram {
                 let disables = match batch.refusal {
                     Some(Refusal::TooManyGroups) => is_full,
                     Some(Refusal::FailedGroup) => false,
-                    // The run has visited too many rows of hash tables.
+                    // The hash joins have visited more than `VISITS_MAX` matching rows.
                     None => true,
                 };
                 if disables {

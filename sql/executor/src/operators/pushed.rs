@@ -40,8 +40,8 @@ struct Step {
     /// Set if `condition` is a simple comparison that can be evaluated on the encoded row, without
     /// decoding it.
     comparison: Option<Comparison>,
-    /// The scan columns that must be decoded for `condition`: those that it reads, except for any
-    /// that an earlier condition of the filter has decoded.
+    /// The scan columns to decode for `condition`. Columns that an earlier condition of the filter
+    /// has already decoded are left out.
     columns: Vec<usize>,
 }
 
@@ -58,7 +58,7 @@ enum Comparison {
     },
 }
 
-/// An operand of a comparison. Trailing blanks of a `char(n)` are ignored.
+/// An operand of a comparison. Comparisons ignore the trailing blanks of a `char(n)` value.
 enum Operand {
     Attribute { position: usize, type_oid: Oid },
     Value(Datum),
@@ -76,7 +76,7 @@ fn test_of(function: Oid) -> Option<Test> {
     }
 }
 
-/// Returns the normalized value of a constant expression.
+/// Returns the value of a constant expression. A `char(n)` value loses its trailing blanks.
 fn constant_of(expression: &Expr) -> Option<Datum> {
     match expression {
         Expr::Constant { value, ty } => Some(normalize(value.clone(), ty.oid)),

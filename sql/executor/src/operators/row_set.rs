@@ -1,5 +1,5 @@
-//! A set of rows for `IN (SELECT …)`. It is a hash table in memory, or a list on disk that is
-//! sorted by hash if the table would exceed the memory budget.
+//! A set of rows for `IN (SELECT …)`. The set is normally a hash table in memory. If that table
+//! would exceed the memory budget, the set becomes a list on disk, sorted by hash.
 
 use types::{Datum, Row, SqlResult};
 
@@ -14,8 +14,8 @@ use crate::spill::SpillFile;
 /// memory, as a sparse index into that list.
 const SAMPLE_ROWS: usize = 32;
 /// The set spills to disk only once its size reaches the memory budget divided by this number. A
-/// smaller set stays in memory even if other operators have exhausted the budget, which limits the
-/// number of spill files.
+/// smaller set stays in memory even if other operators have exhausted the budget. This minimum size
+/// limits the number of spill files.
 const SMALLEST_RUN_DIVISOR: usize = 4;
 
 pub struct RowSetBuilder {

@@ -142,9 +142,9 @@ impl TopNState {
         let mut cut_at = count.saturating_mul(2).max(SMALLEST_CUT.get());
         // The `count`th smallest row so far. Any row that sorts after it can be discarded.
         let mut worst: Option<Keyed> = None;
-        // If the input is already sorted by the leading sort keys, reading can stop early.
-        // `last_group` holds the keys of row number `count`. Reading stops at the first later row
-        // whose leading keys differ from these.
+        // If the input is already sorted by the first `presorted` keys, reading can stop early.
+        // `last_group` holds the sort keys of the `count`th input row. Reading stops at the first
+        // later row that differs in those first keys.
         let (mut read, mut last_group): (usize, Option<Row>) = (0, None);
         if presorted > 0 {
             self.input.expect_rows(input, count.saturating_add(1));

@@ -88,10 +88,11 @@ impl Search {
         Ok(Some(search))
     }
 
-    /// Queues the clusters ("lists") of a vector index for reading, nearest to `vector` first. The
-    /// first `self.least` entries of the queue are always read. The nearest clusters are added to
-    /// that part of the queue; the search's effort setting says how many. The other clusters go to
-    /// the end, and are read only if too few rows were found.
+    /// Queues the clusters ("lists") of a vector index for reading, nearest to `vector` first.
+    ///
+    /// The search's effort setting gives the number of nearest clusters that must be read. These
+    /// join the first `self.least` entries of the queue, which are always read. The other clusters
+    /// go to the end of the queue, and are read only if too few rows have been found.
     fn add_lists(&mut self, prefix: &[u8], lists: &Lists, vector: &[f32], nearest: &Nearest) {
         let least = nearest.effort.lists(lists.count());
         for (rank, list) in lists.by_distance(vector).into_iter().enumerate() {
@@ -115,8 +116,9 @@ impl Search {
         matches!(row.get(self.column), Some(Datum::Vector(vector)) if self.class.prepared(vector).is_some())
     }
 
-    /// Fills the empty `batch` with the rows of the vector index's next cluster of vectors. Returns
-    /// `false` once enough rows or all clusters have been read.
+    /// Fills the empty `batch` with the next rows from the vector index's clusters. Returns `false`
+    /// once the required clusters have been read and enough rows have been found, or once no
+    /// cluster remains.
     pub fn read_more(
         &mut self,
         scan: &Scan,

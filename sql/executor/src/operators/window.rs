@@ -26,8 +26,8 @@ use crate::node::{BATCH_ROWS, Batch, Input};
 pub struct WindowState {
     input: Input,
     ahead: Option<(HashKey, Row)>,
-    /// The rows of one window partition that are ready to be returned, and the results of each
-    /// window function for these rows.
+    /// The rows of one window partition that are ready to be returned, and each window function's
+    /// results for these rows.
     ready: Option<(Drain<Row>, Vec<Drain<Datum>>)>,
     done: bool,
     /// Set if the window functions are computed over growing prefixes of a partition, so that
@@ -44,8 +44,8 @@ struct PartitionPrefix {
     yielded: usize,
 }
 
-/// When window functions are computed over growing prefixes of a partition, each prefix is this
-/// many times longer than the previous one.
+/// When window functions are computed over growing prefixes of a partition, the prefix length is
+/// multiplied by this factor at each step.
 const GROWTH: usize = 8;
 
 impl WindowState {

@@ -1,4 +1,5 @@
-//! Lists that a background job builds for an index that was created without centres.
+//! The lists of a vector index that was created without cluster centres. A background job computes
+//! the centres later (*training*). Each training produces a *generation* of centres and lists.
 //!
 //! ```text
 //! state       prefix(table, n) ‖ 2                        → [`State`]
@@ -25,14 +26,15 @@ use crate::environment::ReadRequest;
 
 const STATE: u8 = 2;
 const GENERATION: u8 = 3;
-/// The minimum number of rows for computing the cluster centres of a vector index. A smaller table
-/// is searched exactly, because centres from so few rows would not fit later data.
+/// The minimum number of rows from which a vector index computes its cluster centres. A smaller
+/// table uses exact search, because centres from so few rows would not fit later data.
 pub const TRAINING_ROWS_MIN: u64 = 2_000;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct State {
-    /// The number of the vector index's newest generation, which is the set of cluster centres from
-    /// one training. A background job moves the index entries to the clusters of this generation.
+    /// The number of the vector index's newest generation. A generation is the set of cluster
+    /// centres from one training. A background job moves the index entries to the clusters of the
+    /// newest one.
     pub current: u32,
     /// Whether the vector index still has entries that are grouped by the cluster centres from
     /// before its last retraining.

@@ -90,9 +90,9 @@ fn check(budget: usize, sizes: &[(usize, usize)], distinct: i32) {
             for extra in [false, true] {
                 let wanted = sorted(&expected(kind, &left, &right, extra));
                 let env = MemoryEnv::new(budget);
-                // Skip the hash join for NOT IN (`NullAwareAnti`) when there is an `extra` join
-                // condition, because that join applies separate NULL rules to its keys and to its
-                // condition.
+                // Do not test the hash join for NOT IN (`NullAwareAnti`) with an `extra` condition.
+                // The hash join handles NULLs in its keys and in its condition separately, unlike
+                // the reference implementation.
                 if kind != JoinKind::NullAwareAnti || !extra {
                     let hash = plan(
                         Operator::HashJoin(Box::new(HashJoin {

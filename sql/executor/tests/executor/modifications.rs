@@ -126,9 +126,9 @@ fn writes_maintain_index_entries() {
     assert_eq!(insert(&target, &rows, &env).expect("valid"), 4);
     assert_eq!((entries(&relation, 2, &env), entries(&relation, 3, &env)), (4, 4));
 
-    // This update changes no key column. So the row is written with the conflict class
-    // `NonKeyUpdate`, and its entry in the index on `v` is replaced by two writes without a
-    // conflict check.
+    // This update changes no key column, so the row is written with the conflict class
+    // `NonKeyUpdate`. Two more writes delete the old entry of the index on `v` and insert the new
+    // one. They have no conflict check.
     assert_eq!(update(&target, is(0, 1), vec![(2, constant(8))], &env).expect("valid"), 1);
     let classes: Vec<_> = env.writes.lock().iter().map(|write| write.class).collect();
     assert_eq!(classes, vec![Some(ConflictClass::NonKeyUpdate), None, None]);
@@ -212,7 +212,7 @@ fn constraint_errors_match_postgres() {
     assert_eq!(error.sqlstate(), "23505");
     let error = insert(&target, &[ints(&[2, 10, 7])], &env).unwrap_err();
     assert_eq!(error.fields().constraint.as_deref(), Some("t_u_key"));
-    // Two rows that one statement inserts with the same unique key also violate the constraint.
+    // The constraint is also violated if one statement inserts two rows with the same unique key.
     let twice = [ints(&[5, 50, 7]), ints(&[6, 50, 7])];
     assert_eq!(insert(&target, &twice, &env).unwrap_err().sqlstate(), "23505");
     let null = [vec![Datum::Null, Datum::Int4(1), Datum::Int4(1)]];
@@ -233,7 +233,7 @@ fn constraint_errors_match_postgres() {
 }
 
 #[test]
-fn on_conflict_does_nothing_or_updates_once() {
+fn on_conflict_skips_or_updates_a_row_at_most_once() {
     let (relation, target) = simple();
     let env = MemoryEnv::new(1 << 24);
     insert(&target, &[ints(&[1, 10, 7])], &env).expect("valid");
@@ -349,7 +349,7 @@ fn populated(on_delete: ReferentialAction) -> (Target, Target, Arc<MemoryEnv>) {
 }
 
 #[test]
-fn foreign_key_insert_requires_parent_and_registers_key_share_check() {
+fn child_insert_requires_parent_row_and_adds_key_share_check() {
     let (_, child, env) = populated(ReferentialAction::NoAction);
     let error = insert(&child, &[ints(&[20, 5])], &env).unwrap_err();
     assert_eq!(error.sqlstate(), "23503");
@@ -415,7 +415,7 @@ fn parent_key_update_cascades() {
 }
 
 #[test]
-fn deferred_foreign_key_is_checked_later() {
+fn deferred_foreign_key_check_sees_later_writes() {
     let (parent, child) = family(ReferentialAction::NoAction, true);
     let env = MemoryEnv::new(1 << 24);
     env.targets.lock().insert(6001, Arc::new(child.clone()));

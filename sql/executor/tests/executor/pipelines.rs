@@ -207,8 +207,8 @@ fn parallel_hash_join_keeps_buffered_probe_rows() {
 
 #[test]
 fn parallel_join_with_too_many_matches_falls_back_to_serial() {
-    // Only the 500 scanned rows with `block` = 30 match, and each has 4,400 matches. Even half of
-    // these rows exceed the number of matches that a helper thread may visit for one batch.
+    // Only the 500 scanned rows with `block` = 30 match, and each has 4,400 matches. A batch with
+    // even half of these rows has more matches than a helper thread may visit.
     let repeated: Vec<Row> = (0..4_400).map(|number| ints(&[30, number])).collect();
     let numbers = Numbers::new(BUDGET);
     let joined = join(numbers.scan(), 2, &repeated, JoinKind::Left, None);

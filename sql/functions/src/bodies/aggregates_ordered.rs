@@ -1,6 +1,7 @@
 //! Ordered-set and hypothetical-set aggregates: percentiles, `mode` and the rank functions.
 //!
-//! The executor supplies rows in WITHIN GROUP order, each with the direct arguments first.
+//! The executor supplies the rows in WITHIN GROUP order. Each row starts with the direct arguments,
+//! which are those written before WITHIN GROUP.
 
 use types::compare::{compare, equal};
 use types::{Array, Datum, SqlError, SqlResult, datetime, oid, sqlstate};

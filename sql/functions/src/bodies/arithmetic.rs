@@ -150,7 +150,7 @@ macro_rules! bit_functions {
     )*};
 }
 
-// Bitwise operators on integers. A shift count is taken modulo the type's bit width, as in
+// Bitwise operators on integers. A shift count is taken modulo 32, or modulo 64 for `int8`, as in
 // PostgreSQL on common CPUs.
 bit_functions! {
     int2and: narrow2, left, right => left & right;

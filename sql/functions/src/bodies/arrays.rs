@@ -240,7 +240,7 @@ pub(crate) fn arrayoverlap(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResul
     Ok(Datum::Bool(right.elements.iter().any(|wanted| has_element(left, wanted))))
 }
 
-/// The equality of `array_position`, `array_remove` and `array_replace`, in which NULL matches
+/// Compares two elements as `array_position`, `array_remove` and `array_replace` do: NULL matches
 /// NULL.
 fn found_equal(list: &Array, item: &Datum, wanted: &Datum) -> bool {
     compare_as(list.element, item, wanted).is_eq()

@@ -263,7 +263,7 @@ fn write_value(
     })
 }
 
-/// `format(text)` without arguments.
+/// The one-argument form of `format`, which takes only the format string.
 pub(crate) fn text_format_nv(
     context: &dyn EvalContext,
     arguments: &[Datum],

@@ -356,7 +356,8 @@ datetime_functions! {
     overlaps_timetz(c, a) => overlaps(c, a);
 }
 
-/// Rejects a precision outside 0 to 6, unless the timestamp is infinite and needs no rounding.
+/// Rejects a precision outside 0 to 6, except -1, which means that none was given. Any precision is
+/// accepted for an infinite timestamp, because that is not rounded.
 fn precision_in_range(value: &Datum, precision: i32) -> SqlResult<()> {
     let is_infinite = matches!(
         value,

@@ -149,8 +149,8 @@ pub(crate) fn pg_crypt(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Da
     Ok(Datum::text(format!("{version}{rounds:02}${}{hash}", bcrypt_base64().encode(bytes))))
 }
 
-/// bcrypt (Provos and Mazières, 1999). The cost loop is here, not in a library, so that it can be
-/// cancelled.
+/// bcrypt (Provos and Mazières, 1999). The loop of `2^cost` key expansions is implemented here
+/// instead of in a library, so that it can be cancelled.
 fn bcrypt(password: &str, cost: u32, salt: &[u8; 16]) -> Vec<u8> {
     const KEY_BYTES: usize = 72;
     const HASH_BYTES: usize = 23;

@@ -1,5 +1,6 @@
 //! `to_char`, `to_date`, `to_timestamp` and `to_number`. This module parses date/time templates and
-//! formats dates and times; `reading` parses them, and `numbers` handles numbers.
+//! formats dates and times. The `reading` module parses date and time input, and the `numbers`
+//! module handles numbers.
 
 mod numbers;
 mod reading;
@@ -205,8 +206,8 @@ impl Fields {
         self.date.ok_or_else(invalid_for_interval)
     }
 
-    /// Returns the date of a timestamp. For an interval, returns the date that has the interval's
-    /// years, months and days as its fields.
+    /// Returns the date of a timestamp. For an interval, builds a date by using the interval's
+    /// years, months and days as the year, month and day.
     fn equivalent_date(&self) -> SqlResult<i32> {
         let (year, month) = match self.month {
             0 => (self.year - 1, 12),

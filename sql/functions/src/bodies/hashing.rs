@@ -13,8 +13,8 @@ fn mix([mut a, mut b, mut c]: [u32; 3]) -> [u32; 3] {
         c = c.wrapping_add(b);
         b = b.wrapping_sub(a) ^ a.rotate_left(second);
         a = a.wrapping_add(c);
-        // Rotate the three state words, so that the next half of the mixing round applies the same
-        // steps to different words.
+        // Rotate the three state words, so that the next iteration applies the same steps to
+        // different words.
         (a, b, c) = (c, a, b);
     }
     [a, b, c]

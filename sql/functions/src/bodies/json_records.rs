@@ -1,8 +1,9 @@
 //! Converts JSON objects and `hstore` values to rows: `json_populate_record`, `json_to_recordset`
 //! and similar functions.
 //!
-//! The binder appends the shape of the result to the arguments as `[function, [[name, type,
-//! modifier], …], row type]`. Nested types are looked up in the session.
+//! The binder adds a last `jsonb` argument that describes the result: `[function, [[name, type,
+//! modifier], …], row type]`. The inner list has one entry for each field. Nested types are looked
+//! up in the session.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! `jsonb` functions, and re-exports of the other JSON functions. Each is named after the
-//! PostgreSQL C function that it implements (`pg_proc.prosrc`).
+//! The `jsonb` functions. This module also re-exports the other JSON functions. Each function is
+//! named after the PostgreSQL C function that it implements (`pg_proc.prosrc`).
 
 use std::sync::Arc;
 

@@ -371,9 +371,9 @@ pub(crate) fn regexp_count(context: &dyn EvalContext, arguments: &[Datum]) -> Sq
     int4_result(regex.matches(value, start).count())
 }
 
-/// Finds the match that the SQL arguments select (start position, occurrence number and flags).
-/// Returns the byte range of that match, or of the capture group that the argument at
-/// `group_position` names.
+/// Finds the match that the SQL arguments select. `first` is the index of the start position
+/// argument, which the occurrence number follows. Returns the byte range of the match. If the
+/// argument at `group_position` selects a capture group, returns the range of that group instead.
 fn locate(
     context: &dyn EvalContext,
     arguments: &[Datum],

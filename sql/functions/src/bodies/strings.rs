@@ -457,7 +457,7 @@ pub(crate) fn varchar(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Dat
     types::io::apply_modifier(oid::VARCHAR, arguments[0].clone(), int4(arguments, 1)?, explicit)
 }
 
-/// The type modifier of the longest `character(n)`, which is `n + 4`.
+/// The type modifier of the longest allowed `character(n)`. A modifier is the length `n` plus 4.
 const LONGEST_CHARACTER: i32 = 10_485_760 + 4;
 
 pub(crate) fn bpchar(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {

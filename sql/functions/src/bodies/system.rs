@@ -135,8 +135,8 @@ system_functions! {
         if type_oid == 0 {
             return Ok(Datum::text("-"));
         }
-        // Without a length, print `bpchar` and `"bit"`, because `character` and `bit` would mean a
-        // length of one in a column definition.
+        // If the type has no length, print `bpchar` or `"bit"`. The names `character` and `bit`
+        // would mean a length of one in a column definition.
         if modifier == -1 && !a[1].is_null() {
             let element = types::builtin::element_of(type_oid);
             let name = [(oid::BPCHAR, "bpchar"), (oid::BIT, "\"bit\"")]

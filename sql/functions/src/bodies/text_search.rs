@@ -112,7 +112,8 @@ configured_functions! {
         headline::of_jsonb(configuration, arguments);
 }
 
-/// The `tsquery` operator that joins the lexemes if one operand of a query yields several.
+/// The `tsquery` operator that joins the lexemes when one operand of a query produces several
+/// lexemes.
 #[derive(Clone, Copy)]
 enum Join {
     And,
@@ -208,8 +209,9 @@ fn websearch(configuration: &Configuration, value: &str) -> Query {
             ),
         };
         let part = lexized_query(configuration, &plain(word), Join::Phrase);
-        // Each leading dash negates the term. Reduce their number modulo 64 to bound the nesting
-        // depth; an even modulus preserves the meaning.
+        // Each leading dash negates the term. Take the number of dashes modulo 64 to bound the
+        // nesting depth. This preserves the meaning, because it removes an even number of
+        // negations.
         let part = (0..std::mem::take(&mut negations) % 64)
             .fold(part, |part, _| Query::Not(Box::new(part)));
         current = Some(match current {

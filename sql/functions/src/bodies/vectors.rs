@@ -1,4 +1,5 @@
-//! `vector`: distances, arithmetic, casts and aggregates. Functions are named as pgvector's.
+//! Distances, arithmetic, casts and aggregates of the `vector` type. The functions have the same
+//! names as in pgvector.
 
 use types::bits::BitString;
 use types::numeric::Numeric;

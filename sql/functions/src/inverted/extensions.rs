@@ -1,4 +1,4 @@
-//! Entries of `hstore` and `ltree` values.
+//! The inverted index entries of `hstore` and `ltree` values.
 
 use limits::Checked;
 use types::Datum;
@@ -8,7 +8,7 @@ use types::ltree::labels;
 use super::{CUT_ENTRY_BYTES, EntryQuery};
 
 /// A search with `@>` looks up each ancestor of an `ltree` path in the index, if the path has at
-/// most this many labels. For a longer path, the search matches every row instead.
+/// most this many labels. For a longer path, every row is a candidate instead.
 const MAXIMUM_ANCESTORS: usize = 256;
 
 fn key_entry(key: &str) -> Vec<u8> {

@@ -152,7 +152,7 @@ fn of_path(operator: &str, text: &str, hashed: bool) -> SqlResult<EntryQuery> {
     }
 }
 
-/// The location in a document that a path selects.
+/// The location in a JSON document that a `jsonpath` selects.
 #[derive(Clone)]
 struct Place {
     /// The path selects nothing unless the document contains all of these keys.

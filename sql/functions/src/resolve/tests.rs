@@ -120,7 +120,7 @@ fn function_resolution_matches_postgresql() {
 }
 
 #[test]
-fn function_resolution_reports_errors_and_function_style_casts() {
+fn function_resolution_without_a_match_gives_an_error_or_a_cast() {
     use types::oid::*;
     assert_eq!(
         call("no_such", &[INT4]).map(|_| ()),

@@ -1,4 +1,4 @@
-//! Rows of `pg_proc`: formatting and parsing of dates and numbers.
+//! The `pg_proc` entries of the functions that format and parse dates and numbers.
 
 use types::oid::*;
 

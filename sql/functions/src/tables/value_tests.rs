@@ -84,7 +84,7 @@ fn json_extraction_preserves_original_text() {
 }
 
 #[test]
-fn like_chr_and_convert_match_postgresql() {
+fn like_operator_chr_and_convert_match_postgresql() {
     check(&[
         (850, &["a", "a\\"], "f"),
         (850, &["ab", "a\\"], "22025 LIKE pattern must not end with escape character"),

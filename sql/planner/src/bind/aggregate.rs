@@ -1,4 +1,5 @@
-//! Aggregate calls. Each becomes an output column of its query level's aggregation.
+//! Binds aggregate calls. Each call becomes an output column of the aggregation in the query that
+//! it belongs to.
 
 use functions::FunctionBody;
 use syntax::ast;
@@ -249,9 +250,9 @@ fn split_direct_arguments(
     Ok(())
 }
 
-/// Makes an aggregate's ORDER BY follow the collations of its keys. With DISTINCT or WITHIN GROUP,
-/// the aggregate sorts its arguments themselves rather than separate sort keys, so ICU collations
-/// are not supported there.
+/// Makes an aggregate's ORDER BY follow the collations of its keys. An ICU collation needs a
+/// separate sort key. With DISTINCT or WITHIN GROUP, the aggregate sorts the argument values
+/// directly, so an ICU collation is rejected.
 fn collate_aggregate_order(
     binder: &mut Binder<'_>,
     call: &ast::FunctionCall,

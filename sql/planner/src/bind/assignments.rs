@@ -25,8 +25,8 @@ use crate::walk::type_of;
 
 const MAXIMUM_DIMENSIONS: usize = 6;
 
-/// Binds a SET clause. Returns column positions with their new values, in evaluation order. The
-/// old row begins at column `old`.
+/// Binds a SET clause. Returns column positions with their new values, in evaluation order. `old`
+/// is the id of the first column of the row being updated.
 pub(super) fn bind_assignments(
     binder: &mut Binder<'_>,
     named: &Arc<Relation>,
@@ -157,7 +157,9 @@ fn bind_set_item<'s>(
     Ok((targets, values))
 }
 
-/// Whether SET writes the column. A generated column accepts only DEFAULT and is computed later.
+/// Whether SET writes the column. A generated column accepts only DEFAULT, and SET does not write
+/// it because it is computed later. A GENERATED ALWAYS identity column also accepts only DEFAULT,
+/// but SET does write it.
 fn is_assigned(column: &catalog::Column, given: &ColumnValue) -> SqlResult<bool> {
     let kind = match column.generated {
         Generated::No | Generated::IdentityByDefault => return Ok(true),

@@ -498,7 +498,8 @@ pub(super) fn call_qualified(
     }
 }
 
-/// The result of resolving call syntax, which may also denote a cast, as in `text(1)`.
+/// The result of resolving `name(arguments)`. This syntax denotes either a function call or a cast,
+/// as in `text(1)`.
 pub enum CallOrCast {
     Cast(Expr),
     Call(CoercedCall),

@@ -465,7 +465,8 @@ pub(super) fn bind_stored_expression(
     })
 }
 
-/// Binds a domain's stored constraint over a row whose only column is the value, of type `ty`.
+/// Binds a domain's stored CHECK constraint. The resulting expression reads the value to check from
+/// the only column of its input row, which has type `ty`.
 pub fn bind_domain_condition(
     catalog: &dyn CatalogView,
     ty: SqlType,

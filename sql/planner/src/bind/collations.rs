@@ -332,8 +332,9 @@ pub(super) fn collate_aggregate(
     Ok(())
 }
 
-/// `min` and `max` under an ICU collation are computed over sort keys. If `function` is one of
-/// these, converts its result back to the string. Other results are returned unchanged.
+/// Converts the result of `min` or `max` under an ICU collation from a sort key back to a string.
+/// Those aggregates are computed over sort keys. For any other `function`, returns `column`
+/// unchanged.
 pub(super) fn string_from_key(
     column: Expr,
     function: &functions::FunctionDef,
@@ -364,9 +365,8 @@ pub(super) fn greatest_or_least(
     Ok(string_of(key, ty, location))
 }
 
-/// Returns the type of the string behind a collation sort key. If `arguments` is a single sort key,
-/// this is `text` with the collation of the string that the key was computed from. Otherwise it is
-/// plain `text`.
+/// Returns the type of the string from which a collation sort key was computed. If `arguments` is a
+/// single sort key, the type is `text` with that string's collation. Otherwise it is plain `text`.
 pub fn type_behind_key(arguments: &[Expr]) -> SqlType {
     match arguments {
         [Expr::Call(call)] if std::ptr::eq(&*call.function, &collations::KEY) => {
@@ -457,8 +457,8 @@ pub fn mismatch(catalog: &dyn crate::CatalogView, values: &[Expr], location: u32
     .hint("You can choose the collation by applying the COLLATE clause to one or both expressions.")
 }
 
-/// The name of the operation in a "could not determine which collation" error, if the operator
-/// needs a collation.
+/// Returns the name that the error "could not determine which collation to use" gives to this
+/// operator. Returns `None` if the operator needs no collation.
 fn needs_collation(operator: &str) -> Option<&'static str> {
     Some(match operator {
         "=" | "<>" | "!=" | "<" | "<=" | ">" | ">=" => "string comparison",

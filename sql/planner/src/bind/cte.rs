@@ -29,11 +29,12 @@ pub enum CteKind {
     /// A volatile WITH query that refers to an outer query. Its rows are collected in an array, so
     /// that all references see the same rows.
     Buffered(Box<super::cte_buffers::CteBuffer>),
-    /// The working table: the query's own name inside its recursive term.
+    /// The working table of a recursive query. Inside the recursive term, the query's own name
+    /// refers to this table.
     Working {
         id: usize,
         columns: Vec<(String, SqlType)>,
-        /// The columns that SEARCH and CYCLE add. `*` omits them in the recursive term.
+        /// The columns that SEARCH and CYCLE add. In the recursive term, `*` does not include them.
         hidden: Vec<(String, SqlType)>,
         term: RecursiveTerm,
     },

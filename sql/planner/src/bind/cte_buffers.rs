@@ -71,9 +71,9 @@ pub(super) fn read_buffer(binder: &mut Binder<'_>, buffer: CteBuffer) -> SqlResu
     Ok(BoundQuery { input: input.projected(items), outputs })
 }
 
-/// Makes `query` start by collecting the rows of certain WITH queries in arrays, one array for
-/// each. This applies to WITH queries that are volatile and refer to an outer query. Only the
-/// entries of `ctes` from position `first` on are considered.
+/// Adds steps at the start of `query` that collect the rows of each buffered WITH query in an
+/// array. A WITH query is buffered if it is volatile and refers to an outer query. The entries of
+/// `ctes` before position `first` are skipped.
 pub(super) fn add_buffers(ctes: &CteScope, query: &mut Logical, first: usize) {
     // Wrap the join in barrier nodes. They keep the optimizer from merging it with other joins,
     // where the array of the WITH query's rows could be computed more than once.

@@ -186,8 +186,8 @@ fn bind_table(binder: &mut Binder<'_>, table: &ast::TableReference) -> SqlResult
     Ok(Source { input, columns: item.columns.clone(), items: vec![item] })
 }
 
-/// Projects virtual generated columns above the scan, so that an outer join makes them NULL
-/// like stored columns.
+/// Computes virtual generated columns in a projection directly above the scan. An outer join then
+/// sets them to NULL in unmatched rows, as it does with stored columns.
 fn project_virtual_columns(
     plan_columns: &mut Columns,
     input: Logical,

@@ -23,8 +23,9 @@ use crate::walk::{self, type_of};
 pub struct Groups {
     pub keys: Vec<(ColumnId, Expr)>,
     pub sets: Vec<Vec<usize>>,
-    /// For each output column that GROUP BY names by alias or position: its position in the select
-    /// list, and the position of its key in `keys`. `None` without grouping sets.
+    /// Each entry describes an output column that GROUP BY names by alias or position. It holds the
+    /// column's position in the select list and its key's position in `keys`. The field is `None`
+    /// if the query has no grouping sets.
     named: Option<Vec<(usize, usize)>>,
 }
 
@@ -177,9 +178,9 @@ fn bind_group_keys(
     Ok(vec![groups.keys.len() - 1])
 }
 
-/// Deduplicates the set-returning calls of the current level, so that each is evaluated once. A
-/// call at position `before` or later is dropped if it equals an earlier call from the select list.
-/// Returns `bound`, rewritten to use the earlier calls.
+/// Deduplicates the set-returning calls of the current query level, so that each is evaluated once.
+/// The first `before` calls come from the select list. A later call is dropped if it equals one of
+/// them. Returns `bound`, rewritten to use the calls that remain.
 pub(super) fn merge_set_calls(
     plan_columns: &Columns,
     scopes: &mut Scopes,

@@ -41,8 +41,8 @@ impl InsertInto<'_> {
     }
 }
 
-/// The table position of each value in a row, and the defaults of the views that the INSERT goes
-/// through.
+/// Maps each value of an inserted row to the position of its table column. Also holds the column
+/// defaults of the views that the INSERT goes through.
 struct Mapping {
     positions: Vec<usize>,
     defaults: ViewDefaults,
@@ -236,8 +236,9 @@ fn map_values(
     Ok(Mapping { positions, defaults: row.defaults(binder.catalog)? })
 }
 
-/// Coerces the values to their columns' types. In the result, `None` means DEFAULT. If several
-/// values assign parts of the same column, they are merged into the first of these values.
+/// Coerces the values to their columns' types. In the result, `None` means DEFAULT. Several values
+/// may assign fields or elements of the same column. They are then combined into one expression,
+/// which takes the position of the first of them.
 fn coerce_values(
     binder: &mut Binder<'_>,
     into: &InsertInto<'_>,
@@ -284,8 +285,8 @@ impl Mapping {
     }
 }
 
-/// Whether an explicit value for the column is used. Identity and generated columns reject or
-/// ignore it, depending on OVERRIDING.
+/// Whether the column uses a value that the INSERT gives explicitly. A generated column rejects the
+/// value. An identity column uses, ignores or rejects it, depending on OVERRIDING.
 fn takes_value(column: &catalog::Column, into: &InsertInto<'_>) -> SqlResult<bool> {
     let name = &column.name;
     let rejection = |kind: &str| {

@@ -184,7 +184,8 @@ fn merged_column(
 }
 
 /// Adds marker columns to the nullable side of an outer join. A marker is NULL if the join found no
-/// match, which lets a whole-row reference tell that case from a row whose columns are all NULL.
+/// match. A whole-row reference uses it to distinguish a missing row from a row whose columns are
+/// all NULL.
 fn mark_nullable(binder: &mut Binder<'_>, side: &mut Source) {
     let mut markers = Vec::new();
     for item in side.items.iter_mut().filter(|item| !item.may_be_missing) {

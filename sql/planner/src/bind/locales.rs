@@ -1,5 +1,5 @@
-//! Substitutes function variants that overload resolution cannot choose: case folding under the `C`
-//! locale, and the ordering of text search values.
+//! Makes two substitutions that overload resolution cannot make. Under the `C` locale, case-folding
+//! functions become their ASCII-only variants. Text search values are ordered by their sort keys.
 
 use functions::FunctionRef;
 use functions::collations::{self, ascii};
@@ -51,8 +51,8 @@ pub(super) fn text_search_key(catalog: &dyn CatalogView, value: Expr) -> Expr {
 }
 
 /// Rewrites an inequality of `tsvector` or `tsquery` values as a comparison of their sort keys.
-/// Indexes and partitions order these values by their text, which differs from the operator's
-/// order, so the rewritten comparison must not be usable for index scans or pruning.
+/// Indexes and partitions order these values by their text, and the operators use a different
+/// order. So the planner must not use the comparison for index scans or partition pruning.
 pub(super) fn text_search_comparison(catalog: &dyn CatalogView, mut call: Call) -> Call {
     let of_bytes = match call.function.oid {
         3616 | 3662 => "bytealt",

@@ -203,8 +203,9 @@ impl<'a> Binder<'a> {
         result
     }
 
-    /// Runs the closure as a trial. Afterwards, discards everything that the closure recorded in
-    /// the query levels, and every parameter type that it inferred.
+    /// Runs the closure and then undoes its effects on name scopes and parameters. This discards
+    /// everything that the closure recorded in the scopes, and every parameter type that it
+    /// inferred.
     fn on_trial<T>(&mut self, run: impl FnOnce(&mut Self) -> T) -> T {
         let checkpoint = self.scopes.checkpoint();
         let parameters = self.parameters.clone();

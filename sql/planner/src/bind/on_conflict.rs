@@ -90,8 +90,8 @@ fn bind_arbiters(
             let keys = elements.iter().map(|element| {
                 let is_column = matches!(element.expr, ast::Expr::ColumnRef(_));
                 bind_expr(binder, &element.expr).map_err(|mut failure| {
-                    // As in PostgreSQL, if the conflict target is a plain column, locate its error
-                    // at the start of the target list.
+                    // If an element of the conflict target is a plain column, report an error in it
+                    // at the start of the conflict target, as PostgreSQL does.
                     if is_column {
                         failure.fields_mut().location = Some(*location);
                     }

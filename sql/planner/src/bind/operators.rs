@@ -140,8 +140,8 @@ fn check_collations(operator: &ast::OperatorExpr) -> SqlResult<()> {
     ))
 }
 
-/// Applies an operator to bound operands. An invalid literal is reported at its location in
-/// `places`.
+/// Applies an operator to bound operands. If an operand is an invalid literal, the error points to
+/// that operand's location in `places`.
 pub(super) fn apply_operator_at(
     binder: &mut Binder<'_>,
     name: QualifiedName<'_>,
@@ -286,9 +286,9 @@ fn compare_rows(
     for (index, (left, right)) in left.into_iter().zip(right).enumerate() {
         let (first, second) = places.fields.get(index).copied().unwrap_or((location, location));
         let places = OperandLocations { left: first, right: second, fields: &[] };
-        // Use the qualified operator name only for the first pair of fields. In a definition from
-        // the catalog, the qualified name includes the OID of one overload, which would not fit
-        // pairs of other types.
+        // Use the qualified operator name only for the first pair of fields. In a stored
+        // definition, the qualified name includes the OID of one overload, and the other pairs may
+        // have different types.
         let name = if index == 0 { name } else { QualifiedName::unqualified(name.name) };
         let compared = apply_scalar_operator(binder, name, Some(left), right, location, places)?;
         match (&operator, compared) {
@@ -439,8 +439,8 @@ pub(super) fn bind_between(binder: &mut Binder<'_>, between: &ast::BetweenExpr) 
         })
     };
     // If possible, repeat the operand of BETWEEN in both comparisons instead of evaluating it once
-    // into a parameter. A row constructor must stay visible to be compared field by field, and only
-    // plain comparisons can use an index.
+    // into a parameter. A parameter would hide a row constructor, which must be compared field by
+    // field. It would also prevent the use of an index.
     if constructor_fields(&operand).is_some() || crate::walk::is_repeatable(&operand) {
         compare(binder, operand)
     } else {

@@ -13,8 +13,8 @@ use super::{Binder, error, unsupported};
 use crate::expression::{AssignmentTarget, ElementAssignment, Expr, Subscript, SubscriptBounds};
 use crate::walk::type_of;
 
-/// Like [`assign_to_part`], but an error about an unknown field points to the start of the
-/// assignment target.
+/// Like [`assign_to_part`], but reports an unknown field at `place`, the position in the SQL text
+/// where the assignment target starts.
 pub(super) fn bind_partial_assignment(
     binder: &mut Binder<'_>,
     base: Expr,

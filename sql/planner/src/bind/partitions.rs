@@ -185,8 +185,8 @@ fn scan_partition(
             continue;
         }
         // Find the parent's column in the child, and fail if it is missing or has another type.
-        // That can happen for a temporary child table, because an ALTER TABLE of the parent in
-        // another session does not change it.
+        // That can happen for a temporary child table: when another session alters the parent, the
+        // temporary child is not updated.
         let own = leaf.column(&column.name).filter(|own| own.type_oid == column.type_oid);
         let own = own.ok_or_else(|| {
             let message = format!(

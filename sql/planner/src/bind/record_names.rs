@@ -26,7 +26,7 @@ pub fn refine(resolved: &mut ResolvedFunction, argument_types: &mut [Oid], argum
         resolved.result.modifier = common_shape(arguments);
     }
     for (ty, argument) in argument_types.iter_mut().zip(arguments) {
-        // These functions need the record's field names, so pass the OID that identifies its shape
+        // These functions need the record's field names, so pass an OID that identifies the names
         // instead of plain `record`. `array_agg` stores that OID as the array's element type.
         if *ty == oid::RECORD
             && (function.name.contains("json")
@@ -42,8 +42,8 @@ pub fn is_anonymous(ty: Oid) -> bool {
 }
 
 /// Returns the type modifier for the common type of these values, if they are anonymous records or
-/// arrays of them. The modifier is the number under which their shared field names and types are
-/// registered, or −1 if they share none.
+/// arrays of them. The modifier identifies their field names, and also their field types if those
+/// agree. It is -1 if the names differ or are unknown.
 pub fn common_shape(values: &[Expr]) -> i32 {
     let values = values.iter().filter(|value| !super::expressions::is_null_constant(value));
     let shapes = values.map(shaped_type).filter(|ty| is_anonymous(ty.oid)).map(|ty| ty.modifier);
@@ -59,9 +59,9 @@ pub fn common_shape(values: &[Expr]) -> i32 {
     common.unwrap_or(-1)
 }
 
-/// Drops the field types from the description of an anonymous record. `shape` is the number under
-/// which the record's field names and types are registered. Returns the number that stands for the
-/// field names alone.
+/// Drops the field types from the type of an anonymous record. `shape` is a type modifier that
+/// identifies the record's field names and types. Returns the modifier that identifies the names
+/// alone.
 pub fn names_only(shape: i32) -> i32 {
     names(identifier(SqlType::with_modifier(oid::RECORD, shape)))
         .map_or(-1, |names| row_type(names).modifier)

@@ -54,8 +54,8 @@ pub(super) fn star_columns(
     all_fields(binder.catalog, &row, location_of(item)).map(Some)
 }
 
-/// Names and types of the fields of a composite value, of a domain over one, or of a record of
-/// known shape.
+/// Returns the names and types of the fields of `row`. Its type must be a composite type, a domain
+/// over a composite type, or a record whose fields are known.
 pub(super) fn fields_of(catalog: &dyn CatalogView, row: &Expr) -> Option<Vec<(String, SqlType)>> {
     let base = functions::type_catalog::base_type(catalog.types(), type_of(row).oid);
     composite_fields(catalog, base).or_else(|| anonymous_record_fields(row))

@@ -151,8 +151,9 @@ fn coerce_recursive_term(
     for (position, (name, ty)) in columns.iter().enumerate() {
         let column = binder.columns.column(ids[position]);
         let source = type_of(&column);
-        // Coerce to the column's type without its type modifier. The column of a UNION has no
-        // modifier if the two terms have different ones.
+        // Coerce to the column's type without its type modifier. If the two terms have different
+        // modifiers, the UNION's column has none. That is an error below if the non-recursive term
+        // has a modifier.
         let target = SqlType::new(ty.oid);
         let context = functions::CastContext::Implicit;
         let cast = try_coerce(binder, column, target, context, operation.location)?;
@@ -192,8 +193,8 @@ fn type_with_modifier(catalog: &dyn CatalogView, ty: SqlType) -> String {
     }
 }
 
-/// Checks that the SEARCH and CYCLE columns of the working table, `added`, are available at the top
-/// level of the recursive term `step`.
+/// Checks that the recursive term `step` makes the columns `added` available at its top level.
+/// These are the columns that SEARCH and CYCLE add to the working table.
 fn check_added_columns_visible(
     table: &ast::CommonTable,
     step: &Logical,

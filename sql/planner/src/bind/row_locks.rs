@@ -1,9 +1,10 @@
-//! Locking clauses: which tables FOR UPDATE and FOR SHARE apply to.
+//! Determines which tables a FOR UPDATE or FOR SHARE clause locks.
 //!
 //! The rules are those of PostgreSQL's `transformLockingClause`. A clause applies to the FROM items
-//! that it names, or to all of them. Through a view or a subquery it applies to every table in that
-//! query's FROM, but never to a WITH query or to a subquery of an expression. Tables are marked
-//! while FROM is bound, so the shape of the plan does not matter.
+//! that it names, or to all of them if it names none. If an item is a view or a subquery, the
+//! clause applies to every table in that item's FROM. It never applies to a WITH query or to a
+//! subquery inside an expression. Tables are marked while FROM is bound, so the shape of the plan
+//! does not matter.
 
 use std::sync::Arc;
 
@@ -33,8 +34,8 @@ pub struct RowLock {
 #[derive(Default)]
 pub struct RowLocks {
     clauses: Vec<ast::LockingClause>,
-    /// The lock that an outer query's locking clause, such as FOR UPDATE, puts on this query as one
-    /// of its FROM items.
+    /// The lock that this query inherits because it is a FROM item of an outer query that has a
+    /// locking clause.
     inherited: Option<RowLock>,
     /// The outer joins and set operations that enclose this query.
     enclosing: Enclosing,
@@ -69,7 +70,8 @@ impl RowLocks {
     }
 
     /// Fails if a locking clause such as FOR UPDATE applies to the query. `what` names the
-    /// construct that prevents locking, such as GROUP BY, whose output rows are not table rows.
+    /// construct that prevents locking. An example is GROUP BY, whose output rows are not table
+    /// rows.
     pub fn forbid(&self, what: &str) -> SqlResult<()> {
         let own = self.clauses.first().map(|clause| clause.strength);
         match own.or(self.inherited.map(|lock| lock.strength)) {
@@ -168,7 +170,8 @@ pub(super) fn with_row_locks<T>(
     bound
 }
 
-/// Like [`RowLocks::lock_for`] for a relation. A locked relation requires the UPDATE privilege.
+/// Returns the lock that applies to a relation in FROM, as [`RowLocks::lock_for`] does. Locking a
+/// relation requires the UPDATE privilege.
 pub(super) fn relation_lock(
     binder: &mut Binder<'_>,
     relation: &Arc<Relation>,

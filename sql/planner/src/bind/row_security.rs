@@ -275,8 +275,8 @@ fn guarded(input: Logical, terms: Vec<Expr>) -> Logical {
 fn guard_within(node: &mut Logical, first: ColumnId, terms: &mut Option<Vec<Expr>>) {
     let is_wanted = match node {
         Logical::Table(table) => table.first == first,
-        // The scan of a partitioned table is a union of its partitions. The row-level security
-        // conditions of the table that the statement names apply to that whole union.
+        // The scan of a partitioned table is a union of its partitions. The partitioned table's
+        // row-level security conditions apply to the whole union.
         Logical::SetOperation(operation) => {
             operation.partitions.is_some() && operation.columns.first() == Some(&first)
         }

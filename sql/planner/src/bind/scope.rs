@@ -11,7 +11,7 @@ use crate::plan::SetCall;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Clause {
     Select,
-    /// A FROM item. Aggregates of the enclosing query level are not allowed in it.
+    /// A FROM item. It may not contain aggregates of the query whose FROM clause it is in.
     From,
     JoinCondition,
     FromFunction,
@@ -210,8 +210,8 @@ pub struct Level {
     /// For each column of a view in scope: its expression, the view and the column number. Used for
     /// column privileges.
     pub view_columns: Vec<(Expr, Oid, catalog::AttributeNumber)>,
-    /// The columns that are in scope but that `*` omits, each with its table qualifier. An example
-    /// is a column that CYCLE adds, as seen from the recursive term.
+    /// The columns that are in scope but are left out of `*`, each with its table qualifier. For
+    /// example, `*` in a recursive term leaves out the columns that the CYCLE clause adds.
     pub unlisted: Vec<(String, ScopeColumn)>,
     /// The name and the marker column of each FROM item that is on the nullable side of an outer
     /// join and has no `ctid`. The marker is NULL if the join found no matching row of that item.

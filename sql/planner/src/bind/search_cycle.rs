@@ -231,7 +231,7 @@ fn bind_over_term(
     bound
 }
 
-/// Adds the columns to the current level, qualified by `name`.
+/// Adds `columns` to the innermost scope, with `name` as their table alias.
 fn add_to_scope(
     plan_columns: &mut Columns,
     scopes: &mut Scopes,

@@ -197,10 +197,11 @@ fn add_sort_and_limit(
     if limit.is_none() && offset.is_none() {
         return Ok(postponed.over(input));
     }
-    // Place the select-list items that are evaluated after the sort. With an OFFSET they go below
-    // the limit, because they must also be evaluated for the skipped rows. They also go below it if
-    // they include set-returning calls, which change the number of rows. Otherwise they go above
-    // the limit, so that it stays directly above the sort and a top-N sort is possible.
+    // Decide where to evaluate the select-list items that were postponed until after the sort. With
+    // an OFFSET they go below the Limit node, because they must also be evaluated for the skipped
+    // rows. They also go below it if they include set-returning calls, which change the number of
+    // rows. Otherwise they go above it. The Limit node then stays directly above the sort, which
+    // allows a top-N sort.
     let input = if offset.is_some() || postponed.has_sets() {
         std::mem::take(&mut postponed).over(input)
     } else {
@@ -287,7 +288,7 @@ fn bind_output_clauses(
     Ok(OutputClauses { targets, groups, having, order, distinct_on, key_targets })
 }
 
-/// Adds the aggregation, and makes all expressions that are evaluated above it use its columns.
+/// Adds the aggregation node, and rewrites the expressions above it to refer to its output columns.
 fn group_rows(
     binder: &mut Binder<'_>,
     input: Logical,

@@ -18,7 +18,8 @@ pub(super) fn bind_set_operation(
     binder: &mut Binder<'_>,
     top: &ast::SetOperation,
 ) -> SqlResult<BoundQuery> {
-    // Each operation of the chain, with the outer joins and set operations that enclose it.
+    // The set operations down the left side of the tree, outermost first. Each is paired with the
+    // counts of the outer joins and set operations that enclose it.
     let mut spine = vec![(top, binder.enclosing)];
     let (mut left, mut in_left) = (&top.left, binder.enclosing.in_left_arm(top));
     while let ast::QueryBody::SetOperation(next) = left {

@@ -239,8 +239,8 @@ fn bind_quantified_query(
 }
 
 /// Binds a row comparison such as `(a, b) < ALL (query)`. The comparison is moved into the
-/// subquery, which then returns one boolean for each row. ANY or ALL tests whether these booleans
-/// are true.
+/// subquery, which then returns one boolean for each row. The outer query applies ANY or ALL to
+/// these booleans.
 fn quantified_row_comparison(
     binder: &mut Binder<'_>,
     (left, operator, all): (Vec<Expr>, &str, bool),

@@ -106,8 +106,9 @@ pub(super) fn bind_table_function(
         returned.push(id);
         shown.push(id);
     }
-    // If the function has a single result column, also make it available as `alias.alias`. Views
-    // stored by earlier releases use that name, even if the result has fields or a name of its own.
+    // If the function has a single result column, also make it available as `alias.alias`, even if
+    // the column is composite or has its own name. Views stored by earlier releases refer to it
+    // that way.
     if let [only] = returned[..returned.len() - usize::from(function.with_ordinality)] {
         let column = ScopeColumn { name: name.clone(), expr: binder.columns.column(only) };
         binder.scopes.current().unlisted.push((name.clone(), column));

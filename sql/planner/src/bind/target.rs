@@ -21,8 +21,8 @@ use crate::logical::ColumnId;
 use crate::plan::{Check, Exclusion, IncomingKey, OutgoingKey, Target, TargetIndex};
 use crate::{CatalogView, walk};
 
-/// Describes a deferrable unique key as an exclusion constraint, because its index does not enforce
-/// uniqueness.
+/// Represents a deferrable unique key as an exclusion constraint, because the key's index does not
+/// enforce uniqueness.
 fn deferrable_key(
     constraint: &catalog::Constraint,
     index: u32,
@@ -123,8 +123,8 @@ pub(super) fn row_columns(
         return Ok(columns);
     }
     // Bind the expressions of virtual generated columns in a scope of their own. They must not see
-    // the statement's other relations, and the columns that they use must not count as the
-    // statement reading its target table.
+    // the statement's other relations. Their column references must also not count as reads of the
+    // statement's target table.
     let outer = std::mem::take(&mut binder.scopes);
     let written_row = std::mem::take(&mut binder.written_row);
     binder.scopes.push(Boundary::Open).columns.clone_from(&columns);

@@ -56,8 +56,8 @@ pub(super) fn resolve_tid(
     if is_row_key || !matches!(ty.oid, oid::TID | oid::TID_ARRAY) {
         return operand;
     }
-    // A `tid` that refers to no existing row is unequal to every `ctid`, but has no order relative
-    // to them. So for `<`, `<=`, `>` and `>=`, the row must exist.
+    // A `tid` that refers to no existing row differs from every `ctid`, but is neither less nor
+    // greater than any of them. So for `<`, `<=`, `>` and `>=`, the row must exist.
     let must_exist = matches!(operator, "<" | "<=" | ">" | ">=");
     let mut arguments = vec![operand, constant(Datum::Bool(must_exist), oid::BOOL)];
     let mut pending = plan_columns.addressed_tables.clone();

@@ -1,8 +1,8 @@
 //! Writes through automatically updatable views.
 //!
 //! The write targets the base table. The view's columns are bound as expressions over a row of that
-//! table: the old, the new or the proposed one. The views' WHERE conditions select the rows to
-//! modify, and with CHECK OPTION are also checked on new rows.
+//! table: the old row, the new row, or the row proposed for insertion. The views' WHERE conditions
+//! select the rows to modify. With CHECK OPTION, new rows must also satisfy these conditions.
 
 use std::sync::Arc;
 
@@ -132,7 +132,8 @@ impl ViewRow {
         })
     }
 
-    /// The conditions of CHECK OPTION, for the row of `base` that begins at column `first`.
+    /// Returns the conditions that CHECK OPTION imposes on a row of `base`. `first` is the id of
+    /// that row's first column.
     pub fn checks(&self, base: &Relation, first: ColumnId) -> Vec<Check> {
         let checked = self.layers.iter().filter(|layer| layer.checked);
         checked
@@ -338,10 +339,10 @@ pub(super) fn resolve_writable_view(
     }
 }
 
-/// Records the privileges that a write through views needs. Each view needs `access` on the written
-/// columns of the relation that it selects from. The privilege is checked for the view's owner, or
-/// for the current user if the view has `security_invoker`. `positions` are column positions in the
-/// base table.
+/// Records the privileges that a write through views needs. For each view, the privilege `access`
+/// is needed on the written columns of the relation below that view. The privilege is checked for
+/// the view's owner, or for the current user if the view has `security_invoker`. `positions` are
+/// column positions in the base table.
 pub(super) fn require_view_writes(
     binder: &mut Binder<'_>,
     through: &WritableView,
@@ -414,8 +415,8 @@ fn reject_computed_rows(
     }
 }
 
-/// Binds the view's columns and conditions over the base table's row that begins at column
-/// `first`.
+/// Binds the view's columns and conditions as expressions over a row of the base table. `first` is
+/// the id of that row's first column.
 pub(super) fn bind_view_row(
     binder: &mut Binder<'_>,
     through: &WritableView,

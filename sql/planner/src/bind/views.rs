@@ -11,8 +11,9 @@ use super::select::{BoundQuery, bind_item_query, bind_query};
 use super::{Binder, error};
 use crate::logical::Bound;
 
-/// The role whose privileges and policies apply to the relations that a view reads. For
-/// `security_invoker` it is the current user (`None`), even inside a view of another owner.
+/// The role whose privileges and policies apply to the relations that a view reads. This is
+/// normally the view's owner. For a `security_invoker` view it is the current user (`None`), even
+/// if another view refers to this one.
 pub(super) fn checked_role(view: &Relation) -> Option<Oid> {
     let is_invoker = view.view.as_ref().is_some_and(|view| view.security_invoker);
     (!is_invoker).then_some(view.owner)

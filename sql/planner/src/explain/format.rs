@@ -84,8 +84,8 @@ fn text(
     }
     let actual = actuals.and_then(|actuals| actuals(node.plan?));
     let reads = actuals.and_then(|actuals| actuals(node.reader?));
-    // A node without a plan of its own, such as the inner scan of an index join, shows no run-time
-    // statistics. They are included in those of its parent.
+    // Some EXPLAIN nodes have no plan of their own, such as the inner scan of an index join. They
+    // show no run-time statistics, because the parent's statistics include their work.
     if actuals.is_some() && node.plan.is_some() {
         match actual {
             Some(actual) if actual.loops > 0 => {
@@ -152,8 +152,8 @@ fn structured(
     if let Some(relationship) = relationship {
         fields.push(("Parent Relationship".to_owned(), Value::Text(relationship.to_owned())));
     }
-    // Tools that read plans require these fields. Both are always false: a parallel scan is a
-    // single node, and no node runs asynchronously.
+    // Tools that read plans require these fields. Both are always false, because a parallel scan is
+    // a single plan node and no plan node runs asynchronously.
     for name in ["Parallel Aware", "Async Capable"] {
         fields.push((name.to_owned(), Value::Number("false".to_owned())));
     }

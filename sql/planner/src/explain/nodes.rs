@@ -719,8 +719,8 @@ fn column_names(plan: &Plan) -> Vec<String> {
     plan.columns.iter().map(|column| column.name.clone()).collect()
 }
 
-/// Builds the EXPLAIN node of a join. For a hash or merge join, `keys` holds the name and the text
-/// of the property that lists the join's equalities.
+/// Builds the EXPLAIN node of a join. For a hash or merge join, `keys` is the property that shows
+/// the join keys, as a label and a value.
 fn join_node<'p>(
     method: &str,
     kind: JoinKind,

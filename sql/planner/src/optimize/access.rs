@@ -120,9 +120,10 @@ pub fn access_paths(
             let whole = (found[0].estimate, pages);
             let mut access =
                 index_access(planner, (of, position), search, &terms, index_only, whole);
-            // A lookup by a unique key is a point read, so cap its cost below that of a scan, even
-            // of a tiny table. It also reads fewer rows, so it causes fewer conflicts where reads
-            // are checked: under `SERIALIZABLE`, and when a snapshot is refreshed.
+            // A lookup by a unique key is a point read, so keep its cost below that of a sequential
+            // scan, even for a tiny table. The lookup also reads fewer rows, so it causes fewer
+            // conflicts when reads are validated. That happens under `SERIALIZABLE`, and when a
+            // transaction moves to a newer snapshot.
             if access.unique && extra.is_empty() {
                 let bound = scan_cost * 0.9;
                 access.estimate.startup_cost = access.estimate.startup_cost.min(bound);
@@ -147,8 +148,8 @@ pub fn access_paths(
     found
 }
 
-/// The access path for one index search. `whole` is the estimate of a sequential scan of all
-/// `pages`.
+/// The access path for one index search. `whole` is the estimate for a sequential scan of the
+/// table, and `pages` is the table's page count.
 fn index_access(
     planner: &Planner<'_>,
     (of, position): (TableIndex<'_>, usize),

@@ -1,4 +1,5 @@
-//! Plans GROUP BY and aggregates: by hashing, or group by group over ordered rows.
+//! Plans GROUP BY and aggregates, either as a hash aggregation or as an aggregation over sorted
+//! input.
 
 use types::SqlResult;
 
@@ -54,8 +55,9 @@ pub(super) fn plan_groups(
     let sorted = !key_order.is_empty() && {
         let presorted = planner.presorted(&planned, &key_order);
         let stops_early = goal.is_some_and(|goal| goal < groups) && presorted.streams();
-        // A sort lets a LIMIT above stop early. Do not sort for that reason alone if a grouping key
-        // is volatile, because the sort would evaluate that key a second time.
+        // With sorted input, a LIMIT above this node can stop early. Do not sort for that reason
+        // alone if a grouping key is volatile, because the sort would evaluate that key a second
+        // time.
         let is_volatile = keys.iter().any(|key| walk::is_volatile(&key.1));
         presorted.is_complete()
             || stops_early && !is_volatile

@@ -1,5 +1,5 @@
-//! Bitmap scans: over an inverted index, the intersection of several indexes (AND) or their union
-//! (OR).
+//! Bitmap scans. A bitmap scan searches an inverted index, or combines several index searches by
+//! intersection (AND) or union (OR).
 
 use std::collections::BTreeSet;
 
@@ -80,7 +80,8 @@ pub(super) fn bitmap_access(
         .iter()
         .filter(|access| access.direction == Direction::Ascending && !access.ranges.is_empty());
     // Intersect B-tree indexes only if the table has statistics. With guessed selectivities, the
-    // scan could read all of one index although another index alone is selective.
+    // plan might read one index in full, although another index alone would find the few matching
+    // rows.
     if found.len() + searches.clone().count() > 1
         && planner.statistics(table.relation.oid).is_some()
     {

@@ -11,7 +11,7 @@ use crate::explain::deparse::operator_name;
 use crate::expression::Expr;
 use crate::walk;
 
-/// Normalizes each term of a conjunction, and splits those that become an AND.
+/// Normalizes each term of a conjunction. A term that becomes an AND is replaced by its operands.
 pub fn normalize_terms(terms: &mut Vec<Expr>) {
     if !terms.iter().any(needs_rewrite) {
         return;
@@ -54,8 +54,8 @@ fn absorbs_negation(condition: &Expr) -> bool {
     )
 }
 
-/// The negation of a normalized condition. `NOT (a IS NULL)` is kept, because for a row it differs
-/// from `a IS NOT NULL`.
+/// The negation of a normalized condition. `NOT (a IS NULL)` is not rewritten to `a IS NOT NULL`,
+/// because the two differ if `a` is a row value.
 fn negated(condition: Expr) -> Expr {
     limits::check();
     match condition {
@@ -94,9 +94,9 @@ fn compared_with_truth(condition: &Expr) -> Option<(usize, bool)> {
         .then_some((position, truth == (kind == Comparison::Equal)))
 }
 
-/// Whether a boolean expression is a test, such as a comparison, so that `test = true` should be
-/// simplified. A plain boolean column does not count: `flag = true` is already the form that
-/// indexes, partitions and statistics use.
+/// Whether a boolean expression is a predicate, such as a comparison. `predicate = true` is
+/// simplified to `predicate`. A plain boolean column does not count, because `flag = true` is
+/// already the form that indexes, partitions and statistics use.
 fn is_predicate(value: &Expr) -> bool {
     matches!(value, Expr::Call(call) if operator_name(call.function.oid).is_some())
         || matches!(

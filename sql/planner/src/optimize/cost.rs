@@ -36,7 +36,8 @@ pub struct Settings {
 pub const DISABLED: f64 = 1.0e10;
 
 impl Settings {
-    /// Parses the planner's settings. `setting` returns `None` for a default.
+    /// Parses the planner's settings. The callback `setting` returns a setting's text by name, or
+    /// `None` if the default applies.
     pub fn read(setting: &dyn Fn(&str) -> Option<String>) -> Settings {
         let number = |name: &str, default: f64| {
             setting(name).and_then(|text| text.parse().ok()).unwrap_or(default)

@@ -195,9 +195,9 @@ fn group_by(
     Some(on)
 }
 
-/// Keeps an error in one group of the aggregation from aborting the statement: if the aggregation
-/// may raise an error, it is rewritten to mark the affected group as failed. Returns `None` if an
-/// error could occur outside any group, or if the statement could not continue after the error.
+/// If the aggregation may raise an error, rewrites it to mark the affected group as failed instead.
+/// An error in one group then does not abort the statement. Returns `None` if an error could occur
+/// outside any group, or if the statement could not continue after the error.
 fn defer_failures(groups: &mut Aggregation, columns: &mut Columns) -> Option<()> {
     let mut filters = Vec::new();
     sublinks::extract(&mut groups.input, &sublinks::is_fallible_filter, &mut filters);
@@ -232,8 +232,8 @@ fn may_fail_to_accumulate(call: &Aggregate) -> bool {
     }
 }
 
-/// Rewrites an equality so that its operands have types that compare without conversion (one type
-/// family). An outer row can then equal the key of at most one group of the subquery.
+/// Rewrites an equality so that both operands belong to one type family, that is, they can be
+/// compared without conversion. An outer row then matches at most one group of the subquery.
 fn in_one_family(equality: &Call) -> Option<Call> {
     if Family::of_operator(&equality.function).is_some() {
         return Some(equality.clone());

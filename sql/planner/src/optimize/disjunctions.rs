@@ -43,11 +43,10 @@ fn factor_branches(branches: Vec<Expr>, result: &mut Vec<Expr>) {
     let Some((first, others)) = split.split_first() else {
         return;
     };
-    // Factor out of the OR the conditions that all branches share. If a shared condition may raise
-    // an error, factor it out only if all earlier conditions are factored out too, because they may
-    // prevent the error. Otherwise leave it in the branches. If a condition left in the branches is
-    // a shared equality, also add a copy after the OR, where it can still serve as a join or index
-    // key.
+    // Move the conditions that all branches share out of the OR. A condition that can raise an
+    // error is moved only if all conditions before it were moved too, because they may prevent the
+    // error. If a shared equality must stay in the branches for this reason, add a copy of it after
+    // the OR. The copy can still serve as a join or index key.
     let (mut common, mut keys) = (Vec::new(), Vec::new());
     for (place, term) in first.iter().enumerate() {
         if !others.iter().all(|other| other.iter().any(|known| same(known, term))) {
@@ -100,9 +99,9 @@ pub fn implied(term: &Expr, side: &Logical) -> Option<Expr> {
     for branch in branches {
         let mut terms = Vec::new();
         conjuncts(branch.clone(), &mut terms);
-        // Keep only the conditions that use just this side of the join and cannot raise an error. A
-        // condition that can raise one might rely on a condition of the other side to exclude the
-        // rows for which it fails.
+        // Keep only the conditions that use just this side of the join and cannot raise an error.
+        // In the original OR, a condition on the other side may exclude the rows that would raise
+        // the error.
         terms.retain(|term| uses_only(term, &|id| side.makes(id)) && !may_fail(term));
         match terms.len() {
             0 => return None,

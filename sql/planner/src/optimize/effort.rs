@@ -1,8 +1,8 @@
 //! Decides which statements may run directly on the thread that serves their connection.
 //!
 //! Other connections share that thread, so such a statement must not wait. It also must not call a
-//! user-defined function anywhere, including in constraints and indexes: a function may run SET,
-//! DDL or cursor commands, which the session cannot serve while the thread is busy.
+//! user-defined function, even through a constraint or an index. Such a function may run SET, DDL
+//! or cursor commands, and the session cannot serve those while the statement occupies the thread.
 
 use functions::{FunctionBody, FunctionDef, Volatility};
 use types::Datum;
@@ -25,8 +25,8 @@ const QUICK: &[&str] = &[
     "clock_timestamp",
 ];
 /// The limits within which a statement counts as `Effort::Trivial`. A scan's LIMIT may be at most
-/// `TRIVIAL_ROWS`. A VALUES list may have at most `TRIVIAL_VALUES` rows, and a unique lookup at
-/// most that many keys.
+/// `TRIVIAL_ROWS`. `TRIVIAL_VALUES` limits both the rows of a VALUES list and the keys of a unique
+/// lookup.
 const TRIVIAL_ROWS: i64 = 64;
 const TRIVIAL_VALUES: usize = 16;
 

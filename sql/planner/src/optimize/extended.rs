@@ -145,9 +145,13 @@ fn decisive<'v>(
     sum
 }
 
-/// Adds two selectivities. The first, `mcv`, is for the rows that the list of most common values
-/// (MCV) covers. The second is an estimate for all other rows. It assumes independent columns, and
-/// is capped at the fraction of rows that the list does not cover.
+/// Estimates the selectivity of conditions from a list of most common values (MCV). `mcv` is the
+/// frequency of the list's matching entries, and `total` that of all its entries. `simple` is the
+/// estimate for the whole table if the columns are independent, and `independent_mcv` is the same
+/// estimate for the matching entries.
+///
+/// The result is `mcv` plus an estimate for the rows outside the list. That estimate is `simple -
+/// independent_mcv`, capped at `1 - total`.
 fn combined(mcv: f64, independent_mcv: f64, total: f64, simple: f64) -> f64 {
     let other = (simple - independent_mcv).clamp(0.0, 1.0).min((1.0 - total).max(0.0));
     (mcv + other).clamp(0.0, 1.0)
@@ -229,8 +233,9 @@ impl Estimator<'_> {
                 attributes.dedup();
                 (chosen, attributes.len())
             };
-            // Choose the list of most common value combinations that covers the most columns of the
-            // conditions. On a tie, prefer the list with fewer columns, which is more accurate.
+            // Among the lists of most common values, choose the one that covers the most columns
+            // used in the conditions. On a tie, prefer the list with fewer columns, which is more
+            // accurate.
             let best = relation
                 .statistics
                 .groups

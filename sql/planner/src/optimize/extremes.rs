@@ -18,8 +18,8 @@ use crate::plan::{Estimate, JoinKind, NestedLoop, Operator};
 use crate::{families, tree, walk};
 
 /// Splits an aggregation into one aggregation per call, each of which reads only the first row in
-/// index order. Returns `None` unless every call computes a minimum or a maximum. Also returns
-/// `None` unless these reads are cheaper than a scan.
+/// index order. Returns `None` unless every call computes a minimum or a maximum, and these reads
+/// together are cheaper than a scan.
 pub(super) fn extreme_probes(
     planner: &mut Planner<'_>,
     whole: &mut Aggregation,
@@ -126,8 +126,8 @@ fn is_scan(node: &Logical) -> bool {
         | Logical::Project { input, .. }
         | Logical::Barrier { input } => is_scan(input),
         Logical::SetOperation(operation) => operation.inputs.iter().all(|input| is_scan(&input.0)),
-        // For any other kind of node, `min` and `max` are not computed from just the first row; the
-        // aggregate reads the whole input.
+        // Any other kind of node is not a plain scan. An aggregate over it reads its whole input,
+        // not just the first row.
         _ => false,
     }
 }

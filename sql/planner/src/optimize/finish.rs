@@ -12,8 +12,8 @@ use crate::logical::ColumnId;
 use crate::plan::{Operator, Plan};
 use crate::walk;
 
-/// Tracks the outer columns that a join's right side uses, if that side runs once per left row.
-/// Such joins can nest, so this is a stack with one frame for each right side being planned,
+/// Tracks which outer columns are used by the right side of a join that runs its right side once
+/// per left row. Such joins can nest, so there is one frame for each right side being planned,
 /// innermost last. A frame lists the outer columns, each with the parameter slot that passes its
 /// value.
 #[derive(Default)]
@@ -176,8 +176,8 @@ impl Planner<'_> {
 }
 
 /// Whether a projection that selects the columns `wanted` can be merged with the projection `from`
-/// below it. Merging must not change how often a volatile function is called. It must not change
-/// how often a subquery runs either, because the subquery may call such a function.
+/// below it. Merging must not change how often a volatile function is called. A subquery may call
+/// such a function, so merging must not change how often a subquery runs either.
 fn can_pick(wanted: &[Expr], from: &[Expr]) -> bool {
     let times = |position: usize| {
         let is_it = |expr: &&Expr| matches!(expr, Expr::Column { index, .. } if *index == position);

@@ -144,8 +144,8 @@ fn elements(array: &Expr) -> Option<Vec<(&Datum, Oid)>> {
 }
 
 /// Whether both types are built in and belong to the same type family, so that their values compare
-/// without conversion. Row types are excluded, because a row that equals a constant can still
-/// satisfy IS NULL, which tests its fields.
+/// without conversion. Row types are excluded, because IS NULL tests a row's fields. A row can
+/// therefore equal a constant and still satisfy IS NULL.
 fn comparable(left: Oid, right: Oid) -> bool {
     Family::of(left) == Family::of(right) && left < oid::FIRST_USER_OID && left != oid::RECORD
 }

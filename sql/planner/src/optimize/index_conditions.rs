@@ -32,8 +32,8 @@ pub enum KeyConstraint {
     Between(Option<Bound>, Option<Bound>, bool),
 }
 
-/// Whether a value can be computed before the table is read. A subquery without parameters
-/// qualifies, since it runs only once.
+/// Whether `value` can be computed before `table` is read. This includes an uncorrelated subquery,
+/// because it runs only once.
 pub fn is_known(value: &Expr, table: &Table) -> bool {
     walk::all_columns(value, &|id| !(table.first..table.end()).contains(&id))
         && !walk::is_volatile(value)
@@ -84,8 +84,8 @@ fn value_of_type(catalog: &dyn CatalogView, value: &Expr, ty: Oid) -> Option<Exp
     Some(Expr::Constant { value: constant, ty: SqlType::new(ty) })
 }
 
-/// Returns the search value for an index key whose type is a domain over `char(n)`. Such keys keep
-/// their padding, so only a value of the same domain can be searched for.
+/// Returns the value to look up in an index whose key type is a domain over `char(n)`. Such keys
+/// keep their padding, so the index can be searched only for a value of the same domain.
 fn padded_domain_value<'e>(
     catalog: &dyn CatalogView,
     key: &KeyShape,
@@ -141,8 +141,8 @@ pub(super) fn key_constraint(
             }
             any_of(catalog, list, searched_type(key, operand), key)
         }
-        // An IN list of wider integers makes the binder cast the column. The index is still usable,
-        // because all integer types have the same key encoding.
+        // If an IN list holds integers of a wider type than the column, the binder casts the
+        // column. The index is still usable, because all integer types have the same key encoding.
         Expr::InList { operand, list, equal, negated: false } if is_key(unwidened(operand)) => {
             let wide = type_of(operand).oid;
             let fits = Family::of_operator(equal).is_some()
@@ -329,9 +329,10 @@ pub fn unwidened(operand: &Expr) -> &Expr {
     }
 }
 
-/// Builds the index bounds for a `date` or `timestamp` key that is compared with a `timestamptz`,
-/// or a `date` key that is compared with a `timestamp`. The value has no exact counterpart in the
-/// key's type: several keys may equal it, or none.
+/// Builds the index bounds for a key that is compared with a value of another date or time type. It
+/// handles a `date` key with a `timestamp` or `timestamptz` value, and a `timestamp` key with a
+/// `timestamptz` value. The value has no exact counterpart in the key's type: several keys may
+/// equal it, or none.
 fn local_time_constraint(ty: Oid, kind: Comparison, value: &Expr) -> Option<KeyConstraint> {
     let function = match (ty, type_of(value).oid) {
         (oid::DATE, oid::TIMESTAMP | oid::TIMESTAMPTZ) => &intrinsics::DATE_BOUND,
@@ -355,8 +356,9 @@ fn local_time_constraint(ty: Oid, kind: Comparison, value: &Expr) -> Option<KeyC
     })
 }
 
-/// The type that search values must have. It is the key's type, unless the operator compares the
-/// key as a type of another family, such as a domain's base type.
+/// The type that a value must have to be looked up in the index. It is normally the key's type. If
+/// the operator compares the key as a type of another `Family`, such as a domain's base type, it is
+/// that other type.
 fn searched_type(key: &KeyShape, operand: &Expr) -> Oid {
     let compared = type_of(operand).oid;
     if Family::of(compared) == Family::of(key.ty.oid) { key.ty.oid } else { compared }

@@ -1,4 +1,4 @@
-//! Determines which ranges of a B-tree or hash index a table's conditions select.
+//! Determines which ranges of a B-tree or hash index to read for the conditions on a table.
 //!
 //! Conditions on the leading index columns give a single range. An OR or a row comparison gives one
 //! range for each alternative. A skip scan gives one range for each value of a leading column that
@@ -24,8 +24,8 @@ const SKIPPED_VALUES_MAX: f64 = 1_000.0;
 pub struct IndexSearch {
     /// The index ranges to read. The list is empty for a full index scan.
     pub ranges: Vec<IndexRange>,
-    /// For each of the table's conditions, whether the index ranges were derived from it. The next
-    /// field, `guaranteed`, tells for each condition whether all rows in the ranges satisfy it.
+    /// For each of the table's conditions, `used` tells whether the index ranges were derived from
+    /// it, and `guaranteed` tells whether all rows in the ranges satisfy it.
     pub used: Vec<bool>,
     pub guaranteed: Vec<bool>,
     /// The number of leading index columns that the conditions fix to a single value or to NULL.
@@ -34,7 +34,7 @@ pub struct IndexSearch {
     pub unique: bool,
     /// The estimated fraction of the table's rows that are in the index ranges.
     pub fraction: f64,
-    /// The estimated number of ranges, counting each element of an `= ANY` array.
+    /// The estimated number of index ranges. Each element of an `= ANY` array counts as one range.
     pub lookups: f64,
     /// The estimated number of distinct values that a skip scan visits.
     pub skips: f64,
@@ -260,8 +260,8 @@ fn tightest(one: &Bound, other: &Bound, is_low: bool) -> Option<Bound> {
     (ty.oid < types::oid::FIRST_USER_OID).then_some(Bound { value, inclusive: true })
 }
 
-/// Splits an OR or a row comparison into alternatives, each a list of conditions. The term is true
-/// exactly if all conditions of at least one alternative are true.
+/// Splits an OR or a row comparison into alternatives, each a list of conditions. `term` is true if
+/// and only if all conditions of at least one alternative are true.
 fn arms_of(term: &Expr) -> Option<Vec<Vec<Condition<'_>>>> {
     if let Expr::Or(arms) = term {
         let conditions = |arm| parts_of(arm).into_iter().map(Condition::Term).collect();

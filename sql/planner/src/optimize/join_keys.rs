@@ -80,9 +80,8 @@ pub(super) fn cost_by_keys(planner: &Planner<'_>, side: &Logical, on: &[Expr]) -
     costs.min_by(f64::total_cmp).map(|cost| cost + RESTART_COST)
 }
 
-/// The cost of finding the rows of `node` in which `column` equals a given value. The estimate
-/// follows the column down the tree, along the path on which [`push`] would push that equality
-/// down.
+/// Estimates the cost of finding the rows of `node` in which `column` equals a given value. The
+/// estimate descends the plan tree along the same path as [`push`] would take with that equality.
 fn cost_by_column(planner: &Planner<'_>, node: &Logical, column: ColumnId) -> Option<f64> {
     limits::check();
     let is_among = |keys: &[Expr]| keys.iter().any(|key| as_column(key) == Some(column));

@@ -54,7 +54,7 @@ struct KeyedPlan {
     rows: f64,
 }
 
-/// Plans a join of two inputs whose order is settled.
+/// Plans a join of two inputs. The join order has already been chosen.
 pub(super) fn plan_pair(planner: &mut Planner<'_>, join: Join, need: &Need) -> SqlResult<Physical> {
     let (pair, mut right, search) = Pair::plan_left(planner, join, need)?;
     if let (Some((access, residual)), Logical::Table(table)) = (search, &right)
@@ -88,8 +88,8 @@ pub(super) fn plan_pair(planner: &mut Planner<'_>, join: Join, need: &Need) -> S
             false => pair.merge_join(planner, right, rows),
         };
     }
-    // Only a nested loop is left as an algorithm, so reject the joins that may not use one. These
-    // include a FULL JOIN whose condition is not constant. The executor could run such a join, but
+    // A nested loop is the only remaining algorithm, so reject the joins that may not use one. One
+    // such join is a FULL JOIN whose condition is not constant. The executor could run it, but
     // PostgreSQL rejects it. Quorate rejects it too, unless `quorate.reference_plan` is on.
     let is_constant = pair.on.iter().all(walk::is_constant);
     if keeps_right(pair.kind) && pair.is_lateral
@@ -104,7 +104,8 @@ pub(super) fn plan_pair(planner: &mut Planner<'_>, join: Join, need: &Need) -> S
 }
 
 impl Pair {
-    /// Plans the left side. Also returns the right side, and its best index search if it has one.
+    /// Plans the left side. Also returns the unplanned right side, and the best index search of the
+    /// right side if there is one.
     fn plan_left(
         planner: &mut Planner<'_>,
         join: Join,
@@ -133,8 +134,8 @@ impl Pair {
         }
         // Decide whether this join passes parameters to its right side. The right side may refer to
         // columns of the left side and to columns of an enclosing join. Normally this join passes
-        // both kinds. But a right or full join reads its right side only once, so it leaves the
-        // enclosing join to pass its own columns.
+        // both kinds. But a right or full join reads its right side only once. It therefore passes
+        // no parameters for the enclosing join's columns; the enclosing join passes those itself.
         let is_parameterized = !free.is_empty() && (is_lateral || !keeps_right(kind));
         let lateral = free.iter().filter(|id| left.makes(**id));
         let lateral: Vec<Expr> = lateral.map(|id| planner.columns.column(*id)).collect();
@@ -294,9 +295,9 @@ impl Pair {
         }
     }
 
-    /// Whether a nested loop is cheaper than a hash join for a parent node that wants only the
-    /// first rows, in the order of the left side. A hash join loses that order if it spills, so it
-    /// would have to read the whole left side and sort the result.
+    /// Whether a nested loop is cheaper than a hash join when the parent node wants only the first
+    /// rows, in the order of the left side. A hash join loses that order if it spills. A plan with
+    /// a hash join would therefore have to read the whole left side and sort the result.
     fn loops_sooner(&self, planner: &Planner<'_>, right: &Physical, rows: f64) -> bool {
         let (settings, left) = (&planner.settings, self.left.plan.estimate);
         self.left_goal.filter(|_| self.keeps_order && settings.nested_loop).is_some_and(|goal| {
@@ -553,8 +554,8 @@ pub(super) fn lookup(
         }
     }
     let mut access = best?;
-    // Some conditions are not enforced by the index range. If such a condition refers to the left
-    // side, the join must check it instead of the scan.
+    // The index range does not enforce every condition. If a remaining condition refers to the left
+    // side, move it from the scan to the join.
     let mut residual = residual;
     let (own, joined): (Vec<Expr>, Vec<Expr>) = std::mem::take(&mut access.rest)
         .into_iter()

@@ -27,8 +27,8 @@ use crate::{tree, walk};
 
 /// The largest number of inputs for which all left-deep orders are tried.
 const MAXIMUM_SEARCH: usize = 12;
-/// The largest number of inputs for which the join order is optimized, because a set of inputs is a
-/// 64-bit mask. If there are more inputs, they are joined in the order in which they were written.
+/// The largest number of inputs for which the join order is optimized. The limit is 64 because a
+/// set of inputs is a 64-bit mask. Any larger group of inputs is joined in the written order.
 const MAXIMUM_INPUTS: usize = 64;
 /// The cost of one index lookup in a join, in units of a sequential page read: `LOOKUP_POINT` for a
 /// lookup by a whole key, and `LOOKUP_RANGE` for a range. They were measured at 6 and 25
@@ -104,9 +104,9 @@ struct Leaf {
     /// For the right side of a semi- or anti-join: the fraction of left rows that it keeps.
     keeps: Option<f64>,
     lookups: Vec<Lookup>,
-    /// Ways to search this join input other than the index lookups in `lookups`. Each search takes
-    /// its values from one row of other inputs. An entry holds the bit set of those inputs and the
-    /// cost of one search.
+    /// The ways to search this join input, apart from the index lookups in `lookups`. Each entry is
+    /// a pair: the bit set of the other inputs that supply the search values, and the cost of one
+    /// search.
     keyed: Vec<(u64, f64)>,
 }
 
@@ -204,8 +204,9 @@ impl Classes {
                     });
                     if let Some((x, y, call)) = sample {
                         let mut term = Expr::Call(Box::new(call.clone()));
-                        // Build the implied equality by copying an existing equality. Replace only
-                        // the columns in the copy, so that its relabeling casts are kept.
+                        // Build the implied equality from a copy of an existing equality. Replace
+                        // only the columns, so that the copy keeps the binary-compatible casts
+                        // around them.
                         walk::replace(&mut term, &mut |part| match part {
                             Expr::Column { index, .. } if index == x => {
                                 Some(planner.columns.column(a))
@@ -229,9 +230,12 @@ impl Classes {
     }
 
     /// Removes redundant equalities from `on`, the conditions of the next join. An equality is
-    /// redundant if it follows from those that earlier joins have checked, which `self.joined`
-    /// tracks. Sharing an equivalence class is not enough: no implied equality is added between
-    /// columns of different types, so two columns of one class may not have been compared yet.
+    /// redundant if it follows from equalities that are already checked, which `self.joined`
+    /// tracks.
+    ///
+    /// Two columns of one equivalence class may not have been compared yet, because no implied
+    /// equality is added between columns of different types. So the class alone does not prove that
+    /// an equality is redundant.
     pub fn without_repetition(&mut self, mut on: Vec<Expr>) -> Vec<Expr> {
         on.retain(|term| match (self.place(term), equal_columns(term)) {
             (Some(_), Some((a, b, _))) => unite(&mut self.joined, a, b),
@@ -274,9 +278,9 @@ fn equal_columns(term: &Expr) -> Option<(ColumnId, ColumnId, &Call)> {
 
 /// Collects the outer references of a tree: the columns that it uses but does not produce.
 pub fn free_columns(node: &mut Logical, found: &mut Vec<ColumnId>) {
-    // Removes from `used` the columns that `node` or any node below it produces. Recursion is
-    // needed because an aggregation's input columns are not in its output, yet are not outer
-    // references.
+    // Removes from `used` the columns that `node` or any node below it produces. Checking `node`
+    // alone is not enough. For example, an aggregation does not output its input columns, but they
+    // are not outer references.
     fn remove_produced_columns(node: &mut Logical, used: &mut Vec<ColumnId>) {
         used.retain(|id| !node.makes(*id));
         for input in node.inputs_mut() {
@@ -504,8 +508,8 @@ fn lookups(
         (own.is_some() || !joined.is_empty())
             .then(|| KeyColumn { own: own.map(|term| estimator.of(term)), joined })
     };
-    // A partial index's predicate may follow from the table's filter, or from a join condition that
-    // excludes NULL.
+    // A partial index is usable only if its predicate is known to hold. The table's filter may
+    // imply the predicate, and so may a join condition that excludes NULL.
     let known: Vec<&Expr> = table.filter.iter().chain(terms.iter().copied()).collect();
     let indexes = table.relation.indexes.iter().enumerate().filter(|(_, index)| {
         index.state == catalog::IndexState::Valid && !index.is_inverted() && !index.is_vector()

@@ -85,8 +85,8 @@ pub fn plan_join(planner: &mut Planner<'_>, mut join: Join, need: &Need) -> SqlR
     planner.filter(planned, remaining)
 }
 
-/// Whether this is a semi- or anti-join whose right side has no outer references, so that it only
-/// filters its left rows.
+/// Whether `join` is a semi- or anti-join whose right side has no outer references. Such a join
+/// only filters its left rows.
 fn is_filter(join: &Join) -> bool {
     let kind = matches!(join.kind, JoinKind::Semi | JoinKind::Anti | JoinKind::NullAwareAnti);
     let mut free = Vec::new();
@@ -116,8 +116,8 @@ fn filters_cluster(join: &Join) -> bool {
 struct Cluster {
     leaves: Vec<Logical>,
     terms: Vec<Expr>,
-    /// The items of the projections that stood between the joins. Flattening moves them above the
-    /// joins.
+    /// The output columns and expressions of the projections that were between the joins.
+    /// Flattening moves these projections above the joins.
     items: Vec<(ColumnId, Expr)>,
     filters: Vec<join_order::Filter>,
     /// The right input of each semi- or anti-join in `filters`.

@@ -1,5 +1,5 @@
-//! Rewrites an inner join with a LATERAL subquery as an ordinary join, if the subquery uses the
-//! left row only in its filter. The optimizer can then put either side first.
+//! Rewrites an inner join with a LATERAL subquery as an ordinary join, if only the subquery's
+//! filter conditions refer to the left row. The optimizer can then choose either join order.
 
 use super::sublinks::{extract, may_fail_within, uses_any_of, uses_outer};
 use crate::logical::{Join, Logical, Subquery};

@@ -142,17 +142,17 @@ pub(super) fn plan_set_operation(
     Ok(planner.physical(operator, operation.columns, estimate, Vec::new()))
 }
 
-/// `ties` are the keys of WITH TIES, and `sorted` are the keys of the sort below the limit. Returns
-/// whether rows that are equal in `ties` are also equal in `sorted`. This can be false if the sort
-/// belongs to a subquery and has more keys.
+/// Whether rows that are equal in `ties`, the keys of WITH TIES, are also equal in `sorted`, the
+/// keys of the sort below the limit. This can be false if the sort belongs to a subquery and has
+/// more keys.
 fn ties_alike(sorted: &[SortKey], ties: &[SortKey]) -> bool {
     sorted
         .iter()
         .all(|key| ties.iter().any(|tie| walk::same_text(&key.expression, &tie.expression)))
 }
 
-/// Whether the plan starts with projections that can be moved above a LIMIT, and one of them may
-/// raise an error.
+/// Whether a projection at the top of the plan may raise an error and can be moved above a LIMIT.
+/// The projections above it must be movable too.
 fn has_fallible_projection(operator: &Operator) -> bool {
     limits::check();
     let Operator::Project { input, expressions } = operator else { return false };

@@ -63,9 +63,9 @@ pub fn plan_statement(
     })
 }
 
-/// Removes the projections that add only unused marker columns. (A marker column records whether an
-/// outer join found a match, which a whole-row reference needs to know.) Such a projection would
-/// otherwise prevent an index join with the table below it.
+/// Removes each projection whose only new columns are unused markers. A marker column records
+/// whether an outer join found a match; only a whole-row reference needs it. If the projection
+/// stayed, the planner could not use an index join with the table below it.
 fn drop_unused_markers(root: &mut Bound, columns: &mut Columns) {
     let Columns { ctes, subqueries, unused_markers, .. } = columns;
     if unused_markers.is_empty() {

@@ -25,8 +25,8 @@ const DEFAULT_LISTS: f64 = 100.0;
 /// units of a sequential page read.
 const FETCHED_ROW: f64 = 0.08;
 
-/// Switches the scan below a sort to a vector index, if the sort is by distance and the index
-/// is cheaper. `wanted` is the estimated number of rows under the limit.
+/// Makes the scan below a sort use a vector index, if the sort is by distance and the index is
+/// cheaper. `wanted` is the estimated number of rows that the LIMIT needs.
 pub(super) fn use_nearest(
     planner: &Planner<'_>,
     below: &mut Plan,
@@ -79,8 +79,8 @@ fn search_effort(catalog: &dyn CatalogView, index: &Index) -> Effort {
     }
 }
 
-/// Finds a vector index on the column that supports the distance function in `distance`, and that
-/// contains all rows that the scan may yield. Returns the index's position among the table's
+/// Finds a vector index on `column`. The index must support the function that `distance` calls, and
+/// must contain all rows that the scan may yield. Returns the index's position among the table's
 /// indexes.
 fn distance_index(
     catalog: &dyn CatalogView,

@@ -125,7 +125,7 @@ fn pairs<'c>(
     left.iter().copied().zip(right.iter().copied())
 }
 
-/// Sets the alias that EXPLAIN shows for the table in the tree.
+/// Sets the alias that EXPLAIN shows for each table scanned in `node` or its inputs.
 fn set_alias(node: &mut Logical, alias: &str) {
     match node {
         Logical::Table(table) => alias.clone_into(&mut table.alias),

@@ -1,15 +1,16 @@
-//! The selectivity and the fixed prefix of LIKE patterns and regular expressions.
+//! Estimates the selectivity of LIKE patterns and regular expressions, and finds their fixed
+//! prefixes.
 //!
-//! The operator is evaluated on the most common values and on the histogram's bounds, which are a
-//! sample of the other values. As in PostgreSQL, a short histogram is blended with a guess from the
-//! pattern's characters.
+//! The estimate matches the pattern against the column's most common values and its histogram
+//! bounds. The bounds serve as a sample of the remaining values. As in PostgreSQL, if the histogram
+//! is short, its result is blended with a guess that is based on the pattern's characters.
 
 use crate::catalog_view::ColumnStatistics;
 
 /// A histogram with fewer bounds than this is not used to estimate a pattern's selectivity.
 const FEWEST_BOUNDS: usize = 10;
-/// With at least this many histogram bounds, a pattern's selectivity comes from the histogram
-/// alone, without the guess from the pattern's characters.
+/// If the histogram has at least this many bounds, the estimate uses only the histogram. It ignores
+/// the guess that is based on the pattern's characters.
 const ENOUGH_BOUNDS: usize = 100;
 /// The factors by which each part of a LIKE pattern multiplies its estimated selectivity: a literal
 /// character, `_` and `%`, in that order.
@@ -20,9 +21,10 @@ const ANYTHING: f64 = 5.0;
 /// that no row or every row matches.
 const LEAST: f64 = 0.0001;
 
-/// Estimates the fraction of rows whose column value satisfies the test `holds`, by applying it to
-/// the values in the column's statistics. `guess` is the fraction assumed for the values that the
-/// statistics do not cover. Returns `None` if `holds` returns `None` for any value.
+/// Estimates the fraction of rows whose column value satisfies `holds`, by testing the values in
+/// the column's statistics. `guess` is a fallback selectivity for the rows outside the most common
+/// values. It is used to the extent that the histogram is too short. Returns `None` if `holds`
+/// returns `None` for any value.
 pub fn matching(
     column: &ColumnStatistics,
     guess: f64,
@@ -74,8 +76,8 @@ pub fn is_plain(pattern: &str) -> bool {
     !pattern.contains(['%', '_', '\\'])
 }
 
-/// The fixed prefix of a LIKE pattern, and whether it is the whole pattern. `None` if the prefix is
-/// malformed.
+/// Returns the fixed prefix of a LIKE pattern, and whether the prefix is the whole pattern. Returns
+/// `None` if the pattern ends in a lone backslash before any wildcard.
 pub fn like_fixed_prefix(pattern: &str) -> Option<(String, bool)> {
     let (mut start, mut characters) = (String::new(), pattern.chars());
     while let Some(character) = characters.next() {
@@ -94,9 +96,9 @@ pub fn regex_prefix(pattern: &str) -> Option<String> {
     let is_literal =
         |character: &char| character.is_alphanumeric() || " @_-/:,=".contains(*character);
     let mut start: String = rest.chars().take_while(is_literal).collect();
-    // If a quantifier follows the prefix, its last character may be optional, so drop that
-    // character. Do the same if `(` follows, because it may start a comment `(?#…)` that is
-    // followed by a quantifier.
+    // If a quantifier follows the prefix, the last character of the prefix may be optional, so drop
+    // it. Do the same before `(`, because a comment can separate a character from its quantifier,
+    // as in `a(?#comment)*`.
     if rest[start.len()..].starts_with(['*', '?', '{', '(']) {
         start.pop();
     }
@@ -133,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn fixed_prefix_of_a_pattern_starts_every_matching_string() {
+    fn pattern_prefix_contains_only_required_characters() {
         assert_eq!(like_fixed_prefix(r"a\_b%c"), Some(("a_b".to_owned(), false)));
         assert_eq!(like_fixed_prefix(r"a\%"), Some(("a%".to_owned(), true)));
         assert_eq!(like_fixed_prefix("a\\"), None);
@@ -171,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn pattern_selectivity_is_unknown_if_a_sampled_value_cannot_be_matched() {
+    fn pattern_selectivity_is_unknown_if_a_sample_has_the_wrong_type() {
         let mut facts = column(&[("a", 0.5)], 20, 0.0);
         facts.histogram[3] = Datum::Int4(1);
         assert_eq!(matching(&facts, 0.5, &|value| starts(value, "a")), None);

@@ -32,8 +32,8 @@ use crate::plan::{
 };
 use crate::walk;
 
-/// The row count assumed for a WITH query or a recursive query's working table until it has been
-/// planned.
+/// The row count that is assumed for a WITH query, or for the working table of a recursive query,
+/// while the planner has no estimate for it yet.
 const UNPLANNED_ROWS: f64 = 100.0;
 
 /// A plan with the ids of its columns and the order of its rows.
@@ -86,8 +86,8 @@ impl Need {
     }
 
     /// Returns the number of input rows that the parent node will read if the input is sorted by
-    /// `order`. Returns `None` if the parent cannot stop early. It can stop early only if `order`
-    /// starts with the first key of its preferred order.
+    /// `order`. Returns `None` if the parent cannot stop early. The parent can stop early only if
+    /// `order` starts with the first key of the preferred order, `self.order`.
     pub(super) fn goal_in(&self, order: &[SortKey]) -> Option<f64> {
         let first = &self.order[..self.order.len().min(1)];
         self.limit.filter(|_| provided(order, first, &|_| true, &|_| false) == first.len())
@@ -247,8 +247,8 @@ impl<'a> Planner<'a> {
         need: &Need,
     ) -> SqlResult<Physical> {
         // If the input is an inner join, add the filter's conditions to the join's, so that join
-        // planning can use them. This is skipped for a reference plan, or if a condition is
-        // volatile.
+        // planning can use them. Skip this if a condition is volatile, or if
+        // `quorate.reference_plan` asks for an unoptimized plan.
         let mut inner = need.clone().with(&conditions);
         let input = match input {
             Logical::Join(mut join)

@@ -66,9 +66,8 @@ pub fn inline(expr: &mut Expr, projections: &[Items]) {
     }
 }
 
-/// Whether the tree starts with one or more projections, at least one of which may raise an error.
-/// The subquery below them must also be simple enough (see `is_plain`) that the projections can be
-/// moved.
+/// Whether the tree starts with projections that may raise an error and that can be moved. At least
+/// one of them must be able to fail, and the subquery below them must satisfy `is_plain`.
 fn has_fallible_projection(mut node: &Logical) -> bool {
     let mut found = false;
     while let Logical::Project { input, items } = node {
@@ -176,7 +175,7 @@ fn is_strict(value: &Expr) -> bool {
         Expr::Cast(cast) => !cast.path.is_strict(),
         Expr::Column { .. } | Expr::Constant { .. } | Expr::Parameter { .. } => false,
         // Treat any other kind of expression as not strict, so that it is not moved above an outer
-        // join. (`true` here means "not strict", because the result is negated.)
+        // join. This closure returns `true` for a part that is not strict.
         _ => true,
     })
 }

@@ -92,9 +92,8 @@ fn uses_only_keys(term: &Expr, keys: &[Expr]) -> bool {
 }
 
 /// Moves conditions into the filter of a table scan. A condition with a subquery stays above the
-/// scan, unless an index search might use it. Any later condition that may raise an error also
-/// stays above the scan, because the subquery's condition could be what excludes the rows for which
-/// it fails.
+/// scan, unless an index search might use it. A later condition that may raise an error also stays
+/// above the scan, so that it is not evaluated for rows that the subquery's condition rejects.
 fn push_into_table(mut table: Box<Table>, conditions: Vec<Expr>) -> Logical {
     let mut follows_subquery = !table.guarded && table.filter.iter().any(walk::has_subplan);
     let (own, above): (Vec<Expr>, Vec<Expr>) = conditions.into_iter().partition(|term| {
@@ -171,9 +170,8 @@ fn has_subplan_over_rows(term: &Expr) -> bool {
         || walk::any(term, &|part| matches!(part, Expr::SubPlan(_)) && uses_any(part))
 }
 
-/// Whether the condition may raise an error for some row of the table, and no special index could
-/// use the condition. The latter holds if the table has only plain column indexes: none that is
-/// partial, inverted or on an expression.
+/// Whether the condition may raise an error for some row, and the table has no partial, inverted or
+/// expression index. Such an index might need the condition to be in the scan's filter.
 fn may_fail_without_index(term: &Expr, table: &Table) -> bool {
     let is_plain = |index: &catalog::Index| {
         index.predicate.is_none()
@@ -191,8 +189,8 @@ fn uses_any(term: &Expr) -> bool {
 }
 
 /// Whether a condition consists only of plain comparisons of columns. Such a condition never raises
-/// an error, and does not distinguish equal values such as 1.0 and 1.00. Only then is it safe to
-/// evaluate it for the rows that EXCEPT removes.
+/// an error, and does not distinguish equal values such as 1.0 and 1.00. Only such a condition can
+/// be pushed below EXCEPT, where it is also evaluated for the rows that EXCEPT removes.
 fn only_compares(term: &Expr) -> bool {
     limits::check();
     let is_plain = |operand: &Expr| as_column(operand).is_some() || !uses_any(operand);
@@ -235,9 +233,9 @@ fn push_join(join: Join, conditions: Vec<Expr>) -> Logical {
     let rejects = |side: &Logical, terms: &[Expr]| {
         terms.iter().any(|term| rejects_nulls(term, &|id| side.makes(id)))
     };
-    // If a condition above the join rejects the rows in which one side is NULL-extended, that side
-    // need not be nullable: LEFT and RIGHT joins become inner joins. A FULL join becomes one-sided,
-    // or inner if this holds for both sides.
+    // If a condition above the join rejects the rows in which one side is NULL-extended, the join
+    // need not produce those rows. A LEFT or RIGHT join then becomes an inner join. A FULL join
+    // becomes a LEFT or RIGHT join, or an inner join if this holds for both sides.
     if matches!(kind, JoinKind::Left | JoinKind::Full) && rejects(&right, &conditions) {
         kind = if kind == JoinKind::Left { JoinKind::Inner } else { JoinKind::Right };
     }

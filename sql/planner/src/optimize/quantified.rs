@@ -33,8 +33,8 @@ pub fn any_as_bound<'e>(
     let &[left, right] = &*function.arguments else { return None };
     let element = element_type(types, type_of(array).oid);
     // The bound is valid only if the operator orders the array's elements in the same way as the
-    // element type does. This fails around a daylight saving gap if the operator converts
-    // `timestamp` elements to `timestamptz`.
+    // element type does. An operator that converts `timestamp` elements to `timestamptz` does not:
+    // the conversion can change their order around a daylight saving gap.
     if Family::of(element) != Family::of(right)
         || (left, right) == (oid::TIMESTAMPTZ, oid::TIMESTAMP)
     {

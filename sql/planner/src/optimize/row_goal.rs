@@ -17,8 +17,8 @@ use crate::logical::{Aggregation, Join, Logical, SetOperation, Table};
 use crate::plan::{EqualTo, Estimate, JoinKind, SetKind};
 use crate::walk;
 
-/// A cursor's plan is optimized to return its first rows quickly, up to this many. The client waits
-/// only for these first rows, no matter how many follow.
+/// The maximum row goal of a cursor. The client waits only for a cursor's first rows, so the goal
+/// stays small however large the result is.
 const CURSOR_ROWS_MAX: f64 = 1_000.0;
 
 pub(super) fn cursor_goal(planner: &Planner<'_>, query: &Logical) -> Option<f64> {
@@ -27,8 +27,8 @@ pub(super) fn cursor_goal(planner: &Planner<'_>, query: &Logical) -> Option<f64>
     (fraction < 1.0).then(|| (size(planner, query).0 * fraction).clamp(1.0, CURSOR_ROWS_MAX))
 }
 
-/// Returns how many input rows a grouping node must read to produce `goal` groups of these keys.
-/// `goal` is the row goal: the number of rows that the parent node will read.
+/// Estimates how many input rows a grouping node must read to produce `goal` groups when it groups
+/// by `keys`. `goal` is the row goal: the number of rows that the parent node will read.
 pub(super) fn goal_before_grouping<'e>(
     planner: &Planner<'_>,
     goal: Option<f64>,

@@ -19,8 +19,8 @@ pub const BETWEEN: f64 = 0.005;
 pub const LIKE: f64 = 0.05;
 pub const CONTAINS: f64 = 0.005;
 pub const MATCHES: f64 = 0.01;
-/// The estimate for a range that is empty according to the statistics. The planner assumes that the
-/// range holds the fraction `LEAST_SHARE` of the table's rows, but at most `LEAST_ROWS` rows.
+/// A range that is empty according to the statistics is still assumed to hold some rows: the
+/// fraction `LEAST_SHARE` of the table, but at most `LEAST_ROWS` rows.
 const LEAST_SHARE: f64 = 0.0001;
 const LEAST_ROWS: f64 = 10.0;
 /// A column is assumed to be filled from a sequence if the correlation between its values and the
@@ -176,8 +176,9 @@ impl Estimator<'_> {
         })
     }
 
-    /// If the column comes from a table, returns the occurrence of that table in the statement, and
-    /// the column's attribute number. An occurrence is identified by the id of its first column.
+    /// If the column comes from a table, returns which reference to that table it belongs to, and
+    /// its attribute number. A statement can refer to a table several times, so each reference is
+    /// identified by the id of its first column.
     pub fn instance(&self, id: ColumnId) -> Option<(ColumnId, AttributeNumber)> {
         let facts = self.facts.get(id).filter(|facts| facts.table != 0 && facts.attribute > 0)?;
         // The columns of a table reference have consecutive ids.
@@ -214,7 +215,7 @@ impl Estimator<'_> {
         known.unwrap_or_else(|| (1.0 / self.distinct(id)).max(1.0 / self.rows.max(1.0)).min(1.0))
     }
 
-    /// The selectivity of an inequality between the column and a value.
+    /// The selectivity of comparing the column with a value by `<`, `<=`, `>` or `>=`.
     fn range(&self, id: ColumnId, comparison: Comparison, value: Option<&Datum>) -> f64 {
         let below = matches!(comparison, Comparison::Less | Comparison::LessOrEqual);
         let known = self.column(id, |column| {
@@ -283,8 +284,9 @@ impl Estimator<'_> {
         })?
     }
 
-    /// The selectivity of the comparison `column kind value`. `column` is `None` if that operand is
-    /// not a plain column, and `value` is `None` if its value is not known during planning.
+    /// The selectivity of comparing `column` with `value` by the operator `kind`. `column` is
+    /// `None` if that operand is not a plain column, and `value` is `None` if it is not known
+    /// during planning.
     fn compared(&self, column: Option<ColumnId>, kind: Comparison, value: Option<&Datum>) -> f64 {
         match (kind, column) {
             (Comparison::Equal, Some(column)) => self.equal(column, value),
@@ -590,8 +592,8 @@ pub fn order_of(left: &Datum, right: &Datum) -> Option<Ordering> {
     None
 }
 
-/// The relative position of a value between two bounds. For strings, the bytes after the common
-/// prefix count as digits.
+/// The position of `value` between `low` and `high`, from 0 to 1. A string is converted to a number
+/// by reading the bytes after the bounds' common prefix as base-256 digits.
 fn between(low: &Datum, value: &Datum, high: &Datum) -> f64 {
     let numbers = match (low, value, high) {
         (Datum::Text(low), Datum::Text(value), Datum::Text(high)) => {

@@ -53,9 +53,9 @@ pub fn plan(planner: &mut Planner<'_>, mut join: Join, need: &Need) -> SqlResult
     index_join(planner, JoinKind::Inner, values, table, access, residual, &table_need, cost, 1.0)
 }
 
-/// Turns a semi-join into an inner join with the distinct values of its subquery, so that these
-/// values can drive lookups in the left side. Does so only if it is cheaper, and if the left side
-/// is not a plain table.
+/// Turns a semi-join into an inner join with the distinct values of its subquery, so that the plan
+/// can look up each value in the left side. The join is changed only if these lookups are cheaper
+/// than reading the whole left side, and the left side is not a plain table.
 pub fn drive_by_subqueries(planner: &Planner<'_>, node: &mut Logical) {
     for input in node.inputs_mut() {
         drive_by_subqueries(planner, input);
@@ -78,9 +78,9 @@ pub fn drive_by_subqueries(planner: &Planner<'_>, node: &mut Logical) {
     }
 }
 
-/// The cost of a semi-join if the parent node reads only its first rows. The estimate assumes a
-/// plan that reads the left table in the wanted order and looks up each row's match in the
-/// subquery's table.
+/// The cost of a semi-join whose parent node reads only the join's first rows, as under a LIMIT.
+/// The estimate assumes a plan that reads the left side in the required order, and looks up each
+/// row's match in the subquery's table.
 fn row_goal_cost(planner: &Planner<'_>, join: &Join, need: &Need) -> Option<f64> {
     let (limit, Logical::Table(subquery)) = (need.limit?, &join.right) else { return None };
     lookup(planner, subquery, &join.left, &join.on, &Need::default())?;

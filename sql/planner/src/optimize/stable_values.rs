@@ -14,7 +14,8 @@ use types::{Array, Datum, oid};
 use super::selectivity::order_of;
 use crate::expression::{Call, Expr};
 
-/// Functions that only read the clock, a setting or the session's role.
+/// Functions that have no side effect, although they may read the clock, a setting or the session's
+/// role.
 const SIDE_EFFECT_FREE: &[&str] = &[
     "clock_timestamp",
     "concat",

@@ -220,7 +220,7 @@ fn correlated_in(
 }
 
 /// Whether the condition may raise an error. An equality with columns on both sides is treated as
-/// safe, because a join within the subquery could need it as its key.
+/// safe, because a join within the subquery may need that equality as its join key.
 pub fn is_fallible_filter(term: &Expr) -> bool {
     let is_variable = |operand: &Expr| uses_any_of(operand, &|_| true);
     may_fail(term)
@@ -286,9 +286,9 @@ pub fn is_plain(node: &Logical) -> bool {
     }
 }
 
-/// Replaces the execution parameters in a subquery's tree with the outer columns that `plan` passes
-/// through them. A nested subquery keeps its own parameters: only the list of values passed to it
-/// is rewritten.
+/// Replaces each execution parameter in a subquery's tree with the outer column that `plan` binds
+/// to it. A nested subquery keeps its own parameters: only the list of values passed to it is
+/// rewritten.
 pub fn substitute(node: &mut Logical, plan: &SubPlan) {
     node.expressions_mut(&mut |expr| {
         walk::replace(expr, &mut |part| match part {

@@ -451,7 +451,8 @@ pub struct GrantRole {
     pub is_grant: bool,
     pub granted: Vec<Identifier>,
     pub grantees: Vec<RoleName>,
-    /// `admin`, `inherit` or `set`, each with its value. For REVOKE, the option being revoked.
+    /// The membership options (`admin`, `inherit` or `set`), each with its value. For REVOKE, this
+    /// holds the option that is revoked.
     pub options: Vec<(String, bool)>,
     pub granted_by: Option<RoleName>,
     pub behavior: DropBehavior,

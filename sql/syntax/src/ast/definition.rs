@@ -256,7 +256,8 @@ pub struct CreateIndex {
     pub location: Location,
 }
 
-/// A key of an index, a partition key or a conflict target. A plain column is a `ColumnRef`.
+/// One element of an index key, a partition key or an ON CONFLICT target. For a plain column,
+/// `expr` is a `ColumnRef`.
 #[derive(Debug, Clone, PartialEq)]
 pub struct IndexElement {
     pub expr: Expr,

@@ -2,7 +2,8 @@
 
 use super::*;
 
-/// A query with its outermost clauses.
+/// A query: its body, and the clauses that apply to the whole body, such as WITH, ORDER BY and
+/// LIMIT.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Query {
     pub with: Option<With>,
@@ -236,7 +237,7 @@ pub struct CycleClause {
     pub location: Location,
 }
 
-/// A table reference of `FROM`.
+/// One item of a `FROM` clause.
 #[derive(Debug, Clone, PartialEq)]
 pub enum FromItem {
     Table(Box<TableReference>),
@@ -245,7 +246,7 @@ pub enum FromItem {
     Join(Box<Join>),
 }
 
-/// A named relation: `ONLY s.t`.
+/// A relation name with an optional ONLY, as in `ONLY s.t`.
 #[derive(Debug, Clone, PartialEq)]
 pub struct RelationName {
     pub name: ObjectName,

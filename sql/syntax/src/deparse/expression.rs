@@ -1,5 +1,6 @@
-//! Prints expressions as SQL. Compound operands get parentheses. The exception is the left side of
-//! a chain of operators with equal precedence, because parentheses there could nest thousands deep.
+//! Prints expressions as SQL. Compound operands get parentheses, except for a left operand whose
+//! operator has the same precedence, as in `a + b + c`. In a long chain, those parentheses would
+//! nest thousands deep.
 
 use super::{Printer, quote_literal};
 use crate::ast::*;
@@ -608,9 +609,9 @@ impl Printer {
                 printer.operand(key);
                 printer.push(" : ");
             }
-            // If modifiers follow, put the argument in parentheses. Otherwise, if the argument ends
-            // with IS JSON, the constructor's WITH UNIQUE would be parsed as part of the IS JSON
-            // test.
+            // If modifiers follow, put the argument in parentheses. Without them, a WITH UNIQUE
+            // modifier after an argument that ends in IS JSON would be parsed as part of that IS
+            // JSON test.
             if json.modifiers.is_empty() {
                 printer.expression(&argument.value);
             } else {

@@ -203,8 +203,8 @@ fn unicode_escape_character(scanner: &mut Scanner<'_>) -> Result<char, SyntaxErr
     }
 }
 
-/// The next token after white space and comments. Returns `None` before a `U&` literal, so that the
-/// lookahead never recurses.
+/// The next token after white space and comments. Returns `None` if that token starts with `U&`.
+/// Scanning such a token would look ahead for UESCAPE again, and so call this function recursively.
 fn next_significant<'a>(scanner: &mut Scanner<'a>) -> Result<Option<Token<'a>>, SyntaxError> {
     while scanner.position < scanner.bytes.len() {
         let unicode = matches!(scanner.byte(scanner.position), b'u' | b'U')
@@ -303,8 +303,8 @@ fn unescape(scanner: &Scanner<'_>, raw: &str, start: usize) -> Result<String, Sy
     validate_utf8(scanner, output, start)
 }
 
-/// Checks that an unescaped string is valid UTF-8. Escapes can produce any byte, so validating the
-/// source text is not enough.
+/// Checks that a string is valid UTF-8 after its escapes have been decoded. Escapes can produce any
+/// byte, so validating the source text is not enough.
 fn validate_utf8(
     scanner: &Scanner<'_>,
     output: Vec<u8>,

@@ -297,8 +297,8 @@ impl Parser<'_> {
             };
             !continues
         };
-        // A following WITH or WITHOUT is part of the type name only in `time` or `timestamp`
-        // `WITH[OUT] TIME ZONE`.
+        // A following WITH or WITHOUT continues the type name only if the type is `time` or
+        // `timestamp` and TIME comes next, as in `time WITH TIME ZONE`.
         let is_type = !next_ends_name
             && match &*self.token_at(1).text {
                 "with" | "without" if self.token_at(1).kind == TokenKind::Keyword => {

@@ -119,9 +119,9 @@ impl Parser<'_> {
                 self.extend_chain(&mut chain)?;
             }
             left = self.infix(left, precedence, grammar)?;
-            // Charge extra towards `MAX_CHAIN`, the limit on chain length, unless the expression is
-            // an operator, AND or OR. A chain of operators is cloned in a loop. Other chains are
-            // cloned recursively, so they must be shorter.
+            // A chain such as `a + b + c` is cloned in a loop. A chain such as `a::int::text` is
+            // cloned recursively, so it must be shorter. Each step other than an operator, AND or
+            // OR therefore counts extra towards the length limit, `MAX_CHAIN`.
             if !matches!(left, Expr::Operator(_) | Expr::And(_) | Expr::Or(_)) {
                 chain += OTHER_CHAIN_COST - 1;
             }

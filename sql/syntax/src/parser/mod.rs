@@ -1,8 +1,8 @@
 //! The grammar: recursive descent for statements and clauses, precedence climbing for expressions.
 //!
 //! The parser never backtracks, so its time is linear in the number of tokens. Recursion is bounded
-//! by [`MAX_DEPTH`], [`MAX_CHAIN`] and [`MAX_HEIGHT`], which give 54001 as PostgreSQL's
-//! `max_stack_depth` does.
+//! by [`MAX_DEPTH`], [`MAX_CHAIN`] and [`MAX_HEIGHT`]. Exceeding one of them fails with SQLSTATE
+//! 54001, like exceeding `max_stack_depth` in PostgreSQL.
 
 mod alter;
 mod create;
@@ -41,8 +41,8 @@ const STACK_SEGMENT_BYTES: usize = 2 << 20;
 /// ...`).
 pub const MAX_CHAIN: u32 = 2_000;
 
-/// The maximum height of the syntax tree. It limits left-deep chains, such as `1 + 1 + ...`, that
-/// are nested inside each other.
+/// The maximum height of the syntax tree. When left-deep chains such as `1 + 1 + ...` are nested
+/// inside each other, this limits their combined height.
 const MAX_HEIGHT: u32 = 10_000;
 
 pub struct Parser<'a> {
@@ -265,8 +265,9 @@ impl<'a> Parser<'a> {
         error
     }
 
-    /// Increments the nesting depth, and fails if it exceeds `MAX_DEPTH`. Callers must call `leave`
-    /// only on success, because an error aborts the whole parse.
+    /// Increments the nesting depth, and fails if it exceeds `MAX_DEPTH`. The caller must call
+    /// `leave` after parsing the nested part. It need not do so after an error, because an error
+    /// aborts the whole parse.
     pub fn enter(&mut self) -> Parse<()> {
         limits::check();
         self.depth += 1;

@@ -186,7 +186,8 @@ impl Parser<'_> {
         Ok(NullsOrder::Default)
     }
 
-    /// Set operations by precedence: INTERSECT binds tighter than UNION and EXCEPT.
+    /// Parses a chain of set operations whose precedence is at least `minimum`. INTERSECT binds
+    /// tighter than UNION and EXCEPT.
     fn set_operations(&mut self, mut left: QueryBody, minimum: u8) -> Parse<QueryBody> {
         let mut chain = 0;
         loop {

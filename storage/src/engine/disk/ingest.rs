@@ -1,8 +1,9 @@
-//! Writes sorted pairs directly to an SSTable, bypassing fjall's journal and memtable.
+//! Writes sorted key-value pairs directly to an SSTable, bypassing the journal and the memtable of
+//! fjall, the key-value engine.
 //!
-//! An ingestion flushes the memtables first and becomes visible and durable atomically, so a crash
-//! still leaves a prefix of the batches. Each ingestion adds a run to level 0, which
-//! [`load_compaction`] compacts.
+//! Such an *ingestion* first flushes the memtables, and then becomes visible and durable
+//! atomically. So the batches that survive a crash are still a prefix of those written. Each
+//! ingestion adds a run to level 0, which [`load_compaction`] compacts.
 
 use std::sync::atomic::Ordering;
 
@@ -66,8 +67,8 @@ impl DiskEngine {
             && !batch.writes().any(|write| long_keys::is_long(write.key))
     }
 
-    /// Writes `batch` directly as an SSTable. The caller must hold the write lock, so that the
-    /// memtable that the ingestion flushes does not contain half of another batch.
+    /// Writes `batch` directly as an SSTable. The caller must hold the write lock, because an
+    /// ingestion flushes the memtable, which must not contain half of another batch at that moment.
     pub(super) fn ingest_batch(&self, batch: &WriteBatch) -> Result<(), fjall::Error> {
         let mut spaces: [Vec<BatchWrite<'_>>; Space::ALL.len()] = Default::default();
         batch.writes().for_each(|write| spaces[write.space as usize - 1].push(write));

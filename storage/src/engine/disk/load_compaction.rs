@@ -1,9 +1,10 @@
-//! Compacts on a dedicated thread during a bulk load.
+//! Runs compactions on a dedicated thread during a bulk load.
 //!
 //! Every ingested file overlaps all of level 1, so each compaction of level 0 rewrites level 1.
-//! fjall's worker runs one compaction per flush, and during a load it always chooses level 0. This
-//! thread keeps level 1 small instead, and writes it as small files. A file that holds only loaded
-//! rows overlaps nothing in the lower levels, so it moves down without being rewritten.
+//! Level 1 should therefore stay small. The worker thread of fjall, the key-value engine, does not
+//! achieve that: it runs one compaction per flush, and during a load it always chooses level 0. The
+//! dedicated thread keeps level 1 small, and writes it as small files. A file that holds only
+//! loaded rows overlaps nothing in the lower levels, so it moves down without being rewritten.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{SyncSender, sync_channel};
@@ -21,8 +22,8 @@ const COMPACTION_RUNS: usize = 12;
 const FILE_BYTES: u64 = 16 << 20;
 const LEVEL_1_FILES: u8 = 4;
 const LEVEL_RATIO: u8 = 10;
-/// How many times compaction is attempted for one request. An attempt does nothing if fjall's
-/// worker thread is compacting the same files.
+/// The maximum number of compaction attempts per request. An attempt does nothing if the worker
+/// thread of fjall, the key-value engine, is compacting the same files.
 const STEPS: usize = 4;
 
 #[derive(Default)]

@@ -1,9 +1,9 @@
-//! Upgrades a folder from before version 0.2 to the current partitioning of indexes and filters.
+//! Changes how fjall partitions index and filter blocks in a folder from before version 0.2.
 //!
-//! fjall stores a keyspace's options when it creates it, and has no call to change them. So they
-//! are replaced in its list of keyspaces while it is closed, by one atomic ingestion. Each file
-//! describes its own layout: old files stay readable and are replaced by compactions, and version
-//! 0.2 can still open the folder.
+//! fjall stores a keyspace's options when it creates the keyspace, and has no call to change them.
+//! This module therefore replaces the options directly in fjall's list of keyspaces. It does so in
+//! one atomic ingestion, while fjall is closed. Each SSTable describes its own layout, so old files
+//! stay readable until compactions replace them, and version 0.2 can still open the folder.
 
 use std::path::Path;
 

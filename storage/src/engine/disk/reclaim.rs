@@ -1,4 +1,4 @@
-//! Reclaims disk space sooner than leveled compaction would, which runs only while there are
+//! Reclaims disk space without waiting for leveled compaction, which runs only while there are
 //! writes.
 
 use std::sync::atomic::Ordering;
@@ -8,8 +8,8 @@ use fjall::AbstractTree;
 use super::DiskEngine;
 use crate::engine::{KvEngine, Space};
 
-/// The largest tree that gets a full compaction. A full compaction holds up flushes and shutdown,
-/// so larger trees are left to leveled compaction.
+/// The size of the largest LSM tree that gets a full compaction. A full compaction delays flushes
+/// and shutdown, so larger trees are left to leveled compaction.
 const FULL_COMPACTION_BYTES_MAX: u64 = 4 << 30;
 /// The two conditions for a full compaction. The garbage must amount to at least
 /// `GARBAGE_BYTES_MIN` bytes, and to at least the LSM tree's size divided by
@@ -21,9 +21,9 @@ const BYTES_PER_GARBAGE_BYTE: u64 = 5;
 const UNUSED_KEY: &[u8] = &[Space::Meta as u8 - 1];
 
 impl DiskEngine {
-    /// Makes fjall flush, compact, and delete the files that no view needs. fjall does that work
-    /// only when a memtable is sealed, and it does not seal an empty memtable. The caller must hold
-    /// the write lock.
+    /// Makes fjall flush, compact, and delete the files that no open read view needs. fjall does
+    /// that work only when a memtable is sealed (closed to further writes), and it does not seal an
+    /// empty memtable. The caller must hold the write lock.
     pub(super) fn request_compaction(&self) -> Result<(), fjall::Error> {
         self.needs_compaction.store(false, Ordering::Relaxed);
         // If a sealed memtable exists, fjall already has a flush and compaction pending, so nothing
@@ -35,9 +35,9 @@ impl DiskEngine {
         Ok(())
     }
 
-    /// Requests the compaction that was postponed while batches were being ingested as SSTables. It
-    /// keeps postponing if another batch has been ingested since the previous call. Returns whether
-    /// it should be called again soon.
+    /// Requests the compaction that was postponed while batches were being ingested as SSTables. If
+    /// another batch has been ingested since the previous call, the compaction stays postponed,
+    /// unless the engine is congested. Returns whether the caller should call again soon.
     pub(super) fn compact_after_load(&self) -> Result<bool, fjall::Error> {
         let _writing = self.write_lock.lock();
         let is_loading = self.is_loading.swap(false, Ordering::Relaxed);
@@ -50,8 +50,9 @@ impl DiskEngine {
         Ok(is_loading || is_congested)
     }
 
-    /// Runs a full compaction. Returns `false` if there is too little garbage or free space, or the
-    /// tree is too large. Replaced and dropped files are deleted in any case.
+    /// Runs a full compaction, and returns whether it ran. The compaction is skipped if there is
+    /// too little garbage or free space, or if the LSM tree is too large. Files that the tree no
+    /// longer uses are deleted in either case.
     pub(super) fn compact_fully(&self, garbage: u64) -> Result<bool, fjall::Error> {
         let tree = &self.tree.tree;
         let flush = || {
@@ -73,8 +74,8 @@ impl DiskEngine {
             flush()?;
             self.tree.major_compact()?;
         }
-        // Seal and flush the memtable twice. The first sealing makes the files that were replaced
-        // unreachable, and the second makes fjall delete them.
+        // Seal and flush the memtable twice. The first sealing makes the files that compaction has
+        // replaced unreachable. The second makes fjall delete them.
         flush().and_then(|_| flush()).map(|_| is_due)
     }
 }

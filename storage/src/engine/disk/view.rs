@@ -1,8 +1,9 @@
 //! Snapshot reads of the disk engine.
 //!
-//! A fjall snapshot retains every memtable and file that is created during its life, so a slow scan
-//! with concurrent writers would use unbounded memory. Streams and detached views retain only the
-//! memtables and files that existed when they were opened.
+//! A snapshot of fjall, the LSM tree library, retains every memtable and file that is created while
+//! the snapshot is open. A slow scan with concurrent writers would therefore use unbounded memory.
+//! Streams and detached views avoid this: they retain only the memtables and files that existed
+//! when they were opened.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -140,8 +141,9 @@ fn is_empty_range(bounds: &Bounds) -> bool {
     }
 }
 
-/// Limits how far a stream reads ahead: by one key-value pair per `SHOWN_PER_PAIR_AHEAD` pairs that
-/// it has already returned. A short scan therefore reads nothing extra.
+/// Limits a stream's read-ahead. The stream may read one key-value pair ahead for every
+/// `SHOWN_PER_PAIR_AHEAD` pairs that it has already returned. A short scan therefore reads nothing
+/// extra.
 const SHOWN_PER_PAIR_AHEAD: usize = 16;
 const AHEAD_PAIRS: Threshold = Threshold::new(64, 1..=4);
 const AHEAD_BYTES: Threshold = Threshold::new(64 << 10, 16..=512);

@@ -35,8 +35,8 @@ const LOAD_PAUSE: Duration = Duration::from_millis(20);
 /// How long the load runs before the kill. It is random, so that kills are not in phase with
 /// heartbeats.
 const LOAD_MILLIS: Range<u64> = 300..600;
-/// The maximum number of rounds. Each round needs its own key in one stripe (a block of adjacent
-/// keys) of each shard.
+/// The maximum number of rounds. Each round writes a new key on each shard. A shard's keys all come
+/// from one stripe, a block of `STRIPE_KEYS` consecutive keys.
 const ROUNDS_MAX: i64 = STRIPE_KEYS - 1;
 /// The names of the figures that a round measures.
 const FIGURES: [&str; 4] =
@@ -116,7 +116,8 @@ async fn round(
     let (victims, survivors): (Vec<usize>, Vec<usize>) = (0..cluster.nodes.len())
         .filter(|index| cluster.specs[*index].serves_sql())
         .partition(|index| zone(*index) == zone(leaders[0]));
-    // Choose the survivor at random, because a real client does not know which node will lead next.
+    // Connect the timed clients to a random survivor, because a real client does not know which
+    // node will lead next.
     let survivor = survivors[rand::random_range(0..survivors.len())];
     let reader = Table::open(&cluster.nodes[survivor], "t").await?;
     let mut writers = Vec::new();

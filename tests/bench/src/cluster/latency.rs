@@ -1,9 +1,9 @@
 //! Measures one client's commit and read latency across zones and regions.
 //!
 //! The report includes the cost of an fsync and of the [round trips](super::round_trip), measured
-//! in the same run. Readers query the rows that are being written. They pause between reads,
-//! because thousands of fast reads between two slow ones would otherwise hide the slow ones in the
-//! median.
+//! in the same run. Readers query the rows that are being written. They pause between reads.
+//! Without the pause, thousands of fast reads would fit between two slow ones, and the median would
+//! not reflect the slow reads.
 
 use std::ops::Range;
 use std::path::Path;

@@ -47,8 +47,8 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts the nodes, the first with the extra options `founding`, and waits until all are
-    /// voters.
+    /// Starts the nodes and waits until all are voters. `founding` holds extra options for the
+    /// first node.
     pub fn start(
         specs: &[NodeSpec],
         connectivity: Connectivity,
@@ -93,8 +93,9 @@ impl Cluster {
         })
     }
 
-    /// The index of each shard's leader. Returns `None` while the nodes disagree, while a shard has
-    /// no leader, or while a shard is led by a witness, which is about to transfer leadership.
+    /// The index in `nodes` of each shard's leader. Returns `None` while the nodes disagree or a
+    /// shard has no leader. Also returns `None` while a witness leads a shard, because a witness
+    /// soon transfers its leadership.
     fn leaders(&self) -> Option<Vec<usize>> {
         let mut views = self.nodes.iter().map(forming::leaders);
         let first = views.next().filter(|first| !first.is_empty())?;

@@ -2,10 +2,12 @@
 //! updates.
 //!
 //! A small machine cannot show that throughput scales, but it can show the precondition: one
-//! CPU-second must give about as many commits with four shards as with one. More clients give
-//! larger batches and so lower costs, so there are two loads: constant clients per shard, and
-//! constant clients in total. Every client has its own rows, on one shard. Each round runs all
-//! cases, in alternating order, and ratios are taken within a round.
+//! CPU-second must give about as many commits with four shards as with one.
+//!
+//! More clients give larger batches, which lower the cost per commit. The benchmark therefore runs
+//! two loads: one fixes the number of clients per shard, and the other fixes their total. Every
+//! client has its own rows, all on one shard. Each round runs all cases, in the reverse order of
+//! the previous round. Ratios compare cases of the same round.
 
 use std::path::Path;
 use std::time::{Duration, Instant};

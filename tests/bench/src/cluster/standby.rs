@@ -2,10 +2,10 @@
 //!
 //! | figure | method |
 //! | --- | --- |
-//! | commit latency | one client's updates on the primary, before the standby exists and beside it |
+//! | commit latency | one client's updates on the primary, first without the standby and then with it |
 //! | lag | under a paced load, from the acknowledgement of a probe's write until a reader on the standby sees it |
 //! | write gap | the longest time between two acknowledged inserts of a client of `quorate endpoint` |
-//! | failover | the same across `kill -9` of the primary and an immediate `quorate cluster failover` |
+//! | failover | the write gap across `kill -9` of the primary and an immediate `quorate cluster failover` |
 //!
 //! Each cluster is one node. After the switchovers every acknowledged row must exist; after a
 //! failover the missing ones are counted.
@@ -220,8 +220,8 @@ async fn follows(standby: &Server) -> Result<()> {
 }
 
 /// Promotes `nodes[1]` by a switchover or a failover, and swaps the two nodes. Returns two
-/// durations in milliseconds: the longest gap between acknowledged writes, and the period whose
-/// writes were lost.
+/// durations in milliseconds: the longest gap between acknowledged writes, and the length of the
+/// period in which acknowledged writes were lost.
 async fn round(nodes: &mut [Server; 2], writer: &Writer, is_failover: bool) -> Result<(f64, f64)> {
     follows(&nodes[1]).await?;
     let promote = async {

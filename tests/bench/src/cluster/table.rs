@@ -18,8 +18,8 @@ use super::report::millis_since;
 /// The number of consecutive integer keys in a stripe, a block of keys that all belong to the same
 /// shard.
 pub const STRIPE_KEYS: i64 = 4_096;
-/// The number of stripes (blocks of adjacent keys) that [`Table::stripes`] tries. Keys in later
-/// stripes are free for other load.
+/// The number of stripes (blocks of adjacent keys) that [`Table::stripes`] tries. It does not write
+/// to later stripes, so other workloads may use their keys.
 pub const STRIPES_TRIED: i64 = 100;
 /// To find out which shard a key belongs to, the benchmark commits this many writes to the key, and
 /// then checks the shards' commit counters. The number must be large enough to stand out from the
@@ -123,8 +123,9 @@ impl Table {
         if rows == 1 { Ok(millis_since(begun)) } else { Err(format!("row {key} is lost").into()) }
     }
 
-    /// Finds, for each shard, the first key of a stripe (a block of adjacent keys) that belongs to
-    /// that shard. No other client may be writing, and the cluster must have no home regions.
+    /// Returns one key for each shard: the first key of a stripe (a block of adjacent keys) that
+    /// belongs to the shard. No other client may be writing, and the cluster must have no home
+    /// regions.
     pub async fn stripes(&self, cluster: &Cluster) -> Result<Vec<i64>> {
         let mut found = vec![None; cluster.stable_leaders().await?.len()];
         for key in (0..STRIPES_TRIED).map(|stripe| stripe * STRIPE_KEYS) {

@@ -7,21 +7,25 @@ use super::kernel::{Usage, field, thread_statuses};
 use super::metrics::NodeMetrics;
 use super::session::Session;
 
-/// A server is idle once it has stayed within the two limits below for this long. The period covers
-/// the version retention and two passes of storage's maintenance thread, which take a second each.
+/// A server is idle once its processor time and written bytes have stayed within the two limits
+/// below for this long. The period covers the version retention (one second) and two passes of
+/// storage's maintenance thread (one second each).
 const QUIET_PERIOD: Duration = Duration::from_secs(3);
 const QUIET_PROCESSOR_TIME: Duration = Duration::from_millis(30);
 const QUIET_BYTES: u64 = 16 << 10;
 const POLL: Duration = Duration::from_millis(250);
 const WAIT_LIMIT: Duration = Duration::from_secs(1_800);
 
-/// The table for the commits that make a node collect garbage.
+/// Creates the table into which `clean_up_quorate` inserts. Each insert advances the watermark, so
+/// that the node can collect more garbage.
 pub const CREATE_MARKERS: &str = "create table markers (id bigserial primary key)";
-/// A node deletes the rows of a truncated or rewritten table after five seconds. It has done so
-/// after this many rounds of collection, because each round takes at least [`QUIET_PERIOD`].
+/// The minimum number of rounds in `clean_up_quorate`. A node waits five seconds before it deletes
+/// the rows of a truncated or rewritten table. Each round takes at least [`QUIET_PERIOD`], so this
+/// many rounds outlast that delay.
 const ROUNDS_MIN: u32 = 2;
 const ROUNDS_MAX: u32 = 20;
-/// A round may collect this many versions that the node's own commits have left.
+/// Garbage collection counts as finished if a round of `clean_up_quorate` collects at most this
+/// many row versions. The limit allows for the garbage from the node's own background commits.
 const BACKGROUND_VERSIONS: f64 = 16.0;
 
 /// Waits until the server is idle.
@@ -88,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn server_that_computes_or_writes_is_not_quiet() {
+    fn processor_time_or_disk_writes_mean_not_idle() {
         let used = |millis, written_bytes| Usage {
             processor_time: Duration::from_millis(millis),
             written_bytes,

@@ -1,8 +1,8 @@
-//! Reads from `/proc` what a server and its child processes have used.
+//! Reads the resource usage of a server and its child processes from `/proc`.
 //!
-//! Linux adds the CPU time and the written bytes of an exited thread to its process, and those of
-//! an exited child to the parent that waits for it. It shows context switches only for live
-//! threads, so [`count_switches`] samples them.
+//! When a thread exits, Linux adds its CPU time and written bytes to the totals of its process.
+//! When a child exits, Linux adds them to the parent that waits for it. Linux shows context
+//! switches only for live threads, so [`count_switches`] samples them.
 
 use std::collections::HashMap;
 use std::fs;
@@ -13,7 +13,8 @@ use std::time::Duration;
 use crate::servers::{processor_time, times};
 
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(20);
-/// How often [`Usage::of`] reads the totals before it accepts an inconsistent result.
+/// The maximum number of times that [`Usage::of`] reads the totals. The last attempt is accepted
+/// even if it is inconsistent.
 const READ_ATTEMPTS: u32 = 5;
 
 /// The process and thread ids that name the entries of a folder in `/proc`.
@@ -49,7 +50,8 @@ pub fn field<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     text.lines().find_map(|line| Some(line.strip_prefix(name)?.strip_prefix(':')?.trim()))
 }
 
-/// What a server and its children have used, including the threads and children that have exited.
+/// The resource usage of a server and its children, including threads and children that have
+/// exited.
 #[derive(Clone, Copy)]
 pub struct Usage {
     pub processor_time: Duration,
@@ -100,8 +102,8 @@ fn switches(server: u32) -> HashMap<u32, u64> {
     thread_statuses(server).into_iter().filter_map(of_thread).collect()
 }
 
-/// Runs `work`, and also returns the server's voluntary context switches during it. A thread that
-/// exits counts with its last sample.
+/// Runs `work`, and also returns the number of voluntary context switches that the server made
+/// meanwhile. For a thread that exits, the last sampled count is used.
 pub fn count_switches<T>(server: u32, work: impl FnOnce() -> T) -> (T, u64) {
     let first = switches(server);
     let (running, stopped) = mpsc::channel::<()>();
@@ -137,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn switches_of_a_new_thread_count_from_zero() {
+    fn context_switches_of_a_new_thread_are_counted_from_zero() {
         let first = HashMap::from([(1, 100), (2, 50)]);
         assert_eq!(increase(&first, &HashMap::from([(1, 110), (3, 7)])), 17);
     }

@@ -1,4 +1,5 @@
-//! Reads a node's allocations, engine keys and garbage collection from `/metrics`.
+//! Reads from a node's `/metrics` the number of allocations, the number of keys written to the
+//! storage engine, and the progress of garbage collection.
 
 use std::cell::Cell;
 use std::net::SocketAddr;
@@ -23,14 +24,14 @@ pub struct Collection {
     pub horizon_seconds: f64,
 }
 
-/// The work that a node counts itself. A count is `None` if the binary does not export it.
+/// The counters of work that a node reports. A count is `None` if the binary does not export it.
 #[derive(Default)]
 pub struct NodeWork {
     pub allocations: Option<f64>,
     pub engine_keys: Option<f64>,
 }
 
-/// The state at which counting starts.
+/// The counter values at the start of a measurement, and the allocations that one scrape causes.
 pub struct Start {
     work: NodeWork,
     scrapes: u32,
@@ -84,7 +85,7 @@ impl NodeMetrics {
         Ok(Start { work, scrapes: self.scrapes.get(), allocations_per_scrape })
     }
 
-    /// The node's work since `start`, without the allocations of the scrapes.
+    /// The node's work since `start`. Allocations caused by scraping `/metrics` are subtracted.
     pub fn work_since(&self, start: &Start) -> Result<NodeWork, String> {
         let now = self.work()?;
         let scraping = f64::from(self.scrapes.get() - start.scrapes) * start.allocations_per_scrape;

@@ -141,7 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn totals_are_divided_by_operations_and_missing_ones_are_explained() {
+    fn report_shows_counts_per_operation_and_notes_missing_counts() {
         let mut report = Report::new(Size { rows: 1, statements: 1_000 });
         let counts = || Counts {
             cpu_micros: 250_000.0,

@@ -41,8 +41,8 @@ impl Session {
         self.runtime.block_on(self.client.execute(sql, &[])).map_err(describe)
     }
 
-    /// Prepares `sql` and runs it once for each key. Returns the number of rows that it changed or
-    /// returned in all.
+    /// Prepares `sql` and runs it once for each key. Returns the total number of rows changed or
+    /// returned.
     pub fn for_each_key(&self, sql: &str, keys: impl Iterator<Item = i32>) -> Result<u64, String> {
         let work = async {
             let statement = self.client.prepare(sql).await?;

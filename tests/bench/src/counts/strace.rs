@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn calls_are_summed_without_errors_and_totals() {
+    fn strace_call_count_ignores_the_errors_column_and_the_total_row() {
         let summary = "\
 % time     seconds  usecs/call     calls    errors syscall
 ------ ----------- ----------- --------- --------- ----------------

@@ -70,7 +70,8 @@ impl Workload {
     }
 
     /// Creates the table, and fills it if the workload needs existing rows. Automatic vacuum and
-    /// analyze are off, because their timers would fire in some runs only.
+    /// analyze are off, because they are triggered by timers and would affect some runs but not
+    /// others.
     pub fn set_up(self, session: &Session, size: Size) -> Result<(), String> {
         let key = if self == Workload::Copy { "not null" } else { "primary key" };
         session.batch(&format!(
@@ -103,7 +104,7 @@ impl Workload {
     }
 }
 
-/// Keys that are spread over the table, and the same in every run.
+/// One key for each statement. The keys are spread over the table, and are the same in every run.
 fn keys(size: Size) -> impl Iterator<Item = i32> {
     let rows = u64::from(size.rows);
     (0..u64::from(size.statements)).map(move |number| (number * KEY_STRIDE % rows + 1) as i32)

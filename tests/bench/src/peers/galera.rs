@@ -54,8 +54,8 @@ impl Installation {
         })
     }
 
-    /// A command that works on a node's files. It is killed when this process exits, because the
-    /// server ignores Ctrl-C.
+    /// Builds a command that runs `program` on a node's data directory. The child process is killed
+    /// when this process exits, because the MariaDB server ignores Ctrl-C.
     fn command(&self, program: &Path, node: &Node) -> Command {
         let mut command = Command::new(&self.setpriv);
         command.args(["--pdeathsig", "KILL"]).arg(program).current_dir(&node.directory);
@@ -70,7 +70,7 @@ impl Installation {
 struct Node {
     directory: PathBuf,
     sql_port: u16,
-    /// The address for replication.
+    /// The address on which this node accepts Galera replication traffic.
     address: String,
     server: Option<Server>,
 }

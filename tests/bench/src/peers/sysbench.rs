@@ -9,7 +9,8 @@ use super::installed;
 use super::systems::System;
 use crate::servers::processor_time;
 
-/// The sysbench script. Each client in each round inserts ascending keys from a range of its own.
+/// The sysbench script. Each client inserts ascending keys, and gets its own key range in every
+/// round.
 const SCRIPT: &str = r#"
 sysbench.cmdline.options = { round = { "Number of the round", 0 } }
 

@@ -19,8 +19,7 @@ pub trait System {
     /// Runs `sql` on the server that receives the writes, on a new connection, within
     /// [`FAILOVER_LIMIT`].
     fn query(&self, sql: &str) -> Result<String, String>;
-    /// sysbench's options for connecting to the server that receives the writes, separated by
-    /// spaces.
+    /// The space-separated sysbench options that connect to the server that receives the writes.
     fn sysbench_options(&self) -> String;
     /// The process ids of all three servers.
     fn processes(&self) -> Vec<u32>;
@@ -31,7 +30,7 @@ pub trait AutomaticFailover: System {
     /// Restarts the killed server, if any. If the system has a leader, later writes are sent to the
     /// leader.
     fn restore_nodes(&mut self) -> Result<(), String>;
-    /// Kills the server that receives the writes, and directs them to another.
+    /// Kills the server that receives the writes, and sends later writes to another server.
     fn kill_write_target(&mut self);
 }
 

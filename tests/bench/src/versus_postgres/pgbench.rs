@@ -95,7 +95,8 @@ impl<'a> Pgbench<'a> {
             Protocol::Prepared => "prepared",
             Protocol::Simple => "simple",
         };
-        // The same options for both systems: no initial VACUUM, and retries on conflicts.
+        // Both systems get the same options. pgbench skips its initial VACUUM. It retries after
+        // conflicts, unless the workload uses locking mode.
         command.args(["-n", "-M", protocol]).args(script);
         match workload.is_locking {
             true => command.env("PGOPTIONS", "-c quorate.concurrency=locking"),

@@ -13,8 +13,8 @@ use super::pgbench::Measurement;
 pub struct Comparison<'a> {
     pub workload: &'a Workload,
     runs: [Vec<Measurement>; 2],
-    /// The CPU time of the baseline server, which returns one fixed row, in each round. It is
-    /// measured only for the workloads that consist of SELECTs by key.
+    /// The CPU time of the baseline server in each round. That server answers every query with one
+    /// fixed row. It is measured only for the workloads that consist of SELECTs by key.
     pub exchange_micros: Vec<f64>,
 }
 
@@ -36,8 +36,8 @@ impl<'a> Comparison<'a> {
     }
 
     /// Returns the median CPU times over the quietest third of the rounds: those in which the
-    /// baseline exchange server used the least CPU time. Other load on the machine slows all
-    /// servers alike, so this choice favours neither database.
+    /// baseline server used the least CPU time. Other load on the machine slows all servers alike,
+    /// so this choice favours neither database.
     fn quiet(&self) -> Option<Quiet> {
         let mut rounds: Vec<(f64, usize)> = self.exchange_micros.iter().copied().zip(0..).collect();
         rounds.sort_by(|a, b| a.0.total_cmp(&b.0));

@@ -9,11 +9,11 @@ pub struct Workload {
     /// is multiplied by this number.
     pub per_script: u32,
     pub kind: Kind,
-    /// The SQL to run before each measurement; `after` runs after it.
+    /// The SQL to run before each measurement. The field `after` holds the SQL to run afterwards.
     pub before: &'static str,
     pub after: &'static str,
-    /// Whether the workload runs with `quorate.concurrency = locking`, which PostgreSQL ignores,
-    /// and without retries of failed transactions.
+    /// If true, the workload runs with `quorate.concurrency = locking`, and failed transactions are
+    /// not retried. PostgreSQL ignores that setting.
     pub is_locking: bool,
     /// The target for Quorate's throughput relative to PostgreSQL's. Only `--json` reports it.
     pub goal: Option<f64>,

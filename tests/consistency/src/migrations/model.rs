@@ -47,13 +47,13 @@ impl Model {
         Model { idle: (1..=last_id).map(|id| (id, 0)).collect(), unknown: Vec::new(), last_id }
     }
 
-    /// Chooses a write, and reserves its row until [`Model::end`].
+    /// Chooses a write, and reserves its row so that no other write uses it until [`Model::end`].
     pub fn begin(&mut self, random: &mut StdRng) -> Write {
         let is_update = random.random_bool(0.5) && !self.idle.is_empty();
         if !is_update && self.idle.len() <= ROWS {
             self.last_id += 1;
-            // Negative and positive ids put new rows both behind and ahead of a job that scans the
-            // table.
+            // The id gets a random sign. New rows then appear both before and after the current
+            // position of a migration job that scans the table.
             let id = if random.random_bool(0.5) { self.last_id } else { -self.last_id };
             return Write { id, before: None, after: Some(0) };
         }

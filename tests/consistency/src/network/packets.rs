@@ -44,7 +44,7 @@ const SYN: u8 = 0x02;
 const RST: u8 = 0x04;
 const ACK: u8 = 0x10;
 
-/// A TUN device, polled as a pipe because tokio has no other safe way to poll a file.
+/// A TUN device. It is wrapped as a pipe, because tokio has no other safe way to poll a file.
 type Device = pipe::Receiver;
 type Devices = Rc<Vec<Device>>;
 

@@ -61,8 +61,8 @@ pub(super) fn jump(scenario: &mut Scenario<'_>) -> Result<(), String> {
         scenario.victim().server.restart();
         Ok(())
     })?;
-    // Check all nodes again. If the victim stored a wrong timestamp, it could reach the other nodes
-    // only now, after the restart.
+    // Check all nodes again. If the victim stored a wrong timestamp, that timestamp could not have
+    // spread to the other nodes before this restart.
     scenario
         .cluster
         .nodes

@@ -1,5 +1,5 @@
 //! Scenarios about node identity: an outdated or empty data directory, a node of another cluster,
-//! an expired certificate, and more nodes than journals have voters.
+//! an expired certificate, and extra nodes that must not become voters.
 
 use std::fs;
 use std::path::Path;
@@ -19,8 +19,8 @@ const OLD_DATA: Exit = Exit { code: 6, words: &["older than"] };
 const OTHER_CLUSTER: Exit = Exit { code: 6, words: &["belongs to another cluster"] };
 const EXPIRED: Exit = Exit { code: 2, words: &["expired", "quorate cert rotate"] };
 
-/// The number of extra nodes that join the cluster. With two more nodes, the number of voters could
-/// rise to the next odd number. The scenario checks that the voters do not change.
+/// The number of extra nodes that join the cluster. Two nodes would be enough to raise the number
+/// of voters to the next odd number. The scenario checks that the voters do not change.
 pub(crate) const SURPLUS: usize = 2;
 /// How long the voters must stay unchanged after the extra nodes have joined.
 const SURPLUS_STAY: Duration = Duration::from_secs(3);
@@ -36,8 +36,8 @@ const CERTIFICATE_LIFE: Duration = Duration::from_secs(2);
 /// An extra wait for a certificate to expire, because it remains valid throughout its last second.
 const LAST_SECOND: Duration = Duration::from_secs(1);
 
-/// Kills the victim node, and restarts it with an old copy of its data directory, which it must
-/// refuse. Then restarts it with the current data directory.
+/// Kills the victim node, and restarts it with an old copy of its data directory. The node must
+/// refuse to start from that copy. The scenario then restarts it with the current data directory.
 pub(super) fn old_data(scenario: &mut Scenario<'_>) -> Result<(), String> {
     let directory = scenario.victim().server.data_directory();
     let (copy, kept) = (directory.with_extension("old"), directory.with_extension("true"));
@@ -60,10 +60,11 @@ pub(super) fn old_data(scenario: &mut Scenario<'_>) -> Result<(), String> {
     Ok(())
 }
 
-/// Copies the data directory while the node is stopped, so the copy is what a crash would leave.
+/// Copies the data directory while the node is suspended by SIGSTOP, so the copy is what a crash
+/// would leave.
 fn snapshot(server: &Server, copy: &Path) -> Result<(), String> {
     server.signal(Signal::STOP);
-    // Retry the copy on failure. A system call that was in progress when the node was stopped may
+    // Retry the copy on failure. A system call that was in progress when the node was suspended may
     // still remove a file during the copy.
     let copied = poll(REACTION_LIMIT, || {
         // Remove any partial copy. This fails on the first attempt, when there is no copy yet.

@@ -21,8 +21,9 @@ const REFUSAL_LIMIT: Duration = Duration::from_secs(30);
 /// After a fault, a node must commit again within this time.
 const RECOVERY_LIMIT: Duration = Duration::from_secs(60);
 const GAP: Duration = Duration::from_millis(100);
-/// The number of random keys that one probe transaction inserts, so that it writes to every shard.
-/// With four shards, the chance of missing a given one is one in ten thousand.
+/// The number of random keys that one probe transaction inserts. It is large enough that the probe
+/// almost always writes to every shard. With four shards, it misses a given shard once in ten
+/// thousand times.
 const KEYS: usize = 32;
 const SCHEMA: &str = "create table if not exists probes (key bigint primary key)";
 

@@ -23,7 +23,8 @@ pub struct Summary {
     pub difference: Option<String>,
 }
 
-/// Runs one round. With `shrink`, a difference comes with a short script that shows it.
+/// Runs one round. If the servers differ and `shrink` is set, the reported difference includes a
+/// short script that reproduces it.
 pub fn run(seed: u64, schema: &str, servers: &Servers, shrink: bool) -> Result<Summary, String> {
     let text = std::fs::read_to_string(workspace::root().join(GRAMMAR))
         .map_err(|error| format!("{GRAMMAR}: {error}"))?;
@@ -79,7 +80,8 @@ impl Runner<'_> {
         Ok(summary)
     }
 
-    /// Returns whether PostgreSQL rejected the step; an error describes how the servers differ.
+    /// Runs one step on both servers, and returns whether PostgreSQL rejected it. If the servers
+    /// differ, returns an error that describes the difference.
     fn step(&self, [postgres, quorate]: &mut [Client; 2], sql: &str) -> Result<bool, String> {
         let expected = postgres.step(sql)?;
         if expected.error.as_ref().is_some_and(|error| POSTGRES_LIMITS.contains(&&*error.code)) {

@@ -1,7 +1,7 @@
-//! Random tables, rows and queries over them.
+//! Generates random tables, rows and queries.
 //!
-//! No expression can fail: numbers stay small, and there are no divisions or fallible casts. So in
-//! any evaluation order, a statement that fails on only one server is a bug. Results are
+//! No expression can fail in any evaluation order: numbers stay small, and there are no divisions
+//! or fallible casts. So a statement that fails on only one server indicates a bug. Results are
 //! deterministic: every LIMIT, and every window that depends on row order, orders by all columns.
 
 use rand::rngs::StdRng;
@@ -152,7 +152,8 @@ impl Generator {
         format!("({key}, {})", others.join(", "))
     }
 
-    /// Replaces each placeholder of a template by a column of that type.
+    /// Replaces each placeholder in `template` with a column of the placeholder's type. For
+    /// example, `{i}` becomes an integer column.
     fn fill(&mut self, template: &str, scope: &Scope) -> String {
         let mut filled = template.to_owned();
         for (mark, kind) in [

@@ -34,9 +34,9 @@ impl<'a> Grammar<'a> {
         self.rules.get(rule).map(Vec::as_slice).ok_or_else(|| format!("no grammar rule {rule}"))
     }
 
-    /// Fixes some of the grammar's random choices, so that all later expansions choose alike. The
-    /// alternatives of the rule `list` name the rules to fix. Each of those rules keeps only one
-    /// randomly picked alternative.
+    /// Freezes some of the grammar's random choices, so that they are the same in all later
+    /// expansions. `list` is a rule whose alternatives are the names of the rules to freeze. Each
+    /// of those rules keeps only one randomly picked alternative.
     pub fn fix_choices(&mut self, list: &str, random: &mut StdRng) -> Result<(), String> {
         let rules = self.alternatives(list)?.to_vec();
         for rule in rules {

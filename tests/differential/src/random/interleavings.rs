@@ -28,9 +28,9 @@ pub const SERVER_ENVIRONMENT: &[(&str, &str)] = &[
     ("QUORATE_LOCK_LEASE", "1min"),
     ("QUORATE_LARGE_COMMIT_LEASE", "1min"),
 ];
-/// The minimum number of episodes (short sequences of interleaved statements) for the coverage
-/// check. A test with this many episodes fails if no statement waited for a lock, or if too many
-/// episodes ended early.
+/// The coverage check applies only to runs of at least this many episodes. It fails the run if no
+/// statement waited for a lock, or if more than a quarter of the episodes ended early at an
+/// accepted difference.
 const EPISODES_FOR_A_SHARE: usize = 100;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

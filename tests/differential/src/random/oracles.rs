@@ -2,9 +2,12 @@
 //!
 //! They follow SQLancer:
 //!
-//! - TLP: the rows for which a predicate is true, false and NULL together are all rows.
-//! - NoREC: a filter returns as many rows as its condition is true for in the select list.
-//! - Pivoted query: a condition that holds for a chosen row returns that row.
+//! - TLP: a predicate partitions the rows into those for which it is true, false and NULL. Together
+//!   the three partitions must equal the unfiltered result.
+//! - NoREC: the number of rows that pass a WHERE condition must equal the number of rows for which
+//!   the same condition is true in the select list.
+//! - Pivoted query: if a condition holds for a chosen row, a query with that condition must return
+//!   the row.
 //!
 //! Rigger and Su: "Finding Bugs in Database Systems via Query Partitioning" (OOPSLA 2020),
 //! "Detecting Optimization Bugs via Non-optimizing Reference Engine Construction" (FSE 2020),
@@ -24,8 +27,8 @@ pub struct Violation {
     pub what: String,
 }
 
-/// Checks one generated query with a randomly chosen test oracle, a check that detects a wrong
-/// result without a second database. Adds the number of executed statements to `count`.
+/// Checks one generated query with a randomly chosen test oracle. An oracle detects a wrong result
+/// without a second database. Adds the number of executed statements to `count`.
 pub fn check(
     generator: &mut Generator,
     connection: &mut Connection,

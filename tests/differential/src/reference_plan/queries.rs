@@ -1,8 +1,8 @@
 //! Generates whole statements, each of which has exactly one correct result.
 //!
-//! SQL does not specify which of several equal values represents a group, or the order of tied
-//! rows. So group keys and ordered results are selected in a canonical form, and a query with LIMIT
-//! but not WITH TIES selects only its sort keys.
+//! SQL does not specify which of several equal values (such as 1.0 and 1.00) represents a group,
+//! nor the order of tied rows. So the generated queries convert group keys and ordered results to a
+//! canonical form. A query that has LIMIT without WITH TIES selects only its sort keys.
 
 mod conditions;
 mod sources;
@@ -28,9 +28,11 @@ pub struct Query {
 
 impl Query {
     /// The SQL to run under the reference plan, which executes a query as written, without
-    /// optimizations. [`FALLIBLE`] is a cast that fails for some rows, and the generator uses it
-    /// only where a filter removes those rows. The reference plan may evaluate the cast before that
-    /// filter, so this SQL reads the cast's precomputed result from the column `number` instead.
+    /// optimizations.
+    ///
+    /// [`FALLIBLE`] is a cast that fails for some rows. The generator uses it only where a filter
+    /// removes those rows, but the reference plan may evaluate the cast before the filter. So this
+    /// SQL replaces the cast with the column `number`, which holds its precomputed result.
     pub fn reference_sql(&self) -> String {
         self.sql.replace(FALLIBLE, "number")
     }
@@ -192,8 +194,8 @@ impl<'a> Generator<'a> {
         format!("select {} from {from}", ids.join(", "))
     }
 
-    /// Generates a query with a cast that would fail for some rows, but only for rows that the
-    /// query filters out.
+    /// Generates a query with a cast that fails on some rows. The query's filter removes all of
+    /// those rows, so the query must succeed.
     fn dropped_rows(&mut self) -> String {
         let (outer, inner) = (self.table(), self.table());
         let (x, y) = (format!("x{}", self.aliases - 1), format!("x{}", self.aliases));

@@ -15,11 +15,11 @@ use super::types::{self, Type};
 use super::{Counts, Round, require, rows, send};
 
 pub const GRAMMAR: &str = "tests/differential/plans.grammar";
-/// The most queries that a round generates for one planner rule. It stops earlier once the planner
-/// has applied the rule.
+/// The maximum number of queries that a test round generates for one planner rule. The round moves
+/// on to the next rule as soon as a query's plan uses this one.
 const MAXIMUM_QUERIES_PER_RULE: u32 = 5;
-/// How often a prepared statement is executed. This is enough for the planner to switch from custom
-/// plans to a generic plan.
+/// The number of times that a prepared statement is executed. This is enough for the planner to
+/// switch from custom plans to a generic plan.
 const EXECUTIONS: u32 = 7;
 
 impl Round<'_> {
@@ -109,8 +109,8 @@ fn shows(plan: &str, signs: &[&str]) -> bool {
     })
 }
 
-/// Generates the rules of the query grammar that define the types and values of the columns `a` and
-/// `b`. Both types come from one randomly chosen group of comparable types.
+/// Generates the grammar productions for the types and values of the columns `a` and `b`. Both
+/// types come from one randomly chosen group of comparable types.
 fn type_rules(random: &mut StdRng) -> String {
     let group = match random.random_bool(0.75) {
         true => pick(random, &types::MIXED),

@@ -19,8 +19,9 @@ pub const COLUMNS: [&str; 3] = ["a", "b", "c"];
 
 pub struct Step {
     pub sql: String,
-    /// Whether the statement is allowed to fail, because its partition bounds may overlap or its
-    /// type may not support the index method. Such a failure does not change the tables' rows.
+    /// Whether the statement is allowed to fail. A new partition's bounds may overlap another
+    /// partition's, and a column's type may not support the chosen index method. Such a failure
+    /// does not change the tables' rows.
     pub may_fail: bool,
 }
 

@@ -100,12 +100,12 @@ static DATES: Group = Group {
 };
 
 /// The types that a `citext` column may be compared with after GROUP BY or DISTINCT: only `citext`
-/// itself. If values differ only in case, SQL does not specify which of them is returned. So the
-/// column must not be compared with a case-sensitive type.
+/// itself. If grouped values differ only in case, SQL does not specify which of them represents the
+/// group. A comparison with a case-sensitive type would then have no single correct result.
 pub static CASELESS: Group = group(&[CITEXT]);
 
-/// The groups that mix several types which convert to each other. A group that is listed more often
-/// is chosen more often.
+/// The groups that contain several types which can be converted to each other. Some groups are
+/// listed more than once, so that the generator chooses them more often.
 pub static MIXED: [&Group; 7] = [&STRINGS, &DATES, &NUMBERS, &STRINGS, &DATES, &STRINGS, &NUMBERS];
 
 const CONTAINMENT: &[&str] = &["@>", "<@", "&&"];

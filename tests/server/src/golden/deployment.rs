@@ -1,9 +1,9 @@
-//! Several data directories and a backup archive, packed so that they open in any folder and on any
-//! ports.
+//! Several data directories and a backup archive, packed so that the nodes can start in any folder
+//! and on any ports.
 //!
-//! Nodes store absolute paths and each other's addresses. So the paths lead through the node's
-//! working directory, which is the deployment's folder, and every stored address is redirected with
-//! `--reach`.
+//! Nodes store absolute paths and each other's addresses. To keep these valid, the stored paths
+//! begin with `/proc/self/cwd`, and each node runs with the deployment's folder as its working
+//! directory. `--reach` redirects every stored address.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -48,7 +48,7 @@ impl Deployment {
         Deployment { folder, launcher, manifest: json!({}) }
     }
 
-    /// Extracts these members of a golden archive, or all if the list is empty.
+    /// Extracts `members` from a golden archive. An empty list extracts everything.
     pub fn unpack(archive: &str, members: &[&str]) -> Deployment {
         let mut deployment = Deployment::empty();
         let manifest = (!members.is_empty()).then_some(MANIFEST);
@@ -94,8 +94,9 @@ impl Deployment {
         command::Finished { code: output.status.code(), stdout, stderr }
     }
 
-    /// Prepares a node that will be packed under `name`, without starting it. [`Deployment::open`]
-    /// later starts the unpacked node with the same `arguments`.
+    /// Prepares a node without starting it, and records it in the manifest as `name`. After the
+    /// deployment is packed and unpacked, [`Deployment::open`] starts the node with the same
+    /// `arguments`.
     pub fn prepare(&mut self, name: &str, secure: bool, arguments: &[&str]) -> Server {
         let address = SocketAddr::from((WRITER_HOST, free_address().port()));
         self.manifest["nodes"][name] =
@@ -149,7 +150,7 @@ impl Deployment {
     }
 
     /// Packs the data directories of the stopped `servers`, and the backup archive if there is one,
-    /// into the golden file `ARCHIVE.tar.gz`.
+    /// into a golden file. The file's name is `archive` followed by `.tar.gz`.
     pub fn pack(&self, archive: &str, servers: &[(&str, &Server)]) {
         let file = path(&format!("{archive}.tar.gz"));
         assert!(!file.exists(), "{} exists, and an archive is never rewritten", file.display());
@@ -168,8 +169,8 @@ impl Deployment {
         let mut members: Vec<_> = files.map(|name| copy(&self.path(name), name)).collect();
         members.extend(servers.iter().map(|(name, server)| copy(&server.data_directory(), name)));
         let mut tar = Command::new("tar");
-        // Leave out the records of the last start. With them, the node would detect that its
-        // unpacked directory is a copy.
+        // Leave out the files that describe the node's last start. With them, the node would detect
+        // that its unpacked directory is a copy.
         tar.args(["--exclude=running.json", "--exclude=last-start.json"]);
         tar.args(["--sparse", "-I", "gzip -9", "-cf"]).arg(file);
         succeed(tar.arg("-C").arg(staging.path()).args(members));

@@ -13,7 +13,7 @@ use crate::server::Server;
 
 const UNTIL_LIMIT: Duration = Duration::from_secs(120);
 /// The pause between two checks while a script waits for a condition. It is short, because the
-/// awaited state may last only a few commits.
+/// condition may hold only for the duration of a few commits.
 const UNTIL_PAUSE: Duration = Duration::from_millis(1);
 
 type Answer = Result<Vec<SimpleQueryMessage>, Error>;

@@ -1,5 +1,5 @@
-//! Tests with backup stores that are damaged, full, unresponsive or not shared by all nodes, and
-//! restores that must be refused.
+//! Tests backups to stores that are damaged, full, unresponsive or not shared by all nodes. Also
+//! tests restores that must be refused.
 
 use std::net::TcpListener;
 use std::path::Path;
@@ -102,8 +102,8 @@ async fn fill_the_store() {
     let lost = sql(&node, "select now()").await.remove(0);
     assert!(node.stop().success());
     assert!(first_segment.exists(), "unarchived entries were trimmed below the limit");
-    // Restart the node, because each start begins a small WAL segment. The test can then exceed the
-    // retention limit without having to fill a large segment.
+    // Restart the node, because the first WAL segment after a start is small. The test can then
+    // exceed the retention limit without having to fill a large segment.
     node.restart();
     for _ in 0..10 {
         sql(&node, write).await;
@@ -152,7 +152,7 @@ mod needs_setup {
     use super::*;
 
     #[test]
-    fn full_backup_store_delays_journal_trimming_only_up_to_a_limit() {
+    fn backup_store_without_space_delays_journal_trimming_up_to_a_limit() {
         tests::setup::as_root(fill_the_store);
     }
 }

@@ -25,8 +25,8 @@ fn restore(node: &Server, to: &str, arguments: &[&str]) -> Finished {
     let scratch = TempDir::new().expect("a directory");
     let path = scratch.path().display().to_string();
     let common = ["restore", "--json", "--to", to, "--scratch-dir", &path];
-    // The command starts a temporary clone, which must not inherit environment variables that are
-    // meant for the real node.
+    // Set a variable that is meant for a real node. The test checks that the command's temporary
+    // clone does not inherit it.
     let variables = [("QUORATE_ROLE", "witness")];
     let finished = run_with(&node.data_directory(), &[&common, arguments].concat(), &variables);
     assert_no_clone(&scratch);

@@ -8,8 +8,8 @@ use tests::{Options, forming};
 use tokio_postgres::Client;
 
 /// The time allowed until a killed node's locks are released. It covers that node's lock lease,
-/// failure detection, and a margin for a busy machine. It is shorter than the leases of the
-/// surviving nodes.
+/// failure detection, and a margin for a busy machine. The surviving nodes are configured with a
+/// lease that is longer than this timeout.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(50);
 
 #[tokio::test(flavor = "multi_thread")]
@@ -80,7 +80,7 @@ async fn advisory_lock_excludes_all_nodes_until_release_or_node_loss() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn advisory_lock_taken_before_a_join_excludes_the_new_nodes() {
+async fn advisory_lock_blocks_sessions_on_nodes_that_join_later() {
     let alone = forming::nodes(1, &Options::default()).remove(0);
     let holder = connect(&alone).await;
     assert_eq!(rows(&holder, "select pg_try_advisory_lock(7)").await, ["t"]);

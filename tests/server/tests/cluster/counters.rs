@@ -1,9 +1,9 @@
-//! Counters (`WITH (merge = delta)`) under load while nodes are killed: no acknowledged delta is
-//! lost, none is applied twice, and none of an aborted transaction is applied.
+//! Tests counters (`WITH (merge = delta)`) under load while nodes are killed. No acknowledged delta
+//! is lost, no delta is applied twice, and no delta of an aborted transaction is applied.
 //!
-//! The first row is incremented by single statements: it must include every acknowledged delta, and
-//! may include any of those with an unknown outcome. The second row is incremented by transactions
-//! that also insert a ledger row: it must equal the ledger's sum exactly.
+//! Single statements increment the first counter row. Its value must include every acknowledged
+//! delta, and may include any delta with an unknown outcome. Transactions that also insert a ledger
+//! row increment the second counter row. Its value must equal the ledger's sum exactly.
 //!
 //! Checks: D1, I1 for deltas.
 
@@ -18,8 +18,8 @@ use tests::wait::poll_async;
 use tests::{Options, Server, forming};
 use tokio_postgres::{Client, Error};
 
-/// The number of writers on each node. There are more writers than a single fsync serves, so
-/// several deltas are in flight when a node is killed.
+/// The number of writers on each node. It is high enough that their commits do not all share one
+/// fsync, so several deltas are in flight when a node is killed.
 const WRITERS_PER_NODE: usize = 8;
 /// How many more commits [`Load::progress`] waits for.
 const PROGRESS_COMMITS: i64 = 200;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tests::server::program;
 
-/// The timeout for one line of output, which allows for a failover.
+/// The timeout for one line of output. It is long enough for a failover.
 const ANSWER_LIMIT: Duration = Duration::from_secs(60);
 
 struct Demo {
@@ -131,7 +131,8 @@ fn demo_survives_a_kill_and_a_partition_and_cleans_up() {
     demo.ask("\\demo restart 3", "node 3 is starting");
     let is_back = tests::wait::poll(ANSWER_LIMIT, || (counted(&urls[2]) == "4").then_some(()));
     assert!(is_back.is_some(), "node 3 does not serve");
-    // A region that is cut off does not commit; the others do, and afterwards all agree.
+    // Cut off node 3's region. The other two regions still commit, and node 3 catches up once the
+    // links are restored.
     demo.ask("\\demo partition ap-south eu-west", "partitioned");
     demo.ask("\\demo partition 3 2", "partitioned");
     let cut = demo.ask("\\demo ls", "ap-south");

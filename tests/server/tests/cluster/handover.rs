@@ -28,7 +28,7 @@ async fn run(client: &Client, sql: &str) {
     client.batch_execute(sql).await.unwrap_or_else(|error| panic!("{sql}: {error:?}"));
 }
 
-/// Runs `quorate node ACTION` on the node itself.
+/// Runs `quorate node ACTION ID` on the node at `index`, with that node's own id.
 fn change(nodes: &[Server], index: usize, action: &str) {
     let number = forming::status(&nodes[index])["node_id"].to_string();
     let finished = command::run(&nodes[index].data_directory(), &["node", action, &number]);
@@ -146,8 +146,8 @@ async fn endpoint_clients_see_no_errors_during_drains_and_a_restart() {
     assert_eq!(counted, [committed.load(Ordering::Relaxed).to_string()]);
 }
 
-/// Locks all rows in a transaction of `holder`, and calls `transfer` to move the leaders. Then
-/// checks that the rows are still locked and that the transaction can commit.
+/// Locks all rows in a transaction on the connection `holder`, and calls `transfer` to move the
+/// shard leaders. Then checks that the rows are still locked and that the transaction can commit.
 async fn assert_locks_outlast(holder: &Client, observer: &Client, transfer: impl FnOnce()) {
     run(holder, "begin; update t set n = n + 1").await;
     transfer();

@@ -45,7 +45,7 @@ async fn retried(client: &Client, sql: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn home_region_change_under_writers_loses_no_update() {
+async fn changing_home_region_loses_no_concurrent_update() {
     let servers = cluster();
     let mut clients = Vec::new();
     for server in &servers {

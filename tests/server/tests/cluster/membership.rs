@@ -24,7 +24,7 @@ const NO_QUORUM_WAIT: Duration = Duration::from_millis(500);
 const EXIT_FAILURE: i32 = 1;
 const EXIT_DIRECTORY: i32 = 6;
 
-/// Runs the program on the directory of a server.
+/// Runs `quorate` with `arguments` on the data directory of `server`.
 fn run_command(server: &Server, arguments: &[&str]) -> Output {
     let mut command = std::process::Command::new(program());
     let command = command.args(arguments).arg("--data-dir").arg(server.data_directory());
@@ -266,7 +266,8 @@ async fn cluster_recovers_all_commits_after_losing_three_of_six_voters() {
     let lost = [0, 3, 5].map(|index| node_id(&servers[index]).to_string()).join(",");
     let recover = ["cluster", "recover", "--lost", &lost];
     assert!(error(&run_command(&servers[1], &recover)).contains("is not lost"));
-    // The worst case: only one of the three survivors has the latest commits.
+    // Set up the worst case, in which only one of the three survivors has the latest commits. The
+    // other two are frozen during the writes.
     servers[2].signal(Signal::STOP);
     servers[4].signal(Signal::STOP);
     let load = Load::start(&[&servers[1]], &Arc::new(AtomicU64::new(1))).await;
@@ -292,8 +293,8 @@ async fn cluster_recovers_all_commits_after_losing_three_of_six_voters() {
         forming::voters(&servers[1]).into_iter().filter(|node| *node != node_id(&servers[1]));
     let five: Vec<String> = other.map(|node| node.to_string()).collect();
     refusal(&["cluster", "recover", "--lost", &five.join(",")], "--allow-data-loss");
-    // Restart the two nodes in the background. Without a quorum, they become ready only after the
-    // recovery.
+    // Restart the two lagging survivors in the background. They have no quorum, so they become
+    // ready only after the recovery.
     let [_, ahead, behind, _, also_behind, _] = &mut servers[..] else { unreachable!("six") };
     std::thread::scope(|scope| {
         scope.spawn(|| behind.restart());
@@ -313,7 +314,7 @@ async fn cluster_recovers_all_commits_after_losing_three_of_six_voters() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn gateway_serves_through_a_storage_shard_split_and_replica_loss() {
+async fn gateway_keeps_serving_during_a_storage_shard_split_and_replica_loss() {
     let mut founder = Server::start(Options::adjudicators(2).with(&["--locality", "zone=a"]));
     let setup = "create table t (id bigint primary key, n int); create index on t (n);
                  insert into t select i * 1000, i from generate_series(1, 2000) i";

@@ -71,7 +71,7 @@ async fn recover_from_learners_yields_a_consistent_snapshot() {
     let load = Load::start(&[&survivors[0]], &next).await;
     load.progress("before the loss", &[&first]).await;
     let seen = load.end_without_errors().await;
-    // Read on the surviving node, which advances its watermark past the commits in `seen`. The
+    // Read on a surviving node, so that its watermark advances past the commits in `seen`. The
     // recovery must then keep those commits.
     assert_eq!(bank::violations(&survivors[1], &seen).await, [""; 0]);
     let load = Load::start(&[&first], &next).await;

@@ -1,5 +1,5 @@
-//! Nodes with wiped or corrupt disks rejoin automatically, unless the cluster depends on their
-//! files.
+//! A node with a wiped or corrupt disk rejoins automatically, unless the cluster still needs the
+//! node's files, as it needs those of a sole voter.
 //!
 //! Checks: D1
 
@@ -92,12 +92,12 @@ async fn wiped_node_does_not_rejoin_if_it_has_accepted_new_writes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn member_keeps_serving_when_its_join_address_has_another_cluster() {
+async fn member_keeps_serving_when_another_cluster_takes_over_its_join_address() {
     let mut servers = three_with_a_row().await;
     servers[..2].iter_mut().for_each(Server::kill);
     servers[1].restart();
-    // Create the new cluster with `quorate init`. If `quorate start` had created it, the old
-    // cluster could take the node back as its member.
+    // Create the new cluster with `quorate init`. If `quorate start` had created it, the wiped node
+    // could rejoin the old cluster.
     std::fs::remove_dir_all(servers[0].data_directory()).expect("removed");
     let initialized =
         run(&servers[0].data_directory(), &["init", "--insecure", "--adjudicators=1"]);

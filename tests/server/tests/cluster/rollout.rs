@@ -109,8 +109,8 @@ fn managed_nodes(cluster: &Cluster, folder: &Path) -> String {
             "'{}' start --insecure --data-dir \"$1\" --sql-addr {sql} --http-addr {http} --node-addr {peer}",
             link.display()
         );
-        // The script retries the start while it exits with code 5, which means that the old process
-        // still has the ports.
+        // The script restarts the node. It retries as long as the node exits with code 5, which
+        // means that the old process still holds the ports.
         let text = format!(
             "kill $(cat \"$1/lock\"); flock \"$1/lock\" true\n\
              (while {start}; [ $? = 5 ]; do sleep 0.1; done) >> \"$1/../log\" 2>&1 &"
@@ -153,8 +153,8 @@ async fn rollout_upgrades_three_cluster_groups_under_load_and_rolls_back_a_broke
     let policy = Policy::write(&folder, &format!("{GATES}{rings}"));
     assert!(policy.run(&new, &["--dry-run"], 0)["plan"][0].to_string().contains("test: "));
 
-    // With this binary the second node exits at its start, so the already upgraded first node has
-    // to be rolled back as well.
+    // With this binary, the second node exits during startup. The first node has been upgraded by
+    // then, so it must be rolled back as well.
     let second = dev.nodes[1].data_directory();
     let die = format!("[ \"$3\" != '{}' ] || {{ echo out of luck; exit 1; }}", second.display());
     let dies = broken_binary(folder.path().join("dies"), &die);
@@ -178,8 +178,8 @@ async fn rollout_upgrades_three_cluster_groups_under_load_and_rolls_back_a_broke
     for (cluster, load) in clusters.into_iter().zip(loads) {
         cluster.assert_serves(&new);
         let tally = load.end().await;
-        // Clients may have seen 53100 or 08007, because the node with the broken binary may have
-        // led a journal before it was drained.
+        // Clients may have seen 53100 (disk full) or 08007 (commit outcome unknown), because the
+        // node with the broken binary may have led a journal before it was drained.
         let is_excused =
             |error: &&String| ["53100", "08007"].iter().any(|code| error.starts_with(code));
         assert_eq!(tally.unexpected_errors.iter().find(|error| !is_excused(error)), None);

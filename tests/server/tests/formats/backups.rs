@@ -38,7 +38,7 @@ async fn archive_of_0_2_0_restores_to_latest() {
 }
 
 #[tokio::test]
-async fn archive_of_0_2_0_restores_to_the_middle_of_large_commits() {
+async fn archive_of_0_2_0_restores_to_a_time_during_large_commits() {
     let deployment = Deployment::unpack("0.2.0-backup", &[]);
     let restored = fork(&deployment, "restore", deployment.time("large-commits"));
     assert_eq!(steps(&restored).await, ["1", "2", "3"]);
@@ -55,7 +55,7 @@ async fn archive_of_0_2_0_restores_a_named_snapshot() {
 }
 
 #[tokio::test]
-async fn archive_of_0_2_0_is_cloned_at_a_point_in_time() {
+async fn archive_of_0_2_0_can_be_cloned_at_a_point_in_time() {
     let deployment = Deployment::unpack("0.2.0-backup", &[]);
     let clone = fork(&deployment, "clone", deployment.time("step 2"));
     assert_eq!(steps(&clone).await, ["1", "2"]);
@@ -83,7 +83,7 @@ async fn data_directories_cloned_or_restored_by_release_0_2_0_still_open() {
 }
 
 #[tokio::test]
-async fn node_of_0_2_0_continues_its_backup() {
+async fn node_upgraded_from_0_2_0_continues_its_backup() {
     let deployment = Deployment::unpack("0.2.0-encrypted", &[]);
     let [source] = deployment.open(["source"]);
     assert_answers(&source, &["spread"]).await;

@@ -64,8 +64,8 @@ async fn nodes_of_0_2_0_keep_their_roles_and_storage_shards() {
     deployment.run(&nodes[0], &["node", "undrain", "4"]);
     Deployment::wait_ready(&mut nodes);
     let [full, _, _, _, gateway, reader] = &mut nodes;
-    // With the full replicas stopped, the gateway must find each row in the storage shard where the
-    // old release put it.
+    // Stop the nodes that store all rows. The gateway must then find each row in the storage shard
+    // where the old release put it.
     full.stop();
     reader.stop();
     assert_answers(gateway, &["spread"]).await;

@@ -15,8 +15,8 @@ use tests::golden::Deployment;
 /// The scripts that create every kind of object.
 const OBJECTS: [&str; 7] =
     ["homes", "objects", "objects-5", "options", "expressions", "bulk", "spread"];
-/// The SQL scripts whose transactions were still in progress when the test data was recorded, which
-/// was done by killing the old release's nodes.
+/// The SQL scripts whose transactions were interrupted when the old release's nodes were killed to
+/// record the test data.
 const CRASH: [&str; 2] = ["open-work", "large-commits"];
 
 async fn sql(server: &Server, statements: &str) -> Vec<String> {

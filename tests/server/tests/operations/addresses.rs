@@ -1,5 +1,5 @@
-//! A node that cannot join or be reached yet: signals, names that do not resolve, and wrong
-//! advertised addresses.
+//! Tests of a node that is waiting to join or cannot be reached. They cover signals, host names
+//! that do not resolve, and wrong advertised addresses.
 
 use rustix::process::Signal;
 use tests::command::run;

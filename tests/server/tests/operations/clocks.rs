@@ -21,7 +21,7 @@ async fn create(node: &Server) {
     rows(&connect(node).await, "CREATE TABLE counter AS SELECT 0 AS n").await;
 }
 
-/// Every node writes in turn, and all must see each write at once.
+/// Writes through each node in turn, and asserts that every node sees each write immediately.
 async fn assert_fresh(nodes: &[Server]) {
     let check = async {
         let clients = futures::future::join_all(nodes.iter().map(connect)).await;

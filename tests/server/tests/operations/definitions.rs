@@ -1,5 +1,5 @@
-//! Catalog definitions that the first release stored as SQL text: tests how they behave before and
-//! after they are migrated to the current format.
+//! Tests catalog definitions that the first release stored as SQL text, both before and after their
+//! migration to the current format.
 
 use tests::command::{self, assert_intact};
 use tests::connect::{config, connect, connect_as, failure, rows};

@@ -135,9 +135,9 @@ async fn add(server: &Server, number: i32, load: &Load) -> Result<[u32; 3], Stri
 async fn reconnect_and_read(server: &Server, number: i32) -> (Watched, i64) {
     loop {
         let session = watched(server).await;
-        // Use an unnamed statement. With a named one, the driver would send its Close message
-        // together with the next request. An error of that request would then be attributed to the
-        // Close.
+        // Use an unnamed statement. With a named one, the driver would send the statement's Close
+        // message together with the next request. An error caused by that request would then be
+        // attributed to the Close.
         let sql = format!("select n from counter where id = {number}");
         if let Ok(read) = session.client.query_typed(&sql, &[]).await {
             return (session, read[0].get(0));

@@ -22,7 +22,7 @@ async fn transaction_outcomes_are_kept_for_a_day_and_then_unknown() {
         server.restart();
     }
     let client = connect(&server).await;
-    // Assign another transaction id, because that triggers the expiry of old outcomes.
+    // Request another transaction id, because assigning an id triggers the expiry of old outcomes.
     rows(&client, "select txid_current()").await;
     let status = async |xid: &str| {
         rows(&client, &format!("select coalesce(txid_status({xid}), 'unknown')")).await.remove(0)

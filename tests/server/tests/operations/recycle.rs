@@ -21,7 +21,8 @@ use tests::wait::poll;
 use tests::{Options, Server};
 use tokio_postgres::Client;
 
-/// Each client checks its session state after this many transactions, and ends with such a check.
+/// The number of transactions between two checks of a client's session state. A client stops only
+/// right after such a check.
 const CHECK_EVERY: u64 = 10;
 const REPLACEMENT_LIMIT: Duration = Duration::from_secs(30);
 

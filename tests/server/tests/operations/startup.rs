@@ -114,7 +114,7 @@ fn uncreatable_directory_is_rejected() {
 }
 
 #[test]
-fn newer_and_damaged_directories_are_refused() {
+fn startup_rejects_a_damaged_directory_or_an_unsupported_format() {
     let mut server = Server::start(Options::default());
     assert!(server.stop().success());
     let marker = server.data_directory().join("quorate.json");
@@ -325,7 +325,7 @@ fn ready_event_logs_the_sql_address() {
 }
 
 #[test]
-fn first_sigterm_waits_for_transactions_and_second_exits_at_once() {
+fn node_drains_on_the_first_sigterm_and_exits_at_once_on_the_second() {
     let mut server = Server::start(Options::default());
     let mut wire = tests::wire::Wire::start(&server);
     wire.run("create table drained (a int); begin; insert into drained values (1)");

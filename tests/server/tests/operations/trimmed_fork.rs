@@ -96,8 +96,8 @@ async fn old_primary_keeps_its_commits_when_it_learns_of_a_switchover_a_day_late
         .expect("the journal is trimmed");
 
     // Repeat the switchover, so that the primary commits a second switchover marker for the same
-    // attempt. Then advance the clock by a day and restart the standby. The standby is first
-    // restored to its state after the first marker, when it had taken over as primary.
+    // attempt. Advance the clock by more than a day. Then restore the standby to its state after
+    // the first switchover, in which it is the primary, and restart both clusters.
     interrupt_switchover(&mut primary, &mut standby).await;
     primary.kill();
     kernel.set(Daemon::Timesyncd, 26 * 3_600_000);

@@ -1,4 +1,5 @@
-//! The counters of allocations and engine keys, which `cargo xtask bench counts` reads.
+//! Tests the metrics that count memory allocations and keys written to the storage engine. `cargo
+//! xtask bench counts` reads them.
 
 use tests::connect::connect;
 use tests::server::metric;
@@ -8,7 +9,7 @@ use tests::{Options, Server};
 use crate::LIMIT;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn inserted_rows_raise_the_counters_of_engine_keys_and_allocations() {
+async fn insert_increases_the_written_keys_and_allocations_metrics() {
     let server = Server::start(Options::adjudicators(1));
     let client = connect(&server).await;
     client.batch_execute("create table t (id int primary key)").await.expect("a table");

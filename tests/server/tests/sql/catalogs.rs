@@ -1,4 +1,5 @@
-//! System catalogs and the functions that measure tables.
+//! Tests the system catalogs, and the functions that report on the contents of a table, such as
+//! `pgstattuple`.
 
 use tests::connect::{connect, failure, rows};
 use tests::{Options, Server};

@@ -1,5 +1,5 @@
-//! The type `citext`: equality, order, uniqueness and patterns without regard to case, and values
-//! kept as written.
+//! Tests of the `citext` type. Equality, ordering, uniqueness and pattern matching ignore case, but
+//! stored values keep their case.
 
 use tests::connect::{connect, failure, rows};
 use tests::{Options, Server};

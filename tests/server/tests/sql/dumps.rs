@@ -47,7 +47,7 @@ async fn system_objects_do_not_look_user_defined_to_pg_dump() {
 }
 
 #[tokio::test]
-async fn defaults_depend_on_the_sequences_they_name() {
+async fn pg_depend_links_a_column_default_to_its_sequence() {
     let server = Server::start(Options::default());
     let client = connect(&server).await;
     client

@@ -127,7 +127,7 @@ const FILL: &str = "insert into item select n, n from generate_series(4, 2000) n
 const FIND: &str = "prepare find (int) as select * from item where code = $1";
 
 #[tokio::test]
-async fn cached_plans_are_replaced_in_the_transaction_that_fills_their_table() {
+async fn cached_plan_is_replaced_when_its_table_grows_within_a_transaction() {
     let server = start();
     let client = connect(&server).await;
     run(&client, SMALL_TABLE).await;
@@ -202,7 +202,7 @@ async fn selective_parameters_get_custom_plans() {
 }
 
 #[tokio::test]
-async fn custom_plans_are_created_only_while_they_help() {
+async fn plan_cache_uses_generic_plan_unless_custom_plans_are_better() {
     let server = start();
     let client = connect(&server).await;
     run(&client, TASKS).await;

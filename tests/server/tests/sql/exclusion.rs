@@ -1,4 +1,4 @@
-//! Exclusion constraints hold however many transactions insert at the same time.
+//! Tests that exclusion constraints hold under concurrent inserts.
 
 use tests::connect::{connect, rows, sqlstate};
 use tests::{Options, Server};
@@ -11,8 +11,8 @@ async fn concurrent_overlapping_inserts_abort_the_second_committer() {
     let server = Server::start(Options::adjudicators(2));
     let (first, second) = (connect(&server).await, connect(&server).await);
     first.batch_execute(TABLE).await.expect("created");
-    // Neither transaction sees the other's insert. The last field says whether both may commit,
-    // which they do if the ranges are only adjacent.
+    // Neither transaction sees the other's insert. The last field of each tuple says whether both
+    // transactions commit. They do if their ranges are adjacent but do not overlap.
     let pairs =
         [("[1,5)", "[4,9)", false), ("[10,20)", "[12,13)", false), ("[31,32)", "[30,31)", true)];
     for (one, other, both) in pairs {

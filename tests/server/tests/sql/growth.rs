@@ -1,5 +1,5 @@
-//! Tests that the number of rows which an application query reads does not grow with its tables. A
-//! query is exempt if that number grows in PostgreSQL too. See `tests/growth/README.md`.
+//! Tests that application queries do not read more rows as their tables grow. A query is exempt if
+//! it reads more rows in PostgreSQL too. See `tests/growth/README.md`.
 
 mod needs_setup;
 mod queries;
@@ -55,7 +55,7 @@ fn application_queries_read_no_more_rows_as_tables_grow() {
 }
 
 #[test]
-fn rows_read_includes_subqueries_lookups_dml_and_cascades() {
+fn count_of_rows_read_covers_subqueries_lookups_dml_and_cascades() {
     let node = Server::start(Options::default());
     let mut session = Session::start(&node);
     session.run(

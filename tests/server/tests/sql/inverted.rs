@@ -164,7 +164,7 @@ async fn gin_scans_match_seq_scans_for_random_conditions() {
 }
 
 #[tokio::test]
-async fn gin_index_built_under_writers_is_complete() {
+async fn gin_index_built_during_concurrent_writes_is_complete() {
     let server = Server::start(Options::default());
     let client = connect(&server).await;
     run(&client, "create table g (id int primary key, a int[], b jsonb, t text)").await;
@@ -177,8 +177,8 @@ async fn gin_index_built_under_writers_is_complete() {
                 let mut generator = Generator(0x5eed_0100 + writer);
                 for id in 10_000 * (writer + 1)..10_000 * (writer + 1) + 60 {
                     let (array, own) = (generator.array(), generator.below(200));
-                    // A write that conflicts with CREATE INDEX fails, which the final comparison
-                    // tolerates.
+                    // A write may fail because it conflicts with CREATE INDEX. Ignore the error:
+                    // the final comparison does not depend on which writes succeeded.
                     let _ = client
                         .batch_execute(&format!(
                             "insert into g values ({id}, {array}); update g set a = {array} where id = {own}"
@@ -190,7 +190,8 @@ async fn gin_index_built_under_writers_is_complete() {
         .collect();
     let building = async {
         for index in &INDEXES[..3] {
-            // CREATE INDEX can lose a conflict with a writer, and is then retried.
+            // CREATE INDEX can fail with a serialization error if it conflicts with a writer, so
+            // retry it.
             for _ in 0..1_000 {
                 match client.batch_execute(index).await {
                     Ok(()) => break,

@@ -108,7 +108,7 @@ async fn top_n_over_scan_matches_full_sort() {
             rows(&client, "select id from sold order by at fetch first 3 rows with ties").await;
         assert_eq!(ties, rows(&client, "select id from sold where id % 400 = 0 order by id").await);
     }
-    // A volatile filter is evaluated for every row, also for those that cannot be among the first.
+    // A volatile filter must be evaluated for every row, even for rows that cannot be in the top N.
     client.batch_execute("create sequence calls").await.expect("valid");
     rows(
         &client,

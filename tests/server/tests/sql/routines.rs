@@ -389,7 +389,7 @@ async fn cursor_in_a_domain_check_during_type_input_fails_without_hanging() {
 }
 
 #[tokio::test]
-async fn statements_follow_a_record_that_changes_shape() {
+async fn record_fields_resolve_again_when_the_row_type_changes() {
     let (_server, client) = start(
         "create function shapes(queries text[]) returns text language plpgsql as $$
          declare r record; later int := 7; one text; got text; seen text := '';
@@ -411,7 +411,7 @@ async fn statements_follow_a_record_that_changes_shape() {
 }
 
 #[tokio::test]
-async fn record_may_take_more_shapes_than_a_function_caches() {
+async fn record_variable_works_with_hundreds_of_row_types() {
     let (_server, client) = start(
         "create function sums() returns text language plpgsql as $$
          declare r record; assigned int := 0; selected int := 0;
@@ -468,7 +468,7 @@ async fn polymorphic_and_recursive_calls_keep_their_own_variables() {
 }
 
 #[tokio::test]
-async fn expressions_read_aliases_found_and_shadowed_variables() {
+async fn expressions_read_aliases_shadowed_variables_and_the_found_flag() {
     let (_server, client) = start(
         "create function names(int) returns text language plpgsql as $$
          <<top>> declare given alias for $1; n int := 10; seen text := '';
@@ -489,7 +489,7 @@ async fn expressions_read_aliases_found_and_shadowed_variables() {
 }
 
 #[tokio::test]
-async fn loop_follows_changes_of_search_path_role_and_catalog() {
+async fn loop_sees_search_path_role_and_catalog_changes() {
     let (_server, client) = start(
         "create schema s1; create table s1.t (v int); insert into s1.t values (1);
          create schema s2; create table s2.t (v text); insert into s2.t values ('two');
@@ -532,7 +532,7 @@ async fn loop_follows_changes_of_search_path_role_and_catalog() {
 }
 
 #[tokio::test]
-async fn repeated_assignment_keeps_its_checks() {
+async fn assignment_in_a_loop_checks_not_null_and_range_each_time() {
     let (_server, client) = start(
         "create function checked() returns text language plpgsql as $$
          declare required int not null := 0; small int2; seen text := '';
@@ -551,7 +551,7 @@ async fn repeated_assignment_keeps_its_checks() {
 }
 
 #[tokio::test]
-async fn limit_exceeded_in_an_assignment_ends_the_enclosing_handler() {
+async fn limit_error_inside_a_handler_leaves_no_exception_to_reraise() {
     let (_server, client) = start("select 1").await;
     // The final RAISE is outside both handlers, so it has no error to raise again.
     let block = "do $$ declare n int := 30000; q tsquery; begin

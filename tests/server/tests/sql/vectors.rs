@@ -16,7 +16,7 @@ async fn run(client: &Client, sql: &str) {
 }
 
 #[tokio::test]
-async fn vectors_compute_as_pgvector_does() {
+async fn vector_operations_match_pgvector() {
     let server = Server::start(Options::default());
     let client = connect(&server).await;
     run(&client, "create extension if not exists vector").await;
@@ -140,7 +140,7 @@ async fn uses(client: &Client, sql: &str, index: &str) -> bool {
 }
 
 #[tokio::test]
-async fn ivfflat_index_has_good_recall_and_fills_the_limit() {
+async fn ivfflat_index_has_good_recall_and_returns_enough_rows() {
     let mut server = Server::start(Options::default());
     let client = connect(&server).await;
     run(&client, CLUSTERS).await;
@@ -259,8 +259,8 @@ async fn hnsw_indexes_support_every_distance_operator() {
     assert_eq!(rows(&client, classes).await, ["hnsw|vector_l2_ops|f", "ivfflat|vector_l2_ops|t"]);
 }
 
-/// Waits until the background job has divided the vector index's entries into clusters. The job
-/// counts as done once a search reads less than a third of the table's rows.
+/// Waits until the background job has divided the vector index's entries into clusters (lists). The
+/// job counts as done once a search reads less than a third of the table's rows.
 async fn wait_for_lists(client: &Client, table_rows: usize) {
     let explain = "explain (analyze, costs off, timing off) select id from c order by e <-> '[9,9,9,9,9,9]' limit 10";
     let is_sorted = poll_async(Duration::from_secs(120), || async {

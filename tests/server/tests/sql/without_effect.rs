@@ -1,5 +1,5 @@
-//! Tests statements whose effect Quorate does not fully implement. They are accepted where that is
-//! harmless, and refused where it is not.
+//! Tests statements whose effect Quorate does not fully implement. Quorate accepts such a statement
+//! if the missing effect is harmless, and refuses it otherwise.
 
 use tests::connect::{connect, failure, rows};
 use tests::{Options, Server};

@@ -173,7 +173,7 @@ fn notifications_come_after_commit_in_order_and_once() {
 }
 
 #[test]
-fn triggers_and_functions_notify() {
+fn triggers_and_functions_can_send_notifications() {
     let server = Server::start(Options::default());
     let mut wire = Wire::start(&server);
     wire.run("create table t (n int); listen t; listen caught");

@@ -23,7 +23,7 @@ async fn run(client: &Client, sql: &str) {
 }
 
 #[tokio::test]
-async fn savepoints_nest_and_undo() {
+async fn nested_savepoints_roll_back_their_writes() {
     let (_server, client) = start().await;
     run(&client, "begin; insert into t values (1, 'a'); savepoint one").await;
     run(&client, "insert into t values (2, 'b'); savepoint two; insert into t values (3, 'c')")
@@ -74,7 +74,7 @@ async fn commit_of_a_failed_transaction_rolls_back() {
 }
 
 #[tokio::test]
-async fn ddl_and_dml_are_one_transaction() {
+async fn ddl_and_dml_commit_or_roll_back_together() {
     let (server, client) = start().await;
     run(&client, "begin; create table u (a int primary key, b int references t)").await;
     run(&client, "insert into t values (1, 'a'); insert into u values (1, 1)").await;
@@ -111,7 +111,7 @@ async fn ddl_in_a_savepoint_is_undone_with_it() {
 }
 
 #[tokio::test]
-async fn read_only_mode_rejects_writes_and_late_mode_changes_fail() {
+async fn transaction_modes_are_enforced() {
     let (_server, client) = start().await;
     run(&client, "begin read only").await;
     assert_eq!(failure(&client, "insert into t values (1, 'a')").await, "25006");
@@ -291,8 +291,8 @@ async fn max_transaction_size_rejects_larger_transactions() {
     assert_eq!(rows(&client, "select * from t").await, ["1|small"]);
 }
 
-/// Index entries are not checked for conflicts, so an index scan must count as a read of the
-/// table's rows. Checks: I3.
+/// Index entries are not checked for conflicts, so an index scan must count as a read of the whole
+/// table. Checks: I3.
 #[tokio::test]
 async fn serializable_index_scan_conflicts_with_phantom_inserts() {
     let (server, one) = start().await;

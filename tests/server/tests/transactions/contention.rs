@@ -23,7 +23,7 @@ async fn start() -> (Server, Client) {
     (server, client)
 }
 
-/// Makes a row contended: two transactions write it, the second to commit loses.
+/// Makes a row contended: two transactions write it, and the second COMMIT fails with a conflict.
 async fn contend(one: &Client, two: &Client, id: i32) {
     run(one, "begin").await;
     run(two, "begin").await;
@@ -113,7 +113,7 @@ async fn writer_of_a_contended_row_advances_its_snapshot_if_its_reads_are_curren
 }
 
 #[tokio::test]
-async fn wait_for_a_contended_row_ends_on_timeout_or_when_the_holders_lease_expires() {
+async fn hot_key_wait_ends_on_timeout_or_lease_expiry() {
     let (server, one) = start().await;
     let (two, three) = (connect(&server).await, connect(&server).await);
     contend(&two, &three, 1).await;

@@ -42,8 +42,8 @@ async fn race(one: &Client, two: &Client, first: &str, second: &str) -> Result<(
     run(two, second).await;
     run(one, "commit").await;
     let result = two.batch_execute("commit").await;
-    // The two transactions race only at COMMIT. Callers use rows that have had no conflict before,
-    // so the server did not make either transaction wait for the other.
+    // The two transactions can conflict only at COMMIT. The server queues the writers of a row that
+    // has already had a conflict, so callers must use a row that has had none.
     result.map_err(|error| sqlstate(&error))
 }
 
@@ -188,8 +188,8 @@ async fn column_option_merge_delta_can_be_set_reset_and_read_from_pg_attribute()
     run(&one, "alter table c alter column n set (merge = delta)").await;
     let add = for_row(3, ADD);
     assert_eq!(race(&one, &two, &add, &add).await, Ok(()));
-    // A delta on a newly added `merge = delta` column is applied to the column's default, if the
-    // row is older than the column.
+    // If a row is older than a `merge = delta` column, a delta is added to the column's default
+    // value.
     run(&one, "alter table c add column late bigint default 100").await;
     run(&one, "alter table c alter column late set (merge = delta)").await;
     run(&one, "alter table c add column later bigint not null default 5 with (merge = delta)")

@@ -1,4 +1,4 @@
-//! Isolation, conflicts, locks, retries, and DDL beside concurrent transactions.
+//! Tests of isolation, conflicts, locks, retries, and DDL that runs concurrently with transactions.
 
 mod between_sessions;
 mod blocks;

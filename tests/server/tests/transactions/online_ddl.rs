@@ -298,7 +298,7 @@ async fn failed_or_cancelled_rewrite_leaves_the_table_unchanged() {
     run(&client, "update t set note = null where id = 5000").await;
     assert_eq!(failure(&client, "alter table t add primary key (note)").await, "23502");
     run(&client, "update t set note = 'note 5000' where id = 5000").await;
-    // Cancels a running rewrite.
+    // Cancel a running rewrite.
     let token = client.cancel_token();
     let changing = tokio::spawn(async move {
         let result = client.batch_execute("alter table t alter column n type bigint").await;

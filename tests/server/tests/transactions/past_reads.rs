@@ -1,5 +1,5 @@
-//! Historical reads on a single node: AS OF SYSTEM TIME and `quorate.max_staleness`. The `cluster`
-//! tests cover them after the loss of a quorum.
+//! Tests historical reads on a single node: AS OF SYSTEM TIME and `quorate.max_staleness`. The
+//! `cluster` tests cover historical reads after the loss of a quorum.
 
 use tests::connect::{connect, failure, rows};
 use tests::{Options, Server};

@@ -26,8 +26,8 @@ impl Fixture {
         Fixture { holder, other, client, _server: server }
     }
 
-    /// Makes `run` lose a conflict: while it waits for advisory lock 1, another session updates its
-    /// row.
+    /// Makes `run` lose a conflict. While `run` waits for advisory lock 1, another session updates
+    /// the row that `run` is updating.
     async fn with_conflict<T>(&self, run: impl Future<Output = T>) -> T {
         self.holder.batch_execute("select pg_advisory_lock(1)").await.expect("a lock");
         let interfere = async {
@@ -93,7 +93,7 @@ async fn error_during_a_retry_reaches_the_client() {
 }
 
 #[tokio::test]
-async fn session_locks_and_explicit_blocks_prevent_retries() {
+async fn retry_is_skipped_after_a_session_lock_or_in_an_explicit_block() {
     let fixture = Fixture::start().await;
     let lasting = ADD.replace("_xact", "");
     let error =

@@ -82,8 +82,8 @@ async fn tpcc_consistency_checks_pass_after_a_run_and_fail_on_damaged_data() {
                   from tpcc_orders";
     assert_eq!(rows(&client, worked).await, ["t|t"]);
 
-    // Each corruption starts from freshly loaded tables, so that only its own violations are
-    // reported.
+    // Reload the tables before each corrupting statement, so that the check reports only the
+    // violations that this statement causes.
     for (damage, wanted) in DAMAGES {
         let load = "tpcc init --warehouses 1 --items 100 --customers 20";
         assert!(bench(&server, &load.split(' ').collect::<Vec<_>>()).status.success());

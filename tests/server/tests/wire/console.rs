@@ -262,7 +262,7 @@ fn sign_in_from_the_network() {
 }
 
 #[test]
-fn console_bounds_requests_and_results() {
+fn console_limits_the_size_of_requests_and_results() {
     let server = Server::start(Options::default());
     let admin = Browser::at(server.http_address()).sign_in("admin", "");
     let shown = |sql| {

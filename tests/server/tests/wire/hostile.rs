@@ -159,7 +159,8 @@ fn stalled_handshakes_time_out_without_blocking_others() {
     assert_others_served(&server);
 }
 
-/// New sessions are served while more sessions than the machine has cores sleep or compute.
+/// The server must serve new sessions while the sessions that sleep or compute outnumber the
+/// machine's cores.
 #[test]
 fn long_statements_do_not_block_other_sessions() {
     let server = server();
@@ -251,7 +252,7 @@ fn random_bytes_cause_no_panic() {
             _ => Wire::start(&server),
         };
         if round % 2 == 1 && round % 4 == 1 {
-            // Adds a valid header, so that the server parses the random body.
+            // Add a valid header, so that the server parses the random body.
             let kinds = b"QPBEDCHSfdcFp";
             let kind = char::from(kinds[random.random_range(0..kinds.len())]);
             bytes = frontend::message(kind, &bytes);

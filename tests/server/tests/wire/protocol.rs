@@ -611,7 +611,7 @@ fn set_returning_functions_stream_in_bounded_memory() {
     assert!(grown < 192, "memory grew by {grown} MiB, a statement may have 128");
 }
 
-/// Reads up to the first row; an error in its place fails the test.
+/// Reads messages up to the first row. Fails the test if an error arrives first.
 fn first_row(wire: &mut Wire) {
     loop {
         let message = wire.receive().expect("rows come");
@@ -645,7 +645,7 @@ fn cpu(server: &Server, stretch: Duration) -> u64 {
 }
 
 #[test]
-fn failed_implicit_commit_replaces_the_last_command_complete() {
+fn failed_implicit_commit_sends_an_error_instead_of_command_complete() {
     let server = server();
     let mut wire = Wire::start(&server);
     wire.run("drop table if exists done; create table done (a int primary key, b int); insert into done values (1, 0)");
@@ -656,7 +656,7 @@ fn failed_implicit_commit_replaces_the_last_command_complete() {
     let text = "update done set b = 1 where a = 1; select pg_advisory_lock(1), pg_advisory_lock(2)";
     wire.send(&frontend::query(text));
     // Once `wire` holds advisory lock 1, its UPDATE has run. `other` then commits a conflicting
-    // update first.
+    // update before `wire` can commit.
     let locked = "select count(*) from pg_locks where objid = 1 and locktype = 'advisory'";
     poll(Duration::from_secs(30), || (values(&other.run(locked)) == ["1"]).then_some(()))
         .expect("the first statement has run");

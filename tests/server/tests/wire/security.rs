@@ -101,8 +101,8 @@ async fn scram_rejects_channel_binding_downgrades() {
     }
 }
 
-/// Only the client computes the SCRAM iterations, and their number is capped. A wrong proof costs
-/// the node almost no CPU.
+/// The client computes the SCRAM iterations and the server does not, so a wrong proof costs the
+/// server almost no CPU. The server also caps the iteration count that it asks for.
 #[tokio::test]
 async fn scram_iterations_cost_the_server_no_cpu() {
     const ATTEMPTS: u32 = 20;
@@ -374,8 +374,8 @@ async fn privileges_are_checked_for_every_action() {
     assert_eq!(kept, ["f"]);
 }
 
-/// A new session inherits no settings, prepared statements, temporary objects or locks, on the same
-/// or a new query processor.
+/// A new session inherits no settings, prepared statements, temporary objects or locks from an
+/// earlier session. This holds whether or not both sessions run on the same query processor.
 #[tokio::test]
 async fn new_sessions_inherit_no_state() {
     for isolation in ["thread", "process"] {
@@ -416,8 +416,8 @@ async fn new_sessions_inherit_no_state() {
             .await
             .expect("set");
             drop(one);
-            // Wait once for the query processor to be recycled. The test then covers both cases:
-            // two consecutive sessions run on the same query processor, or on different ones.
+            // Wait for a recycle of the query processor in one round only. The test then covers
+            // consecutive sessions both on the same query processor and on different ones.
             if round == 1 {
                 wait_for_increase(&server, "quorate_query_processor_starts_total", 1);
             }

@@ -98,7 +98,7 @@ fn partly_received_copy_data_counts_against_the_memory_of_the_node() {
 }
 
 #[tokio::test]
-async fn each_parse_of_the_unnamed_statement_reads_its_literals_again() {
+async fn unnamed_statement_reevaluates_the_now_literal_on_each_parse() {
     let server = tests::Server::start(tests::Options::default());
     let client = tests::connect::connect(&server).await;
     for _ in 0..3 {

@@ -6,8 +6,8 @@
 pub(crate) enum Reason {
     /// An edge that only gives the graph its structure. It is not a dependency between
     /// transactions, so reported cycles leave it out. There are two kinds. One leads from a
-    /// transaction's begin to its commit. The other leads from a key's auxiliary node (hub) to an
-    /// unread append to that key.
+    /// transaction's begin to its commit. The other leads from a key's auxiliary node (hub) to a
+    /// transaction that appended a value to that key, if no read has observed the value.
     Structural,
     WriteWrite,
     WriteRead,

@@ -33,11 +33,9 @@ pub struct Transaction {
     /// The client that ran the transaction. Each client runs one transaction at a time.
     pub process: u32,
     pub status: Status,
-    /// The position in the history's sequence of events at which the transaction was about to be
-    /// sent.
+    /// The index of the event that was recorded just before the client sent the transaction.
     pub invoked: u32,
-    /// The position in the history's sequence of events at which the transaction's outcome was
-    /// reported.
+    /// The index of the event that recorded the transaction's outcome.
     pub completed: Option<u32>,
     pub operations: Vec<Operation>,
 }

@@ -153,9 +153,9 @@ fn may_have_committed(history: &History, writer: u32) -> bool {
     history.transactions[writer as usize].status != Status::Failed
 }
 
-/// The auxiliary graph node (hub) that stands for the unread appends to `key`. One edge leads to
-/// the hub from the transaction that wrote the last value read. From the hub, one edge leads to
-/// each unread append. This keeps the number of edges linear.
+/// The auxiliary graph node (hub) that orders the appends to `key` that no read observed. One edge
+/// leads to the hub from the writer of the last observed append. One edge leads from the hub to the
+/// writer of each unobserved append. This keeps the number of edges linear.
 fn hub_of_writes(layout: &Layout, key: u32) -> u32 {
     layout.hubs + key * 2
 }

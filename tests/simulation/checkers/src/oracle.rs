@@ -1,8 +1,8 @@
-//! The timestamp oracle, a checker that replays commits in `tau_commit` order into a map, and
-//! compares every read with that map.
+//! A checker that replays commits in `tau_commit` order into a map, and compares every read with
+//! that map. It is called the timestamp oracle.
 //!
-//! It uses timestamps that clients do not see, so it is exact for point reads, scans and absent
-//! rows.
+//! It knows the snapshot and commit timestamps, which clients do not see. It can therefore compute
+//! the exact result of every point read and scan, including which rows are absent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -33,7 +33,8 @@ pub struct Observation {
     pub rows: Vec<(u64, u64)>,
 }
 
-/// A transaction's start or acknowledgement. One observer records them in real-time order.
+/// A client began a transaction, or received the acknowledgement of its commit. A single observer
+/// records these events in real-time order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClientEvent {
     Began { transaction: u64, tau_start: u64 },
@@ -49,7 +50,7 @@ pub enum Fault {
     Overlap { key: u64, first: u64, second: u64 },
     /// A key that a serializable transaction read was written between its snapshot and its commit.
     ReadOverwritten { key: u64, reader: u64, writer: u64 },
-    /// A read returned other rows than the commit history implies.
+    /// The rows that a read returned differ from those that the commit history implies.
     WrongRead { observation: Observation, expected: Vec<(u64, u64)> },
     /// A transaction began after a commit was acknowledged, but its `tau_start` is below that
     /// commit's `tau_commit`.
@@ -151,8 +152,9 @@ impl Model {
     }
 }
 
-/// Checks that each commit is after its snapshot, that writers of a key do not overlap, and that
-/// serializable reads were not overwritten.
+/// Checks that each commit is later than its snapshot, that no concurrent transactions made
+/// conflicting writes, and that no key read by a serializable transaction was overwritten before
+/// that transaction committed.
 pub fn check_commits(commits: &[Commit]) -> Vec<Fault> {
     let mut faults = Vec::new();
     for commit in commits.iter().filter(|commit| commit.tau_commit <= commit.tau_start) {
@@ -161,7 +163,7 @@ pub fn check_commits(commits: &[Commit]) -> Vec<Fault> {
     }
     let model = Model::new(commits);
     for (key, of_key) in &model.versions {
-        // Deltas conflict with all writes except other deltas.
+        // Two concurrent writes of a key conflict, unless both are deltas.
         let mut last_set: Option<&Version> = None;
         for (place, version) in of_key.iter().enumerate() {
             let is_set = matches!(version.change, Change::Set(_));

@@ -74,9 +74,9 @@ pub struct Finding {
 }
 
 impl Finding {
-    /// The anomaly's name as Elle, Jepsen's isolation checker, would print it: the class, with a
-    /// suffix if the cycle depends on the order within one client (process order) or on real-time
-    /// order.
+    /// The name that Elle, Jepsen's isolation checker, would print for the anomaly. It is the class
+    /// name, with a suffix if the cycle depends on process order (the order within one client) or
+    /// on real-time order.
     pub fn name(&self) -> String {
         match self.basis {
             Basis::Data => self.class.name().to_owned(),

@@ -52,7 +52,7 @@ struct Writer {
     last: bool,
 }
 
-/// A read that is consistent with its own transaction's operations.
+/// A read that agrees with the earlier reads and appends of the same transaction.
 struct Seen<'h> {
     reader: u32,
     key: u64,
@@ -255,9 +255,9 @@ impl<'h> Inference<'h> {
                 }
                 let versions = &mut keys[dense[key] as usize];
                 let version = Version { value: *value, writer: index as u32 };
-                // No transaction read this append, so its place in the list is normally unknown.
-                // There is one exception. Take the longest list that was read: if this append's
-                // transaction also wrote its last element, the append directly follows that
+                // No transaction read this append, so its position in the list is normally unknown.
+                // The exception is when its transaction also wrote the last element of the longest
+                // list that was read. That transaction's unread appends directly follow that
                 // element.
                 let listed = longest[key].len();
                 let continues = listed > 0

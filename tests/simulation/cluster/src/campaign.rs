@@ -223,7 +223,8 @@ pub fn campaign(options: &CampaignOptions, on_progress: impl Fn(&Campaign) + Syn
     sum
 }
 
-/// Serializes a simulation's outcome as text, which this child process prints for its parent.
+/// Serializes a simulation's outcome as text. The child process that ran the simulation prints this
+/// text for its parent.
 pub fn report(outcome: &Outcome) -> String {
     let Outcome { seed, mix, digest, lines, simulated_nanos, committed, skews, .. } = outcome;
     let mut text = format!(

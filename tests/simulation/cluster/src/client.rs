@@ -25,7 +25,7 @@ use crate::plan::{Mutant, Plan};
 use crate::session::{Request, Response, receive, send};
 use crate::trace::Trace;
 
-/// The network address of the first client. Nodes have lower ones.
+/// The network address of the first client. All nodes have lower addresses.
 pub const CLIENTS: u64 = 100;
 const CONNECT_LIMIT: Duration = Duration::from_secs(1);
 const READ_LIMIT: Duration = Duration::from_secs(12);
@@ -149,7 +149,8 @@ impl Client {
         Kind::random(&mut self.random, &mut record.last_value)
     }
 
-    /// The final check, after the faults: the node must serve all rows and commit a write.
+    /// Runs the final check after the faults have stopped: `node` must serve all rows and commit a
+    /// write.
     async fn finish(&mut self, node: u64) {
         self.node = node;
         self.socket = None;
@@ -176,8 +177,8 @@ impl Client {
         let (status, reported) = match end {
             End::Committed(tau_commit) => (Status::Committed, Reported::Committed { tau_commit }),
             End::Failed(_) => (Status::Failed, Reported::Refused),
-            // The deliberate bug `RetryUnknown` treats an unknown outcome as a failure, and
-            // retries.
+            // With the deliberate bug `RetryUnknown` enabled, the client treats an unknown outcome
+            // as a failure, and retries the transaction.
             End::Unknown if is_again => (Status::Failed, Reported::Refused),
             End::Unknown => (Status::Unknown, Reported::Unknown),
         };
@@ -216,8 +217,9 @@ impl Client {
         self.context
             .trace
             .line(format_args!("client {} node {node} T{number} {kind:?}", self.index));
-        // Record the start with `u64::MAX` as a placeholder for `tau_start`, which is filled in
-        // once the snapshot is known. The placeholder can never be reported as a stale snapshot.
+        // Record that the transaction began. Its snapshot is not known yet, so `tau_start` is
+        // `u64::MAX` until it is filled in. The checker can never mistake that placeholder for a
+        // stale snapshot.
         if !matches!(kind, Kind::ReadAll { age } if age > 0) {
             let tau_start = u64::MAX;
             record.client_events.push(ClientEvent::Began { transaction: number as u64, tau_start });

@@ -88,7 +88,8 @@ impl Delivered {
         }
     }
 
-    /// The clients' transactions, in order of journal and position.
+    /// All delivered entries, in order of journal and position. Transactions that write to the
+    /// membership table are left out, because they do not come from clients.
     pub fn client_entries(&self) -> Vec<JournalEntry> {
         let mut entries: Vec<_> =
             self.0.lock().entries.values().map(|entry| (**entry).clone()).collect();
@@ -102,7 +103,7 @@ impl Delivered {
         entries
     }
 
-    /// The position of each journal's last transaction.
+    /// For each journal, the position of its last entry that holds transactions.
     pub fn last_transactions(&self) -> Positions {
         let state = self.0.lock();
         let entries = state

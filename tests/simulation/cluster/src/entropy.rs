@@ -42,7 +42,7 @@ pub unsafe extern "C" fn getrandom(buffer: *mut u8, length: usize, _flags: u32) 
 mod tests {
     use std::hash::{BuildHasher, RandomState};
 
-    /// Uses a new thread, because hash map keys are drawn once per thread.
+    /// Hashes a constant on a new thread, because each thread draws its random hash keys only once.
     fn hash_of_a_new_thread() -> u64 {
         let hash = || RandomState::new().hash_one(7);
         std::thread::spawn(hash).join().expect("does not panic")

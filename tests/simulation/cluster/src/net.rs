@@ -28,7 +28,7 @@ const SEGMENT: usize = 64 << 10;
 /// The limit on connections that wait for a listener to accept them.
 const BACKLOG: usize = 64;
 
-/// A node's listening ports.
+/// The ports on which a node listens: one for other nodes and one for clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Port {
     Nodes,
@@ -84,7 +84,7 @@ struct Pipe {
     in_flight: VecDeque<(u64, Bytes)>,
     arrived: VecDeque<Bytes>,
     held: usize,
-    /// The number of endpoints whose socket is still open.
+    /// How many of the connection's two sockets are still open.
     sides: usize,
     last_arrival: u64,
     /// The writer's FIN has arrived.

@@ -1,8 +1,8 @@
-//! A simulated node's process: joins, opens a [`Member`] and serves [`crate::session`] in place of
-//! SQL.
+//! The process of a simulated node. It joins the cluster, opens a [`Member`] and serves
+//! [`crate::session`] instead of SQL.
 //!
-//! Traces and network addresses use the machine's number. The cluster may assign the node a
-//! different id.
+//! Traces and network addresses use the simulated machine's number. The cluster may assign the node
+//! a different id.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};

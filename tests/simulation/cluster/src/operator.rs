@@ -140,8 +140,9 @@ impl Operation {
                 Step::FillLeader,
                 Step::WatchSickLeader,
                 Step::Mark("membership: sick leader replaced"),
-                // Let the peers learn that the disk has recovered. Otherwise the next leader with a
-                // full disk would see no majority of healthy disks, and would not step down.
+                // Let the other nodes learn that the disk has recovered. Otherwise, if the next
+                // leader's disk also fills up, that leader would not see a majority of healthy
+                // disks, and would not step down.
                 Step::Wait(2 * SECOND),
             ],
             Self::WaitMs(millis) => vec![Step::Wait(millis * MILLI)],
@@ -184,8 +185,8 @@ struct Progress {
     command: Option<JoinHandle<bool>>,
     is_accepted: bool,
     positions: Option<Positions>,
-    /// The voters of each journal at the previous poll. `None` if the cluster had not finished
-    /// repairing itself by then.
+    /// The voters of each journal at the previous poll. `None` if the cluster was still repairing
+    /// itself at that poll.
     voters: Option<Vec<BTreeSet<u64>>>,
 }
 
@@ -325,7 +326,8 @@ impl Progress {
         }
     }
 
-    /// Sends the command unless an attempt is in flight. Returns whether a node has accepted it.
+    /// Sends the command, unless a node has already accepted it or an attempt is in flight. Returns
+    /// whether a node has accepted it.
     fn submit(&mut self, world: &mut World, command: Command) -> bool {
         if let Some(finished) = self.command.take_if(|command| command.is_finished()) {
             self.is_accepted = matches!(finished.now_or_never(), Some(Ok(true)));

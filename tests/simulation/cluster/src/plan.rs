@@ -98,7 +98,7 @@ pub struct Mix {
     pub resets: Range,
     pub leader_moves: Range,
     pub clock_steps: Range,
-    /// The number of seeds per thousand in which the clocks exceed their error bound.
+    /// The probability, in thousandths, that a simulation lets the clocks exceed their error bound.
     pub clocks_beyond: u64,
     /// Whether to simulate standby clusters: each node is then a cluster of its own, and all but
     /// the first are standbys.
@@ -160,8 +160,8 @@ pub enum Mutant {
     DiskLies,
     /// Deliberate bug: each commit request omits the given part.
     Request(Omission),
-    /// Deliberate bug: the crossbar advances the watermark without waiting for the last journal's
-    /// closed timestamp.
+    /// Deliberate bug: the crossbar advances the watermark without waiting for the closed timestamp
+    /// of the highest-numbered journal.
     IgnoreOneJournal,
     /// Deliberate bug: the crossbar waits for no journal, so entries are merged in arrival order.
     MergeByArrival,
@@ -274,8 +274,8 @@ pub struct Plan {
     pub rates: Rates,
     pub segment_bytes: u64,
     pub cache_bytes: u64,
-    /// How long storage keeps superseded row versions. The clients' historical reads go back half a
-    /// second.
+    /// How long storage keeps superseded row versions. It must exceed half a second, because the
+    /// clients read that far into the past.
     pub retention: u64,
     pub config: Config,
 }

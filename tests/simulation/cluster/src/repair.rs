@@ -19,7 +19,8 @@ fn set_machine(world: &mut World, index: usize, provision: Provision) {
     world.provision(index, provision);
 }
 
-/// Destroys a running voter of the first journal for good. Returns `false` if none is known.
+/// Permanently turns off one running voter of the first journal. Returns `false` if no such voter
+/// is known.
 pub fn destroy_voter(world: &mut World) -> bool {
     let Some(voters) = world.nodes().next().map(|node| voters(&statuses(node)[0])) else {
         return false;

@@ -1,9 +1,9 @@
 //! Serves a simulated client's transactions: snapshot, scans and commit.
 //!
-//! This module follows the query processor's rules. A transaction begins once two conditions hold:
-//! the local watermark has reached the upper bound of the current time, and the timestamp of the
-//! snapshot's last commit is in the past on every clock. A commit is acknowledged once it is
-//! visible locally.
+//! This module follows the query processor's rules. A transaction waits for two conditions before
+//! it begins. The local watermark must reach the latest time that any clock could show when the
+//! request arrived. The timestamp of the snapshot's last commit must also be in the past on every
+//! clock. A commit is acknowledged once it is visible locally.
 
 use std::io;
 use std::sync::Arc;
@@ -128,8 +128,8 @@ async fn begin(node: &Node, open: &mut Option<Snapshot>, ago: u64) -> Result<Res
         .latest
         .max(node.member.pusher().reader_begins())
         .max(INITIAL_COMMIT);
-    // A single-node cluster skips commit wait, so its snapshots must include everything that it has
-    // applied.
+    // A single-node cluster skips commit wait, so an applied commit may be ahead of the clock. The
+    // snapshot must still include every applied commit.
     let is_alone = !node.member.membership().is_multi_node();
     let least = if is_alone { least.max(storage.watermark()) } else { least };
     if storage.watermark() >= least {

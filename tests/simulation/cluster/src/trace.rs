@@ -35,7 +35,8 @@ impl Trace {
         Trace(Arc::new(Mutex::new(state)))
     }
 
-    /// Sets the timestamp of later lines, in nanoseconds since the run began.
+    /// Sets the timestamp for the lines that are logged from now on, in nanoseconds since the run
+    /// began.
     pub fn set_now(&self, now: u64) {
         self.0.lock().now = now;
     }

@@ -81,8 +81,8 @@ pub(crate) struct Machine {
     pub provision: Provision,
     /// Whether the operator has asked to decommission the node.
     pub may_leave: bool,
-    /// Whether the machine was destroyed without being decommissioned, so that its node is still a
-    /// member.
+    /// Whether the machine was destroyed without being decommissioned. Its node is then still a
+    /// member of the cluster.
     pub is_absent: bool,
     /// The highest position to which the node has trimmed each journal.
     pub trimmed: Arc<Mutex<Positions>>,
@@ -91,8 +91,8 @@ pub(crate) struct Machine {
     pub sync: Arc<AtomicU64>,
     incarnation: u64,
     running: Option<Running>,
-    /// A disk fault was injected, so the process may exit. The fault may take effect only after a
-    /// restart.
+    /// Whether a disk fault was injected, in which case the process is allowed to exit. The fault
+    /// might not take effect until the process has restarted.
     pub has_disk_fault: bool,
     /// The disk is full.
     pub full: bool,
@@ -104,7 +104,7 @@ impl Machine {
         self.running.as_ref()?.node.get().map(Arc::as_ref)
     }
 
-    /// The id that the cluster gave its node.
+    /// The id that the cluster assigned to this machine's node.
     pub fn id(&self) -> u32 {
         self.directory.lock().identity.as_ref().expect("the node has joined").node_id
     }
@@ -137,8 +137,8 @@ pub struct World {
     clients: Running,
     pub(crate) record: Arc<Mutex<Record>>,
     endpoints: Arc<Mutex<Vec<u64>>>,
-    /// These pins keep garbage collection from removing the snapshot that is used for the final
-    /// comparison of the replicas.
+    /// These pins protect a snapshot from garbage collection. The replicas are compared at that
+    /// snapshot when the simulation ends.
     pins: Vec<SnapshotPin>,
     panics: Arc<Mutex<Vec<String>>>,
 }
@@ -165,8 +165,8 @@ impl Running {
         self.runtime.block_on(async { tokio::time::sleep_until(until).await });
     }
 
-    /// Advances the process's clock to `now` in one jump, so that the process does not run during
-    /// the time for which it was paused.
+    /// Advances the clock of a paused process to `now` in one jump. Its tasks therefore do not run
+    /// for the time that the pause lasted.
     fn jump_to(&self, now: u64) {
         let until = self.base + Duration::from_nanos(now - self.begun);
         self.runtime.block_on(async {
@@ -352,12 +352,11 @@ impl World {
         }
     }
 
-    /// Checks that every node trims its logs up to the positions `committed`, and catches up with
-    /// the other nodes.
+    /// Checks that every node trims its logs up to the positions in `committed`, and that every
+    /// node's storage catches up.
     fn check_replicas(&mut self, committed: &Positions) {
-        // Ask the replicas to catch up, because that counts as a read on every node. Each node
-        // therefore keeps receiving closed timestamps while the code below lets simulated time
-        // pass.
+        // A request to catch up counts as a read on every node. Make one now, so that each node
+        // keeps receiving closed timestamps during the wait below.
         self.catch_up_replicas();
         self.tick_while(3 * SECOND, |world| world.plan.script.is_empty());
         self.require(
@@ -506,7 +505,8 @@ impl World {
         self.schedule(after, Action::Start(index));
     }
 
-    /// Records and checks each journal's leader, as the nodes report it.
+    /// Records which node reports itself as the leader of each journal. Checks that each term has
+    /// at most one leader, and that the journal has enough voters.
     fn check_leaders(&self) {
         for machine in self.machines.iter().filter(|machine| !machine.paused) {
             let node = machine.running.as_ref().and_then(|running| running.node.get());
@@ -615,7 +615,8 @@ impl World {
         }
     }
 
-    /// Moves the leadership of a journal to another node.
+    /// Picks a random journal and transfers its leadership to a random voter. Does nothing if that
+    /// voter already leads it.
     pub(crate) fn move_leader(&mut self) {
         let journal = JournalId(self.random.below(u64::from(self.plan.shards)) as u32);
         self.transfer_leader(journal);

@@ -54,7 +54,7 @@ pub(crate) struct Transaction {
     pub kind: Kind,
     pub locking: Option<Box<Locking>>,
     pub tau_start: Timestamp,
-    /// For a read-only transaction, an upper bound on the last commit in its snapshot.
+    /// Set for a read-only transaction: no commit in its snapshot has a timestamp above this one.
     last_seen: Timestamp,
     pub stage: Stage,
     coordinator: Option<Coordinator>,
@@ -193,7 +193,7 @@ impl World {
         self.schedule_poll(node);
     }
 
-    /// The timestamp that the node's watermark needs to reach.
+    /// The highest timestamp that the node is waiting for its watermark to reach, if any.
     pub(crate) fn wanted(&self, node: usize) -> Option<Timestamp> {
         let state = &self.nodes[node];
         let waiting = state.active.iter().filter_map(|transaction| {

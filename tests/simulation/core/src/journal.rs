@@ -1,5 +1,6 @@
-//! A model of a replicated journal: terms, ordered appends, unknown results, and elections that
-//! keep a prefix of the appends in flight.
+//! A model of a replicated journal. It has terms, and its appends become durable in order. An
+//! append's result may be unknown. An election keeps a prefix of the appends in flight and drops
+//! the rest.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -61,8 +61,8 @@ pub struct Line {
     pub checkers: Vec<(String, u64)>,
 }
 
-/// Simulates up to `seeds` seeds with each mutant (deliberate bug), and returns one line of results
-/// per mutant.
+/// Runs the simulation with each mutant (deliberate bug) for up to `seeds` seeds. Returns one line
+/// of results per mutant.
 pub fn table(seeds: u64, enough: usize, threads: usize) -> Vec<Line> {
     ALL.iter().map(|(what, mutant)| line(what, *mutant, seeds, enough, threads)).collect()
 }

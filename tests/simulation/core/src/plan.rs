@@ -13,9 +13,9 @@ pub const SECOND: u64 = 1_000_000_000;
 /// How transactions get their snapshot and when they are acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rule {
-    /// The rule of a real cluster. `tau_start` is the clock's `latest` bound, reads wait for the
-    /// watermark, and a commit is acknowledged once the clock's `earliest` bound has passed
-    /// `tau_commit`.
+    /// The rule that a multi-node cluster uses. `tau_start` is the clock's `latest` bound, reads
+    /// wait for the watermark, and a commit is acknowledged once the clock's `earliest` bound has
+    /// passed `tau_commit`.
     Clock,
     /// The rule of a single node: `tau_start` is the watermark, and a commit is acknowledged once
     /// storage has applied it.
@@ -29,7 +29,8 @@ pub enum Mutant {
     Adjudicator(Mutation),
     /// Deliberate bug: an append is reported as durable before a quorum has it.
     AcknowledgeBeforeQuorum,
-    /// Deliberate bug: a replica advances its watermark without waiting for the last journal.
+    /// Deliberate bug: a replica advances its watermark without waiting for the journal with the
+    /// highest id.
     IgnoreOneJournal,
     /// Deliberate bug: each commit request omits the given part.
     Request(Omission),
@@ -67,9 +68,9 @@ pub struct Plan {
     pub shards: u32,
     pub clients: usize,
     pub transactions: usize,
-    /// The longest network delay.
+    /// The maximum network delay, in nanoseconds.
     pub delay: u64,
-    /// The longest disk sync.
+    /// The maximum duration of a disk sync, in nanoseconds.
     pub sync: u64,
     pub loss: u64,
     pub duplication: u64,
@@ -149,7 +150,7 @@ impl Plan {
         self.mutant == Some(mutant)
     }
 
-    /// The part that this simulation's deliberate bug leaves out of commit requests, if any.
+    /// If the injected bug omits a part of each commit request, returns that part.
     pub fn omission(&self) -> Option<Omission> {
         match self.mutant {
             Some(Mutant::Request(omission)) => Some(omission),

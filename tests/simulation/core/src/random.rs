@@ -1,7 +1,7 @@
 //! The simulator's random number generator: SplitMix64 (Steele, Lea, Flood 2014). It is implemented
 //! here, instead of taken from a crate, so that a seed always produces the same numbers.
 
-/// A stream of numbers that its seed determines.
+/// A random number generator. The same seed always gives the same numbers.
 #[derive(Clone, Debug)]
 pub struct Random(u64);
 
@@ -18,7 +18,8 @@ impl Random {
         mixed ^ (mixed >> 31)
     }
 
-    /// A number in `0..end`, which must not be empty. The modulo bias does not matter here.
+    /// A random number in the range `0..end`. `end` must not be zero. The modulo bias does not
+    /// matter here.
     pub fn below(&mut self, end: u64) -> u64 {
         self.word() % end
     }

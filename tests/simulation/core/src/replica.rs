@@ -45,8 +45,8 @@ impl Replica {
         self.positions.extend(delivery.positions.iter().copied());
     }
 
-    /// Applies one transaction. If a deliberate bug delivers transactions out of order, the last
-    /// one to arrive wins.
+    /// Applies one transaction. If an injected bug delivers transactions out of order, reads return
+    /// the version that arrived last.
     pub fn write(&mut self, one: &DecidedTransaction) {
         self.changed_at = self.changed_at.max(one.tau_commit);
         for write in &one.writes {
@@ -97,7 +97,7 @@ impl Replica {
         keys.filter_map(|(key, _)| Some((key.clone(), self.read(key, tau)?))).collect()
     }
 
-    /// All rows at `tau`, which must be equal on every replica.
+    /// Returns all rows as of `tau`. Every replica must return the same rows.
     pub fn contents(&self, tau: Timestamp) -> Vec<(Bytes, Bytes)> {
         let keys = self.versions.keys();
         keys.filter_map(|key| Some((key.clone(), self.read(key, tau)?))).collect()

@@ -347,8 +347,8 @@ impl World {
         let persists = self.random.per_mille(300);
         let state = &mut self.nodes[node];
         if self.plan.mutant == Some(Mutant::IgnoreOneJournal) {
-            // Inject the deliberate bug: pretend that the last journal has closed the newest
-            // timestamp of the other journals.
+            // Inject the deliberate bug: pretend that the last journal's closed timestamp has
+            // reached the newest timestamp of the other journals.
             let last = JournalId(self.journals.len() as u32 - 1);
             let others = state.merge.newest();
             let after = Position(state.pulled.last().map_or(0, |pulled| *pulled as u64));

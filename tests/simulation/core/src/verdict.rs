@@ -34,7 +34,8 @@ pub enum Checker {
     Duty,
     /// Checks that no increment of a counter is lost or applied twice.
     Counts,
-    /// The crossbar merge's own check that no commit arrives at or below a closed timestamp.
+    /// The check, inside the crossbar's merge, that no commit arrives at or below a closed
+    /// timestamp.
     ClosedTimestamps,
     Replicas,
     Liveness,
@@ -190,10 +191,10 @@ impl Evidence<'_> {
             let report = checkers::check(&history, level);
             add_counters(counters, &report.counters);
             for finding in &report.findings {
-                // Ignore findings that a register read returned a value that no client wrote. Such
-                // a finding may be false, because the history leaves out some writes whose outcome
-                // was unknown. The `oracle` checker covers these reads, by comparing them with the
-                // journals.
+                // For registers, ignore reports of a read that returned a value that no client
+                // wrote. Such a report may be false, because the history leaves out some writes
+                // whose outcome was unknown. `oracle::check_reads` covers these reads by comparing
+                // them with the journals.
                 if !(checker == Checker::Registers && finding.class == Class::GarbageRead) {
                     add(checker, finding.to_string());
                 }
@@ -242,8 +243,8 @@ impl Evidence<'_> {
         commits
     }
 
-    /// The clients' changes and reads of counters. Historical reads are left out, because they miss
-    /// later changes.
+    /// Returns the clients' counter changes and counter reads. Reads at a past timestamp are left
+    /// out, because they do not see later changes.
     fn counts(&self) -> (Vec<Change>, Vec<CounterRead>) {
         let (mut changes, mut reads) = (Vec::new(), Vec::new());
         for (number, one) in self.transactions.iter().enumerate() {

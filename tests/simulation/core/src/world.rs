@@ -170,7 +170,8 @@ pub(crate) struct Node {
     pub pulled: Vec<usize>,
     pub hosts: Vec<Option<Host>>,
     pub locks: locks::LockTable,
-    /// Transactions that wait for the watermark or the clock, or for their outcome.
+    /// This node's unfinished transactions. Each waits for the watermark, for the clock or for the
+    /// outcome of its commit.
     pub active: Vec<usize>,
     pub is_poll_posted: bool,
     pub poll_interval: u64,
@@ -531,8 +532,8 @@ impl World {
             self.announce(shard, node);
         }
         for shard in 0..self.journals.len() {
-            // Hold an election if the journal has no running leader. That happens if all nodes were
-            // down, because no election was possible then.
+            // Hold an election if the journal has no running leader. This happens after all nodes
+            // were down at once, because no node could be elected during that time.
             let leader = self.journals[shard].leader;
             if leader == node || !self.nodes[leader].up {
                 self.elect(shard);

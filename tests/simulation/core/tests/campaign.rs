@@ -51,7 +51,7 @@ fn core_simulator_detects_every_injected_bug() {
 }
 
 #[test]
-fn core_simulator_detects_commit_requests_without_their_read_checks() {
+fn core_simulator_detects_omitted_read_checks() {
     let line = mutants::line("checks", Mutant::Request(Omission::Checks), 2_000, 5, threads());
     let names: Vec<String> = line.checkers.into_iter().map(|(name, _)| name).collect();
     let expected = [Checker::Commits, Checker::Duty].map(|checker| format!("{checker:?}"));

@@ -17,7 +17,7 @@ const STEPS: u8 = 2;
 type Time = usize;
 type Step = u8;
 /// The rows of the model's only table, one per key. A row's value is the number of the last
-/// statement that changed the row. An update that changes nothing keeps the old number.
+/// statement that changed the row. `Action::Touch` updates a row but keeps its value.
 type Rows = [Option<Step>; KEYS];
 
 /// A deliberate bug: one rule of the protocol that the model leaves out.
@@ -76,8 +76,8 @@ enum Phase {
 enum Collector {
     #[default]
     Idle,
-    /// The garbage collector has found that the table is not in the catalog, so its rows look like
-    /// garbage. The value is the time at which it looked.
+    /// The garbage collector has looked up the table and not found it in the catalog, so it treats
+    /// the table's rows as garbage. The value is the time of that lookup.
     Found(Time),
     Reclaimed(Time),
 }

@@ -1,4 +1,4 @@
-//! A fast 128-bit hash of model states. It is not safe against chosen inputs.
+//! A fast 128-bit hash of model states. It is not cryptographic: crafted inputs can collide.
 
 use std::hash::Hasher;
 

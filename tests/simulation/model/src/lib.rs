@@ -26,9 +26,9 @@
 //! # Limits
 //!
 //! Eviction and range checks in the conflict history are left to the adjudicator's property tests.
-//! If the network duplicates a request, possibly to another leader, A1 is not checked for the
-//! refusals that apply to one copy only (`Unavailable`, `TooOld`). The coordinator's own retries
-//! are covered.
+//! The network may duplicate a request, possibly to another leader. The refusals `Unavailable` and
+//! `TooOld` then apply to one copy only, so guarantee A1 (an abort is distinguishable from an
+//! unknown outcome) is not checked for them. The coordinator's own retries are covered.
 
 pub mod ahead;
 mod digest;

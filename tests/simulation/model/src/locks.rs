@@ -12,7 +12,7 @@ use protocol::Timestamp;
 const KEYS: usize = 2;
 const TABLE_BYTES: usize = 64 << 10;
 
-/// A transaction and the keys that it increments, in order.
+/// A transaction's concurrency mode, and the keys that it increments, in order.
 #[derive(Clone, Copy, Debug)]
 pub enum Plan {
     Locking(&'static [usize]),
@@ -22,8 +22,8 @@ pub enum Plan {
 /// A deliberate bug: one rule of the protocol that the model leaves out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutation {
-    /// Deliberate bug: the transaction looks for changes to a locked key since its latest snapshot,
-    /// instead of since the time when it read the key.
+    /// When the transaction advances its snapshot, it trusts its locks and ignores changes to the
+    /// keys that it has read. It then misses any change between a read and the new snapshot.
     TrustLocks,
     /// After locking a row, the transaction reads it at the statement's older snapshot, and so can
     /// miss the commit of the lock's previous holder.
@@ -36,7 +36,7 @@ pub enum Violation {
     /// A transaction in locking mode was aborted, although no fault occurred and no optimistic
     /// transaction committed.
     NeedlessRefusal,
-    /// Transactions wait forever, although all lock in the same order.
+    /// Transactions wait forever, although they all lock keys in the same order.
     Stuck,
 }
 

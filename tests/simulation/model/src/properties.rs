@@ -27,8 +27,8 @@ pub enum Property {
     /// A refused transaction has not committed.
     A1,
     /// A snapshot that is taken after a commit was acknowledged includes that commit. The model
-    /// checks this for commits that the coordinator acknowledges because the journal has delivered
-    /// them to its node.
+    /// checks this only if the coordinator learned of the commit from the journal's delivery to its
+    /// own node.
     L1,
 }
 
@@ -149,8 +149,8 @@ fn check_outcomes(world: &World) -> Result<(), Violation> {
 
 /// Checks that no commit was acknowledged while its timestamp was still in the future. Otherwise a
 /// transaction that began at that moment could take the true time as its snapshot, and miss the
-/// commit. Only acknowledgements triggered by a journal delivery to the coordinator's node are
-/// checked.
+/// commit. The check covers a commit only if the coordinator learned of it from the journal's
+/// delivery to its own node.
 fn check_commit_waits(world: &World) -> Result<(), Violation> {
     for one in &world.transactions {
         if let (Some(now), Some(Outcome::Committed { tau_commit })) =

@@ -12,10 +12,11 @@ const COMMITS: u32 = 5;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyRule {
     Versions,
-    /// Compares the key's final value with the values that it had whenever the transaction locked
-    /// or wrote it. This rule is used by a node that cannot read row versions.
+    /// Compares the key's value at commit with its value when the transaction locked it, and with
+    /// its value when the transaction wrote it. A node that cannot read row versions uses this
+    /// rule.
     ValuesAtEachClaim,
-    /// A deliberate bug: compares the final value only with the value at the time of the lock.
+    /// A deliberate bug: compares the key's value at commit only with its value when it was locked.
     ValuesAtFirstClaim,
 }
 
@@ -56,7 +57,7 @@ pub fn check_counter(rule: KeyRule) -> Result<usize, LostUpdate> {
     Ok(commits)
 }
 
-/// A half-open range of slots. An exclusion constraint forbids two bookings to overlap.
+/// A half-open range of slots. An exclusion constraint prevents two bookings from overlapping.
 type Booking = (u8, u8);
 
 /// The number of slots that can be booked. A booking is a range of slots, whose bounds lie within
@@ -106,10 +107,10 @@ fn validate_gap(
 }
 
 /// Checks the validation of a transaction that adds a booking (a range under an exclusion
-/// constraint). There is a gap between the new booking and the next lower one, and no other
-/// transaction may add a booking there. The transaction validates this twice, while other
-/// transactions change the table arbitrarily. If the lower booking is deleted, the gap must extend
-/// down to the next booking. `grows: false` disables that extension.
+/// constraint). No other transaction may add a booking in the gap between the new booking and the
+/// nearest booking below it. The transaction validates the gap twice, while other transactions
+/// change the table arbitrarily. If that lower booking is deleted, the gap must extend down to the
+/// nearest remaining booking. `grows: false` disables this extension.
 ///
 /// Returns the number of cases in which the transaction commits, or two bookings that overlap.
 pub fn check_exclusion(grows: bool) -> Result<usize, Overlap> {

@@ -109,8 +109,8 @@ fn late() -> Vec<CommitRequest> {
     ]
 }
 
-/// Three transactions that use the same key, each with the conflict class that corresponds to `FOR
-/// KEY SHARE`. They do not conflict, so several of them can commit in one journal.
+/// Three transactions that use the same key, each with the conflict class of `FOR KEY SHARE`. They
+/// do not conflict, so several of them can commit in one journal.
 fn shares() -> Vec<CommitRequest> {
     vec![writes(1, -1, &[1], SHARE), writes(2, -1, &[1], SHARE), writes(3, 5, &[0, 1], SHARE)]
 }
@@ -212,8 +212,8 @@ pub fn transfers() -> Vec<Scenario> {
     ]
 }
 
-/// Scenarios in which a coordinator can learn of its commit in two ways, which race: the leader
-/// replies, or the journal delivers the commit to the coordinator's node.
+/// Scenarios with a race between the two ways in which a coordinator learns of its commit: the
+/// leader replies, or the journal delivers the commit to the coordinator's node.
 pub fn acknowledgements() -> Vec<Scenario> {
     let scenario = |name, requests, budget| Scenario { name, requests, budget, clock_error: 0 };
     let both = Budget { acknowledgements: 2, time: 1, ..NO_FAULTS };

@@ -40,7 +40,8 @@ impl Plan {
     }
 }
 
-/// A deliberate bug: one rule of the protocol that the model leaves out.
+/// A deliberate bug, which disables one rule of the protocol. `Model::has` returns true for the
+/// rules that are still enabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutation {
     NoFence,
@@ -75,7 +76,8 @@ enum Phase {
     Aborted,
 }
 
-/// The contents of storage. Each value in `table` is the number of the transaction that wrote it.
+/// The contents of storage. For each key, `table` holds the number of the transaction that wrote
+/// it.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
 struct Database {
     table: [Option<usize>; KEYS],
@@ -101,9 +103,10 @@ struct Transaction {
     next: Next,
     snapshot: Database,
     /// The transactions that have committed since this transaction's current snapshot. The snapshot
-    /// moves forward each time the transaction has checked in storage that it has no conflict.
+    /// moves forward whenever the transaction is revalidated, that is, checked for conflicts
+    /// against storage.
     since_snapshot: Set,
-    /// The transactions that have committed since this one began.
+    /// The transactions that have committed since this transaction began.
     concurrent: Set,
     /// Whether the snapshot is older than the oldest one that the adjudicators accept.
     is_too_old: bool,
@@ -304,9 +307,8 @@ impl Model {
                     world.database.table[key] = Some(large);
                 }
                 world.database.blocks[large] &= !(1 << key);
-                // This commit moves a staged block into the table. If the block still existed, the
-                // commit also stays in flight. That models a duplicate of the commit, which arrives
-                // later.
+                // The commit has moved a staged block into the table. If the block existed until
+                // now, leave the commit in flight, to model a duplicate of it that arrives later.
                 world.resolving[large] &= if exists { Set::MAX } else { !(1 << key) };
             }
             Action::RemoveBlock(large, key)

@@ -1,4 +1,5 @@
-//! The model's state and its transitions: the environment around the production state machines.
+//! The model's state and its transitions. They simulate the environment in which the production
+//! state machines run.
 
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use protocol::{ClockReading, ShardId, Timestamp, TransactionId};
 
 use crate::digest::Digest;
 
-/// How often each fault or external event may still happen.
+/// How many more times each fault or external event may happen.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Budget {
     /// How many more times the time may advance.
@@ -35,8 +36,8 @@ pub struct Budget {
     pub pushes: u8,
     /// How many more planned leader transfers may begin.
     pub transfers: u8,
-    /// How many more commits a coordinator may acknowledge without the leader's reply, because the
-    /// journal has delivered the commit to the coordinator's node.
+    /// How many more commits a coordinator may acknowledge as soon as the journal delivers them to
+    /// its node, without waiting for the leader's reply.
     pub acknowledgements: u8,
 }
 
@@ -112,16 +113,16 @@ pub enum Action {
         which: Which,
         ahead: u64,
     },
-    /// The adjudicator announces a closed timestamp without being asked. It first sets `lead`, the
-    /// amount by which its timestamps run ahead of the clock.
+    /// The adjudicator announces a closed timestamp without being asked. Before it does, it sets
+    /// its timestamps to run ahead of the clock by `lead`.
     Push {
         shard: usize,
         which: Which,
         lead: u64,
     },
     ReportDelivery,
-    /// The coordinator's node delivers the transaction's durable entry, whether or not the leader
-    /// knows that the entry is durable.
+    /// The journal delivers the transaction's durable entry to the coordinator's node. This can
+    /// happen before the leader knows that the entry is durable.
     AcknowledgeDelivery {
         transaction: usize,
     },
@@ -189,8 +190,8 @@ pub struct Transaction {
     coordinator: Coordinator,
     started: bool,
     pub reported: Option<Outcome>,
-    /// The true time at which the coordinator acknowledged the commit. Set only if the journal's
-    /// delivery of the commit triggered the acknowledgement.
+    /// The true time at which the coordinator acknowledged the commit. Only
+    /// `Action::AcknowledgeDelivery` sets this field; a reply from the leader does not.
     pub acknowledged_at: Option<Timestamp>,
     /// Every outcome that any adjudicator has sent for this transaction, whether or not the client
     /// received it.
@@ -740,7 +741,7 @@ impl World {
         }
     }
 
-    /// The commit timestamp with which the transaction is in a journal.
+    /// The transaction's commit timestamp, if the transaction is in a journal.
     fn durable_at(&self, transaction: usize) -> Option<Timestamp> {
         let id = self.transactions[transaction].request.id;
         self.committed().find(|(_, one)| one.id == id).map(|(_, one)| one.tau_commit)

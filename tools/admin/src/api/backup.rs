@@ -34,8 +34,8 @@ pub struct ClusterDigest {
     pub digest: Digest,
 }
 
-/// An operation on named snapshots. It runs in a node, or in the command's process with
-/// `--archive`.
+/// An operation on named snapshots. Normally a node runs it. With `--archive`, the `quorate backup`
+/// command runs it directly on the archive.
 #[derive(PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Operation {

@@ -1,5 +1,5 @@
-//! The control socket in a node's data directory: one JSON request and one JSON response, a line
-//! each.
+//! The control socket in a node's data directory. The client sends one line with a JSON request,
+//! and the node answers with one line of JSON.
 
 use std::fs::File;
 use std::os::fd::AsRawFd;

@@ -88,7 +88,8 @@ pub struct NodeEntry {
     /// The round-trip time to the node. This field and the two clock fields are `None` while the
     /// node does not answer heartbeats.
     pub round_trip_ms: Option<f64>,
-    /// The node's own bound on its clock's distance from cluster time.
+    /// The maximum error of the node's clock relative to cluster time, as the node itself reports
+    /// it.
     pub clock_bound_ms: Option<f64>,
     /// How far the node's clock is ahead of the reporting node's.
     pub clock_offset_ms: Option<f64>,

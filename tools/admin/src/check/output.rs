@@ -18,7 +18,7 @@ const LOG_INTERVAL: Duration = Duration::from_secs(2);
 struct Document {
     /// The check completed and found no problem.
     ok: bool,
-    /// The error that ended an incomplete check.
+    /// The error that stopped `quorate check` before it finished, if any.
     error: Option<String>,
     checked: Totals,
     problems: Vec<Problem>,
@@ -103,8 +103,8 @@ impl Output {
         }
     }
 
-    /// Prints the summary. If damage was found, the exit code reports it even if the check is
-    /// incomplete.
+    /// Prints the summary. If damage was found, the exit code reports it even if `quorate check`
+    /// did not finish.
     pub fn finish(mut self, result: Result<(), Exit>) -> Result<(), Exit> {
         self.bar.finish_and_clear();
         let problems = self.document.problems.len();

@@ -28,8 +28,8 @@ use crate::backup::{absolute, ask, print_line};
 use crate::local_node::LocalNode;
 use crate::status;
 
-// These options do not read the environment variables of `quorate sql`. Clap would treat a variable
-// that is set as an option that was given, and would then demand `--table`.
+// Unlike the options of `quorate sql`, these do not use clap's `env` attribute. Clap would treat a
+// variable that is set as an option that was given, and would then demand `--table`.
 #[derive(Debug, Args)]
 #[command(next_help_heading = "One table")]
 pub struct TableOptions {
@@ -75,7 +75,7 @@ impl Interrupts {
         ]))
     }
 
-    /// Runs `work`, unless a signal has arrived or arrives meanwhile.
+    /// Runs `work`, and fails if a signal arrives before or during it.
     async fn allow<T>(&mut self, work: impl Future<Output = T>) -> Result<T, Exit> {
         let [interrupt, terminate, hangup] = &mut self.0;
         tokio::select! {

@@ -28,7 +28,8 @@ impl Recorder {
     }
 
     /// Records a sample from `metrics`, given in the Prometheus text format. If sampling intervals
-    /// were missed, the increase of each counter is divided among them.
+    /// were missed, each counter's increase is divided evenly among the intervals since the
+    /// previous sample.
     pub fn record(&mut self, now: Duration, metrics: &str, usage: Option<Usage>) {
         let slot = now.div_duration_f64(INTERVAL).round() as u64;
         if slot <= self.previous.0 {
@@ -102,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn metrics_recorder_loses_no_counts_in_first_missed_or_repeated_intervals() {
+    fn metrics_recorder_loses_no_counts_when_sampled_irregularly() {
         let mut recorder = Recorder::new(INTERVAL * 10 - Duration::from_millis(1));
         for (slot, total) in [(10, 5), (11, 9), (11, 10), (14, 18)] {
             recorder.record(INTERVAL * slot, &writes(total), None);

@@ -1,4 +1,5 @@
-//! CPU, memory and disk use, which are charted for each node instead of added up.
+//! CPU, memory and disk use. The charts show these for each node, and do not sum them over the
+//! cluster.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

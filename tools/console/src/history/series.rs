@@ -4,8 +4,9 @@ use serde::Serialize;
 
 use super::{COUNTERS, Counter, INTERVAL, LATENCY_BOUNDS, Ring, SLOTS};
 
-/// The maximum number of points in a chart line. For a longer time range, each point combines
-/// several sampling intervals.
+/// The target number of points in a chart line. A line can have one more, because the periods are
+/// aligned to the Unix epoch. For a long time range, each point combines several sampling
+/// intervals.
 pub(super) const POINTS: u64 = 150;
 
 /// One point of the throughput and latency charts. Counts are per second; a latency is `None` if
@@ -107,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn chart_points_sum_all_nodes_and_keep_a_failed_nodes_history() {
+    fn chart_points_sum_the_samples_of_live_and_failed_nodes() {
         let rings = [ring(1..=5, 2.0), ring(1..=2, 20.0)];
         let found = points(rings.iter(), 4, 300);
         let writes: Vec<_> = found.iter().map(|point| (point.time, point.writes)).collect();

@@ -1,9 +1,9 @@
-//! The server's response to one request, truncated to a bounded size.
+//! The database server's response to one console request, truncated to a bounded size.
 
 use pg_client::{Diagnostic, Row, TransactionStatus};
 use serde::{Serialize, Serializer};
 
-/// The maximum number of rows that are kept of one statement's result.
+/// The maximum number of rows to keep from one statement's result.
 const MAXIMUM_ROWS: usize = 1_000;
 /// The limit on the total size of the rows, column names and notices that are kept.
 pub const MAXIMUM_BYTES: usize = 2 << 20;

@@ -11,8 +11,8 @@ pub(crate) struct Members {
     /// The highest replication epoch that each cluster has reported. The epoch rises with each
     /// change of primary.
     epochs: BTreeMap<String, u64>,
-    /// The member clusters of the database, as each primary last listed them. The key is the id of
-    /// the cluster that reported itself as the primary.
+    /// For each cluster that has reported itself as the primary, the member clusters that it last
+    /// listed.
     listed: BTreeMap<String, BTreeSet<String>>,
     removed: BTreeSet<String>,
 }

@@ -127,7 +127,7 @@ fn endpoint_routes_no_writes_while_two_clusters_claim_to_be_primary() {
 }
 
 #[test]
-fn endpoint_skips_nodes_that_are_not_ready_or_seeding_or_fenced() {
+fn endpoint_skips_unready_seeding_and_fenced_nodes() {
     let mut fixture = primary_and_standby();
     let (writer, reader) = (fixture.first(Service::Writer), fixture.first(Service::Reader));
     fixture.report_node("a", Node { ready: false, ..node("a", 1) }, Primary, 1);
@@ -252,7 +252,7 @@ fn removed_standby_gets_no_connections_even_if_promoted() {
 }
 
 #[test]
-fn router_discards_the_epoch_of_a_cluster_of_another_database() {
+fn router_forgets_the_epoch_of_a_cluster_that_now_serves_another_database() {
     let mut fixture = primary_and_standby();
     fixture.report("b", 1, Primary, 2);
     let mut independent = topology("b", Primary, 2, &[node("b", 1)]);
@@ -265,7 +265,7 @@ fn router_discards_the_epoch_of_a_cluster_of_another_database() {
 }
 
 #[test]
-fn endpoint_switches_to_a_new_database_only_if_restored_at_the_primarys_address() {
+fn router_follows_a_restored_database_only_at_the_primarys_address() {
     let mut fixture = primary_and_standby();
     let standby = fixture.first(Service::Reader);
     let replacement = |source: Option<&str>| Topology {

@@ -93,7 +93,7 @@ async fn proxy_retries_when_node_accepts_but_does_not_respond() {
 }
 
 #[tokio::test]
-async fn connection_limit_gives_53300_but_forwards_cancel_requests() {
+async fn proxy_at_connection_limit_refuses_sessions_but_forwards_cancels() {
     let nodes = primary_and_standbys(2).await;
     let endpoint = Endpoint::start(Config { max_connections: 1, ..config(&nodes) }).await.unwrap();
     let mut first = send(&endpoint, &Service::Writer, STARTUP).await;

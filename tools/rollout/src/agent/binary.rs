@@ -49,7 +49,8 @@ impl Hashes {
         Ok(binary)
     }
 
-    /// Finds a file with the binary's hash: at its path, or else the copy in `folder`.
+    /// Finds a file with the binary's hash. Tries the binary's own path first, and then the saved
+    /// copy in `folder`.
     pub fn locate(&self, binary: &Binary, folder: &Path) -> Result<Binary, String> {
         [binary.path.clone(), copy_path(folder, binary)]
             .iter()

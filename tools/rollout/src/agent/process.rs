@@ -102,7 +102,8 @@ pub struct Spawned {
 }
 
 impl Spawned {
-    /// The end of the process's log if it has exited; otherwise `None`.
+    /// Returns the last part of the process's log if the process has exited, and `None` if it is
+    /// still running.
     pub fn exit(&self) -> Option<String> {
         let tail = || File::open(&self.log).map(|log| command::tail(&log, self.log_offset));
         (!is_alive(self.process)).then(|| tail().unwrap_or_default())
@@ -110,8 +111,8 @@ impl Spawned {
 }
 
 impl Launch {
-    /// Reads the command line, environment and working directory of a running process. If its
-    /// standard error is not a file, a restarted process logs to `default_log`.
+    /// Reads the command line, environment and working directory of a running process. If the
+    /// process's standard error is not a file, its replacement will log to `default_log`.
     pub fn of(process: ProcessId, default_log: PathBuf) -> Result<Launch, String> {
         let list = |name| {
             let path = proc(process.pid, name);

@@ -1,9 +1,10 @@
 //! Returns a cluster's upgraded nodes to their previous binaries.
 //!
-//! A rollback assumes that the cluster is unhealthy, so its order differs from an upgrade's. Nodes
-//! that are down are restarted first and without waiting, because the quorum may need all of them.
-//! Nodes that still serve are then restarted one at a time, and only if the quorum survives. The
-//! rollback tries to drain each node first, but a broken binary may be unable to commit the drain.
+//! A rollback assumes that the cluster is unhealthy, so it restarts nodes in a different order than
+//! an upgrade does. It first restarts all nodes that are down, without waiting between them,
+//! because the quorum may need all of them. It then restarts the running nodes one at a time, and
+//! only if the cluster keeps its quorum without that node. It tries to drain each running node
+//! first. That can fail, because a broken binary may be unable to commit the drain.
 
 use std::time::Duration;
 

@@ -216,8 +216,8 @@ impl Upgrade {
             .then(|| self.act(node.identity.node_id, Operation::Hold))
     }
 
-    /// The stage that drains a node before its restart. As in the other stages, an error means a
-    /// transient problem, and the stage is retried until its timeout.
+    /// Runs the stage that drains a node before its restart. As in the other stages, an error means
+    /// a transient problem, and the stage is retried until its timeout.
     fn drain(&mut self, context: &Context<'_>, node: &Observation) -> Result<Step, String> {
         let id = node.identity.node_id;
         if let Some(problem) = health::of_cluster(context.view, context.gates, Some(id)) {

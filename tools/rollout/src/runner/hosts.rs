@@ -1,5 +1,5 @@
-//! Sends requests to the rollout agent of each node. The agent of a local node runs in this
-//! process. That of a remote node is started with the node's `agent` command, such as `ssh`.
+//! Sends requests to the rollout agent of each node. For a local node, the agent runs in this
+//! process. For a remote node, it is started with the node's `agent` command, such as `ssh`.
 
 use std::cell::RefCell;
 use std::collections::{BTreeSet, HashMap};

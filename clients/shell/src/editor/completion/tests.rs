@@ -90,7 +90,7 @@ fn columns_complete_from_the_tables_in_scope() {
 }
 
 #[test]
-fn column_scope_follows_statements_and_subqueries() {
+fn column_completion_respects_statement_and_subquery_scopes() {
     check(&[
         ("select * from sales.leads; select | from orders", "id total"),
         ("select 1 from sales.leads union select | from orders", "id total"),
@@ -103,7 +103,7 @@ fn column_scope_follows_statements_and_subqueries() {
 }
 
 #[test]
-fn functions_complete_if_no_column_matches() {
+fn completion_offers_functions_if_no_column_matches() {
     check(&[
         ("select lowe| from orders", "lower("),
         ("select lef|", "left left("),

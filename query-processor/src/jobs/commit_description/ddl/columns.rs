@@ -18,8 +18,8 @@ pub fn is_identity(column: &Column) -> bool {
     matches!(column.generated, Generated::IdentityAlways | Generated::IdentityByDefault)
 }
 
-/// The column descriptor that results from running the SQL of [`Planner::column_definition`] for
-/// `column`.
+/// Returns the descriptor that `column` has right after it is created with the SQL from
+/// [`Planner::column_definition`]. Properties that this SQL omits are reset.
 pub fn as_defined(column: &Column) -> Column {
     Column {
         not_null: is_identity(column),
@@ -71,8 +71,8 @@ impl Planner<'_> {
         Ok(text)
     }
 
-    /// Emits the DDL for all column changes. `is_emptied` means that the table has no rows while
-    /// they run.
+    /// Emits the DDL for all column changes between `before` and `after`. `is_emptied` means that
+    /// the table will have no rows when that DDL runs.
     pub(super) fn columns(
         &mut self,
         before: &Relation,
@@ -91,9 +91,9 @@ impl Planner<'_> {
                 (None, false) => {
                     let (mut text, mut added) =
                         (self.column_definition(after, new)?, as_defined(new));
-                    // Use `missing` as the default when adding the column, because that is the
-                    // value that existing rows have in it. The column's real default may differ;
-                    // `alter_column` sets it afterwards.
+                    // Add the column with `new.missing` as its default, because existing rows must
+                    // show that value. The column's real default may differ, so `alter_column` sets
+                    // it afterwards.
                     if let Some(bytes) =
                         new.missing.as_ref().filter(|_| new.generated == Generated::No)
                     {

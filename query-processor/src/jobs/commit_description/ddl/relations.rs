@@ -198,9 +198,9 @@ impl<'a> Planner<'a> {
         self.differences(before, after)
     }
 
-    /// Replays a table rewrite: deletes the table's old rows, so that the commit's rows replace
-    /// them. The script first runs a [check](rewrites), and fails if the deletion would discard
-    /// changes made on the new primary.
+    /// Adds a table rewrite to the replay script. The script deletes the table's old rows, so that
+    /// the commit's rows replace them. It also runs a [check](rewrites), and fails if the deletion
+    /// would discard changes made on the new primary.
     fn rewrite(&mut self, before: &Relation, after: &Relation) {
         if self.knows_old_rows {
             self.replaced.push(before.oid);
@@ -260,8 +260,9 @@ impl<'a> Planner<'a> {
         self.grants((&object, ""), owners, &relation_grants(before), &relation_grants(after));
         let object = format!("{} {name}", keyword(after));
         self.comment(&object, before.comment.as_ref(), after.comment.as_ref());
-        // Take these fields from `after`, so that the comparison with `after` ignores them. They
-        // are either handled above, set by the DDL of other objects, or internal.
+        // The check below marks the replay as inexact unless `created` equals `after`. Copy these
+        // fields from `after`, so that the check ignores them. Each is handled above, set by the
+        // DDL of another object, or internal.
         let mut inheritance = created.inheritance.clone();
         inheritance.had_children = after.inheritance.had_children;
         let created = Relation {
@@ -367,8 +368,9 @@ impl<'a> Planner<'a> {
         for new in &after.triggers {
             let (table, name) = (self.new.relation(after), quote_identifier(&new.name));
             let old = before.triggers.iter().find(|old| is_same(old, new));
-            // Create the trigger before the row changes are replayed. That replay disables triggers
-            // by name, using the table's definition after the commit, so they must exist by then.
+            // Create a new trigger before the row changes are replayed. While the script replays
+            // them, it disables by name the triggers that the table has after the commit. So all of
+            // those triggers must exist by then.
             if old.is_none() {
                 let text = catalog::triggers::definition(&self.new.scope(after), new.oid, false);
                 self.require(text.is_some());

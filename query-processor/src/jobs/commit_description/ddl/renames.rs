@@ -11,8 +11,9 @@ use super::super::history::Redefinition;
 use super::relations::keyword;
 use super::{Planner, Step};
 
-/// A name in the catalog: the id of the object or column, the OID of the namespace in which the
-/// name must be unique (0 for a schema's name), and the name itself.
+/// One entry of the catalog's namespaces, in three parts. The first identifies the object or
+/// column. The second is the OID of the schema or table within which the name must be unique, or 0
+/// for a schema's own name. The third is the name.
 type Name<'a> = ((Oid, i32), Oid, &'a str);
 
 fn names(object: &Descriptor) -> Vec<Name<'_>> {
@@ -50,8 +51,8 @@ pub fn reuses_names(changes: &[Redefinition]) -> bool {
 }
 
 impl Planner<'_> {
-    /// Emits a statement that gives an object a temporary name, if the commit gives one object's
-    /// name to another, as in a swap. Returns the temporary name, which needs no quotes.
+    /// If the replay needs temporary names (see `reuses_names`), emits a statement that gives the
+    /// object one. Returns that name, which needs no quotes.
     pub(super) fn vacate(
         &mut self,
         step: Step,
@@ -63,9 +64,9 @@ impl Planner<'_> {
         Some(name)
     }
 
-    /// Moves a column or constraint to a temporary name, if the commit gives one object's name to
-    /// another, as in a swap. [`Planner::vacate`] does this for other objects. Returns the quoted
-    /// name that the column or constraint has afterwards.
+    /// Gives a column or constraint a temporary name, if the replay needs temporary names (see
+    /// `reuses_names`). [`Planner::vacate`] does this for other objects. Returns the quoted name
+    /// that the column or constraint has afterwards.
     pub(super) fn vacate_part(
         &mut self,
         table: Oid,

@@ -136,8 +136,8 @@ impl Lowering<'_> {
         Some(ast::WindowFrame { unit, start: bounds.next()?, end: bounds.next(), exclusion })
     }
 
-    /// A sort or grouping key. A constant always gets a cast, because a bare number would be a
-    /// select list position.
+    /// Converts a sort or grouping key back to syntax. A constant always gets a cast, because a
+    /// bare number would be read as a position in the select list.
     pub(super) fn key(&mut self, key: &Node) -> Option<Expr> {
         match (key, self.node(key)?) {
             (Node::Constant { ty, .. }, bare @ Expr::Literal(_)) => self.cast(bare, *ty),

@@ -108,7 +108,7 @@ impl Lowering<'_> {
         if needs_type { self.cast(literal(value), ty) } else { Some(literal(value)) }
     }
 
-    /// The text of a `regclass` constant or the like.
+    /// The text of a constant of an OID alias type, such as `regclass`.
     fn object_text(&self, ty: Oid, object: Oid) -> Option<String> {
         match ty {
             _ if self.is_pinned() => Some(object.to_string()),
@@ -265,7 +265,7 @@ fn construct(keyword: &str, arguments: Vec<Expr>) -> Option<Expr> {
     }
 }
 
-/// A keyword, which may have a precision: `CURRENT_TIME(3)`.
+/// Converts a keyword to an expression. The keyword may have a precision, as in `CURRENT_TIME(3)`.
 fn keyword(text: &str) -> Option<Expr> {
     let (word, precision) = match text.split_once('(') {
         Some((word, rest)) => (word, Some(rest.strip_suffix(')')?.parse().ok()?)),

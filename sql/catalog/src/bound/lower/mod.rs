@@ -1,5 +1,5 @@
-//! Converts ("lowers") a stored bound tree back to a syntax tree for the binder, with the catalog's
-//! current names.
+//! Converts ("lowers") a stored bound tree back to a syntax tree, so that it can be bound again.
+//! Objects get the names that they currently have in the catalog.
 //!
 //! The result is a syntax tree that the parser could have produced, so the binder needs no rules of
 //! its own for stored definitions. Methods return `None` if the tree refers to an object that does

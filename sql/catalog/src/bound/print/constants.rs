@@ -37,7 +37,8 @@ impl Printer<'_> {
         Some(())
     }
 
-    /// A value of a built-in type is displayed in the session's output format.
+    /// Returns the text of a constant. In `Style::Display`, a value of a built-in type is converted
+    /// to the session's output format.
     fn scalar_text(&self, ty: Oid, text: &str) -> String {
         match self.style {
             Style::Display { session, .. } if ty != oid::UNKNOWN && ty < oid::FIRST_USER_OID => {

@@ -81,8 +81,8 @@ impl<'a> Printer<'a> {
         Some(())
     }
 
-    /// Prints a list member. A whole-row reference gets a cast, because a plain `t.*` in the list
-    /// would be expanded to the columns of `t`.
+    /// Prints one expression of a list. A whole-row reference gets a cast, because a plain `t.*` in
+    /// a list would be expanded to the columns of `t`.
     pub(super) fn unexpanded(&mut self, node: &'a Node) -> Option<()> {
         self.node(node)?;
         match node {
@@ -258,7 +258,7 @@ impl<'a> Printer<'a> {
         self.operand(&pair.right, Parent::Other)
     }
 
-    /// Prints text in which `@0`, `@1` … stand for the nodes.
+    /// Prints `template`, replacing `@0`, `@1` and so on with the node at that index in `nodes`.
     pub(super) fn template(&mut self, template: &str, nodes: &[&'a Node]) -> Option<()> {
         let mut parts = template.split('@');
         self.push(parts.next()?);

@@ -1,5 +1,5 @@
-//! Prints a bound tree for `pg_get_viewdef`, `pg_get_expr` and messages, with the catalog's current
-//! names. It infers no types.
+//! Prints a bound (name-resolved) tree as SQL, for `pg_get_viewdef`, `pg_get_expr` and error
+//! messages. The printer uses the objects' current names in the catalog, and infers no types.
 //!
 //! Methods return `None` if the tree refers to something that does not exist.
 
@@ -27,8 +27,8 @@ pub enum Style<'a> {
 
 /// Indentation of a nested query.
 const QUERY_INDENT: i32 = 8;
-/// The indentation, in characters, above which further indentation grows at a quarter of the rate
-/// and wraps around. This keeps deeply nested SQL from producing huge output.
+/// When the indentation reaches this many characters, it restarts at zero and grows at a quarter of
+/// the rate, modulo this limit. This keeps deeply nested SQL from producing huge output.
 const INDENT_LIMIT: i32 = 40;
 
 pub struct Printer<'a> {
@@ -163,8 +163,8 @@ impl<'a> Printer<'a> {
     }
 
     /// Starts a new line, indented by `shift` columns relative to the current level, and prints
-    /// `text`. A function's RETURN clause stays on one line, so there it prints a space instead of
-    /// a line break.
+    /// `text`. In a function's RETURN body, which stays on one line, a space replaces the line
+    /// break.
     fn line(&mut self, shift: i32, text: &str) {
         self.trim();
         if !self.breaks_lines() {

@@ -9,8 +9,8 @@ use crate::bound::tree::{Callee, Collation, Type};
 use crate::{PG_CATALOG, SystemContext, TEMPORARY_SCHEMA, objects, quote_identifier};
 
 impl Printer<'_> {
-    /// The `schema.` prefix of an object's name. It is empty in error messages, and if the object
-    /// is visible on the search path.
+    /// The `schema.` prefix of an object's name. The prefix is empty if the name is for an error
+    /// message, or if the object is visible on the search path.
     fn prefix(
         &self,
         schema: Oid,

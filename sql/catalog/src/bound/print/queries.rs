@@ -6,7 +6,7 @@ use crate::quote_identifier;
 
 impl<'a> Printer<'a> {
     /// Prints a query. `names` override the names of its output columns. `exposes_names` is false
-    /// if nothing can refer to the output columns, so an unnamed column needs no alias.
+    /// if nothing can refer to the output columns; an unnamed column then needs no alias.
     pub(super) fn query(
         &mut self,
         query: &'a Query,

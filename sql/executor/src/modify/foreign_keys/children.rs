@@ -1,4 +1,5 @@
-//! Finds the rows that reference a parent. The search sees the running statement's writes.
+//! Finds the rows that reference a parent row through a foreign key. The search sees the running
+//! statement's writes.
 
 use std::sync::Arc;
 
@@ -33,9 +34,9 @@ struct Search<'a> {
     wanted: &'a [Datum],
 }
 
-/// Whether a row of the referencing table `child` has `values` in `columns`. `rows` selects which
-/// rows are considered. `row_key` is the key of a row that had these values when the check was
-/// queued.
+/// Whether a row of the referencing table `child` has `values` in `columns`. `rows` selects the
+/// rows to search: only the row at `row_key`, the rows that this transaction wrote, or all rows.
+/// The row at `row_key` had these values when the foreign key check was queued.
 pub(super) fn has_children(
     env: &dyn Environment,
     child: &Arc<Relation>,
@@ -67,8 +68,9 @@ pub(super) fn has_children(
     }
 }
 
-/// Whether a queued foreign key check can be skipped because none of the referencing rows that it
-/// covers still has the key `values`. Returns `false` if finding that out would need a table scan.
+/// Whether a queued foreign key check can be skipped, because none of the rows to check still has
+/// `values` in `columns`. Returns `false` without searching if the check applies to all rows, or if
+/// the search would need a table scan.
 pub(super) fn is_obsolete(
     env: &dyn Environment,
     child: &Arc<Relation>,

@@ -7,7 +7,8 @@ use types::{Datum, Oid, SqlResult, compare, oid};
 
 use crate::environment::Environment;
 
-/// Converts a value to the equal value of type `to`; `None` if there is none.
+/// Converts `value` from type `from` to type `to`. Returns `None` if no value of type `to` equals
+/// it.
 pub(super) fn convert(env: &dyn Environment, value: &Datum, from: Oid, to: Oid) -> Option<Datum> {
     if from == to {
         return Some(value.clone());

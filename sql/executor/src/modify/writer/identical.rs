@@ -1,7 +1,7 @@
 //! Tests whether an update leaves a stored value unchanged.
 //!
-//! The test must be exact. A missed change leaves stale index entries, and a false change runs
-//! foreign key actions.
+//! The test must be exact. If it missed a change, stale index entries would remain. If it reported
+//! a change where there is none, foreign key actions would run wrongly.
 
 use std::sync::Arc;
 

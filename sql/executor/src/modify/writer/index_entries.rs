@@ -82,16 +82,16 @@ impl TableWriter<'_> {
         let mut unique =
             indexes.filter(|(at, index)| index.unique && is_arbiter(*at)).map(|(at, _)| at);
         let (first, has_several) = (unique.next(), unique.next().is_some());
-        // The code below releases the key locks of a conflicting row. Skip it if an ON CONFLICT
-        // arbiter is an exclusion constraint: the index range that its check reads is validated at
-        // COMMIT, and must stay locked until then.
+        // Decide whether a conflict releases the key locks that the search takes. It must not if an
+        // ON CONFLICT arbiter is an exclusion constraint. The check of such a constraint reads an
+        // index range that is validated at COMMIT, so the range must stay locked until then.
         let has_exclusion = self.target.exclusions.iter().any(|known| is_arbiter(known.index));
         let Some(locks) = locking::for_writes(self.env).filter(|_| has_several && !has_exclusion)
         else {
             return Ok(self.first_conflict(row, arbiters)?.map(|(_, key)| key));
         };
-        // A row that conflicts is not inserted. So if the conflict is in a later unique index than
-        // the first, release the key locks that were taken while checking the earlier indexes.
+        // A row that conflicts is not inserted. So if the row passes the first unique index and
+        // conflicts in a later one, release the key locks that these checks took.
         let mut found = None;
         locks.unlock_if(&mut || {
             found = self.first_conflict(row, arbiters)?;
@@ -274,10 +274,11 @@ impl TableWriter<'_> {
         let (before, old_values) = before.unwrap_or_default();
         let (after, values) = after.unwrap_or_default();
         if let ([before], [after]) = (before.as_slice(), after.as_slice()) {
-            // If the row's vector changed, write its index entry again even though the old and new
-            // entries are equal. They can be equal in an index that was created without cluster
-            // centres, where writers put all entries in list 0. But a background job may since have
-            // moved the stored entry from list 0 to the cluster of the old vector.
+            // In a vector index, rewrite the entry if the row's vector changed, even if the old and
+            // new entries are equal. Such an index groups similar vectors into lists. If it was
+            // created without cluster centres, writers compute list 0 for every entry. But a
+            // background job may since have moved the stored entry to the list that suits the old
+            // vector.
             if self.codec.index(position)?.vector.is_some()
                 && before == after
                 && !types::compare::equal(&old_values[0], &values[0])

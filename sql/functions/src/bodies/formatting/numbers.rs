@@ -51,8 +51,9 @@ struct Writer<'a> {
     /// The number of digit placeholders (`9` or `0`) of the template that have been processed so
     /// far.
     place: usize,
-    /// Under the modifier `FM`, which drops trailing zeros: the index of the last fractional digit
-    /// to print, or of the decimal point if there is none.
+    /// The index in `digits` of the last fractional digit to print, or of the decimal point if no
+    /// fractional digit is printed. It is set only with the modifier `FM`, which drops trailing
+    /// zeros.
     last_relevant: Option<usize>,
     sign_written: bool,
     anchor: Option<Anchor>,
@@ -68,10 +69,10 @@ impl<'a> Writer<'a> {
         let marks = template.plus || template.minus;
         let brackets = template.brackets && (marks || negative || !template.unfilled);
         let sign_written = if marks {
-            // Decide whether to omit the default sign before the digits, by marking it as already
-            // written. Omit it if the template has `MI` or `SG`, because those patterns write the
-            // sign at their own position. `PL` writes only a plus sign, so with `PL` alone a minus
-            // sign must still be written.
+            // Setting `sign_written` omits the default sign before the digits. `MI` and `SG` write
+            // the sign at their own position, so they need no default sign. `PL` writes only a plus
+            // sign, so a template with `PL` alone still needs the default sign for negative
+            // numbers.
             template.minus || !template.plus
         } else {
             !negative && template.unfilled && template.anchor.is_none()
@@ -343,8 +344,8 @@ fn write_number(
     }
     let rounded = match float {
         _ if !scaled.is_finite() => scaled,
-        // Round a float from its exact binary value, rather than from its decimal approximation,
-        // unless the template scales it with `V`.
+        // Round a float from its exact binary value. If the template scales the float with `V`, the
+        // next arm rounds its decimal approximation instead.
         Some(Float { value, .. }) if parsed.shift == 0 => format!("{value:.places$}").parse()?,
         _ => scaled.round(places as i32)?,
     };

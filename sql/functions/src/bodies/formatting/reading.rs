@@ -63,8 +63,8 @@ fn bad_value(word: &str, value: &str) -> SqlError {
     )
 }
 
-/// The number of characters in a numeric field of the input. `exact` is set if the next field
-/// follows without a separator; the number must then fill the whole width.
+/// The width of a numeric field of the input, in characters. If `exact` is set, the number must
+/// fill the whole width. That is needed when more digits follow it without a separator.
 #[derive(Clone, Copy)]
 struct Width {
     characters: usize,
@@ -395,8 +395,8 @@ fn read_template(value: &str, template: &str, mut mode: Mode) -> SqlResult<Read>
     let list = pieces(template);
     let mut read = Read { is_iso: calendar_of(&list)? == Some(true), ..Read::default() };
     let mut rest = value;
-    // Count the skipped spaces, because each of them can match one literal character of the
-    // template.
+    // Count the spaces skipped in the input. Each of them can later match one literal character of
+    // the template.
     let mut skipped =
         if matches!(list.first(), Some(Piece::Fixed)) { 0 } else { skip_spaces(&mut rest, mode) };
     for (position, piece) in list.iter().enumerate() {

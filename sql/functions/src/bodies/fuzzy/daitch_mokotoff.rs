@@ -74,9 +74,9 @@ struct Branch {
     /// The last digit appended to the soundex code. An equal digit that follows is dropped, unless
     /// a sound without digits lies between the two.
     last: Option<char>,
-    /// The assumption with which this candidate code encoded the previous sound: whether a vowel
-    /// follows. The candidate is dropped if the next sound contradicts the assumption. `None` at
-    /// the start of the name.
+    /// Whether this candidate assumed, when it encoded the previous sound, that a vowel would
+    /// follow. The candidate is dropped if the assumption turns out to be wrong. `None` at the
+    /// start of the name.
     expects_vowel: Option<bool>,
 }
 
@@ -85,9 +85,9 @@ fn is_vowel(sound: &Digits) -> bool {
 }
 
 impl Branch {
-    /// Appends the digits for `sound` to this candidate soundex code. The digits depend on whether
-    /// the following sound, `next`, is a vowel. The candidate's previous digits made the same kind
-    /// of assumption about `sound`. Returns `None` if that assumption was wrong.
+    /// Returns this candidate soundex code extended by the digits for `sound`. The digits depend on
+    /// whether the following sound, `next`, is a vowel. Returns `None` if `sound` contradicts
+    /// `expects_vowel`, the assumption under which the previous sound was encoded.
     fn continued(&self, sound: &Digits, next: &Digits) -> Option<Branch> {
         let digits = match self.expects_vowel {
             None => sound[0],
@@ -99,8 +99,9 @@ impl Branch {
         Some(Branch { code, last: digits.chars().last(), expects_vowel: Some(is_vowel(next)) })
     }
 
-    /// Adds this candidate soundex code to `branches`, unless it is already there. It is placed
-    /// after the candidates with the same digits, which keeps the codes in PostgreSQL's order.
+    /// Adds this candidate soundex code to `branches`, unless it is already there. It is inserted
+    /// after the candidates with the same digits, so that the codes are returned in the same order
+    /// as in PostgreSQL.
     fn join(self, branches: &mut Vec<Branch>) {
         if !branches.contains(&self) {
             let last = branches.iter().rposition(|other| other.code == self.code);

@@ -1,5 +1,5 @@
-//! Double Metaphone (Lawrence Philips, C/C++ Users Journal, June 2000): a primary and an
-//! alternative code of four letters.
+//! Double Metaphone (Lawrence Philips, C/C++ Users Journal, June 2000). It computes a primary and
+//! an alternative phonetic code, each of at most four letters.
 //!
 //! Each function has the rules for one letter. The first rule that matches applies.
 

@@ -86,9 +86,9 @@ impl DatetimeItem {
         }
     }
 
-    /// Compares two date or time values. Returns `None` if one is a date and the other a time.
-    /// Comparing a value that has a time zone with one that has none is an error unless `zones` is
-    /// true.
+    /// Compares two date or time values. Returns `None` if one is a time of day and the other is a
+    /// date or timestamp. If only one of the values has a time zone, the comparison is an error
+    /// unless `zones` is true.
     pub(super) fn compare(
         &self,
         other: &DatetimeItem,

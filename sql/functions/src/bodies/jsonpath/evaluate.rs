@@ -126,8 +126,8 @@ impl<'a> Evaluation<'a> {
         Scope { current: Item::Borrowed(self.document), last: -1, lenient: self.path.lax }
     }
 
-    /// Whether `node` yields any item. Strict mode still reports an error after the first item. In
-    /// lax mode, unary `+` and `-` skip non-numeric items.
+    /// Whether `node` yields any item. Strict mode keeps evaluating after the first item, so that
+    /// it reports later errors. In lax mode, unary `+` and `-` skip non-numeric items.
     fn has_item(&self, node: &'a Node, scope: &Scope<'a>) -> SqlResult<bool> {
         if self.lax()
             && let Node::Plus(inner) | Node::Minus(inner) = node

@@ -7,9 +7,8 @@ use std::collections::HashMap;
 
 use types::json::Json;
 
-/// Spaces out the `.keyvalue()` ids of objects that are not part of the queried document: each such
-/// id is a multiple of this number. Objects in the document use their byte offsets as ids, and this
-/// number is larger than any offset.
+/// An object outside the queried document gets a multiple of this number as its `.keyvalue()` id.
+/// An object inside the document uses its byte offset, which is always smaller.
 const OUTSIDE_STEP: i64 = 10_000_000_000;
 const WORD_BYTES: usize = 4;
 

@@ -11,8 +11,8 @@ use super::tree::{Kind, Node, Preference, Quantifier, UNBOUNDED};
 use crate::bodies::strings::lower_char;
 
 pub(super) type Span = Range<usize>;
-/// A cache of the subpatterns that match all but the last iteration of a repetition. It maps the
-/// address of the node `x{m,n}` to the node `x{m-1,n-1}`.
+/// A cache that maps the address of a repetition node `x{m,n}` to the node `x{m-1,n-1}`, which
+/// matches all iterations but the last.
 pub(super) type Prefixes = RefCell<HashMap<*const Node, Rc<Node>>>;
 
 pub(super) struct Captures<'a> {

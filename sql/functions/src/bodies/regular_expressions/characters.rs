@@ -1,5 +1,5 @@
 //! Character classes and bracket expressions. A class is stored as a predicate, not as a list of
-//! its characters, so `\w{255}` compiles to no more than `a{255}` does.
+//! its characters, so the compiled form of `\w{255}` is no larger than that of `a{255}`.
 
 use icu_properties::CodePointMapData;
 use icu_properties::props::{GeneralCategory, GeneralCategoryGroup};

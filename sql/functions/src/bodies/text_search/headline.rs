@@ -267,9 +267,9 @@ fn fitted(
     start..end
 }
 
-/// Picks the best excerpt for a headline. A cover is a range of words that satisfies the query. In
-/// order of priority, the best excerpt contains its whole cover, has the most query words, and ends
-/// with a suitable word.
+/// Picks the best excerpt for a headline. Each candidate is built from one cover, a range of words
+/// that satisfies the query. Candidates are ranked first by whether they contain their whole cover,
+/// then by their number of query words, and then by whether they end with a suitable word.
 fn best_excerpt(
     words: &[Word<'_>],
     covers: &[(usize, usize)],
@@ -360,8 +360,8 @@ fn fragments(words: &[Word<'_>], covers: &[(usize, usize)], options: &Options) -
 }
 
 /// Extends a headline fragment to `MaxWords` words. Up to half of the added words go before the
-/// fragment, and the others after it. Then removes words from both ends while [`is_bad_end`] is
-/// true for them.
+/// fragment, and the others after it. Then trims from both ends the words for which [`is_bad_end`]
+/// is true.
 fn grown(
     words: &[Word<'_>],
     piece: Piece,

@@ -1,5 +1,5 @@
-//! `ts_rewrite`, which replaces parts of a query regardless of the order of AND and OR operands;
-//! also `ts_stat`.
+//! `ts_rewrite` and `ts_stat`. `ts_rewrite` replaces parts of a `tsquery`, and matches them
+//! regardless of the order of AND and OR operands.
 //!
 //! Nested uses of the same operator, such as `a & b & c`, are flattened into one sorted list of
 //! operands. Equivalent queries then compare equal, and `a & c` can be found as a sublist. The sort
@@ -65,8 +65,8 @@ fn compare(left: &Node, right: &Node) -> Ordering {
 }
 
 impl Node {
-    /// Sorts the operands of every operator in the query tree, except phrase operators. Nested uses
-    /// of one operator are not flattened.
+    /// Sorts the operands of every operator in the query tree, except phrase operators. Unlike
+    /// `sorted`, this does not flatten nested uses of the same operator.
     fn sort(&mut self) {
         limits::check();
         if let Node::Operator { operator, children, .. } = self {

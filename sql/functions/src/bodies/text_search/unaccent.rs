@@ -1,5 +1,6 @@
-//! The rules of `unaccent`: Unicode's compatibility decomposition without accents, and ASCII
-//! spellings of Latin letters and punctuation that do not decompose.
+//! The rules of `unaccent`. Most characters are replaced by their Unicode compatibility
+//! decomposition without the accents. Latin letters and punctuation that do not decompose are
+//! replaced by ASCII spellings.
 
 use std::collections::HashMap;
 use std::sync::LazyLock;
@@ -19,8 +20,8 @@ const SPELLINGS: &str = r#"
 "#;
 
 /// The ranges of Unicode code points that `unaccent` decomposes. A character in these ranges is
-/// replaced by its decomposition without accents, provided that the result consists of ASCII, Greek
-/// or Cyrillic letters.
+/// replaced by its decomposition without accents, if the result has only visible ASCII characters
+/// and Greek or Cyrillic letters.
 const DECOMPOSED: [(u32, u32); 18] = [
     (0x00bc, 0x024f),
     (0x0300, 0x0362),

@@ -106,8 +106,8 @@ pub(crate) fn tsvector_delete_arr(_: &dyn EvalContext, arguments: &[Datum]) -> S
     written(vector)
 }
 
-/// `ts_filter`: keeps the positions with one of the given weights, and drops lexemes that have
-/// none.
+/// `ts_filter`: keeps only the positions that have one of the given weights. A lexeme with no
+/// remaining position is dropped.
 pub(crate) fn tsvector_filter(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     let mut wanted = Vec::new();
     for element in &array(arguments, 1)?.elements {

@@ -50,8 +50,8 @@ impl Enclosing {
         self.nullable_sides > outer.nullable_sides
     }
 
-    /// Returns the words for an error message, such as "within EXCEPT", if the binder has entered
-    /// an outer join, INTERSECT or EXCEPT since it saved the state `outer`.
+    /// Returns the words for an error message, such as "within EXCEPT", if the binder has entered a
+    /// construct that `Enclosing` counts since it saved the state `outer`.
     pub fn construct_since(self, outer: Enclosing) -> Option<&'static str> {
         if self.is_nullable_since(outer) {
             Some("within an outer join")

@@ -1,5 +1,5 @@
-//! The components of the [`Binder`](super::Binder)'s state. Each has private fields and does not
-//! depend on the binder.
+//! The components of the [`Binder`](super::Binder)'s state. Each component keeps its fields private
+//! and does not depend on the binder.
 
 mod ctes;
 mod enclosing;

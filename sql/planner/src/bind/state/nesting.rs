@@ -5,8 +5,9 @@ use types::{SqlError, SqlResult, sqlstate};
 /// How deeply expressions and queries may nest.
 const MAXIMUM_DEPTH: usize = 400;
 
-/// The maximum height of a tree that the binder builds. It also covers long chains, such as `a + b
-/// + c + …`, which are built in a loop and so do not count toward the recursion limit.
+/// The maximum height of a tree that the binder builds. This limit also covers long chains such as
+/// `a + b + c + …`. The binder builds those in a loop, so they do not count toward the recursion
+/// limit.
 pub const MAXIMUM_HEIGHT: usize = 10_000;
 
 #[derive(Default)]

@@ -1,4 +1,4 @@
-//! The row-level security policies that are being expanded.
+//! Tracks the row-level security policies that the binder is currently binding.
 
 use std::ops::Range;
 
@@ -10,7 +10,8 @@ use crate::logical::{ColumnId, system_columns};
 #[derive(Default)]
 pub struct PolicyExpansion {
     is_bypassed: bool,
-    /// The table and the row's plan columns for each policy being bound, outermost first.
+    /// One entry for each policy that is being bound, outermost first. An entry holds the policy's
+    /// table and the plan columns of the row that the policy tests.
     stack: Vec<(Oid, Range<ColumnId>)>,
 }
 

@@ -67,8 +67,8 @@ impl Privileges {
         self.require_column(relation.oid, 0);
     }
 
-    /// Starts recording reads of a write's target table. Each of its columns that the statement
-    /// reads from now on requires SELECT.
+    /// Starts recording which columns the statement reads from `target`, the table that it writes.
+    /// Each column that it reads from now on requires the SELECT privilege.
     pub fn track_reads(&mut self, target: &Arc<Relation>) {
         self.require(target, Access::Select);
     }

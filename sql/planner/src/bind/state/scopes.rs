@@ -27,9 +27,8 @@ struct AggregateProbe {
 /// The query levels that [`Scopes::suspend`] temporarily took out of scope.
 pub struct SuspendedLevels(Vec<Level>);
 
-/// A snapshot of the lengths of one query level's lists, such as its column references and its
-/// aggregate calls. Truncating the lists to these lengths undoes whatever was bound after the
-/// snapshot.
+/// The saved lengths of one query level's lists, such as its column references and its aggregate
+/// calls. Truncating the lists to these lengths undoes whatever was bound after the checkpoint.
 pub struct LevelCheckpoint {
     references: usize,
     sets: usize,

@@ -34,8 +34,8 @@ impl StatementContext {
         self.is_call
     }
 
-    /// Whether this is the top-level AS OF SYSTEM TIME clause, which the session has already
-    /// applied to the snapshot.
+    /// Whether `as_of` is the top-level AS OF SYSTEM TIME clause. The session has already applied
+    /// that clause to the snapshot.
     pub fn allows_as_of(&self, as_of: &ast::Expr) -> bool {
         self.as_of == Some(location_of(as_of))
     }

@@ -1,4 +1,5 @@
-//! Distinguishes the user's statement from the stored definitions that it expands.
+//! Tells whether the binder is binding the user's statement or a stored definition, such as a view
+//! that the statement uses.
 
 use types::SqlResult;
 

@@ -14,8 +14,8 @@ use super::constants::constant;
 use super::expressions::{build_expr, build_field_selection, build_optional, build_resolved};
 use super::{Builder, Typed, unstorable};
 
-/// Whether a function maps case, classifies characters or normalizes. A user-defined function may
-/// do any of these.
+/// Whether a function depends on Unicode tables, because it maps case, classifies characters or
+/// normalizes text. A user-defined function may do any of these.
 pub(super) fn uses_unicode(function: &FunctionDef) -> bool {
     const NAME_PARTS: [&str; 11] = [
         "lower",

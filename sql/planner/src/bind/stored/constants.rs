@@ -74,8 +74,8 @@ pub(super) fn parse_constant(
     let Value::Text(text) = &literal else { return Ok(constant(ty, literal)) };
     if builder.context.input != Input::Statement {
         let (reads_settings, reads_clock) = ambiguity(ty.oid, text);
-        // In a definition that was stored as text, a literal such as 'now' is evaluated at each
-        // use, and applications may rely on that. To keep this behaviour, store a cast from text
+        // This definition was stored as text, so a literal such as 'now' has been evaluated each
+        // time the definition is used. Applications may rely on that, so store a cast from text
         // instead of a constant.
         if reads_clock {
             return add_cast(builder, constant(SqlType::new(oid::TEXT), literal), ty);

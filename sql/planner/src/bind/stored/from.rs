@@ -19,20 +19,20 @@ use crate::bind::column_names::figure_name;
 use crate::bind::from::lookup_relation;
 use crate::resolve_type;
 
-/// What the builder must remember about a FROM item, besides its [`Range`] (range table entry), to
-/// build references to its columns.
+/// The state that the builder keeps for a FROM item, in addition to the item's [`Range`] (range
+/// table entry). The builder needs it to build references to the item's columns.
 #[derive(Default)]
 pub(super) struct BuiltItem {
     range: usize,
     /// For each column of a join, the columns that it comes from.
     inputs: Vec<Vec<ColumnNote>>,
-    /// For each USING column whose value is simply a column of one join input, maps the USING
-    /// column's position to that input column.
+    /// Some USING columns are simply a column of one join input. This maps the position of each
+    /// such column to that input column.
     substitutes: HashMap<usize, ColumnNote>,
     /// For a function in FROM: the composite type that it returns.
     composite: Oid,
-    /// For a function in FROM: maps each column to the field of the function's composite result
-    /// that it represents, if any. The entries have the form of [`RangeColumn::field`].
+    /// For a function in FROM: the field of the composite result that each column represents, if
+    /// any. The entries have the same form as [`RangeColumn::field`].
     fields: Vec<Option<(usize, usize)>>,
 }
 
@@ -187,8 +187,8 @@ fn build_functions(
             let width = function.map_or(0, |function| function.columns.len());
             built.fields.extend(vec![None; width.max(definitions.len()).max(1)]);
         }
-        // FROM accepts only function-call syntax. If the expression does not look like a call,
-        // because a cast without effect was dropped, wrap it in a cast again.
+        // FROM accepts only function-call syntax. The expression may have lost that form, because a
+        // cast that has no effect is dropped. In that case, wrap the expression in a cast again.
         let node = match value.node {
             node if catalog::bound::looks_like_call(&node) => node,
             node => Node::Cast {

@@ -55,7 +55,7 @@ pub enum Input {
     /// form. Constants that depend on session settings are not evaluated, and stay as written.
     Stored,
     /// The SQL text of an existing definition that is being converted to the catalog's bound form.
-    /// In contrast to `Stored`, constants that depend on session settings are evaluated under the
+    /// Unlike with `Stored`, constants that depend on session settings are evaluated, using the
     /// current settings.
     Migration,
 }
@@ -208,7 +208,7 @@ impl<'a> Context<'a> {
         output_columns(&mut self.binder(&self.variables()), query)
     }
 
-    /// Binds a stored definition.
+    /// Binds a definition from the text that the catalog stores for it.
     pub fn text(self, text: &str) -> SqlResult<BoundDefinition> {
         if self.usage != Usage::Query {
             let expr = catalog::bound::expression(self.catalog, self.owner, text)?;

@@ -142,8 +142,8 @@ fn record_written_columns(
     columns.iter().map(|column| column.number).collect()
 }
 
-/// Builds the stored form of a list of values, which are assigned in order to the leading columns
-/// of `columns`. The list may contain DEFAULT and `t.*`.
+/// Builds the stored form of a list of values. The first value is assigned to the first of
+/// `columns`, and so on. The list may be shorter than `columns`, and may contain DEFAULT and `t.*`.
 fn build_column_values(
     builder: &mut Builder<'_>,
     values: &[ast::Expr],
@@ -281,8 +281,9 @@ fn build_assignments(
             .collect::<SqlResult<Vec<_>>>()?;
         let numbers = record_written_columns(builder, table, &columns);
         match values {
-            // Handle a single assigned value here, so that it is not expanded into fields as `t.*`
-            // in a list would be. A single subquery may supply several columns.
+            // The first two arms handle a single assigned value. A subquery may supply several
+            // columns. A column reference must stay one value, whereas `build_column_values` would
+            // expand `t.*` into its fields.
             [value @ ast::Expr::Subquery(_)] => {
                 built.push((numbers, build_expr_as(builder, value, oid::ANY)?))
             }

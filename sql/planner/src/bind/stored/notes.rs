@@ -31,8 +31,8 @@ pub struct Notes {
     /// unchanged, so one column can have several entries; the last one applies.
     origins: HashMap<Identity, Vec<(Expr, Origin)>>,
     rows: HashMap<Identity, Provider>,
-    /// The rows that the current INSERT, UPDATE or DELETE writes, such as the row of its target
-    /// table. Each has the name by which it is in scope, and the number of its syntax node.
+    /// The rows that the current INSERT, UPDATE or DELETE puts in scope: the row of its target
+    /// table, and `excluded`. Each entry has the row's name and its node number.
     targets: Vec<(String, u32)>,
 }
 
@@ -61,8 +61,8 @@ pub(super) struct ColumnNote {
     pub origin: Origin,
 }
 
-/// Where a column in a stored definition comes from: a FROM item, identified by the number of its
-/// syntax node, or a row of the table that the definition belongs to.
+/// Where a column in a stored definition comes from. `Item` is a FROM item, identified by the
+/// number of its syntax node. `Own` is a row of the table that the definition belongs to.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Provider {
     Item(u32),
@@ -226,9 +226,9 @@ pub(super) fn note_statement(binder: &mut Binder<'_>, statement: &ast::Statement
     });
 }
 
-/// Records that the target table of an INSERT, UPDATE or DELETE is the source of its columns in
-/// scope. The target needs this separate step because it is not a FROM item, and is added to the
-/// scope again for each clause.
+/// Records that the target table of an INSERT, UPDATE or DELETE is the source of the columns that
+/// it puts in scope. This is a separate step because the target is not a FROM item, and because the
+/// binder adds it to the scope again for each clause.
 fn note_targets(binder: &mut Binder<'_>) {
     let Some(notes) = binder.notes.as_mut().filter(|notes| !notes.targets.is_empty()) else {
         return;

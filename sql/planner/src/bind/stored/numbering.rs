@@ -1,5 +1,5 @@
-//! Replaces the text location of each syntax node by a unique number, which identifies the node in
-//! the binder's notes.
+//! Replaces the text location of each syntax node by a unique number. The binder uses that number
+//! to record how it resolved the node.
 //!
 //! A number survives when the binder clones a subtree. Numbers are larger than any real text
 //! location, so they cannot be confused with the locations in stored definitions that the binder
@@ -72,9 +72,9 @@ macro_rules! own_location {
     };
 }
 
-/// Identifies an expression in the binder's record of how it resolved each expression. The first
-/// field is the number of the base expression's syntax node. The second counts the field selections
-/// and subscripts that are applied to that base.
+/// The key under which the binder records how it resolved an expression. For `a[1].b`, the first
+/// field is the number of the syntax node `a`. The second field counts the subscripts and field
+/// selections that follow, which is 2 here.
 pub(super) type Key = (u32, usize);
 
 pub(super) fn key(mut expr: &Expr) -> Option<Key> {

@@ -152,8 +152,8 @@ fn build_set_operation(
     let mut whole = Query::new(Body::SetOperation { first: Box::new(first), rest: Vec::new() });
     let is_append = |step: &ast::SetOperation| step.all && step.operator == ast::SetOperator::Union;
     while let Some(operation) = chain.pop() {
-        // Literals may stay untyped until the last operation of a UNION ALL chain, because the
-        // binder resolves one type for all operands of the chain.
+        // In a chain of UNION ALL operations, the binder resolves one type for all operands of the
+        // chain. So literals may stay untyped until the chain's last operation.
         let may_stay_untyped = is_append(operation) && chain.last().copied().is_some_and(is_append);
         let keyword = match operation.operator {
             ast::SetOperator::Union => "UNION",

@@ -46,9 +46,9 @@ impl Difference<'_> {
                 || (one_waits && self.hides_conflicts()))
     }
 
-    /// Whether the difference may be caused by the row locks that another session's statement took
-    /// before it began to wait. The two servers may have locked different rows, because SQL does
-    /// not specify the order in which rows are visited.
+    /// Whether the difference may be caused by another session's waiting statement, which locked
+    /// some rows before it began to wait. The two servers may have locked different rows, because
+    /// SQL does not specify the order in which rows are visited.
     fn is_lock_of_waiting_statement(&self) -> bool {
         self.waiter.map(|waiter| waiter.step.session).is_some_and(|waiter| {
             waiter != self.step.session
@@ -83,8 +83,8 @@ impl Difference<'_> {
     }
 
     /// Whether the difference arises because PostgreSQL checks a foreign key a second time and
-    /// waits. PostgreSQL locks the parent row again if a transaction updates a child row that the
-    /// transaction has already written.
+    /// waits. If a transaction updates a child row that it has already written, PostgreSQL locks
+    /// the parent row again.
     fn is_repeated_parent_check(&self) -> bool {
         let is_stopped_in_postgres = self.postgres.is_waiting() || self.avoids_waits();
         let writes_twice = |session: usize| {

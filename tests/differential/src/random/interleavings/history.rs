@@ -4,8 +4,8 @@ use super::schedule::Step;
 use crate::wire::Answer;
 
 /// The prefix of an SQL comment in a generated statement. The comment says how much the statement
-/// adds to the counter column of each changed row. The test computes the expected total from these
-/// amounts.
+/// adds to the counter column of each changed row. The test computes the expected sum of all
+/// counters from these amounts.
 const ADDS: &str = "/* adds ";
 
 #[derive(Clone, Default)]
@@ -18,8 +18,8 @@ pub struct Transaction {
     /// declared a cursor.
     pub commits_before_cursor: usize,
     added: i64,
-    /// The transaction's savepoints. Each has its name, and the value that `added` had when it was
-    /// set. `added` is the amount that the transaction has added to the test's counters.
+    /// The transaction's savepoints. Each entry is a name, and the amount that the transaction had
+    /// added to the test's counters (`added`) when the savepoint was set.
     savepoints: Vec<(String, i64)>,
 }
 

@@ -126,8 +126,8 @@ impl Round<'_> {
         if self.waiter.is_some() {
             return Err(self.finding("a session waits although no other is in a transaction", ""));
         }
-        // Check the invariants at the end only when comparing with PostgreSQL. Otherwise
-        // `check_tables` has already checked them after the last step.
+        // This final check of the invariants is needed only in a comparison with PostgreSQL. In a
+        // run without PostgreSQL, `check_tables` has already checked them after the last step.
         if self.postgres.is_some() { self.check_invariants() } else { Ok(()) }
     }
 
@@ -194,7 +194,8 @@ impl Round<'_> {
         Ok(self.finish(&step, &answer))
     }
 
-    /// Waits until a sent step has finished or blocks on both servers, and compares their statuses.
+    /// Waits until a step that was sent has, on each server, either finished or blocked. Then
+    /// compares the step's status on the two servers.
     fn settle(&mut self, step: &Step, has_waited: bool) -> Result<Status, Stop> {
         let quorate = self.quorate.settle(step.session)?;
         let postgres = self.postgres.as_mut().map(|all| all.settle(step.session)).transpose()?;
@@ -225,9 +226,9 @@ impl Round<'_> {
         self.fail_on_both(step.session, &postgres, quorate)
     }
 
-    /// Makes a statement fail on both servers, after they have differed on it in a known and
-    /// accepted way. The servers then stay in the same state, so the remaining steps can run. If
-    /// the statement has already succeeded on one server, the remaining steps of this episode are
+    /// Handles a statement on which the servers differed in a known and accepted way. It makes the
+    /// statement fail on both servers, so that they stay in the same state and the remaining steps
+    /// can run. If the statement has already succeeded on one server, the rest of the episode is
     /// skipped.
     fn fail_on_both(
         &mut self,

@@ -1,4 +1,5 @@
-//! Expands the grammars of `tests/differential/interleavings` into tables and an order of steps.
+//! Generates a random test from the grammars in `tests/differential/interleavings`: its tables, and
+//! the order in which the sessions run their statements.
 
 use launch::workspace;
 use rand::rngs::StdRng;
@@ -18,8 +19,9 @@ const EPISODES_PER_ROUND: usize = 10;
 /// The maximum number of interfering scripts: statement sequences that other sessions run during
 /// the main transaction. With more of them, the main transaction would usually fail early.
 const MOST_INTERFERENCES: usize = 4;
-/// An SQL comment that makes a generated statement run in a third session. That session runs
-/// neither the main transaction nor the other statements of the same script.
+/// An SQL comment that makes a generated statement run in a third session. The first two sessions
+/// are the one that runs the main transaction and the one that runs the rest of the statement's
+/// script.
 const THIRD_SESSION: &str = "/* third session */";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -162,7 +164,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn generated_session_interleavings_are_deterministic_for_every_topic_and_mode() {
+    fn schedule_generation_is_deterministic_for_every_topic_and_mode() {
         for mode in [Mode::Locking, Mode::Mixed] {
             for seed in 0..60 {
                 let schedule =

@@ -85,7 +85,8 @@ fn rows(answer: &Answer) -> Vec<String> {
     lines
 }
 
-/// A connection with a thread of its own, which ends when this is dropped.
+/// A connection that runs its statements on its own thread. The thread ends when the `Session` is
+/// dropped.
 struct Session {
     statements: Sender<String>,
     answers: Receiver<io::Result<Answer>>,
@@ -116,8 +117,8 @@ impl Session {
         Ok(Session { statements, answers, process_id, is_running: false })
     }
 
-    /// Waits up to `time` for the running statement's answer. A caller may retry without a limit of
-    /// its own, because the connection's read timeout eventually causes an error.
+    /// Waits up to `time` for the running statement's answer. A caller may retry in an unbounded
+    /// loop, because the connection's read timeout eventually makes this call fail.
     fn answer_within(&mut self, time: Duration) -> Result<Option<Answer>, String> {
         let answer = match self.answers.recv_timeout(time) {
             Ok(answer) => answer.map_err(|error| format!("a session has no answer: {error}")),
@@ -151,9 +152,9 @@ impl Sessions {
         all.observer.run(|open| open.simple(&format!("create role {ROLE}"), None))?;
         all.query(&format!("{}; grant usage on schema {SCHEMA} to {ROLE}", schedule.setup))?;
         all.grant_all()?;
-        // Prefer index scans, because the invariants compare them with sequential scans. Turn off
-        // JIT, which the cost penalty on the remaining sequential scans would trigger in
-        // PostgreSQL.
+        // Make the observer prefer index scans, because its invariant checks compare their results
+        // with those of sequential scans. Also turn off JIT. In PostgreSQL, the cost penalty on the
+        // remaining sequential scans would trigger it.
         all.query("set enable_seqscan = off; set jit = off")?;
         for client in &schedule.clients {
             let settings =
@@ -181,8 +182,8 @@ impl Sessions {
 
     /// Returns when the session's statement has finished or is waiting for a lock.
     ///
-    /// Both servers release locks before they answer the statement that releases them. So this
-    /// never reports a wait for a lock that an earlier step has already released.
+    /// When a statement releases locks, both PostgreSQL and Quorate release them before they reply.
+    /// This function therefore never reports a wait for a lock that an earlier step has released.
     pub fn settle(&mut self, session: usize) -> Result<Status, String> {
         let sql = format!("select unnest(pg_blocking_pids({}))", self.sessions[session].process_id);
         let mut poll = FIRST_POLL;

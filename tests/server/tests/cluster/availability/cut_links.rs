@@ -13,8 +13,9 @@ fn relay(from: &Server, to: usize) -> Option<u64> {
     forming::status(from)["nodes"][to]["relayed_through"].as_u64()
 }
 
-/// Cuts the link between the first two nodes. `tables` are created with the given storage
-/// parameters.
+/// Cuts the link between the first two nodes with each of `faults` in turn. Asserts that both nodes
+/// can still write and see each other's writes. `nodes` holds each node's command-line flags, and
+/// `tables` holds the WITH clause of each of the two test tables.
 #[expect(clippy::print_stdout, reason = "with --nocapture the test measures the outage")]
 async fn assert_writes_survive(nodes: [&str; 3], tables: [&str; 2], faults: &[Fault]) {
     let [mut one, mut two, three] =

@@ -129,7 +129,7 @@ async fn stalled_leader_releases_the_locks_of_its_own_sessions() {
     holder.batch_execute("begin; delete from t where id = 1").await.expect("locked");
     syncs.set("journal", HANG_MS);
     let stalled_at = Instant::now();
-    // Write first to another row, because a node detects a stalled disk only while a WAL write is
+    // Write to another row first, because a node detects a stalled disk only while a WAL write is
     // pending.
     retry(&client, "insert into t values (2) on conflict do nothing").await;
     retry(&client, "delete from t where id = 1").await;

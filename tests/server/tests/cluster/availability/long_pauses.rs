@@ -36,11 +36,12 @@ const STATE: &str = "select concat_ws(' ', count(*), sum(v), pg_typeof(min(v)),
     (select count(*) from pg_index where indrelid = '@'::regclass and indisvalid)) from @";
 const UNCHANGED: &str = "30 465 integer 1";
 const SWAP: &str = "lock table @; drop table @; alter table @_next rename to @";
-/// A statement that advances the transaction's snapshot, as any statement does in locking mode.
+/// A query that makes the transaction advance its snapshot. In locking mode, every statement does
+/// that.
 const READ: &str = "select count(*) from ticks";
 
-/// The schema changes under test: the statements of each, and the result of the `STATE` query once
-/// it has been applied.
+/// The schema changes under test. Each entry has the change's statements, and the result that the
+/// `STATE` query returns once the change is applied.
 const CHANGES: [(&[&str], &str); 8] = [
     (
         &[
@@ -94,7 +95,7 @@ struct Change {
 }
 
 impl Change {
-    /// Runs the statements before position `end`, until one fails.
+    /// Runs the remaining statements whose index is below `end`. Stops at the first one that fails.
     async fn run_to(&mut self, end: usize) {
         while self.outcome == Outcome::Open && self.done < end {
             let sql = self.statements[self.done].replace('@', &self.table);
@@ -114,7 +115,8 @@ impl Change {
             // change's background job.
             let is_refused = !is_last || code == "40001" && self.statements.len() > 1;
             self.outcome = if is_refused { Outcome::Refused } else { Outcome::Unknown };
-            // The rollback fails only if the session has ended, which also releases its locks.
+            // Ignore an error. The rollback fails only if the session has ended, and then its locks
+            // are released anyway.
             let _ = self.client.batch_execute("rollback").await;
         }
     }
@@ -182,9 +184,10 @@ async fn run_round(nodes: &mut [Server], round: u64, random: &mut StdRng) {
         interrupted.push(if is_idle { begun } else { begun + 1 });
     }
 
-    // Commit a write through the node that is about to restart. This makes the node apply the rows
-    // that the unfinished schema changes have committed ahead or staged. After a clean stop, the
-    // node finds these rows at startup and treats them as orphaned.
+    // Commit a write through the node that is about to restart. The node must then apply all
+    // earlier commits, including the rows that the unfinished schema changes have committed ahead
+    // or staged. After a clean stop, the node finds these rows at startup and treats them as
+    // orphaned.
     drop(recovered(&nodes[restarted]).await);
     let is_orderly = round == 0 || random.random();
     if is_orderly {

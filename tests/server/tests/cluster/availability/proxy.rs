@@ -13,7 +13,8 @@ pub enum Fault {
     None,
     /// No data is forwarded, and the connections stay open.
     Silent,
-    /// Like `Silent`, only for the data that one end (0 or 1) sends.
+    /// Like `Silent`, but stops only the data sent by the node with this index (0 or 1) in the
+    /// link.
     SilentFrom(usize),
     /// Connections are closed.
     Reset,

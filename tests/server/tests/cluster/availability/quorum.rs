@@ -1,4 +1,5 @@
-//! A node without a quorum reports that, and its statements can be cancelled or time out.
+//! A node that has lost its quorum reports the loss. Its statements can still be cancelled or time
+//! out.
 
 use std::time::Duration;
 

@@ -25,7 +25,7 @@ async fn logins_see_role_changes_from_other_nodes_and_work_without_quorum() {
 
     servers[..2].iter().for_each(|server| server.signal(Signal::STOP));
     // Poll until the login fails with 57P03. Without a quorum, the node can still check logins for
-    // a while, because the adjudicators closed timestamps that lay in the future. Logins fail only
+    // a while, because the adjudicators had closed timestamps ahead of the clock. Logins fail only
     // once the node's clock has passed those timestamps.
     let unverifiable = || async {
         log_in(&servers[2], "unknown", "postgres").await.err().filter(|code| code == "57P03")

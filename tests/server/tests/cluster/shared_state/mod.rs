@@ -1,5 +1,5 @@
-//! State outside of table rows: sequences, sessions, logins and privileges, across nodes and query
-//! processors.
+//! Tests that state other than table rows is shared across nodes and query processors: sequences,
+//! sessions, logins and privileges.
 
 mod catalog;
 mod credentials;
@@ -25,7 +25,7 @@ fn isolated() -> Options {
     Options::default().with(&["--qp-isolation", "process"])
 }
 
-/// Three nodes; the second runs its query processors as processes.
+/// Starts three nodes. The second node runs its query processors as child processes.
 fn cluster() -> Vec<Server> {
     cluster_with(forming::stall_tolerant)
 }

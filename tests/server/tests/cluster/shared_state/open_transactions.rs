@@ -17,7 +17,7 @@ const SETUP: &str = "
     grant all on hr.pay, hr.ids to staff; grant select on hr.v to visitor; grant staff to visitor;
     alter role visitor createrole";
 
-/// Each way to open a transaction that has a snapshot. The last two also make an uncommitted
+/// The ways to open a transaction and take its snapshot. The last two also make an uncommitted
 /// catalog change.
 const TRANSACTION_STARTS: [&str; 6] = [
     "begin; select 1",

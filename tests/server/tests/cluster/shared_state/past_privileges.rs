@@ -138,8 +138,8 @@ async fn later_grant_does_not_expose_nested_historical_definitions() {
         assert_eq!(rows(&admin, &format!("{past}; commit")).await.len(), 2, "{query}");
     }
 
-    // An object that does not depend on the changed function stays readable, and a SECURITY INVOKER
-    // function stays callable.
+    // In a historical read, a view that does not depend on the changed function stays readable. The
+    // changed function itself stays callable, because it is SECURITY INVOKER.
     run(&admin, LAYERS).await;
     let then = value(&admin, "select clock_timestamp()").await;
     run(&admin, &format!("{TIGHTEN_FUNCTION}; {GRANT_LAYERS}")).await;

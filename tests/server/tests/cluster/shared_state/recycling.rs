@@ -38,9 +38,9 @@ async fn state_survives(options: Options) {
     run(&client, "set timezone = 'Asia/Tokyo'; set datestyle = 'ISO, DMY'").await;
     run(&client, "prepare opening as select timestamptz '01/03/2024 09:00'").await;
     run(&client, "set timezone = 'UTC'; reset datestyle").await;
-    // Use another anonymous record type first. This shifts the id of the record type in the
-    // statement `pairs`. A new query processor would assign that type a different id, so the test
-    // notices if the id is not preserved.
+    // Use another anonymous record type first, so that the record type of the statement `pairs`
+    // does not get the first id. A new query processor would assign it a different id, so the test
+    // fails unless the id is preserved.
     run(&client, "select to_json(s) from (select 1 as earlier) s").await;
     run(&client, "prepare pairs as select s, array[s] from (select 1 as a, 2 as b) s").await;
     let typed = client.prepare("select id from t where id = $1").await.expect("valid");
@@ -88,7 +88,7 @@ async fn session_state_survives_recycling_of_query_processor_processes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn held_cursor_records_keep_field_names_after_recycling() {
+async fn records_in_a_with_hold_cursor_keep_their_field_names_after_recycling() {
     let server = Server::start(Options::default().with(&["--qp-max-age", "1s"]));
     let client = connect(&server).await;
     run(

@@ -1,4 +1,4 @@
-//! Nodes started on a copy of a data directory, beside the original.
+//! Tests of nodes that start on a copy of a data directory while the original still exists.
 
 use serde_json::Value;
 use tests::connect::{connect, failure};
@@ -11,8 +11,8 @@ fn single() -> Options {
     Options::adjudicators(1)
 }
 
-/// Copies the stopped `original`'s data directory, and returns an unstarted node for it on other
-/// ports.
+/// Copies the data directory of `original`, which must be stopped. Returns a node that uses the
+/// copy and different ports, and is not started yet.
 fn copy_of(original: &Server, options: Options) -> Server {
     let copy = Server::prepare(options);
     let mut cp = std::process::Command::new("cp");

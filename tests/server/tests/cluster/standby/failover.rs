@@ -136,7 +136,7 @@ async fn failover_fences_a_live_primary_and_keeps_or_exports_every_commit() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn failover_with_skip_sequences_option_does_not_reuse_lost_sequence_values() {
+async fn failover_with_skip_sequences_does_not_reissue_lost_values() {
     let mut old = Server::start(small());
     run(&old, "create sequence up; create sequence down increment -2; select nextval('up')").await;
     let (mut new, mut other) = (global::standby(&old, small()), global::standby(&old, small()));
@@ -150,7 +150,8 @@ async fn failover_with_skip_sequences_option_does_not_reuse_lost_sequence_values
     for outcome in ["done", "unchanged"] {
         assert_eq!(global::run(&new, &failover).1["outcome"], outcome);
     }
-    // The old primary had reserved the first 32 values of `up`, so skipping 1,000 gives 1,032.
+    // The standbys know only that the old primary reserved the first 32 values of `up`. Skipping
+    // 1,000 more values gives 1,032.
     let last = "select up.last_value, down.last_value from up, down";
     assert_eq!(converge(&new, &other, last).await, ["1032|-1999"]);
     let next = "select nextval('up'), nextval('down')";

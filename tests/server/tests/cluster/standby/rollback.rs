@@ -1,4 +1,5 @@
-//! A primary whose data directory is rolled back to a snapshot of its disk.
+//! Tests how a standby behaves after its primary's data directory is rolled back to a disk
+//! snapshot.
 
 use tests::Server;
 use tests::global::{self, converge, try_rows};

@@ -77,7 +77,7 @@ async fn switchover_ends_sessions_using_listen_or_advisory_locks_on_a_reader_nod
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn failover_ends_recycled_sessions_using_listen_or_advisory_locks() {
+async fn failover_ends_listen_and_advisory_lock_sessions_after_a_handover() {
     let primary = Server::start(small().with(&["--qp-max-age", "1s"]));
     let standby = global::standby(&primary, small());
     catch_up(&primary, &standby).await;

@@ -126,7 +126,7 @@ async fn rpo_limit_pauses_commits_only_while_a_standby_lags() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn standby_behind_the_trimmed_journals_reseeds_and_catches_up() {
+async fn standby_reseeds_if_the_entries_it_needs_were_trimmed() {
     let mut primary = Server::start(small().with(&["--max-journal-retention", "1MiB"]));
     run(
         &primary,
@@ -368,7 +368,7 @@ async fn ten_standbys_follow_a_switchover_and_an_eleventh_is_rejected() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn fifteen_readers_of_a_standby_converge() {
+async fn standby_with_fifteen_reader_nodes_converges() {
     let primary = Server::start(Options::adjudicators(1));
     let standby = global::standby(&primary, Options::adjudicators(1));
     let readers = forming::join(&standby, vec![Options::default().with(&["--role", "reader"]); 15]);

@@ -1,4 +1,5 @@
-//! A flipped bit in storage shows in `/readyz`, the status and the exit codes.
+//! Tests that `/readyz`, the node's status and the exit codes report a flipped bit in a storage
+//! file.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;

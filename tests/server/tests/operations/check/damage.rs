@@ -1,4 +1,5 @@
-//! `quorate check` finds each kind of damage, and the repairs that it names work.
+//! Tests that `quorate check` finds each kind of damage, and that the repairs that it suggests
+//! work.
 
 use serde_json::Value;
 use tests::command::{self, assert_intact, check};

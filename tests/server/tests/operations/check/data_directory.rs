@@ -1,4 +1,5 @@
-//! With `--data-dir`, a command reaches the node of that directory or no node at all.
+//! Tests that a command with `--data-dir` connects only to the node that runs on that directory,
+//! and never to another node.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -38,7 +39,7 @@ fn commands_reach_no_node_from_a_missing_empty_or_stale_directory() {
 }
 
 #[test]
-fn status_waits_for_a_directory_that_does_not_exist_yet() {
+fn status_command_waits_for_a_missing_data_directory() {
     let mut server = Server::start(Options::default());
     server.kill();
     let directory = server.data_directory();

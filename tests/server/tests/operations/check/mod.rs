@@ -1,4 +1,5 @@
-//! `quorate check`, the health of a node with corrupt storage, and how commands find their node.
+//! Tests of `quorate check`, of the health that a node reports when its storage is corrupt, and of
+//! how commands find their node.
 
 mod corruption;
 mod damage;

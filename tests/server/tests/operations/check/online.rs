@@ -10,7 +10,7 @@ use tests::writers::{self, Writers};
 use tests::{Options, Server, forming};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn check_passes_under_writers_and_ddl_on_every_node_role() {
+async fn check_passes_on_every_node_role_during_writes_and_ddl() {
     let full = Server::start(Options::default());
     let role = |role| Options::default().with(&["--role", role]);
     let others = forming::join(&full, vec![role("gateway"), role("witness")]);

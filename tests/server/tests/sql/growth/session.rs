@@ -1,4 +1,5 @@
-//! Runs one query on tables of one size, in a transaction that is rolled back.
+//! Runs one query of the growth tests against tables of a given size. The query runs in a
+//! transaction that is rolled back.
 
 use std::time::{Duration, Instant};
 
@@ -117,8 +118,8 @@ impl Session {
         times[runs / 2]
     }
 
-    /// Runs `body` against the set of tables that has `rows` rows. If `form` asks for a prepared
-    /// statement, first prepares the query as `q`.
+    /// Runs `body` with the search path set to the schema whose tables have the size `rows`. If
+    /// `form` asks for a prepared statement, first prepares the query as `q`.
     fn with_statement<T>(
         &mut self,
         query: &Query,

@@ -1,5 +1,5 @@
-//! An index matches its table after a rollback, after a REINDEX, and after a backfill with
-//! concurrent writers.
+//! Tests that an index matches its table after a rollback, after a REINDEX, and after a backfill
+//! with concurrent writers.
 
 use tests::connect::{connect, failure, rows};
 use tests::{Options, Server};

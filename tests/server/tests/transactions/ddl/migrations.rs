@@ -9,8 +9,8 @@ use tests::{Options, Server, forming};
 
 use super::run;
 
-/// The migrations to test. Each one preserves the columns `id` and `n` of table `t`, and all
-/// values. A `|` separates the requests of one migration.
+/// The migrations to test. After each one, table `t` still has the columns `id` and `n`, with
+/// unchanged values. A `|` separates the requests that a migration sends to the server.
 const MIGRATIONS: &[&str] = &[
     "begin| alter table t add m bigint| update t set m = n| alter table t drop n
      | alter table t rename m to n| commit",

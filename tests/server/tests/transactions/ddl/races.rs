@@ -167,8 +167,9 @@ async fn run_races() {
         let mut order = play(race, &one, &two).await;
         outcomes[order.len()] += 1;
         let found = state(&two).await;
-        // Run `pg_dump` only if two DDL transactions committed. Only then can the catalog be in a
-        // state that no single transaction produces.
+        // Run `pg_dump` only if two DDL transactions committed, because only then can the catalog
+        // be in a state that no single transaction produces. Do so for just one of the commit
+        // orders.
         if order.iter().filter(|sql| DDL.contains(sql)).count() == 2 && race.order == Order::Second
         {
             assert_dump_works(&pg_dump, &servers[0]);

@@ -1,5 +1,5 @@
-//! A transaction runs with the requested isolation level, access mode and role, and SHOW reports
-//! them.
+//! Tests that a transaction runs with the requested isolation level, access mode and role, and that
+//! SHOW reports them.
 
 use tests::connect::{connect, failure};
 use tests::script::Script;
@@ -41,7 +41,7 @@ async fn write_skew_is_refused_exactly_when_show_says_serializable() {
 }
 
 #[tokio::test]
-async fn transaction_modes_and_set_role_end_when_they_do_in_postgresql() {
+async fn transaction_modes_and_set_role_last_as_long_as_in_postgresql() {
     check(&[Script {
         name: "lifetimes",
         setup: "create table t (a int); create role clerk",

@@ -1,4 +1,5 @@
-//! In locking mode, sequence values rise in the order of requests on all nodes.
+//! Tests that in locking mode sequence values increase in request order, whichever node serves each
+//! request.
 
 use tests::connect::{connect, failure};
 use tests::wait::poll;
@@ -24,8 +25,8 @@ async fn sequence_values_are_gapless_and_ordered_across_nodes() {
         for (expected, client) in (1..=100).zip(clients.iter().cycle()) {
             assert_eq!(next(client).await, expected);
         }
-        // A node reserves sequence values in batches. The session's next `nextval` request gives
-        // back the unused values of its last batch, so there is no gap.
+        // A bulk statement fetches sequence values in batches. The session's next `nextval` request
+        // gives back the unused values of the last batch, so there is no gap.
         let bulk = "select max(nextval('s')) from generate_series(1, 1000)";
         for (round, client) in (0..).zip(&clients) {
             assert_eq!(value(client, bulk).await, (1_100 + round * 1_001).to_string());

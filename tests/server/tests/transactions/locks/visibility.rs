@@ -68,13 +68,13 @@ async fn waiters_see_the_holders_work(holder: &Client, waiter: &Client) {
 }
 
 #[tokio::test]
-async fn functions_and_triggers_see_earlier_lock_holders_writes() {
+async fn advisory_lock_waiter_sees_commits_of_the_holder_in_functions_and_triggers() {
     let server = Server::start(Options::default());
     waiters_see_the_holders_work(&connect(&server).await, &connect(&server).await).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn earlier_lock_holders_writes_are_visible_across_nodes() {
+async fn advisory_lock_waiter_sees_commits_of_a_holder_on_another_node() {
     let servers = stable_cluster(in_processes());
     waiters_see_the_holders_work(&connect(&servers[1]).await, &connect(&servers[2]).await).await;
 }

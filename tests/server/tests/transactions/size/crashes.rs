@@ -35,9 +35,9 @@ fn limit() -> Duration {
     LIMIT + Duration::from_millis(row_count() / 4)
 }
 
-/// The node options for these tests, chosen so that the test's transaction spills to disk. With the
-/// default row count (`LARGE_ROWS`), the options set a small memory limit. With a very large row
-/// count, the default limit is small enough.
+/// The node options for these tests, chosen so that the test's transaction spills to disk. They
+/// lower the transaction memory limit, unless `LARGE_ROWS` is so high that the transaction spills
+/// under the default limit.
 fn options() -> Options {
     let options = if row_count() > 500 * DEFAULT_ROWS { Options::default() } else { spilling() };
     options.with(&["--version-retention", "3s"])
@@ -84,7 +84,8 @@ fn restart(node: &mut Server) {
     eprintln!("ready after {:?}", began.elapsed());
 }
 
-/// Restores the archive to `time`, which may be so recent that it is not uploaded yet.
+/// Restores the archive to `time`. Retries until that succeeds, because the commits up to `time`
+/// may not have been uploaded yet.
 fn restore(archive: &str, time: &str) -> Server {
     let mut restored = Server::prepare(options());
     let arguments = ["restore", "--archive", archive, "--to", time];
@@ -95,8 +96,8 @@ fn restore(archive: &str, time: &str) -> Server {
     restored
 }
 
-/// The other places in which the test checks that a large commit is atomic: a standby and a backup
-/// archive.
+/// The copies of the database in which the test also checks that a large commit is atomic: a
+/// standby and a backup archive.
 #[derive(Default)]
 struct Copies<'a> {
     standby: Option<Server>,

@@ -21,7 +21,7 @@ fn insert(first: u32, last: u32) -> String {
 }
 
 #[tokio::test]
-async fn spilled_writes_keep_savepoints_cursors_and_unique_checks() {
+async fn savepoints_cursors_and_constraints_work_with_spilled_writes() {
     let server = Server::start(spilling());
     let client = connect(&server).await;
     run(&client, TABLES).await;

@@ -10,8 +10,8 @@ use tokio::time::timeout;
 
 use super::list;
 
-/// The time allowed for an interrupted statement to end. Without the interrupt, each statement here
-/// would run much longer or end without an error.
+/// The time within which an interrupted statement must end. If the interrupt were ignored, each
+/// tested statement would either run much longer or succeed, so the test would fail.
 const LOOP_TIMEOUT: Duration = Duration::from_secs(20);
 /// The time allowed for an interrupt to take effect. It takes under a second, and the margin is for
 /// a busy machine.
@@ -80,7 +80,7 @@ async fn long_statement_does_not_block_other_sessions_and_is_cancellable() {
         let server = Server::start(Options::default().with(isolation));
         let slow = connect(&server).await;
         let pid = rows(&slow, "select pg_backend_pid()").await.concat();
-        // Opens enough sessions that some share a worker thread with the slow one.
+        // Open enough sessions that some of them share a worker thread with the slow session.
         let mut others = Vec::new();
         for _ in 0..2 * std::thread::available_parallelism().map_or(1, usize::from) {
             others.push(connect(&server).await);
@@ -103,7 +103,7 @@ async fn long_statement_does_not_block_other_sessions_and_is_cancellable() {
 }
 
 #[tokio::test]
-async fn previously_fast_prepared_join_does_not_block_other_sessions() {
+async fn prepared_join_that_becomes_slow_does_not_block_other_sessions() {
     let server = Server::start(Options::default());
     let slow = connect(&server).await;
     let setup = "create table t as select n from generate_series(1, 2000) n; analyze t";
@@ -114,7 +114,7 @@ async fn previously_fast_prepared_join_does_not_block_other_sessions() {
     for _ in 0..5 {
         assert_eq!(slow.query_one(&join, &[&false]).await.expect("a row").get::<_, i64>(0), 0);
     }
-    // Opens enough sessions that some share a worker thread with the slow one.
+    // Open enough sessions that some of them share a worker thread with the slow session.
     let mut others = Vec::new();
     for _ in 0..2 * std::thread::available_parallelism().map_or(1, usize::from) {
         others.push(connect(&server).await);

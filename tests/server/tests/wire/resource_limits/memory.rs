@@ -1,4 +1,4 @@
-//! The memory budgets of a statement and of the node.
+//! Tests the memory budgets of a statement and of the node.
 
 use std::time::Duration;
 

@@ -11,8 +11,8 @@ use rand::{Rng, SeedableRng};
 
 use crate::generator::{Flaw, history};
 
-/// Whether an acknowledged append was never read. Such appends cannot be ordered, so the checker
-/// may miss a conflict between two of them.
+/// Whether the history has an acknowledged append that no committed transaction read. The checker
+/// cannot order such appends, so it may miss a conflict between two of them.
 fn has_unordered_appends(history: &History) -> bool {
     let seen = |wanted: u64| {
         history.transactions.iter().any(|one| {

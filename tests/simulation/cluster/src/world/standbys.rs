@@ -31,8 +31,8 @@ const SETTLED_FOR: u64 = SECOND;
 
 #[derive(Default)]
 struct Site {
-    /// Identifies the process in which `service` was started, by the machine's `incarnation`. Each
-    /// start of the machine's process has a new incarnation.
+    /// The machine's `incarnation` at the time when `service` was started. The incarnation changes
+    /// whenever the machine's process restarts.
     incarnation: u64,
     service: Arc<OnceLock<Arc<Replication>>>,
     copy: Option<Saved>,
@@ -98,8 +98,8 @@ impl Run<'_> {
         let is_primary =
             |at: &usize| self.status(*at).is_some_and(|one| one.role == ClusterRole::Primary);
         let primary = (0..self.sites.len()).find(is_primary).unwrap_or(at);
-        // Choose the primary more often than the others, because standbys depend on its data
-        // directory.
+        // `target` is the cluster whose data directory may be copied or rolled back below. Choose
+        // the primary more often than the others, because the standbys depend on its data.
         let target = self.world.random.pick(&[at, primary]);
         match self.world.random.below(300) {
             0..8 => self.execute(at, Command::new(Operation::Switchover), "standbys: switchover"),
@@ -273,9 +273,9 @@ fn has_diverged(status: &Status) -> bool {
     status.error == Some(Error::Diverged.to_string())
 }
 
-/// Whether the cluster needs the `rejoin` command to follow the primary again. In the simulator, a
-/// fenced former primary also needs that command. A real one would first export its lost commits,
-/// but the export needs SQL, which the simulator lacks.
+/// Whether the cluster needs the `rejoin` command to follow the primary again. A diverged standby
+/// does. In the simulator, so does a fenced former primary. A real one would first export its lost
+/// commits, but the export needs SQL, which the simulator lacks.
 fn needs_rejoin(status: &Status) -> bool {
     let is_removed = status.error == Some(Error::Removed.to_string());
     has_diverged(status) || status.role == ClusterRole::Fenced && !is_removed

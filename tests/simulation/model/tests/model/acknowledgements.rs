@@ -1,6 +1,7 @@
-//! Model checks of early acknowledgement: a coordinator may acknowledge a commit once the journal
-//! has delivered it to the coordinator's node. Every interleaving must uphold the properties, and
-//! skipping the commit wait must violate one.
+//! Model checks of early acknowledgement. A coordinator may acknowledge a commit as soon as the
+//! journal has delivered it to the coordinator's node, before the shard's leader replies. Every
+//! interleaving must uphold the guarantees. If the coordinator skips commit wait, some interleaving
+//! must violate one.
 
 use model::{Action, Property, World, explore, scenarios};
 use protocol::transaction::Outcome;

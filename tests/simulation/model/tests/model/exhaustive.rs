@@ -1,6 +1,7 @@
-//! Explores every interleaving of every scenario, without mutations.
+//! Explores every interleaving of every scenario, with no deliberate bug (mutation) enabled.
 //!
-//! To search the scenarios with all faults further, up to a number of states each:
+//! The scenarios that combine all faults are searched only up to a limit. To search them further,
+//! set the number of states per scenario:
 //!
 //! `MODEL_STATES=20000000 cargo test -p model --profile simulation --test model exhaustive --
 //! --nocapture`
@@ -10,8 +11,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use model::{explore, scenarios};
 
-/// The limit on the states of one search. It is more than any scenario has; split a scenario that
-/// outgrows it.
+/// The maximum number of states that one search may visit. If a scenario exceeds it, split the
+/// scenario.
 const MAX_STATES: usize = 1_500_000;
 
 /// The number of scenarios that are searched in parallel.

@@ -26,7 +26,7 @@ fn caught_in(name: &str, mutation: Mutation, expected: &[Property]) {
 }
 
 #[test]
-fn model_checker_catches_a_dropped_vote_fence_as_a_lost_update() {
+fn model_checker_catches_a_dropped_vote_fence() {
     caught_in("ring, time", Mutation::DropFence, &[Property::I1]);
 }
 
@@ -40,7 +40,7 @@ fn model_checker_catches_a_new_leader_that_accepts_too_old_snapshots() {
 }
 
 #[test]
-fn model_checker_catches_a_commit_above_tau_max_as_a_lost_update() {
+fn model_checker_catches_a_commit_above_tau_max() {
     caught_in("ring, time", Mutation::IgnoreTauMax, &[Property::I1]);
 }
 
@@ -60,7 +60,7 @@ fn model_checker_catches_a_reused_commit_timestamp() {
 }
 
 #[test]
-fn model_checker_catches_a_skipped_write_conflict_check_as_a_lost_update() {
+fn model_checker_catches_a_skipped_write_conflict_check() {
     caught_in("ring, time", Mutation::SkipWriteCheck, &[Property::I1]);
 }
 
@@ -75,7 +75,7 @@ fn model_checker_catches_a_closed_timestamp_that_ignores_pending_appends() {
 }
 
 #[test]
-fn model_checker_catches_forgotten_commit_outcomes_as_a_double_commit() {
+fn model_checker_catches_forgotten_commit_outcomes() {
     caught_in(
         "ring, duplicate",
         Mutation::ForgetOutcomes,

@@ -1,4 +1,5 @@
-//! Long random walks through the scenarios with all faults at once.
+//! Takes long random walks through the model's states, in scenarios that allow all kinds of fault
+//! at once.
 //!
 //! A walk that fails prints the command that repeats it.
 #![allow(clippy::print_stdout)]

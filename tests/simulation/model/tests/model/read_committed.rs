@@ -1,6 +1,6 @@
 //! A READ COMMITTED transaction verifies in storage that its locked rows are unchanged. These tests
-//! model-check the rules for doing so. The rules must be correct, and leaving out any one of them
-//! must cause a violation.
+//! model-check the rules of that verification. The model must find no violation with all rules in
+//! place, and must find one if any rule is left out.
 
 use model::read_committed::{KeyRule, check_counter, check_exclusion};
 

@@ -1,6 +1,7 @@
 //! Model checks of large transactions and of revalidation. A transaction that revalidates looks for
-//! conflicts in storage instead of in the conflict history. All interleavings must be correct, and
-//! leaving out any one rule of the protocol must cause a violation.
+//! conflicts in storage instead of in the adjudicator's conflict history. The tests check that
+//! every interleaving is correct, and that omitting any one rule of the protocol causes a
+//! violation.
 
 use model::staged::{Model, Mutation, Plan, Violation};
 

@@ -1,8 +1,8 @@
 //! Finds the table in the archive, and derives the name and the columns of its restored copy.
 //!
-//! The copy has the columns, NOT NULL and the primary key. It has no defaults, generated columns,
-//! other constraints, triggers or partitions, because any of those could change or reject the
-//! restored rows.
+//! The copy keeps the table's columns, NOT NULL constraints and primary key. It has no defaults,
+//! generated columns, other constraints, triggers or partitions, because any of those could change
+//! or reject the restored rows.
 
 use std::collections::BTreeSet;
 
@@ -64,7 +64,7 @@ pub struct Request<'a> {
 struct Column {
     name: String,
     past_type: String,
-    /// A built-in type that can hold every value of `past_type`, the column's type in the archive.
+    /// A built-in type that can hold every value of the column's archived type, `past_type`.
     plain_type: String,
     is_plain: bool,
     is_not_null: bool,

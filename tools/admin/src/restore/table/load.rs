@@ -22,7 +22,7 @@ use super::definition::Definition;
 /// The number of bytes after which a COPY statement is ended and a new one begun. Each COPY is kept
 /// short, because the driver reports an error only at its end.
 const STATEMENT_BYTES: u64 = 16 << 20;
-/// The bytes that each row adds to a transaction's size besides its values.
+/// The per-row overhead in a transaction's size, in addition to the size of the row's values.
 const ROW_OVERHEAD_BYTES: u64 = 64;
 /// If a transaction of the table copy exceeds the server's size limit, the copy starts again with
 /// transactions that are smaller by this factor.
@@ -44,7 +44,7 @@ struct Attempt<'a> {
     definition: &'a Definition,
     reader: Session,
     writer: Session,
-    /// The table that is filled, as SQL text.
+    /// The quoted, schema-qualified name of the table that this attempt fills.
     table: String,
     /// The load commits a transaction whenever it has written this many bytes to the staging table.
     /// `None` if the load uses a single transaction and no staging table.
@@ -156,8 +156,8 @@ impl Attempt<'_> {
         Ok(())
     }
 
-    /// Commits the last transaction. An inner error means that the commit failed. An outer error
-    /// means that its outcome is unknown, so the load must not be retried.
+    /// Commits the last transaction. An inner error means that the transaction did not commit. An
+    /// outer error means that its outcome is unknown, so the load must not be retried.
     async fn commit(&self) -> Result<Result<(), Error>, Exit> {
         let is_unknown = |error: &Error| {
             let state = error.code().map_or("08", SqlState::code);
@@ -173,8 +173,8 @@ impl Attempt<'_> {
         }
     }
 
-    /// Gives up this attempt to load the table: ends its reading and its writing session, and drops
-    /// the staging table. Returns the size of the attempt's last transaction.
+    /// Abandons this attempt to load the table. Ends the reader and writer sessions, and drops the
+    /// staging table. Returns the size of the attempt's last transaction.
     async fn abandon(self, present: &Database, interrupts: &mut Interrupts) -> Size {
         let Attempt { reader, writer, table, transaction_bytes, uncommitted, .. } = self;
         // Cancel the COPY. Otherwise the driver would read all remaining rows before it closes the

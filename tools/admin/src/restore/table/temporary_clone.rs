@@ -23,8 +23,8 @@ use crate::status;
 
 const START_TIMEOUT: Duration = Duration::from_secs(600);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// The temporary clone's `pg_hba.conf`. It admits only `admin`, whose password the clone replaces.
-/// The other roles are locked out because they keep their archived passwords.
+/// The temporary clone's `pg_hba.conf`. It admits only `admin`, who gets a new password in the
+/// clone. The other roles still have their archived passwords, so these rules must keep them out.
 const ACCESS_RULES: &str = "hostssl all admin 127.0.0.1/32 scram-sha-256\n";
 const NODE_OPTIONS: [&str; 7] = [
     "--sql-addr=127.0.0.1:0",

@@ -1,5 +1,5 @@
-//! Simulated clusters and a simulated clock for the state machine. Every action is checked against
-//! the safety rules.
+//! Simulated clusters and a simulated clock for testing the rollout's state machine. The simulation
+//! asserts that each action is safe, for example that it does not cost a cluster its quorum.
 
 use std::path::Path;
 use std::time::Duration;
@@ -47,8 +47,8 @@ pub enum Defect {
     DiskFull,
     FailsCheck,
     /// Nodes on the new binary exit half an hour after the simulation starts. `PanicsLater` and
-    /// `CannotCommitLater` begin at the same time. Each of these defects affects all upgraded nodes
-    /// at once.
+    /// `CannotCommitLater` also begin after half an hour. Each of these defects affects all
+    /// upgraded nodes at once.
     DiesLater,
     PanicsLater,
     CannotCommitLater,
