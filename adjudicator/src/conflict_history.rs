@@ -488,7 +488,7 @@ mod tests {
     /// Checks the conflict history against a plain list of all commits. For every snapshot at or
     /// above the floor that evictions have set, both must report the same conflicts.
     #[test]
-    fn conflict_history_matches_a_list_of_all_commits() {
+    fn conflict_history_finds_the_same_conflicts_as_brute_force() {
         let mut random = StdRng::seed_from_u64(7);
         for maximum in [1, 3, 50, 1_000] {
             let mut history = ConflictHistory::new(maximum, random.random());

@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn fences_block_by_conflict_class_until_removed() {
+    fn fenced_keys_block_conflicting_transactions_until_released() {
         let mut fences = Fences::default();
         fences.place(prepared(1, b"a", ConflictClass::KeyShare, 9), FenceMode::Keys);
         fences.place(prepared(2, b"b", ConflictClass::Exclusive, 5), FenceMode::Keys);

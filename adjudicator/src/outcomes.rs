@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn evicting_a_transaction_outcome_returns_the_new_snapshot_floor() {
+    fn evicting_a_commit_outcome_returns_its_timestamp_as_the_new_floor() {
         let mut outcomes = Outcomes::new(2);
         outcomes.begin(id(1));
         for number in 1..=2 {

@@ -131,8 +131,9 @@ mod tests {
         assert_eq!(relation(Definition(T), Rows(T)), Relation::Later);
     }
 
+    /// The adjudicator raises its floor to the returned timestamp.
     #[test]
-    fn schema_history_eviction_raises_the_floor_to_the_tables_last_change() {
+    fn evicting_a_table_from_schema_history_returns_its_last_change_time() {
         let mut history = SchemaHistory::new(2);
         assert_eq!(history.record(Rows(TableId(1)), Timestamp(5)), None);
         assert_eq!(history.record(Rows(TableId(2)), Timestamp(6)), None);

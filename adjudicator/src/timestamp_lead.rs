@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn append_latency_uses_the_median_only_if_all_appends_are_slow() {
+    fn append_latency_estimate_is_the_median_only_if_all_appends_are_slow() {
         let mut appends = Quantile::new(8);
         (30..45).for_each(|millis| appends.add(millis * MILLI));
         assert_eq!(appends.append_latency(), Some(37 * MILLI));
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn closed_timestamp_push_timing_adapts_to_measured_latencies() {
+    fn closed_timestamps_are_sent_less_often_when_readers_are_distant() {
         let mut readers = Readers::default();
         readers.subscribe(2, 1_000, Some(12 * MILLI));
         assert_eq!(readers.interval(), 3 * MILLI);
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn timestamp_lead_and_push_interval_follow_active_subscriptions() {
+    fn closed_timestamp_timing_ignores_expired_subscriptions() {
         let mut readers = Readers::default();
         readers.subscribe(2, 1_000, None);
         assert_eq!((readers.interval(), readers.lead(Some(MILLI))), (INTERVAL_MAX, MILLI));
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn local_readers_enable_the_timestamp_lead_until_they_expire() {
+    fn commit_timestamps_run_ahead_of_the_clock_for_active_local_readers() {
         let mut readers = Readers::default();
         assert_eq!((readers.is_empty(), readers.lead(Some(30 * MILLI))), (true, 0));
         assert!(readers.note_local_readers(1_000));

@@ -156,7 +156,7 @@ fn crossbar_asks_each_idle_journal_once_to_close_a_commit_timestamp() {
 }
 
 #[test]
-fn watermark_reaches_the_last_commit_without_readers() {
+fn watermark_advances_to_the_last_commit_when_no_reader_is_waiting() {
     let world = world(2);
     // Commit for 600 ms without any reader, which is long enough for the crossbar to start delaying
     // its deliveries in order to batch them.

@@ -115,7 +115,7 @@ mod tests {
     /// Besides a changed password, this covers a role that was dropped or may no longer connect.
     /// Both terminate the session too.
     #[tokio::test(start_paused = true)]
-    async fn login_against_stale_catalog_is_terminated_if_credentials_changed() {
+    async fn session_ends_if_its_login_used_outdated_credentials() {
         for (present, may_connect, expected) in [
             (Some(role("old")), true, StopReason::None),
             (Some(role("old")), false, StopReason::Terminate),

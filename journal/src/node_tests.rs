@@ -127,7 +127,7 @@ async fn journal_entries_stay_readable_until_retention_allows_trimming() {
 
 /// Checks: D1, D2
 #[tokio::test(flavor = "multi_thread")]
-async fn single_node_redelivers_from_persisted_position_after_restart() {
+async fn restarted_journal_redelivers_entries_after_the_persisted_position() {
     let files = SimulatedFiles::new();
     let (node, sink) = open(&files, config(1), &[(0, 0), (5, 0)]).await.expect("opens");
     let first = journal(&node, FIRST);
@@ -158,7 +158,7 @@ async fn single_node_redelivers_from_persisted_position_after_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn trim_frees_segments_and_keeps_unpersisted_entries() {
+async fn trim_frees_wal_segments_and_keeps_entries_after_the_trim_position() {
     let files = SimulatedFiles::new();
     let (node, _) = open(&files, config(1), &[(0, 0)]).await.expect("opens");
     let first = journal(&node, FIRST);

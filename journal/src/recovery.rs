@@ -272,8 +272,9 @@ mod tests {
         LogEntry { id, payload: proposal.encoded, decoded: None, reservation: None }
     }
 
+    /// The log is rewritten twice, to check that the rewrite is idempotent.
     #[test]
-    fn quorum_recovery_rewrite_is_idempotent_and_drops_commits_above_cutoff() {
+    fn quorum_recovery_drops_commits_above_the_cutoff_from_the_log() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let config =
             JournalConfig { segment_bytes: 1 << 20, ..JournalConfig::single(directory.path()) };

@@ -354,8 +354,9 @@ async fn isolated_leader_is_replaced_but_isolated_follower_causes_no_election() 
     cluster.stop().await;
 }
 
+/// The test also checks that only the leader can remove a voter.
 #[tokio::test(flavor = "multi_thread")]
-async fn voter_is_removed_and_learner_from_another_cluster_is_never_promoted() {
+async fn learner_from_another_cluster_is_never_promoted_to_voter() {
     let cluster = Cluster::three().await;
     let leader = cluster.leader(FIRST).await;
     let member = &cluster.members[&leader];

@@ -269,7 +269,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn history_keys_sort_by_key_then_newest_first() {
+    fn row_versions_sort_by_key_then_newest_first() {
         let mut keys: Vec<Vec<u8>> = Vec::new();
         let alphabet = [0u8, 1, 0x61, 0xFE, 0xFF];
         for first in alphabet {

@@ -110,8 +110,9 @@ mod tests {
         }
     }
 
+    /// A key that changed after the requested timestamp is reported again by the next call.
     #[test]
-    fn key_range_watch_reports_a_key_again_if_it_changed_after_the_requested_timestamp() {
+    fn key_range_watch_reports_changed_keys_in_its_range() {
         let watches = Watches::default();
         watches.note(&transaction(5, &["b"], &[]));
         let watch = watches.begin(Bytes::from_static(b"b"), Bytes::from_static(b"d"));

@@ -9,8 +9,9 @@ fn fakes(created: &[Arc<Fake>]) -> Vec<usize> {
     created.iter().map(|one| one.sessions.load(Ordering::SeqCst)).collect()
 }
 
+/// The supervisor adds query processors as sessions arrive, but removes them only after a delay.
 #[tokio::test(start_paused = true)]
-async fn fleet_grows_with_sessions_and_shrinks_after_delay() {
+async fn supervisor_scales_query_processors_with_the_session_count() {
     let (factory, created) = factory();
     let config = SupervisorConfig::default();
     let fleet = Fleet::start(factory, config, 1..=3).await.expect("nothing fails here");
@@ -33,7 +34,7 @@ async fn fleet_grows_with_sessions_and_shrinks_after_delay() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn fleet_replaces_only_the_crashed_processor() {
+async fn supervisor_replaces_only_the_crashed_query_processor() {
     let (factory, created) = factory();
     let config = SupervisorConfig::default();
     let fleet = Fleet::start(factory, config, 2..=2).await.expect("nothing fails here");

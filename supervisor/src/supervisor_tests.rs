@@ -34,7 +34,7 @@ fn old_processor_drains_only_after_replacement_serves() {
 }
 
 #[test]
-fn recycle_age_stays_within_jitter() {
+fn processors_are_recycled_at_their_age_limit_with_bounded_jitter() {
     let mut machine = serving_machine();
     let mut random = 0x9e37_79b9_7f4a_7c15u64;
     let mut last = Duration::ZERO;

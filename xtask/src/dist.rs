@@ -213,7 +213,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn deb_depends_on_newest_glibc_symbol_version() {
+    fn debian_package_requires_the_newest_glibc_version_the_binary_uses() {
         let headers = "NEEDED libgcc_s.so.1\n 0x1 GLIBC_2.9\n 0x2 GLIBC_2.34\n 0x3 GLIBC_2.2.5\n";
         assert_eq!(dependencies(headers), "libc6 (>= 2.34), libgcc-s1, passwd");
         assert_eq!(dependencies(""), "passwd", "a static binary");

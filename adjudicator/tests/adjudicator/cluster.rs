@@ -174,7 +174,7 @@ fn committed(outcome: &Outcome) -> Timestamp {
 }
 
 #[tokio::test]
-async fn repeated_request_commits_once_with_the_same_outcome() {
+async fn resent_commit_request_is_idempotent() {
     let fixture = fixture(1);
     let request = fixture.request(&[fixture.key(0, 0)]);
     let first = fixture.cluster.commit(request.clone()).await;
@@ -187,7 +187,7 @@ async fn repeated_request_commits_once_with_the_same_outcome() {
 
 /// Checks: L1
 #[tokio::test]
-async fn locally_delivered_commit_is_acknowledged_without_the_shards_reply() {
+async fn commit_is_acknowledged_from_the_local_journal_before_the_shard_replies() {
     let fixture = fixture(1);
     fixture.journals[0].is_stalled.store(true, Ordering::SeqCst);
     let mut routed = fixture.cluster.route(fixture.request(&[fixture.key(0, 0)]));
@@ -202,8 +202,9 @@ async fn locally_delivered_commit_is_acknowledged_without_the_shards_reply() {
     assert!(was_acknowledged.await.is_ok());
 }
 
+/// The commit does not wait for the local journal replica to deliver the transaction.
 #[tokio::test]
-async fn shard_reply_completes_a_commit_without_waiting_for_its_journal_delivery() {
+async fn commit_completes_on_the_shards_reply_alone() {
     let fixture = fixture(1);
     let distant = fixture.clock.now().latest.plus_nanos(3_600_000_000_000);
     for (number, delivered) in [(0, None), (1, Some(distant))] {
@@ -254,8 +255,9 @@ async fn row_write_is_refused_after_a_concurrent_schema_change() {
     assert_eq!(outcome, Outcome::Refused(Refusal::Schema { table: TableId(2_000) }));
 }
 
+/// Later commits must be above the closed timestamp.
 #[tokio::test]
-async fn closed_timestamp_waits_for_appends_and_bounds_later_commits() {
+async fn closing_a_timestamp_waits_for_pending_journal_appends() {
     let fixture = fixture(1);
     let journal = fixture.journals[0].clone();
     let first = fixture.cluster.close_timestamp(JournalId(0), fixture.clock.now().latest).await;
@@ -281,7 +283,7 @@ async fn closed_timestamp_waits_for_appends_and_bounds_later_commits() {
 }
 
 #[tokio::test]
-async fn idle_shard_closes_a_commits_timestamp_while_another_shard_appends_it() {
+async fn idle_shard_closes_the_timestamp_of_another_shards_pending_commit() {
     let fixture = fixture(2);
     fixture.journals[0].is_stalled.store(true, Ordering::SeqCst);
     let commit = fixture.cluster.commit(fixture.request(&[fixture.key(0, 0)]));
@@ -325,8 +327,9 @@ async fn adjudicator_appends_ceilings_only_as_needed_and_never_when_idle() {
     assert!(fixture.journals[0].entries.lock().is_empty());
 }
 
+/// The shard must still accept later commits.
 #[tokio::test]
-async fn append_with_unknown_result_gives_an_unknown_outcome_and_the_shard_resumes() {
+async fn unknown_append_result_makes_the_commit_outcome_unknown() {
     let fixture = fixture(1);
     let request = fixture.request(&[fixture.key(0, 0)]);
     let reason = "test".to_owned();
@@ -487,7 +490,7 @@ impl RemoteShards for OtherNode {
 ///
 /// Checks: A1, F1
 #[tokio::test]
-async fn commit_finds_the_remote_leader_and_is_decided_once() {
+async fn commit_reaches_the_remote_leader_despite_stale_leader_lookups() {
     let remote_node = fixture(1);
     let here = MemoryJournal::new(0);
     let leaders = vec![
@@ -562,7 +565,7 @@ impl ClosedTimestampSink for Renewals {
 }
 
 #[tokio::test]
-async fn timestamps_are_closed_in_advance_when_the_clock_nears_the_watermark() {
+async fn closed_timestamps_are_renewed_before_the_clock_passes_the_watermark() {
     let now = Timestamp(1_000_000_000_000);
     let (clock, sink) = (Arc::new(ManualClock::new(now)), Arc::new(Renewals::default()));
     let journals = (0..2).map(|id| Arc::new(Handle(MemoryJournal::new(id))) as Arc<dyn Journal>);

@@ -118,7 +118,7 @@ fn planned_leader_transfers_preserve_conflict_history_and_transaction_outcomes()
 /// The new leader's floor must rise in both cases: if the handover omits keys, and if it omits
 /// transaction outcomes.
 #[test]
-fn truncated_conflict_history_handover_raises_the_new_leaders_floor() {
+fn incomplete_handover_raises_the_new_leaders_floor() {
     let few_keys = Config { max_handover_key_bytes: 1_000, ..Config::default() };
     let few_outcomes = Config { max_handover_outcome_bytes: 1_000, ..Config::default() };
     for config in [few_keys, few_outcomes] {
@@ -140,7 +140,7 @@ fn truncated_conflict_history_handover_raises_the_new_leaders_floor() {
 }
 
 #[test]
-fn successor_discards_transferred_conflict_history_after_the_old_leader_resumes() {
+fn handed_over_conflict_history_is_discarded_if_the_old_leader_resumes() {
     let config = Config::default();
     let (mut leader, mut next) = (Leader::first(&config), Leader::new(&config));
     next.step(Input::HandoverReceived(leader.hand_over()));
@@ -160,9 +160,12 @@ fn successor_discards_transferred_conflict_history_after_the_old_leader_resumes(
     assert_eq!((next.machine.has_adopted(), next.machine.floor()), (false, CEILING));
 }
 
+/// The next leader is asked for a transaction's status before it knows the outcome. When it takes
+/// over, its floor must cover the old leader's commits.
+///
 /// Checks: A1
 #[test]
-fn new_leader_that_reported_an_unknown_status_raises_its_floor_over_earlier_commits() {
+fn status_query_before_a_handover_raises_the_new_leaders_floor() {
     let config = Config::default();
     let (mut leader, mut next) = (Leader::first(&config), Leader::new(&config));
     leader.commit(write(1, 1, START));

@@ -613,7 +613,7 @@ mod tests {
     }
 
     #[test]
-    fn changed_bank_total_is_a_violation() {
+    fn bank_benchmark_reports_a_changed_total_balance() {
         assert_eq!(total_violation("now", (3, 30), (3, 30)), None);
         assert!(total_violation("now", (3, 30), (3, 29)).is_some());
         assert!(total_violation("now", (3, 30), (2, 30)).is_some());

@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn zipf_multiplier_maps_ranks_to_distinct_keys() {
+    fn zipf_distribution_maps_each_rank_to_a_distinct_key() {
         for count in [1u64, 2, 3, 10, 97, 1_000, 65_536] {
             let multiplier = coprime_multiplier(count);
             let mut seen = vec![false; usize::try_from(count).expect("small")];

@@ -400,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn url_at_replaces_only_host_and_port() {
+    fn changing_the_host_and_port_preserves_the_rest_of_a_url() {
         let url = "postgresql://admin:p%40ss@127.0.0.1:5432/postgres?sslmode=require";
         let moved = "postgresql://admin:p%40ss@[::1]:7/postgres?sslmode=require";
         assert_eq!(url_at(url, "[::1]:7"), moved);

@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tab_completion_finds_the_text_after_a_cursor_that_has_just_moved() {
+    fn tab_completion_finds_the_rest_of_the_line_after_the_cursor_moves() {
         let painted = PaintedLine::default();
         SqlHighlighter { colour: Colour::Off, painted: painted.clone() }.highlight("ab cd", 2);
         assert_eq!([painted.after("ab"), painted.after("a")], [" cd", "b cd"]);

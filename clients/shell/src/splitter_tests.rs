@@ -100,7 +100,7 @@ fn splitter_discards_an_oversized_statement() {
 }
 
 #[test]
-fn leading_words_skip_comments() {
+fn shell_skips_comments_to_find_a_statements_first_words() {
     assert_eq!(leading_words("-- a\n/* b */ Copy t FROM stdin", 2), ["copy", "t"]);
     assert_eq!(leading_words("(select 1)", 2), Vec::<String>::new());
 }

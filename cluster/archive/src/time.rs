@@ -213,7 +213,7 @@ mod tests {
     const SECOND: u64 = 1_000_000_000;
 
     #[test]
-    fn restore_targets_parse_unambiguously() {
+    fn restore_target_parses_as_a_timestamp_a_relative_time_or_a_name() {
         let parse = |text| Target::parse(text, WallTime::from_nanos(4_200 * SECOND + SECOND / 2));
         let expected = Target::Time(WallTime::from_nanos(3_600 * SECOND + SECOND / 2));
         for text in [

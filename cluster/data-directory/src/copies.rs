@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn copied_data_directory_counts_as_a_copy_until_confirm_move_or_detach() {
+    fn data_directory_copy_is_flagged_until_confirmed_as_moved_or_detached() {
         let parent = tempfile::tempdir().expect("temporary directory");
         let [first, moved, detached] = ["a", "b", "c"].map(|name| parent.path().join(name));
         let (_, original) = start(&first, ADDRESS);

@@ -491,8 +491,10 @@ mod tests {
 
     use super::*;
 
+    /// A directory is incompatible if it has a newer format, other initial options or unrelated
+    /// files.
     #[test]
-    fn opening_a_data_directory_checks_its_lock_format_and_initial_options() {
+    fn open_rejects_a_locked_or_incompatible_data_directory() {
         let parent = tempfile::tempdir().expect("temporary directory");
         let path = parent.path().join("data");
         let first = DataDirectory::open(&path, Some(2), true).expect("new");
@@ -521,7 +523,7 @@ mod tests {
     }
 
     #[test]
-    fn directory_with_only_temporary_files_is_new() {
+    fn data_directory_with_only_temporary_files_counts_as_empty() {
         for name in ["quorate.new", "founding.new", "founding", "origin.new"] {
             let directory = tempfile::tempdir().expect("temporary directory");
             std::fs::write(directory.path().join(name), "{").expect("writable");

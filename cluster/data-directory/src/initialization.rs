@@ -193,7 +193,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cluster_creation_waits_until_no_peer_can_be_a_member() {
+    fn cluster_is_created_only_if_no_peer_may_already_belong_to_one() {
         let decision = |other: Presence, third: Presence, absent| {
             let answers = BTreeMap::from([("a", Presence::Waiting), ("b", other), ("c", third)]);
             match decide(&answers, absent, 5) {

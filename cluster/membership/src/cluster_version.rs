@@ -290,8 +290,9 @@ impl Service for VersionService {
 mod tests {
     use super::*;
 
+    /// The longest delay of any node applies, but an interrupted upgrade resumes without a delay.
     #[test]
-    fn automatic_cluster_version_upgrade_needs_every_node_and_uses_the_longest_delay() {
+    fn automatic_cluster_version_upgrade_waits_for_every_node() {
         let (old, new) = (ClusterVersion::OLDEST, ClusterVersion::LATEST);
         let ready = NodeVersion {
             supported: new,

@@ -451,7 +451,7 @@ mod tests {
     }
 
     #[test]
-    fn voter_choice_is_stable() {
+    fn placement_does_not_change_the_voters_it_has_just_chosen() {
         for seed in 0..2_000 {
             let mut random = StdRng::seed_from_u64(seed);
             let mut nodes: Vec<NodeRecord> = Vec::new();

@@ -267,7 +267,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hedged_read_picks_replicas_with_all_rows_and_prefers_healthy_ones() {
+    fn hedged_read_prefers_a_healthy_replica_that_has_the_requested_rows() {
         let share = |text: &str| text.parse::<StorageShard>().expect("a share");
         let of = |wanted: &[&str], asked: &[u32], avoided: u32| {
             let holder = |(node, text): (u32, &str)| {

@@ -171,8 +171,9 @@ mod tests {
         assert!(replaced(&only_copy, with_role(Role::Witness), false).is_empty());
     }
 
+    /// The other nodes must have a quorum and a copy of the rows.
     #[test]
-    fn node_may_discard_its_data_only_if_the_others_have_a_quorum_and_a_replica() {
+    fn node_may_discard_its_data_only_if_the_cluster_can_do_without_it() {
         let may = |snapshot: &MembershipSnapshot, voters: &[u64], silent: u32| {
             let voters = [voters.iter().copied().collect()];
             release(snapshot, 1, &voters, |node| node != silent).is_ok()

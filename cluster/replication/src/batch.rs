@@ -305,8 +305,9 @@ mod tests {
         assert_eq!(end.last_commit, Some((earlier.id, Timestamp(11))));
     }
 
+    /// A delta is added to the preceding delta or row write. A delta after a delete is an error.
     #[test]
-    fn replicated_deltas_are_summed_or_applied_to_the_preceding_row_write() {
+    fn replication_merges_successive_changes_to_a_row() {
         let row = |value| {
             let mut bytes = Vec::new();
             encoding::encode_row(&[Datum::Int8(value)], &[oid::INT8], &mut bytes).expect("fits");

@@ -108,8 +108,9 @@ fn concurrent_switchover_requests_promote_only_one_standby() {
     assert!(epoch > 1);
 }
 
+/// Each run must end with one primary and account for every write.
 #[test]
-fn random_faults_end_with_one_primary_and_account_for_every_write() {
+fn replication_invariants_hold_under_random_faults() {
     let replay = |seed| format!("replay with SEED={seed} cargo test -p replication random_faults");
     let run =
         |seed| simulate(seed).unwrap_or_else(|violation| panic!("{violation}; {}", replay(seed)));
@@ -155,8 +156,10 @@ fn assert_catches(mutation: Mutation, clusters: usize, budget: Budget, steps: &[
     assert!(play(clusters, budget, steps).is_err(), "{mutation:?} survived");
 }
 
+/// The old primary lost the write when it was rolled back to an old copy of its data, so only the
+/// new primary has it.
 #[test]
-fn standby_does_not_skip_a_write_that_only_the_new_primary_has() {
+fn standby_does_not_silently_miss_a_write_after_failover() {
     use Action::{Commit, Copy, FailOver, Fetch, Idle, RollBack, Write};
     let budget = Budget { writes: 1, failovers: 1, replacements: 1, ..Budget::default() };
     let lost = [(0, Copy), (0, Write), (1, Fetch), (1, Commit)];
@@ -165,8 +168,9 @@ fn standby_does_not_skip_a_write_that_only_the_new_primary_has() {
     assert_catches(Mutation::CrossByTime, 3, budget, &steps);
 }
 
+/// The old primary is rolled back to an old copy of its data during the switchover.
 #[test]
-fn primary_rolled_back_during_switchover_detects_that_the_new_primary_has_diverged() {
+fn switchover_detects_divergence_when_the_old_primary_loses_writes() {
     use Action::{Commit, Copy, Fetch, Receive, Request, RollBack, TakeOver, Write};
     let budget = Budget { writes: 1, requests: 1, replacements: 1, ..Budget::default() };
     let lost = [(0, Copy), (0, Write), (1, Fetch), (1, Commit)];
@@ -178,8 +182,9 @@ fn primary_rolled_back_during_switchover_detects_that_the_new_primary_has_diverg
     }
 }
 
+/// One cluster fails over, is rolled back to an old copy of its data, and then fails over again.
 #[test]
-fn standby_stays_consistent_when_a_rolled_back_cluster_fails_over_again() {
+fn standby_stays_consistent_across_repeated_failovers() {
     use Action::{Commit, Copy, FailOver, Fetch, Receive, RollBack, Write};
     let budget = Budget { writes: 1, failovers: 3, replacements: 1, ..Budget::default() };
     let first_start = [(1, Copy), (1, FailOver), (2, Receive(1, 1))];
@@ -194,8 +199,9 @@ fn standby_stays_consistent_when_a_rolled_back_cluster_fails_over_again() {
     }
 }
 
+/// The cluster is a former primary, which the new primary removes after a switchover.
 #[test]
-fn failover_makes_a_removed_former_primary_an_independent_cluster() {
+fn removed_cluster_becomes_independent_after_its_own_failover() {
     use Action::{Commit, FailOver, Fetch, Receive, Remove, Request, TakeOver};
     let budget = Budget { requests: 1, failovers: 1, removals: 1, ..Budget::default() };
     let switchover = [(1, Request), (0, Receive(1, 1)), (1, Fetch), (1, Commit), (1, TakeOver)];
@@ -203,8 +209,9 @@ fn failover_makes_a_removed_former_primary_an_independent_cluster() {
     assert_eq!(play(2, budget, &steps), Ok(()));
 }
 
+/// Both the model checker and the random simulation must detect each bug.
 #[test]
-fn switchover_model_check_and_simulation_catch_injected_bugs() {
+fn injected_switchover_bugs_are_detected() {
     for mutation in [Mutation::NoMarker, Mutation::NoEpochCheck, Mutation::AnyMarker] {
         simulated::enter(Some(mutation));
         let violation = explore(2, model_budget()).expect_err("the mutant survived");

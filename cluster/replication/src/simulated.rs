@@ -21,9 +21,9 @@ pub enum Mutation {
     /// A standby mistakes an earlier switchover attempt for the current one. It becomes the primary
     /// when it applies the commit that stopped writes for the earlier attempt.
     AnyMarker,
-    /// After a change of primary, a standby compares only timestamps to decide whether it has the
-    /// rows that the new primary started from. It compares its own position with the new primary's
-    /// starting position. It assumes equal rows if neither has a write above the other's watermark.
+    /// After a change of primary, a standby assumes that it has the new primary's starting rows if
+    /// neither cluster has a write later than the other's watermark. That misses a write that the
+    /// old primary lost in a rollback. The correct code compares the last writes themselves.
     CrossByTime,
     /// After a change of primary, a standby compares only the timestamps of the last write to
     /// decide whether it has the rows that the new primary started from. The correct code also

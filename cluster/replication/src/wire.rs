@@ -206,8 +206,10 @@ impl Inbox {
 mod tests {
     use super::*;
 
+    /// The primary's cluster version must be at least 2, and no newer than the standby's binary
+    /// supports.
     #[test]
-    fn standby_rejects_primary_below_cluster_version_2_or_newer_than_its_binary() {
+    fn standby_rejects_a_primary_with_an_unsupported_cluster_version() {
         let refusal = |active, supported| {
             let checked = check_versions(ClusterVersion(active), ClusterVersion(supported));
             checked.err().map(|error| error.to_string())

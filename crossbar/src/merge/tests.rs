@@ -50,8 +50,9 @@ fn watermark_waits_for_the_slowest_journal() {
     assert_eq!(delivery.positions[0], (JournalId(0), Position(1)));
 }
 
+/// The watermark advances to a closed timestamp only after the preceding entries have arrived.
 #[test]
-fn closed_timestamp_advances_watermark_only_after_preceding_journal_entries_arrive() {
+fn closed_timestamp_waits_for_earlier_journal_entries() {
     let mut merge = Merge::new(&journals(1), Timestamp(100));
     merge.close(closed(0, 200, 2)).expect("valid");
     assert!(merge.release().is_none());
@@ -65,8 +66,10 @@ fn closed_timestamp_advances_watermark_only_after_preceding_journal_entries_arri
     assert_eq!(delivery.positions, vec![(JournalId(0), Position(2))]);
 }
 
+/// A closed timestamp that the leader sends without a request advances the watermark only after the
+/// commits that were in flight have arrived.
 #[test]
-fn unrequested_closed_timestamp_advances_watermark_only_after_in_flight_commits_arrive() {
+fn pushed_closed_timestamp_waits_for_in_flight_commits() {
     let mut merge = Merge::new(&journals(1), Timestamp(100));
     let pushed = |up_to, after, in_flight_up_to| PushedClosedTimestamp {
         closed: closed(0, up_to, after),
@@ -229,7 +232,7 @@ fn merged_history_is_independent_of_arrival_order() {
 }
 
 #[test]
-fn merge_finds_newest_commit_when_last_entry_is_a_ceiling() {
+fn newest_commit_timestamp_ignores_ceiling_entries() {
     let mut merge = Merge::new(&journals(2), Timestamp(100));
     merge.deliver(JournalId(0), Position(1), entry(&[110])).expect("valid");
     let ceiling = Arc::new(JournalEntry::Ceiling(Timestamp(300)));

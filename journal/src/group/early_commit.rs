@@ -192,8 +192,9 @@ mod tests {
         Some((entry_id(&common_prefix.last).term, entry_id(&common_prefix.last).index))
     }
 
+    /// Both the leader and the follower must have synced the entry.
     #[test]
-    fn early_commit_needs_a_current_term_entry_synced_by_leader_and_follower() {
+    fn early_commit_point_covers_only_synced_entries_of_the_current_term() {
         assert_eq!(early_commit_point(3, (3, 9), (3, 7)), Some((3, 7)));
         assert_eq!(early_commit_point(3, (3, 7), (3, 9)), Some((3, 7)));
         assert_eq!(early_commit_point(3, (2, 7), (2, 7)), None, "an entry of an earlier term");

@@ -254,7 +254,7 @@ mod tests {
     ///
     /// Checks: A1
     #[test]
-    fn unavailable_refusal_aborts_commit_only_if_the_request_was_sent_once() {
+    fn unavailable_reply_aborts_a_commit_at_once_unless_it_was_resent() {
         let (mut once, _) = started();
         let done = step(&mut once, Event::Reply(unavailable()));
         assert_eq!(done, [Action::Done(unavailable())]);
@@ -266,13 +266,15 @@ mod tests {
         assert!(matches!(&done[..], [Action::Done(Outcome::Refused(_))]));
     }
 
+    /// The coordinator needs a status query to learn the outcome.
+    ///
     /// A new leader has no conflict history below its floor timestamp. If the transaction's
     /// snapshot is below that floor, the new leader cannot know whether the previous leader
     /// committed it.
     ///
     /// Checks: A1
     #[test]
-    fn resent_commit_refused_as_too_old_needs_a_status_query_to_learn_its_outcome() {
+    fn too_old_refusal_of_a_resent_commit_is_not_taken_as_an_abort() {
         let too_old = Outcome::Refused(Refusal::TooOld { floor: Timestamp(9) });
         let (mut moved, _) = started();
         step(&mut moved, Event::Timeout);
@@ -300,9 +302,12 @@ mod tests {
         assert_eq!(done, [Action::Done(Outcome::Committed { tau_commit: Timestamp(7) })]);
     }
 
+    /// Here the coordinator learns of the commit from its delivery to the local node, not from the
+    /// shard's reply.
+    ///
     /// Checks: L1
     #[test]
-    fn coordinator_reports_a_locally_delivered_commit_only_after_commit_wait() {
+    fn coordinator_reports_a_commit_only_after_commit_wait() {
         let tau_commit = Timestamp(9);
         let delivered = |earliest| Event::Delivered { tau_commit, earliest: Timestamp(earliest) };
         let (sent, _) = started();

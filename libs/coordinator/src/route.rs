@@ -154,8 +154,9 @@ mod tests {
         assert_eq!(far.deciding_shard, ShardId(2));
     }
 
+    /// Each shard also receives only its own keys to check for conflicts.
     #[test]
-    fn route_sends_each_shard_its_keys_and_sends_all_writes_to_the_deciding_shard() {
+    fn only_the_deciding_shard_receives_a_transactions_writes() {
         let map = ShardMap::new(3);
         let request = request(&[key(&map, 0, 0), key(&map, 1, 0), key(&map, 0, 1)]);
         let route = Route::new(&request, &map, None).expect("a route");
@@ -188,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn route_needs_no_conflict_checks_but_rejects_an_empty_commit() {
+    fn commit_without_conflict_checks_is_routed_unless_it_is_empty() {
         let map = ShardMap::new(4);
         let mut unchecked = request(&[key(&map, 3, 0)]);
         unchecked.writes[0].class = None;

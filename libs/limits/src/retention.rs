@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn value_shared_by_a_session_and_a_job_is_freed_only_after_both_end() {
+    fn retained_value_is_freed_only_after_all_its_holders_are_dropped() {
         let value = Arc::new(7);
         let (session, job) = (Account::new(Arc::new(Unsupervised)), Retained::default());
         for _ in 0..2 {

@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn advisory_lock_adopts_holders_only_if_it_is_free() {
+    fn advisory_lock_holders_can_be_transferred_only_to_a_free_lock() {
         let (mut local, mut stored) = (ReentrantLock::default(), ReentrantLock::default());
         assert!(local.try_acquire(1, Shared, Session) && stored.try_acquire(2, Shared, Session));
         let holders = local.take_holders();

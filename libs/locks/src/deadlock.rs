@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn deadlocked_sessions_agree_on_which_waiter_jumps_its_lock_queue() {
+    fn deadlock_checks_agree_on_which_waiter_to_move_ahead() {
         let entries = [
             waits(1, 0, &[3], &[]),
             waits(2, 1, &[4], &[]),

@@ -103,8 +103,9 @@ impl<O: Copy + Eq + Hash, T: Copy + Ord + Default, V: Default> Leases<O, T, V> {
 mod tests {
     use super::*;
 
+    /// An expired lease is kept until it is removed explicitly.
     #[test]
-    fn lease_is_valid_through_its_last_instant_and_kept_until_removed() {
+    fn lease_expires_only_after_its_deadline() {
         let mut leases = Leases::<char, u64, u32>::default();
         *leases.grant('a', 5) = 7;
         assert_eq!((leases.get_valid('a', 5), leases.expired(5).count()), (Some(&7), 0));

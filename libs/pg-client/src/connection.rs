@@ -133,7 +133,7 @@ mod tests {
     use crate::frontend::message;
 
     #[tokio::test]
-    async fn send_buffers_input_while_the_server_is_not_reading() {
+    async fn blocked_send_keeps_reading_server_messages_to_avoid_deadlock() {
         let (client, mut server) = tokio::io::duplex(64);
         let (notice, data) = (message(b'N', b"Mrow\0\0"), frontend::copy_data(&[0; 1_000]));
         let server = async {

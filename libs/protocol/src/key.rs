@@ -302,8 +302,10 @@ mod tests {
         assert_eq!(home_of(TableId(FIRST_TEMPORARY_TABLE)), None);
     }
 
+    /// A table whose id comes from `spread_table` distributes such keys evenly. Any other table
+    /// keeps them on one shard.
     #[test]
-    fn only_spread_tables_split_a_common_key_prefix_across_shards() {
+    fn keys_with_a_common_prefix_span_shards_only_in_spread_tables() {
         let map = ShardMap::new(4);
         let composite = |table: TableId, n: i64| {
             [integer_key(table.0, n), integer_key(0, 7).split_off(PREFIX_BYTES)].concat()

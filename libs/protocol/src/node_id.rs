@@ -34,8 +34,9 @@ pub fn successor(node: u32) -> Option<u32> {
 mod tests {
     use super::*;
 
+    /// Every such id also fits in an SQL integer.
     #[test]
-    fn successor_node_ids_keep_the_original_id_and_fit_an_sql_integer() {
+    fn replacement_node_id_encodes_the_original_id() {
         let ids: Vec<u32> = std::iter::successors(Some(3), |node| successor(*node)).collect();
         assert_eq!(ids[..3], [3, 1_000_003, 2_000_003]);
         assert!(ids.iter().all(|node| original(*node) == 3 && i32::try_from(*node).is_ok()));

@@ -129,8 +129,9 @@ mod tests {
         }
     }
 
+    /// System rows, in contrast, belong to every storage shard.
     #[test]
-    fn user_rows_spread_evenly_over_storage_nodes_and_system_rows_are_on_all() {
+    fn user_rows_spread_evenly_over_storage_shards() {
         let key = |stripe: u64| {
             [&prefix(TableId(2_000), 1)[..], &[1], &(stripe << 12).to_be_bytes()].concat()
         };

@@ -125,20 +125,21 @@ mod tests {
     const ROWS: Threshold = Threshold::new(1_000, 2..=9);
 
     #[test]
-    fn threshold_has_its_default_value_outside_test_mode() {
+    fn size_threshold_has_its_default_value_outside_test_mode() {
         assert_eq!((ROWS.get(), ROWS.after(1 << 30)), (1_000, 1_000));
         assert_eq!(Threshold::unlimited(1..=4).cap(77), 77);
         assert_eq!(grown(77, 1 << 30), 77);
     }
 
     #[test]
-    fn test_mode_threshold_takes_exactly_the_values_of_its_test_range() {
+    fn randomized_size_threshold_covers_exactly_its_configured_range() {
         let drawn: BTreeSet<usize> = (1..500).map(|seed| ROWS.draw(seed, 0)).collect();
         assert_eq!(drawn, (2..=9).collect());
     }
 
+    /// The threshold starts small and grows with the amount of work already done.
     #[test]
-    fn tiny_threshold_grows_with_work_up_to_its_normal_value() {
+    fn test_mode_size_threshold_grows_back_to_its_default() {
         assert_eq!((ROWS.draw(1, 800), ROWS.draw(1, 1 << 30)), (100, 1_000));
     }
 }

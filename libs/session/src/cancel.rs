@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn process_id_ranges_identify_node_without_overflow() {
+    fn backend_pid_range_of_a_node_fits_in_a_positive_i32() {
         assert_eq!(process_ids(3), 3_000_000..4_000_000);
         for node in [0, PROCESS_ID_RANGES, PROCESS_ID_RANGES + 1, u32::MAX] {
             let ids = process_ids(node);

@@ -57,8 +57,9 @@ fn assert_stably_sorted(mut sorted: SortedPairs, input: &[Pair]) {
     assert!(sorted.peek().is_none());
 }
 
+/// The run is read both whole and split in two at a record boundary.
 #[test]
-fn spilled_run_reads_back_whole_or_split_for_any_block_size() {
+fn spilled_run_round_trips_with_any_block_size() {
     for_each_seed(200, |random| {
         let mut writer = new_writer(random.random_range(1..100));
         for _ in 0..3 {
@@ -130,7 +131,7 @@ fn pair_sorter_handles_pairs_larger_than_its_memory_and_buffers() {
 }
 
 #[test]
-fn reduce_runs_merges_adjacent_runs_within_the_fan_in() {
+fn external_sort_merges_adjacent_runs_within_the_fan_in_limit() {
     for (count, fan_in) in (0..70).flat_map(|count| (2..6).map(move |fan_in| (count, fan_in))) {
         let runs = (0..count).map(|number| vec![number]).collect();
         let concatenate = |group: &[Vec<u32>]| {

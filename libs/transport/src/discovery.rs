@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn discovery_probe_reports_intent_to_create_a_cluster_until_withdrawn() {
+    async fn discovery_probe_shows_whether_a_node_intends_to_create_a_cluster() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("bound").to_string();
         let mut config = TransportConfig::new([0; 16], 0, Security::Insecure);

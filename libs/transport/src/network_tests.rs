@@ -454,9 +454,10 @@ async fn plaintext_listener_requires_loopback() {
     assert!(matches!(refused.err(), Some(crate::OpenError::NotLoopback { .. })));
 }
 
+/// A call made before joining reaches no other service.
 /// Checks: B1
 #[tokio::test]
-async fn joining_node_needs_valid_certificate_and_reaches_only_join_service() {
+async fn joining_node_needs_a_valid_certificate_to_call_the_join_service() {
     let ours = authority();
     let (server, _files) = ours.store(4);
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");

@@ -168,8 +168,9 @@ pub(crate) fn parse(text: &str) -> SqlResult<Datum> {
 mod tests {
     use super::*;
 
+    /// This holds even if the first row has been evicted from the cache of ctids sent to clients.
     #[test]
-    fn ctid_sent_for_two_rows_stays_ambiguous_after_cache_eviction() {
+    fn ctid_shared_by_two_rows_resolves_to_neither() {
         let (first, second): (Arc<[u8]>, Arc<[u8]>) = ([1].into(), [2].into());
         let large: Arc<[u8]> = vec![0; GENERATION_BYTES].into();
         for generations_between in 0..4 {

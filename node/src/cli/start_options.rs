@@ -318,7 +318,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reach_option_requires_a_port_in_both_addresses() {
+    fn address_override_requires_two_addresses_with_ports() {
         assert_eq!(address_override("a:1=b:2"), Ok(("a:1".to_owned(), "b:2".to_owned())));
         assert!(address_override("a:1=b").is_err() && address_override("a:1").is_err());
     }

@@ -31,7 +31,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn http_bearer_token_matches_only_itself() {
+    fn http_bearer_token_check_requires_an_exact_match() {
         let (one, other) = (generate(), generate());
         assert_eq!(one.len(), 64);
         assert!(constant_time_eq(one.as_bytes(), one.as_bytes()));

@@ -609,7 +609,7 @@ mod tests {
     }
 
     #[test]
-    fn session_epoch_changes_whenever_a_setting_changes() {
+    fn cached_settings_version_stays_current_after_each_settings_change() {
         let cell = cell();
         let value = || Some("1024".to_owned());
         let changes: [&dyn Fn(); 7] = [

@@ -135,8 +135,9 @@ pub fn encode_without_value(
 mod tests {
     use super::*;
 
+    /// A truncated encoding must be rejected.
     #[test]
-    fn claim_encoding_round_trips_and_rejects_truncation() {
+    fn encoded_key_writes_and_locks_round_trip() {
         for class in CLASSES {
             for write in [None, Some(None), Some(Some(Bytes::new())), Some(Some("value".into()))] {
                 let (claim, mut bytes) = (Claim { key: "key".into(), class, write }, Vec::new());

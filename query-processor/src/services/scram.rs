@@ -69,8 +69,9 @@ pub fn verifier_with(password: &str, iterations: i64) -> SqlResult<String> {
 mod tests {
     use super::*;
 
+    /// A password that is already a verifier is stored unchanged.
     #[test]
-    fn scram_verifier_is_salted_parseable_and_not_hashed_twice() {
+    fn password_is_stored_as_a_salted_scram_verifier() {
         let stored = verifier("s3cret").expect("valid password");
         assert!(ScramVerifier::parse(&stored).is_some() && !stored.contains("s3cret"));
         assert_eq!(verifier(&stored).expect("kept"), stored);

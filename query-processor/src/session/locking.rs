@@ -185,9 +185,9 @@ async fn run_attempt(
     bound: BoundPlan,
 ) -> SqlResult<Result<Box<Running>, Restart>> {
     let environment = Arc::clone(&bound.environment);
-    // If a function runs this query through a cursor, suspend the statement that called the
-    // function. Then, if the query is undone for a restart, the calling statement's writes are
-    // kept.
+    // A function may have opened this query as a cursor. Suspending the function's calling
+    // statement separates that statement's writes from the query's, so that a restart of the query
+    // does not undo them.
     let _caller =
         session.functions.is_active().then(|| environment.transaction.suspend_statement());
     let start = begin_attempt(

@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn statement_runs_on_the_connection_thread_only_after_a_short_execution() {
+    fn statement_uses_the_connection_thread_only_if_its_last_run_was_short() {
         let history = Arc::default();
         let mut first = Placement::by_history(&history);
         first.record_batch(SHORT / 4, false);

@@ -168,8 +168,9 @@ mod tests {
         }
     }
 
+    /// Each lookup builds a new definition, which no cache keeps alive.
     #[test]
-    fn user_function_definition_is_not_cached_and_compares_by_oid() {
+    fn user_function_definitions_compare_by_oid() {
         let catalog = Catalog::new(Timestamp::ZERO, []);
         let resolve = |oid| definition(&catalog, &routine(oid));
         assert_eq!(resolve(20_000), resolve(20_000));

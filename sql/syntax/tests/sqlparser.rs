@@ -69,7 +69,7 @@ fn count(area: &Path) -> Count {
 }
 
 #[test]
-fn sqlparser_rejects_part_of_the_differential_corpus() {
+fn sqlparser_crate_cannot_parse_all_differential_test_statements() {
     let measure = || {
         let mut areas = entries(&Path::new(env!("CARGO_MANIFEST_DIR")).join(ANSWERS));
         areas.sort();

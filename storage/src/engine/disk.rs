@@ -526,8 +526,9 @@ mod tests {
         busy.join().expect("the thread has ended");
     }
 
+    /// The snapshot is first detached from the engine with `detach`.
     #[test]
-    fn detached_engine_snapshot_does_not_keep_later_memtables_in_memory() {
+    fn long_lived_snapshot_does_not_pin_newer_memtables() {
         let folder = tempfile::tempdir().expect("a temporary directory can be made");
         let options =
             DiskOptions { memtable_bytes: 64 << 10, reserve_bytes: 0, ..Default::default() };

@@ -126,8 +126,9 @@ mod tests {
         assert_eq!(skip(&ranges, 10, 1), None);
     }
 
+    /// This holds for both old and new snapshots.
     #[test]
-    fn gradually_deleted_range_can_be_skipped_by_old_and_new_snapshots() {
+    fn row_cache_lets_scans_skip_a_range_deleted_by_many_commits() {
         let mut ranges = DeletedRanges::default();
         (1..200).for_each(|at| add(&mut ranges, at, at + 1, at.into()));
         assert_eq!((skip(&ranges, 1, 1), skip(&ranges, 1, 199)), (Some(2), Some(200)));

@@ -236,7 +236,7 @@ fn scan_applies_filter_and_limit() {
 }
 
 #[test]
-fn split_scan_returns_the_remaining_rows_in_order() {
+fn parts_of_a_split_scan_return_the_unread_rows_in_order() {
     on_both(|engine| {
         let storage = open(engine);
         let key = |number: u32| (number * 7).to_be_bytes();
@@ -500,8 +500,9 @@ impl MaintenanceEvents for RecordedEvents {
     }
 }
 
+/// Storage reports the positions only after writes and at shutdown.
 #[test]
-fn storage_reports_durable_journal_positions_only_after_writes_or_at_shutdown() {
+fn idle_storage_does_not_keep_reporting_durable_journal_positions() {
     on_both(|engine| {
         let options =
             StorageOptions { persist_every: Duration::from_millis(1), ..short_retention(1_000) };

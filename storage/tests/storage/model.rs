@@ -298,7 +298,7 @@ fn disk_engine_matches_the_model_at_every_timestamp() {
 /// This test uses a tenth of the usual operations, because every SSTable ingestion syncs several
 /// files.
 #[test]
-fn ingested_batches_equal_the_model_at_every_timestamp() {
+fn sstable_ingestion_matches_the_model_at_every_timestamp() {
     run_on_disk(DiskOptions { ingest_writes: 70, ..Default::default() }, OPERATIONS / 10);
 }
 

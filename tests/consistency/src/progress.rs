@@ -190,8 +190,9 @@ mod tests {
     /// workloads need only their minimum of commits and conflicts.
     const COUNTS: Length = Length::Counts { faults: 1, commits: 20 };
 
+    /// This run is limited by counts of commits and faults.
     #[test]
-    fn counted_run_requires_commits_after_the_last_fault() {
+    fn consistency_run_waits_for_commits_after_the_last_fault() {
         let work = Work::new(Workload::Bank);
         let progress = Progress::new(COUNTS, Nemesis::Kill, 2, Arc::default());
         progress.add_commits(0, 100);

@@ -77,7 +77,7 @@ fn cluster_is_consistent_under_clock_jumps_and_mixed_faults() {
 }
 
 #[test]
-fn regions_are_consistent_under_partitions() {
+fn multi_region_cluster_is_consistent_under_network_partitions() {
     under(Layout::Regions, Nemesis::Part, &[(Nemesis::Part, 2), (Nemesis::OneWay, 2)]);
 }
 
@@ -85,8 +85,9 @@ fn valid(layout: Layout, nemesis: Nemesis, faults: u64, workloads: &[Workload]) 
     run_valid(&plan(nemesis, faults, workloads), Cluster::start(layout, nemesis));
 }
 
+/// The workloads use DDL, advisory locks and sequences.
 #[test]
-fn ddl_and_advisory_locks_and_sequences_are_consistent_under_unequal_clock_bounds() {
+fn coordination_workloads_are_consistent_when_max_clock_offsets_differ() {
     valid(Layout::Three, Nemesis::ClockBounds, 7, &Workload::COORDINATION);
 }
 
@@ -145,7 +146,7 @@ fn node_with_clock_jump_exits_while_others_commit() {
 /// The negative control: a node whose clock is beyond its `--max-clock-offset` serves stale reads,
 /// and the checker reports them.
 #[test]
-fn stale_reads_from_a_lagging_clock_are_noticed() {
+fn stale_reads_from_a_lagging_clock_are_noticed_by_the_checker() {
     let report = consistency::stale_reads::provoke(3);
     let found = report.all_findings().filter(|finding| finding.contains("did not see it"));
     assert_eq!(found.count(), 3, "{report}");

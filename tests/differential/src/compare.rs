@@ -303,8 +303,10 @@ mod tests {
         assert!(compare_binary(&answer(&[]), &failed).is_some());
     }
 
+    /// The OIDs of user-defined types are ignored, and a different error message is reported apart
+    /// from a different SQLSTATE.
     #[test]
-    fn answer_comparison_ignores_user_oids_and_reports_message_text_separately() {
+    fn result_comparison_classifies_each_kind_of_difference() {
         let with_oid = |oid| {
             let mut outcome = answer(&[]);
             if let Ok(answer) = &mut outcome {

@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn endpoint_counts_as_rerouted_after_reporting_the_new_primary_to_any_node() {
+    fn endpoint_is_up_to_date_once_any_of_its_reports_names_the_new_primary() {
         let report = |id: &str, epoch, primary: &str| EndpointReport {
             id: id.to_owned(),
             epoch,

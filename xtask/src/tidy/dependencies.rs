@@ -195,8 +195,9 @@ mod tests {
         assert_eq!(import("tests/server", "node").len(), 1);
     }
 
+    /// Both may import role crates.
     #[test]
-    fn tidy_lets_node_and_simulation_crates_import_roles_but_not_each_other() {
+    fn tidy_forbids_imports_between_node_and_simulation_crates() {
         assert!(import("node", "journal").is_empty());
         assert!(import("tests/simulation/model", "adjudicator").is_empty());
         assert_eq!(import("node", "tests/simulation/model").len(), 1);

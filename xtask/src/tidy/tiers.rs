@@ -154,14 +154,14 @@ mod tests {
     }
 
     #[test]
-    fn doc_example_without_doctests_is_reported() {
+    fn tidy_reports_a_doc_example_in_a_crate_with_doctests_disabled() {
         let found = |text| paths("storage", "lib", &[("a/main.rs", text)]).len();
         assert_eq!(found("//! ```text\n//! picture\n//! ```\n"), 0);
         assert_eq!(found("/// ```\n/// assert!(true);\n/// ```\n"), 1);
     }
 
     #[test]
-    fn tidy_reports_a_part_of_the_client_test_script_that_is_in_no_tier() {
+    fn tidy_reports_a_client_test_suite_that_no_test_tier_runs() {
         let script = include_str!("../../../tests/run");
         assert_eq!(check_client_parts(script), []);
         let more = script.replace("case $one in\n", "case $one in\n new) new ;;\n");

@@ -397,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn cents_of_parses_prices_exactly() {
+    fn prices_parse_to_exact_cents() {
         assert_eq!((cents_of("1.00"), cents_of("99.95"), cents_of("0.05")), (100, 9_995, 5));
     }
 }

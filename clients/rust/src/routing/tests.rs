@@ -97,7 +97,7 @@ fn a_standby_that_has_diverged_gets_no_reads() {
 }
 
 #[test]
-fn pool_uses_a_configured_address_only_while_the_advertised_one_is_down() {
+fn pool_falls_back_from_a_nodes_advertised_address_to_the_configured_one() {
     let mut routing = primary_and_standby(|_| {});
     routing.answered(&address("alias"), report("a2", Role::Primary, 1));
     assert_eq!(chosen(&routing, Access::Write), "a1 a2");
@@ -123,8 +123,9 @@ fn pool_forgets_a_removed_node() {
     assert_eq!(routing.addresses().count(), 3);
 }
 
+/// The pool probes every address, and refuses hosts that belong to different databases.
 #[test]
-fn pool_startup_probes_every_address_and_refuses_hosts_of_different_databases() {
+fn pool_startup_state_follows_the_probe_results() {
     let mut routing = unprobed(|_| {});
     routing.failed(&address("a1"), "refused".to_owned());
     routing.fell_silent(&address("alias"));
@@ -152,8 +153,9 @@ fn removed_standby_gets_neither_reads_nor_writes() {
     assert_eq!(chosen(&routing, Access::Write), "a1 a2");
 }
 
+/// The pool forgets the higher epoch of the cluster that left the global database.
 #[test]
-fn pool_forgets_the_epoch_of_a_cluster_that_left_the_global_database() {
+fn pool_writes_to_the_old_primary_if_the_new_one_becomes_independent() {
     let mut routing = primary_and_standby(|_| {});
     record_probe(&mut routing, "b1", Role::Primary, 2);
     let independent = Report { global_id: "other".to_owned(), ..report("b1", Role::Primary, 2) };

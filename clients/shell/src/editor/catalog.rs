@@ -170,8 +170,9 @@ mod tests {
         }
     }
 
+    /// After a failed query, the cache sends no new ones for a while.
     #[test]
-    fn completion_cache_fetches_once_and_pauses_after_a_failure() {
+    fn completion_cache_avoids_repeated_catalog_queries() {
         let mut cache = NameCache::new(Counting(0));
         assert_eq!([cache.get(Lookup::Schemas), cache.get(Lookup::Schemas)], [["a"], ["a"]]);
         assert_eq!(cache.catalog.0, 1);
@@ -182,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn lookup_quotes_the_names_that_the_user_typed() {
+    fn completion_catalog_query_escapes_user_typed_names() {
         let lookup = Lookup::Columns { schema: Some("a'b".into()), relation: "c\\'".into() };
         let query = lookup.query();
         assert!(query.contains("= 'a''b'") && query.contains("= E'c\\\\'''"), "{query}");

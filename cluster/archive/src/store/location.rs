@@ -194,8 +194,9 @@ fn configure(mut builder: AmazonS3Builder, url: &Url) -> Result<AmazonS3Builder>
 mod tests {
     use super::*;
 
+    /// Accepted URLs are normalized. The error for a rejected URL does not repeat its secret.
     #[test]
-    fn archive_url_is_normalized_and_secrets_are_rejected_without_being_echoed() {
+    fn archive_url_parser_accepts_only_supported_urls_without_secrets() {
         for (text, expected) in [
             ("/nowhere/a/../b/", "/nowhere/b"),
             ("file:///nowhere/a%20b", "/nowhere/a b"),

@@ -98,8 +98,9 @@ impl Server {
 
 static RATE: AtomicU64 = AtomicU64::new(128 << 10);
 
+/// S3 reports a conflicting request with status 409, and an existing object with status 412.
 #[test]
-fn s3_create_retries_409_and_treats_412_as_name_taken() {
+fn s3_create_retries_on_conflict_but_not_if_the_object_exists() {
     let server = Server::start(&[200, 409, 200, 412, 403].map(Reply::Status), &RATE);
     let create = || server.bucket.create("layers/1", BODY.into());
     assert_eq!([create(), create(), create()], [Ok(true), Ok(true), Ok(false)]);

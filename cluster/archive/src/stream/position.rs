@@ -139,8 +139,9 @@ mod tests {
         })
     }
 
+    /// This holds for a position that has no per-journal timestamps of the last commit.
     #[test]
-    fn stream_position_without_last_commit_timestamps_encodes_as_in_cluster_version_2() {
+    fn stream_position_encoding_is_compatible_with_cluster_version_2() {
         for position in samples(&JournalHeads::default()) {
             let StreamPosition { watermark, positions, last_commit, .. } = position.clone();
             let old = Version2 { watermark, positions, last_commit };

@@ -79,7 +79,7 @@ impl Node {
 }
 
 #[test]
-fn forward_clock_jump_expires_no_backups_across_a_restart() {
+fn forward_clock_jump_and_restart_do_not_expire_backups_early() {
     for version in [ClusterVersion::V2, ClusterVersion::V3] {
         for age in [2, 18] {
             let mut node = Node::new(version);
@@ -104,8 +104,9 @@ fn forward_clock_jump_expires_no_backups_across_a_restart() {
     }
 }
 
+/// No restore is running, so only the retention period protects the backups.
 #[test]
-fn forward_clock_jump_expires_no_backups_even_if_no_restore_is_running() {
+fn forward_clock_jump_does_not_expire_unpinned_backups() {
     let mut node = Node::new(ClusterVersion::V3);
     node.run(18, STEP);
     let first = node.first();
@@ -132,7 +133,7 @@ fn backward_clock_jump_neither_expires_nor_hides_data() {
 }
 
 #[test]
-fn backup_expiry_keeps_up_with_a_cluster_that_stops_often() {
+fn backups_expire_on_time_despite_frequent_restarts() {
     let mut node = Node::new(ClusterVersion::V3);
     for _ in 0..12 {
         node.restart();

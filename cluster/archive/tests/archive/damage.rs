@@ -188,8 +188,9 @@ fn named_snapshots_restore_after_all_manifest_edits_and_checkpoints_are_lost() {
     );
 }
 
+/// The lost edits include the one that recorded the snapshot.
 #[test]
-fn named_snapshot_survives_deletion_of_its_manifest_edit_and_later_ones() {
+fn named_snapshot_restores_after_the_newest_manifest_edits_are_lost() {
     let sample = Sample::new(ClusterVersion::V3);
     let (name, at) = (Target::Name("last".to_owned()), sample.database.now);
     open(&sample.store).create_snapshot("last", at).expect("created");
@@ -241,8 +242,9 @@ fn archive_scrubber_detects_and_repairs_damage_to_any_object() {
     }
 }
 
+/// The damage is one corrupt manifest edit.
 #[test]
-fn new_archiver_keeps_restorable_times_after_a_manifest_edit_is_lost() {
+fn archiver_takeover_of_a_damaged_archive_preserves_restore_points() {
     for mut sample in VERSIONS.map(Sample::new) {
         let mut corruptions = sample.corruptions();
         corruptions.retain(|(name, how)| {
@@ -279,8 +281,9 @@ fn new_archiver_keeps_restorable_times_after_a_manifest_edit_is_lost() {
     }
 }
 
+/// A temporary clone opens without a pin.
 #[test]
-fn temporary_clone_opens_without_a_pin_after_a_manifest_edit_is_lost() {
+fn archive_with_a_corrupt_manifest_edit_allows_only_temporary_clones() {
     let sample = Sample::new(ClusterVersion::V3);
     let last_edit =
         sample.store.objects.lock().keys().filter(|name| name.starts_with("edits/")).max().cloned();

@@ -100,7 +100,7 @@ fn idle_archiver_detects_missing_files_and_a_takeover_by_another_archiver() {
 }
 
 #[test]
-fn idle_archiver_advances_the_archive_when_the_clock_offset_changes() {
+fn clock_offset_change_brings_an_idle_archive_up_to_date() {
     for version in [ClusterVersion::V2, ClusterVersion::V3] {
         let (mut database, _, archiver) = settled(version);
         idle(&mut database, 30);

@@ -91,11 +91,13 @@ fn cluster_rolled_back_to_an_old_copy_cannot_corrupt_its_archive() {
     }
 }
 
+/// The directory still has the latest commit, but lacks an earlier one from another journal.
+///
 /// The archive in this test starts at cluster version 2, which does not record each journal's last
 /// commit timestamp. The test upgrades the archive to version 3, which records them. The rollback
 /// is then detected from those timestamps.
 #[test]
-fn archiver_detects_a_data_directory_rollback_even_if_the_last_commit_survived() {
+fn archiver_rejects_a_data_directory_that_lost_an_earlier_commit() {
     let random = &mut StdRng::seed_from_u64(1);
     let mut original = Database::empty();
     let store = new_archive(&mut original, ClusterVersion::V2, random);

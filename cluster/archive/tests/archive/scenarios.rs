@@ -227,7 +227,7 @@ fn damaged_or_missing_archive_object_never_yields_wrong_rows() {
 }
 
 #[test]
-fn archiver_repairs_damage_with_a_new_snapshot() {
+fn archiver_takes_a_new_snapshot_when_archive_objects_are_missing() {
     let mut fixture = Fixture::new();
     fixture.store.objects.lock().retain(|name, _| !name.starts_with("layers"));
     fixture.run(6, 4, 1);
@@ -265,7 +265,7 @@ fn stalled_archiver_cannot_corrupt_its_successors_archive() {
 }
 
 #[test]
-fn archive_pin_racing_with_expiry_keeps_its_data_or_is_refused() {
+fn pinning_a_backup_while_it_expires_either_keeps_it_or_fails() {
     for requests in 0..2 {
         let mut fixture = Fixture::new();
         let (archive, at, store) = (fixture.open(), fixture.database.now, fixture.store.clone());
@@ -335,8 +335,9 @@ fn verify_detects_a_restore_that_differs_from_the_cluster() {
     assert!(matches!(verify(Some(Digest { hash: 0, ..digest })), Err(Error::Inconsistent(_))));
 }
 
+/// The rows stay deleted after garbage collection, after a restart and in a copy of the storage.
 #[test]
-fn clone_keeps_deletions_through_garbage_collection_restart_and_copy() {
+fn rows_deleted_in_a_clone_do_not_reappear() {
     let mut fixture = Fixture::new();
     let (archive, at, target) = (fixture.open(), fixture.database.now, folder());
     clone(&archive, "c", at, &engine(&target)).expect("clones");
@@ -362,8 +363,9 @@ fn clone_keeps_deletions_through_garbage_collection_restart_and_copy() {
     assert_eq!((read_engine(copied), read_engine(open())), (expected.clone(), expected));
 }
 
+/// Applying the same commit succeeds once the source archive is available again.
 #[test]
-fn clone_retries_applying_a_commit_while_its_source_archive_is_unavailable() {
+fn clone_returns_a_retryable_error_while_its_archive_is_unavailable() {
     let fixture = Fixture::new();
     let (archive, at) = (fixture.open(), fixture.database.now);
     archive.pin("c", PinKind::Clone, at).expect("pinned");

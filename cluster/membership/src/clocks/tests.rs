@@ -179,7 +179,7 @@ impl World {
 }
 
 #[test]
-fn reads_stay_fresh_under_timesyncd_despite_partitions_and_restarts() {
+fn cluster_time_tolerates_partitions_and_restarts_with_timesyncd() {
     for mut world in worlds(Daemon::Timesyncd, LAN, [None; 4]) {
         for _ in 0..20 {
             let errors = [(); 4].map(|()| world.random.random_range(-400..400) * MILLISECOND);
@@ -225,8 +225,9 @@ fn cluster_time_jumps_only_if_a_majority_of_wall_clocks_jump() {
     }
 }
 
+/// The nodes are in different regions and run chrony.
 #[test]
-fn kernel_clock_error_bound_is_used_across_regions_unless_disproved() {
+fn nodes_trust_the_kernel_clock_error_bound_unless_peers_contradict_it() {
     for mut world in worlds(Daemon::Chrony, WAN, [None; 4]) {
         world.assert_healthy(2 * MILLISECOND, 0);
         world.set_walls([-150 * MILLISECOND, 0, 0, 0]);
@@ -242,8 +243,9 @@ fn kernel_clock_error_bound_is_used_across_regions_unless_disproved() {
     }
 }
 
+/// A clock is skewed if it exceeds the maximum clock offset.
 #[test]
-fn max_clock_offset_violation_is_reported_only_if_the_other_clocks_agree() {
+fn clock_is_reported_as_skewed_only_if_the_other_clocks_agree() {
     for mut world in worlds(Daemon::Unsynchronized, LAN, [Some(MILLISECOND); 4]) {
         world.set_walls([HOUR, 0, 0, 0]);
         world.run(3 * SECOND);

@@ -105,8 +105,9 @@ mod tests {
 
     use super::*;
 
+    /// It also stops delaying commits when the load drops.
     #[tokio::test]
-    async fn commit_batcher_releases_a_full_batch_and_stops_delaying_when_load_drops() {
+    async fn commit_batcher_does_not_delay_a_full_batch() {
         let batcher = Arc::new(CommitBatcher(Mutex::new(State {
             batch_size: 2 * MIN_CONCURRENCY,
             ..State::default()

@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn delivered_batch_gives_each_awaited_commit_its_own_timestamp() {
+    fn commit_waiters_get_their_own_timestamps_from_a_shared_journal_entry() {
         let awaited = Arc::new(AwaitedCommits::default());
         let [first, second, absent] = [1, 3, 4].map(|number| awaited.watch(id(number), SNAPSHOT));
         let other_snapshot = awaited.watch(id(2), Timestamp(6));
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn duplicate_commit_requests_notify_only_the_latest_waiter_on_delivery() {
+    fn second_waiter_for_the_same_commit_replaces_the_first() {
         let awaited = Arc::new(AwaitedCommits::default());
         let [first, second] = [1, 1].map(|number| awaited.watch(id(number), SNAPSHOT));
         assert_eq!(first.delivered().now_or_never(), Some(None));

@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn hung_wal_write_is_a_stall_until_it_returns() {
+    fn disk_counts_as_stalled_while_a_wal_write_hangs() {
         let nodes = &mut three();
         let hanging = |tick| [writing(0), writing(tick), writing(tick)];
         assert_eq!(run(nodes, 20, hanging), DiskHealth::Healthy);
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn hung_storage_is_a_stall_despite_a_healthy_wal() {
+    fn disk_counts_as_stalled_when_storage_hangs_but_the_wal_works() {
         for (pending_batch, pending_flush) in [(Some(7), None), (None, Some(7))] {
             let (nodes, storage) = (&mut three(), StorageProgress { pending_batch, pending_flush });
             let hanging = |tick| [Sample { storage, ..writing(tick) }, idle(), idle()];
@@ -302,8 +302,9 @@ mod tests {
         assert_eq!(run(nodes, 1, |_| [writing(0), idle(), idle()]), DiskHealth::Stalled);
     }
 
+    /// A failed WAL allocation also counts as a full disk.
     #[test]
-    fn low_disk_space_warns_and_failed_wal_allocation_counts_as_full() {
+    fn disk_health_distinguishes_low_space_from_a_full_disk() {
         let log = LogProgress { is_full: true, ..idle().log };
         for (sample, expected) in [
             (Sample { space: FreeSpace::Low, ..idle() }, DiskHealth::LowSpace),

@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn leader_with_sick_disk_steps_down_only_if_a_majority_has_better_disks() {
+    fn leader_with_a_failing_disk_steps_down_only_for_a_healthier_majority() {
         assert_eq!(next(3, &[3, 2], 0), Some(3));
         assert_eq!(next(3, &[3, 2], 3), Some(2), "one that has caught up comes first");
         assert_eq!(next(3, &[], 0), None);

@@ -280,8 +280,9 @@ mod tests {
         }
     }
 
+    /// The node presents its old certificate, and gets a new id if it was a member.
     #[test]
-    fn wiped_node_with_its_old_certificate_gets_a_new_id_only_at_its_old_address() {
+    fn wiped_node_can_rejoin_only_from_its_old_address() {
         use NodeState::{Drained, Gone, Joining, Leaving, Member};
         let admit = |holders: &[(u32, NodeState)], certified: Option<u32>, address| {
             let record =

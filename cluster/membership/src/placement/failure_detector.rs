@@ -144,8 +144,9 @@ mod tests {
         detector.liveness(2)
     }
 
+    /// Once the node responds again, it recovers in a third of that delay.
     #[test]
-    fn silent_node_fails_after_the_repair_delay_and_recovers_three_times_as_fast() {
+    fn silent_node_is_marked_failed_after_the_repair_delay() {
         let mut detector = detector();
         assert_eq!(detector.liveness(2), Live, "without history");
         assert_eq!(after(&mut detector, 2, Missing), Live);
@@ -158,8 +159,9 @@ mod tests {
         assert_eq!(after(&mut detector, 1, Healthy), Live);
     }
 
+    /// A flapping node stays failed, whereas a slow node never fails.
     #[test]
-    fn flapping_node_stays_failed_and_slow_node_never_fails() {
+    fn failure_detector_distinguishes_a_flapping_node_from_a_slow_one() {
         let (mut flapping, mut slow) = (detector(), detector());
         assert_eq!(after(&mut flapping, 25, Missing), Late);
         for _ in 0..100 {
@@ -181,8 +183,9 @@ mod tests {
         assert_eq!(after(&mut detector, 1, Healthy), Live);
     }
 
+    /// The node does not count as dead, because it still responds.
     #[test]
-    fn failure_detector_marks_a_node_with_an_unwritable_disk_as_failed_but_not_dead() {
+    fn node_with_an_unwritable_disk_is_marked_failed() {
         let mut detector = detector();
         assert_eq!(after(&mut detector, 29, CannotWrite), Live);
         assert_eq!(after(&mut detector, 100, CannotWrite), Recovering);
@@ -191,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn no_node_fails_if_repair_is_off() {
+    fn silent_node_is_never_marked_failed_if_repair_is_disabled() {
         assert_eq!(after(&mut FailureDetector::new(Duration::MAX), 10_000, Missing), Late);
     }
 }

@@ -92,8 +92,10 @@ mod tests {
         placement.group_leader(lower.iter().copied())
     }
 
+    /// A journal's leadership moves to the node that leads a lower-numbered journal, provided that
+    /// this node is a voter with a healthy disk and respects the home region.
     #[test]
-    fn journal_leadership_moves_to_the_node_that_leads_a_lower_numbered_journal() {
+    fn journal_leaders_are_gathered_on_one_node() {
         assert_eq!(target(&[], None, 0), None);
         assert_eq!(target(&[Some(4), Some(2)], None, 0), Some(4));
         assert_eq!(target(&[Some(1), Some(2)], None, 0), None, "it is there already");
@@ -104,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn leadership_move_waits_for_a_stable_term_and_target() {
+    fn leader_transfer_waits_until_raft_term_and_target_node_are_stable() {
         let (mut regrouping, start) = (Regrouping::default(), Instant::now());
         let mut at = |seconds, term, target| {
             regrouping.settled(JournalId(1), term, target, start + Duration::from_secs(seconds))

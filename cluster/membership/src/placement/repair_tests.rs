@@ -66,7 +66,7 @@ impl Journal {
 }
 
 #[test]
-fn silent_voters_are_replaced_while_spares_remain() {
+fn unresponsive_voters_are_replaced_if_a_spare_node_exists() {
     let mut journal = Journal::new("abcac", 3, &[1, 2, 3]);
     assert_eq!(journal.after(&[3], Late), [1, 2, 3]);
     assert_eq!(journal.after(&[3], Silent), [1, 2, 5], "from the same zone");
@@ -90,7 +90,7 @@ fn replacement_voter_must_be_live_caught_up_and_eligible() {
 }
 
 #[test]
-fn returning_node_regains_its_vote_only_if_that_spreads_voters_better() {
+fn returning_node_becomes_a_voter_only_to_improve_zone_diversity() {
     let mut journal = Journal::new("abcc", 3, &[1, 2, 3]);
     assert_eq!(journal.after(&[3], Silent), [1, 2, 4]);
     assert_eq!(journal.after(&[3], Live), [1, 2, 4]);
@@ -147,7 +147,7 @@ fn joint_consensus_completes_after_the_replacement_dies() {
 }
 
 #[test]
-fn leaving_voter_is_replaced_before_a_silent_one() {
+fn decommissioning_voter_is_replaced_before_an_unresponsive_one() {
     let mut journal = Journal::new("abcaa", 3, &[1, 2, 3]);
     journal.nodes[1].state = NodeState::Leaving;
     journal.nodes[3].state = NodeState::Drained;

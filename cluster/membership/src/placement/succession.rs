@@ -73,8 +73,10 @@ mod tests {
         successor_at_stop(1, &status, &nodes, |node| !silent.contains(&node))
     }
 
+    /// It prefers a node that can keep the leadership: one that is not drained, not a witness and
+    /// not in a distant region.
     #[test]
-    fn stopping_leader_prefers_a_successor_that_can_keep_the_leadership() {
+    fn leader_that_shuts_down_picks_the_most_suitable_successor() {
         assert_eq!(successor(|_| {}, &[]), Some(2));
         assert_eq!(successor(|_| {}, &[2]), Some(3));
         assert_eq!(successor(|_| {}, &[2, 3]), Some(2));
@@ -84,8 +86,9 @@ mod tests {
         assert_eq!(successor(|one| one.locality.region = "far".to_owned(), &[]), Some(3));
     }
 
+    /// The leader of term 1 is exempt.
     #[test]
-    fn leader_keeps_its_leadership_for_a_minimum_time_except_in_term_1() {
+    fn newly_elected_leader_keeps_its_leadership_for_a_minimum_time() {
         let (mut tenures, start) = (Tenures::default(), Instant::now());
         let mut at = |seconds, term| {
             tenures.is_new(JournalId(0), term, start + Duration::from_secs(seconds))

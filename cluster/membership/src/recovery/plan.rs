@@ -121,8 +121,9 @@ mod tests {
         Survey { role, watermark: Timestamp(watermark), logs: logs.iter().map(log).collect() }
     }
 
+    /// The plan also chooses one cutoff timestamp for all journals.
     #[test]
-    fn recovery_plan_picks_the_most_advanced_logs_and_one_cutoff_timestamp() {
+    fn quorum_recovery_picks_the_most_advanced_replica_of_each_journal() {
         let mut surveys = BTreeMap::from([
             (2, survey(Role::Gateway, 10, &[(1, 90, 70), (2, 5, 30), (1, 7, 50)])),
             (4, survey(Role::Full, 20, &[(2, 80, 60), (2, 4, 25), (1, 7, 50)])),

@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn hedging_limits_the_delay_caused_by_a_frozen_replica() {
+    async fn reading_a_second_replica_limits_the_delay_from_a_frozen_one() {
         assert_eq!(outcome(&short(&[FROZEN, 1])).await, (Some(1), 0, 2));
         assert_eq!(outcome(&scan(&[FROZEN, 1])).await, (Some(1), 2, 2));
         let two_frozen = scan(&[FROZEN, FROZEN, 1]);
@@ -230,8 +230,10 @@ mod tests {
         assert_eq!(outcome(&short(&[FROZEN, FROZEN])).await, (None, 40, 2));
     }
 
+    /// Reads from a distant replica and long scans get more time before they are hedged, that is,
+    /// repeated on a second replica.
     #[tokio::test(start_paused = true)]
-    async fn distant_replicas_and_long_scans_are_not_hedged_early() {
+    async fn remote_read_is_not_retried_early_when_it_is_expected_to_be_slow() {
         let far = Fake { round_trip_ms: 200, ..short(&[10, 1]) };
         assert_eq!(outcome(&far).await, (Some(0), 2, 1));
         assert_eq!(outcome(&scan(&[1_500, 1])).await, (Some(0), 15, 1));

@@ -68,8 +68,10 @@ mod tests {
         Progress { record, durable: Position(durable) }
     }
 
+    /// The journal is trimmed past a lagging node only if that node can copy storage from other
+    /// nodes.
     #[test]
-    fn journal_over_its_size_limit_is_trimmed_only_if_lagging_nodes_can_copy_storage() {
+    fn oversized_journal_is_trimmed_only_as_far_as_lagging_nodes_can_recover() {
         // Each case lists three things: the members with their durable positions (this node first),
         // the trim position that would bring the log down to its size limit, and the expected trim
         // position.

@@ -314,7 +314,7 @@ fn simulation_catches_deliberate_bugs_in_the_divergence_check() {
 /// Two standbys have the same last write, but only one of them has an earlier write from another
 /// journal. The divergence must be detected.
 #[test]
-fn standby_divergence_is_detected_when_rollback_shortens_only_one_journal() {
+fn standby_diverges_if_the_primary_loses_a_commit_from_one_journal() {
     let mut original = Directory { journals: vec![Vec::new(); 2], watermark: Timestamp::ZERO };
     original.commit(0, Timestamp(1), LOCK_TABLE);
     let [mut ahead, mut behind] =

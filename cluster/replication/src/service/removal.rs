@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn standby_records_its_removal_unless_the_report_is_from_a_former_primary() {
+    fn standby_accepts_a_removal_notice_unless_a_former_primary_sent_it() {
         let record = standby(Uuid::from_u128(2));
         for informant in [PRIMARY, OTHER] {
             let removed = removed_by(&record, informant).expect("it is stored");

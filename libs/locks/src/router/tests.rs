@@ -106,8 +106,9 @@ async fn commit(session: &Arc<Handle>, horizon: u64) {
     session.settled().await;
 }
 
+/// The state consists of the holders, the wait queues and the commit timestamps.
 #[tokio::test]
-async fn leader_transfer_moves_row_lock_holders_queues_and_commit_timestamps() {
+async fn row_lock_state_survives_leader_transfers() {
     let cluster = Cluster::start();
     let [earlier, holder, first, second] = [1, 2, 4, 3].map(|id| cluster.session(id));
     ask(&earlier, "z", Wait::No).await;
@@ -155,8 +156,9 @@ async fn leader_serves_row_locks_again_after_failed_transfer_or_reelection() {
     assert_eq!(ask(&other, "b", Wait::No).await.status, Status::Granted);
 }
 
+/// Locks of other sessions, and locks acquired after the transfer, stay held.
 #[tokio::test]
-async fn locks_copied_in_a_leader_transfer_can_be_released_for_selected_sessions() {
+async fn old_leader_can_release_selected_sessions_locks_after_a_transfer() {
     let cluster = Cluster::start();
     let [holder, waiter, other, next] = [1, 2, 3, 4].map(|id| cluster.session(id));
     ask(&holder, "a", Wait::No).await;
@@ -177,7 +179,7 @@ async fn locks_copied_in_a_leader_transfer_can_be_released_for_selected_sessions
 }
 
 #[test]
-fn oversized_lock_transfer_omits_the_sessions_with_the_most_locks() {
+fn leader_transfer_drops_the_largest_lock_holders_if_over_its_size_limit() {
     let (mut old, mut new) = (LockTable::new(1 << 20), LockTable::new(1 << 20));
     old.acquire(&request(owner(1), "abcdefgh", Wait::No));
     old.acquire(&request(owner(2), "xy", Wait::No));

@@ -20,8 +20,9 @@ fn ask(table: &mut LockTable, process_id: i32, mode: Mode, keys: &str, wait: Wai
     table.acquire(&request(process_id, 1, mode, keys, wait)).status
 }
 
+/// The grant tells the waiter the previous holder's commit timestamp.
 #[test]
-fn first_waiter_gets_a_released_lock_and_learns_the_holders_commit_timestamp() {
+fn released_lock_goes_to_the_first_waiter() {
     let mut table = LockTable::new(1 << 20);
     assert_eq!(ask(&mut table, 1, Mode::Update, "b", Wait::No), Status::Granted);
     let batch = request(2, 1, Mode::Update, "abc", Wait::Queue);
@@ -35,8 +36,9 @@ fn first_waiter_gets_a_released_lock_and_learns_the_holders_commit_timestamp() {
     assert_eq!(table.acquire(&batch), grant);
 }
 
+/// A release frees only the requests whose sequence numbers are in the given range.
 #[test]
-fn lock_release_frees_only_requests_in_its_sequence_range() {
+fn partial_lock_release_keeps_the_owners_other_locks() {
     let mut table = LockTable::new(1 << 20);
     for (sequence, mode) in [(1, Mode::KeyShare), (2, Mode::Update), (3, Mode::NoKeyUpdate)] {
         table.acquire(&request(1, sequence, mode, "a", Wait::No));
@@ -46,8 +48,9 @@ fn lock_release_frees_only_requests_in_its_sequence_range() {
     assert_eq!(ask(&mut table, 3, Mode::Share, "a", Wait::No), Status::Busy);
 }
 
+/// Only a current holder or a request with `Wait::Overtake` may bypass the queue.
 #[test]
-fn table_lock_queue_lets_only_holders_and_overtaking_requests_skip_ahead() {
+fn table_lock_requests_queue_behind_a_conflicting_waiter() {
     let mut table = LockTable::new(0);
     ask(&mut table, 1, Mode::AccessShare, "t", Wait::Queue);
     ask(&mut table, 2, Mode::AccessExclusive, "t", Wait::Queue);

@@ -102,8 +102,9 @@ fn config_file_errors_give_the_line_number_and_suggest_a_fix() {
     assert!(run(&vec![b' '; 2 << 20], &["start"]).expect_err("large").contains("1 MiB"));
 }
 
+/// A top-level key applies to the commands in which the option has the same meaning.
 #[test]
-fn top_level_config_key_applies_only_to_commands_that_share_the_option() {
+fn top_level_config_key_applies_only_to_relevant_commands() {
     let file = b"data-dir = 'data'\ninsecure = true\nhttp-addr = '0.0.0.0'\n[sql]\nuser = 'ann'";
     let described = |arguments: &[&str]| run(file, arguments).expect("valid").1;
     let data_dir = "data-dir = \"DIR/data\"  # file, line 1";

@@ -389,8 +389,9 @@ mod tests {
         assert_eq!(locks.shown().len(), 2);
     }
 
+    /// Unlocking the key, or all of the session's locks, does not release it.
     #[test]
-    fn advisory_xact_lock_survives_unlock_all_and_is_released_on_drop() {
+    fn advisory_xact_lock_is_held_until_its_guard_is_dropped() {
         let locks = Arc::new(AdvisoryLocks::default());
         let one = wanted(1, 7, Mode::Exclusive);
         let held = HeldLock::acquire(locks.clone(), &one, None).expect("no error").expect("free");

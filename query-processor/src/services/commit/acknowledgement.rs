@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn commit_acknowledgement_keeps_an_outcome_reported_before_the_first_poll() {
+    fn commit_outcome_is_not_lost_if_it_arrives_before_the_first_poll() {
         let count = Arc::new(Count::default());
         let (mut decision, mut acknowledgement) = channel();
         let visible = Box::pin(std::future::ready(Ok(())));

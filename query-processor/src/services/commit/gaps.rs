@@ -100,8 +100,9 @@ mod tests {
         start.ok().map(|start| char::from(start[0]))
     }
 
+    /// Deleted index entries do not fail the recheck.
     #[test]
-    fn exclusion_constraint_recheck_fails_on_added_index_entries_but_not_on_deleted_ones() {
+    fn exclusion_constraint_recheck_fails_only_on_new_index_entries() {
         for (before, after, start, expected) in [
             ("bdf", "bdf", 'd', Some('d')),
             ("bdf", "cd", 'd', Some('d')),

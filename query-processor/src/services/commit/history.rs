@@ -155,8 +155,9 @@ mod tests {
 
     use super::*;
 
+    /// For a conflict, the history records both the refused transaction and the one that committed.
     #[test]
-    fn recent_commit_list_is_bounded_and_records_both_sides_of_a_conflict() {
+    fn commit_history_keeps_only_the_latest_transactions() {
         let history = History::default();
         let id = |number| TransactionId(Uuid::from_u128(number));
         for number in 0..CAPACITY as u128 + 5 {

@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn commit_is_retried_after_a_slow_refusal_unless_the_leader_timeout_has_passed() {
+    async fn refused_commit_is_retried_only_within_the_leader_timeout() {
         let refusal = || Refusal::unavailable("leadership lost");
         let committed = || Outcome::Committed { tau_commit: Timestamp(7) };
         let (result, attempts) =
@@ -289,8 +289,9 @@ mod tests {
         assert!(result.is_err() && attempts.len() == 1);
     }
 
+    /// The encoding is that of cluster version 1.
     #[test]
-    fn disk_full_commit_refusal_is_encoded_as_in_cluster_version_1() {
+    fn disk_full_refusal_encoding_is_backward_compatible() {
         let encode = |refusal: &Refusal| postcard::to_stdvec(refusal).expect("plain data");
         let old = Refusal::unavailable("the disk is full (53100)");
         assert_eq!(encode(&Refusal::DiskFull), encode(&old));

@@ -98,8 +98,9 @@ mod tests {
         assert!((4..4096).all(|node| first_xid(node) != first_xid(1_000_003)));
     }
 
+    /// A commit id is a version 7 UUID, and is not accepted as an xid.
     #[test]
-    fn xid_uuid_form_round_trips_and_differs_from_commit_ids() {
+    fn xid_round_trips_through_a_version_8_uuid() {
         for xid in [Xid(0), Xid::first_at(NOW), Xid(i64::MAX)] {
             assert_eq!(Xid::from_uuid(xid.to_uuid()), Some(xid));
             assert_eq!(xid.to_uuid().get_version_num(), 8);

@@ -181,8 +181,10 @@ mod tests {
 
     use super::*;
 
+    /// The records are compared with a plain list after random appends, spills to disk and
+    /// truncations.
     #[test]
-    fn read_committed_records_match_a_model_across_spills_and_rollbacks() {
+    fn read_timestamp_records_survive_spills_and_partial_rollbacks() {
         let (directory, mut random) = (std::env::temp_dir(), StdRng::seed_from_u64(1));
         let (mut records, mut expected) = (Records::default(), Vec::<(Bytes, Timestamp)>::new());
         for step in 0..1_000 {

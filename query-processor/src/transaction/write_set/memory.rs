@@ -160,7 +160,7 @@ mod tests {
     use crate::transaction::write_set::Version;
 
     #[test]
-    fn open_write_set_scan_is_not_copied_when_a_later_statement_writes() {
+    fn later_writes_do_not_copy_the_rows_of_an_open_write_set_scan() {
         let key = |number: u32| Bytes::copy_from_slice(&number.to_be_bytes());
         let memory = Memory::default();
         let write = |number: u32, step: Step| {

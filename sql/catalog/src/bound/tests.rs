@@ -27,7 +27,7 @@ fn stored_expression_with_embedded_tree_is_valid_sql() {
 }
 
 #[test]
-fn stored_expression_tree_is_not_decoded_if_more_sql_follows() {
+fn stored_expression_with_trailing_sql_does_not_decode_as_a_tree() {
     assert!(Tree::decode(&stored("a")).is_some());
     assert!(Tree::decode(&format!("{} || 'b'", stored("a"))).is_none());
 }

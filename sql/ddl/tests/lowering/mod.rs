@@ -138,7 +138,7 @@ fn view_with_long_operator_chain_converts_back_to_its_stored_sql() {
 /// DDL does not update another session's temporary views. The test simulates such a view by keeping
 /// its stored text from before the DDL.
 #[test]
-fn stale_view_definition_stays_readable_after_ddl() {
+fn stored_view_converts_to_sql_after_its_table_is_renamed_or_dropped() {
     let mut session = session_with(
         "CREATE VIEW v AS SELECT f FROM u\nCREATE VIEW w AS SELECT ROW(1, NULL)::pair AS r",
     );

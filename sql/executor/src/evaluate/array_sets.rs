@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hashable_array_comparisons_pair_each_eq_with_its_ne() {
+    fn hashed_array_comparison_table_lists_matching_eq_and_ne_functions() {
         let function = |oid| functions::tables::function(oid).expect("built in");
         for (equal, unequal) in COMPARISONS {
             let (equal, unequal) = (function(equal), function(unequal));
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn any_search_keeps_null_semantics_once_the_array_is_hashed() {
+    fn hashed_any_and_all_comparisons_follow_sql_null_semantics() {
         let sets = ArraySets::default();
         for (last, absent) in [(Datum::Int8(-1), Some(false)), (Datum::Null, None)] {
             let elements = (0..20).map(Datum::Int8).chain([last]).collect();

@@ -348,8 +348,9 @@ fn populated(on_delete: ReferentialAction) -> (Target, Target, Arc<MemoryEnv>) {
     (parent, child, env)
 }
 
+/// The insert also records a key-share conflict check on that row.
 #[test]
-fn child_insert_requires_parent_row_and_adds_key_share_check() {
+fn foreign_key_insert_requires_the_referenced_row() {
     let (_, child, env) = populated(ReferentialAction::NoAction);
     let error = insert(&child, &[ints(&[20, 5])], &env).unwrap_err();
     assert_eq!(error.sqlstate(), "23503");

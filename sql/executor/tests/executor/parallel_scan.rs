@@ -116,7 +116,7 @@ fn parallel_scan_returns_helper_thread_error_in_scan_order() {
 }
 
 #[test]
-fn probe_side_key_filter_preserves_join_results() {
+fn hash_join_results_are_unchanged_by_filtering_the_probe_side_scan() {
     let (relation, env) = filled(64 << 20);
     let wanted: Vec<i32> = vec![3, 3, 700, 29_999, 70_000];
     let join = |kind, nested: bool| {
@@ -161,7 +161,7 @@ fn probe_side_key_filter_preserves_join_results() {
 }
 
 #[test]
-fn build_side_key_filter_preserves_join_results() {
+fn hash_join_results_are_unchanged_by_filtering_the_build_side_scan() {
     let (relation, env) = filled(64 << 20);
     let count = |kind| {
         let rows: Vec<types::Row> = [3, 3, 29_999, 70_000].map(|key| ints(&[key])).to_vec();

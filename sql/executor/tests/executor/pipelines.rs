@@ -195,7 +195,7 @@ fn aggregation_over_spilled_join_matches_serial_operators() {
 }
 
 #[test]
-fn parallel_hash_join_keeps_buffered_probe_rows() {
+fn parallel_hash_join_loses_no_probe_rows_that_were_read_ahead() {
     Numbers::new(BUDGET).assert_same("read ahead", |source| {
         let mut joined = join(source, 1, &dimension(), JoinKind::Inner, None);
         if let Operator::HashJoin(join) = &mut joined.operator {

@@ -350,7 +350,7 @@ fn point_lookup_fast_path_matches_general_path() {
 }
 
 #[test]
-fn evaluation_errors_have_no_position() {
+fn expression_evaluation_errors_carry_no_query_text_position() {
     static FAILS: FunctionDef = FunctionDef {
         oid: 0,
         name: Cow::Borrowed("fails"),

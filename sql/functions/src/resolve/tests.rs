@@ -120,7 +120,7 @@ fn function_resolution_matches_postgresql() {
 }
 
 #[test]
-fn function_resolution_without_a_match_gives_an_error_or_a_cast() {
+fn unmatched_function_call_is_an_error_unless_it_is_a_cast() {
     use types::oid::*;
     assert_eq!(
         call("no_such", &[INT4]).map(|_| ()),

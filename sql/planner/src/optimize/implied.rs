@@ -469,8 +469,9 @@ mod tests {
         assert!(proven >= 750, "{proven} proven");
     }
 
+    /// Each compound condition joins two simple conditions with AND or OR.
     #[test]
-    fn predicate_prover_proves_only_true_implications_of_and_or_conditions() {
+    fn predicate_prover_is_sound_for_compound_conditions() {
         let simple: Vec<Expr> = simple().into_iter().step_by(3).collect();
         for first in &simple {
             for second in &simple {

@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn pattern_prefix_contains_only_required_characters() {
+    fn like_and_regex_prefixes_hold_only_characters_every_match_starts_with() {
         assert_eq!(like_fixed_prefix(r"a\_b%c"), Some(("a_b".to_owned(), false)));
         assert_eq!(like_fixed_prefix(r"a\%"), Some(("a%".to_owned(), true)));
         assert_eq!(like_fixed_prefix("a\\"), None);

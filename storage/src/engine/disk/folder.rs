@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn newest_engine_log_is_rewritten_with_identical_bytes() {
+    fn storage_engine_startup_rewrites_the_newest_log_unchanged() {
         let folder = tempfile::tempdir().expect("a folder");
         store_row(folder.path());
         let path = folder.path().join(FIRST_JOURNAL);

@@ -127,8 +127,9 @@ mod tests {
         assert_eq!(quantile(&[4.0, 1.0, 2.0], 1.0), 4.0);
     }
 
+    /// A value equal to the goal reaches it. The table row does not show the goal.
     #[test]
-    fn benchmark_goal_is_inclusive_and_appears_only_in_the_json_report() {
+    fn benchmark_json_report_states_whether_each_goal_is_reached() {
         let mut report = Report::new(String::new());
         report.add("even", 3.0, "ms", Goal::AtMost(3.0));
         report.add("slow", 3.5, "ms", Goal::AtMost(3.0));

@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn processor_time_or_disk_writes_mean_not_idle() {
+    fn server_that_uses_cpu_or_writes_to_disk_is_not_idle() {
         let used = |millis, written_bytes| Usage {
             processor_time: Duration::from_millis(millis),
             written_bytes,

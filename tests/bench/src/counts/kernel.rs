@@ -132,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn status_field_is_matched_by_its_whole_name() {
+    fn proc_status_parser_matches_whole_field_names() {
         let status = "nonvoluntary_ctxt_switches:\t3\nvoluntary_ctxt_switches:\t41\n";
         assert_eq!(field(status, "voluntary_ctxt_switches"), Some("41"));
         assert_eq!(field(status, "voluntary"), None);
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn written_bytes_include_a_child_that_has_exited() {
+    fn process_write_count_includes_exited_children() {
         let before = Usage::of(std::process::id()).expect("/proc is there");
         let child = Command::new("head").args(["-c", "1000000", "/dev/zero"]).output();
         assert_eq!(child.expect("head runs").stdout.len(), 1_000_000);

@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_visit_every_row_before_they_repeat() {
+    fn workload_keys_cover_every_row_without_repeats() {
         let mut visited: Vec<i32> = keys(Size { rows: 1_000, statements: 1_000 }).collect();
         visited.sort_unstable();
         assert_eq!(visited, (1..=1_000).collect::<Vec<i32>>());

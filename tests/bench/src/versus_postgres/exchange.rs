@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn baseline_server_returns_a_row_per_select_of_a_simple_query() {
+    fn benchmark_stub_server_returns_one_row_for_each_select() {
         let mut output = Vec::new();
         answer(b"Q\0\0\0\0SELECT 1; SELECT 2;\0", &mut output);
         assert_eq!(output.len(), 2 * (DESCRIPTION.len() + ROW_AND_END.len()) + READY.len());

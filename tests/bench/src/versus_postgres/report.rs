@@ -233,8 +233,9 @@ mod tests {
         assert_eq!(median(vec![4.0, 1.0, 2.0, 3.0]), Some(2.5));
     }
 
+    /// The least noisy rounds are those in which the baseline server used the least CPU time.
     #[test]
-    fn benchmark_picks_the_rounds_with_the_lowest_baseline_cpu_time() {
+    fn benchmark_report_selects_the_least_noisy_rounds() {
         let mut comparison = Comparison::new(&WORKLOADS[0]);
         // Each pair describes one benchmark round. The first number scales the CPU times of both
         // databases, and the second is the CPU time of the baseline server. The databases are

@@ -213,8 +213,9 @@ mod needs_setup {
         assert_eq!(reset.and_then(|()| receive(&one, LIMIT)), Err(ErrorKind::ConnectionReset));
     }
 
+    /// The packet switch can block, drop and delay packets, and reset connections.
     #[test]
-    fn packet_switch_blocks_drops_delays_and_resets() {
+    fn each_injected_network_fault_takes_effect() {
         ::tests::setup::as_root(|| {
             Network::try_namespaces().expect("network namespaces can be created");
             std::thread::spawn(exercise_each_fault).join().expect("the faults take effect");

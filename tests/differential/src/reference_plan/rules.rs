@@ -167,8 +167,9 @@ fn with_parameters(marked: &str) -> (String, String) {
 mod tests {
     use super::*;
 
+    /// A generated query marks each constant that can become a parameter with `<<` and `>>`.
     #[test]
-    fn marked_constants_of_a_generated_query_become_prepared_parameters() {
+    fn query_template_renders_with_literals_or_with_parameters() {
         let marked = "select <<1::int>> < <<'a'::text>>";
         assert_eq!(with_constants(marked), "select (1::int) < ('a'::text)");
         let (prepare, execute) = with_parameters(marked);
@@ -177,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn explain_output_is_checked_for_required_and_forbidden_words() {
+    fn plan_check_matches_required_and_forbidden_words() {
         assert!(shows("Limit Scan", &["Limit", "!Sort"]));
         assert!(!shows("Limit Sort", &["Limit", "!Sort"]));
         assert!(!shows("Scan", &["Limit", "!Sort"]));

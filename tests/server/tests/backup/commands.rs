@@ -64,8 +64,9 @@ async fn backup_settings_and_snapshots_are_managed_on_a_running_cluster() {
     }
 }
 
+/// A restore preserves the passwords of roles.
 #[tokio::test(flavor = "multi_thread")]
-async fn encrypted_archive_needs_its_key_and_keeps_passwords() {
+async fn encrypted_archive_can_be_read_only_with_its_key() {
     const KEY: &str = "0123456789abcdef-the-key-0123456789abcdef";
     const ROW: &str = "qZ7xWv9KpL2m";
     let (store, keys) = (Store::directory(), tempfile::tempdir().expect("a directory"));

@@ -152,7 +152,7 @@ mod needs_setup {
     use super::*;
 
     #[test]
-    fn backup_store_without_space_delays_journal_trimming_up_to_a_limit() {
+    fn out_of_space_backup_store_delays_log_trimming_only_up_to_a_limit() {
         tests::setup::as_root(fill_the_store);
     }
 }

@@ -69,8 +69,9 @@ async fn restored_cluster_inherits_sequences_but_not_locks_or_membership() {
     assert_eq!(sql(&store.fork(&["restore"], Options::secure()), "table t").await, ["1"]);
 }
 
+/// Index builds and column type changes resume, and an uncommitted CREATE TABLE AS leaves no data.
 #[tokio::test(flavor = "multi_thread")]
-async fn restore_resumes_jobs_and_omits_an_uncommitted_load() {
+async fn restore_handles_schema_changes_that_were_in_progress() {
     let store = Store::directory();
     let source = Server::start(store.options());
     sql(&source, "create table t as select g as a from generate_series(1, 3000) g").await;

@@ -139,8 +139,9 @@ async fn blue_green_rollback_under_load_keeps_writes_made_on_green() {
     assert_eq!(bank::violations(blue, &tally.acknowledged).await, [""; 0]);
 }
 
+/// The deployment uses TLS.
 #[tokio::test(flavor = "multi_thread")]
-async fn blue_green_with_tls_keeps_blue_primary_after_a_failed_switch() {
+async fn failed_blue_green_switch_leaves_blue_as_the_primary() {
     let deployment = Deployment::start(1, Options::secure());
     let (blue, program) = (&deployment.blue[0], tests::server::program());
     let client = connect(blue).await;

@@ -206,7 +206,7 @@ fn demo_runs_commands_and_reports_usage_errors() {
 /// The first node chooses its heartbeat interval while it is still alone and cannot measure any
 /// latency. The interval is therefore shorter than the latency to the nodes that join later.
 #[test]
-fn demo_commits_after_idling_when_latency_exceeds_the_heartbeat_interval() {
+fn idle_demo_cluster_can_commit_despite_high_network_latency() {
     let mut command = Command::new(program());
     command.args(["demo", "--empty", "--latency", "140ms", "-e", "select pg_sleep(1)"]);
     command.args(["-e", "create table t (id int primary key)"]).stdin(Stdio::null());

@@ -99,8 +99,9 @@ async fn changing_home_region_loses_no_concurrent_update() {
     assert_eq!(rows(&clients[0], "select count(*) from t").await, ["3000"]);
 }
 
+/// Partitions and tables made by CREATE TABLE AS accept the option. Temporary tables reject it.
 #[tokio::test]
-async fn home_region_must_be_declared_and_applies_to_partitions() {
+async fn home_region_option_accepts_only_configured_regions() {
     let server = Server::start(Options::default());
     let client = connect(&server).await;
     let error = client.batch_execute("create table t (a int) with (home_region = 'eu')").await;

@@ -141,8 +141,9 @@ async fn cluster_grows_to_five_nodes_and_shrinks_to_three_under_load() {
     }
 }
 
+/// A data directory of another cluster cannot join either.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn lost_node_is_replaced_and_stale_or_foreign_data_cannot_join() {
+async fn decommissioned_node_can_be_replaced_but_cannot_return() {
     let mut servers = forming::nodes(3, &Options::adjudicators(2));
     let client = connect(&servers[0]).await;
     client.batch_execute("create table t (id int primary key)").await.expect("created");
@@ -236,7 +237,7 @@ async fn two_regions_with_a_witness_survive_the_loss_of_either() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn six_voters_survive_a_zone_loss_and_block_without_quorum() {
+async fn six_voters_accept_writes_with_two_down_but_not_with_three() {
     let mut servers = six_voters(1);
     let client = connect(&servers[1]).await;
     client.batch_execute("create table t (id int primary key)").await.expect("created");

@@ -62,7 +62,7 @@ async fn recovery_from_one_surviving_voter_requires_accepting_data_loss() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn recover_from_learners_yields_a_consistent_snapshot() {
+async fn cluster_recovery_from_learners_yields_consistent_data() {
     let mut first = Server::start(Options::adjudicators(2));
     let reader = Options::default().with(&["--role", "reader"]);
     let survivors = forming::join(&first, vec![Options::default(), reader]);
@@ -88,7 +88,7 @@ async fn recover_from_learners_yields_a_consistent_snapshot() {
 }
 
 #[test]
-fn recover_decommissions_a_lost_minority_without_confirmation() {
+fn cluster_recovery_removes_a_lost_minority_without_confirmation() {
     let mut servers = forming::nodes(3, &Options::adjudicators(1));
     servers[2].kill();
     plan(&servers[0], "3");
@@ -100,7 +100,7 @@ fn recover_decommissions_a_lost_minority_without_confirmation() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn recover_restarts_a_survivor_whose_binary_was_removed() {
+async fn cluster_recovery_restarts_a_node_whose_binary_was_deleted() {
     // Create the folder next to the binary, because a hard link cannot cross file systems.
     let binary = program().canonicalize().expect("the program exists");
     let folder = tempfile::tempdir_in(binary.parent().expect("a folder")).expect("created");

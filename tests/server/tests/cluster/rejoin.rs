@@ -76,7 +76,7 @@ async fn first_node_rejoins_without_join_option_after_wipe_or_corruption() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn wiped_node_does_not_rejoin_if_it_has_accepted_new_writes() {
+async fn wiped_node_that_accepted_writes_as_a_new_cluster_does_not_rejoin() {
     let mut servers = vec![Server::start(Options::adjudicators(1))];
     servers.extend(forming::join(&servers[0], vec![Options::default()]));
     servers[1].signal(Signal::STOP);
@@ -151,7 +151,7 @@ fn wipe(server: &mut Server) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nodes_with_own_certificates_rejoin_under_new_ids_after_corruption_and_wipes() {
+async fn wiped_or_corrupt_node_rejoins_under_a_new_id_using_its_certificate() {
     let ca_directory = tempfile::tempdir().expect("a temporary directory");
     let mut servers = three_with_certificates(ca_directory.path()).await;
     let second = &mut servers[1];
@@ -180,8 +180,10 @@ async fn nodes_with_own_certificates_rejoin_under_new_ids_after_corruption_and_w
     assert!(has_committed.await.is_some(), "{}", servers[0].log());
 }
 
+/// A node is refused if it uses a different data directory, if its certificate was revoked, or if
+/// it was decommissioned.
 #[tokio::test(flavor = "multi_thread")]
-async fn moved_revoked_or_decommissioned_node_cannot_rejoin_by_certificate() {
+async fn valid_member_identity_is_required_to_rejoin_by_certificate() {
     let ca_directory = tempfile::tempdir().expect("a temporary directory");
     let ca = ca_directory.path();
     let mut servers = three_with_certificates(ca).await;

@@ -34,8 +34,9 @@ async fn sql_objects_in_a_data_directory_of_format_5_still_work() {
     works_as_in_the_release(server, &["homes", "filler", "objects", "objects-5"]).await;
 }
 
+/// Legacy roles are those that the first release created.
 #[tokio::test]
-async fn createrole_needs_no_admin_option_for_roles_from_the_first_release() {
+async fn createrole_can_manage_legacy_roles_without_admin_option() {
     let server = golden::open("format-3-objects", Options::default());
     let client = connect(&server).await;
     rows(&client, "create role manager createrole; create role recent; set role manager").await;

@@ -45,7 +45,7 @@ async fn until_login_is(expected: bool, server: &Server, user: &str, tls: &Tls) 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn revocations_and_ca_rotation_apply_without_a_signal() {
+async fn certificate_revocation_and_ca_rotation_are_reloaded_automatically() {
     let directory = authority("5");
     let ca = directory.path();
     let rules = ca.join("rules");
@@ -86,7 +86,7 @@ async fn revocations_and_ca_rotation_apply_without_a_signal() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn certificate_renewal_outlasts_the_first_certificates_expiry() {
+async fn node_accepts_connections_after_its_first_certificate_expires() {
     let directory = authority("100");
     let options = with_path(Options::secure(), "--ca-dir", directory.path());
     let first = Server::start(options.clone().with(&["--cert-lifetime", "8s"]));

@@ -77,8 +77,9 @@ async fn restart_all(nodes: &mut [Server], meanwhile: impl FnOnce()) {
     }
 }
 
+/// The nodes must stay up under each simulated state of the time daemon, including an outage.
 #[tokio::test(flavor = "multi_thread")]
-async fn reads_are_fresh_and_nodes_stay_up_under_every_time_daemon() {
+async fn reads_are_never_stale_when_host_clocks_are_poorly_synchronized() {
     let kernels = [400, -400, 150].map(|offset_ms| FakeKernel::new(Daemon::Timesyncd, offset_ms));
     let mut options: Vec<_> = kernels.iter().map(|kernel| kernel.options().with(&REMOTE)).collect();
     options[1] = options[1].clone().with(&PROCESS);

@@ -44,8 +44,9 @@ async fn ddl_before_upgrade_finalization_stores_definitions_only_as_sql_text() {
     assert_eq!(rows(&client, UNBOUND).await, ["t"]);
 }
 
+/// Indexes that need a REINDEX afterwards are reported as stale.
 #[tokio::test(flavor = "multi_thread")]
-async fn upgrade_finalization_migrates_text_definitions_and_reports_stale_indexes() {
+async fn upgrade_finalization_migrates_definitions_stored_as_sql_text() {
     let mut server = golden::open("format-3-definitions", Options::default());
     migrate(&server);
     assert!(server.log().contains("cannot bind a definition"), "the broken view is logged");

@@ -62,8 +62,10 @@ async fn interrupt_switchover(primary: &mut Server, standby: &mut Server) {
     panic!("every switchover completed before the standby was killed");
 }
 
+/// The old primary learns of the switchover more than a day late. It stays fenced, and reports an
+/// error that names `--allow-data-loss`.
 #[tokio::test(flavor = "multi_thread")]
-async fn old_primary_keeps_its_commits_when_it_learns_of_a_switchover_a_day_late() {
+async fn old_primary_keeps_diverged_commits_after_its_journal_is_trimmed() {
     let kernel = FakeKernel::new(Daemon::Timesyncd, 0);
     let mut primary = Server::start(kernel.options());
     rows(&connect(&primary).await, "create table t (id int primary key, v text)").await;

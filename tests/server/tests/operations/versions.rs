@@ -42,7 +42,7 @@ fn wait_for(node: &Server, active: u32, pending: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn hold_on_upgrade_finalization_survives_a_restart_of_a_single_node() {
+async fn paused_upgrade_finalization_stays_paused_after_a_restart() {
     const SHOW: &str = "SELECT active FROM sys.cluster_version";
     let mut node = Server::start(Options::default().with(&["--qp-isolation", "process"]));
     assert_eq!(rows(&connect(&node).await, SHOW).await, ["3"], "new clusters start at the latest");
@@ -62,7 +62,7 @@ async fn hold_on_upgrade_finalization_survives_a_restart_of_a_single_node() {
 }
 
 #[test]
-fn cluster_finalizes_automatically_once_all_nodes_agree() {
+fn upgrade_is_finalized_automatically_once_every_node_allows_it() {
     let mut first = Server::start(Options::adjudicators(1).with(&["--finalize-after=never"]));
     restart_at_version_1(&mut first, 3);
     let eager = Options::default().with(&["--finalize-after=0s"]);

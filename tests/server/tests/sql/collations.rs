@@ -95,8 +95,9 @@ async fn collations_order_columns_and_expressions_after_a_restart() {
     }
 }
 
+/// Also checks that a range condition under an ICU collation does not use a byte-ordered index.
 #[tokio::test]
-async fn ambiguous_collations_are_rejected_and_indexes_keep_byte_order() {
+async fn ambiguous_or_unsupported_uses_of_collations_are_rejected() {
     let server = Server::start(Options::default());
     let client = connect(&server).await;
     words(&client).await;

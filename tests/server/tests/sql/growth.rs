@@ -55,7 +55,7 @@ fn application_queries_read_no_more_rows_as_tables_grow() {
 }
 
 #[test]
-fn count_of_rows_read_covers_subqueries_lookups_dml_and_cascades() {
+fn rows_read_metric_includes_subqueries_dml_and_cascades() {
     let node = Server::start(Options::default());
     let mut session = Session::start(&node);
     session.run(

@@ -375,8 +375,9 @@ async fn recursive_triggers_hit_the_depth_limit() {
     assert_eq!(rows(&client, "select count(*) from t").await, ["0"]);
 }
 
+/// The statement must fail with 0A000 instead of hanging.
 #[tokio::test]
-async fn cursor_in_a_domain_check_during_type_input_fails_without_hanging() {
+async fn domain_check_cannot_open_a_cursor_while_parsing_an_array_literal() {
     let (_server, client) = start(
         "set statement_timeout = '30s';
          create function with_cursor() returns bool language plpgsql as $$
@@ -429,7 +430,7 @@ async fn record_variable_works_with_hundreds_of_row_types() {
 }
 
 #[tokio::test]
-async fn trigger_function_serves_two_tables_in_one_statement() {
+async fn one_trigger_function_handles_two_row_types_in_one_statement() {
     let (_server, client) = start(
         "create table narrow (v int); create table wide (note text, v numeric);
          create table seen (entry text);
@@ -489,7 +490,7 @@ async fn expressions_read_aliases_shadowed_variables_and_the_found_flag() {
 }
 
 #[tokio::test]
-async fn loop_sees_search_path_role_and_catalog_changes() {
+async fn plpgsql_loop_sees_search_path_role_and_catalog_changes() {
     let (_server, client) = start(
         "create schema s1; create table s1.t (v int); insert into s1.t values (1);
          create schema s2; create table s2.t (v text); insert into s2.t values ('two');
@@ -550,8 +551,9 @@ async fn assignment_in_a_loop_checks_not_null_and_range_each_time() {
     assert_eq!(rows(&client, "select checked()").await, ["22004 22003 2 30000"]);
 }
 
+/// The handler is exited by a resource limit error, which an outer block catches.
 #[tokio::test]
-async fn limit_error_inside_a_handler_leaves_no_exception_to_reraise() {
+async fn bare_raise_fails_after_an_exception_handler_has_been_exited() {
     let (_server, client) = start("select 1").await;
     // The final RAISE is outside both handlers, so it has no error to raise again.
     let block = "do $$ declare n int := 30000; q tsquery; begin

@@ -10,8 +10,9 @@ use tests::{Options, Server};
 
 const LIMIT: Duration = Duration::from_secs(60);
 
+/// A small transaction spills to disk and is staged before it commits.
 #[tokio::test]
-async fn tiny_thresholds_option_makes_a_small_transaction_spill_and_commit_as_a_large_one() {
+async fn tiny_thresholds_option_treats_small_transactions_as_large() {
     for isolation in ["thread", "process"] {
         let mut options = Options::default().with(&["--qp-isolation", isolation]);
         options.environment.push(("QUORATE_TINY_THRESHOLDS".into(), "1".into()));
@@ -34,7 +35,7 @@ async fn tiny_thresholds_option_makes_a_small_transaction_spill_and_commit_as_a_
 }
 
 #[tokio::test]
-async fn spill_chunks_get_larger_as_a_transaction_grows() {
+async fn growing_transaction_spills_to_disk_in_ever_larger_chunks() {
     let options = ["--tiny-thresholds=1", "--qp-isolation=thread"];
     let server = Server::start(Options::default().with(&options));
     let client = connect(&server).await;

@@ -272,8 +272,9 @@ async fn wait_for_lists(client: &Client, table_rows: usize) {
     assert!(is_sorted.await.is_some(), "{:?}", rows(client, explain).await);
 }
 
+/// The index is created on an empty table.
 #[tokio::test]
-async fn hnsw_index_created_empty_is_clustered_in_the_background() {
+async fn hnsw_index_is_reorganized_in_the_background_as_its_table_grows() {
     let server = Server::start(Options::default());
     let client = connect(&server).await;
     let (table, load) = CLUSTERS.split_once(';').expect("two statements");

@@ -69,7 +69,7 @@ async fn queueing_the_writers_of_a_hot_row_keeps_conflicts_rare() {
 }
 
 #[tokio::test]
-async fn writer_of_a_contended_row_keeps_its_snapshot_if_its_reads_are_outdated() {
+async fn hot_row_update_keeps_its_snapshot_if_an_earlier_read_is_stale() {
     let (server, one) = start().await;
     let (two, three) = (connect(&server).await, connect(&server).await);
     contend(&two, &three, 1).await;
@@ -98,8 +98,9 @@ async fn conflict_on_a_hot_key_is_reported_before_commit() {
     assert_eq!(rows(&one, "select n from c where id = 1").await, ["5"]);
 }
 
+/// This requires that no row that the transaction has already read has changed.
 #[tokio::test]
-async fn writer_of_a_contended_row_advances_its_snapshot_if_its_reads_are_current() {
+async fn hot_row_update_moves_to_a_newer_snapshot_instead_of_conflicting() {
     let (server, one) = start().await;
     let (two, three) = (connect(&server).await, connect(&server).await);
     contend(&two, &three, 1).await;

@@ -93,7 +93,7 @@ async fn error_during_a_retry_reaches_the_client() {
 }
 
 #[tokio::test]
-async fn retry_is_skipped_after_a_session_lock_or_in_an_explicit_block() {
+async fn conflict_is_not_retried_with_a_session_lock_or_explicit_transaction() {
     let fixture = Fixture::start().await;
     let lasting = ADD.replace("_xact", "");
     let error =

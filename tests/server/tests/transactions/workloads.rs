@@ -101,8 +101,9 @@ async fn tpcc_consistency_checks_pass_after_a_run_and_fail_on_damaged_data() {
     }
 }
 
+/// The benchmark's own checks of the sums must also pass.
 #[tokio::test]
-async fn counter_bench_sums_are_exact_and_deltas_do_not_conflict() {
+async fn counter_benchmark_reports_no_conflicts_for_deltas() {
     let server = Server::start(Options::default());
     let run = "counter --init --clients 16 --seconds 1 --warmup 0s --rounds 2";
     let output = bench(&server, &run.split(' ').collect::<Vec<_>>());

@@ -294,8 +294,10 @@ fn console_limits_the_size_of_requests_and_results() {
     assert_eq!(admin.value("SELECT count(*) FROM t"), "1");
 }
 
+/// Also checks that if the SQL session ends during a transaction, the next statement fails instead
+/// of running in a new session.
 #[test]
-fn console_cancels_abandoned_statements_and_never_continues_a_lost_transaction() {
+fn console_cancels_a_statement_when_its_browser_disconnects() {
     let server = Server::start(Options::default());
     let [one, other] = [(); 2].map(|()| Browser::at(server.http_address()).sign_in("admin", ""));
     let pid = one.value("CREATE TABLE t (a int); SELECT pg_backend_pid()");

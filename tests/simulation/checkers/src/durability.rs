@@ -93,9 +93,11 @@ pub fn check(reported: &BTreeMap<u64, Reported>, held: &[(u64, u64)]) -> Vec<Fau
 mod tests {
     use super::*;
 
+    /// A transaction with an unknown outcome may be either present or absent.
+    ///
     /// Checks: D1, D2, A1
     #[test]
-    fn durability_check_reports_each_mismatch_and_accepts_unknown_outcomes() {
+    fn durability_checker_compares_reported_outcomes_with_stored_commits() {
         let reported = BTreeMap::from([
             (1, Reported::Committed { tau_commit: 10 }),
             (2, Reported::Refused),

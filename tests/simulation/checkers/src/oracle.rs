@@ -285,8 +285,9 @@ mod tests {
         assert_eq!(check_reads(&commits, &[read(20, &[])]).len(), 1);
     }
 
+    /// The violations are concurrent writes, overwritten reads and stale snapshots.
     #[test]
-    fn history_checker_detects_concurrent_writes_overwritten_reads_and_stale_snapshots() {
+    fn history_checker_detects_isolation_violations() {
         assert_eq!(check_commits(&[commit(1, 0, 10, 5, 1), commit(2, 10, 20, 5, 2)]), []);
         let overlap = check_commits(&[commit(1, 0, 10, 5, 1), commit(2, 9, 20, 5, 2)]);
         assert_eq!(overlap, [Fault::Overlap { key: 5, first: 1, second: 2 }]);

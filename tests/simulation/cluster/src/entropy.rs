@@ -49,7 +49,7 @@ mod tests {
     }
 
     #[test]
-    fn hash_map_keys_are_determined_by_the_seed() {
+    fn hash_map_randomness_is_determined_by_the_simulation_seed() {
         let with = |seed| {
             super::seed(seed);
             hash_of_a_new_thread()

@@ -96,8 +96,9 @@ fn simulated_standby_has_a_prefix_of_the_primarys_commits_or_reports_an_error() 
     }
 }
 
+/// The injected bug makes the standby compare only journal positions when it resumes.
 #[test]
-fn simulator_detects_a_standby_that_checks_divergence_by_position_only() {
+fn simulator_detects_a_standby_that_follows_a_diverged_primary() {
     let mutant = mutant("a standby continues wherever the journals reach its position");
     let failed = campaign(&CampaignOptions { mutant, ..options(24) }, |_| {}).failed;
     assert!(failed.iter().any(|run| run.faults[0].starts_with("History")), "{failed:#?}");

@@ -12,7 +12,7 @@ fn threads() -> usize {
 
 /// Checks: I1, I2, I3, L1, D1, D2, F1, F2, A1
 #[test]
-fn random_clusters_under_all_faults_keep_every_property() {
+fn random_simulated_clusters_keep_all_guarantees_under_faults() {
     let wanted = std::env::var("SIMULATION_SEEDS").ok().and_then(|text| text.parse().ok());
     let seeds = wanted.unwrap_or(4_000);
     let done = campaign(0, seeds, None, threads(), 3);

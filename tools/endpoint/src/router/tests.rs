@@ -141,7 +141,7 @@ fn endpoint_skips_unready_seeding_and_fenced_nodes() {
 }
 
 #[test]
-fn unreachable_node_is_skipped_at_once_and_disconnected_later() {
+fn router_skips_an_unreachable_node_before_closing_its_connections() {
     let mut fixture = primary_and_standby();
     let open = fixture.first(Service::Writer);
     fixture.fail(Duration::from_secs(3_600), "a1:3");
@@ -181,7 +181,7 @@ fn routing_by_tag_never_falls_back_to_untagged_nodes() {
 }
 
 #[test]
-fn router_ignores_epoch_and_addresses_from_a_node_of_another_database() {
+fn router_ignores_a_topology_report_from_an_unrelated_cluster() {
     let mut fixture = primary_and_standby();
     let mut foreign = topology("x", Primary, 9, &[node("x", 1)]);
     foreign.global_id = "other".to_owned();
@@ -209,8 +209,9 @@ fn router_replaces_a_wildcard_sql_address_with_the_polled_host() {
     assert_eq!(fixture.router.addresses().count(), 2);
 }
 
+/// It does so only while another node answers.
 #[test]
-fn router_forgets_an_unlisted_address_only_while_another_node_answers() {
+fn router_stops_polling_a_dead_node_that_no_topology_lists() {
     let mut fixture = Fixture::new(Preferences::default());
     let is_polled = |fixture: &Fixture| fixture.router.addresses().any(|one| one == "a2:3");
     fixture.answer("a1:3", &topology("a", Primary, 1, &[node("a", 1), node("a", 2)])).unwrap();
@@ -251,8 +252,10 @@ fn removed_standby_gets_no_connections_even_if_promoted() {
     assert_eq!(fixture.addresses(Service::Writer), "a1:1");
 }
 
+/// The address of the new primary now belongs to an unrelated cluster, so the router forgets the
+/// epoch that was reported there.
 #[test]
-fn router_forgets_the_epoch_of_a_cluster_that_now_serves_another_database() {
+fn router_returns_to_the_old_primary_if_the_new_one_is_replaced() {
     let mut fixture = primary_and_standby();
     fixture.report("b", 1, Primary, 2);
     let mut independent = topology("b", Primary, 2, &[node("b", 1)]);
@@ -265,7 +268,7 @@ fn router_forgets_the_epoch_of_a_cluster_that_now_serves_another_database() {
 }
 
 #[test]
-fn router_follows_a_restored_database_only_at_the_primarys_address() {
+fn router_accepts_a_restored_cluster_only_at_the_primarys_address() {
     let mut fixture = primary_and_standby();
     let standby = fixture.first(Service::Reader);
     let replacement = |source: Option<&str>| Topology {

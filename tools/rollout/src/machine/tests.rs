@@ -66,8 +66,10 @@ fn killed_at(defect: Defect, point: usize) -> Option<(Fleet, Outcome)> {
     Some((fleet, outcome))
 }
 
+/// The rollout respects the maintenance windows and the bake time, which is the wait between
+/// groups.
 #[test]
-fn rollout_upgrades_rings_in_order_respecting_bake_time_and_maintenance_windows() {
+fn rollout_upgrades_groups_of_clusters_in_order_and_on_schedule() {
     let mut fleet = Fleet::new(Defect::None);
     assert_eq!(fleet.run(), Outcome::Done);
     assert_upgraded(&fleet);

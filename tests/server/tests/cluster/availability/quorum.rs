@@ -79,12 +79,14 @@ async fn lose_quorum(isolation: &str) {
     assert_eq!(rows(&reader, "select id from t where id > 0").await, ["7"]);
 }
 
+/// The query processors run as threads.
 #[tokio::test(flavor = "multi_thread")]
-async fn statements_can_be_cancelled_after_quorum_loss_in_threaded_query_processors() {
+async fn query_cancel_works_after_quorum_loss_in_thread_mode() {
     lose_quorum("thread").await;
 }
 
+/// The query processors run as child processes.
 #[tokio::test(flavor = "multi_thread")]
-async fn statements_can_be_cancelled_after_quorum_loss_in_child_process_query_processors() {
+async fn query_cancel_works_after_quorum_loss_in_process_mode() {
     lose_quorum("process").await;
 }

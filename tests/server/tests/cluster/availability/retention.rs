@@ -75,8 +75,9 @@ async fn storage_resync_leaves_no_zombie_query_processors() {
     assert!(!old.exists(), "a zombie is left");
 }
 
+/// The node has fallen behind the trimmed journals. After copying the snapshot, it has all rows.
 #[tokio::test(flavor = "multi_thread")]
-async fn resync_waits_for_a_snapshot_source_and_restores_all_rows() {
+async fn lagging_node_waits_for_a_peer_that_can_send_a_storage_snapshot() {
     let servers = two_nodes_and_a_witness(&["--max-journal-retention", "1MiB"]);
     let Ok([mut absent, mut source, mut witness]) = <[Server; 3]>::try_from(servers) else {
         panic!("three nodes")

@@ -16,8 +16,9 @@ fn cert(server: &Server, arguments: &[&str]) -> Option<String> {
     output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
+/// An MD5 hash is refused, and the verifier uses the `scram_iterations` setting.
 #[tokio::test(flavor = "multi_thread")]
-async fn md5_password_hash_is_refused_and_scram_iterations_setting_is_applied() {
+async fn passwords_are_stored_only_as_scram_verifiers() {
     let server = Server::start(Options::secure());
     let admin = connect(&server).await;
     run(&admin, "set scram_iterations = 77; create role ann login password 'md5 is no hash'").await;

@@ -5,8 +5,9 @@ use tests::connect::connect;
 
 use super::{cluster_with, log_in, run, value};
 
+/// Also checks that an existing role can still log in after the cluster loses its quorum.
 #[tokio::test(flavor = "multi_thread")]
-async fn logins_see_role_changes_from_other_nodes_and_work_without_quorum() {
+async fn logins_see_role_changes_made_on_other_nodes() {
     let servers = cluster_with(std::convert::identity);
     let admin = connect(&servers[0]).await;
     for round in 0..6 {

@@ -36,7 +36,7 @@ async fn admin_and_visitor(server: &Server) -> (Client, Client) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn all_revocations_apply_to_an_open_transaction() {
+async fn every_kind_of_privilege_loss_applies_to_an_open_transaction() {
     let server = Server::start(Options::default());
     let (admin, visitor) = admin_and_visitor(&server).await;
     let revoke = "revoke all on hr.pay from staff";
@@ -96,7 +96,7 @@ async fn open_transaction_sees_new_grants_and_policies_but_old_definitions() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn open_transaction_merges_its_own_grants_with_concurrent_ones() {
+async fn open_transaction_sees_its_own_and_concurrent_privilege_changes() {
     let server = Server::start(Options::default());
     let (admin, _) = admin_and_visitor(&server).await;
     let other = connect(&server).await;
@@ -136,7 +136,7 @@ async fn open_transaction_merges_its_own_grants_with_concurrent_ones() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn later_grant_does_not_expose_old_definitions_to_an_open_transaction() {
+async fn open_transaction_cannot_use_a_new_grant_on_an_outdated_definition() {
     let server = Server::start(Options::default());
     let (admin, visitor) = admin_and_visitor(&server).await;
     for (query, change) in TIGHTENED {

@@ -121,8 +121,10 @@ pub(super) const GRANT_LAYERS: &str = "
     end $$;
     grant execute on function names, checked_names to visitor";
 
+/// A role receives its grant after a definition that the query depends on was made stricter. It
+/// must not be able to read through the earlier definition.
 #[tokio::test(flavor = "multi_thread")]
-async fn later_grant_does_not_expose_nested_historical_definitions() {
+async fn historical_read_cannot_bypass_a_tightened_nested_definition() {
     let server = Server::start(Options::default());
     let admin = connect(&server).await;
     run(&admin, "create role visitor login").await;

@@ -36,7 +36,7 @@ fn assert_unrelated(one: &Server, other: &Server) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn copied_primary_is_isolated_from_standby_and_archive() {
+async fn copy_of_a_primary_cannot_use_the_originals_standby_or_archive() {
     let folder = tempfile::tempdir().expect("a temporary directory");
     let archive = |name: &str| folder.path().join(name).display().to_string();
     let options = single().with(&["--archive", &archive("original")]);
@@ -102,8 +102,9 @@ async fn moved_primary_keeps_its_standby_after_confirm_move() {
     catch_up(&moved, &standby).await;
 }
 
+/// The command works even if the node has already run as a copy.
 #[test]
-fn confirm_move_accepts_a_data_directory_already_started_as_a_copy() {
+fn confirm_move_command_turns_a_copied_node_back_into_the_original() {
     let mut original = Server::start(single());
     original.stop();
     let mut moved = copy_of(&original, single());

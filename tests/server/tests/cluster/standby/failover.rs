@@ -97,8 +97,9 @@ async fn failover_keeps_a_prefix_of_commits_and_exports_the_lost_ones() {
     command::assert_intact(&old);
 }
 
+/// The failover fences the old primary while a client is writing to it.
 #[tokio::test(flavor = "multi_thread")]
-async fn failover_fences_a_live_primary_and_keeps_or_exports_every_commit() {
+async fn failover_from_a_live_primary_keeps_or_exports_every_commit() {
     let old = Server::start(small());
     run(&old, "create table log (n int primary key)").await;
     let new = global::standby(&old, small());

@@ -35,8 +35,9 @@ async fn removed_standby_stays_fenced_until_a_failover_makes_it_independent() {
     assert_ne!(global::status(&standby)["global_id"], global_id);
 }
 
+/// The standby is down when it is removed, and learns of the removal only after its promotion.
 #[tokio::test(flavor = "multi_thread")]
-async fn promoted_standby_becomes_independent_when_it_learns_of_its_removal() {
+async fn removed_standby_forms_an_independent_cluster_after_promotion() {
     let (mut primary, mut standby, id) = pair().await;
     let global_id = global::status(&primary)["global_id"].take();
     standby.kill();

@@ -269,8 +269,10 @@ async fn replaying_a_lost_table_rewrite_refuses_to_delete_newer_rows() {
     }
 }
 
+/// The rewrite is lost in a failover, and the old primary garbage-collects row versions before it
+/// exports the lost commits.
 #[tokio::test(flavor = "multi_thread")]
-async fn replaying_a_lost_table_rewrite_after_gc_refuses_to_overwrite_newer_values() {
+async fn replayed_table_rewrite_does_not_overwrite_newer_values() {
     let mut old = Server::start(small().with(&["--version-retention", "1s"]));
     let schema = "create table keyed (id int primary key, v int); insert into keyed values (1, 1);
                   create table heap (v int, w text); insert into heap values (1, 'a'), (2, null);
@@ -309,8 +311,10 @@ async fn replaying_a_lost_table_rewrite_after_gc_refuses_to_overwrite_newer_valu
     );
 }
 
+/// The standby receives only part of a bulk load before the failover. The old primary then garbage-
+/// collects row versions before it exports the lost commits.
 #[tokio::test(flavor = "multi_thread")]
-async fn replaying_lost_commits_after_gc_stops_at_a_partly_replicated_bulk_load() {
+async fn lost_commit_replay_rejects_a_partly_replicated_bulk_load() {
     let options = ["--version-retention", "1s", "--concurrency", "locking"];
     let mut old = Server::start(small().with(&options));
     run(&old, "create table other (v int)").await;

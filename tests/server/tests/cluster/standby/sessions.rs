@@ -76,8 +76,9 @@ async fn switchover_ends_sessions_using_listen_or_advisory_locks_on_a_reader_nod
     switch_over(&readers[0], &global::standby(&primary, options())).await;
 }
 
+/// Before the failover, recycling moves the sessions to another query processor.
 #[tokio::test(flavor = "multi_thread")]
-async fn failover_ends_listen_and_advisory_lock_sessions_after_a_handover() {
+async fn failover_ends_moved_sessions_that_use_listen_or_advisory_locks() {
     let primary = Server::start(small().with(&["--qp-max-age", "1s"]));
     let standby = global::standby(&primary, small());
     catch_up(&primary, &standby).await;

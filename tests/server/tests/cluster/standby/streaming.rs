@@ -257,7 +257,7 @@ async fn standby_rejects_a_wrong_cluster_and_a_diverged_primary() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn standby_rejects_historical_reads_during_its_seeding_interval() {
+async fn standby_rejects_reads_as_of_a_time_when_it_was_seeding() {
     let primary = Server::start(small());
     run(&primary, "create table t as select 1 as n").await;
     let standby = global::standby(&primary, small().with(&["--qp-isolation", "process"]));

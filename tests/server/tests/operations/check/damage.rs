@@ -23,7 +23,7 @@ fn summary(report: &Value) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn quorate_check_finds_and_repairs_damage_left_by_the_first_release() {
+async fn integrity_check_helps_repair_damage_left_by_the_first_release() {
     let server = golden::open("format-3-damage", Options::default());
     let report = check(&server, &[]);
     let mut found = summary(&report);
@@ -81,8 +81,9 @@ const DAMAGE: [&str; 2] = [
         'begin return case $1 when 2 then 1 else $1 end; end'",
 ];
 
+/// The damage is in a second database, which `quorate check` must examine by default.
 #[tokio::test]
-async fn check_covers_all_index_and_constraint_kinds_in_every_database() {
+async fn integrity_check_covers_every_kind_of_index_and_constraint() {
     let server = Server::start(Options::secure().with(&["--qp-isolation", "process"]));
     rows(&connect(&server).await, "create database other").await;
     let client = connect_as(&server, config(&server).dbname("other")).await.expect("connected");
@@ -119,7 +120,7 @@ async fn check_covers_all_index_and_constraint_kinds_in_every_database() {
 }
 
 #[tokio::test]
-async fn check_evaluates_expressions_as_the_table_owner() {
+async fn integrity_check_evaluates_expressions_as_the_table_owner() {
     let server = Server::start(Options::default());
     let setup = "create role tenant; create schema own authorization tenant; set role tenant;
         create function own.who(int) returns text immutable language plpgsql as 'begin return current_user; end';
@@ -130,7 +131,7 @@ async fn check_evaluates_expressions_as_the_table_owner() {
 }
 
 #[tokio::test]
-async fn check_covers_nested_domain_constraints() {
+async fn integrity_check_covers_nested_domain_constraints() {
     let server = Server::start(Options::default());
     let client = connect(&server).await;
     let setup = "create function f(int) returns int immutable language plpgsql as

@@ -23,7 +23,7 @@ fn assert_no_node(directory: &Path) {
 }
 
 #[test]
-fn commands_reach_no_node_from_a_missing_empty_or_stale_directory() {
+fn commands_find_no_node_in_a_missing_empty_or_stale_data_directory() {
     let folder = tempfile::tempdir().expect("a temporary directory");
     assert_no_node(&folder.path().join("missing"));
     assert_no_node(folder.path());

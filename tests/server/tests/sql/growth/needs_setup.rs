@@ -73,7 +73,7 @@ impl Drop for Postgres {
 /// PostgreSQL reads more rows from the larger tables. The rows that Quorate reads are not measured
 /// here.
 #[test]
-fn growth_query_results_and_rows_read_scaling_match_postgresql() {
+fn growth_query_results_match_postgresql() {
     let node = Server::start(Options::default());
     let queries = queries::all();
     if let Ok(rows) = std::env::var("GROWTH_TIME_ROWS") {

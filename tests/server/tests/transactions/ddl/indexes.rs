@@ -47,7 +47,7 @@ async fn reindex_computes_every_entry_again() {
 }
 
 #[tokio::test]
-async fn deleting_a_duplicate_during_a_unique_backfill_keeps_the_other_entry() {
+async fn unique_index_stays_enforced_if_a_duplicate_is_deleted_during_backfill() {
     let server = Server::start(Options::default());
     let client = connect(&server).await;
     // The index backfill is held at row 600, which is in its second batch, until the test has

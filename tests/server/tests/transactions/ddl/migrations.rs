@@ -73,7 +73,7 @@ async fn migrate_under_writers(servers: &[Server]) {
 }
 
 #[tokio::test]
-async fn migrations_finish_and_lose_nothing_with_unequal_clock_bounds() {
+async fn migrations_lose_no_writes_when_max_clock_offset_differs_by_node() {
     let node =
         |bound| forming::stall_tolerant(Options::default()).with(&["--max-clock-offset", bound]);
     let servers = forming::nodes_of(["25ms", "25ms", "1ms"].map(node).to_vec(), None);
@@ -81,13 +81,15 @@ async fn migrations_finish_and_lose_nothing_with_unequal_clock_bounds() {
 }
 
 #[tokio::test]
-async fn migrations_finish_and_lose_nothing_with_process_isolation() {
+async fn migrations_lose_no_writes_with_query_processors_in_child_processes() {
     let options = Options::default().with(&["--qp-isolation", "process"]);
     migrate_under_writers(&[Server::start(options)]).await;
 }
 
+/// The lease expires while the migration is idle. A migration that neither read rows nor locked a
+/// table explicitly still commits.
 #[tokio::test]
-async fn idle_migration_loses_its_lease_and_conflicts_if_it_read_rows() {
+async fn migration_with_an_expired_ddl_lease_conflicts_with_writers() {
     let insert = "insert into t values (2, 2)";
     let cases = [
         ("alter table t add m int; update t set m = n; alter table t drop n", insert, "40001"),
@@ -136,8 +138,9 @@ async fn ddl_lease_blocks_only_commits_on_its_tables_until_rollback() {
     run(&one, "commit").await;
 }
 
+/// Two transactions that create objects with the same dependency do not conflict.
 #[tokio::test]
-async fn creating_a_dependent_object_conflicts_with_drop_but_not_with_other_creates() {
+async fn create_conflicts_with_a_concurrent_drop_of_its_dependency() {
     let server = Server::start(Options::default());
     let (one, two) = (connect(&server).await, connect(&server).await);
     run(&one, "create schema s; create table t (n int)").await;

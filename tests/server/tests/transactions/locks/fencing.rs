@@ -10,8 +10,10 @@ use tests::{Options, forming};
 use super::outcome::final_status;
 use super::{TIMEOUT, run, value};
 
+/// This covers a transaction whose advisory lock has expired, and one that another node has already
+/// reported as aborted.
 #[tokio::test(flavor = "multi_thread")]
-async fn paused_node_cannot_commit_with_an_expired_lock_or_after_a_reported_abort() {
+async fn paused_node_cannot_commit_after_its_lease_expires() {
     // Prevent leader elections. A new leader would reject the old snapshots as too old, and the
     // test would pass even if commits under an expired lock were not refused.
     let options = Options::adjudicators(1).with(&["--min-election-timeout", "1min"]);

@@ -46,7 +46,7 @@ async fn spilled_share_locks_conflict_with_writers_only() {
 
 /// Checks: I1
 #[tokio::test(flavor = "multi_thread")]
-async fn spilled_row_locks_are_validated_from_the_time_each_was_taken() {
+async fn spilled_row_lock_conflicts_only_with_writes_after_it_was_taken() {
     let server = Server::start(locking(Options::default()));
     let (large, small) = (connect(&server).await, connect(&server).await);
     run(

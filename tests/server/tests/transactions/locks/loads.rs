@@ -134,12 +134,12 @@ async fn check(servers: &[Server], patterns: &[(&str, &str, usize)]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn locking_patterns_need_no_retry_on_one_node() {
+async fn locking_mode_workloads_need_no_retries_on_one_node() {
     check(&[Server::start(locking(Options::adjudicators(4)))], &PATTERNS).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn locking_patterns_need_no_retry_on_three_nodes() {
+async fn locking_mode_workloads_need_no_retries_on_three_nodes() {
     check(&stable_cluster(locking(Options::default())), &PATTERNS).await;
 }
 

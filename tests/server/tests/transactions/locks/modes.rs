@@ -10,8 +10,9 @@ use super::{check, run, value};
 const CHARACTERISTICS: &str =
     "set session characteristics as transaction isolation level serializable";
 
+/// However the level was set, the outcome agrees with `SHOW transaction_isolation`.
 #[tokio::test]
-async fn write_skew_is_refused_exactly_when_show_says_serializable() {
+async fn write_skew_aborts_only_if_transaction_isolation_is_serializable() {
     let server = Server::start(Options::default());
     let other = connect(&server).await;
     run(&other, "create table t (id int primary key, n int); insert into t values (1, 0), (2, 0)")
@@ -41,7 +42,7 @@ async fn write_skew_is_refused_exactly_when_show_says_serializable() {
 }
 
 #[tokio::test]
-async fn transaction_modes_and_set_role_last_as_long_as_in_postgresql() {
+async fn transaction_modes_and_set_role_are_scoped_as_in_postgresql() {
     check(&[Script {
         name: "lifetimes",
         setup: "create table t (a int); create role clerk",

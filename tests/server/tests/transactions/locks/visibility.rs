@@ -79,8 +79,10 @@ async fn advisory_lock_waiter_sees_commits_of_a_holder_on_another_node() {
     waiters_see_the_holders_work(&connect(&servers[1]).await, &connect(&servers[2]).await).await;
 }
 
+/// Taking the lock refreshes the snapshot. If the snapshot cannot be refreshed, reads of changed
+/// data fail with 40001. An AS OF SYSTEM TIME transaction keeps its snapshot.
 #[tokio::test]
-async fn advisory_lock_refreshes_the_snapshot_or_makes_stale_reads_fail() {
+async fn transaction_reads_no_stale_data_after_taking_an_advisory_lock() {
     check(&[
         Script {
             name: "unchanged reads, writes and an open cursor let the snapshot move",

@@ -21,8 +21,9 @@ async fn read_committed_matches_postgresql() {
     check(&[Server::start(locking(Options::default()))], READ_COMMITTED, Protocol::Simple).await;
 }
 
+/// The cases cover READ COMMITTED, and locking transactions that run beside optimistic ones.
 #[tokio::test(flavor = "multi_thread")]
-async fn read_committed_and_mixed_modes_work_across_nodes() {
+async fn locking_mode_isolates_transactions_across_nodes() {
     let servers = stable_cluster(locking(in_processes()));
     check(&servers, READ_COMMITTED, Protocol::Extended).await;
     check(&servers, MIXED_MODES, Protocol::Simple).await;
@@ -55,9 +56,12 @@ async fn locking_mode_changes_the_default_isolation_level() {
     assert_eq!(value(&second, "show transaction_isolation").await, "serializable");
 }
 
+/// Another transaction increments the locked counter and a third decrements it, so its final value
+/// is unchanged.
+///
 /// Checks: I1
 #[tokio::test(flavor = "multi_thread")]
-async fn lock_holder_cannot_commit_after_reading_an_increment_that_was_later_undone() {
+async fn lock_holder_aborts_if_it_read_a_delta_that_was_later_reversed() {
     const CASE: &str = "
 # the holder writes what it read while the counter was raised
 1 create table room (id int primary key, guests bigint with (merge = delta))
@@ -76,9 +80,11 @@ async fn lock_holder_cannot_commit_after_reading_an_increment_that_was_later_und
     }
 }
 
+/// A gateway node stores no rows, so it must validate locked rows without local row versions.
+///
 /// Checks: I1
 #[tokio::test(flavor = "multi_thread")]
-async fn gateway_node_validates_locked_rows_without_local_row_versions() {
+async fn gateway_node_isolates_locking_and_optimistic_transactions() {
     let options = locking(forming::stall_tolerant(Options::default()));
     let first = Server::start(options.clone());
     let gateways = forming::join(&first, vec![options.with(&["--role", "gateway"])]);

@@ -58,7 +58,7 @@ async fn unique_index_builds_that_spill_report_the_duplicate_key() {
 /// interrupted build falls back from the sorted bulk load to a row-by-row backfill. The test checks
 /// only that the indexes are intact.
 #[tokio::test(flavor = "multi_thread")]
-async fn sorted_index_build_is_complete_when_a_writer_interrupts() {
+async fn index_stays_intact_when_writes_interrupt_its_build() {
     let nodes = forming::nodes(3, &forming::stall_tolerant(Options::default()));
     let (builder, writer) = (connect(&nodes[0]).await, connect(&nodes[1]).await);
     run(&builder, &LOAD.replace("20000)", "6000)")).await;

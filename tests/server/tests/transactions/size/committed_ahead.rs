@@ -24,8 +24,9 @@ async fn session(server: &Server, mode: &str) -> Client {
     client
 }
 
+/// The transaction creates the table itself, so its rows are committed ahead.
 #[tokio::test]
-async fn rows_committed_ahead_are_hidden_from_their_statement_and_older_cursors() {
+async fn bulk_inserted_rows_are_invisible_to_their_statement_and_older_cursors() {
     // The memory limit is so low that the bulk insert below would spill to disk if its rows were
     // not committed ahead.
     let server = Server::start(Options::default().with(&["--transaction-memory", "15MiB"]));
@@ -100,9 +101,10 @@ async fn exception_handler_rolls_back_bulk_loads_of_its_block() {
     wait_for_metric(&server, RECLAIMED, 1.0).await;
 }
 
+/// The rows were committed ahead, and the other node takes their transaction for abandoned.
 /// Checks: D2
 #[tokio::test(flavor = "multi_thread")]
-async fn commit_fails_if_its_rows_committed_ahead_were_reclaimed() {
+async fn commit_fails_if_another_node_cleaned_up_its_bulk_loaded_rows() {
     let mut nodes = forming::nodes(3, &Options::default().with(&["--version-retention", "1s"]));
     let observer = connect(&nodes[0]).await;
     let tables = "create table old (n int);

@@ -76,7 +76,7 @@ async fn imported_snapshot_stays_readable_after_its_exporter_commits() {
 
 /// Checks: I1
 #[tokio::test]
-async fn old_transactions_are_revalidated_after_a_leader_crash() {
+async fn open_transactions_are_checked_for_conflicts_after_a_leader_crash() {
     let mut nodes = forming::nodes(3, &Options::default());
     let leader = forming::leaders(&nodes[0])[0] as usize - 1;
     let server = &nodes[(leader + 1) % 3];
@@ -127,8 +127,9 @@ async fn old_transactions_are_revalidated_after_a_leader_crash() {
     assert_eq!(value(&other, "select count(*) from loaded").await, "100");
 }
 
+/// The rows were committed ahead, so the new node must not reclaim them as abandoned.
 #[tokio::test]
-async fn rows_committed_ahead_are_not_reclaimed_by_a_node_that_starts_meanwhile() {
+async fn joining_node_keeps_the_rows_of_an_open_create_table_as() {
     let mut nodes = vec![Server::start(short_retention())];
     let (loader, writer) = (connect(&nodes[0]).await, connect(&nodes[0]).await);
     run(&writer, TABLES).await;

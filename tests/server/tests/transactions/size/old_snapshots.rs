@@ -52,7 +52,7 @@ async fn concurrent_nextval_does_not_abort_sequence_ddl() {
 /// request on behalf of the transaction. One adjudicator shard rejects that request because its
 /// snapshot is too old. The transaction must still commit.
 #[tokio::test]
-async fn ddl_transaction_commits_although_a_shard_finds_its_snapshot_too_old() {
+async fn ddl_transaction_commits_despite_a_snapshot_too_old_refusal() {
     let (server, migration, other) = server_with_short_history().await;
     // Use enough tables that their catalog rows are spread over several shards.
     let tables = ["a0", "a1", "a2", "a3", "a4", "a5", "a6", "a7"];

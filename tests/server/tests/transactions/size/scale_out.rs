@@ -11,8 +11,9 @@ use tests::{Options, Server, forming};
 
 use super::{LIMIT, run, value, wait_for_metric};
 
+/// The unique checks of these writes must also be batched into few remote reads.
 #[tokio::test]
-async fn bulk_writes_on_a_gateway_node_spread_over_storage_shards_and_batch_unique_checks() {
+async fn bulk_writes_on_a_gateway_node_spread_over_storage_shards() {
     let first = Server::start(Options::default());
     let half = |share| Options::default().with(&["--role", "storage", "--share", share]);
     let others = forming::join(

@@ -73,7 +73,7 @@ fn isolation_checker_gives_the_expected_verdicts_on_known_histories() {
 }
 
 #[test]
-fn write_skew_is_counted_and_violates_only_serializability() {
+fn isolation_checker_rejects_write_skew_only_under_serializability() {
     for case in cases().iter().filter(|case| case.valid && case.classes == ["G2-item"]) {
         if case.name == "ok-read-only-anomaly-fekete" {
             // Skip this history: it omits the writer of the other account, so it has a serial order
@@ -102,7 +102,7 @@ fn isolation_checker_explains_a_dependency_cycle_in_prose() {
 }
 
 #[test]
-fn stale_read_is_legal_without_real_time_order() {
+fn isolation_checker_allows_stale_reads_in_plain_snapshot_isolation() {
     for case in cases().iter().filter(|case| case.classes == ["G-single-realtime"]) {
         assert!(!check(&case.history, Level::StrongSnapshot).is_valid(), "{}", case.name);
         let plain = check(&case.history, Level::Snapshot);

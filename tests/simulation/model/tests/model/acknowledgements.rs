@@ -10,7 +10,7 @@ const MAX_STATES: usize = 1_500_000;
 
 /// Checks: L1, D1, D2, I1, A1
 #[test]
-fn acknowledging_a_commit_when_its_journal_entry_arrives_is_safe() {
+fn acknowledging_a_commit_on_journal_delivery_violates_no_invariant() {
     for scenario in scenarios::acknowledgements() {
         let report = explore(&scenario.world(None), MAX_STATES);
         assert!(report.found.is_none(), "{}: {}", scenario.name, report.trace());
@@ -30,8 +30,9 @@ fn model_checker_catches_an_early_acknowledgement_that_skips_commit_wait() {
     assert_eq!(found, Some(Property::L1), "{}", report.trace());
 }
 
+/// The journal entry must be durable and delivered, and its commit timestamp must be in the past.
 #[test]
-fn coordinator_can_acknowledge_a_delivered_commit_before_the_leader_replies() {
+fn coordinator_can_acknowledge_a_commit_before_the_adjudicator_replies() {
     let mut world = lone_commit();
     let acknowledge = Action::AcknowledgeDelivery { transaction: 0 };
     while world.committed().next().is_none() {

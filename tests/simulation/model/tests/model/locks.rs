@@ -10,9 +10,11 @@ fn check(plans: &[Plan], faults: usize, mutation: Option<Mutation>) -> Result<u6
     Model { plans: plans.to_vec(), faults, mutation }.check()
 }
 
+/// The model also checks that the locks cause no needless abort.
+///
 /// Checks: I1
 #[test]
-fn row_locks_lose_no_update_and_cause_no_needless_abort() {
+fn row_locks_prevent_lost_updates() {
     for (plans, faults) in [(&LOCKING[..], 0), (&LOCKING[..2], 2), (&MIXED[..], 1)] {
         let runs = check(plans, faults, None).expect("no violation");
         assert!(runs > 1_000, "{runs} interleavings of {plans:?}");

@@ -4,18 +4,24 @@
 
 use model::read_committed::{KeyRule, check_counter, check_exclusion};
 
+/// Validation may compare row versions, or the row's values at both lock time and write time.
+/// Comparing only the value at lock time loses an update.
+///
 /// Checks: I1
 #[test]
-fn read_committed_loses_an_update_if_it_validates_only_the_value_at_lock_time() {
+fn read_committed_validation_prevents_lost_updates() {
     for rule in [KeyRule::Versions, KeyRule::ValuesAtEachClaim] {
         assert!(check_counter(rule).expect("no lost update") > 500);
     }
     assert!(check_counter(KeyRule::ValuesAtFirstClaim).is_err());
 }
 
+/// Validation must widen its key range when the adjacent row is deleted; otherwise rows can
+/// overlap.
+///
 /// Checks: I1
 #[test]
-fn exclusion_validation_must_widen_its_range_when_the_adjacent_row_is_deleted() {
+fn exclusion_constraint_holds_when_a_neighbouring_row_is_deleted() {
     assert!(check_exclusion(true).expect("no overlap") > 1_000);
     assert!(check_exclusion(false).is_err());
 }
