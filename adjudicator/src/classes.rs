@@ -2,8 +2,9 @@
 
 use protocol::transaction::ConflictClass;
 
-/// How a transaction is affected by another transaction that uses the same key, and that committed
-/// or received a yes vote after the first transaction's `tau_start`.
+/// How a transaction that is being validated is affected by another transaction that uses the same
+/// key. This applies if the other transaction committed, or received a yes vote, after the
+/// validated transaction's `tau_start`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Relation {
     Free,

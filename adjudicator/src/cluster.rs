@@ -207,8 +207,8 @@ impl Cluster {
 
     /// Asks each shard that this node leads to close the highest timestamp that it can without
     /// waiting. Returns these closed timestamps, to be pushed to other nodes. Also tells each shard
-    /// how far ahead of the clock to choose commit timestamps. That distance is zero if `readers`
-    /// is empty.
+    /// how far ahead of the clock to choose commit timestamps. That distance is zero if no node
+    /// needs closed timestamps, according to `readers`.
     pub(crate) async fn close_for_push(&self, readers: &Readers) -> Vec<PushedClosedTimestamp> {
         let mut answers = Vec::new();
         for (shard, leader) in self.router.shards.iter().zip(self.leaders()) {
@@ -288,18 +288,19 @@ impl Cluster {
     }
 
     /// Finds the outcome of a commit whose adjudicator failed before it replied. Returns `None` if
-    /// the outcome cannot be known yet. If the transaction has committed, this performs the commit
-    /// wait before it returns.
+    /// the outcome cannot be known yet. If the transaction has committed, this method performs the
+    /// commit wait before it returns.
     ///
-    /// The current leader is asked first. If it does not know, storage decides: `delivered` waits
-    /// until everything up to a timestamp is applied, and returns the transaction's `tau_commit` if
-    /// it is there.
+    /// This method first asks the current leader of the deciding shard. If the leader does not know
+    /// the outcome and its floor is above `tau_start`, the method looks in storage by calling
+    /// `delivered`. That callback waits until storage has applied everything up to the given
+    /// timestamp, and returns the transaction's `tau_commit` if the transaction was applied.
     ///
-    /// A leader whose floor is above `tau_start` never admits the transaction, and neither does any
-    /// successor. If the transaction has committed and that leader does not know it, then
-    /// `tau_commit` is at or below the leader's floor. This holds because entries of earlier terms
-    /// were in the journal before the leader took over, and because evicting an outcome raises the
-    /// floor. So storage at that floor has the final answer.
+    /// Storage at the leader's floor has the final answer, for two reasons. First, the transaction
+    /// cannot commit any more: a leader whose floor is above `tau_start` never admits it, and
+    /// neither does any successor. Second, a commit that the leader does not know has a
+    /// `tau_commit` at or below the leader's floor. Either that commit was in the journal before
+    /// the leader took over, or the leader evicted its outcome from memory, which raises the floor.
     pub async fn resolve_in_doubt<F>(
         &self,
         request: &InDoubtCommit,
@@ -412,8 +413,8 @@ impl DeliverySink for Cluster {
                 let delivered =
                     Request::Delivered { after, up_to, committed: Arc::clone(&committed) };
                 // A failed send is safe to ignore. If the inbox is full, the shard later notices
-                // that it has missed a delivery, and keeps assuming that the transactions it voted
-                // for have committed.
+                // that it has missed a delivery. It then stays on the safe side: conflict detection
+                // keeps treating the transactions that the shard voted for as committed.
                 let _ = shard.inbox.try_send(delivered);
             }
         }

@@ -6,11 +6,12 @@
 pub const HISTORY_AGE_NANOS: u64 = 6 * 60 * 1_000_000_000;
 /// How far a new ceiling is set above the timestamp for which the shard has to raise it: 1 second.
 pub const STRIDE_NANOS: u64 = 1_000_000_000;
-/// How far a new ceiling is set above a timestamp that the shard was asked to close. If
-/// `stride_nanos` is smaller, the shard uses that instead. This value limits failover time, because
-/// a new leader commits nothing until the clock has passed the previous leader's ceiling. While
-/// readers keep asking to close timestamps, the ceiling stays ahead of the clock by between two
-/// thirds of this duration and all of it. A failover then waits that long.
+/// When a shard raises its ceiling in order to close a timestamp, it sets the ceiling this far
+/// above that timestamp. If `stride_nanos` is smaller, the shard uses `stride_nanos` instead.
+///
+/// This value affects failover time, because a new leader commits nothing until the clock has
+/// passed the previous leader's ceiling. While readers keep asking to close timestamps, the ceiling
+/// stays 400 to 600 ms ahead of the clock, so a new leader waits up to that long.
 pub const CLOSING_STRIDE_NANOS: u64 = 600_000_000;
 /// A shard votes only if its ceiling is at least this far above the expected commit timestamp. The
 /// deciding shard then has time to choose a commit timestamp below that ceiling.
@@ -21,11 +22,12 @@ pub const MAX_AHEAD_NANOS: u64 = 5 * 1_000_000_000;
 /// from the deciding shard or from the crossbar. After this time it assumes a commit, and records
 /// the transaction's keys as written at `tau_max`.
 pub const ASSUMED_KEEP_NANOS: u64 = 10 * 1_000_000_000;
-/// The intended interval between journal appends when the quorum is slow to answer. The limit on
-/// appends in flight is the measured append latency divided by this duration, but at least
-/// `Config::max_in_flight` and at most `IN_FLIGHT_MAX`. With a distant quorum, a commit therefore
-/// waits at most this long for its journal entry to be sent. With a nearby quorum the limit stays
-/// low, so entries are few and large.
+/// The intended interval between journal appends when the quorum is slow to answer.
+///
+/// The number of appends in flight is limited to the measured append latency divided by this
+/// interval. That limit is at least `Config::max_in_flight` and at most `IN_FLIGHT_MAX`. With a
+/// distant quorum the limit rises, so that a commit waits at most this interval for its journal
+/// entry to be sent. With a nearby quorum the limit stays low, so entries are few and large.
 pub const ENTRY_NANOS: u64 = 1_000_000;
 /// The upper limit on appends in flight, at any latency.
 pub const IN_FLIGHT_MAX: usize = 64;
@@ -57,8 +59,9 @@ pub struct Config {
     /// The maximum number of transactions that wait for another transaction's fence to be released,
     /// or for the ceiling to be raised.
     pub max_waiting: usize,
-    /// The maximum number of transactions for which other shards' votes have arrived before this
-    /// shard's own `Prepare` request.
+    /// The maximum number of transactions for which this shard holds early votes. A vote from
+    /// another shard is early if it arrives before this shard has received the transaction's
+    /// `Prepare` request.
     pub max_early_votes: usize,
     /// The maximum number of appends in flight. At the limit, decided transactions accumulate in
     /// the next entry. Slow appends raise the limit: see [`ENTRY_NANOS`].
@@ -128,8 +131,8 @@ pub enum Mutation {
     /// Injected bug: a shard votes yes for a transaction, receives no decision, and then treats the
     /// transaction as aborted.
     AbortOnLostDecision,
-    /// Injected bug: the shard may give a new commit the highest timestamp that it has already
-    /// used.
+    /// Injected bug: the shard may reuse its highest timestamp so far for a new commit, instead of
+    /// choosing a higher one.
     ReuseTimestamp,
     /// Injected bug: the adjudicator skips the conflict check for written keys.
     SkipWriteCheck,

@@ -145,8 +145,9 @@ impl ConflictHistory {
         (kept, floor)
     }
 
-    /// Replaces the contents with the result of [`ConflictHistory::newest`]. Returns the latest
-    /// commit timestamp of the entries that did not fit, to which the caller must raise its floor.
+    /// Replaces this history's entries with `history`, which comes from
+    /// [`ConflictHistory::newest`]. Returns the latest commit timestamp of the entries that did not
+    /// fit. The caller must raise its floor to that timestamp.
     pub(crate) fn restore(&mut self, history: Vec<KeyHistory>) -> Timestamp {
         use ConflictClass::{Delta, Exclusive, KeyShare, NonKeyUpdate};
         self.clear();
@@ -485,8 +486,9 @@ mod tests {
         TransactionId(uuid::Uuid::from_u128(number))
     }
 
-    /// Checks the conflict history against a plain list of all commits. For every snapshot at or
-    /// above the floor that evictions have set, both must report the same conflicts.
+    /// Checks the conflict history against a plain list of all commits. Evictions raise the floor.
+    /// For every snapshot at or above the floor, the history and the list must report the same
+    /// conflicts.
     #[test]
     fn conflict_history_finds_the_same_conflicts_as_brute_force() {
         let mut random = StdRng::seed_from_u64(7);

@@ -14,8 +14,8 @@ use smallvec::SmallVec;
 use crate::classes::{Relation, relation};
 use crate::schema_history;
 
-/// The state of the fences that a yes vote has put on a transaction's keys. It depends on whether
-/// the deciding shard's decision is overdue.
+/// The state of the fences that a yes vote has put on a transaction's keys. The state changes when
+/// the deciding shard's decision becomes overdue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Phase {
     /// The shard is waiting for the decision. Conflicting transactions wait or abort.
@@ -47,8 +47,8 @@ pub struct Prepared {
     pub tally: Option<VoteTally>,
 }
 
-/// A fence that conflicts with the transaction being validated, or forces it to commit later than
-/// the fence's holder.
+/// A fence that affects the transaction being validated. The fence either conflicts with that
+/// transaction, or forces it to commit after the fence's holder.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Blocker {
     pub holder: TransactionId,

@@ -71,9 +71,9 @@ pub(crate) struct Transfer {
     /// The state received from the current leader in a planned leader transfer, kept until this
     /// adjudicator becomes the leader.
     pub(crate) offered: Option<Arc<Handover>>,
-    /// Whether this adjudicator has answered a status query with *unknown* while it was not the
-    /// leader. After such an answer, the asking node looks for the commit in storage, but only up
-    /// to the next leader's floor. So if this adjudicator becomes that leader, it must set its
-    /// floor at or above all earlier commits.
+    /// Whether this adjudicator, while not the leader, has answered *unknown* when asked for a
+    /// transaction's outcome. The asking node then looks for the commit in storage, but only up to
+    /// the next leader's floor. So if this adjudicator becomes the next leader, it must set its
+    /// floor at or above the timestamps of all earlier commits.
     pub(crate) has_answered_unknown: bool,
 }

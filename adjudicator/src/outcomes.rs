@@ -120,8 +120,9 @@ impl Outcomes {
     }
 
     /// Returns the most recent outcomes that fit into `bytes`, oldest first, for the next leader.
-    /// Also returns the floor that the next leader must adopt. If an outcome did not fit, this
-    /// floor makes that leader refuse a repeat of its request as too old.
+    /// Also returns the floor that the next leader must adopt. If a transaction's outcome did not
+    /// fit, this floor makes the next leader refuse a repeated request for that transaction as too
+    /// old.
     pub fn newest(&self, bytes: usize) -> (Vec<Finished>, Timestamp) {
         let (mut kept, mut left_out, mut used) = (Vec::new(), Timestamp::ZERO, 0);
         for &(id, floor) in self.finished.iter().rev() {

@@ -40,8 +40,8 @@ const RENEWAL: Duration = Duration::from_secs(1);
 const IDLE_RENEWALS: u32 = 4;
 /// How long a node's subscription to closed timestamps lasts unless it is renewed.
 const SUBSCRIPTION_MS: u64 = 3_000;
-/// Selects the quantile that estimates the delay of pushed closed timestamps. It is an index into
-/// the last 16 measured delays, sorted in ascending order.
+/// The delay of pushed closed timestamps is estimated from the last 16 measurements, sorted in
+/// ascending order. The estimate is the measurement at this index.
 const DELAY_QUANTILE: usize = 14;
 /// When the clock comes within this many nanoseconds of the watermark, the node asks the shards to
 /// close later timestamps. New snapshots then need not wait when the clock passes the current
@@ -51,8 +51,9 @@ const EXPIRY_NANOS: u64 = 500_000;
 /// A one-way message between nodes. The variant order is part of the wire format.
 #[derive(Debug, Serialize, Deserialize)]
 enum PushMessage {
-    /// The sender is running transactions and wants the receiver to push closed timestamps.
-    /// Includes the measured delay of the receiver's pushes, if known.
+    /// The sender is running transactions and asks the receiver to push closed timestamps.
+    /// `delay_nanos` is how long earlier pushes from the receiver took to reach the sender, if
+    /// known.
     Subscribe { delay_nanos: Option<u64> },
     /// Closed timestamps, with the sender's `earliest` clock reading from just before it closed
     /// them.
@@ -152,8 +153,9 @@ impl ClosedTimestampPusher {
     }
 
     /// Requests later closed timestamps if the clock is about to pass `watermark`, so that new
-    /// snapshots do not have to wait for them. The caller passes the watermark that a transaction
-    /// has just seen. The request has an effect only if this node leads all journals.
+    /// snapshots do not have to wait for the watermark to advance. The caller passes the watermark
+    /// that a transaction has just seen. The request has an effect only if this node leads all
+    /// journals.
     pub fn renew_if_expiring(&self, watermark: Timestamp) {
         let now = self.clock.now().latest;
         if (now..now.plus_nanos(EXPIRY_NANOS)).contains(&watermark)
@@ -186,8 +188,9 @@ impl ClosedTimestampPusher {
                     break;
                 }
                 self.subscribe_to_leaders();
-                // Wait until the subscription must be renewed. The first measurement of the push
-                // delay ends the wait early, so that the next renewal tells the leader about it.
+                // Wait until the subscription must be renewed. The wait ends early when the delay
+                // of a leader's pushes is first measured, so that the renewal reports the delay to
+                // that leader at once.
                 let _ = tokio::time::timeout(RENEWAL, self.measured.notified()).await;
             }
         }
@@ -231,9 +234,9 @@ impl ClosedTimestampPusher {
     // The methods below run on a node that leads shards and pushes their closed timestamps.
 
     /// Pushes closed timestamps at once. It is called after a commit that another node submitted.
-    /// That node needs closed timestamps from all other journals before it can read its own commit,
-    /// so the push saves it a round trip. Does nothing if a subscriber is distant, because pushes
-    /// are then frequent anyway.
+    /// Before that node can read its own commit, it needs closed timestamps from all journals other
+    /// than the commit's. The push saves it a round trip. Does nothing if a subscriber is distant,
+    /// because pushes are then frequent anyway.
     pub(crate) fn on_remote_commit(&self) {
         if !*self.has_distant_readers.borrow() {
             self.push_now.notify_one();
@@ -261,8 +264,9 @@ impl ClosedTimestampPusher {
                     has_changed
                 });
                 let closed_at = self.clock.now().earliest;
-                // Call `close_for_push` even if no node subscribes any more. The call then makes
-                // the shards stop choosing commit timestamps ahead of the clock.
+                // Call `close_for_push` even if no node subscribes any more. While there are
+                // subscribers, the shards choose commit timestamps ahead of the clock. A call
+                // without subscribers ends that.
                 let closed = self.cluster.close_for_push(&readers).await;
                 if readers.is_empty() {
                     break;

@@ -65,8 +65,8 @@ impl RoutedCommit {
 
     /// Lets the commit finish without the deciding shard's reply. `delivered` yields `tau_commit`
     /// once the journal has delivered the transaction's entry on this node. This node then performs
-    /// the commit wait on its own clock, and calls `on_acknowledged`. If the reply arrives first,
-    /// it finishes the commit as usual.
+    /// the commit wait on its own clock, and calls `on_acknowledged`. If the shard's reply arrives
+    /// first, that reply finishes the commit as usual.
     pub fn acknowledge_from(
         &mut self,
         delivered: impl Future<Output = Option<Timestamp>> + Send + 'static,

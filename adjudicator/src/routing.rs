@@ -1,8 +1,9 @@
-//! Sends a request to a shard's current leader: to its local task, or by RPC to another node.
+//! Sends a request to a shard's current leader: to the shard's local task, or by RPC to another
+//! node.
 //!
-//! A request that certainly had no effect is retried until a leader takes it. A commit that may
-//! have arrived is never resent here: its outcome is *unknown*, and the coordinator decides what
-//! follows.
+//! A request that certainly had no effect is retried until a leader takes it. This module never
+//! resends a commit that may have arrived. It reports the outcome as *unknown*, and the coordinator
+//! decides what to do next.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -24,9 +25,9 @@ use crate::task::{Peers, Published, Request};
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The interval between leader lookups while a request waits for its shard to have a leader.
 const LEADER_POLL: Duration = Duration::from_millis(10);
-/// How many times a multi-shard commit polls for the leader of a participating shard that has none.
-/// After that, the commit gives up sending its prepare request to that shard. The polls last longer
-/// than the election in a planned leader transfer.
+/// How many times a multi-shard commit polls a participating shard that has no leader. After the
+/// last poll, the commit gives up sending its prepare request to that shard. Together, the polls
+/// last longer than the election in a planned leader transfer.
 const ELECTION_POLLS: u32 = 50;
 /// How often a pending RPC checks whether the shard's leader has changed.
 const LEADER_CHANGE_POLL: Duration = Duration::from_millis(50);
@@ -151,9 +152,10 @@ impl Router {
         answer.await.unwrap_or_else(|_| Outcome::Unknown { reason: stopped() })
     }
 
-    /// Sends a transaction to the leader of its deciding shard. Retries while the shard has no
-    /// leader, or the node replies *not leader*. The other participating shards may have sent their
-    /// votes to the same wrong node, so each retry also resends `prepares` to those shards.
+    /// Sends a transaction to the leader of its deciding shard. Retries while that shard has no
+    /// leader, or while the node that was asked replies *not leader*. The other participating
+    /// shards may have sent their votes to that node too, so each retry also resends `prepares` to
+    /// make them vote again.
     pub async fn decide(
         &self,
         shard: ShardId,
@@ -215,8 +217,8 @@ impl Router {
     }
 
     /// Waits until the participating shard `to` has a leader again, then sends it the prepare
-    /// `message`. If the message were dropped instead, the transaction would keep its keys fenced
-    /// on the other shards until their votes expire.
+    /// `message`. If the message were dropped instead, the other shards would keep the
+    /// transaction's keys fenced until their votes expire.
     pub async fn send_prepare_after_election(
         self: Arc<Self>,
         to: ShardId,
@@ -266,7 +268,8 @@ impl Router {
     }
 
     /// Looks up a transaction's status by asking every shard, because any of them may have decided
-    /// it. If the result is `Forgotten`, the outcome table in storage may still have the answer.
+    /// the transaction. If the result is `Forgotten`, the system table that stores transaction
+    /// outcomes may still have the answer.
     pub async fn status(&self, id: TransactionId) -> TransactionStatus {
         let query = StatusQuery { id, tau_start: None };
         let mut found = TransactionStatus::Forgotten;

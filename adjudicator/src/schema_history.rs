@@ -80,8 +80,9 @@ impl SchemaHistory {
         rows || changes.definition > tau_start
     }
 
-    /// Records a commit. If the history is full, this may evict another table. It then returns the
-    /// time of that table's last change, and the caller must raise its floor to that time.
+    /// Records a commit's use of a table. If the history is full, another table may be evicted to
+    /// make room. The method then returns the time of the evicted table's last change, and the
+    /// caller must raise its floor to that time.
     pub fn record(&mut self, used: SchemaUse, tau_commit: Timestamp) -> Option<Timestamp> {
         let mut floor = None;
         if self.tables.len() >= self.maximum && !self.tables.contains_key(&used.table()) {

@@ -1,8 +1,10 @@
-//! The task of one shard: feeds inputs to the state machine and performs its outputs.
+//! The task of one shard. It feeds inputs to the shard's state machine and performs the machine's
+//! outputs.
 //!
-//! The task steps through all requests in its inbox and then flushes, so the commits of one batch
-//! become one journal entry. Appends start in order and may overlap; their results are fed back as
-//! inputs. The only timer is the state machine's next deadline, so an idle shard never wakes.
+//! The task passes all requests in its inbox to the state machine, and only then tells the machine
+//! to flush its pending commits. The commits of one batch of requests therefore become one journal
+//! entry. Journal appends start in order and may overlap; their results are fed back as inputs. The
+//! only timer is the state machine's next deadline, so an idle shard never wakes.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -77,9 +79,9 @@ pub(crate) enum Request {
         at_least: Timestamp,
         reply: oneshot::Sender<Result<ClosedTimestamp, CloseTimestampError>>,
     },
-    /// Asks for the highest timestamp that the shard can close without waiting, in order to push it
-    /// to other nodes. `lead_nanos` sets how far ahead of the clock the shard chooses commit
-    /// timestamps. See [`Input::PushClosedTimestamp`].
+    /// Asks for the highest timestamp that the shard can close without waiting. The caller pushes
+    /// that timestamp to other nodes. After this request, the shard chooses commit timestamps that
+    /// are `lead_nanos` ahead of the clock. See [`Input::PushClosedTimestamp`].
     PushClosedTimestamp {
         lead_nanos: u64,
         reply: oneshot::Sender<Option<PushedClosedTimestamp>>,
@@ -227,15 +229,14 @@ impl ShardTask {
     fn until(&self, at: Timestamp) -> Duration {
         let now = self.clock.now();
         let left = Duration::from_nanos(at.nanos_since(now.earliest).saturating_add(1));
-        // Wake at most `CLOCK_RECHECK` after the clock's upper bound (`latest`) reaches `at`. When
-        // the clock steps forward, `latest` jumps first and the lower bound (`earliest`) follows
-        // soon after. `left` is computed from `earliest`, so it is too long if it is computed
-        // between the two jumps.
+        // `left` can be too long while the clock steps forward. It is computed from the clock's
+        // lower bound (`earliest`), which jumps shortly after the upper bound (`latest`) does. So
+        // also limit the sleep: wake at most `CLOCK_RECHECK` after `latest` reaches `at`.
         left.min(Duration::from_nanos(at.nanos_since(now.latest)) + CLOCK_RECHECK)
     }
 
-    /// Handles the journal appends that have already completed, up to `BATCH` of them. The state
-    /// machine is then flushed once for all of them.
+    /// Handles the journal appends that have already completed, up to `BATCH` of them. The caller
+    /// then needs to flush the state machine only once for all of them.
     fn drain_ready_appends(&mut self) {
         let mut context = std::task::Context::from_waker(std::task::Waker::noop());
         for _ in 0..BATCH {
@@ -343,9 +344,9 @@ impl ShardTask {
         let mut outputs = std::mem::take(&mut self.outputs);
         self.machine.step(self.clock.now(), input, &mut outputs);
         // Publish the number of this shard's undecided votes before sending any vote. The
-        // crossbar's deliveries are forwarded only to shards that have published a count above
-        // zero, so with a stale count this shard could miss the commit of the transaction that it
-        // voted on.
+        // crossbar's deliveries are forwarded to a shard only while its published number is above
+        // zero. If the number were published later, this shard could miss the commit of a
+        // transaction that it has voted for.
         self.published.open_votes.store(self.machine.open_votes(), Ordering::SeqCst);
         for output in outputs.drain(..) {
             self.perform(output);

@@ -68,9 +68,10 @@ impl Quantile {
     /// which is how far ahead of the clock it chooses commit timestamps.
     ///
     /// If all recent appends were slow, the result is the quantile estimate. Otherwise it is three
-    /// quarters of the fastest sample, for two reasons. First, a fast commit should never wait for
-    /// a timer, because the timer's granularity would dominate its latency. Second, appends that
-    /// CPU contention has delayed must not be mistaken for a sign that the voters are distant.
+    /// quarters of the fastest sample, for two reasons. First, a lead longer than the append would
+    /// make the commit wait on a timer, whose granularity would dominate the latency of a fast
+    /// commit. Second, CPU contention delays some appends, and those must not be mistaken for a
+    /// sign that the voters are distant.
     pub fn append_latency(&self) -> Option<u64> {
         match self.samples.iter().copied().min()? {
             SLOW_NANOS.. => self.estimate(),
@@ -90,8 +91,8 @@ impl Quantile {
 struct Subscriber {
     /// The expiry of the subscription, in milliseconds on the caller's clock.
     until_ms: u64,
-    /// How long pushed closed timestamps take to reach the subscriber, as measured by it. `None`
-    /// before the first push.
+    /// How long pushed closed timestamps take to reach the subscriber, as the subscriber measures
+    /// it. `None` before the first push.
     delay: Option<u64>,
 }
 
@@ -116,8 +117,8 @@ impl Readers {
     }
 
     /// Records that this node needs closed timestamps for its own transactions until `until_ms`.
-    /// Unlike other nodes, it sends no subscription message. Returns `true` if it did not need them
-    /// before.
+    /// This call takes the place of the subscription message that other nodes send. Returns `true`
+    /// if this node did not need closed timestamps before.
     pub fn note_local_readers(&mut self, until_ms: u64) -> bool {
         std::mem::replace(&mut self.local_until_ms, until_ms) == 0
     }
@@ -153,8 +154,9 @@ impl Readers {
         }
     }
 
-    /// The timestamp lead for a journal whose append latency is `append`. Zero if the latency has
-    /// not been measured, or if neither this node nor any subscriber wants closed timestamps.
+    /// Returns the timestamp lead, which is normally the journal's append latency, `append`.
+    /// Returns zero if `append` is `None`, or if neither this node nor any subscriber needs closed
+    /// timestamps.
     pub fn lead(&self, append: Option<u64>) -> u64 {
         append.filter(|_| !self.is_empty()).unwrap_or_default()
     }

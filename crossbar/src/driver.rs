@@ -60,8 +60,8 @@ pub struct Driver {
     adjudicators: Arc<dyn TimestampCloser>,
     subscribers: Vec<Arc<dyn DeliverySink>>,
     close_requests: BTreeMap<JournalId, BoxFuture<CloseResult>>,
-    /// A batch of merged transactions that not all subscribers (such as storage) have applied yet,
-    /// and the number of subscribers that have applied it.
+    /// A batch of merged transactions that some subscriber, such as storage, has not applied yet.
+    /// The number counts the subscribers that have applied the batch.
     undelivered: Option<(Delivery, usize)>,
     backoff: Option<Duration>,
     /// The journals whose request to close a timestamp has failed. They are asked again only after
@@ -242,7 +242,8 @@ impl Driver {
         let wanted = self.take_inbox().map_err(|error| error.to_string())?;
         let mut progress = self.poll_close_requests().map_err(|error| error.to_string())?;
         // After pausing to batch work, first try to advance the watermark without requesting closed
-        // timestamps. If all journals are busy, their new entries are enough.
+        // timestamps. If every journal has received new entries during the pause, those entries
+        // advance the watermark by themselves.
         if std::mem::take(&mut self.has_delayed) && self.undelivered.is_none() {
             self.undelivered = self.merge.release().map(|delivery| (delivery, 0));
         }
@@ -360,8 +361,9 @@ impl Driver {
     /// waiters.
     fn apply_delivery(&mut self) -> Result<bool, String> {
         let Some((delivery, taken)) = &mut self.undelivered else {
-            // Entries that are replayed after a restart produce nothing to apply, but their bytes
-            // must still be subtracted from the count of buffered bytes that causes back-pressure.
+            // Journal entries that are replayed after a restart produce nothing to apply. They must
+            // still be removed from the backlog, the count of buffered bytes that causes
+            // back-pressure.
             self.free_backlog();
             return Ok(false);
         };

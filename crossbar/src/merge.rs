@@ -56,8 +56,8 @@ struct JournalQueue {
     released: Position,
     /// No commit at or below this timestamp will arrive.
     complete: Timestamp,
-    /// Closed timestamps that cannot be used yet, because the entry at their `after` position has
-    /// not arrived.
+    /// Closed timestamps that cannot be used yet. Each one waits for the journal entry at its
+    /// `after` position to arrive.
     closed: VecDeque<ClosedTimestamp>,
     /// Closed timestamps that the adjudicator sent without a request. Each one waits here until the
     /// commits that were being appended when it was sent have arrived. Ordered by
@@ -274,10 +274,10 @@ impl Merge {
     }
 
     /// Adds a closed timestamp that an adjudicator sent while some of its appends were still in
-    /// flight. It takes effect only once the journal is complete up to `in_flight_up_to`, which
-    /// shows that those appends have arrived. Other closed timestamps also advance `complete`, but
-    /// they cannot meet this condition too early: none of them takes effect before the commits that
-    /// it covers are durable.
+    /// flight. The timestamp takes effect only once the journal is complete up to
+    /// `in_flight_up_to`, which shows that those appends have arrived. Other closed timestamps also
+    /// make the journal complete up to a later time. They cannot meet this condition too early,
+    /// because none of them takes effect before the commits that it covers are durable.
     pub fn close_pushed(&mut self, pushed: PushedClosedTimestamp) -> Result<(), MergeError> {
         let journal = pushed.closed.journal;
         let queue = self.queues.get_mut(&journal).ok_or(MergeError::UnknownJournal { journal })?;

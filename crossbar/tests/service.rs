@@ -248,7 +248,7 @@ fn concurrent_committers_all_see_their_own_commits() {
                     let journal = committer % 4;
                     let tau = {
                         // Holding the mutex `turn` makes the commits arrive in timestamp order. The
-                        // crossbar asks to close only timestamps up to the newest commit, so no
+                        // crossbar never requests a closed timestamp above the newest commit, so no
                         // later commit falls below a closed timestamp.
                         let _turn = turn.lock();
                         let tau = clock.fetch_add(1, Ordering::SeqCst);
@@ -272,7 +272,8 @@ fn concurrent_committers_all_see_their_own_commits() {
 #[test]
 fn back_pressure_blocks_only_the_full_journal_until_it_drains() {
     // Test with a commit below the initial watermark of 100 and with one above it. The commit at 50
-    // counts as already applied and is not delivered to storage, but its backlog must drain too.
+    // counts as already applied and is not delivered to storage, but the crossbar must still remove
+    // it from its journal's backlog.
     for tau in [50, 150] {
         let positions = [0, 1].map(|journal| (JournalId(journal), Position(0))).into();
         let adjudicators = Arc::new(Adjudicators::default());

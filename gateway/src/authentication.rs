@@ -3,8 +3,9 @@
 //!
 //! The server computes three HMACs from the stored verifier, which takes microseconds and needs no
 //! separate thread. An unknown role, a role without a password and an expired password all go
-//! through the same exchange, against a mock verifier that no password matches. Its salt is the
-//! same on every attempt, so a client cannot tell these cases from a wrong password.
+//! through the normal SCRAM exchange, against a mock verifier that no password matches. The mock
+//! verifier's salt is the same on every attempt for a user name, so a client cannot tell these
+//! cases from a wrong password.
 
 use bytes::BytesMut;
 use hmac::{Hmac, KeyInit, Mac};
@@ -181,8 +182,9 @@ fn initial_response(body: &[u8]) -> Result<(&str, Option<&[u8]>), SqlError> {
     }
 }
 
-/// Checks that the client's channel binding flag matches the mechanism. A mismatch may be a
-/// downgrade attack on the list of mechanisms.
+/// Checks that the client's channel binding flag matches the SASL mechanism that it chose. A
+/// mismatch may mean that an attacker removed SCRAM-SHA-256-PLUS from the mechanisms that the
+/// server offered.
 fn check_binding_flag(data: &[u8], plus: bool, offered: bool) -> Result<(), SqlError> {
     match (data.first(), plus) {
         (Some(b'p'), true) | (Some(b'n'), false) => Ok(()),

@@ -64,8 +64,9 @@ pub struct GatewayConfig {
     /// The process ids that this node assigns.
     pub process_ids: Range<i32>,
     pub forward_cancel: Option<ForwardCancel>,
-    /// Receives a copy of every CancelRequest that arrives over TLS, because a proxy may have
-    /// routed it to the wrong cluster.
+    /// Called for every CancelRequest that arrives over TLS, in addition to the normal handling. It
+    /// forwards the request to other clusters, because a proxy may have routed it to the wrong
+    /// cluster.
     pub forward_encrypted_cancel: Option<ForwardCancel>,
 }
 

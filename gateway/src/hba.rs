@@ -27,8 +27,8 @@ pub enum ClientCertificate {
     NotRequired,
     /// The certificate must be signed by the cluster's CA.
     VerifyCa,
-    /// The certificate must be valid as for `VerifyCa`, and its common name must be the role's
-    /// name.
+    /// The certificate must be signed by the cluster's CA, and its common name must be the name of
+    /// the role that logs in.
     VerifyFull,
 }
 

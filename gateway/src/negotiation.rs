@@ -128,8 +128,8 @@ impl PendingConnection {
                 Ok(Packet::Cancel { process_id, key }) => {
                     return Ok(ClientRequest::Cancel { process_id, key });
                 }
-                // The error has a fixed text that repeats none of the client's input. The reply is
-                // sent in plaintext, so the client cannot verify that it came from this server.
+                // This error is sent in plaintext, so the client cannot verify that it came from
+                // this server. Its text is therefore fixed, and repeats none of the client's input.
                 Ok(Packet::Startup(_)) if required && self.tls.is_none() => {
                     return Err(ConnectionError::Fatal(tls_required()));
                 }

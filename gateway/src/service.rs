@@ -2,10 +2,11 @@
 //!
 //! A connection's task, `handle_connection`, has two phases. `establish_session` negotiates TLS and
 //! authenticates, within the authentication deadline. `serve_session` then lends the socket to a
-//! query processor, and to the next one whenever the session is detached.
+//! query processor. Whenever a processor detaches the session (hands it back), the socket is lent
+//! to the next processor.
 //!
 //! A drain closes the listeners and unauthenticated connections at once, and ends each session at
-//! its next transaction boundary. Sessions that outlast the drain's limit are terminated.
+//! its next transaction boundary. Sessions that outlast the drain's time limit are terminated.
 
 mod in_process;
 
@@ -189,9 +190,9 @@ impl Gateway {
         }
     }
 
-    /// Stops accepting, ends each session at its next transaction boundary, and terminates those
-    /// that remain after `limit`. Returns when all connections are closed and the addresses can be
-    /// bound again.
+    /// Stops accepting connections, and ends each session at its next transaction boundary.
+    /// Terminates the sessions that remain after `limit`. Returns when all connections are closed
+    /// and the listen addresses can be bound again.
     pub async fn drain(&self, limit: Duration) {
         let shared = &self.shared;
         shared.phase.send_replace(Phase::Closing);
@@ -233,8 +234,8 @@ async fn accept(shared: Arc<Shared>, listener: TcpListener, reads_only: bool) {
             }
         };
         let Some(login_slot) = shared.admission.admit_connection(address.ip()) else {
-            // Close without a reply: no text is sent before TLS, and a flood of connections should
-            // cost as little as possible.
+            // Close the connection without an error message. The gateway sends no messages before
+            // TLS is established, and a flood of connections should cost as little as possible.
             metrics::counter!("quorate_connections_total", "outcome" => "refused").increment(1);
             continue;
         };
@@ -279,8 +280,8 @@ async fn handle_connection(
     drop(login_slot);
     match admitted {
         Ok(Some(mut admitted)) => {
-            // If a drain began during the login, it may have run before this session was
-            // registered, so signal the session here.
+            // If a drain began during the login, it may have told all sessions to stop before this
+            // one was registered. So tell this session to stop here.
             if *phase.borrow_and_update() != Phase::Open {
                 admitted.session.handle.stop(StopReason::Drain);
             }
@@ -470,8 +471,8 @@ async fn log_in(
             authentication::exchange(stream, &server, verifier, &startup.user, output).await?;
         }
     }
-    // An unknown role gets here only if no password was required, since SCRAM never succeeds with a
-    // mock verifier.
+    // An unknown role gets here only if no password was required. Otherwise SCRAM has run against a
+    // mock verifier, which no password matches.
     let Some(role) = role else {
         return Err(fatal(
             sqlstate::INVALID_AUTHORIZATION_SPECIFICATION,

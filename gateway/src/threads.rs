@@ -1,9 +1,9 @@
 //! Connection threads, each with its own single-worker tokio runtime.
 //!
 //! Moving a short statement between threads costs more than executing it, and a shared
-//! work-stealing runtime wakes a second worker for most events. So each connection is pinned to the
-//! thread that had the fewest connections when it arrived. A statement that blocks hands the
-//! runtime to another thread (`block_in_place`), and long statements run on dedicated threads.
+//! work-stealing runtime wakes a second worker for most events. So each new connection is pinned to
+//! the thread that has the fewest connections. A statement that blocks first hands its thread's
+//! runtime to another thread (`block_in_place`). Long statements run on dedicated threads.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -15,8 +15,8 @@ use tokio::runtime::{Builder, Runtime};
 const BLOCKING_THREADS: usize = 256;
 
 /// The tokio runtimes of stopped gateways, by thread number. The next gateway reuses them. They are
-/// not shut down, because they may run tasks that the node still needs, such as a connection to
-/// another node that a session opened.
+/// not shut down, because they may run tasks that the node still needs. For example, a session may
+/// have opened a connection to another node.
 static RETIRED: Mutex<Vec<(usize, Runtime)>> = Mutex::new(Vec::new());
 
 fn take_retired(number: usize) -> Option<Runtime> {
@@ -73,8 +73,8 @@ impl ConnectionThreads {
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        // Deregister the socket from this runtime's reactor, so that the other runtime can register
-        // it.
+        // Deregister the socket from the current runtime's reactor, so that the runtime of the
+        // chosen connection thread can register it.
         let stream = stream.into_std()?;
         self.spawn_task(async move {
             match tokio::net::TcpStream::from_std(stream) {

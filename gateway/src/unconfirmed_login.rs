@@ -112,8 +112,8 @@ mod tests {
         }
     }
 
-    /// Besides a changed password, this covers a role that was dropped or may no longer connect.
-    /// Both terminate the session too.
+    /// The session is terminated if the role's password has changed, if the role was dropped, or if
+    /// it may no longer connect.
     #[tokio::test(start_paused = true)]
     async fn session_ends_if_its_login_used_outdated_credentials() {
         for (present, may_connect, expected) in [

@@ -58,8 +58,8 @@ impl AppendPermit {
         let before = in_flight.bytes.fetch_add(bytes, Ordering::AcqRel);
         // An append may exceed the byte limit if no other append is in flight.
         let fits = appends < limits.appends && (before == 0 || before + bytes <= limits.bytes);
-        // If the append exceeds a limit, the permit is dropped here, which decrements the count and
-        // the bytes in flight again.
+        // If the append would exceed a limit, `permit` is dropped here. Dropping it subtracts the
+        // append from the number and size of the appends in flight.
         fits.then_some(permit)
     }
 }
@@ -88,9 +88,9 @@ pub(crate) struct JournalHandle {
     raft: RaftGroup,
     machine: Arc<StateMachineShared>,
     log: Log,
-    /// The term that [`Journal::lead`] last returned. Appends are valid only in that term: this
-    /// node may have lost and regained the leadership without the caller noticing, and another
-    /// leader may have committed entries in between.
+    /// The Raft term that [`Journal::lead`] last returned. Appends are valid only in that term. A
+    /// later term is not safe even if this node leads it, because another leader may have committed
+    /// entries in between without the adjudicator noticing.
     led_term: Arc<AtomicU64>,
 }
 
@@ -243,8 +243,8 @@ impl Submitter {
             write = write.with_leader(term);
         }
         if let Err(fatal) = write.await {
-            // The Raft group has stopped and has dropped the append's callback, so the caller is
-            // told that the outcome is unknown.
+            // The Raft group has stopped and has dropped `callback` without calling it. The caller
+            // of the append is therefore told that the outcome is unknown.
             tracing::debug!(%fatal, "append to a stopped Raft group");
         }
     }

@@ -90,8 +90,8 @@ pub struct LogConfig {
     pub cache_bytes: u64,
 }
 
-/// The space kept free in each segment for votes, purge positions and snapshots, which must be
-/// written even on a full disk.
+/// The upper limit on the space that each segment keeps free for votes, purge positions and
+/// snapshots. These records must be written even on a full disk.
 const RESERVE_BYTES_MAX: u64 = 1 << 20;
 /// The maximum size of the first WAL segment after startup. It is small, because startup waits
 /// until this segment is filled with zeros. Segments are zero-filled and not just preallocated,

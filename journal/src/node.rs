@@ -61,12 +61,12 @@ pub struct JournalConfig {
     /// When the leader's process exits, the voters campaign one after another. This option decides
     /// whether this node takes its turn in node id order, or campaigns after the other voters.
     pub candidacy: Candidacy,
-    /// The log can be trimmed only at certain points, which are initially this many journal entries
-    /// apart. Each new WAL segment adds such a point too. The distance doubles when there are too
-    /// many points.
+    /// The initial number of journal entries between two trim points. The log can be trimmed only
+    /// at a trim point. Each new WAL segment also adds a trim point. The distance between trim
+    /// points doubles when there are too many of them.
     pub trim_stride: u64,
-    /// Whether the cluster has readers in a remote region, which enables
-    /// [`crate::group::early_commit`].
+    /// Whether sessions are reading in a remote region. If so, followers may commit an entry
+    /// without waiting for the leader's commit index. See [`crate::group::early_commit`].
     pub has_remote_readers: Option<watch::Receiver<bool>>,
     /// The peers on which sessions are reading. These peers get a new commit index at once. Other
     /// peers get it with a later append, which saves messages. `None` means that every peer gets it
@@ -191,9 +191,10 @@ impl Node {
         let is_new =
             self.log.bounds(journal.0) == (None, None) && self.log.vote(journal.0).is_none();
         if is_new && config.voters.contains(&config.node) {
-            // Write the first entry before openraft starts, instead of calling its `initialize`.
-            // That method appends the entry and campaigns at once, so a single node would become
-            // leader before the write completes, and log a warning about the late completion.
+            // Write the group's first log entry, which lists its voters, before openraft starts.
+            // openraft's `initialize` would append that entry and campaign at once. A single node
+            // would then become leader before the write completes, and log a warning about the late
+            // completion.
             let voters: BTreeSet<u64> = config.voters.iter().copied().collect();
             storage.bootstrap(voters).await.map_err(|error| consensus(error.to_string()))?;
         }
@@ -376,8 +377,9 @@ fn raft_config(config: &JournalConfig) -> Config {
         // A leader that gets no responses from a quorum stops sending for this long. If the leader
         // can send but not receive, this pause lets the followers elect a new leader.
         quorum_loss_probe_interval: Some(config.election_ms * 3),
-        // A restarted leader must begin a new term. To resume its old term it would need its
-        // `Leadership`, the journal's state at the start of that term, which is not persisted.
+        // A restarted leader must begin a new term. To resume its old term, it would need the
+        // journal's state at the start of that term (its `Leadership`), and that state is not
+        // persisted.
         enable_leader_restore: Some(false),
         // openraft's timer ticks drive heartbeats and elections. A single node needs neither, and
         // should sleep when idle.

@@ -388,8 +388,8 @@ async fn crashed_raft_leader_is_replaced_and_later_catches_up_by_snapshot() {
     }
 }
 
-/// A node that lost and regained the leadership must call `lead` again before it appends, because
-/// it has not seen the commits in between.
+/// A node that has lost and regained the leadership must call `lead` again before it appends,
+/// because it has not seen the commits that other leaders made in the meantime.
 ///
 /// Checks: F1
 #[tokio::test(flavor = "multi_thread")]

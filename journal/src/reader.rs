@@ -84,9 +84,10 @@ impl Node {
         Some(self.running.get(&journal)?.machine.end())
     }
 
-    /// Finds a position at or shortly before `position` from which [`Node::read_after`] can start.
-    /// Also returns the timestamp of the last commit at or before the found position, even if that
-    /// commit has been trimmed. Returns `None` if `position` was trimmed.
+    /// Finds a position from which [`Node::read_after`] can start, at or shortly before `position`.
+    /// Returns the found position, and the timestamp of the last commit at or before it. That
+    /// timestamp is returned even if the commit has been trimmed. Returns `None` if `position`
+    /// itself was trimmed.
     pub fn trim_point_before(
         &self,
         journal: JournalId,
@@ -99,10 +100,10 @@ impl Node {
         self.running.keys().copied()
     }
 
-    /// Retains each journal's entries after its position in `positions`, even if [`Node::trim`]
-    /// allows removing them. A journal that is not in the map retains all its entries. Passing
-    /// `None` removes this limit from all journals. If the previous limit blocked a trim that the
-    /// new one allows, the trim runs now.
+    /// Limits trimming. `positions` maps a journal to a position, and the journal keeps all entries
+    /// after that position, even if [`Node::trim`] allows removing them. A journal that is not in
+    /// the map keeps all its entries. Passing `None` removes this limit from all journals. If the
+    /// previous limit blocked a trim that the new one allows, the trim runs now.
     pub fn retain_after(&self, positions: Option<&BTreeMap<JournalId, Position>>) {
         for (journal, running) in &self.running {
             let limit = positions.map(|all| all.get(journal).copied().unwrap_or_default());

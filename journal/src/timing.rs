@@ -17,18 +17,18 @@ pub struct Timing {
 
 impl Timing {
     /// Raises the election timeout to at least `minimum`. The heartbeat interval is left unchanged
-    /// for two reasons. Other nodes may have a shorter election timeout. Also, when a leader's
-    /// process exits, the followers hold an early election whose delay depends on the heartbeat
-    /// interval.
+    /// for two reasons. First, heartbeats must stay frequent enough for nodes that have a shorter
+    /// election timeout. Second, when a leader's process exits, the followers hold an early
+    /// election whose delay grows with the heartbeat interval.
     pub fn with_min_election_timeout(self, minimum: Duration) -> Timing {
         let minimum_ms = u32::try_from(minimum.as_millis()).unwrap_or(u32::MAX);
         Timing { election_ms: self.election_ms.max(minimum_ms.into()), ..self }
     }
 }
 
-/// The timing for voters whose longest round trip is `longest`. The election timeout must outlast a
-/// few lost heartbeats, and span several round trips so that a candidate receives its votes before
-/// another one campaigns.
+/// The timing for a Raft group in which the longest round trip between voters is `longest`. The
+/// election timeout must outlast a few lost heartbeats. It must also span several round trips, so
+/// that a candidate receives its votes before another voter campaigns.
 pub fn for_round_trip(longest: Duration) -> Timing {
     let round_trip_ms = u64::try_from(longest.as_millis()).unwrap_or(ELECTION_MS_MAX);
     let election_ms =

@@ -95,9 +95,9 @@ impl Node {
         self.transfers.active.lock().insert(journal, Stage::Electing);
         let elected = another_leads(raft.clone());
         runtime::spawn(async move {
-            // If no other node is elected in time, the transfer has failed. Dropping the guards
-            // then lets the components that sent their state to the intended leader resume work,
-            // provided that this node still leads.
+            // If no other node is elected in time, the transfer has failed. Each guard keeps one
+            // component paused after it has handed over its state. Dropping the guards lets those
+            // components resume work, provided that this node still leads.
             let _ = tokio::time::timeout(ELECTION_TIMEOUT, elected).await;
             drop((guards, active));
         });

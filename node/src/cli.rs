@@ -336,8 +336,8 @@ async fn run_shell(options: SqlOptions) -> Result<ExitCode, Exit> {
         quiet: options.quiet,
         more: None,
     };
-    // Map every failure to find the server to exit code 2, which the shell uses whenever it cannot
-    // connect.
+    // If the server cannot be found, exit with code 2 whatever the cause. The shell uses that code
+    // for all connection failures.
     let no_connection = |exit: Exit| Exit::new(Code::Usage, exit.message);
     let mut lacks_password = false;
     if shell.url.is_none()

@@ -4,9 +4,9 @@
 //! state. It commits the differences as events together with the new state. So each event is
 //! recorded once, and nothing is written while nothing changes.
 //!
-//! Example with a crash: node 1 commits the event that node 3 is drained, and dies before it learns
-//! the outcome. Node 2 is elected and reads the recorded state. It records its own election, and
-//! records the drain only if node 1's commit was lost.
+//! Example with a crash: node 1 submits a commit with the event "node 3 is drained", and dies
+//! before it learns the outcome. Node 2 is elected and reads the recorded state. It records its own
+//! election, and records the drain only if node 1's transaction did not commit.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -107,15 +107,15 @@ impl Recorder {
         loop {
             changes.borrow_and_update();
             // Only the leader records events, but every node tracks how long its peers have been
-            // unresponsive. So a new leader need not restart those timers.
+            // unresponsive. A newly elected leader therefore already knows these durations.
             let nodes = self.member.membership().all().into_iter();
             let nodes = nodes.map(|node| self.observe_node(node, &mut silent_since)).collect();
             match self.term() {
                 Some(term) if last.as_ref().is_some_and(|last| last.term == term) => {
                     let observation = self.observe(term, nodes);
                     if last.as_ref() != Some(&observation) {
-                        // Observations are ordered by their times, so each time must be later than
-                        // the last, even if the clock is set back.
+                        // Observations are ordered by time. Give each one a later time than the
+                        // previous one, even if the clock is set back.
                         last_time = self.now().max(last_time + 1);
                         self.enqueue(last_time, observation.clone());
                         last = Some(observation);
@@ -244,8 +244,9 @@ impl Recorder {
         Ok(())
     }
 
-    /// Periodically deletes expired events from `sys.events`. An event log that has not grown since
-    /// its expired events were last deleted is skipped, so that an idle cluster commits nothing.
+    /// Periodically deletes expired events from `sys.events`, which consists of the logs in
+    /// `Log::ALL`. A log is skipped if it has not grown since the last deletion, so that an idle
+    /// cluster commits nothing.
     async fn expire_events(&self) {
         let storage = self.member.storage();
         let mut newest_keys = [None, None];

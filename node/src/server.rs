@@ -118,8 +118,8 @@ impl Server {
     /// Returns an error if `--join` names a node of another cluster.
     ///
     /// If this node already serves in a multi-node cluster, it only logs a warning, and the future
-    /// never completes. In that case, the node that `--join` names has probably been wiped and has
-    /// created a new cluster. The original cluster may still need this node's vote.
+    /// never completes. The node that `--join` names has then probably been wiped and has created a
+    /// new cluster. This node keeps running, because its own cluster may still need its vote.
     async fn detect_wrong_join(&self) -> NodeError {
         let is_copy = self.directory.provenance != Provenance::Original;
         let peers = if self.directory.is_new || is_copy { &[] } else { &self.options.join[..] };
@@ -211,8 +211,9 @@ impl Server {
     }
 
     async fn finish(mut self, ended: Result<Ended, Exit>) -> Result<(), Exit> {
-        // Record whether this node was already leaving the cluster. If so, its peers may reject it
-        // as a removed node before it learns that its removal has committed.
+        // Note whether this node was already leaving the cluster. The peers of a leaving node may
+        // reject it as removed before it learns that its removal has committed. If the node has
+        // finished starting, that error counts as a normal decommissioning.
         let state = self.member.membership().own_state();
         let is_leaving = matches!(state, NodeState::Leaving | NodeState::Gone);
         let has_served = self.status.phase() != Phase::Starting;

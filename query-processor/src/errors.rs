@@ -153,8 +153,8 @@ pub fn outcome_unknown(id: protocol::TransactionId, reason: &str) -> SqlError {
     .hint(format!("Check with SELECT sys.transaction_status('{id}')."))
 }
 
-/// The hint for an error about an object that exceeds a size limit of cluster version 1. Version 2
-/// has higher limits.
+/// The hint for an error that reports an exceeded size limit of cluster version 1. Version 2 has
+/// higher limits.
 const FINALIZE_HINT: &str =
     "Larger ones require cluster version 2: run \"quorate cluster finalize\".";
 
@@ -204,8 +204,8 @@ pub fn staged_commit_expired() -> SqlError {
     conflict().detail("The commit made no progress for longer than --large-commit-lease.")
 }
 
-/// The error for a transaction that created a table or index and committed its rows ahead, if the
-/// garbage collector has since deleted those rows.
+/// The error for a transaction that created a table or index and committed the rows ahead, before
+/// its own COMMIT. It is raised if the garbage collector has deleted those rows in the meantime.
 pub fn rows_reclaimed() -> SqlError {
     conflict()
         .detail("The rows of a new table or index were reclaimed while this node was unreachable.")

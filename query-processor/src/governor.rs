@@ -22,8 +22,8 @@ use types::{Severity, SqlError, SqlResult, sqlstate};
 
 use crate::errors;
 
-/// How long a session waits for another thread to take over the other connections on its thread.
-/// This handoff happens when the session runs a long statement. The timeout is generous, because
+/// When a session runs a long statement, the other connections on its thread move to another
+/// thread. This is how long the session waits for that handoff. The timeout is generous, because
 /// the handoff is attempted only once, and on a busy machine a thread can take seconds to start.
 const HANDOFF_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum number of threads that one session may occupy. A session can need several: when a
@@ -189,9 +189,9 @@ pub fn admit_input(buffered_bytes: usize) -> SqlResult<()> {
 }
 
 /// Stops counting a commit request's memory against the statement's memory limit. The request is
-/// freed on another thread, which does not credit the statement. Without this call, a statement
-/// that commits many times would stay charged for all its writes. The subtracted size is an
-/// overestimate.
+/// freed on another thread, so freeing it does not reduce the statement's memory account. Without
+/// this call, a statement that commits many times would stay charged for all its writes. This
+/// function subtracts an overestimate of the request's size.
 pub fn release_commit(request: &CommitRequest) {
     const SPARE_CAPACITY_FACTOR: usize = 2;
     const KEY_OVERHEAD_BYTES: usize = 256;

@@ -44,8 +44,8 @@ const GARBAGE_RECORD_BYTES: Threshold = Threshold::new(8 << 10, 32..=512);
 /// The maximum number of transaction ids in one record of `OutcomeTimes`, the key space that orders
 /// committed transactions by timestamp.
 const OUTCOMES_PER_RECORD: Threshold = Threshold::new(256, 1..=8);
-/// The bytes reserved in a batch for the [`Applied`] record, which suffice for the default number
-/// of journals.
+/// The number of bytes reserved in a batch for the [`Applied`] record. It is enough for the default
+/// number of journals.
 const APPLIED_BYTES: usize = 128;
 
 /// Accumulates transactions into one [`WriteBatch`].
@@ -205,9 +205,9 @@ impl<'a> BatchBuilder<'a> {
         if self.newest.any_changed(|key, at| at == tau && key.starts_with(&deletion.start)) {
             deletion.note_write();
         }
-        // Finish the pending garbage collection record first. This ensures that garbage collection
-        // removes the old versions from earlier writes before it removes the rows under this range
-        // tombstone.
+        // Finish the buffered garbage record first. This ensures that garbage collection removes
+        // the versions that earlier writes superseded before it removes the rows that this range
+        // tombstone covers.
         self.close_garbage();
         deletion.store(&mut self.batch);
         Arc::make_mut(self.deletions.get_or_insert_default()).insert(Arc::new(deletion));
@@ -281,8 +281,8 @@ impl<'a> BatchBuilder<'a> {
         }
     }
 
-    /// Adds the pending record of the garbage collection queue to the batch. All row versions that
-    /// the record lists were superseded at or before `last_tau`.
+    /// Adds the buffered garbage record to the batch. The record is an entry of the garbage
+    /// collection queue. All row versions that it lists were superseded at or before `last_tau`.
     fn close_garbage(&mut self) {
         if !self.garbage.is_empty() {
             let key = timed_key(self.last_tau, self.records);
@@ -309,9 +309,10 @@ impl<'a> BatchBuilder<'a> {
         self.close_outcomes();
         let keys = self.newest.len();
         self.batch.reserve(keys + 1, self.size_bytes + keys * LATEST_HEADER_BYTES + APPLIED_BYTES);
-        // Write the newest versions (`Latest`) after the superseded ones (`History`), because a
-        // reader may see only a prefix of the batch; see `KvEngine`. Write in key order, so that
-        // each memtable insertion follows the search path of the previous one.
+        // Write the newest versions (`Latest`) after the superseded ones (`History`). A concurrent
+        // reader may see only a prefix of the batch (see `KvEngine`), and must still find the old
+        // version. Write in key order, so that each memtable insertion follows the search path of
+        // the previous one.
         for (key, Newest { tau, value, .. }) in self.newest.into_changed() {
             let header = latest_header(tau, value.as_ref());
             self.batch.put(Space::Latest, key, &[&header, value.as_deref().unwrap_or_default()]);

@@ -66,9 +66,9 @@ impl Queue {
         let mut records = view.range(self.space, start, Bound::Unbounded, Direction::Ascending);
         let mut removed = 0;
         let mut last = None;
-        // Assume that the queue is empty; the loop below corrects this if it stops at a record. An
-        // empty queue need not be read again until the horizon advances, because any record added
-        // later has a timestamp above the current watermark.
+        // Assume that no record will remain in the queue. The loop below corrects `first` if it
+        // leaves one. An empty queue need not be read again until the horizon advances: any record
+        // added later is above the current watermark, and therefore above the current horizon.
         self.first = Some(horizon.next());
         while let Some((key, value)) = records.next()? {
             let tau = timed_key_tau(key)?;

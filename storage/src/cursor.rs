@@ -31,8 +31,8 @@ use crate::storage_metrics::StorageMetrics;
 
 /// The most rows examined in one call, so that the caller can check for cancellation.
 const LOOKED_AT_MAX: Threshold = Threshold::new(16 << 10, 1..=16);
-/// A scan whose row limit is at most this number is treated like a point lookup: its cache misses
-/// are counted, and may trigger a load into the row cache.
+/// A scan whose row limit is at most this number is treated like a point lookup. The row cache
+/// counts the scan's misses, and may then load the missing rows from the engine.
 const SHORT_SCAN_ROWS: Threshold = Threshold::new(256, 1..=8);
 /// When a scan is split into parts, the split keys are interpolated from this many bytes after the
 /// keys' common prefix.
@@ -50,9 +50,9 @@ impl From<EngineError> for ReadError {
 /// Returns the newest version of `key` at or before `tau`, reading both `Latest` and `History` from
 /// `view`.
 ///
-/// `Latest` must be read again even if the caller already has the row. The caller may have read it
-/// outside the view, and seen a write that is newer than the view. In the view, the version that
-/// this write replaced is still in `Latest`, not in `History`.
+/// `Latest` must be read again even if the caller already has the row. The caller may have read the
+/// row outside the view, and so may hold a version that is newer than the view. The view then still
+/// has the previous version in `Latest`, not in `History`.
 pub fn as_of(view: &dyn KvView, key: &[u8], tau: Timestamp) -> Result<Option<Bytes>, EngineError> {
     let Some(stored) = view.get(Space::Latest, key)? else {
         return Ok(None);
@@ -333,8 +333,8 @@ impl ScanCursor for Cursor {
         };
         self.metrics.read_bytes.increment(progress.read_bytes);
         if matches!(result, Ok(true)) {
-            // Detach the engine view, so that it does not retain later writes in memory. The caller
-            // may keep the cursor idle for a long time.
+            // The caller may keep the cursor idle for a long time. Detach the engine view, so that
+            // the view does not keep the memtables of later writes in memory meanwhile.
             self.snapshot.detach();
         }
         result.map(|more| Visited { more, looked_at: progress.looked_at })
@@ -427,8 +427,8 @@ impl Cursor {
             progress.read_bytes += (key.len() + stored.len()) as u64;
             self.tombstones.take_if(|leading| !leading.push(snapshot, key, stored));
             // Choose how to find an older version of a row. The cached rows may be newer than the
-            // scan's engine view. In that case the view may still contain a row that a range
-            // tombstone has since deleted. So if there are range tombstones, the lookup must check
+            // scan's engine view, so the view may still contain a row that a range tombstone has
+            // since deleted. If the snapshot has range tombstones, the lookup must therefore check
             // them.
             let find_older = |view: &dyn KvView, key: &[u8], tau| match snapshot.deletions() {
                 Some(deletions) => as_of_under(deletions, view, key, tau),

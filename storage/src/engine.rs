@@ -57,8 +57,8 @@ pub enum EngineError {
     /// Another process has the files open.
     #[error("storage is in use by another process")]
     Locked,
-    /// This is a clone, and the read-only base that holds its unchanged rows cannot be read right
-    /// now. Nothing was written, and the operation can be retried later.
+    /// This storage is a clone, and the read-only base that holds its unchanged rows cannot be read
+    /// right now. Nothing was written, and the operation can be retried later.
     #[error("{0}")]
     Unavailable(String),
     /// The stored data is invalid. The process must exit.
@@ -243,9 +243,9 @@ pub trait KvEngine: Send + Sync + 'static {
         Ok(false)
     }
 
-    /// Runs a full compaction if it is worthwhile, given that `garbage_bytes` of key-value pairs
-    /// have been removed. Returns whether it ran one. The call may be slow, and may run
-    /// concurrently with the writer.
+    /// Runs a full compaction if it is worthwhile. `garbage_bytes` is the size of the key-value
+    /// pairs that have been removed. Returns whether a compaction ran. The call may be slow, and
+    /// may run concurrently with the writer.
     fn reclaim(&self, _garbage_bytes: u64) -> Result<bool, EngineError> {
         Ok(false)
     }

@@ -17,7 +17,8 @@ struct Shared {
 }
 
 /// Whether a pin protects a snapshot of this node or of a peer. A node reports only its local pins
-/// to its peers; otherwise two nodes would keep each other's pins forever.
+/// to its peers. Otherwise two nodes would keep reporting a pin back to each other, and it would
+/// never be released.
 #[derive(Clone, Copy, Debug)]
 pub enum PinOwner {
     Local,

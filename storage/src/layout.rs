@@ -137,8 +137,8 @@ pub fn history_range(key: &[u8], tau: Timestamp) -> (Vec<u8>, Vec<u8>) {
 }
 
 /// Builds the key of a record in one of the two garbage collection queues, `Garbage` and
-/// `OutcomeTimes`. `tau` is the commit timestamp of the record's last transaction. `number` is the
-/// record's sequence number within its write batch.
+/// `OutcomeTimes`. One record covers several transactions, and `tau` is the commit timestamp of the
+/// last of them. `number` is the record's sequence number within its write batch.
 pub fn timed_key(tau: Timestamp, number: u32) -> [u8; 12] {
     let mut key = [0; 12];
     key[..8].copy_from_slice(&tau.0.to_be_bytes());

@@ -41,8 +41,8 @@ impl DirtyFlag {
         self.changed.notify_all();
     }
 
-    /// Waits until the flag is set, then for `pause` so that more writes accumulate. Returns
-    /// `false` at shutdown.
+    /// Waits until the dirty flag is set. Then waits for `pause`, so that more writes accumulate,
+    /// and clears the flag. Returns `false` at shutdown.
     fn wait(&self, pause: std::time::Duration) -> bool {
         let mut state = self.state.lock();
         self.changed.wait_while(&mut state, |state| !state.dirty && !state.stopping);

@@ -37,7 +37,8 @@ pub struct RangeDeletion {
     pub end: Bytes,
     pub tau: Timestamp,
     /// Whether the range may contain row versions that are newer than this tombstone. Such versions
-    /// must survive when the deleted rows are purged. The lock is held while the purge drops files.
+    /// must survive when the deleted rows are purged. `drop_files` holds this mutex while it drops
+    /// the engine's files, so that no write to the range can start meanwhile.
     has_later_writes: Mutex<bool>,
     /// A copy of `has_later_writes` that readers can check without the lock.
     is_mixed: AtomicBool,
@@ -85,10 +86,10 @@ impl RangeDeletion {
         }
     }
 
-    /// Runs one step of removing the rows under this range tombstone. The step scans row versions
-    /// from the key `from` on, and adds their removal to `batch`. Returns the key to resume at and
-    /// the number of bytes scanned. At the end of the range, the batch also removes the range
-    /// tombstone.
+    /// Runs one step of removing the rows under this range tombstone. The step scans row versions,
+    /// starting at the key `from`, and adds deletions of them to `batch`. Returns the key to resume
+    /// at and the number of bytes scanned. At the end of the range, the returned key is `None`, and
+    /// `batch` also removes the range tombstone.
     pub fn purge_step(
         &self,
         engine: &dyn KvEngine,
@@ -103,11 +104,11 @@ impl RangeDeletion {
                 return Ok((Some(Bytes::copy_from_slice(key)), bytes));
             }
             (passed, bytes) = (passed + 1, bytes + key.len() + stored.len());
-            // Remove the entries that are older than the range tombstone, with one exception. If
-            // the range has been written since its deletion (`is_mixed`), single-key tombstones
-            // stay. Such a tombstone may stand for an earlier range deletion of its key. It has to
-            // hide the key's older versions in `History` until garbage collection removes both the
-            // tombstone and those versions.
+            // Remove the entries that are older than the range tombstone. The exception is
+            // single-key tombstones in a range that has been written since its deletion
+            // (`is_mixed`). A single-key tombstone may record that an earlier range tombstone
+            // deleted its key. It must keep hiding the key's older versions in `History`, until
+            // garbage collection removes it together with those versions.
             let (written_at, value) = split_latest(stored)?;
             if written_at < self.tau && (value.is_some() || !self.is_mixed()) {
                 batch.remove(Space::Latest, key);

@@ -61,19 +61,20 @@ use rows::Rows;
 
 /// The number of counters for cache misses. Each table index is hashed to one of them.
 const COUNTERS: usize = 256;
-/// Caps how long writes can delay the caching of an index. Each invalidation of cached rows lowers
-/// the index's count of cache misses by `misses_per_drop`. The count stops falling at `-DROPS_MAX *
-/// misses_per_drop`.
+/// Limits how long writes can delay the caching of an index. The cache counts misses per index, and
+/// loads rows when the count is high enough. Each write that invalidates cached rows lowers the
+/// count by `misses_per_drop`, but the count stops falling at `-DROPS_MAX * misses_per_drop`.
 const DROPS_MAX: i32 = 1_000;
 /// The maximum number of written keys that the cache remembers while scans are copying rows into
-/// it. The keys show which copies are outdated. At this limit, the cache forgets them all.
+/// it. The cache uses these keys to detect outdated copies. When it reaches this limit, it forgets
+/// all the keys.
 const RECENT_WRITES_MAX: Threshold = Threshold::new(4 << 10, 1..=16);
 /// To make room for a new span (cached key range), the cache examines at most this many existing
 /// spans as candidates for eviction.
 const VICTIMS: usize = 8;
-/// After the cache rejects a span (a copied key range), the scan stops caching for as many rows as
-/// would fill this many spans. The pause keeps a scan from continually copying a table that is
-/// larger than the cache.
+/// After the cache rejects a span (a key range) that a scan has copied, the scan pauses its
+/// copying. The pause lasts for as many rows as would fill this many spans. It keeps a scan from
+/// continually copying a table that is larger than the cache.
 const PAUSED_SPANS: usize = 16;
 
 type Prefix = [u8; PREFIX_BYTES];
@@ -88,9 +89,10 @@ pub struct RowCacheOptions {
     /// The number of rows that a scan reads from the engine before it starts to cache them. A scan
     /// of a whole index starts caching at once.
     pub copy_after_rows: usize,
-    /// A scan reports the key range of consecutive tombstones to the cache, so that later scans can
-    /// skip it. A descending scan starts to report after this many tombstones. An ascending scan
-    /// reports only the tombstones at its start, each time it has read this many more.
+    /// The number of consecutive tombstones after which a scan reports their key range to the
+    /// cache, so that later scans can skip that range. A descending scan starts to report once it
+    /// has read this many. An ascending scan reports only the tombstones that precede its first
+    /// live row, and does so each time it has read this many more.
     pub tombstones_per_step: usize,
     pub misses_per_load: i32,
     /// The penalty for a write that invalidates a cached key range. This amount is subtracted from
@@ -181,8 +183,8 @@ struct State {
     /// The keys that were written while scans were copying rows into the cache. Each key is paired
     /// with the time of its write, as a value of the write counter (`RowCache::sequence`).
     recent_writes: VecDeque<(u64, Bytes)>,
-    /// How far `recent_writes` has been truncated. The list has lost its entries for all writes up
-    /// to this value of the cache's write counter.
+    /// `recent_writes` is incomplete up to this value of the cache's write counter, because the
+    /// entries for those writes have been discarded.
     discarded_up_to: u64,
     /// The time of the last purge, as a value of the cache's write counter (`RowCache::sequence`).
     /// A purge removes the rows under a range tombstone from the engine. An engine view that was
@@ -544,8 +546,9 @@ impl RowCache {
             return None;
         }
         state.builders += 1;
-        // From here on, the cache records every written key. The check above showed that this index
-        // has not been written since the scan's view was opened, so no write is missed.
+        // While `builders` is above zero, the cache records every written key. The check above
+        // showed that this index has not been written since the scan's engine view was opened, so
+        // the cache misses no write.
         let from = self.sequence();
         Some(SpanBuilder {
             cache: Arc::clone(self),
@@ -654,8 +657,8 @@ pub struct SpanBuilder {
     /// The value of the cache's write counter (`RowCache::sequence`) when this builder was created.
     /// From then on, the cache records the keys that are written.
     from: u64,
-    /// How many more scanned rows to leave uncached. After the cache has rejected the rows that
-    /// this builder last offered, the builder copies nothing for a while.
+    /// The number of further scanned rows that this builder skips without copying them. The builder
+    /// pauses in this way after the cache has rejected one of its spans.
     paused_rows: usize,
 }
 

@@ -29,8 +29,9 @@ pub struct ScanSnapshot {
 struct Opened {
     view: Box<dyn KvView>,
     sequence: u64,
-    /// The horizon just after the view was opened, if the scan's timestamp `tau` was already below
-    /// it. The view may then lack versions that the scan needs, so reads are refused.
+    /// Set if the scan's timestamp `tau` was below storage's horizon just after the view was
+    /// opened. The value is that horizon. The view may then lack versions that the scan needs, so
+    /// reads are refused.
     refused: Option<Timestamp>,
 }
 

@@ -44,8 +44,8 @@ const KEYS_MAX: Threshold = Threshold::new(1_024, 1..=8);
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum ReplicaRequest {
     Keys(Vec<Bytes>),
-    /// Requests the first rows in the key range, counting only those of the storage shard `share`.
-    /// Rows of system tables belong to the first hash slot for this purpose.
+    /// Requests the first `rows` rows in the key range that belong to the storage shard `share`, a
+    /// range of hash slots. Rows of system tables are treated as belonging to the first hash slot.
     Range {
         start: Bytes,
         end: Bytes,
@@ -275,8 +275,8 @@ impl ReadStorage for Scattered {
     }
 
     /// Pins the snapshot on this node only. Heartbeats report [`Storage::oldest_local_pin`] to the
-    /// remote replicas, so they also keep the versions that the snapshot needs. A heartbeat arrives
-    /// long before the retention period of those versions ends.
+    /// remote replicas, which then also keep the row versions that the snapshot needs. The delay is
+    /// safe, because a heartbeat arrives long before the retention period of those versions ends.
     fn pin_snapshot(&self, tau: Timestamp) -> SnapshotPin {
         self.here.pin_snapshot(tau)
     }
@@ -286,8 +286,9 @@ impl ReadStorage for Scattered {
     }
 }
 
-/// Merges the pages that several replicas return for one scan. Each hash slot is either in
-/// `unfetched`, or in `buffered`, or has no more rows.
+/// Merges the pages that several replicas return for one scan. Keys are partitioned among the
+/// replicas by hash slot. A slot is in exactly one of `unfetched` and `buffered`, until it has no
+/// more rows.
 struct MergedScan {
     replicas: Arc<dyn Replicas>,
     /// The hash slot ranges whose next page of rows must be fetched from a replica.

@@ -46,9 +46,9 @@ const BATCH_TRANSACTIONS: Threshold = Threshold::new(8_192, 1..=8);
 /// protects it.
 struct Writer {
     applied: Applied,
-    /// The [`Applied`] record as last written to the engine. Its watermark can lag behind: a
-    /// watermark that advances without transactions is stored only with the next batch, so that a
-    /// read-only workload causes no disk writes.
+    /// The [`Applied`] record as last written to the engine. Its watermark can be below the one in
+    /// `applied`. If the watermark advances without any transaction, it is stored only with the
+    /// next batch of transactions, so that a read-only workload causes no disk writes.
     stored: Applied,
     versions: Queue,
     outcomes: Queue,
@@ -114,9 +114,9 @@ impl Storage {
         };
         let (horizon, loaded_at) = (timestamp(HORIZON_KEY)?, timestamp(LOADED_KEY)?);
         // Raise the watermark to the stored horizon, because reads below the horizon would fail.
-        // The stored watermark can be below the stored horizon: the horizon follows the in-memory
-        // watermark, and that watermark is stored only with the next transaction. Raising it is
-        // safe, because every commit up to the horizon was written before the horizon was stored.
+        // The stored watermark can be the lower of the two: the horizon follows the in-memory
+        // watermark, which is stored only with the next transaction. Raising the watermark is safe,
+        // because every commit up to the horizon was written before the horizon was stored.
         applied.watermark = applied.watermark.max(horizon);
         tracing::info!(
             engine = engine.name(), watermark = %applied.watermark, positions = ?applied.positions,
@@ -153,8 +153,8 @@ impl Storage {
         }))
     }
 
-    /// Sets the crossbar that readers wait on for the watermark. Without one, a read above the
-    /// watermark fails.
+    /// Connects storage to the crossbar, so that a read above the watermark can wait for the
+    /// watermark to advance. Until this is called, such a read fails.
     pub fn connect(&self, crossbar: Arc<dyn WatermarkWait>) {
         // Ignore the error if a crossbar is already set: only the first call of `connect` has an
         // effect.
@@ -243,8 +243,8 @@ impl Storage {
         Ok(())
     }
 
-    /// Reports which batch and which flush are in progress. This takes no lock and does not touch
-    /// the disk.
+    /// Reports the write batch and the flush to disk that are in progress, if any. This takes no
+    /// lock and does not touch the disk.
     pub fn progress(&self) -> StorageProgress {
         let (pending_batch, pending_flush) = (self.batches.pending(), self.flushes.pending());
         StorageProgress { pending_batch, pending_flush }
@@ -376,7 +376,8 @@ impl Storage {
                 continue;
             }
             // A full batch ends only where the commit timestamp changes. Two journals may commit at
-            // the same timestamp, and such commits must be in the same batch.
+            // the same timestamp. Such commits must be in the same batch, because the batch
+            // advances the watermark to the timestamp of its last commit.
             let is_full = builder.size_bytes() >= BATCH_BYTES.get()
                 || builder.transactions() >= BATCH_TRANSACTIONS.get()
                 || fires(Site::DeliverySplit);
@@ -512,8 +513,8 @@ impl ReadStorage for Storage {
         Timestamp(self.staged_changed_at.load(Ordering::Acquire))
     }
 
-    /// Checks each key's newest version first. For most keys, its timestamp is enough to rule out a
-    /// change, and older versions need not be read.
+    /// Reads each key's newest version first. If that version is not newer than `before`, the key
+    /// is unchanged and its older versions need not be read. This is the case for most keys.
     fn changed_keys(
         &self,
         keys: &[Bytes],
@@ -543,8 +544,9 @@ impl ReadStorage for Storage {
     }
 
     fn watch(&self, start: Bytes, end: Bytes) -> Option<Arc<dyn ChangeWatch>> {
-        // Wait until the delivery in progress is applied. Otherwise the watch would miss that
-        // delivery's writes, which may be newer than the caller's next snapshot.
+        // Wait until storage has applied the transactions that the crossbar is delivering now.
+        // Otherwise the watch would miss their writes, which may be newer than the caller's next
+        // snapshot.
         let _applied = self.writer.lock();
         Some(self.watches.begin(start, end))
     }

@@ -32,8 +32,8 @@ struct Watch {
 }
 
 impl Watches {
-    /// Starts a watch that records which keys in `start..end` change. The caller must hold the
-    /// writer lock.
+    /// Starts a watch that records which keys in `start..end` change. The caller must hold
+    /// storage's writer lock, so that the watch does not miss a transaction that is being applied.
     pub fn begin(&self, start: Bytes, end: Bytes) -> Arc<dyn ChangeWatch> {
         let watch = Arc::new(Watch { start, end, changed: Mutex::new(Some(HashMap::new())) });
         self.live.lock().push(Arc::downgrade(&watch));
@@ -76,8 +76,9 @@ impl ChangeWatch for Watch {
         let mut guard = self.changed.lock();
         let changed = guard.as_mut()?;
         let mut keys: Vec<Bytes> = changed.keys().map(|key| Bytes::copy_from_slice(key)).collect();
-        // Keep the keys whose latest change is after `up_to` for the next call. They are returned
-        // now as well, because they may also have changed before `up_to`.
+        // Return all changed keys. A key whose latest change is after `up_to` is included, because
+        // it may also have changed earlier. Such a key also stays in `changed`, so that the next
+        // call reports it again.
         changed.retain(|_, tau| *tau > up_to);
         drop(guard);
         keys.sort_unstable();

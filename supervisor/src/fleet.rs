@@ -1,7 +1,8 @@
 //! Runs several query processors at once, and scales their number with the number of sessions.
 //!
-//! Each has its own [`Supervisor`]. A session goes to the query processor with the fewest sessions,
-//! and moves to another at a transaction boundary when that one is drained.
+//! Each query processor has its own [`Supervisor`]. A new session goes to the query processor with
+//! the fewest sessions. When a query processor is drained, each of its sessions moves to another
+//! one at a transaction boundary.
 
 use std::ops::RangeInclusive;
 use std::sync::{Arc, Weak};
@@ -23,8 +24,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// if the others have enough capacity for all sessions.
 const SHRINKS_AFTER: Duration = Duration::from_secs(60);
 
-/// The set of query processors of a node. It implements [`Route`], through which the gateway picks
-/// one for a session.
+/// The query processors of a node. The gateway picks one for each session through the [`Route`]
+/// trait.
 pub struct Fleet {
     members: ArcSwap<Vec<Arc<Supervisor>>>,
     factory: Factory,

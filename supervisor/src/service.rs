@@ -23,8 +23,8 @@ pub type Factory =
 /// to `MAXIMUM_POLL_INTERVAL`.
 const FIRST_POLL_INTERVAL: Duration = Duration::from_millis(20);
 const MAXIMUM_POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The capacity of the event loop's inbox. It can be small, because any further requests would only
-/// repeat those that are already queued.
+/// The capacity of the event loop's inbox. It can be small, because a burst of messages consists
+/// mostly of repeated recycle requests or crash reports.
 const MAXIMUM_REQUESTS: usize = 16;
 
 /// A message to the event loop.
@@ -100,8 +100,8 @@ impl Supervisor {
 
     /// Replaces the serving query processor now, regardless of its age.
     pub fn recycle(&self) {
-        // If the inbox is full, the request can be dropped, because the inbox then already holds
-        // such a request.
+        // The request is dropped if the inbox is full. A full inbox normally holds earlier recycle
+        // requests or crash reports, which also cause a query processor to be replaced.
         let _ = self.requests.try_send(Message::Input(Input::Recycle));
     }
 

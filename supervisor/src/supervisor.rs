@@ -88,8 +88,9 @@ impl Machine {
         self.serving.map(|serving| serving.id)
     }
 
-    /// How long a query processor may drain before it is terminated, and how long it may then take
-    /// to end before it is discarded.
+    /// Returns two time limits. The first is how long a query processor may drain before it is
+    /// terminated. The second is how long a terminated query processor may take to end before it is
+    /// retired.
     pub fn limits(&self) -> [Duration; 2] {
         [self.config.drain_limit, self.config.terminate_limit]
     }

@@ -156,8 +156,8 @@ fn lints() -> Outcome {
 
 /// Runs the tests of third-party clients, and the comparisons with PostgreSQL.
 ///
-/// The differential `tester` is started directly, because `cargo run` would wait for the build lock
-/// that the lints hold.
+/// `tester` is the binary of the differential tester. It is started directly, because `cargo run`
+/// would wait for cargo's build lock, which the lints hold while they run in parallel.
 fn client_tests(server: &Path, tester: &Path) -> Outcome {
     let differential = |arguments: &[&str]| run(tester, arguments, server);
     let clients = |parts| run(&root().join("tests/run"), parts, server);

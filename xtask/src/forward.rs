@@ -21,8 +21,8 @@ impl Forwarded {
         self.arguments.iter().any(|argument| argument == "--help" || argument == "-h")
     }
 
-    /// Replaces this process with `program`, which thus receives its signals and sets its exit
-    /// code. Returns only on failure.
+    /// Replaces this process with `program`, so that signals go directly to `program` and the exit
+    /// code is that of `program`. Returns only on failure.
     pub fn exec(&self, program: &mut Command) -> Result<(), String> {
         let error = program.args(&self.arguments).exec();
         Err(format!("could not run {}: {error}", program.get_program().display()))

@@ -55,8 +55,8 @@ fn failed(path: &Path, error: &std::io::Error) -> String {
 }
 
 /// Builds the release at `commit` unless it is cached, and keeps only its binary. An interrupted
-/// build resumes, because the exported files have their commit's timestamp and cargo sees them as
-/// unchanged.
+/// build resumes where it stopped. This works because the source files exported from git always get
+/// the commit's timestamp, so cargo sees them as unchanged.
 fn build(commit: &str) -> Result<PathBuf, String> {
     let folder = target_folder().join("releases").join(&commit[..7]);
     let (program, source) = (folder.join("quorate"), folder.join("source"));

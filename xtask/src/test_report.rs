@@ -1,5 +1,5 @@
-//! Reads the failures from cargo-nextest's JUnit report, so that the end of a long log says why it
-//! failed.
+//! Reads the failed tests from cargo-nextest's JUnit report, so that they can be summarized at the
+//! end of a long test log.
 
 use std::path::PathBuf;
 

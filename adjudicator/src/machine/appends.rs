@@ -67,8 +67,8 @@ impl Adjudicator {
         in_flight.or_else(|| self.batch.first().map(|one| one.tau_commit))
     }
 
-    /// Considers this shard's commits that are not yet known to be durable, and returns their
-    /// highest commit timestamp at or below `limit`. Returns zero if there is none.
+    /// Returns the highest commit timestamp at or below `limit` among this shard's commits that are
+    /// not yet known to be durable. Returns zero if there is none.
     pub(super) fn last_not_durable(&self, limit: Timestamp) -> Timestamp {
         let last = |all: &[PendingCommit]| {
             let below = all.partition_point(|one| one.tau_commit <= limit);

@@ -87,9 +87,8 @@ impl Adjudicator {
                 still_waiting.push((token, at_least));
                 continue;
             }
-            // Close a later timestamp than was requested if that delays no commit. New commits get
-            // timestamps above `closable` anyway, because they use the clock plus the timestamp
-            // lead.
+            // Close a later timestamp than was requested if that delays no commit. A new commit's
+            // timestamp is at least the clock plus `lead_nanos`, so it is above `closable` anyway.
             let closable = now.earliest.plus_nanos(self.lead_nanos).previous();
             let mut up_to = at_least.max(closable.min(self.ceiling));
             if let Some(first) = first_not_durable {
@@ -109,10 +108,10 @@ impl Adjudicator {
         }
     }
 
-    /// Closes the highest timestamp that does not force new commits to wait, so that it can be
-    /// pushed to other nodes. This method does not wait for the appends in flight. Instead, its
-    /// output names the last in-flight commit at or below the closed timestamp. The receiving node
-    /// uses the closed timestamp only once that commit has arrived.
+    /// Closes the highest timestamp that does not force new commits to wait. The result is pushed
+    /// to other nodes, which have not requested it. This method does not wait for the appends in
+    /// flight. Instead, its output names the last in-flight commit at or below the closed
+    /// timestamp. A receiving node uses the closed timestamp only once that commit has arrived.
     pub(super) fn close_for_push(
         &mut self,
         now: ClockReading,
@@ -131,8 +130,8 @@ impl Adjudicator {
             true => Timestamp::ZERO,
             false => self.last_not_durable(up_to),
         };
-        // Mark the closed timestamp as used. Future commits then stay above it, even if the
-        // timestamp lead shrinks or the clock reading moves back.
+        // Raise `highest_used` to the closed timestamp. Future commits then stay above the closed
+        // timestamp, even if `lead_nanos` shrinks or the clock moves back.
         if !self.config.is_mutated(Mutation::ForgetPushedTimestamp) {
             self.highest_used = self.highest_used.max(up_to);
         }

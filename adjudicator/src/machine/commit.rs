@@ -230,10 +230,10 @@ impl Adjudicator {
         }
     }
 
-    /// Answers a coordinator that asks for a transaction's outcome because the reply was lost. The
-    /// answer *not committed* must be final. So the shard gives that answer only if it has recorded
-    /// the refusal, or if no earlier or later leader can commit the transaction
-    /// (`has_abort_authority`).
+    /// Answers a coordinator that asks for a transaction's outcome because the reply to its commit
+    /// request was lost. The answer *not committed* must be final. So the shard gives that answer
+    /// only if it has recorded a final refusal of the transaction, or if no earlier or later leader
+    /// can commit the transaction (`has_abort_authority`).
     pub(super) fn on_status_query(
         &mut self,
         now: ClockReading,
@@ -241,10 +241,10 @@ impl Adjudicator {
         outputs: &mut Vec<Output>,
     ) {
         let id = query.id;
-        // A recorded refusal (*unavailable*, *too old* or *disk full*) proves an abort only if no
-        // other leader can commit the transaction, which `has_abort_authority` checks. Otherwise
-        // the refusal may be from an earlier term, and another leader may since have committed a
-        // resent copy of the request.
+        // Three kinds of recorded refusal are not final by themselves: `Unavailable`, `TooOld` and
+        // `DiskFull`. They may be from an earlier term, and another leader may since have committed
+        // a resent copy of the request. They prove an abort only if no other leader can commit the
+        // transaction, which `has_abort_authority` checks.
         let has_abort_authority = query.tau_start.is_some_and(|tau| self.has_abort_authority(tau));
         let status = match self.outcomes.get(&id) {
             Some(Record::Committed { tau_commit }) => {
@@ -265,9 +265,10 @@ impl Adjudicator {
                 _ => ShardStatus::InProgress,
             },
             Some(Record::Appending { .. }) => ShardStatus::InProgress,
-            // The transaction's append never became durable. A durable append would imply
-            // `tau_commit <= floor`, but `has_abort_authority` implies `floor <= tau_start <
-            // tau_commit`.
+            // The result of the transaction's append is unknown, but `has_abort_authority` shows
+            // that the append never became durable. A durable append would imply `tau_commit <=
+            // floor`, whereas `has_abort_authority` implies that `floor` is at most `tau_start`,
+            // which is below `tau_commit`.
             Some(Record::Unknown { .. }) if has_abort_authority => ShardStatus::NotCommitted,
             Some(Record::Unknown { .. }) => ShardStatus::Unknown,
             Some(Record::OtherShardDecides { deciding_shard }) => {

@@ -31,12 +31,12 @@ pub enum Input {
     TransferEnded,
     /// The current leader is about to transfer its leadership to this node.
     HandoverReceived(Arc<Handover>),
-    /// Asks the shard to close a timestamp at or above `at_least`. [`Output::Closed`] answers with
-    /// the same token.
+    /// Asks the shard to close a timestamp at or above `at_least`. The reply is an
+    /// [`Output::Closed`] with the same `token`.
     CloseTimestamp { token: u64, at_least: Timestamp },
     /// Asks for the highest timestamp that can be closed without waiting, so that the caller can
-    /// push it to other nodes. From now on, the shard chooses commit timestamps `lead_nanos` ahead
-    /// of the clock. [`Output::Pushed`] answers with the same token.
+    /// push it to other nodes. After this event, the shard chooses commit timestamps that are
+    /// `lead_nanos` ahead of the clock. The reply is an [`Output::Pushed`] with the same `token`.
     PushClosedTimestamp { token: u64, lead_nanos: u64 },
     /// The crossbar has delivered the transactions of all journals with timestamps above `after`
     /// and up to `up_to`. `committed` lists them.

@@ -42,8 +42,8 @@ impl Adjudicator {
         // If this node resumes leading in the same term, an earlier append that never returned a
         // result may still become durable. The floor must then cover every timestamp that this node
         // has issued, closed or voted for. The ceiling is also reset to zero, so the node closes no
-        // timestamp until a new ceiling is durable. That new ceiling follows the earlier append in
-        // the journal.
+        // timestamp until a new ceiling is durable. The journal is ordered, so by then the earlier
+        // append has either become durable or been lost for good.
         let known = leadership.ceiling.max(leadership.last_commit);
         if !self.adopt(leadership) {
             self.floor = self.floor.max(known);

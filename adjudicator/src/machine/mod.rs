@@ -44,9 +44,10 @@ use crate::schema_history::SchemaHistory;
 struct PendingCommit {
     id: TransactionId,
     tau_commit: Timestamp,
-    /// If the journal rejects the append, the transaction is refused, and this timestamp is stored
-    /// with the recorded refusal. When the shard later evicts that record, it must raise its floor
-    /// to this timestamp, so that a repeated request is still refused.
+    /// The transaction is refused if the journal rejects its append. The shard then records the
+    /// refusal together with this timestamp, which is just above the transaction's snapshot. When
+    /// the shard later evicts that record, it raises its floor to this timestamp, so that a
+    /// repeated request is refused as too old.
     floor_if_refused: Timestamp,
 }
 
@@ -130,8 +131,8 @@ pub struct Adjudicator {
     close_requests: Vec<(u64, Timestamp)>,
     /// The current timestamp lead: how far commit timestamps run ahead of the clock.
     lead_nanos: u64,
-    /// This shard has seen every commit that the crossbar delivered in the timestamp range
-    /// `(delivered_after, delivered_up_to]`.
+    /// The crossbar delivers committed transactions to this shard. The shard has received all those
+    /// with a timestamp in `(delivered_after, delivered_up_to]`.
     delivered_after: Timestamp,
     delivered_up_to: Timestamp,
     transfer: Transfer,

@@ -247,9 +247,9 @@ impl Adjudicator {
                 self.decide_if_complete(now, vote.id, outputs);
             }
             VoteAnswer::No(refusal) => {
-                // Do not report a participant's *not leader* refusal as such, because the
-                // coordinator would resend the request. This shard records the abort, so a resent
-                // request cannot succeed.
+                // Report a participant's *not leader* refusal as *unavailable*. On *not leader* the
+                // coordinator would resend the request, which cannot succeed because this shard
+                // records the abort.
                 let refusal = if refusal == Refusal::NOT_LEADER {
                     Refusal::Unavailable { reason: Unavailability::LeadershipLost }
                 } else {

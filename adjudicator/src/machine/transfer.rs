@@ -23,10 +23,10 @@ impl Adjudicator {
         self.transfer.has_adopted
     }
 
-    /// Whether this adjudicator is the leader, and no later leader can have a lower floor than it
-    /// has. This is false between a failed leader transfer and the next append. Until that append,
-    /// another node could still take over with the handover that it received, which has a lower
-    /// floor.
+    /// Whether this adjudicator is the leader, and no later leader can start with a lower floor
+    /// than this one's. The result is false between a failed leader transfer and the next append.
+    /// Until that append, another node could still become the leader and adopt the handover that
+    /// was sent to it, which has a lower floor.
     pub fn is_established(&self) -> bool {
         self.leading && !self.is_revoking()
     }
@@ -83,9 +83,9 @@ impl Adjudicator {
         }
     }
 
-    /// Adopts the previous leader's handover if nothing has happened since it was made. The
-    /// handover must be from the preceding term, and must end exactly at the journal position at
-    /// which this leadership starts. Returns whether it was adopted.
+    /// Adopts the previous leader's handover (its conflict history and transaction outcomes) if the
+    /// handover is still current. It is current if it comes from the preceding term and ends
+    /// exactly at the journal position where this leader starts. Returns whether it was adopted.
     pub(super) fn adopt(&mut self, leadership: Leadership) -> bool {
         let Transfer { offered, has_answered_unknown, given_in, .. } =
             std::mem::take(&mut self.transfer);
@@ -104,8 +104,9 @@ impl Adjudicator {
             self.floor.max(if has_answered_unknown { floor.max(highest_used) } else { floor });
         self.floor = self.floor.max(self.history.restore(keys)).max(self.schema.restore(tables));
         // Replace the outcomes that this node recorded in earlier terms with those that the
-        // previous leader handed over. The old records would be safe only after an unplanned
-        // failover, which sets a high floor. A planned transfer adopts a lower floor.
+        // previous leader handed over. This node's old records are safe to use only with a high
+        // floor, such as the one that an unplanned failover sets. A planned transfer adopts the
+        // previous leader's floor, which is lower.
         self.outcomes = Outcomes::new(self.config.max_outcomes);
         for Finished { id, record, floor } in outcomes {
             self.record_outcome(id, record, floor);
@@ -115,10 +116,11 @@ impl Adjudicator {
         true
     }
 
-    /// After a failed leader transfer, appends a ceiling at once. This invalidates the handover
-    /// that was already sent, because the intended successor discards a handover if the journal has
-    /// grown since. Status queries wait until the handover is invalid. Without this append, they
-    /// would wait until some other request caused an append.
+    /// Appends a ceiling entry immediately after a failed leader transfer. The entry invalidates
+    /// the handover that was already sent, because a new leader discards a handover if the journal
+    /// has grown since the handover was made. Queries for a transaction's outcome wait until the
+    /// handover is invalid. Without this entry, they would wait until some other request caused an
+    /// append.
     pub(super) fn revoke_handover(&mut self, now: ClockReading, outputs: &mut Vec<Output>) {
         if self.leading && self.is_revoking() {
             self.raise_ceiling(now, self.floor, outputs);

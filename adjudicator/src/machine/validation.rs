@@ -116,9 +116,10 @@ impl Adjudicator {
         let older = (footprint.tau_start, footprint.id) < (holder.tau_start, holder.id);
         match (holder.phase, blocker.relation) {
             (_, Relation::Free) => Validation::Pass,
-            // The fenced transaction's decision never arrived, so its key is assumed to have been
-            // written at `tau_max`. The transaction being validated only has to commit later than
-            // that, which is guaranteed: every new commit timestamp is already above `tau_max`.
+            // The fence's holder never got a decision on this shard, so it is assumed to have
+            // written the key at its `tau_max`. The transaction being validated only has to commit
+            // after that timestamp. It will, because every new commit timestamp is already above
+            // `tau_max`.
             (Phase::Assumed, Relation::Later) => Validation::Pass,
             (Phase::Held, _) if older => Validation::Wait(holder.id),
             // A single-shard transaction holds no fences while it waits, so it cannot deadlock.
@@ -139,9 +140,9 @@ impl Adjudicator {
         self.leading && self.floor <= tau_start && tau_start < self.ceiling
     }
 
-    /// Whether the shard must raise its ceiling above `tau_start` before it sends this refusal.
-    /// Otherwise a later leader could still accept that snapshot, and commit a duplicate of the
-    /// refused request.
+    /// Whether the shard must raise its ceiling above `tau_start` before it sends `refusal`. A
+    /// later leader's floor starts from the ceiling. With a lower ceiling, that leader could still
+    /// accept a snapshot at `tau_start`, and commit a duplicate of the refused request.
     pub(super) fn must_raise_ceiling_to_abort(
         &self,
         tau_start: Timestamp,

@@ -269,8 +269,8 @@ async fn closing_a_timestamp_waits_for_pending_journal_appends() {
     }
     let tau_commit = journal.transactions()[0].tau_commit;
     let mut close = fixture.cluster.close_timestamp(JournalId(0), tau_commit);
-    // The task handles requests in order, so this answer proves that it has received the close
-    // request.
+    // The shard's task handles requests in order. Its answer to `shard_state` therefore proves that
+    // it has received the `close_timestamp` request.
     fixture.cluster.shard_state(protocol::ShardId(0)).await.expect("the shard runs");
     assert!(futures::poll!(&mut close).is_pending());
     journal.release();
@@ -287,8 +287,9 @@ async fn idle_shard_closes_the_timestamp_of_another_shards_pending_commit() {
     let fixture = fixture(2);
     fixture.journals[0].is_stalled.store(true, Ordering::SeqCst);
     let commit = fixture.cluster.commit(fixture.request(&[fixture.key(0, 0)]));
-    // Shard 1 is idle. It appends only when it is asked to close a timestamp, because it must then
-    // append a ceiling first. So an entry in its journal shows that it was asked.
+    // Shard 1 is idle, so its journal stays empty until the shard is asked to close a timestamp. To
+    // close one, it must first append a ceiling. An entry in its journal therefore shows that it
+    // was asked.
     let raised = async {
         while fixture.journals[1].entries.lock().is_empty() {
             tokio::task::yield_now().await;
@@ -419,9 +420,10 @@ async fn in_doubt_commit_is_resolved_from_storage() {
     let early = lose().await;
     let unasked = |_| async { panic!("the leader could still admit the transaction") };
     assert_eq!(fixture.cluster.resolve_in_doubt(&early, unasked).await, None);
-    // Raise the ceiling above the snapshot of the transaction that `lose` commits below. The shard
-    // restarts after that commit with its floor at the ceiling, so the floor is above the snapshot
-    // too.
+    // The next call to `lose` submits a transaction whose append has an unknown result. First close
+    // a timestamp, which raises the ceiling above the snapshot that this transaction will take. The
+    // unknown result restarts the shard with its floor at the ceiling, so the floor is then above
+    // the snapshot too.
     let now = fixture.clock.now().latest;
     fixture.cluster.close_timestamp(JournalId(0), now).await.expect("a closed timestamp");
     let lost = lose().await;
@@ -525,9 +527,9 @@ async fn commit_reaches_the_remote_leader_despite_stale_leader_lookups() {
     assert!(closed.up_to >= tau_commit);
 }
 
-/// A leader without a quorum rejects appends for a moment, and records the resulting refusal as the
-/// transaction's outcome. The coordinator must not resend the transaction: it would only get the
-/// same refusal until it times out.
+/// A leader without a quorum briefly rejects appends. It refuses the transaction and remembers that
+/// outcome. The coordinator must not resend the transaction, because every retry would get the same
+/// refusal until the coordinator times out.
 ///
 /// Checks: A1
 #[tokio::test]

@@ -115,7 +115,7 @@ fn planned_leader_transfers_preserve_conflict_history_and_transaction_outcomes()
     assert_eq!(leader.commit(write(4, 4, START)), next, "it does not wait for the ceiling");
 }
 
-/// The new leader's floor must rise in both cases: if the handover omits keys, and if it omits
+/// The new leader's floor must rise if a size limit makes the handover omit either keys or
 /// transaction outcomes.
 #[test]
 fn incomplete_handover_raises_the_new_leaders_floor() {
@@ -160,8 +160,9 @@ fn handed_over_conflict_history_is_discarded_if_the_old_leader_resumes() {
     assert_eq!((next.machine.has_adopted(), next.machine.floor()), (false, CEILING));
 }
 
-/// The next leader is asked for a transaction's status before it knows the outcome. When it takes
-/// over, its floor must cover the old leader's commits.
+/// The next leader is asked for a transaction's status before it has received the handover with
+/// that transaction's outcome. When it takes over, its floor must be at or above the old leader's
+/// commits.
 ///
 /// Checks: A1
 #[test]

@@ -20,9 +20,9 @@ const MINIMUM_WIDTH: f64 = 640.0;
 const TITLE: &str = "Transaction latency by client region (cumulative distribution)";
 /// The percentages that get a horizontal grid line.
 const MARKS: [f64; 5] = [0.0, 25.0, 50.0, 75.0, 100.0];
-/// The label, colour and dash pattern of each curve. Curves for transactions on the client's own
-/// region ("home") are solid, and those on other regions ("foreign") are dashed, so that they also
-/// differ without colours.
+/// The label, colour and dash pattern of each curve. A curve is solid for transactions on data of
+/// the client's own region ("home"), and dashed for data of other regions ("foreign"). Home and
+/// foreign curves can thus be told apart without colour.
 const STYLES: [(&str, &str, &str); 4] = [
     ("read home", "#1f77b4", ""),
     ("read foreign", "#1f77b4", "5 4"),

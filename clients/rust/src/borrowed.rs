@@ -28,8 +28,8 @@ impl BorrowedConnections {
         connection
     }
 
-    /// Runs ROLLBACK on the connection if it was handed out by `writer` or `reader`. If the
-    /// rollback fails, closes the connection and returns `None`.
+    /// Runs ROLLBACK on the connection if it was handed out by `Pool::writer` or `Pool::reader`. If
+    /// the rollback fails, closes the connection and returns `None`.
     pub(crate) async fn reset(&self, connection: Connection) -> Option<Connection> {
         let own = Arc::downgrade(&connection.statement_cache);
         let was_borrowed = self.caches().iter().any(|cache| cache.ptr_eq(&own));

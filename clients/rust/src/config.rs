@@ -43,11 +43,11 @@ pub struct Config {
     /// that node. Default: 2 s.
     pub silence_timeout: Duration,
     /// The isolation level of [`Pool::transaction`](crate::Pool::transaction) and
-    /// [`Pool::read`](crate::Pool::read). By default the session's.
+    /// [`Pool::read`](crate::Pool::read). If it is `None`, they use the session's default level.
     pub isolation: Option<IsolationLevel>,
     /// Whether [`Pool::query`](crate::Pool::query), `execute` and `simple_query` send statements
-    /// that are certainly read-only to a reader. A standby may not have the latest commits, not
-    /// even this pool's own. Default: false.
+    /// that are certainly read-only to a reader node, which may belong to a standby. A standby may
+    /// lack the latest commits, including those made through this pool. Default: false.
     pub split_reads: bool,
 }
 

@@ -1,9 +1,9 @@
 //! Probes every known address periodically, each on a dedicated connection.
 //!
-//! The application's slow statements do not delay that connection, so a missing answer means that
-//! the node or the network has stopped. Only then are the node's pooled connections closed. If a
-//! node refuses connections or answers with an error, the pool only stops choosing it: the node may
-//! be draining, and its open transactions can still finish.
+//! The application's slow statements do not delay a probe, so an unanswered probe means that the
+//! node or the network has stopped. Only then are the node's pooled connections closed. If a node
+//! refuses connections or answers with an error, the pool stops choosing it but keeps its
+//! connections open. The node may be draining, and its open transactions can still finish.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -167,8 +167,8 @@ impl Monitor {
         let (client, task) = self.connector.open(std::future::pending()).await?;
         let client = ClientWrapper::new(client, task);
         // Set the statement timeout to half of `silence_timeout`. A node that is waiting for a
-        // quorum then answers the probe with an error in time, so the pool does not treat it as
-        // unresponsive.
+        // quorum then answers the probe with an error before `silence_timeout` expires, so the pool
+        // does not treat the node as unresponsive.
         let limit = (self.cluster.config.silence_timeout / 2).as_millis().clamp(1, 60_000);
         client.batch_execute(&format!("SET statement_timeout = {limit}")).await?;
         Ok(client)

@@ -17,7 +17,8 @@ use crate::monitor::{Cluster, Node};
 use crate::routing::{Access, Startup};
 
 /// A pooled connection. It dereferences to [`tokio_postgres::Client`], and returns to the pool when
-/// dropped. A transaction that it leaves open is rolled back before the connection is used again.
+/// dropped. If a transaction is still open then, it is rolled back before the connection is used
+/// again.
 pub type Connection = deadpool_postgres::Client;
 
 /// A pool of connections to all nodes of a primary cluster and its standbys. Clones of the pool

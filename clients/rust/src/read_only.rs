@@ -1,8 +1,8 @@
 //! Decides from sqlparser's syntax tree whether SQL is certainly read-only.
 //!
-//! In case of doubt, a statement runs on the writer. The text may hide a write, for example inside
-//! a view. The reader's read-only transaction rejects such a statement, and the statement then runs
-//! on the writer.
+//! In case of doubt, a statement runs on the writer. A statement that looks read-only may still
+//! write, for example through a view. The reader runs it in a read-only transaction and so rejects
+//! it. The statement then runs on the writer.
 
 use std::collections::HashSet;
 use std::ops::ControlFlow;
@@ -16,16 +16,17 @@ use sqlparser::dialect::PostgreSqlDialect;
 use sqlparser::parser::Parser;
 use sqlparser::tokenizer::{Token, Tokenizer};
 
-/// These limits bound the parser's time, and the stack that building, visiting and dropping the
-/// tree needs.
+/// Limits on the SQL that is analyzed. They bound the parsing time, and the stack space needed to
+/// build, visit and drop the syntax tree.
 const MAXIMUM_BYTES: usize = 16 << 10;
 const MAXIMUM_TOKENS: usize = 2_000;
 const MAXIMUM_PARENTHESES: usize = 10;
 const MAXIMUM_PARSER_DEPTH: usize = 24;
 const MAXIMUM_EXPRESSION_DEPTH: usize = 100;
 
-/// Built-in functions that have no side effects and do not depend on the node that runs them.
-/// sqlparser also represents `ARRAY(…)`, `ROW(…)` and `CURRENT_DATE` as calls.
+/// Built-in functions that have no side effects and do not depend on the node that runs them. The
+/// list includes `ARRAY(…)`, `ROW(…)` and `CURRENT_DATE`, because sqlparser represents them as
+/// function calls.
 static PURE_FUNCTIONS: LazyLock<HashSet<&str>> = LazyLock::new(|| {
     let groups = [
         // Conditional functions and value constructors.
@@ -94,8 +95,8 @@ fn parse(sql: &str) -> Option<Vec<Statement>> {
     let parser = Parser::new(&dialect).with_recursion_limit(MAXIMUM_PARSER_DEPTH);
     let mut parser = parser.with_tokens(tokens);
     let statements = parser.parse_statements().ok()?;
-    // Reject the text unless sqlparser has consumed all of it. It stops at the word END and ignores
-    // the rest, as in `SELECT 1 end; DELETE FROM t`.
+    // Reject the text unless sqlparser has consumed all of it. The parser stops at the word END and
+    // ignores the rest, as in `SELECT 1 end; DELETE FROM t`.
     (parser.peek_token().token == Token::EOF).then_some(statements)
 }
 

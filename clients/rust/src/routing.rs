@@ -37,8 +37,9 @@ enum Health {
     Up(Report),
     Silent,
     Down(String),
-    /// The node at this address belongs to a different global database (a primary and its standbys)
-    /// than the pool's. The value is the id of that database.
+    /// The node at this address belongs to a different global database than the one that the pool
+    /// uses. A global database is a primary cluster and its standbys. The value is the id of the
+    /// node's global database.
     Foreign(String),
 }
 
@@ -140,8 +141,9 @@ impl Routing {
         })
     }
 
-    /// The progress of the pool's first probes. Startup also waits for the probes of discovered
-    /// addresses, because the configured ones may all belong to a former primary.
+    /// Returns how far the pool's initial probing has come. Startup waits for the probes of
+    /// discovered addresses as well as configured ones, because the configured addresses may all
+    /// belong to a former primary.
     pub(crate) fn startup(&self) -> Startup {
         let any = |wanted: fn(&Target) -> bool| self.targets.values().any(wanted);
         if any(|target| target.is_seed && matches!(target.health, Health::Foreign(_))) {

@@ -35,9 +35,8 @@ const FIRST_BACKOFF: Duration = Duration::from_millis(2);
 const MAXIMUM_BACKOFF: Duration = Duration::from_millis(250);
 const STATUS_PAUSE: Duration = Duration::from_millis(100);
 /// A transaction is no longer retried after this many `read_only_sql_transaction` (25006) errors.
-/// Each retry goes to a node that was writable when probed. So if the error repeats, the
-/// transaction is read-only because of its SQL role's settings or its own statements, and retrying
-/// cannot help.
+/// Each retry goes to a node that was writable when probed. So a repeated error means that the SQL
+/// role's settings or the transaction's own statements made it read-only, and retrying cannot help.
 const MAXIMUM_READ_ONLY_ERRORS: u32 = 4;
 const READ_ONLY_PAUSE: Duration = Duration::from_millis(100);
 
@@ -79,8 +78,9 @@ impl Deref for Transaction {
 }
 
 impl Drop for Lease {
-    /// Closes the connection unless the transaction ended cleanly, so that the server rolls the
-    /// transaction back. This happens, for example, when the transaction's future is dropped.
+    /// Closes the connection unless the transaction ended cleanly. Closing it makes the server roll
+    /// the transaction back. This is needed, for example, when the application drops the
+    /// transaction's future.
     fn drop(&mut self) {
         if !*self.is_reusable.get_mut() {
             drop(self.connection.take().map(Connection::take));
@@ -158,8 +158,9 @@ impl Pool {
         self.run(Access::Write, body).await
     }
 
-    /// Runs `body` in a read-only transaction on a [reader](Pool::reader), with the same retries. A
-    /// standby may not have the latest commits yet.
+    /// Runs `body` in a read-only transaction on a [reader](Pool::reader), and retries it as
+    /// `Pool::transaction` does. If the reader is a standby, it may not have the latest commits
+    /// yet.
     pub async fn read<T, F>(&self, body: impl FnMut(Transaction) -> F) -> Result<T, Error>
     where
         F: Future<Output = Result<T, Error>>,

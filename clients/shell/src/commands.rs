@@ -103,8 +103,8 @@ pub(crate) async fn run(runner: &mut Runner, line: &str) -> Result<Flow, ShellEr
     }
 }
 
-/// Runs a backslash command that was added by the program that embeds the shell. Reports an invalid
-/// command if there is no such command.
+/// Runs a backslash command that the shell itself does not define, by passing it to the program
+/// that embeds the shell. Reports an invalid command if that program does not define it either.
 async fn more(runner: &mut Runner, command: &str, argument: &str) -> Result<bool, ShellError> {
     let answer = match runner.more.clone() {
         Some(more) => more.0.run(command, argument).await,

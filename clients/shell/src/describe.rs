@@ -272,8 +272,8 @@ async fn describe_one(
         std::io::stdout().write_all(&output)?;
         return Ok(true);
     }
-    // Print the columns with `abandon`, which omits the row count footer. The indexes and
-    // constraints take the footer's place.
+    // Finish printing the columns with `abandon`, because it omits the row count footer. The
+    // table's indexes and constraints are printed in place of that footer.
     writer.abandon(&mut output)?;
     let mut sections: Vec<(&str, String)> = Vec::new();
     if matches!(kind, "r" | "p" | "m") {

@@ -38,8 +38,8 @@ pub(crate) struct PaintedLine(Arc<Mutex<(String, usize)>>);
 impl PaintedLine {
     /// Returns the text after the cursor, given the text `before` the cursor. The result comes from
     /// the line as it was last painted. That line may be out of date, because the editor does not
-    /// repaint between keys that arrive in one batch. Those keys may have moved the cursor or
-    /// inserted text at it.
+    /// repaint between keystrokes that arrive in one batch. Such keystrokes may have moved the
+    /// cursor or inserted text.
     fn after(&self, before: &str) -> String {
         let (line, cursor) = &*self.0.lock();
         line.strip_prefix(before).or(line.get(*cursor..)).unwrap_or_default().to_owned()

@@ -92,8 +92,8 @@ pub trait MoreCommands: Send + Sync {
     /// Runs a command. `command` includes the backslash, and `argument` is the rest of the line.
     fn run<'a>(&'a self, command: &'a str, argument: &'a str) -> Answer<'a>;
 
-    /// Called before each statement. Returns a server on the same host that the session should move
-    /// to, if any.
+    /// Called before each statement. If the session should move to another server, returns that
+    /// server, which must be on the same host.
     fn take_move(&self) -> Pin<Box<dyn Future<Output = Option<Move>> + Send + '_>>;
 }
 

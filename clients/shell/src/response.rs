@@ -30,8 +30,8 @@ struct Response<'a> {
     is_finished: bool,
 }
 
-/// Runs `query`, and sends a cancel request on Ctrl-C. `COPY FROM STDIN` reads `source`, or else
-/// standard input.
+/// Runs `query`, and sends a cancel request on Ctrl-C. `COPY FROM STDIN` reads its data from
+/// `source`, or from standard input if `source` is `None`.
 pub(crate) async fn run(
     runner: &mut Runner,
     query: &str,
@@ -118,8 +118,8 @@ impl Response<'_> {
         Ok(())
     }
 
-    /// Ends a result and prints its tag. As in psql, the tag is omitted after COPY TO STDOUT and
-    /// where it only repeats the row count.
+    /// Ends a result and prints its command tag. As in psql, the tag is omitted after COPY TO
+    /// STDOUT, and when the tag would only repeat the printed row count.
     fn complete(&mut self, tag: &str) -> Result<(), ShellError> {
         let had_rows = self.writer.is_some() || std::mem::take(&mut self.is_copying_out);
         if let Some(writer) = self.writer.take() {

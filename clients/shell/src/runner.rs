@@ -135,8 +135,8 @@ impl Runner {
     }
 
     /// Moves the session to another node if the program that embeds the shell requests it. Returns
-    /// `false` if the move failed, or if it ended an open transaction. The next statement must then
-    /// not run.
+    /// `false` if the move failed or ended an open transaction. In both cases the caller must not
+    /// run the next statement.
     pub(crate) async fn follow_move(&mut self) -> Result<bool, ShellError> {
         let Some(more) = self.more.clone() else { return Ok(true) };
         let Some(target) = more.0.take_move().await else { return Ok(true) };

@@ -29,8 +29,8 @@ pub struct Archive {
     /// A copy of the manifest in `log`, for callers that must not wait for the object store.
     manifest: Mutex<Arc<Manifest>>,
     epoch_at_open: u64,
-    /// The last damage that this process has repaired, and the archive's end timestamp at the time
-    /// of the repair.
+    /// The last damage to the archive that this process has repaired, and the timestamp at which
+    /// the archive ended when the repair was made.
     repair: Mutex<Option<(Error, Timestamp)>>,
 }
 
@@ -114,7 +114,7 @@ impl Archive {
 
     /// Whether the object store has layer files that the manifest does not list, and that were
     /// written in the manifest's current epoch or later. If the last manifest edits were deleted,
-    /// such files are the only evidence of the loss.
+    /// such files are the only evidence that those edits existed.
     pub fn has_files_beyond_end(&self) -> Result<bool> {
         let (manifest, files) = (self.manifest(), self.objects.store().list(layer::FOLDER)?);
         let mut ids = files.iter().filter_map(|(name, _)| LayerId::of_file(name));
@@ -144,8 +144,9 @@ impl Archive {
     pub(crate) fn commit(&self, edit: &Edit) -> Result<()> {
         let freed = self.with_log(|log| log.commit(edit))?;
         let names: Vec<String> = freed.iter().flat_map(|layer| layer.file_names()).collect();
-        // Store a second copy of this manifest edit before deleting the files that it made unused.
-        // If the only copy were lost, the manifest would again refer to the deleted files.
+        // Store a second copy of this manifest edit before deleting the files that the edit removed
+        // from the manifest. If the only copy were lost, the manifest would again refer to the
+        // deleted files.
         if !names.is_empty()
             && let Err(error) = self.protect_end().and_then(|()| self.objects.store().delete(names))
         {

@@ -150,8 +150,9 @@ impl Archiver {
         }
         let nanos = u64::try_from(ahead_of_wall.as_nanos()).unwrap_or(0);
         if manifest.clock().is_outdated_by(nanos) {
-            // The new clock offset applies from the archive's end onwards. The old offset was still
-            // valid during any idle time since that end, so first advance the end past that time.
+            // A new clock offset applies from the archive's end timestamp onwards. That timestamp
+            // lags behind while there are no commits, and the old offset still applies to this idle
+            // period. So advance the end timestamp first.
             self.store_idle_time()?;
             self.update(Update::SetClockOffset { nanos })?;
         }
@@ -170,8 +171,9 @@ impl Archiver {
         Ok(())
     }
 
-    /// The timestamp up to which every commit is known to be archived. It can be later than the
-    /// archive's end, if there were no commits between the two. Does not block.
+    /// The timestamp up to which every commit is known to be archived. It can be later than the end
+    /// timestamp that the archive's manifest records, if there were no commits between the two
+    /// timestamps. Does not block.
     pub fn checked_until(&self) -> Timestamp {
         *self.checked_until.lock()
     }

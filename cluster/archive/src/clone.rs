@@ -63,9 +63,9 @@ impl Base for Image {
     }
 
     fn get(&self, key: &[u8]) -> std::result::Result<Option<Bytes>, EngineError> {
-        // Return a copy of the row, so that its allocation counts against the calling statement's
-        // memory limit. The statement later frees the row, so it must also be charged for it. The
-        // original was allocated without being charged.
+        // Return a copy of the row. The calling statement later frees the returned row, so the
+        // row's allocation must count against that statement's memory limit. The copy does count,
+        // whereas the original, which `read` allocated, does not.
         let row = read(|| self.row(key))?;
         let charged = row.as_deref().map(Bytes::copy_from_slice);
         limits::uncharged(|| drop(row));

@@ -16,8 +16,8 @@ use crate::manifest::Manifest;
 /// Old data expires in steps of at least this duration, so it may be kept for up to this long
 /// beyond the retention period. Expiring continuously would cost a manifest edit every second.
 const EXPIRY_STEP_NANOS: u64 = 600 * 1_000_000_000;
-/// When the archiver takes a snapshot from the cluster's storage, the snapshot's timestamp must be
-/// less than this far behind the archive's end.
+/// The archiver may copy a snapshot from the cluster's storage only at a timestamp that is less
+/// than this far behind the newest archived timestamp.
 const RECENT_NANOS: u64 = 60 * 1_000_000_000;
 const MAX_MERGE_INPUTS: usize = 64;
 
@@ -97,8 +97,9 @@ pub fn next_job(manifest: &Manifest, tuning: &Tuning, cutoff: Timestamp) -> Opti
         .map(Job::Merge)
 }
 
-/// Finds at least `fan_in` consecutive log layers of the same level to merge, among those after the
-/// timestamp `after`. The caller must ensure that there is no snapshot later than `after`.
+/// Finds at least `fan_in` consecutive log layers of the same level to merge. Only layers later
+/// than the timestamp `after` are considered. The caller must ensure that there is no snapshot
+/// later than `after`.
 pub fn next_merge(
     manifest: &Manifest,
     tuning: &Tuning,

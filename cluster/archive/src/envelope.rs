@@ -42,7 +42,8 @@ pub struct Key(Prk);
 
 impl Key {
     /// Derives a key from `secret`. Returns `None` if the secret's length is outside `KEY_BYTES`.
-    /// Trailing white space is ignored, except for any that is needed to reach the minimum length.
+    /// Trailing white space is trimmed first, but the secret is never trimmed below the minimum
+    /// length.
     pub fn new(secret: &[u8]) -> Option<Key> {
         let length = secret.trim_ascii_end().len().max(*KEY_BYTES.start());
         let salt = Salt::new(HKDF_SHA256, b"quorate archive");
@@ -210,8 +211,8 @@ impl Objects {
             }
             let text = serde_json::to_vec_pretty(&self.header).expect("plain data");
             self.store.create(name, text.into())?;
-            // Do not report a missing copy of the header as damage. The copy may never have
-            // existed, because this function is also what first creates it.
+            // Do not report a missing `HEADER_COPY` as damage. It may never have existed, because
+            // this function is also the one that creates it.
             if name == HEADER || !is_missing {
                 repaired = Some(error);
             }

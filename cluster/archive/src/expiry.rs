@@ -1,11 +1,10 @@
-//! Computes the time that decides which archived data expires. Expiry cannot be undone, so this
-//! time must not follow a jump of the wall clock.
+//! Computes the *confirmed time*: the wall-clock time that decides which archived data expires.
+//! Expiry cannot be undone, so this time must not follow a jump of the wall clock.
 //!
-//! This *confirmed time* moves towards the wall-clock time of the archive's latest data, but at
-//! most a few times as fast as real time, as measured by the archiver's monotonic clock. So it
-//! keeps up with a correct clock, catches up gradually after the cluster was stopped, and hardly
-//! moves while a clock is briefly wrong. It is stored in the archive, so that it does not jump at a
-//! restart either.
+//! The confirmed time moves towards the wall-clock time of the archive's latest data. It moves at
+//! most a few times as fast as the archiver's monotonic clock. So it keeps up with a correct wall
+//! clock, catches up gradually after the cluster was stopped, and hardly moves while the wall clock
+//! is briefly wrong. It is stored in the archive, so that it does not jump at a restart either.
 
 use std::time::Duration;
 
@@ -22,12 +21,12 @@ const FOLDER: &str = "clock";
 /// but by at most this factor. That is enough to keep up with the wall clock in a cluster that runs
 /// only a quarter of the time.
 const MAX_SPEED: u64 = 4;
-/// Between two readings of the monotonic clock, at most this much elapsed time is counted, because
-/// in a virtual machine even that clock can jump.
+/// The maximum elapsed time that is counted between two readings of the monotonic clock. In a
+/// virtual machine, even the monotonic clock can jump.
 const MAX_STEP: Duration = Duration::from_secs(600);
 const STORE_STEP_NANOS: u64 = 600 * 1_000_000_000;
-/// The step size for backup expiry on an object store that charges for requests. To save requests,
-/// `ExpiryClock` writes its time to the store, and advances the expiry cutoff, only once per step.
+/// On an object store that charges for requests, `ExpiryClock` stores its time and advances the
+/// expiry cutoff only in steps of this size. That saves requests.
 const METERED_STEP_NANOS: u64 = 3_600 * 1_000_000_000;
 
 fn nanos(duration: Duration) -> u64 {
@@ -84,8 +83,8 @@ impl ExpiryClock {
     }
 }
 
-/// The wall-clock time at which `ExpiryClock` starts if the archive has no stored time. It is early
-/// enough that all data still in the archive is kept.
+/// The wall-clock time at which `ExpiryClock` starts if the archive has no stored time. The result
+/// is early enough that none of the data now in the archive expires.
 fn implied_time(manifest: &Manifest, retention: Duration) -> u64 {
     let first = manifest.windows().first().copied().or(manifest.last_span()).unwrap_or_default().0;
     let waited = if manifest.has_expired_data() { nanos(retention) } else { 0 };

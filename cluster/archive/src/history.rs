@@ -118,8 +118,8 @@ pub fn judge(
     let last_seen = position.last_commit.map(|(_, tau)| tau);
     let latest_allowed = last_seen.map_or(watermark, |tau| tau.max(snapshot).min(watermark));
     // If the stream position expects a commit that the journal lacks, the commit counts as lost
-    // only if its timestamp is at or before `applied`. A later commit may simply not have reached
-    // this node yet.
+    // only if its timestamp is at or before `applied`, the watermark of local storage. A later
+    // commit may simply not have reached this node yet.
     let is_lost = |expected: Option<Timestamp>, found: Timestamp| {
         expected.is_some_and(|tau| found < tau && tau <= applied)
     };

@@ -12,9 +12,9 @@ use protocol::Timestamp;
 
 use crate::archive::Archive;
 
-/// The archiver keeps its normal interval between manifest edits for this long after the last
-/// commit. Each edit contains a copy of the previous edit. The delay therefore ensures that the
-/// edit that archived the last commit is stored twice before the archiver slows down.
+/// After the last commit, the archiver keeps its normal interval between manifest edits for this
+/// long, so that it writes another edit before it slows down. Each edit contains a copy of the
+/// previous one, so the edit that archived the last commit is then stored twice.
 const SETTLING: Duration = Duration::from_secs(2);
 const SHORT_INTERVAL: Duration = Duration::from_secs(60);
 /// After this long without commits, the archive is extended only once per `LONG_INTERVAL`.
@@ -29,10 +29,10 @@ impl Archive {
         let ((start, end), snapshot) =
             (manifest.last_span()?, manifest.snapshots().next_back()?.to);
         // In two cases, the archiver keeps its normal interval even on a store that charges for
-        // requests. The first is that a snapshot is due, because a snapshot can be taken only while
-        // the last archived timestamp is recent. The second is a cluster version below 3
-        // (`keeps_copies` is false), where nodes report the backup as lagging if that timestamp is
-        // old.
+        // requests. In the first, a snapshot is due. The archiver can take one only while the last
+        // archived timestamp is recent. In the second, the cluster version is below 3
+        // (`keeps_copies` is false). Nodes then report the backup as lagging if the last archived
+        // timestamp is old.
         let needs_snapshot = snapshot < start || manifest.is_end_damaged();
         if !self.objects().store().is_metered() || needs_snapshot || !manifest.keeps_copies() {
             return None;

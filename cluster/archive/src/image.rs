@@ -115,8 +115,8 @@ impl Image {
     fn merge(&self, range: &KeyRange, direction: Direction) -> Result<Merge> {
         let open =
             |reader: &LayerReader| Cursor::open(reader, range, direction, self.readers.len());
-        // A clone reads the archive through a cache. In that case, open the layers' cursors one at
-        // a time. A clone's scans are short, so starting threads would cost more than the cache
+        // A clone reads the archive through a cache. It opens the layers' cursors one at a time,
+        // because its scans are short: starting threads would cost more than waiting for the cache
         // misses.
         let cursors = match self.is_cached {
             true => self.readers.iter().map(open).collect(),

@@ -147,8 +147,8 @@ impl Manifest {
             && self.damaged_until >= self.snapshots().next_back().map(|snapshot| snapshot.to)
     }
 
-    /// Whether the archive stores redundant copies of manifest edits, pins and the header, and
-    /// stores a time for expiry. These features need cluster version 3.
+    /// Whether the archive stores redundant copies of manifest edits, pins and the header, and also
+    /// the time that `ExpiryClock` has confirmed. These features need cluster version 3.
     pub(crate) fn keeps_copies(&self) -> bool {
         self.shape.version >= ClusterVersion::V3
     }
@@ -177,10 +177,10 @@ impl Manifest {
             let time = WallTime::from_nanos(now.nanos().saturating_sub(nanos));
             self.clock.timestamp(time).min(self.end().minus_nanos(nanos))
         };
-        // Expire nothing if expiry would wrongly abort a running restore. A restore protects its
-        // data with a pin. The `Expire` edit drops such a pin once it is old, and measures its age
-        // by commit timestamps. After a clock jump, a pin can be old by that measure although it is
-        // still recent by wall time.
+        // A running restore protects its data with a pin. The `Expire` edit drops a restore's pin
+        // once it is old, measured by commit timestamps. After a clock jump, a pin can be old by
+        // that measure but still recent by wall time. Dropping it would wrongly abort the restore,
+        // so expire nothing in that case.
         let too_early = before(RESTORE_PIN_NANOS)..self.end().minus_nanos(RESTORE_PIN_NANOS);
         if self
             .pins

@@ -11,8 +11,9 @@ use crate::manifest::{Manifest, separate_damage};
 use crate::time::{Target, WallTime};
 use crate::verify::incomplete_layers;
 
-/// Before another restore time is suggested to the user, its layers are downloaded and verified, up
-/// to this many bytes. For the remaining layers, only the file sizes are checked.
+/// When a restore time is unavailable, the error suggests the nearest restorable time. This is the
+/// maximum number of bytes of archive layers that are downloaded to verify the suggestion. For the
+/// remaining layers, only the file sizes are checked.
 const CHECK_BYTES: u64 = 256 << 20;
 /// One microsecond in nanoseconds, which is the precision of a [`WallTime`].
 const MICROSECOND: u64 = 1_000;
@@ -70,10 +71,11 @@ fn nearest_without(
             let end = log.find(|layer| bad.contains(&layer.id)).map_or(end, |layer| layer.from);
             let start = first.max(snapshot.to);
             if start <= end {
-                // Try the time in this range that is nearest to `at`. Also try one microsecond
-                // earlier and later, for two reasons. Rounding to a wall time may move `tau` out of
-                // the range. And if `tau` is pinned, for example by a named snapshot, it is
-                // restored from the layers that the pin lists, which may be damaged.
+                // Try `tau`, the time in `start..=end` that is nearest to `at`. Also try one
+                // microsecond earlier and later, because `tau` itself may be unusable for two
+                // reasons. Rounding to a wall time may move it out of the range. Or it may be
+                // pinned, for example by a named snapshot. A pinned time is restored from the
+                // layers that its pin lists, and those may be damaged.
                 let tau = at.clamp(start, end);
                 candidates.extend([tau, tau.minus_nanos(MICROSECOND), tau.plus_nanos(MICROSECOND)]);
             }

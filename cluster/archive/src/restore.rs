@@ -27,8 +27,8 @@ use crate::nearest;
 const BATCH_BYTES: usize = 1 << 20;
 const QUEUED_BATCHES: usize = 16;
 /// When a restore excludes a table, it skips up to this many of the table's keys one by one before
-/// it seeks past the table. It does not seek at once, because a seek costs a request to the object
-/// store for every layer.
+/// it seeks past the table. It does not seek at once, because a seek costs one request to the
+/// object store for each layer of the archive that the restore reads.
 const SEEK_AFTER_KEYS: usize = 10_000;
 /// How many bytes of the source archive are verified when a clone is created. The remaining data is
 /// verified when the clone reads it.
@@ -38,8 +38,8 @@ const CLONE_CHECK_BYTES: u64 = 64 << 20;
 pub struct Progress {
     /// The number of rows and index entries loaded since this restore was started or resumed.
     pub rows: u64,
-    /// The number of stored bytes of the archive's layers that have been read so far, out of
-    /// `total_bytes`.
+    /// How many bytes of the archive's layers the restore has read so far, out of `total_bytes`.
+    /// Both figures count bytes as they are stored in the archive.
     pub done_bytes: u64,
     pub total_bytes: u64,
 }
@@ -130,15 +130,16 @@ pub fn restore(
     })
 }
 
-/// Creates a clone of the archived database as of `at`. Adds a pin called `name`, which keeps that
-/// timestamp restorable until it is removed, and prepares `engine` for [`crate::open_clone`].
+/// Creates a clone of the archived database as of `at`, and prepares `engine` for
+/// [`crate::open_clone`]. Adds a pin called `name` to the archive. The data for `at` is not deleted
+/// while that pin exists.
 pub fn clone(archive: &Archive, name: &str, at: Timestamp, engine: &DiskEngine) -> Result<()> {
     clone_as(archive, name, PinKind::Clone, at, engine)
 }
 
 /// Like [`clone`], but `kind` selects the kind of pin that protects the clone's data in the
-/// archive. Use `PinKind::Restore` for a temporary clone. Such a pin expires, and the clone is
-/// created without it if the archive cannot be written.
+/// archive. Use `PinKind::Restore` for a temporary clone. A pin of that kind expires. It is also
+/// optional: if the archive cannot be written, the clone is created without a pin.
 pub fn clone_as(
     archive: &Archive,
     name: &str,

@@ -25,13 +25,13 @@ const OBJECTS_PER_SECOND: u64 = 10;
 const BYTES_PER_SECOND: u64 = 1 << 20;
 const MIN_PAUSE: Duration = Duration::from_secs(5);
 /// A store may charge for requests and bytes, so scrubbing slows down over time. The pause between
-/// rounds grows by its initial length once every `ROUNDS_PER_STEP` rounds. It stops growing at
-/// `MAX_PAUSE_FACTOR` times that length.
+/// rounds is multiplied by a factor that starts at 1. The factor grows by 1 every `ROUNDS_PER_STEP`
+/// rounds, up to `MAX_PAUSE_FACTOR`.
 const ROUNDS_PER_STEP: u32 = 12;
 const MAX_PAUSE_FACTOR: u32 = 60;
-/// On a store that charges for requests, this is the default interval at which the scrubber lists
-/// the layer files. It is also the base of the pause between scrubbing rounds, which doubles after
-/// each round, up to a limit.
+/// On a store that charges for requests, the scrubber lists the layer files at this interval by
+/// default. The minimum pause between full scrubbing rounds also starts from this value. It doubles
+/// after each round, up to `METERED_BUSY_PAUSE` or `METERED_IDLE_PAUSE`.
 const METERED_LISTING: Duration = Duration::from_secs(60);
 const METERED_BUSY_PAUSE: Duration = Duration::from_secs(15 * 60);
 const METERED_IDLE_PAUSE: Duration = Duration::from_secs(6 * 3_600);
@@ -45,7 +45,8 @@ pub struct Scrubber {
     position: Option<(LayerId, usize)>,
     rounds: u32,
     /// The time since the last scrubbing round. On a store that charges for requests, the next
-    /// round does not start before this time reaches `pause`.
+    /// round does not start before this time reaches `pause`, the delay that the last round
+    /// returned.
     waited: Duration,
     pause: Duration,
 }
@@ -135,8 +136,8 @@ impl Scrubber {
 
 fn report(archive: &Archive, layer: &Arc<Layer>, damage: &Error) -> Result<()> {
     // Report nothing if the manifest already records damage up to this layer's end. Also report
-    // nothing if the layer is no longer in the manifest: it was deleted legitimately, when the last
-    // pin that needed it was removed.
+    // nothing if the layer is no longer in the manifest. A layer is deleted on purpose once nothing
+    // pins it, so its missing files are not damage.
     if archive.manifest().damaged_until() >= Some(layer.to)
         || !archive.refresh()?.layers().contains_key(&layer.id)
     {

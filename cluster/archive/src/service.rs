@@ -40,8 +40,8 @@ use crate::{
 
 const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// The timeout for reaching a quorum. It is also the timeout for an object store request that an
-/// operator's command is waiting for.
+/// How long this node tries to reach a quorum. The same timeout applies to an object store request
+/// when an operator's command is waiting for the result.
 const TIMEOUT: Duration = Duration::from_secs(8);
 /// How long a starting or stopping node waits for the archive to catch up.
 const GRACE: Duration = Duration::from_secs(3);
@@ -77,8 +77,8 @@ pub struct Config {
     /// This node's archive key file. It is used if the key file named in the cluster's settings
     /// does not exist on this node.
     pub key_file: Option<PathBuf>,
-    /// Whether this node is a witness. A witness does not store the backup settings, and takes them
-    /// from the archiver's progress reports.
+    /// Whether this node is a witness. A witness does not store the backup settings, so it learns
+    /// them from the archiver's progress reports.
     pub is_witness: bool,
 }
 
@@ -120,13 +120,13 @@ struct State {
     /// requests while the archive is still being opened, before an archiver exists.
     opened: Option<Weak<dyn Store>>,
     maintenance_error: Option<String>,
-    /// Whether journal entries were trimmed before they were archived, to keep the disk from
-    /// filling up.
+    /// Whether a lack of disk space forced this node to trim journal entries that were not yet
+    /// archived.
     is_over_budget: bool,
     /// The timestamp that a caller is waiting to see archived.
     wanted: Timestamp,
-    /// Set if this node should make a dummy commit. The commit causes the archiver, which runs on
-    /// another node, to advance the latest restorable time.
+    /// Set if this node should make a dummy commit. That commit prompts the archiver, which runs on
+    /// another node, to extend the archive and so advance the latest restorable time.
     wants_edit: bool,
 }
 
@@ -244,8 +244,9 @@ impl BackupService {
             return state.resign();
         };
         let activity = archiver.archive().objects().store().activity();
-        // An upload that is slow but still running does not count as a stall of the archiver. If
-        // another node took over, its upload would take just as long.
+        // An upload that is slow but still running does not count as a stall of the archiver. A
+        // stall would let another node take over as archiver, but that node's upload would take
+        // just as long.
         let is_stalled = state.election.is_stalled(monotonic()) && activity != Activity::Running;
         let checked = Some(archiver.checked_until()).filter(|checked| *checked > tip.watermark);
         let unchanged_until =
@@ -349,9 +350,9 @@ impl BackupService {
         self.config.cluster.commit(writes).await.map_err(Error::NotReady)
     }
 
-    /// Makes a dummy commit, which prompts the archiver to extend the archive, and waits for it
-    /// only briefly. The result is ignored: a full disk rejects the commit, and that must not hold
-    /// up archiving.
+    /// Makes a dummy commit, which prompts the archiver to extend the archive. Waits for the commit
+    /// only briefly and ignores its result, because archiving must continue even when a full disk
+    /// prevents commits.
     async fn commit_heartbeat(&self) {
         let committing = runtime::spawn(self.config.cluster.commit(vec![settings::heartbeat()]));
         let _ = timeout(REPORT_INTERVAL, committing).await;
@@ -418,8 +419,8 @@ impl BackupService {
         let mut change = change.clone();
         if before.destination.is_none() {
             // Backup is off, so there is no archive that needs a key yet. Put this node's
-            // `--archive-key-file` into the cluster's settings only if this change also sets an
-            // archive location.
+            // `--archive-key-file` into the cluster's settings only if the requested `change` also
+            // sets an archive location.
             let own = self.config.key_file.clone();
             change.key_file = match change.location {
                 Some(_) => change.key_file.or(own),

@@ -28,9 +28,10 @@ pub fn seeding_key() -> Bytes {
     Bytes::copy_from_slice(&prefix(REPLICATION_TABLE, PRIMARY_INDEX))
 }
 
-/// Whether a key belongs in a backup. Keys that describe the backed-up cluster's nodes and sessions
-/// do not: a restored cluster must not contact those nodes, wait for their locks, write to their
-/// archive, or take over their role as a primary or standby.
+/// Whether a key belongs in a backup. Keys that describe the original cluster's nodes and sessions
+/// are left out. A restored cluster must not contact those nodes or wait for their locks. Nor may
+/// it write to the original cluster's archive, or take over that cluster's role as a primary or
+/// standby.
 pub fn is_archived(key: &[u8]) -> bool {
     match table_of(key) {
         Some(NODE_TABLE | NOTIFICATION_TABLE | LOCK_TABLE | BACKUP_TABLE | CLUSTER_EVENT_TABLE) => {
@@ -68,9 +69,9 @@ impl Source {
         }
     }
 
-    /// Compares this node's commits with those of the stream that ends at `position`. They differ
-    /// if that stream comes from a diverged copy of the cluster; see [`history::judge`]. Blocks on
-    /// disk I/O.
+    /// Checks whether `position`, up to which an archive or standby has read the commit stream,
+    /// belongs to this node's history. It does not if the commits came from a diverged copy of the
+    /// cluster; see [`history::judge`]. Blocks on disk I/O.
     pub fn judge(&self, position: &StreamPosition, snapshot: Timestamp) -> Result<Verdict> {
         let own = self.position();
         let applied = own.watermark;
@@ -132,8 +133,8 @@ pub fn scan(
         tau: at,
         direction: Direction::Ascending,
         filter: None,
-        // The limit is never reached. It is set because a scan with a limit does not fill the row
-        // cache.
+        // The scan never reaches this limit. The limit is set only to keep the scanned rows out of
+        // the row cache, which scans with a limit do not fill.
         limit: Some(u64::MAX),
     };
     loop {

@@ -32,9 +32,9 @@ pub trait JournalReader: Send + Sync {
         after: Position,
     ) -> Result<Vec<(Position, Arc<JournalEntry>)>>;
 
-    /// Returns a position from which `read` can start, and the timestamp of the last commit up to
-    /// that position. The returned position is neither after `position` nor after the journal's
-    /// end. Fails with [`Error::Trimmed`] if `position` was trimmed.
+    /// Returns a position from which `read` can start, at or before both `position` and the
+    /// journal's end. Also returns the timestamp of the last commit up to the returned position.
+    /// Fails with [`Error::Trimmed`] if `position` was trimmed.
     fn trim_point_before(
         &self,
         journal: JournalId,
@@ -128,9 +128,9 @@ fn broken(error: MergeError) -> Error {
 }
 
 impl CommitStream {
-    /// Starts a stream at `position`. The caller must have checked with [`crate::Source::judge`]
-    /// that the position belongs to the journals that will be read, and not to a diverged copy of
-    /// them.
+    /// Starts a stream at `position`. The caller must first check with [`crate::Source::judge`]
+    /// that `position` belongs to the journals that the stream will read. A position from a copy of
+    /// those journals that has since diverged is not valid.
     pub fn new(position: StreamPosition) -> CommitStream {
         let merge = Merge::new(&position.positions, position.watermark);
         CommitStream { merge, read_up_to: position.positions.clone(), position }

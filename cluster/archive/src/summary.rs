@@ -62,8 +62,9 @@ pub fn windows(manifest: &Manifest) -> Vec<Window> {
     let window = |(first, last): (Timestamp, Timestamp)| {
         let to = manifest.wall_time(last);
         // Choose the start to display for this range. If the wall clock was set back within the
-        // range, the start can appear later than the end. In that case, display the first clock
-        // change after which the wall time is not later than the end.
+        // range, the start's wall time can be later than the end's. In that case, start the
+        // displayed range just after the first clock change that brings the wall time to `to` or
+        // earlier.
         let changes = manifest.clock().changes().filter(|change| (first..last).contains(change));
         let mut starts = std::iter::once(first)
             .chain(changes.map(Timestamp::next))

@@ -11,10 +11,10 @@ const MAX_NAME_BYTES: usize = 63;
 /// The archive records a change in the offset between commit timestamps and wall time only if the
 /// change is larger than this, or if the offset returns to zero.
 const OFFSET_TOLERANCE_NANOS: u64 = 10_000_000;
-/// The threshold that distinguishes a gradual clock correction (slewing) from a clock jump. When
-/// the offset between commit timestamps and wall time shrinks gradually, the archive records the
-/// change in small steps, and each step skips some wall time. A skip that is shorter than this
-/// threshold counts as slewing.
+/// The threshold that distinguishes a gradual clock correction (slewing) from a clock jump. During
+/// slewing, the offset between commit timestamps and wall time shrinks, and the archive records it
+/// in small steps. Each step leaves a gap of wall times that correspond to no timestamp. A gap
+/// shorter than this threshold counts as slewing, and a longer one as a jump.
 const SLEW_NANOS: u64 = 1_000_000_000;
 
 /// A wall-clock date and time with the precision of `timestamptz`. Displayed and serialized as RFC 3339.
@@ -192,10 +192,10 @@ impl ClockHistory {
         for &(after, offset) in self.0.iter().rev() {
             match wall.plus_nanos(offset) {
                 tau if tau > end && tau.nanos_since(end) < SLEW_NANOS => return end,
-                // `time` is later than every wall time in this period of constant clock offset, so
-                // a forward clock jump may have skipped it. Remember that jump as a fallback, but
-                // keep searching: the clock may have shown `time` in an earlier period, before it
-                // was set back.
+                // Each iteration examines one period in which the clock offset was constant. `time`
+                // is later than every wall time in this period, so a forward clock jump at its end
+                // may have skipped `time`. Remember that jump as a fallback, but keep searching:
+                // the clock may have shown `time` in an earlier period, before it was set back.
                 tau if tau > end => jump = jump.or(Some(end)),
                 tau if tau > after => return tau,
                 _ => {}

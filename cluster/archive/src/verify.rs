@@ -1,5 +1,5 @@
-//! Verifies an archive: the checksums of all its objects, and a real restore whose rows are
-//! compared.
+//! Verifies an archive. One check verifies the checksums of all its objects. Another restores the
+//! archive and compares a digest of the restored rows with the expected digest.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -110,8 +110,8 @@ pub fn check_objects(archive: &Archive) -> Result<usize> {
 }
 
 /// Restores the database as of `at` into the empty engine `scratch`, and checks the digest of the
-/// restored rows. The expected digest is `cluster`. If that is `None`, the expected digest is
-/// computed by reading the archive again.
+/// restored rows. They must match `cluster`, the digest of the source cluster's rows. If `cluster`
+/// is `None`, the expected digest is computed by reading the archive again.
 pub fn check_restore(
     archive: &Archive,
     at: Timestamp,

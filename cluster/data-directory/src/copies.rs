@@ -85,9 +85,9 @@ impl Location {
         })
     }
 
-    /// Whether `self` and `last` are the same directory on disk. A reboot can change the device
-    /// number, and a rename can change the path, so one of the two may differ. If both differ, the
-    /// result is false, because the directory may be a mounted disk snapshot.
+    /// Whether `self` and `last` are the same directory on disk. The inode must match. A reboot can
+    /// change the device number and a rename can change the path, so either of those may differ. If
+    /// both differ, the result is false, because the directory may be in a mounted disk snapshot.
     fn is_same_directory(&self, last: &Location) -> bool {
         self.inode == last.inode
             && self.created.zip(last.created).is_none_or(|(own, last)| own == last)
@@ -145,8 +145,8 @@ impl LastStart {
     }
 }
 
-/// Replaces the second half of a cluster id with `half`. The first half must not change, because it
-/// is stored in the journal's files.
+/// Replaces the second half of a cluster id with `half`. The first half must not change, because
+/// the journal's files store that half.
 fn with_second_half(id: Uuid, half: u64) -> Uuid {
     const VARIANT: u64 = 0b10 << 62;
     Uuid::from_u64_pair(id.as_u64_pair().0, VARIANT | (half & (u64::MAX >> 2)))
@@ -182,15 +182,15 @@ pub fn examine(directory: &mut DataDirectory, node_addr: &str) -> Result<(), Exi
         next.copy_id = Some(id_of_copy(last.copy_id.unwrap_or(directory.identity.cluster_id)));
     }
     // Record no location while `quorate cluster detach` is unfinished, so that the next start
-    // cannot classify this directory as a copy. It cannot be one, because no other directory has
-    // its new cluster id yet.
+    // cannot classify this directory as a copy. That classification would be wrong, because no
+    // other directory has the new cluster id yet.
     next.place = Some(place).filter(|_| last.detached_id.is_none());
     if let Some(id) = next.copy_id {
         take_id(&mut directory.identity, id);
         directory.provenance = Provenance::Copy;
     }
-    // A failed write only logs a warning, because a node with a full disk must still start. The
-    // next start computes the same record of the directory's location again.
+    // If the write fails, only log a warning, because a node with a full disk must still start.
+    // Nothing is lost, because the next start computes `next` again.
     if next != last
         && let Err(error) = next.write(&path)
     {

@@ -217,9 +217,9 @@ fn create_private(path: &Path) -> std::io::Result<()> {
     }
 }
 
-/// Whether a restore into the directory has begun and not finished. A new restore may overwrite the
-/// storage of such a directory, so the check requires a valid `origin.json`, not just a file of
-/// that name.
+/// Whether a restore into the directory has begun and not finished. If so, a new restore may
+/// overwrite the directory's contents. To protect unrelated files, `origin.json` must therefore be
+/// valid; it is not enough that a file of that name exists.
 fn is_unfinished_restore(path: &Path) -> bool {
     !path.join(IDENTITY_FILE).exists()
         && matches!(origin::Origin::read(path), Ok(Some(origin)) if origin.first_start.is_some())
@@ -260,8 +260,9 @@ pub fn initialize(path: &Path, config: &ClusterConfig) -> Result<Identity, Exit>
     }
 }
 
-/// Called after `quorate init`. If a node is already running on the directory and waiting to join,
-/// waits until that node has either accepted or undone [`initialize`].
+/// Called after `quorate init`. A node may already be running on the directory and waiting to join.
+/// If so, this function waits until that node has either accepted or removed the identity that
+/// [`initialize`] wrote.
 pub async fn wait_until_init_is_confirmed(path: &Path, identity: &Identity) -> Result<(), Exit> {
     const TIMEOUT: Duration = Duration::from_secs(60);
     const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -376,9 +377,9 @@ fn is_unlocked(path: &Path) -> bool {
 
 fn is_empty(path: &Path) -> Result<bool, Exit> {
     let mut entries = std::fs::read_dir(path).map_err(|e| from_io(path, "read", &e))?;
-    // These entries do not count as contents: the lock or a temporary file from an interrupted
-    // first start, init or restore; certificates installed before the first start; and the
-    // `lost+found` of a new file system.
+    // A directory counts as empty even if it has the following entries. An interrupted first start,
+    // init or restore may leave the lock file or a temporary file. Certificates may be installed
+    // before the first start. A new file system has `lost+found`.
     let unfinished =
         [IDENTITY_FILE, INIT_DRAFT, origin::FILE].map(|name| temporary_path(Path::new(name)));
     let is_allowed = |name: std::ffi::OsString| {
@@ -472,8 +473,8 @@ fn read_identity(identity_file: &Path) -> Result<Identity, Exit> {
     })
 }
 
-/// A corrupt block can make any component fail. If storage has recorded a corrupt block, reports it
-/// as the cause of `exit`.
+/// If storage has recorded a corrupt block, reports that block as the cause of `exit`. Corruption
+/// can make any component fail, so the original error may not mention it.
 pub fn attribute_to_corruption(exit: Exit, path: &Path) -> Exit {
     match storage::recorded_corruption(&path.join("storage")) {
         Some(reason) if exit.code == Code::Failure => match exit.message.contains(&reason) {

@@ -9,8 +9,8 @@
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-/// The minimum interval between two measurements of the free disk space with `statvfs`. A large
-/// transaction always causes a new measurement.
+/// The minimum interval between two measurements of the free disk space with `statvfs`. A
+/// transaction larger than 1/64 of the disk reserve always causes a new measurement.
 const REFRESH_MS: u64 = 20;
 /// The bytes of free space that are required for each byte of a transaction. Each byte is written
 /// to the journal and to the storage engine's log, and is written again by flushes and compactions.

@@ -80,9 +80,9 @@ pub struct Initializer<'a> {
 }
 
 impl Initializer<'_> {
-    /// An earlier `quorate init` prepared a cluster in this directory. This checks that it is safe
-    /// to create that cluster. If a node at one of the `--join` addresses already belongs to a
-    /// cluster or is creating one, this undoes the `init` and fails.
+    /// Checks that it is safe to create the cluster that an earlier `quorate init` prepared in this
+    /// directory. If a node at one of the `--join` addresses already belongs to a cluster or is
+    /// creating one, this function undoes the `init` and fails.
     pub async fn confirm(&self) -> Result<(), Exit> {
         let Some(member) = self.find_member(Absent::NotStartedYet).await? else { return Ok(()) };
         self.lock.undo_init()?;
@@ -133,8 +133,8 @@ impl Initializer<'_> {
             return Ok(());
         }
         if self.is_named {
-            // The host name resolves to loopback, but the node listens on all interfaces, so other
-            // hosts can reach it.
+            // The host name in `--node-addr` resolves to loopback, but the node listens on all
+            // interfaces, so other hosts can reach it.
             return Ok(());
         }
         for (address, _) in answers.iter().filter(|(_, one)| **one == Presence::Absent) {

@@ -42,8 +42,9 @@ pub struct Origin {
     pub timestamp: Timestamp,
     pub parent: Parent,
     pub pin: String,
-    /// Whether this is the temporary clone that `restore --table` creates. Such a clone may have no
-    /// pin in the source archive.
+    /// Whether this is the temporary clone that `restore --table` creates. Such a clone opens the
+    /// archive at `timestamp` instead of looking up `pin`, because the pin may not exist in the
+    /// archive.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_temporary: bool,
     /// The restore options that the node applies at its first start, or `None` once they have been

@@ -181,8 +181,9 @@ fn edit_log(directory: &Path, identity: &Identity, plan: &Plan) -> Result<(), Ex
 }
 
 impl Recovery {
-    /// Finishes the quorum recovery (continuing after the permanent loss of a majority) that this
-    /// node began before it restarted, if any. Must run before the journals open.
+    /// If this node restarted during a quorum recovery, finishes that recovery. A quorum recovery
+    /// continues a cluster that has permanently lost a majority of its voters. Must run before the
+    /// journals open.
     pub async fn resume(
         directory: &mut DataDirectory,
         network: &Network,

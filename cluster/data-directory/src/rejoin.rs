@@ -76,19 +76,20 @@ fn recent_rejoins(directory: &Path) -> Vec<u64> {
 
 impl Rejoin {
     /// Continues a rejoin after a restart. In a rejoin, the node discards its data and joins under
-    /// a new id. The caller must hold the directory's lock.
+    /// a new id. The caller must hold the lock on `directory`.
     ///
-    /// Returns the unfinished rejoin that the directory records, if any, and a flag. The flag is
-    /// `true` if the directory still has its old node id. In that case, this function also moves
-    /// the old files to `damaged/`.
+    /// Returns the unfinished rejoin that `directory` records, if any, and whether the directory
+    /// still has its old node id. If it does, this function also moves the node's old files to
+    /// `damaged/`.
     pub fn resume(directory: &Path) -> Result<Option<(Rejoin, bool)>, Exit> {
         let Some(rejoin) = read_json::<Rejoin>(&directory.join(FILE))? else { return Ok(None) };
         let Some(identity) = crate::identity(directory) else { return Ok(None) };
         if identity.gone && identity.node_id == rejoin.node_id {
             set_aside(directory, rejoin.node_id)?;
             if identity.cluster_id != rejoin.cluster_id {
-                // Remove the admin password file of the cluster that this node created by mistake.
-                // The error is ignored, because an insecure node has no such file.
+                // The node is leaving a cluster that it created by mistake, so remove that
+                // cluster's admin password file. Ignore errors, because a node that runs with
+                // `--insecure` has no such file.
                 let _ = std::fs::remove_file(directory.join(crate::PASSWORD_FILE));
             }
             return Ok(Some((rejoin, true)));
@@ -144,8 +145,8 @@ pub struct RejoinOptions<'a> {
 }
 
 /// Returns the reason, if any, why this node cannot discard its data and rejoin its cluster under a
-/// new id. Checks only the node's own options and data directory. `nodes` are the last known
-/// members.
+/// new id. This function asks no peer; it checks only local information. `nodes` are the cluster's
+/// members as this node last knew them.
 fn obstacle(
     options: RejoinOptions<'_>,
     directory: &DataDirectory,

@@ -208,9 +208,10 @@ impl ClockSync {
         let low = counter_nanos();
         let heartbeat: Heartbeat = self.membership.call(route, &(), PROBE_TIMEOUT).await.ok()?;
         let round_trip = Bounds { low, high: counter_nanos() };
-        // The heartbeat of an older binary does not include the peer's hardware time counter.
-        // Derive the counter from the peer's time. This assumes that the offset between wall clock
-        // and counter is the same on both nodes, which is exact if they run on the same machine.
+        // The heartbeat of an older binary does not include the peer's hardware time counter, so
+        // derive the counter from the wall clock time in the heartbeat. This assumes that the
+        // offset between wall clock and counter is the same on both nodes. The assumption holds
+        // exactly if they run on the same machine.
         let (wall, wall_error) = (local().wall, nanos(heartbeat.clock_error));
         let record = self.membership.get(u32::try_from(route.node).ok()?)?;
         let report = Report {
@@ -294,8 +295,9 @@ impl ClockSync {
         }
     }
 
-    /// Called at startup. If the wall clock was set back, advances this node's clock to `floor`,
-    /// the highest timestamp in the journals.
+    /// Called at startup with `floor`, the highest timestamp in the journals. If this node's clock
+    /// is behind `floor`, for example because the wall clock was set back, advances the clock to
+    /// it.
     pub async fn resume_from(&self, floor: Timestamp) {
         if !self.membership.is_multi_node() {
             if floor > self.clock.now().latest.plus_nanos(CEILING_MARGIN.unsigned_abs()) {

@@ -1,13 +1,13 @@
 //! The node's commit path: admission checks, batching, submission to the adjudicators, and the
 //! resolution of unknown outcomes.
 //!
-//! If another node decides a commit, this node can learn of it in two ways: from that node's reply,
-//! or from the delivery of the journal entry on this node. The commit finishes with whichever of
-//! the two completes its commit wait first.
+//! If an adjudicator on another node decides a commit, this node can learn the outcome in two ways.
+//! It receives the adjudicator's reply, and its own replica of the journal delivers the commit's
+//! entry. Each way includes a commit wait, and the first one to complete finishes the commit.
 //!
-//! If an adjudicator fails before it answers, the outcome is recovered from its successor and from
-//! what storage has applied. A client is told "unknown" only when that times out or the node has
-//! lost its quorum.
+//! If an adjudicator fails before it answers, this node finds the outcome by asking the shard's
+//! next leader and by reading storage. A client is told "unknown" only if that search times out or
+//! the node has lost its quorum.
 
 mod batching;
 pub(crate) mod deliveries;
@@ -36,9 +36,9 @@ use crate::member::Context;
 /// The time limit for resolving an in-doubt commit.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(15);
 const RESOLVE_POLL: Duration = Duration::from_millis(50);
-/// The time limit for delaying a "too old" refusal. The refusal is delayed until storage has
-/// reached the new leader's floor, so that the client's retry gets a snapshot that the leader
-/// accepts.
+/// How long this node may delay reporting a "too old" refusal. It delays the refusal until storage
+/// has reached the adjudicator's floor, so that the client's retry gets a snapshot that the
+/// adjudicator accepts.
 const FLOOR_TIMEOUT: Duration = Duration::from_secs(3);
 /// If the node has had no quorum for this long, a pending commit is reported as unknown. A commit
 /// that was never sent to an adjudicator is refused sooner.
@@ -89,8 +89,10 @@ impl CommitService {
             outcome = deciding => outcome,
             () = isolated(&self.context) => Outcome::Unknown { reason: "this node cannot reach a majority".to_owned() },
         };
-        // Wait until the transaction's snapshot timestamp is in the past before reporting an
-        // unknown outcome. A later status query for the transaction relies on that.
+        // Before reporting an unknown outcome, wait until `tau_start` is in the past on every
+        // clock. The client may then ask any node for the transaction's status. That query takes
+        // its cutoff timestamp from the node's clock, and relies on the cutoff being after
+        // `tau_start`.
         if let (Outcome::Unknown { .. }, Some(in_doubt)) = (&outcome, in_doubt) {
             self.adjudicators.wait_until_past(in_doubt.tau_start).await;
         }

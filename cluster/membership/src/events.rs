@@ -54,8 +54,8 @@ pub struct State {
     /// The Raft term and the time of the last observation that produced an event.
     observed: (u64, i64),
     nodes: BTreeMap<u32, RecordedNode>,
-    /// One above the highest node id seen. Ids are never reused, so if a decommissioned node has a
-    /// lower id and is not in `nodes`, its removal has already been recorded.
+    /// One above the highest node id seen. Ids are never reused. So if a decommissioned node's id
+    /// is below this value and is not in `nodes`, the node's removal has already been recorded.
     next_node: u32,
     journals: BTreeMap<u32, JournalState>,
     role: (ClusterRole, u64),
@@ -207,8 +207,8 @@ impl State {
 
     fn advance_role(&mut self, (role, epoch): (ClusterRole, u64), changes: &mut Vec<Change>) {
         let (known_role, known_epoch) = std::mem::replace(&mut self.role, (role, epoch));
-        // Record every change of the replication role. Also record a change of the epoch, unless
-        // the old epoch is 0 or the new one is the cluster's first.
+        // Record every change of the replication role. Also record a change of the epoch, but only
+        // from a nonzero epoch to an epoch above 1, which is a cluster's first.
         if role != known_role || epoch != known_epoch && known_epoch > 0 && epoch > 1 {
             let description = format!("this cluster is now {} in epoch {epoch}", role.name());
             changes.push(Change { kind: "replication", node: None, description });

@@ -75,8 +75,9 @@ pub struct HeartbeatResponse {
     /// Whether the responding node lags. It lags if its disk is stalled, or if it still lacks a
     /// commit that the polling node had applied one heartbeat round earlier.
     pub is_lagging: bool,
-    /// The responding node's disk health, its watermark, and its view of this node's membership
-    /// state. `None` if it runs an older release, which does not send them.
+    /// The responding node's disk health, its watermark, and its view of the polling node's
+    /// membership state. `None` if the responding node runs an older release, which does not send
+    /// them.
     pub(crate) progress: Option<Progress>,
 }
 
@@ -154,8 +155,8 @@ impl Heartbeats {
 
     /// Whether leadership may be moved to the peer `node`. The peer must have answered the last
     /// heartbeat, must be neither starting nor stopping, and must not have had a full, stalled or
-    /// slow disk lately. Raft cannot cancel a leadership transfer. A failed transfer therefore
-    /// causes an election, and the leader's row locks are lost.
+    /// slow disk lately. These conditions matter because Raft cannot cancel a leadership transfer.
+    /// A failed transfer causes an election, and the leader's row locks are lost.
     pub(crate) fn may_lead(&self, node: u32) -> bool {
         let is_willing = |progress: Progress| !progress.disk.is_on_probation;
         self.last_response(node).is_some_and(|response| response.progress.is_none_or(is_willing))
@@ -245,9 +246,10 @@ impl Heartbeats {
             .record_round(self.membership.nodes().into_iter().filter_map(count));
     }
 
-    /// Learns this node's own `NodeState` from heartbeats. A node whose disk is full, stalled or
-    /// slow may be unable to apply the membership change that drains or undrains it. So until the
-    /// node has caught up again, it takes its state from the peer with the highest watermark.
+    /// Learns this node's own `NodeState` from its peers' heartbeat responses. A node whose disk is
+    /// full, stalled or slow may be unable to apply the membership change that drains or undrains
+    /// it. So until this node has caught up again, it uses the state that the peer with the highest
+    /// watermark reports for it.
     fn follow_own_state(&self, responses: &BTreeMap<u32, HeartbeatResponse>) {
         let is_sick = self.disk.lock().health.is_sick();
         let reports = responses.values().filter_map(|response| response.progress);

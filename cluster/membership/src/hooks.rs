@@ -20,8 +20,8 @@ pub enum Event {
 /// A deliberate bug, to show that the checkers catch it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutation {
-    /// Injected bug: a witness skips a transaction without storing the journal positions that it
-    /// has reached. (A witness is a node that stores no rows.)
+    /// Injected bug: when a witness (a node that stores no rows) skips a transaction, it does not
+    /// record how far it has read in each journal.
     WitnessSkipsPositions,
     /// Injected bug: an unresponsive voter is removed in one configuration change and its
     /// replacement added in the next, instead of swapping them in one change.

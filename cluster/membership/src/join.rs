@@ -124,8 +124,8 @@ impl Admission {
         &self.identity
     }
 
-    /// Fills storage from a member's snapshot, and returns the identity with the join marked
-    /// complete.
+    /// Fills this node's storage with a storage snapshot from a member. Then records in the node's
+    /// identity that the join is complete, and returns the updated identity.
     pub async fn fetch_snapshot(
         mut self,
         network: &Network,
@@ -159,8 +159,9 @@ impl Admission {
     }
 }
 
-/// The nodes from which the joining node `new` can copy its rows, in order of preference: first the
-/// `member` that admitted it, then the nodes in its own region.
+/// The nodes from which the joining node `new` can copy rows, in order of preference. First comes
+/// `member`, the node that admitted `new`. Then come the nodes in the same region as `new`, and
+/// then the rest.
 fn snapshot_sources(member: u64, nodes: &[NodeRecord], new: &JoinRequest) -> Vec<u64> {
     let mut sources: Vec<_> =
         nodes.iter().filter(|one| one.can_seed(new.role, new.share)).collect();
@@ -170,8 +171,8 @@ fn snapshot_sources(member: u64, nodes: &[NodeRecord], new: &JoinRequest) -> Vec
     sources.into_iter().map(|one| u64::from(one.node)).collect()
 }
 
-/// Checks whether any `--join` address belongs to another cluster, which means that directories or
-/// addresses were mixed up. The future completes only if it finds such an address.
+/// Checks whether any `--join` address belongs to another cluster, which means that the operator
+/// mixed up data directories or addresses. The future completes only if it finds such an address.
 pub async fn detect_foreign_cluster(
     config: &TransportConfig,
     addresses: &[String],

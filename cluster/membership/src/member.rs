@@ -228,8 +228,8 @@ impl Member {
         Arc::new(Scattered { here, replicas: Arc::new(replicas) })
     }
 
-    /// Waits until every shard has a leader and storage has reached the leaders' floor, so that new
-    /// snapshots can commit.
+    /// Waits until every shard has a leader and storage has reached the leaders' floor. A
+    /// transaction that takes its snapshot after that is not refused as too old.
     pub async fn become_ready(&self) -> Result<(), NodeError> {
         let catch_up = async {
             for shard in self.shards().shards() {
@@ -239,7 +239,8 @@ impl Member {
                 }
             }
             // A cluster that was restored from a backup may have rows that are newer than the floor
-            // of its shards. So also wait for the timestamp that it was restored to (`loaded_at`).
+            // of its shards. So storage must also reach `loaded_at`, the timestamp to which the
+            // cluster was restored.
             let floor = self.adjudicators.floor().await.max(self.storage().loaded_at());
             if let Some(sync) = &self.clock_sync {
                 sync.resume_from(floor).await;

@@ -370,8 +370,9 @@ mod tests {
             );
         }
         nodes[2] = NodeRecord::gone(3);
-        // If one of three voters is removed by force and no node can replace it, the journal is
-        // reduced to one voter rather than two.
+        // Node 3, one of three voters, is removed by force, and no node can replace it. The journal
+        // then keeps one voter rather than two, because the voter count is rounded down to an odd
+        // number.
         let two = [nodes[0].clone(), nodes[1].clone(), NodeRecord::gone(3)];
         assert_eq!(step(&all_caught_up(&two, &[1, 2, 3]), &two, &plain), vote(&[1]));
     }

@@ -15,8 +15,8 @@ use protocol::JournalId;
 use crate::member::Context;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// The quorum counts as lost after this many failed checks in a row. Together these checks take
-/// longer than an election or one missed heartbeat, so neither counts as a loss.
+/// The quorum counts as lost after this many failed checks in a row. That many checks take longer
+/// than an election or one missed heartbeat, so neither event counts as a loss of quorum.
 const FAILED_CHECKS_MAX: u32 = 10;
 
 pub struct QuorumMonitor {

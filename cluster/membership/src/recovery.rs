@@ -3,11 +3,12 @@
 //!
 //! Nothing can commit without a quorum, so the command is sent to all survivors directly, in two
 //! phases. In the first, each survivor checks that it cannot reach the lost nodes. In the second,
-//! it lets its Raft groups treat all survivors together as a quorum ([`Journals::declare_lost`]).
-//! The new leaders make the survivors the voters, and the lost nodes are then decommissioned in the
-//! ordinary way.
+//! each survivor lets its Raft groups treat all survivors together as a quorum
+//! ([`Journals::declare_lost`]). The groups then elect leaders, which make the survivors the
+//! voters. The lost nodes are then decommissioned in the ordinary way.
 //!
-//! If more than half are lost, the survivors must edit their logs instead; [`plan`] decides how.
+//! If more than half of the voters are lost, the survivors must edit their Raft logs instead;
+//! [`plan`] decides how.
 
 pub mod plan;
 

@@ -1,10 +1,10 @@
 //! Remote reads: how a node that does not store the rows chooses a storage replica, and how the
 //! replica answers.
 //!
-//! Live replicas that do not lag come first. Among them, the order of preference is the same zone,
-//! the same region, and the nearest region. Ties are broken at random, so a new replica takes its
-//! part of the load as soon as it has joined. The `hedging` module also sends a read to a second
-//! replica when the first is late.
+//! The reading node prefers live replicas that do not lag. Among those, it prefers its own zone,
+//! then its own region, then the nearest region. Ties are broken at random, so a new replica takes
+//! its part of the load as soon as it has joined. The `hedging` module also sends a read to a
+//! second replica when the first is late.
 
 mod hedging;
 
@@ -37,14 +37,14 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 /// For this long after a read from a replica has failed, that replica is tried only after all
 /// others.
 const FAILURE_PENALTY: Duration = Duration::from_secs(10);
-/// How long a replica that has answered too slowly stays the last choice for reads. If the replica
-/// still lags after this time, its heartbeats report the lag.
+/// After a replica has answered too slowly, it is the last choice for reads for this long. If the
+/// replica still lags after this time, its heartbeats report the lag.
 const LATENESS_PENALTY: Duration = Duration::from_secs(2);
 /// How long the cached preference order of the replicas is used before it is computed again.
 const RANKING_LIFETIME: Duration = Duration::from_millis(100);
-/// A read of at most this many keys counts as short. When a replica is slow to answer a short read,
-/// the read may go straight to a second replica. Repeating the read costs about as much as first
-/// checking whether the slow replica is alive.
+/// A read of at most this many keys counts as short. If a replica is slow to answer a short read,
+/// the read may be sent to a second replica without first checking that the slow one is alive. That
+/// check would cost about as much as the read itself.
 const SHORT_READ_KEYS: usize = 16;
 
 /// The preference for a replica as the target of a read. Lower is better.

@@ -31,9 +31,9 @@ use crate::{ChangeError, NodeRecord, NodeState, recovery, wire};
 
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Finds the earlier nodes that the node `new` replaces because it has taken over their address.
-/// Those nodes cannot still be running at that address, because `new` has been receiving journal
-/// entries there.
+/// Finds the existing members that the node `new` replaces, because `new` has joined with their
+/// address. Those members cannot still be running at that address, because `new` has been receiving
+/// journal entries there.
 pub(crate) fn predecessors(
     snapshot: &MembershipSnapshot,
     new: &NodeRecord,
@@ -129,9 +129,9 @@ pub async fn ask_for_release(network: &Network, peer: u32) -> Result<(), String>
     answer.map(drop).map_err(|error| format!("node {peer}: {error}"))
 }
 
-/// A warning to the node at `address` that it may have created a separate cluster by mistake,
-/// because the sender's cluster has a member with that address. It is sent over the same channel as
-/// join requests, but encoded as JSON, so that older binaries refuse it.
+/// A warning to the node at `address` that it may have created a separate cluster by mistake. The
+/// sender's cluster has a member with that address. The warning is sent over the same channel as
+/// join requests. It is encoded as JSON so that older binaries refuse it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Claim {
     pub address: String,

@@ -50,7 +50,7 @@ pub enum FetchError {
 }
 
 /// Downloads another node's storage snapshot into one folder. The folder's contents are deleted
-/// first, unless they are the beginning of that same snapshot.
+/// first, unless they are a partial download of the same snapshot.
 pub struct Fetcher<'a> {
     pub network: &'a Network,
     pub platform: &'a Arc<dyn Platform>,

@@ -73,8 +73,9 @@ impl Trimmer {
             .unwrap_or_default()
     }
 
-    /// For each journal, the position up to which it must be trimmed so that the journals fit their
-    /// size limit. Empty if the limit does not apply.
+    /// For each journal, the position up to which it must be trimmed so that all journals together
+    /// fit their size limit. Empty on a single node and before cluster version 2, where no limit
+    /// applies.
     fn at_limit(&self) -> Positions {
         // Apply the size limit only from cluster version 2 on. An older binary cannot recover if
         // the entries that it needs are trimmed.

@@ -1,10 +1,12 @@
 //! This node's view of the membership table.
 //!
 //! The table is replicated like any other, so all nodes see the same changes in the same order.
-//! [`Membership`] subscribes to the crossbar and passes addresses and removals on to the transport.
+//! [`Membership`] subscribes to the crossbar, and tells the transport about node addresses and
+//! removed nodes.
 //!
-//! It also caches the node list in the data directory. Storage is flushed lazily, so after a crash
-//! it may lack the very rows that say where to fetch the missing journal entries.
+//! It also keeps a copy of the node list in the data directory, called the address cache. Storage
+//! is flushed lazily, so a crash may lose recent rows of the membership table. The node needs the
+//! addresses in those rows to fetch missing journal entries from its peers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -113,8 +115,9 @@ pub struct Membership {
     /// decommissioned, whatever the membership table says.
     lost: BTreeSet<u32>,
     settings: RwLock<ClusterSettings>,
-    /// This node's state as its peers report it in heartbeats. It is set while this node cannot
-    /// apply a committed change of its own state, because its disk is full, stalled or slow.
+    /// This node's state according to its peers' heartbeats. It is set only while a change of this
+    /// node's state has committed but has not been applied here, because the local disk is full,
+    /// stalled or slow.
     reported_state: RwLock<Option<NodeState>>,
     is_multi_node: AtomicBool,
     version: ActiveVersion,
@@ -308,8 +311,8 @@ impl Membership {
         peers.map(|record| u64::from(record.node)).collect()
     }
 
-    /// Subscribes to the latest `Claim` that this node has received. A claim is a message in which
-    /// another cluster says that one of its own members should be at this node's address.
+    /// Subscribes to the latest `Claim` that this node has received. A `Claim` is a warning from
+    /// another cluster that this node's address belongs to a member of that cluster.
     pub fn claims(&self) -> watch::Receiver<Option<Claim>> {
         self.claims.subscribe()
     }
@@ -323,9 +326,9 @@ impl Membership {
 
 const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(300);
 
-/// Sends this node's address to its peers while the node starts. If the address has changed, the
-/// node cannot update its row in the membership table until the peers can reach it and replicate
-/// the journals to it.
+/// Sends this node's address to its peers until `is_registered` returns true. A node whose address
+/// has changed must do this at startup. It cannot update its row in the membership table until its
+/// peers know the new address and replicate the journals to it.
 pub(crate) async fn announce_address(
     membership: Arc<Membership>,
     address: String,

@@ -10,8 +10,8 @@ use storage::Storage;
 
 use crate::hooks::Mutation;
 
-/// The receiver of the crossbar's deliveries on a witness. It discards user rows, but still records
-/// how far each journal was applied.
+/// The receiver of the crossbar's deliveries on a witness. It discards all rows except those of the
+/// membership table, but still records how far each journal was applied.
 pub struct WitnessSink {
     pub storage: Arc<Storage>,
     pub mutation: Option<Mutation>,
@@ -36,9 +36,9 @@ impl DeliverySink for WitnessSink {
         {
             return Ok(());
         }
-        // Store the applied journal positions, because the journals are trimmed only up to them. An
-        // error is reported as retryable; if storage has failed permanently, the retry returns the
-        // fatal error.
+        // Store the applied journal positions, because the journals are trimmed only up to the
+        // stored positions. Report every error as retryable. If storage has failed permanently, the
+        // retry returns the fatal error.
         self.storage
             .store_positions()
             .map_err(|error| ApplyError::Retry { reason: error.to_string() })

@@ -15,16 +15,16 @@ use crate::timeline::TimelineId;
 
 pub const MAX_STANDBYS: usize = 10;
 
-/// The version of a `Directory`, the list of member clusters. It consists of the timeline (the
-/// period of one primary) in which the list was last changed, and a change counter.
+/// The version of a `Directory`, which is the list of member clusters. The first value is the
+/// timeline on which the list was last changed. The second is a counter of changes.
 pub type Revision = (TimelineId, u64);
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Member {
     /// The cluster's nodes, without the fields that change often: readiness and reader addresses.
     pub nodes: Vec<Node>,
-    /// Whether the cluster has streamed commits from the primary since the last failover. The limit
-    /// on replication lag (the RPO limit) applies only to standbys with this flag. The primary
+    /// Whether this member has streamed commits from the primary since the last failover. The limit
+    /// on replication lag (the RPO limit) applies only to standbys that have this flag. The primary
     /// pauses commits when all of those standbys exceed the limit.
     pub has_streamed: bool,
 }
@@ -104,8 +104,8 @@ impl Directory {
     /// Returns the directory for a cluster that has just become the primary and begins `timeline`.
     ///
     /// After a failover, `has_streamed` is cleared for all members, because some of them may no
-    /// longer exist. Otherwise their replication lag would exceed the RPO limit, and the new
-    /// primary would pause commits.
+    /// longer exist. If such members kept the flag, their replication lag would exceed the RPO
+    /// limit, and the new primary would pause commits.
     pub fn for_new_primary(&self, timeline: TimelineId) -> Directory {
         self.changed(timeline, |next| {
             next.members.values_mut().for_each(|member| member.has_streamed &= !timeline.is_forced);

@@ -1,8 +1,9 @@
 //! The write fence between SQL and the commit path, which stops client writes to a read-only
 //! cluster.
 //!
-//! A transaction that writes replicated rows may commit only if its snapshot has no `read-only` row
-//! in the replication table. It also declares a dependency on that table's schema. The commit that
+//! A cluster is read-only while the replication system table has a `read-only` row. A transaction
+//! that writes replicated rows may commit only if its snapshot does not contain that row. The
+//! transaction also declares a dependency on the replication table's schema, and the commit that
 //! writes the `read-only` row counts as a change of that schema on every shard. So the adjudicators
 //! either order a client's commit before the `read-only` row or refuse it, even if the client's
 //! node has not seen that row yet.
@@ -22,8 +23,8 @@ use crate::batch::is_replicated;
 use crate::error::Result;
 use crate::{outcomes, store};
 
-/// A transaction's id contains its creation time. Because of clock error, that time may be later
-/// than the commit timestamp, but by no more than this margin.
+/// A transaction's id contains the time at which the id was created. Because of clock error, that
+/// time may be later than the transaction's commit timestamp, but by no more than this margin.
 const ID_MARGIN_NANOS: u64 = 1_000_000_000;
 
 #[derive(Clone)]
@@ -46,8 +47,9 @@ impl Gate {
     /// Finds the status of a transaction. Searches this cluster's own outcomes, and the commits
     /// that this cluster applied while it was a standby.
     async fn resolve(&self, id: TransactionId) -> Result<TransactionStatus> {
-        // Read the cluster's replication role before the transaction's status. If this standby is
-        // promoted in between, a status from before the promotion is not final.
+        // Read this cluster's replication state before the transaction's status. A standby may be
+        // promoted between the two reads, and a status that it reported before its promotion is not
+        // final.
         let before = store::read(&*self.storage, self.storage.watermark())?;
         let own = self.commits.status(id).await;
         let now = self.storage.watermark();

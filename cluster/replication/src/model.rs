@@ -156,8 +156,9 @@ fn assert_catches(mutation: Mutation, clusters: usize, budget: Budget, steps: &[
     assert!(play(clusters, budget, steps).is_err(), "{mutation:?} survived");
 }
 
-/// The old primary lost the write when it was rolled back to an old copy of its data, so only the
-/// new primary has it.
+/// Cluster 0, the primary, sends a write to standby 1 and is then rolled back to an old copy of its
+/// data. Standby 2 never receives the write. After a failover to cluster 1, only the new primary
+/// has it.
 #[test]
 fn standby_does_not_silently_miss_a_write_after_failover() {
     use Action::{Commit, Copy, FailOver, Fetch, Idle, RollBack, Write};

@@ -1,9 +1,9 @@
-//! Keeps the latest status summary of each other cluster. The summaries determine which journal
-//! entries to keep, whether the standbys lag by more than the recovery point objective (RPO), and
-//! the topology.
+//! Keeps the latest status summary of each other cluster. The summaries determine the topology, the
+//! journal entries to keep, and whether the standbys lag by more than the recovery point objective
+//! (RPO).
 //!
-//! Times are readings of a monotonic clock. Summaries are kept only in memory, so a cluster without
-//! a summary is assumed to be as far behind as possible.
+//! Times are readings of a monotonic clock. Summaries are kept only in memory, so a restart loses
+//! them. A cluster without a summary is assumed to be as far behind as possible.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -86,8 +86,9 @@ impl Peers {
     pub fn needed(&self, record: &Record) -> Option<Positions> {
         let state = &record.state;
         // Two kinds of cluster keep every journal entry, even if no other cluster needs it: a
-        // primary that has stopped writes for a switchover, and a fenced former primary. Such a
-        // cluster must still read its own journals at the position where the new primary took over.
+        // primary that has stopped writes for a switchover, and a fenced former primary. Both must
+        // still be able to read their own journals at the position where the new primary takes
+        // over.
         if matches!(state.role(), ClusterRole::Switching | ClusterRole::Fenced) {
             return Some(Positions::new());
         }
@@ -127,8 +128,8 @@ impl Peers {
             .is_some_and(|best| Duration::from_nanos(now.nanos_since(best)) > limit)
     }
 
-    /// Describes the primary and its standbys. Returns the id of the latest known timeline (one
-    /// primary's history) and a list of all clusters. This cluster is first in the list.
+    /// Describes the primary and its standbys. Returns the id of the latest known timeline, and a
+    /// list of all clusters in which the local cluster comes first.
     pub fn clusters(
         &self,
         record: &Record,

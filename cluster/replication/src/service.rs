@@ -1,8 +1,9 @@
 //! Replication on a running node.
 //!
 //! Every node caches its cluster's stored replication state, answers other clusters and runs
-//! operator commands. One node, the *coordinator*, also contacts the other clusters and applies the
-//! primary's commits. If two nodes both take that role, their commits conflict.
+//! operator commands. One node, the *coordinator*, also contacts the other clusters and, on a
+//! standby, applies the primary's commits. If two nodes act as the coordinator at once, their
+//! commits conflict with each other.
 
 mod applier;
 mod cancel;
@@ -58,8 +59,8 @@ use crate::timeline::TimelineId;
 
 const TICK: Duration = Duration::from_millis(250);
 /// A standby keeps its own journal entries for at least this long, because it may become the
-/// primary at any moment. The other clusters would then need these entries at once, before the new
-/// primary has computed which entries to keep for them.
+/// primary at any moment. The other clusters would then need its recent entries immediately, before
+/// it has computed which entries to keep for them.
 const RECENT: Duration = Duration::from_secs(10);
 /// How long a starting primary waits to hear whether it has been replaced.
 const STARTUP_CHECK: Duration = Duration::from_secs(2);
@@ -86,8 +87,9 @@ pub struct Config {
     pub export_folder: PathBuf,
 }
 
-/// The timestamp up to which this standby has applied every commit of the primary. While the
-/// primary is idle, this timestamp is ahead of the position that the standby has stored durably.
+/// The timestamp (`complete`) up to which this standby has applied every commit of the primary.
+/// While the primary is idle, this timestamp is ahead of the checkpoint that the standby has stored
+/// durably.
 #[derive(Clone, Copy, Debug, serde::Serialize, serde::Deserialize)]
 struct Progress {
     timeline: TimelineId,
@@ -109,13 +111,14 @@ struct Memory {
     /// Whether this node has received a status summary or a batch of commits from another cluster
     /// since its last report to the nodes of its own cluster.
     has_peer_updates: bool,
-    /// A timestamp at or after the last change of the stored replication state (`Record`). Other
-    /// nodes wait until they have applied this timestamp, and then read the state again. A
-    /// standby's progress in applying commits does not count as a change.
+    /// A timestamp at or after the last change of the stored replication state (`Record`). This
+    /// node reports the timestamp to the other nodes. They wait until their storage has reached it,
+    /// and then read the state again. A standby's progress in applying commits does not count as a
+    /// change.
     changed_at: Timestamp,
-    /// Two samples of this node's journal positions, taken about [`RECENT`] apart, which tell how
-    /// far back the journals must be kept. The fields are the older sample, the newer one, and the
-    /// time of the newer one.
+    /// Two samples of this node's journal positions, taken about [`RECENT`] apart. The journals are
+    /// kept at least back to the older sample. The fields are the older sample, the newer sample,
+    /// and this node's uptime when it took the newer sample.
     recent: (Positions, Positions, Duration),
 }
 
@@ -225,8 +228,8 @@ impl Replication {
         self.canceller.get_or_init(|| canceller);
     }
 
-    /// Installs the function that advances sequences for `--skip-sequences`. It is supplied from
-    /// outside because it needs the catalog.
+    /// Installs the function that advances every sequence after a failover with `--skip-sequences`.
+    /// The caller supplies the function, because advancing sequences requires the SQL catalog.
     pub fn set_sequence_skipper(&self, skipper: SequenceSkipper) {
         self.sequence_skipper.get_or_init(|| skipper);
     }
@@ -249,9 +252,9 @@ impl Replication {
     }
 
     /// Returns a task that calls `react` on a blocking thread whenever this cluster stops being the
-    /// primary. The cluster may become the primary again before this node has seen the demotion.
-    /// `react` is still called in that case, because the epoch has changed; the epoch rises with
-    /// each change of primary.
+    /// primary. The task detects a demotion even if the cluster becomes the primary again before
+    /// this node reads the state. It does so by comparing timeline epochs, which rise with each
+    /// change of primary.
     pub fn on_demotion<F>(&self, react: F) -> impl Future<Output = ()> + use<F>
     where
         F: Fn() + Send + Sync + 'static,
@@ -264,8 +267,8 @@ impl Replication {
         self.gauges.set(&self.status());
     }
 
-    /// Whether this cluster has stored replication state. It has if it is or ever was a standby or
-    /// a primary with standbys.
+    /// Whether this cluster has stored replication state. That is true if the cluster has ever been
+    /// a standby or has ever had a standby.
     pub fn is_global(&self) -> bool {
         self.record.borrow().is_some()
     }
@@ -326,8 +329,9 @@ impl Replication {
         self.has_inherited_record.load(Ordering::Relaxed)
     }
 
-    /// Returns the stored replication state as this node should use it. If the data directory was
-    /// copied from another cluster, the result omits all clusters except this one; see [`copies`].
+    /// Returns the stored replication state as this node should use it. If the data directory is a
+    /// copy, the stored state describes the original cluster and its peers. The result then omits
+    /// all clusters except this one; see [`copies`].
     fn own_view(&self, stored: Record) -> Record {
         let cluster = self.cluster_id();
         let is_inherited = stored.state.cluster() != cluster;

@@ -15,19 +15,20 @@ pub enum Mutation {
     /// In a switchover, a standby becomes the primary without waiting for the marker. The marker is
     /// the commit with which the old primary stopped writes.
     NoMarker,
-    /// During a switchover, the old primary has stopped writes and then ignores another cluster's
-    /// announcement of a new primary.
+    /// Once the old primary has stopped writes for a switchover, it ignores the timeline in other
+    /// clusters' announcements. So it does not notice that there is a new primary.
     NoEpochCheck,
     /// A standby mistakes an earlier switchover attempt for the current one. It becomes the primary
     /// when it applies the commit that stopped writes for the earlier attempt.
     AnyMarker,
-    /// After a change of primary, a standby assumes that it has the new primary's starting rows if
-    /// neither cluster has a write later than the other's watermark. That misses a write that the
-    /// old primary lost in a rollback. The correct code compares the last writes themselves.
+    /// After a change of primary, a standby must check that it has the rows that the new primary
+    /// started from. With this bug, the standby checks only that neither cluster has a write later
+    /// than the other's watermark. So it can miss a write that the old primary lost when its data
+    /// directory was rolled back. The correct code compares the last writes themselves.
     CrossByTime,
-    /// After a change of primary, a standby compares only the timestamps of the last write to
-    /// decide whether it has the rows that the new primary started from. The correct code also
-    /// compares `write_digest`.
+    /// After a change of primary, a standby must check that it has the rows that the new primary
+    /// started from. With this bug, the standby compares only the timestamps of the two clusters'
+    /// last writes. The correct code also compares `write_digest`.
     CrossByLastWrite,
     /// In a switchover, the old primary does not check that its own journals contain the position
     /// at which the standby took over. It accepts any position that belongs to the same switchover

@@ -1,5 +1,5 @@
-//! A cluster's role in its global database. A state machine without I/O; each transition is one
-//! commit.
+//! A cluster's role among a primary and its standbys. This is a state machine without I/O. Each
+//! transition is stored by one commit.
 //!
 //! ```text
 //!              request of a standby             its timeline
@@ -16,8 +16,8 @@
 //! called the *marker*. A `Fenced` cluster is a former primary that refuses writes; it exports the
 //! commits that the new primary lacks. A `Seeding` cluster is copying all rows from the primary.
 //!
-//! The only message is an [`Announcement`] of a state that its sender has committed. It may be
-//! lost, repeated or late.
+//! The state machines exchange one kind of message, an [`Announcement`] of a state that the sender
+//! has committed. An announcement may be lost, repeated or late.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -89,8 +89,9 @@ pub enum ForkCheck {
     /// primary started from.
     Diverged,
     /// The old primary's journals are trimmed, so they no longer contain the position at which the
-    /// new primary took over. But that position is exactly the commit with which the old primary
-    /// stopped writes. So the old primary has no commit that the new one lacks.
+    /// new primary took over. However, the new primary took over exactly at the commit with which
+    /// the old primary stopped accepting writes. The old primary therefore has no commit that the
+    /// new one lacks.
     Trimmed,
 }
 
@@ -124,8 +125,8 @@ pub struct State {
     attempts: u64,
     /// The deadline of this standby's switchover request, while one is pending.
     request_deadline: Option<Timestamp>,
-    /// For each standby, the number of its last cancelled switchover attempt. A late copy of that
-    /// attempt's request must not stop writes again.
+    /// For each standby, the number of its last cancelled switchover attempt. If a request for that
+    /// attempt arrives late, this primary must not stop accepting writes again.
     #[serde(default)]
     given_up: BTreeMap<Uuid, u64>,
     seeded: Seeded,
@@ -190,8 +191,8 @@ impl State {
         State { checkpoint, ..self }
     }
 
-    /// Records that this standby has diverged: its position is not part of the primary's history.
-    /// It counts as diverged until that position changes.
+    /// Records that this standby has diverged: its position in the commit stream is not part of the
+    /// primary's history. The standby counts as diverged until its position changes.
     pub fn diverged(&self) -> State {
         let diverged_at = self.checkpoint.as_ref().map(|at| at.position.watermark);
         State { diverged_at, ..self.clone() }
@@ -202,12 +203,13 @@ impl State {
         checkpoint.is_some_and(|at| Some(at.position.watermark) == self.diverged_at)
     }
 
-    /// Whether this cluster has lost a timeline that it wrote as the primary, namely the one that
-    /// contains the position `at`. That happens if its data directory is rolled back to a time
-    /// before it became the primary.
+    /// Whether this cluster once wrote, as the primary, the timeline that contains the position
+    /// `at`, but no longer has that timeline. This happens if the cluster's data directory is
+    /// rolled back to a time before the cluster became the primary.
     ///
-    /// A check of the journals alone can miss such a rollback in two cases: no commit from before
-    /// that timeline was lost, or `at` lacks the timestamps of the journals' last commits.
+    /// Comparing `at` with this cluster's journals is not enough to detect such a rollback. The
+    /// comparison can miss it if the rollback lost no commit from before that timeline, or if `at`
+    /// does not record the timestamp of each journal's last commit.
     pub fn has_lost_timeline_of(&self, at: &Checkpoint) -> bool {
         let is_at_start = at.position.last_commit.is_none() && at.last_write == Timestamp::ZERO;
         let began_elsewhere = |one: &Timeline| {
@@ -282,8 +284,8 @@ impl State {
         }
     }
 
-    /// The position in this primary's history at which the standby took over. Returns `None` unless
-    /// `peer` announces that the standby has completed this primary's pending switchover.
+    /// The position in this primary's history at which a standby took over. Returns `None` unless
+    /// the announcement `peer` shows that this primary's pending switchover has completed.
     pub fn switchover_fork<'a>(&self, peer: &'a Announcement) -> Option<&'a Checkpoint> {
         let marker = self.marker()?;
         let history = peer.history.as_ref().filter(|_| peer.timeline > self.timeline())?;
@@ -291,13 +293,14 @@ impl State {
         (!next.id.is_forced && fork.marker == Some(marker)).then_some(fork)
     }
 
-    /// Returns this cluster's new state after it has received another cluster's announcement. Like
-    /// all transitions of `State`, it returns `None` if nothing changes.
+    /// Returns this cluster's new state after it has received another cluster's announcement.
+    /// Returns `None` if nothing changes.
     ///
     /// `check` says whether this cluster's journals contain the [position](State::switchover_fork)
-    /// at which the standby took over in a switchover. A switchover cannot complete without that
-    /// check. If a primary's data directory is rolled back, the primary can stop its writes a
-    /// second time for the same switchover attempt, but at a different position.
+    /// at which a standby took over in a switchover. A switchover cannot complete without `check`,
+    /// because matching the switchover attempt is not enough. After a rollback of its data
+    /// directory, a primary can stop its writes a second time for the same attempt, but at a
+    /// different position.
     pub fn receive(&self, peer: &Announcement, check: Option<ForkCheck>) -> Option<State> {
         let skips_check = is_mutated(Mutation::NoEpochCheck) && self.marker().is_some();
         if peer.timeline != self.timeline() && !skips_check {
@@ -360,12 +363,12 @@ impl State {
     }
 
     /// Moves this standby's position (its checkpoint) from one primary's history to the start of
-    /// the next primary's history. This requires that the standby has exactly the rows that the
-    /// next primary started from. The step is repeated for later primaries.
+    /// the next primary's history, and repeats this for later primaries. The position moves only if
+    /// the standby has exactly the rows that the next primary started from.
     ///
-    /// Comparing timestamps would not be enough. Even if the standby's watermark is past the last
-    /// write before the change of primary, it may have streamed from a primary that had lost that
-    /// write in a rollback of its data directory.
+    /// Timestamps alone cannot prove that. The standby may have streamed from a primary that had
+    /// lost a write in a rollback of its data directory. The standby's watermark is then past that
+    /// write, although the standby never received it.
     fn cross_forks(mut self) -> State {
         let has_same_rows = |own: &Checkpoint, fork: &Checkpoint| {
             if is_mutated(Mutation::CrossByTime) {
@@ -405,9 +408,9 @@ impl State {
         }
     }
 
-    /// Returns the state of a standby whose applied position (its checkpoint) has moved from `from`
-    /// to `to`; `None` if it is not at `from`. The caller must store that state and apply the
-    /// commits between the two positions in one transaction.
+    /// Returns this standby's state after it has applied the primary's commits from position `from`
+    /// to position `to`. Returns `None` unless this cluster is a standby at `from`. The caller must
+    /// store the new state in the same transaction that applies those commits.
     pub fn apply(&self, from: &Checkpoint, to: &Checkpoint) -> Option<State> {
         (self.role == Role::Standby && self.checkpoint.as_ref() == Some(from))
             .then(|| self.clone().with_checkpoint(Some(to.clone())).cross_forks())
@@ -488,9 +491,10 @@ impl State {
         })
     }
 
-    /// Discards the commits that this cluster has but the primary lacks. The cluster must then copy
-    /// the primary's rows again. A standby forgets its position in the primary's commit stream. A
-    /// former primary does not export the commits that it lost in the failover.
+    /// Gives up the commits that this cluster has but the primary lacks. The cluster must then copy
+    /// the primary's rows again. If the cluster is a standby, it forgets its position in the
+    /// primary's commit stream. If it is a fenced former primary, it skips the export of the
+    /// commits that it lost in the failover.
     pub fn discard(&self) -> Option<State> {
         let role = match &self.role {
             Role::Fenced { own, .. } => Role::Fenced { own: own.clone(), is_exported: true },

@@ -51,9 +51,9 @@ pub struct Record {
 }
 
 impl Record {
-    /// Returns this record with its state replaced by `state`. If the change promotes this cluster
-    /// to primary, the list of member clusters also gets a new revision on the new primary's
-    /// timeline.
+    /// Returns this record with its state replaced by `state`. If `state` promotes this cluster to
+    /// primary, also updates `directory`, the list of member clusters: the list gets a new revision
+    /// that belongs to the new primary's timeline.
     pub fn with_state(&self, state: State) -> Record {
         let is_promoted = state.is_writable() && state.timeline() != self.state.timeline();
         let directory = match is_promoted {
@@ -195,8 +195,8 @@ impl Store {
         position.heads.is_empty() && self.version.allows(ClusterVersion::V3)
     }
 
-    /// Adds the timestamp of each journal's last commit to `position`, if it [lacks
-    /// them](Store::lacks_heads). `position` must be a position in this cluster's own journals.
+    /// If [`Store::lacks_heads`] is true for `position`, adds the timestamp of each journal's last
+    /// commit to it. `position` must be a position in this cluster's own journals.
     pub async fn with_heads(&self, position: StreamPosition) -> Result<StreamPosition> {
         if !self.lacks_heads(&position) {
             return Ok(position);
@@ -231,9 +231,9 @@ impl Store {
             let before = read(&*self.source.storage, position.watermark)?;
             let tau = position.watermark;
             let mut after = decide(before.as_ref(), &position)?;
-            // If a new primary starts at `position`, add the timestamp of each journal's last
-            // commit to the position and decide again. Other updates skip this, because it reads
-            // the journals.
+            // If this update starts a new primary's timeline at `position`, add the timestamp of
+            // each journal's last commit to the position and call `decide` again. Other updates
+            // skip this step, because finding those timestamps requires reading the journals.
             let timeline = after.as_ref().and_then(|after| after.state.history().last());
             if timeline.is_some_and(|timeline| timeline.start == position) {
                 let start = self.with_heads(position).await?;

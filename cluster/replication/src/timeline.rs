@@ -57,8 +57,7 @@ pub struct Checkpoint {
     /// is zero when a new primary has just taken over. No replicated row was written between this
     /// timestamp and `position`.
     pub last_write: Timestamp,
-    /// If the primary stopped writes at this position for a switchover, this identifies the
-    /// switchover attempt.
+    /// The switchover attempt for which the primary stopped writes at this position, if any.
     pub marker: Option<Attempt>,
     /// A hash of the last commit timestamps of all journals. It distinguishes two histories that
     /// have the same `last_write`. The hash is computed as of `last_write`, or as of the primary's
@@ -71,8 +70,9 @@ pub struct Checkpoint {
     pub write_digest: Option<u64>,
 }
 
-/// Deserializes the optional last field of a `Checkpoint`. postcard has no field names, so a
-/// message without the field just ends early, and that error is read as `None`.
+/// Deserializes `write_digest`, the optional last field of a `Checkpoint`. The postcard format has
+/// no field names, so a message without this field just ends early. The resulting decoding error is
+/// treated as `None`.
 fn trailing_digest<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
     match deserializer.is_human_readable() {
         true => Option::deserialize(deserializer),
@@ -112,8 +112,8 @@ impl Checkpoint {
     }
 
     /// Whether `tau` is the timestamp of this checkpoint's last write or of its last commit. The
-    /// last commit is compared for the sake of release 0.2.0, in which the commit that stops writes
-    /// for a switchover does not count as a write.
+    /// last commit matters for checkpoints from release 0.2.0. That release does not update
+    /// `last_write` for the commit that stops writes for a switchover.
     pub fn ends_at(&self, tau: Timestamp) -> bool {
         self.last_write == tau || self.position.last_commit.is_some_and(|(_, last)| last == tau)
     }

@@ -41,8 +41,8 @@ fn watermark_waits_for_the_slowest_journal() {
     merge.close(closed(1, 115, 0)).expect("valid");
     let delivery = merge.release().expect("the watermark moves");
     assert_eq!((taus(&delivery), delivery.watermark), (vec![110], Timestamp(115)));
-    // The first entry also holds a commit above the watermark, so the journal's delivered position
-    // does not advance yet.
+    // The first entry of journal 0 also holds a commit above the watermark, so that journal's
+    // delivered position does not advance yet.
     assert_eq!(delivery.positions[0], (JournalId(0), Position(0)));
     merge.close(closed(1, 130, 0)).expect("valid");
     let delivery = merge.release().expect("the watermark moves");
@@ -66,8 +66,8 @@ fn closed_timestamp_waits_for_earlier_journal_entries() {
     assert_eq!(delivery.positions, vec![(JournalId(0), Position(2))]);
 }
 
-/// A closed timestamp that the leader sends without a request advances the watermark only after the
-/// commits that were in flight have arrived.
+/// A shard's leader can push a closed timestamp to the crossbar while earlier commits are still in
+/// flight. The watermark must advance to that timestamp only after those commits have arrived.
 #[test]
 fn pushed_closed_timestamp_waits_for_in_flight_commits() {
     let mut merge = Merge::new(&journals(1), Timestamp(100));

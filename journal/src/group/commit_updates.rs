@@ -69,8 +69,8 @@ impl<S: Stream<Item = Append> + Unpin> CoalescedAppends<S> {
     }
 
     /// Holds `append` back if it carries only a new commit index. If an append with entries arrives
-    /// first, that append is returned instead. Otherwise the latest commit index update is
-    /// returned, as soon as the follower has readers or the maximum delay has passed.
+    /// during the delay, that append is returned instead. Otherwise the latest commit index update
+    /// is returned, as soon as the follower has readers or `DELAY_MAX` has passed.
     async fn delay(&mut self, mut append: Append) -> Append {
         let Some(reading_nodes) = &mut self.reading_nodes else { return append };
         let has_readers = reading_nodes.wait_for(|nodes| nodes.contains(&self.follower));

@@ -1,14 +1,15 @@
 //! Starts an election as soon as the leader's process exits, without waiting for the election
 //! timeout.
 //!
-//! The timeout must span many round trips. But when a process exits, its connections close and its
-//! machine refuses new ones. A voter that observes this ends the leader's lease and campaigns.
-//! Voters do so one heartbeat interval apart, to avoid a split vote.
+//! The election timeout is slow, because it must span many round trips. An exit can be detected
+//! sooner: the process's connections close, and its machine refuses new ones. A voter that observes
+//! this ends the leader's lease and starts an election. Voters do so one heartbeat interval apart,
+//! to avoid a split vote.
 //!
-//! The campaign starts with a pre-vote, which a voter rejects while it still receives heartbeats.
-//! So a node that is alone in losing contact cannot depose the leader. Safety does not depend on
-//! the timeout (`docs/internals/commit-protocol.md`). A machine that stops responding altogether is
-//! still detected by the timeout.
+//! The election starts with a pre-vote, which a voter rejects while it still receives heartbeats.
+//! So if only one node loses contact with the leader, that node cannot depose it. Safety does not
+//! depend on the timeout (`docs/internals/commit-protocol.md`). A machine that stops responding
+//! altogether is still detected by the timeout.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -25,16 +26,17 @@ use crate::node::RaftGroup;
 /// process has exited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Candidacy {
-    /// The voter starts an election when it is its turn. Such voters take turns in the order of
-    /// their node ids.
+    /// The voter waits only for the voters with lower node ids, each of which gets one heartbeat
+    /// interval to start an election.
     InTurn,
-    /// After the leader's process exits, this voter starts an election only after all `InTurn`
-    /// voters have had their turn.
+    /// After the leader's process exits, this voter starts an election only after every `InTurn`
+    /// voter has had a chance to start one.
     Last,
 }
 
-/// The current leader's vote, and the number of voters that campaign before this node. `None`
-/// unless this node is a voter that follows a leader.
+/// Returns the current leader's Raft vote, and the number of heartbeat intervals that this node
+/// leaves to other voters before it starts an election. Returns `None` unless this node is a voter
+/// that follows a leader.
 fn following(raft: &RaftGroup, candidacy: Candidacy) -> Option<(Vote, u32)> {
     let metrics = raft.server_metrics();
     let metrics = metrics.borrow_watched();
@@ -70,13 +72,14 @@ pub(crate) async fn watch(
         if !transport.is_down(leader) {
             continue;
         }
-        // End the leader's lease on this node, so that the node can grant votes. openraft ends a
-        // lease only when it is asked to transfer the leadership to another node, so send such a
+        // End the leader's lease on this node, so that this node can grant votes. openraft ends a
+        // lease early only when it receives a request to transfer leadership, so pass it such a
         // request. If the leader is alive, its next message renews the lease. The result is
-        // ignored: an error means that the group has stopped, which the next iteration detects.
+        // ignored: an error means that the Raft group has stopped, which the next iteration
+        // detects.
         let _ = raft.handle_transfer_leader(TransferLeaderRequest::new(vote, leader, None)).await;
-        // Before campaigning, wait until the other voters have also noticed that the leader is
-        // down, and then for this node's turn.
+        // Before starting an election, wait half a heartbeat interval for the other voters to
+        // notice that the leader is down. Also wait one interval for each voter that may go first.
         tokio::time::sleep(heartbeat / 2 + heartbeat * before).await;
         if following(&raft, candidacy) == followed && may_campaign.load(Ordering::Relaxed) {
             let _ = raft.trigger().elect(true).await;

@@ -1,9 +1,10 @@
 //! Tolerates heartbeat round trips that are longer than the heartbeat interval.
 //!
 //! openraft waits for a heartbeat's response only until the next heartbeat is due, and a leader
-//! without recent responses from a quorum rejects appends. The interval is fixed when a group
-//! starts, and the first node of a cluster starts before the distance to the others is known. So a
-//! late acknowledgement is kept and returned as the response to the next heartbeat.
+//! without recent responses from a quorum rejects appends. The interval cannot be adapted to the
+//! network: it is fixed when a Raft group starts, and the first node of a cluster starts before its
+//! latency to the other nodes is known. So this module keeps a late acknowledgement and returns it
+//! as the response to the next heartbeat.
 //!
 //! The leader may then consider a follower alive for one round trip too long. That is safe:
 //! acknowledging a heartbeat confirms no entry, and no read relies on a leader lease
@@ -31,8 +32,8 @@ pub(crate) struct Heartbeats {
 }
 
 impl Heartbeats {
-    /// Returns the response to the heartbeat `sent`, or a late acknowledgement of an earlier
-    /// heartbeat, whichever is available first.
+    /// Waits for the response to the heartbeat `sent`. If an acknowledgement of an earlier
+    /// heartbeat arrives first, returns that acknowledgement instead.
     pub async fn response(&self, sent: BoxFuture<RpcResult>) -> RpcResult {
         let (sender, receiver) = tokio::sync::oneshot::channel();
         let late_ack = self.late_ack.clone();

@@ -3,8 +3,8 @@
 //!
 //! - A *position* counts journal entries only. Raft's own entries (a new leader's blank entry,
 //!   membership changes) have none, so positions are consecutive.
-//! - A Raft snapshot contains this state but no rows. On a replica that installs one, the sink sees
-//!   the position jump and must copy the rows from another node.
+//! - A Raft snapshot contains this state but no rows. A replica that installs one skips positions,
+//!   so it must copy the rows from another node.
 //! - The durable snapshot is never ahead of what storage has persisted, because a restart can only
 //!   deliver the entries after it.
 //!
@@ -97,9 +97,8 @@ struct TrimPoints {
     /// The newest WAL segment in which a trim point (a saved state up to which the log can be
     /// trimmed) has been recorded.
     segment: Option<u64>,
-    /// The position up to which the journal may be trimmed. It follows the position that storage
-    /// has persisted (`requested`), but does not advance beyond the position that readers allow
-    /// (`limit`).
+    /// The position up to which the journal may be trimmed. It advances to `requested`, the
+    /// position that storage has persisted, but not beyond `limit`.
     trim: Position,
     /// The highest position that storage has reported as persisted.
     requested: Position,
@@ -253,8 +252,8 @@ impl StateMachine {
         Ok(StateMachine { log, feed, term_start: None, state, shared: Arc::new(shared) })
     }
 
-    /// Applies the entries that were committed before a restart. openraft would do so too, but it
-    /// reads 64 entries at a time regardless of their size.
+    /// Applies the entries that were committed before a restart. openraft could replay them itself,
+    /// but it reads 64 entries at a time regardless of their size, which could use too much memory.
     pub async fn replay(&mut self) -> Result<(), io::Error> {
         let mut log = self.log.clone();
         let Some(committed) = log.log.committed(log.group) else { return Ok(()) };
@@ -349,8 +348,8 @@ impl RaftStateMachine<JournalTypes> for StateMachine {
                 }
             }
             self.feed.push(deliveries);
-            // Publish a new term only after `feed.push` above. `lead` returns once the term is
-            // published, and the caller of `lead` assumes that all entries of earlier terms are
+            // Publish a new term only after `feed.push` above. `JournalHandle::lead` returns once
+            // the term is published, and its caller assumes that all entries of earlier terms are
             // already queued for delivery.
             if let Some(term_start) = self.term_start.take() {
                 self.shared.leadership.send_replace(Some(term_start));
@@ -367,8 +366,8 @@ impl RaftStateMachine<JournalTypes> for StateMachine {
 
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder> {
         // Unless openraft forces a snapshot, build one only from a saved state whose entries
-        // storage has already persisted. A snapshot ahead of storage would purge entries that must
-        // be delivered again after a crash.
+        // storage has already persisted. If a snapshot were ahead of storage, openraft would purge
+        // entries that must be delivered again after a crash.
         let possible = self.shared.trim_points.lock().trimmable().is_some();
         if possible || force { Some(self.get_snapshot_builder().await) } else { None }
     }

@@ -129,8 +129,9 @@ impl Transport for WireTransport {
     fn notify_synced(&self, target: u64, journal: JournalId, synced: Synced) {
         let route = Route { node: target, class: Class::Control, service: ServiceId::Journal };
         if let Ok(body) = postcard::to_extend(&synced, header(journal).to_vec()) {
-            // Losing this notice that the leader has synced its log is harmless. The follower also
-            // learns what is committed from the commit index in the leader's next append.
+            // This notice tells a follower that the leader has synced its log, so that the follower
+            // learns sooner what is committed. Losing the notice is harmless, because the leader's
+            // next append carries the commit index.
             let _ = self.wire.notify(route, body.into());
         }
     }

@@ -182,8 +182,8 @@ fn work(log: &Log, start: &Model, term: u64, random: &mut StdRng) -> (Vec<(u32, 
     (steps, acknowledged.load(Ordering::SeqCst))
 }
 
-/// Runs several rounds of requests, crash and recovery on one disk. Returns the number of
-/// acknowledged records.
+/// Runs several rounds on one simulated disk. Each round sends requests to the WAL, crashes and
+/// recovers. Returns the number of acknowledged records.
 fn rounds(seed: u64, fault: impl Fn(&SimulatedFiles, &mut StdRng)) -> usize {
     let mut random = StdRng::seed_from_u64(seed);
     let files = SimulatedFiles::new();

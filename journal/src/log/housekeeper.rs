@@ -84,9 +84,9 @@ fn next_task(state: &mut State) -> Option<Task> {
 
 fn finish(shared: &Shared, result: io::Result<Spare>) {
     let known = shared.state.lock().space.last_error.as_ref().map(|error| error.kind());
-    // Write the log message without holding the WAL's mutex, because the server's log file may be
-    // on the same failing disk. Every append retries the allocation, so log only when the result
-    // differs from the previous one.
+    // Write the warning without holding the WAL's mutex, because the server's log file may be on
+    // the same failing disk. Every append retries a failed preallocation, so log a result only if
+    // it differs from the previous one.
     match &result {
         Err(error) if known != Some(error.kind()) => {
             tracing::warn!(%error, "could not preallocate a WAL segment");
@@ -150,7 +150,7 @@ fn remove(shared: &Shared, sequence: u64, segment: LiveSegment) {
         Err(error) => {
             let error: io::Error = error;
             // Segments must be removed in order, so do not try to remove the later ones after this
-            // failure. They are found to be obsolete again after a restart.
+            // failure. After a restart, the WAL finds these obsolete segments again.
             tracing::warn!(%error, sequence, "could not remove an obsolete WAL segment");
             shared.state.lock().obsolete.clear();
         }

@@ -38,8 +38,8 @@ impl Log {
         }
     }
 
-    /// Retries a failed segment allocation in the background. Otherwise only an append that needs
-    /// the space retries it.
+    /// Retries a failed segment allocation in the background. Without this call, the allocation is
+    /// retried only when an append needs the space.
     pub fn retry_allocation(&self) {
         {
             let space = &mut self.shared.state.lock().space;

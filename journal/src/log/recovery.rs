@@ -246,9 +246,10 @@ fn replay(
         RecordKind::Entry => {
             let next = group.first + group.slots.len() as u64;
             let purged_next = group.metadata.purged.map_or(0, |purged| purged.index + 1);
-            // The first entry found for a group may have any index that is not purged. The entries
-            // before it may have been in segments that were removed, in which case a later purge
-            // record covers them. `finish` checks that such a record exists.
+            // The first entry that recovery finds for a group may have any index above the purged
+            // ones. Earlier entries can be missing because their segments were removed. In that
+            // case, a purge record later in the WAL must cover the missing entries, which `finish`
+            // checks.
             let fits =
                 if group.slots.is_empty() { id.index >= purged_next } else { id.index == next };
             if !fits {

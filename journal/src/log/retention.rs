@@ -28,8 +28,8 @@ impl Log {
         enough.map(|(number, _)| *number)
     }
 
-    /// The index of the Raft group's first entry that is stored in `segment` or later, or is not
-    /// yet written.
+    /// The index of the Raft group's first entry that is not stored in a segment older than
+    /// `segment`. That entry may not have been written yet.
     pub(crate) fn first_index_from(&self, group: u32, segment: u64) -> Option<u64> {
         let state = self.shared.state.lock();
         let group = state.groups.get(&group)?;

@@ -2,10 +2,12 @@
 //!
 //! A log write that fails stops the Raft group, so a full disk must be detected earlier. A
 //! reservation is granted if all reservations together fit in the rest of the current segment, or
-//! in the preallocated spare segment. They must leave a margin for votes, purge positions and
-//! snapshots. If only other reservations are in the way, the caller waits for their entries to be
-//! written. Otherwise the WAL's background housekeeper allocates a segment. If that fails, the
-//! caller gets [`ReserveError::Full`] and nothing is appended. The next caller retries the
+//! in the preallocated spare segment. The reservations must leave a margin for votes, purge
+//! positions and snapshots.
+//!
+//! If an entry fails to fit only because of other reservations, the caller waits for their entries
+//! to be written. Otherwise the WAL's background housekeeper allocates a segment. If that fails,
+//! the caller gets [`ReserveError::Full`] and nothing is appended. The next caller retries the
 //! allocation, so the WAL resumes as soon as space is freed.
 
 use std::sync::Arc;
@@ -76,8 +78,8 @@ impl Log {
     }
 
     /// Reserves space for several entries in one step, because holding one reservation while
-    /// waiting for another can deadlock. The reservation is capped at `RESERVATION_BYTES_MAX`; the
-    /// writer waits for any space beyond that.
+    /// waiting for another can deadlock. The reservation is capped at `RESERVATION_BYTES_MAX`. If
+    /// the entries need more, the WAL's writer waits for the remaining space when it writes them.
     pub async fn reserve_together(
         &self,
         payloads: impl IntoIterator<Item = usize>,

@@ -134,8 +134,9 @@ pub(crate) struct Space {
     pub requested_bytes: Option<u64>,
     /// Whether the housekeeper thread is preparing a spare segment file.
     pub preparing: bool,
-    /// The number of finished attempts to allocate a spare segment. A waiting reservation uses it
-    /// to tell when the attempt that it requested has finished.
+    /// The number of finished attempts to allocate a spare segment. A caller that is waiting to
+    /// reserve WAL space watches this counter to learn when the attempt that it requested has
+    /// finished.
     pub attempts: u64,
     /// Why the last attempt to prepare a spare segment failed, if it did.
     pub last_error: Option<Arc<std::io::Error>>,

@@ -132,8 +132,8 @@ fn purge_removes_unneeded_segments_and_keeps_metadata() {
     wait(|done| log.purge(1, upto, done)).expect("purged");
     assert_eq!(log.segment_count(), before, "group 2 needs the first segment");
     wait(|done| log.purge(2, EntryId { term: 1, index: 0 }, done)).expect("purged");
-    // The writer collects obsolete segments after it has completed the purge. Wait for one more
-    // request, so that the collection has run.
+    // The WAL writer releases obsolete segments only after it has reported the purge as complete.
+    // Wait for one more request to complete, so that the writer has released them.
     wait(|done| log.save_vote(2, vote, done)).expect("saved");
     assert!(log.segment_count() <= 2, "{}", log.segment_count());
     assert_eq!(read_all(&log, 1).len(), 10);

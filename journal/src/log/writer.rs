@@ -506,9 +506,9 @@ impl Writer {
             } else {
                 self.shared.rotation.wait(&mut state);
             }
-            // If the segment could not be allocated because the disk is full, keep waiting, unless
-            // the WAL is closing or the writer runs as a tokio task, as it does in simulations. Any
-            // other error is permanent.
+            // If the disk was too full to allocate the segment, keep waiting for space. Fail
+            // instead if the WAL is closing, or if the writer runs as a tokio task, as it does in
+            // simulations. Any other allocation error is permanent.
             if state.space.attempts > attempts
                 && let Some(error) = &state.space.last_error
                 && (state.closing

@@ -230,8 +230,8 @@ pub async fn keep_current(source: &CertificateSource, security: &Security) -> In
     let mut credentials: Option<Credentials> = None;
     loop {
         match &credentials {
-            // An error is ignored here. Node startup reports it after the node has finished waiting
-            // for its cluster.
+            // Ignore an error in opening the certificates. The node reports the error later in its
+            // startup, once it has stopped waiting for its cluster.
             None => credentials = Credentials::open(source, security).ok().flatten(),
             Some(open) => {
                 if open.is_outdated() {

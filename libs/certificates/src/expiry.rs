@@ -48,8 +48,8 @@ impl Chain {
     }
 
     /// Returns warnings about certificates that expire soon. If the node renews its own
-    /// certificate, `renewed_for` is that certificate's lifetime. Such a certificate causes a
-    /// warning only if its renewal is overdue.
+    /// certificate, `renewed_for` is that certificate's lifetime. The node's certificate then
+    /// causes a warning only if its renewal is overdue.
     pub fn warnings(&self, renewed_for: Option<Duration>) -> Vec<String> {
         let is_near = |found: &CertificateInfo, period: Duration| {
             found.seconds_left() < period.as_secs().cast_signed()

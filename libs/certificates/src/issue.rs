@@ -150,8 +150,8 @@ impl Authority {
             Exit::new(Code::DataDirectory, format!("the CA in {shown} cannot be used: {error}"))
         };
         let pair = parse_key(&key).map_err(|error| unusable(&error))?;
-        // A CA rotation replaces `ca.key` and `ca.crt` one after the other, so check that they
-        // match.
+        // Check that `ca.key` matches `ca.crt`. They can differ, because a CA rotation replaces the
+        // two files one after the other.
         if !is_key_of(&pair, &certificates) {
             return Err(unusable(&"ca.key is not the key of the first certificate in ca.crt"));
         }
@@ -192,8 +192,9 @@ impl Authority {
         write_private(&file, self.certificates.as_bytes())
     }
 
-    /// Signs a certificate revocation list and returns it in PEM format. Entries are never removed,
-    /// so the number of entries serves as the increasing CRL number.
+    /// Signs a certificate revocation list (CRL) and returns it in PEM format. Each new CRL needs a
+    /// higher CRL number. The number of entries is used for this, because entries are never
+    /// removed.
     pub fn sign_revocations(&self, revoked_certs: Vec<RevokedCertParams>) -> Result<String, Exit> {
         let this_update = date_time_ymd(1970, 1, 1) + now().saturating_sub(BACKDATED);
         let params = CertificateRevocationListParams {

@@ -70,8 +70,9 @@ pub fn names(hosts: &[String], node: u64) -> Vec<String> {
     names
 }
 
-/// The contents of `node.crt` and `node.key`. They are cached, so that changed access rules and
-/// revocations can be applied even while these two files are unreadable or invalid.
+/// The contents of `node.crt` and `node.key`. The node keeps them in memory, so that it can reload
+/// its access rules and certificate revocations even while these two files are unreadable or
+/// invalid.
 #[derive(Clone)]
 pub struct CertifiedKeyPem {
     file: PathBuf,
@@ -89,7 +90,8 @@ impl CertifiedKeyPem {
 
 /// Builds the TLS configuration of the SQL listener. It offers TLS 1.2 and 1.3, and the ALPN
 /// protocol `postgresql` for direct TLS negotiation. If `clients` is set, a client may present a
-/// certificate. One of those CAs must have signed it, and it must not be revoked.
+/// certificate. The certificate must be signed by one of the CAs in `clients`, and must not be
+/// revoked.
 pub fn server_config(
     presented: &CertifiedKeyPem,
     clients: Option<(Arc<RootCertStore>, Revoked)>,

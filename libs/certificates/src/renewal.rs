@@ -33,8 +33,8 @@ pub fn request_rotation(ca_directory: &Path) -> Result<(), Exit> {
 }
 
 /// Replaces a file atomically. If no new file can be created, as on a full disk, the old file is
-/// overwritten in place, which needs no new disk block. A crash can tear that write, but the node
-/// issues another certificate at its next start.
+/// overwritten in place, which needs no new disk block. A crash can leave an overwritten file torn.
+/// That is tolerable, because the node issues a new certificate at its next start.
 fn replace(path: &Path, bytes: &[u8]) -> Result<(), Exit> {
     let overwrite = || {
         let mut file = File::options().write(true).open(path)?;
@@ -58,8 +58,9 @@ impl Renewal {
         own.seconds_left() <= (self.lifetime / 2).as_secs().cast_signed()
     }
 
-    /// Issues a new node certificate at startup. The exception is a CA rotation: the node then
-    /// keeps its existing certificate if that is still valid and was signed by the previous CA.
+    /// Issues a new node certificate at startup, except during a CA rotation. During a rotation,
+    /// the node keeps a certificate that the previous CA signed, provided that the certificate is
+    /// still valid, is for `names`, and is not due for renewal.
     pub fn issue_at_start(&self, names: &[String]) -> Result<(), Exit> {
         let revoked = Revoked::read([self.ca_directory.as_path()])?;
         let sorted = |names: &[String]| names.iter().cloned().collect::<BTreeSet<_>>();

@@ -45,16 +45,18 @@ fn series_of(serial: &[u8]) -> Option<&[u8]> {
         .then(|| &serial[..SERIES_BYTES])
 }
 
-/// The key under which a certificate is looked up in the set of revoked certificates. It consists
-/// of the issuer and the leading bytes of the serial number, which stay the same across renewals.
-/// If the serial number has no such prefix, the whole serial number is used.
+/// The key under which a certificate is looked up in the set of revoked certificates. The key
+/// consists of the issuer and the serial number. If the certificate belongs to a series (see
+/// `SERIES_MARK`), only the leading bytes of the serial number are used, because they stay the same
+/// across renewals.
 fn scope((issuer, serial): CertificateId) -> CertificateId {
     (issuer, series_of(&serial).unwrap_or(&serial).to_vec())
 }
 
-/// Generates a certificate serial number. If the new certificate is a renewal of `renewed`, its
-/// serial number starts with the same bytes as the old one, so that both certificates can be
-/// revoked together. Otherwise those leading bytes are new.
+/// Generates a serial number for a new certificate. If the certificate renews `renewed`, and
+/// `renewed` belongs to a series (see `SERIES_MARK`), both serial numbers start with the same
+/// bytes. Both certificates can then be revoked together. Otherwise the serial number starts a new
+/// series.
 pub fn next_serial(renewed: Option<&CertificateDer<'_>>) -> Vec<u8> {
     let parsed = renewed.and_then(|der| X509Certificate::from_der(der).ok());
     let previous = parsed.map(|(_, parsed)| id_of(&parsed).1).unwrap_or_default();

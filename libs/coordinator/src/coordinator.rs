@@ -70,9 +70,9 @@ pub struct Coordinator {
     refusal: Option<Refusal>,
 }
 
-/// Whether a refusal proves that the transaction is aborted. A commit request may be sent several
-/// times. The refusals listed in this function prove only that one copy of the request had no
-/// effect.
+/// Whether a refusal proves that the transaction is aborted, even if its commit request was sent
+/// several times. `Unavailable`, `DiskFull` and `TooOld` prove only that one copy of the request
+/// had no effect.
 fn is_final(refusal: &Refusal) -> bool {
     !matches!(refusal, Refusal::Unavailable { .. } | Refusal::DiskFull | Refusal::TooOld { .. })
 }
@@ -249,8 +249,8 @@ mod tests {
         assert_eq!(step(&mut coordinator, Event::Reply(unavailable())), []);
     }
 
-    /// If the request was sent again, the refusal aborts the commit only once a status query has
-    /// confirmed it.
+    /// If the commit request was sent more than once, the coordinator reports an *unavailable*
+    /// refusal only after a status query has confirmed that the transaction did not commit.
     ///
     /// Checks: A1
     #[test]
@@ -266,11 +266,12 @@ mod tests {
         assert!(matches!(&done[..], [Action::Done(Outcome::Refused(_))]));
     }
 
-    /// The coordinator needs a status query to learn the outcome.
+    /// After a *too old* refusal of a resent request, the coordinator needs a status query to learn
+    /// the outcome.
     ///
-    /// A new leader has no conflict history below its floor timestamp. If the transaction's
-    /// snapshot is below that floor, the new leader cannot know whether the previous leader
-    /// committed it.
+    /// The refusal may come from a new leader, which has no conflict history below its floor. If
+    /// the transaction's snapshot is below that floor, the new leader cannot know whether the
+    /// previous leader committed the transaction.
     ///
     /// Checks: A1
     #[test]
@@ -302,8 +303,8 @@ mod tests {
         assert_eq!(done, [Action::Done(Outcome::Committed { tau_commit: Timestamp(7) })]);
     }
 
-    /// Here the coordinator learns of the commit from its delivery to the local node, not from the
-    /// shard's reply.
+    /// In this test the coordinator gets no successful reply from the shard. It learns of the
+    /// commit when the journal delivers the transaction to the coordinator's node.
     ///
     /// Checks: L1
     #[test]

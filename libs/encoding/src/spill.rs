@@ -1,5 +1,6 @@
-//! A self-describing encoding of any datum, for spill files and descriptors. It consists of a byte
-//! for the `Datum` variant, the length unless that variant has a fixed length, and the value.
+//! A self-describing encoding of any datum, for spill files and descriptors. An encoded datum has
+//! three parts: a byte for the `Datum` variant, the value's length, and the value. The length is
+//! omitted if it is fixed for the variant.
 
 use types::Datum;
 

@@ -17,8 +17,8 @@ use crate::{Exceeded, Retained, ticker};
 /// at least one whole tick period has passed.
 const LONG_TICKS: u64 = 2;
 /// A statement that has allocated this many bytes is expected to run for a long time. The other
-/// connections that share its thread are then moved to another thread at once, instead of after
-/// `LONG_TICKS`.
+/// connections that share its thread are then moved to another thread at once, without waiting for
+/// `LONG_TICKS` timer ticks.
 const LONG_BYTES: usize = 4 << 20;
 
 /// The interface through which an [`Account`] calls back into the session that runs the statement.

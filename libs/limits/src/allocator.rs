@@ -17,7 +17,7 @@ static ALLOCATIONS: AtomicU64 = AtomicU64::new(0);
 struct Counter {
     published: Cell<isize>,
     pending: Cell<isize>,
-    /// The limit for `pending`: when its absolute value exceeds this, the thread adds it to the
+    /// When the absolute value of `pending` exceeds this limit, the thread adds `pending` to the
     /// process-wide total. The limit is zero before [`FlushOnExit`] is registered and after it has
     /// run, so that no bytes go uncounted when the thread exits.
     batch: Cell<usize>,
@@ -81,8 +81,9 @@ fn count(bytes: isize) {
     COUNTER.with(|counter| counter.add_bytes(bytes));
 }
 
-// Counts one allocation of `bytes` on this thread. Debug builds do not inline this function,
-// because a copy inlined into an unoptimized caller would not be optimized.
+// Counts one allocation of `bytes` on this thread. This crate is optimized even in debug builds.
+// Those builds do not inline this function, because a copy inlined into an unoptimized caller would
+// not be optimized.
 #[cfg_attr(debug_assertions, inline(never))]
 #[cfg_attr(not(debug_assertions), inline)]
 fn count_allocation(bytes: isize) {

@@ -57,8 +57,8 @@ pub(crate) fn request_slow_path() {
 
 /// Unwinds to the nearest [`catch`] if the statement uses too much stack or memory, was cancelled,
 /// or has timed out.
-// Debug builds do not inline this function. They optimize this crate, but a copy that is inlined
-// into an unoptimized caller would be unoptimized too.
+// Debug builds do not inline this function. This crate is optimized even in debug builds, but a
+// copy that was inlined into an unoptimized caller would not be.
 #[cfg_attr(debug_assertions, inline(never))]
 #[cfg_attr(not(debug_assertions), inline)]
 pub fn check() {

@@ -1,10 +1,11 @@
 //! A re-entrant lock with session and transaction scope, like PostgreSQL's advisory locks.
 //!
-//! A release does not pass the lock to a waiter: each waiter retries [`ReentrantLock::try_acquire`]
-//! itself. This must not change. In a cluster the lock is stored in a row, which nodes of different
-//! versions share. They all expect a waiter to move itself from the queue to the holders.
+//! In a cluster, the lock is stored in a row that nodes of different versions share. The types here
+//! are that row's format, so fields and variants must keep their order.
 //!
-//! The types here are that row's format, so fields and variants must keep their order.
+//! A release does not pass the lock to a waiter: each waiter retries [`ReentrantLock::try_acquire`]
+//! itself. This must not change, because all versions expect a waiter to move itself from the queue
+//! to the holders.
 
 use serde::{Deserialize, Serialize};
 

@@ -160,8 +160,8 @@ impl Handle {
     }
 
     /// Releases, in the background, the locks that were requested with the sequence numbers in
-    /// `sequences`. A range that starts at zero means that the transaction has ended. `horizon` is
-    /// an upper bound on the timestamp of any commit made under these locks.
+    /// `sequences`. If `sequences` starts at zero, the transaction has ended. `horizon` is an upper
+    /// bound on the timestamp of any commit made under these locks.
     pub fn release(self: &Arc<Self>, sequences: Range<u64>, horizon: Timestamp) {
         let handle = Arc::clone(self);
         self.run_in_background(async move {

@@ -58,9 +58,9 @@ pub fn check(
     overtaker.map_or(Verdict::NoCycle, |process_id| Verdict::Overtake { process_id })
 }
 
-/// Returns the member of the wait cycle whose deadlock check would detect the cycle, and the time
-/// of that check. The detecting check is the first one that is due after the cycle formed. If all
-/// checks were due before the cycle formed, it is the earliest one.
+/// Each member of a wait cycle runs a deadlock check when its `deadlock_timeout` expires. Returns
+/// the member whose check is the first one due after the cycle formed, and the time of that check.
+/// If all checks were due before the cycle formed, returns the member with the earliest check.
 fn first_to_check(cycle: &[i32], waits: &Waits<'_>) -> Option<(i32, i64)> {
     let members = || cycle.iter().filter_map(|member| Some((*member, waits.get(member)?.1)));
     let closed_at = members().map(|(_, wait)| wait.since).max()?;

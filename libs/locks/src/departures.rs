@@ -32,8 +32,8 @@ impl Departures {
         self.0.insert(shard, Departure { map, to, owners, is_complete: false });
     }
 
-    /// Records that this node has stopped leading the shard. Returns `false` if the handover of its
-    /// locks was cancelled meanwhile.
+    /// Records that this node has stopped leading `shard`. Returns `false` if the handover of the
+    /// shard's locks was cancelled in the meantime.
     pub fn complete(&mut self, shard: ShardId) -> bool {
         self.0.get_mut(&shard).map(|departure| departure.is_complete = true).is_some()
     }
@@ -44,8 +44,8 @@ impl Departures {
         self.0.remove(&shard);
     }
 
-    /// Resumes serving row locks for the shards that this node leads again, after it had handed
-    /// their locks to another leader.
+    /// Resumes serving row locks for each shard that this node handed to another leader and now
+    /// leads again.
     pub fn reopen(&mut self, leads: impl Fn(ShardId) -> bool) {
         self.0.retain(|shard, departure| !(departure.is_complete && leads(*shard)));
     }
@@ -54,8 +54,9 @@ impl Departures {
         self.0.iter().any(|(shard, one)| keys.iter().any(|key| one.map.shard_of(key) == *shard))
     }
 
-    /// Returns the shards whose next leader may have a copy of the released locks, each paired with
-    /// that leader. The caller must forward the release to these leaders.
+    /// Called when `owner` releases the locks of its requests numbered `sequences`. Returns each
+    /// shard whose next leader may have a copy of those locks, paired with that leader. The caller
+    /// must forward the release to these leaders.
     pub fn forward(&mut self, owner: Owner, sequences: &Range<u64>) -> Vec<(ShardId, u32)> {
         let mut successors = Vec::new();
         for (shard, departure) in &mut self.0 {

@@ -19,7 +19,7 @@ pub trait Claimant {
 }
 
 /// The holders and waiters of one lock. An owner may hold the lock in several modes, but appears at
-/// most once in the lock's queue. Advisory locks are stored in this form.
+/// most once in the lock's queue. Advisory locks also use this structure.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lock<H, W> {
     pub holders: SmallVec<[H; 1]>,

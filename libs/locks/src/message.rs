@@ -56,8 +56,8 @@ pub struct Acquire {
 pub struct Grant {
     /// How many keys, counted from the start of the request, were granted or skipped.
     pub granted: usize,
-    /// A timestamp at or above every commit that this lock table knows of by an earlier holder of
-    /// these keys. A read at this timestamp sees the writes of those commits.
+    /// A timestamp at or above the commits of all earlier holders of these keys, as far as this
+    /// lock table knows of those commits. A read at this timestamp sees their writes.
     pub horizon: Timestamp,
     pub status: Status,
 }
@@ -65,8 +65,8 @@ pub struct Grant {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Status {
     Granted,
-    /// The first key that was not granted is locked, and the request now waits for it. The fields
-    /// identify the blocking session and the sequence number of its lock request.
+    /// The request now waits for its first key that was not granted. The fields identify the
+    /// session that blocks this key, and the sequence number of that session's lock request.
     Queued(Owner, u64),
     Busy,
     /// The lock table has reached its memory limit.
@@ -116,8 +116,9 @@ pub enum Response {
     Grant(Grant),
     Done,
     Entries(Vec<Entry>),
-    /// Nothing was done, because this node has handed the locks of a requested key to the shard's
-    /// next leader. This response occurs only after locks were moved with an `Import` request.
+    /// Nothing was done, because a requested key belongs to a shard whose locks this node has
+    /// handed to the shard's next leader. This response occurs only after such a handover, which
+    /// uses an `Import` request.
     Moved,
 }
 

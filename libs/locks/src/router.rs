@@ -1,8 +1,8 @@
 //! Sends lock requests to the nodes whose lock tables are responsible for the keys.
 //!
 //! Every statement takes weak table locks (modes that never conflict with each other), so these are
-//! taken only on the session's own node. A table lock in any other mode is taken on all nodes in
-//! the order of their ids, skipping nodes that do not answer.
+//! taken only on the session's own node. A table lock in any other mode is taken on all nodes that
+//! serve SQL, in the order of their ids. Nodes that do not answer are skipped.
 
 mod handover;
 #[cfg(test)]
@@ -32,7 +32,7 @@ const LEADER_POLL: Duration = Duration::from_millis(10);
 const LEADER_POLLS: u32 = 100;
 
 /// What the lock router needs to know about the cluster. While this node cannot reach the lock
-/// tables of other nodes, the methods report it as the only node.
+/// tables of other nodes, the methods report that this node is the only one.
 pub trait Network: Send + Sync {
     fn own_node(&self) -> u32;
 
@@ -268,9 +268,9 @@ impl NodeRouter {
         })
     }
 
-    /// Takes a table lock in a mode that can conflict with weak table locks. The lock is taken on
-    /// every node that serves SQL, one node after another, and unavailable nodes are skipped. Only
-    /// the first key of the request is locked.
+    /// Takes a table lock whose mode is not one of the weak modes that are taken only on the
+    /// session's own node. The lock is taken on every node that serves SQL, one node after another,
+    /// and unavailable nodes are skipped. Only the first key of the request is locked.
     async fn acquire_everywhere(&self, mut request: Acquire, targets: &mut Vec<Target>) -> Grant {
         request.keys.truncate(1);
         let mut horizon = Timestamp::ZERO;

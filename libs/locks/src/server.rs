@@ -22,9 +22,9 @@ pub const TICK: Duration = Duration::from_secs(1);
 /// must repeat the request.
 pub const POLL: Duration = Duration::from_millis(250);
 const MAXIMUM_BYTES: usize = 256 << 20;
-/// The maximum size of the row locks that a leader transfer copies to a shard's next leader,
-/// measured in the same way as [`MAXIMUM_BYTES`]. It is large enough for all the locks that one
-/// transaction may hold.
+/// The maximum memory size of the row locks that a leader transfer copies to a shard's next leader.
+/// The size is counted as for the lock table's own limit, [`MAXIMUM_BYTES`]. This maximum is large
+/// enough for all the locks that one transaction may hold.
 const MAXIMUM_HANDOVER_BYTES: usize = 32 << 20;
 
 pub struct Server(Mutex<State>);
@@ -32,8 +32,9 @@ pub struct Server(Mutex<State>);
 struct State {
     table: LockTable,
     departures: Departures,
-    /// Each session's waiting lock request, with its sequence number. Dropping the sender makes the
-    /// server stop waiting and reply.
+    /// For each session that waits for a lock, the sequence number of its request and a sender that
+    /// wakes the request. If the sender is dropped, the server stops waiting for the lock and
+    /// replies to the request.
     wakers: HashMap<Owner, (u64, oneshot::Sender<()>)>,
 }
 
@@ -51,7 +52,8 @@ impl State {
         for owner in self.table.take_woken() {
             if let Some((_, waker)) = self.wakers.remove(&owner) {
                 // The send fails if the waiting request was abandoned. A lock that was granted to
-                // it is then freed when its session releases it or its lease expires.
+                // such a request stays held until the session releases the lock or the session's
+                // lease expires.
                 let _ = waker.send(());
             }
         }
@@ -97,9 +99,10 @@ impl Server {
         owners.into_iter().for_each(|owner| state.table.renew(owner));
     }
 
-    /// Releases the locks that session `owner` took with the requests numbered in `sequences`. A
-    /// leader transfer may have handed some of these locks to another node. Returns each such shard
-    /// with its next leader, so that the caller can forward the release.
+    /// Releases the locks that session `owner` took with the requests numbered in `sequences`. Some
+    /// of these locks may belong to a shard whose locks this node has handed to the shard's next
+    /// leader. Returns each such shard with its next leader, so that the caller can forward the
+    /// release there.
     pub(crate) fn release(
         &self,
         owner: Owner,
@@ -116,9 +119,9 @@ impl Server {
         successors
     }
 
-    /// Acquires the requested locks. The call waits for at most one key before it returns, so that
-    /// the requester sees each step of progress. Returns `None` if a requested key belongs to a
-    /// shard whose locks this node has handed to the next leader.
+    /// Acquires the requested locks. One call waits for at most one key, so that the requester
+    /// learns of each key as it is granted. Returns `None` if a requested key belongs to a shard
+    /// whose locks this node has handed to the shard's next leader.
     pub(crate) async fn acquire(&self, request: &Acquire) -> Option<Grant> {
         let (first, woken) = {
             let mut state = self.0.lock();

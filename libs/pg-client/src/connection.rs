@@ -54,8 +54,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
 
     /// Writes and flushes. If this future is dropped, the connection must be dropped too.
     ///
-    /// Input is buffered while the write is blocked. Otherwise a server that sends notices during
-    /// COPY would deadlock with the client.
+    /// While the write is blocked, this keeps reading the server's messages into a buffer.
+    /// Otherwise a server that sends notices during COPY would deadlock with the client.
     pub async fn send(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         poll_fn(|context| {
             loop {

@@ -22,8 +22,8 @@ pub trait Commit: Send + Sync {
     fn commit(&self, request: CommitRequest) -> BoxFuture<Outcome>;
 
     /// Commits like [`Commit::commit`], and also names the session whose client awaits the outcome.
-    /// An implementation that commits on behalf of another process needs the session, because it
-    /// may have to reply to that client itself.
+    /// A query processor that runs as a child process passes the session to its parent, because the
+    /// parent may have to reply to that client itself.
     fn commit_for(&self, _session: i32, request: CommitRequest) -> BoxFuture<Outcome> {
         self.commit(request)
     }
@@ -57,8 +57,8 @@ pub enum CloseTimestampError {
 /// Asks adjudicators to close timestamps.
 ///
 /// Contract: the result has `up_to >= at_least`. The answer is immediate if `at_least` is under the
-/// adjudicator's ceiling and no commit at or below it is in flight; otherwise it takes one journal
-/// append. Dropping the future does not withdraw the request.
+/// adjudicator's ceiling and no commit at or below `at_least` is in flight. Otherwise the answer
+/// waits for one journal append. Dropping the future does not withdraw the request.
 pub trait TimestampCloser: Send + Sync {
     fn close_timestamp(
         &self,
@@ -136,8 +136,9 @@ pub enum VoteAnswer {
 /// The outcome that the deciding shard has chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Verdict {
-    /// The transaction is being appended at this timestamp. If the append is lost, participants
-    /// have recorded writes that never happened, which can only cause extra aborts.
+    /// The deciding shard is appending the transaction to its journal with this timestamp. If the
+    /// append fails, the other shards keep writes in their conflict histories that never committed.
+    /// Those writes can only cause extra aborts.
     Committed { tau_commit: Timestamp },
     /// The transaction will never be in a journal.
     Aborted,

@@ -86,8 +86,8 @@ pub enum WatermarkError {
     Stopped { reason: String },
 }
 
-/// Lets a reader wait until the watermark reaches a timestamp. The wait also causes the watermark
-/// to advance to that timestamp.
+/// Lets a reader wait until the watermark reaches a timestamp. A waiting reader also prompts the
+/// crossbar to advance the watermark to that timestamp.
 pub trait WatermarkWait: Send + Sync {
     /// Resolves when every subscriber has applied all commits up to `tau`. Dropping the future
     /// cancels the wait.

@@ -19,8 +19,8 @@ pub struct Position(pub u64);
 pub enum JournalEntry {
     /// Transactions in ascending `tau_commit`, all above the journal's earlier commits.
     Transactions(Vec<DecidedTransaction>),
-    /// Raises the ceiling: the highest timestamp that the leader may close or promise in a vote
-    /// (`docs/internals/commit-protocol.md`).
+    /// Raises the ceiling. The journal's leader may not close a timestamp above the ceiling, or
+    /// permit one in a vote (`docs/internals/commit-protocol.md`).
     Ceiling(Timestamp),
 }
 
@@ -58,7 +58,7 @@ pub trait Journal: Send + Sync {
     fn append(&self, entry: Arc<JournalEntry>) -> BoxFuture<Result<Position, JournalError>>;
 
     /// Waits until this node is the leader and has caught up: every entry of an earlier term has
-    /// been delivered to the crossbar, or waits only because of the crossbar's back-pressure. The
+    /// been delivered to the crossbar, or is held back only by the crossbar's back-pressure. The
     /// adjudicator derives its floor (the oldest snapshot that it accepts) from the result.
     fn lead(&self) -> BoxFuture<Result<Leadership, JournalError>>;
 }
@@ -88,8 +88,8 @@ pub trait JournalSink: Send + Sync {
         None
     }
 
-    /// Reports that the entries in `(from, to]` will never be delivered to this node, because all
-    /// nodes have trimmed them.
+    /// Reports that the entries in `(from, to]` will never be delivered to this node, because they
+    /// were trimmed and a Raft snapshot has replaced them.
     fn skipped(&self, journal: JournalId, from: Position, to: Position) {
         let _ = (journal, from, to);
     }

@@ -21,18 +21,18 @@ pub const FIRST_USER_TABLE: u32 = 1_000;
 /// stored descriptor. The upper half of such an id identifies the node process that allocated it,
 /// so that the table's rows can be found after that process crashes.
 pub const FIRST_TEMPORARY_TABLE: u32 = 0x8000_0000;
-/// Table ids from this value upwards belong to tables that are assigned to one region, their home
-/// region. That region's shard owns all keys of such a table. The region is encoded in the
-/// [`HOME_BITS`] above the id's lower 24 bits, so changing a table's home region rewrites the table
-/// under a new id.
+/// Table ids from this value up to `FIRST_TEMPORARY_TABLE` belong to tables that are assigned to
+/// one region, their home region. That region's shard owns all keys of such a table. The id encodes
+/// the region in the [`HOME_BITS`] bits above its lowest 24 bits. So changing a table's home region
+/// rewrites the table under a new id.
 pub const FIRST_HOMED_TABLE: u32 = 0x4000_0000;
-/// Tables with ids from this value up to [`FIRST_HOMED_TABLE`] assign each key to a shard by
-/// hashing all but its last 12 bits. Tables with lower ids hash only a key's leading bits; see
-/// [`ShardMap`].
+/// In a table whose id is from this value up to [`FIRST_HOMED_TABLE`], a key's shard is chosen by a
+/// hash of the whole key except its last 12 bits. In a table with a lower id, only the key's
+/// leading bits are hashed; see [`ShardMap`].
 pub const FIRST_SPREAD_TABLE: u32 = 0x2000_0000;
 const NUMBER_BITS: u32 = 24;
-/// The number of bits of a table id that identify the region to which the table is assigned (its
-/// home region). This allows 64 such regions.
+/// The number of bits in a table id that identify the table's home region, the region to which the
+/// table is assigned. Six bits allow 64 home regions.
 pub const HOME_BITS: u32 = 6;
 
 /// The prefix that starts every key of `index` of `table`.
@@ -73,9 +73,10 @@ pub fn homed_table(home: u32, number: u32) -> Option<TableId> {
     fits.then_some(TableId(FIRST_HOMED_TABLE | home << NUMBER_BITS | number))
 }
 
-/// Builds a table id at or above [`FIRST_SPREAD_TABLE`] from `number`. If `number` is already in
-/// that range, it becomes the id unchanged. The shard of a key in such a table depends on all but
-/// the key's last 12 bits, so even keys with a common prefix are spread over the shards.
+/// Builds a table id at or above [`FIRST_SPREAD_TABLE`] from `number`. A `number` that is already
+/// at least that large becomes the id unchanged. In a table with such an id, all bits of a key
+/// except the last 12 determine the key's shard. So even keys with a common prefix are spread over
+/// the shards.
 pub fn spread_table(number: u32) -> TableId {
     TableId(if number < FIRST_SPREAD_TABLE { FIRST_SPREAD_TABLE | number } else { number })
 }
@@ -116,13 +117,14 @@ pub fn prefix_end(prefix: &[u8]) -> Option<Vec<u8>> {
 /// Maps keys to shards. The key space is cut into stripes of adjacent keys, and each stripe is
 /// hashed to a shard.
 ///
-/// A stripe is all keys of one index that differ only in their last 12 bits, such as 4,096
-/// consecutive integers. In tables below [`FIRST_SPREAD_TABLE`] it is all keys that share the first
-/// [`STRIPE_BITS`] bits after the prefix, which puts composite keys and strings with a common
-/// prefix into one stripe.
+/// A stripe consists of all keys of one index that differ only in their last 12 bits, such as 4,096
+/// consecutive integers. Tables with ids below [`FIRST_SPREAD_TABLE`] use another rule: a stripe
+/// consists of all keys of one index whose encoded columns start with the same [`STRIPE_BITS`]
+/// bits. That rule puts composite keys or strings that begin alike into one stripe.
 ///
-/// Each home region has one more shard, numbered after these. It owns exactly the keys of that
-/// region's tables.
+/// A table can also be assigned to one region, its home region. Each home region has an additional
+/// shard, which owns exactly the keys of that region's tables. These shards are numbered after the
+/// shards that stripes are hashed to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ShardMap {
     /// The number of shards among which keys are distributed by hash. It excludes the `homes`
@@ -213,10 +215,10 @@ impl ShardMap {
         ShardId(((stripe_hash(table, key) >> 32) as u32) % self.shards)
     }
 
-    /// The shards that may own a key in `start..end`. Keys are hashed to shards in blocks of
-    /// adjacent keys, called stripes. A range within one stripe, or within a table that is assigned
-    /// to one region, has one shard. Any other range involves all shards that its stripes can hash
-    /// to.
+    /// Returns the shards that may own a key in `start..end`. Keys are hashed to shards in blocks
+    /// of adjacent keys, called stripes. A range has a single shard if it lies within one stripe,
+    /// or within a table that is assigned to one region. For any other range, the result is every
+    /// shard to which one of the range's stripes could be hashed.
     pub fn shards_of_range(&self, start: &[u8], end: &[u8]) -> Vec<ShardId> {
         let table = table_of(start).filter(|table| table_of(end) == Some(*table));
         if self.homes > 0
@@ -302,8 +304,8 @@ mod tests {
         assert_eq!(home_of(TableId(FIRST_TEMPORARY_TABLE)), None);
     }
 
-    /// A table whose id comes from `spread_table` distributes such keys evenly. Any other table
-    /// keeps them on one shard.
+    /// Keys with a common prefix are distributed evenly over the shards if their table's id comes
+    /// from `spread_table`. Any other table keeps them on one shard.
     #[test]
     fn keys_with_a_common_prefix_span_shards_only_in_spread_tables() {
         let map = ShardMap::new(4);

@@ -120,8 +120,8 @@ pub trait ScanCursor: Send {
     fn next_batch(&mut self, rows: &mut Vec<StoredRow>, limit: usize) -> Result<bool, ReadError>;
 
     /// Reads rows like [`ScanCursor::next_batch`], but passes each one to `visitor` by reference
-    /// instead of copying it. It also returns early if the filter has dropped many rows. The
-    /// visitor's errors become [`ReadError::Filter`].
+    /// instead of copying it. An implementation may return before `limit` is reached if the scan's
+    /// filter has dropped many rows. The visitor's errors become [`ReadError::Filter`].
     fn visit(&mut self, limit: usize, visitor: Visitor<'_>) -> Result<Visited, ReadError> {
         let mut rows = Vec::new();
         let more = self.next_batch(&mut rows, limit)?;
@@ -173,8 +173,8 @@ pub fn compare_values<S: ReadStorage + ?Sized>(
     Ok(changed)
 }
 
-/// Reads rows as of a timestamp. The isolation guarantees I1 and I2 of
-/// `docs/internals/properties.md` depend on it.
+/// Reads rows as of a timestamp. The isolation guarantees I1 and I2 in
+/// `docs/internals/properties.md` depend on the correctness of these reads.
 pub trait ReadStorage: Send + Sync {
     /// All commits up to this timestamp are applied, and no new commit will be at or below it.
     fn watermark(&self) -> Timestamp;
@@ -201,9 +201,9 @@ pub trait ReadStorage: Send + Sync {
         self.watermark()
     }
 
-    /// An upper bound on the timestamp of the last applied commit that changed a large
-    /// transaction's state row in [`crate::key::STAGED_TABLE`]. The bound is updated before the
-    /// watermark passes that commit.
+    /// An upper bound on the timestamp of the last applied commit that changed the state of a large
+    /// transaction. That state is a row in [`crate::key::STAGED_TABLE`]. The bound is updated
+    /// before the watermark passes such a commit.
     fn staged_changed_at(&self) -> Timestamp {
         self.changed_at()
     }
@@ -215,9 +215,9 @@ pub trait ReadStorage: Send + Sync {
         Timestamp::MAX
     }
 
-    /// The keys that changed in the interval `(before, after]`, in request order. A key has changed
-    /// if any version in the interval differs from its value at `before`. For remote rows, only the
-    /// values at the two timestamps are compared.
+    /// Returns those of `keys` that changed in the interval `(before, after]`, in the order given.
+    /// A key has changed if any version in the interval differs from its value at `before`. If the
+    /// rows are stored remotely, only the values at `before` and `after` are compared.
     fn changed_keys(
         &self,
         keys: &[Bytes],

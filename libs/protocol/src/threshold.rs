@@ -15,9 +15,9 @@ use std::time::Duration;
 /// their normal values.
 static SEED: AtomicU64 = AtomicU64::new(0);
 
-/// Controls how fast a threshold grows during a long operation, in the test mode that makes
-/// thresholds very small. The threshold is at least the number of rows or other units handled so
-/// far, divided by this constant. It never exceeds its normal value. See [`Threshold::after`].
+/// Controls how fast a threshold grows during a long operation in test mode. The threshold is at
+/// least `done / GROWTH_DIVISOR`, where `done` is the number of rows or other units handled so far.
+/// The threshold never exceeds its normal value. See [`Threshold::after`].
 const GROWTH_DIVISOR: usize = 8;
 
 /// Turns on the test mode in which every threshold has a very small value. It applies to the whole
@@ -26,10 +26,10 @@ pub fn make_tiny(seed: NonZeroU64) {
     SEED.store(seed.get(), Ordering::Relaxed);
 }
 
-/// Lets a limit grow during a long operation, in the test mode that makes all thresholds very
-/// small. `capped` is a result of [`Threshold::cap`], and `done` is the number of rows or other
-/// units handled so far. The result grows with `done`, as in [`Threshold::after`]. Outside that
-/// test mode, returns `capped` unchanged.
+/// Lets a limit grow during a long operation in test mode (see [`make_tiny`]). `capped` is the
+/// limit, as returned by [`Threshold::cap`]. `done` is the number of rows or other units handled so
+/// far. The result grows with `done`, as in [`Threshold::after`]. Outside test mode, returns
+/// `capped` unchanged.
 pub fn grown(capped: usize, done: usize) -> usize {
     match SEED.load(Ordering::Relaxed) {
         0 => capped,

@@ -79,9 +79,9 @@ pub struct Gap {
     /// The lowest key that a conflicting index entry could have.
     pub floor: Bytes,
     /// The key range in which other transactions must not add index entries. If the check found an
-    /// existing entry just below the new one, the range starts at that entry's indexed values,
-    /// because that entry already rules out conflicts below itself. Otherwise the range starts at
-    /// `floor`.
+    /// existing entry just below the entry being inserted, the range starts at the existing entry's
+    /// indexed values, because that entry already rules out conflicts below itself. Otherwise the
+    /// range starts at `floor`.
     pub range: RangeCheck,
 }
 
@@ -112,7 +112,7 @@ impl SchemaUse {
     }
 
     /// Whether every shard must take part in the commit. This is true if the transaction changes
-    /// the definition, because each shard keeps its own record of the definition's version.
+    /// the table's definition, because each shard keeps its own record of the definition's version.
     pub fn concerns_all_shards(self) -> bool {
         !matches!(self, SchemaUse::Rows(_))
     }

@@ -21,8 +21,8 @@ pub struct ClusterVersion(pub u32);
 impl ClusterVersion {
     /// The first release, which stores no cluster version.
     pub const V1: ClusterVersion = ClusterVersion(1);
-    /// The first cluster version whose number is stored. A cluster that was upgraded reaches it
-    /// through `quorate cluster finalize`.
+    /// The first cluster version whose number the cluster stores. A cluster that was created at
+    /// version 1 moves to this version through `quorate cluster finalize`.
     pub const V2: ClusterVersion = ClusterVersion(2);
     /// The formats and messages that release 0.3.0 adds.
     pub const V3: ClusterVersion = ClusterVersion(3);

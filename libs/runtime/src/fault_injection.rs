@@ -1,9 +1,10 @@
 //! Fault injection sites and coverage marks for simulation tests.
 //!
-//! Some events are legal at any time, but too rare to coincide in a test: a WAL batch of one, a
-//! broken connection, a rejected request to close a timestamp. At each such [`Site`], production
-//! code asks whether the fault [`fires`]. It also reports each [`Mark`] that it has [`reached`]. A
-//! simulator calls [`install`] and decides from its seed. Without debug assertions no fault is
+//! Some events are legal at any time, but too rare to coincide in a test. Examples are a WAL batch
+//! with a single request, a broken connection, and a rejected request to close a timestamp. At each
+//! [`Site`] where one can happen, production code asks whether the fault [`fires`]. Production code
+//! also reports each [`Mark`] (a rare code path) that it has [`reached`]. A simulator calls
+//! [`install`], and uses its seed to decide which faults fire. Without debug assertions no fault is
 //! injected, and the calls compile to nothing.
 
 /// Whether this build can inject faults.

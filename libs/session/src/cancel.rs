@@ -13,7 +13,7 @@ use types::Oid;
 
 const PROCESS_IDS_PER_NODE: i32 = 1_000_000;
 /// The number of ranges into which the sessions' process ids are divided; each node uses one range.
-/// This is the most that fit into a positive `i32` while leaving the highest ids for background
+/// No more ranges fit into a positive `i32`, given that the highest ids are reserved for background
 /// workers.
 const PROCESS_ID_RANGES: u32 = 2_146;
 
@@ -80,8 +80,8 @@ impl SessionHandle {
     }
 
     /// The set that keeps the session's anonymous record types (`functions::record_shapes`) alive.
-    /// The types also stay alive while the session moves between the query processors of one
-    /// process.
+    /// This handle holds the set, so the types stay alive when the session moves to another query
+    /// processor in the same process.
     pub fn retained(&self) -> &Retained {
         &self.retained
     }
@@ -237,8 +237,8 @@ impl CancelRegistry {
         }
     }
 
-    /// Records in every session that the cluster has stopped being the primary, and returns their
-    /// process ids.
+    /// Records in every session that the cluster has stopped being the primary, and returns the
+    /// sessions' process ids.
     pub fn note_demotion(&self) -> Vec<i32> {
         let mut process_ids = Vec::new();
         for session in &self.sessions {

@@ -26,8 +26,8 @@ use protocol::journal::BoxFuture;
 pub enum Served {
     /// The client disconnected, or the session was terminated.
     Closed,
-    /// The query processor released the session at a transaction boundary, for another one to
-    /// resume.
+    /// The query processor released the session at a transaction boundary, so that another query
+    /// processor can resume it.
     Detached(Box<ClientConnection>, Box<SessionState>),
     /// The query processor could not accept the session, and has sent nothing to the client.
     Refused(Box<ClientConnection>, Box<SessionState>),

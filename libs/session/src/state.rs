@@ -82,8 +82,8 @@ pub struct LastStatement {
 pub struct HeldCursor {
     pub statement: PreparedStatement,
     pub formats: Vec<i16>,
-    /// The tables whose row keys are stored after the visible columns of each row, for `WHERE
-    /// CURRENT OF`.
+    /// The tables for which each of the cursor's rows holds a row key, after its visible columns.
+    /// `WHERE CURRENT OF` uses those keys.
     pub tables: Vec<Oid>,
     pub scrolls: bool,
     /// When the cursor was declared, in microseconds since 2000-01-01 UTC.

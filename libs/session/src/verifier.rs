@@ -8,8 +8,8 @@ use base64::engine::general_purpose::STANDARD;
 
 /// PostgreSQL's default iteration count, which is also the minimum that RFC 7677 recommends.
 pub const DEFAULT_ITERATIONS: u32 = 4_096;
-/// A verifier with more iterations than this is rejected, because the client must compute them at
-/// each login.
+/// A verifier with more iterations than this is rejected, because a client has to compute that many
+/// hash iterations at each login.
 pub const MAXIMUM_ITERATIONS: u32 = 1_000_000;
 /// The longest salt, in bytes.
 const MAXIMUM_SALT_BYTES: usize = 256;

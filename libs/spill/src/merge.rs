@@ -5,8 +5,8 @@ use std::cmp::Ordering;
 
 use types::{SqlError, SqlResult};
 
-/// A position in a sorted sequence. It starts before the first item, and exposes the current item
-/// through methods of its own, so a merge never copies or moves items.
+/// A position in a sorted sequence. A cursor starts before the first item. Each implementing type
+/// provides its own methods to read the current item, so a merge never copies or moves items.
 pub trait Cursor {
     /// Moves to the next item. Returns `false` at the end.
     fn advance(&mut self) -> SqlResult<bool>;

@@ -36,8 +36,8 @@ fn compare_keys(left: &RunReader, right: &RunReader) -> Ordering {
     split_pair(left.record()).0.cmp(split_pair(right.record()).0)
 }
 
-/// Sorts key-value pairs, which may be added in any order. It must not be used again after an
-/// error.
+/// Sorts key-value pairs, which may be added in any order. After a method has returned an error,
+/// the sorter must not be used again.
 pub struct PairSorter {
     directory: PathBuf,
     memory_bytes: usize,
@@ -51,8 +51,8 @@ pub struct PairSorter {
 }
 
 impl PairSorter {
-    /// Creates a sorter that spills to `directory` when it holds more than `memory_bytes`. That
-    /// limit must be far below 4 GiB.
+    /// Creates a sorter that spills to `directory` when it holds more than `memory_bytes`.
+    /// `memory_bytes` must be far below 4 GiB, because offsets into the buffer have 32 bits.
     pub fn new(directory: PathBuf, memory_bytes: usize) -> PairSorter {
         let (records, offsets, runs) = Default::default();
         PairSorter { directory, memory_bytes, records, offsets, writer: None, runs }

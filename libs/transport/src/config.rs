@@ -61,8 +61,8 @@ pub const VERSION_NEWEST: u16 = 1;
 pub const REQUESTS_MAX: usize = 4096;
 /// The maximum number of open streams on one connection.
 pub const STREAMS_MAX: usize = 1024;
-/// A stream's flow control window: its bytes that are in flight or unread. One message may exceed
-/// it.
+/// A stream's flow-control window: the maximum number of bytes that may be in flight or unread. One
+/// message may exceed this limit.
 pub const WINDOW_BYTES: usize = 1 << 20;
 /// The bytes that each message counts against a stream's flow-control window in addition to its
 /// length, so that empty messages are limited too.
@@ -72,8 +72,8 @@ pub const OUTBOX_BYTES_MAX: usize = 8 << 20;
 /// Extra queue space for control frames such as pongs. If it fills up too, the connection is
 /// closed.
 pub const OUTBOX_SLACK_BYTES: usize = 1 << 20;
-/// The maximum total size of the requests from one connection that are being served at the same
-/// time. One request may exceed it.
+/// Limits the total size of the requests that are served concurrently for one connection. One
+/// request may exceed this limit.
 pub const WORK_BYTES_MAX: usize = 32 << 20;
 /// The maximum number of concurrent handshakes. Further connections wait in the listen backlog.
 pub const HANDSHAKES_MAX: usize = 64;
@@ -116,8 +116,9 @@ pub struct TransportConfig {
     /// Maps an advertised address to the one to dial instead, such as the local end of a tunnel.
     pub address_overrides: HashMap<String, String>,
     pub decommissioned: Arc<DecommissionedNodes>,
-    /// The random number by which this node announces that it is about to create a cluster. Until
-    /// the node has a cluster, it sends this number to other starting nodes that probe its address.
+    /// Holds the random number by which this node announces that it is about to create a cluster.
+    /// Until the node has a cluster, it sends this number to other starting nodes that probe its
+    /// address. The number distinguishes nodes that try to create a cluster at the same time.
     pub claim: Arc<crate::discovery::Claim>,
     /// Replaces TCP for connections to other clusters, in simulations.
     pub remote_sockets: Option<Arc<dyn crate::Sockets>>,
@@ -144,8 +145,8 @@ impl Default for DecommissionedNodes {
 }
 
 impl DecommissionedNodes {
-    /// Records that `node` is decommissioned. Its handshakes are rejected from now on, unless it
-    /// connects without claiming to be a member of this cluster.
+    /// Records that `node` is decommissioned. From now on, every handshake in which it claims to be
+    /// a member of this cluster is rejected.
     pub fn add(&self, node: u64) {
         self.nodes.write().insert(node);
     }
@@ -159,8 +160,9 @@ impl DecommissionedNodes {
     }
 
     /// Whether `node`'s certificate belongs to a decommissioned node and to no other known node. A
-    /// replacement node gets a new id but keeps the old node's certificate. Without this check, a
-    /// removed node could connect again by claiming to be its own replacement.
+    /// replacement node gets a new id but keeps the certificate of the node that it replaces.
+    /// Without this check, a decommissioned node could connect again by claiming to be its own
+    /// replacement.
     pub(crate) fn covers_certificate_of(&self, node: u64) -> bool {
         let shares_certificate = |other: &u64| certified_id(*other) == certified_id(node);
         let (removed, known) = (self.nodes.read(), self.known.read());

@@ -179,8 +179,8 @@ pub(crate) async fn handshake_as_dialer(
     send_hello(config, io, certificate, node, class).await
 }
 
-/// Whether this node connects to the peer without being a member of the peer's cluster: it has no
-/// cluster yet, or belongs to another one.
+/// Whether this node is connecting to a cluster that it is not a member of, because it has no
+/// cluster yet or belongs to another one. It then does not know the peer's id, so `node` is 0.
 fn is_non_member(config: &TransportConfig, node: u64) -> bool {
     [[0; 16], OTHER_CLUSTER].contains(&config.identity.cluster) && node == 0
 }

@@ -195,8 +195,8 @@ impl Link {
         let _ = self.outbox.push(&Frame::Ping { id: 0 });
     }
 
-    /// Queues a small control frame, which may exceed the normal limit of the outgoing queue.
-    /// Closes the connection if even that extra room is used up.
+    /// Queues a small control frame. Control frames may use some extra room beyond the normal limit
+    /// of the outgoing queue. Closes the connection if that room is used up too.
     pub fn send_urgent(&self, frame: &Frame) {
         if self.outbox.push_urgent(frame) == Err(PushError::Full) {
             self.close("the peer has stopped reading");

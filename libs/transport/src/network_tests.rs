@@ -454,7 +454,7 @@ async fn plaintext_listener_requires_loopback() {
     assert!(matches!(refused.err(), Some(crate::OpenError::NotLoopback { .. })));
 }
 
-/// A call made before joining reaches no other service.
+/// A call that a node makes before it has joined can reach only the join service.
 /// Checks: B1
 #[tokio::test]
 async fn joining_node_needs_a_valid_certificate_to_call_the_join_service() {

@@ -73,8 +73,8 @@ impl Outbox {
         }
     }
 
-    /// Waits for queued bytes and takes them all, leaving `spare` as the new buffer. Returns `None`
-    /// when closed.
+    /// Waits until the queue has bytes, and returns the buffer that holds them. `spare` becomes the
+    /// queue's new buffer. Returns `None` once the queue is closed.
     pub async fn take(&self, spare: BytesMut) -> Option<BytesMut> {
         let mut spare = Some(spare);
         loop {

@@ -2,8 +2,8 @@
 //! character sets.
 //!
 //! The mappings are those of `encoding_rs`, which follows the WHATWG standard. That standard treats
-//! LATIN1 and LATIN5 as Windows code pages and fills the holes of the code pages with control
-//! characters. Both are undone here.
+//! LATIN1 and LATIN5 as Windows code pages, and maps the unassigned bytes of code pages to control
+//! characters. This module does neither.
 
 use std::borrow::Cow;
 use std::sync::OnceLock;
@@ -246,8 +246,9 @@ impl Charset {
                 // characters must be rejected.
                 let is_extension = matches!(self.name(), "EUC_CN" | "EUC_KR")
                     && encoded.iter().any(|byte| *byte < 0xA1);
-                // Treat a non-ASCII character that encodes to ASCII as missing. Otherwise the yen
-                // sign would become a backslash, which is an escape in COPY and in arrays.
+                // Reject a non-ASCII character that encodes to an ASCII byte, as if the encoding
+                // lacked it. Otherwise the yen sign would become a backslash, which is an escape
+                // character in COPY and in arrays.
                 if is_missing || is_extension || encoded.is_ascii() {
                     return false;
                 }

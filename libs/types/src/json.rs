@@ -1,7 +1,7 @@
 //! `json` and `jsonb` values.
 //!
-//! `json` keeps the text it was written as and is only [validated](validate); `jsonb` is a [`Json`]
-//! tree whose numbers are exact and whose objects are sorted.
+//! A `json` value keeps its original text and is only [validated](validate). A `jsonb` value is a
+//! [`Json`] tree, with exact numbers and with object members sorted by key.
 
 mod order;
 mod parse;
@@ -16,12 +16,12 @@ pub use write::write_string;
 use crate::error::SqlResult;
 use crate::numeric::Numeric;
 
-/// The maximum nesting depth of a document built by functions. Only [`MAX_DEPTH`] levels can be
-/// parsed or stored.
+/// The maximum nesting depth of a JSON document that SQL functions build in memory. Parsing and
+/// storing a document have a lower limit, [`MAX_DEPTH`].
 pub const MAX_BUILT_DEPTH: usize = 5_000;
 
-/// A `jsonb` value. Objects are sorted by key length, then key bytes, without duplicates: build
-/// them with [`Json::object`].
+/// A `jsonb` value. The members of an object are sorted by key length and then by key bytes, and no
+/// key occurs twice. Use [`Json::object`] to build an object in this form.
 #[derive(Debug)]
 pub enum Json {
     Null,

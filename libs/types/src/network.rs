@@ -141,8 +141,8 @@ impl Inet {
             Some(bits) => parse_bits(bits, 32)?,
             None if count == 4 => 32,
             None if !is_cidr => return None,
-            // If the input has no prefix length, use that of the address's class (A to E),
-            // lengthened to cover all octets that were written.
+            // The input is a `cidr` without a prefix length. Use the prefix length of the address's
+            // class (A to E), lengthened to cover all octets in the input.
             None => {
                 let class = match octets[0] {
                     240.. => 32,

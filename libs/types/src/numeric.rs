@@ -37,9 +37,9 @@ pub(crate) const MAX_WEIGHT: i32 = 32_767;
 pub(crate) const MIN_SIGNIFICANT_DIGITS: i32 = 16;
 /// The maximum scale of the result of division, roots, powers and logarithms.
 pub(crate) const MAX_DISPLAY_SCALE: i32 = 1_000;
-/// Arithmetic uses an `i128` for values whose mantissa is below this bound. Larger values are
-/// stored as groups of four decimal digits. Converting to groups may add three digits of padding,
-/// and the bound leaves room for them in 128 bits.
+/// Arithmetic uses an `i128` for a value whose mantissa is below this bound. A larger value is
+/// stored as groups of four decimal digits. Converting a mantissa to groups may append up to three
+/// zeros, and the bound ensures that the padded mantissa still fits in 128 bits.
 const SMALL_LIMIT: i128 = 10_i128.pow(35);
 
 /// An exact number.
@@ -627,8 +627,8 @@ impl Eq for Numeric {}
 
 impl Hash for Numeric {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        // Equal values must hash alike whatever their scale, so trailing zeros are removed first. A
-        // long mantissa may become short that way.
+        // Equal values must have equal hashes whatever their scale, so trailing zeros are removed
+        // first. A `Long` or `Large` value may then fit in `Stored::Short`.
         let trimmed;
         let short = match &self.0 {
             Stored::Short { mantissa, scale } => Some((*mantissa, *scale)),

@@ -36,8 +36,9 @@ const MAXIMUM_EVICTED: usize = 2 << 20;
 /// Maps the `ctid` values sent to one session back to their row keys. A `ctid` value, called a
 /// *handle* here, is a hash of the row key.
 ///
-/// A lookup succeeds only if the handle is known to have been sent for exactly one key. Once a
-/// session has overflowed the cache, the cache is cleared at the end of each transaction.
+/// A lookup succeeds only if the handle is known to have been sent for exactly one key. The map is
+/// a cache of limited size. Once it has had to evict entries, it is cleared at the end of each
+/// transaction.
 #[derive(Debug, Default)]
 pub struct SentHandles(Mutex<Cache>);
 

@@ -30,8 +30,8 @@ pub fn parse_duration(text: &str) -> Result<Duration, ParseError> {
     }
     let parse = |text: &str| humantime::parse_duration(text).map_err(|_| ParseError::Duration);
     let (number, unit) = split_unit(text);
-    // Parse a value that has only one number here, and multiply it by its unit. humantime would
-    // reject some fractions, such as `.5s` and `0.001h`.
+    // If the value has only one number, multiply that number by the unit instead of passing the
+    // whole value to humantime. humantime would reject some fractions, such as `.5s` and `0.001h`.
     let Ok(number) = number.parse::<f64>() else { return parse(text) };
     let seconds = if unit.is_empty() { 1.0 } else { parse(&format!("1{unit}"))?.as_secs_f64() };
     Duration::try_from_secs_f64(number * seconds).map_err(|_| ParseError::OutOfRange)

@@ -14,8 +14,8 @@ pub enum AddressError {
     Unresolved {
         host: String,
         reason: String,
-        /// True if the host is a single word without a port and is not this machine's name. Such a
-        /// host is reported as a usage error, not as a DNS failure.
+        /// True if the host is a single word without a port and is not this machine's name. The
+        /// failed lookup is then reported as a usage error, not as a DNS failure.
         is_likely_typo: bool,
     },
 }
@@ -48,8 +48,9 @@ impl ListenAddress {
     /// name to a loopback address, as Debian does with 127.0.1.1, while other hosts resolve the
     /// name to one of the machine's network interfaces.
     ///
-    /// This function cannot know which interface that is, so in this case it returns the wildcard
-    /// address. Use it only for ports that authenticate every request.
+    /// This function cannot know which interface that is. So if the machine's own name resolved to
+    /// a loopback address, it returns the wildcard address. Use this function only for ports that
+    /// authenticate every request.
     pub fn for_other_hosts(&self) -> SocketAddr {
         let socket = self.widened(&host_name());
         if let Some(name) = self.name().filter(|_| socket != self.socket) {
@@ -128,8 +129,8 @@ pub fn listen(default_port: u16) -> impl Fn(&str) -> Result<ListenAddress, Addre
     }
 }
 
-/// A parser for the addresses of other nodes. Names are resolved at each connection, because they
-/// may not exist yet.
+/// A parser for the addresses of other nodes. It does not resolve host names, because a name may
+/// not exist in DNS yet. Names are resolved at each connection instead.
 pub fn peer(default_port: u16) -> impl Fn(&str) -> Result<String, AddressError> + Clone {
     move |text| match text.trim() {
         // A trailing comma leaves an empty item.

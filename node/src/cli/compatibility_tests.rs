@@ -1,7 +1,8 @@
 //! Checks that every released command, flag and environment variable is still accepted.
 //!
-//! `golden/command-line-1.txt` lists what `--help` showed in release 1cf666c: one command or
-//! argument per line, followed by its properties. Lines may be added but never changed.
+//! `golden/command-line-1.txt` lists what `--help` showed in the release built from commit 1cf666c:
+//! one command or argument per line, followed by its properties. Lines may be added but never
+//! changed.
 
 use clap::{Arg, CommandFactory};
 

@@ -58,8 +58,8 @@ pub fn serve(
     runtime::spawn(web_console::serve(listener, routes.merge(report), host));
 }
 
-/// The current cluster time, by which the console's chart samples are assigned to time slots. Using
-/// cluster time makes the samples of different nodes line up.
+/// The current cluster time. The console uses it to assign chart samples to time slots, so that the
+/// samples of different nodes line up.
 fn cluster_time(status: &NodeStatus) -> Duration {
     Duration::from_nanos(status.member.clock().now().latest.0)
 }

@@ -4,7 +4,8 @@
 //! POST /api/v1/recovery     Authorization: Bearer TOKEN     {"lost":[1,2],"allow_data_loss":false}
 //! ```
 //!
-//! The response is the plan. With `allow_data_loss`, a plan that may lose data is also started.
+//! The response is a plan for recovering from the loss of the nodes in `lost`. If the plan may lose
+//! data and `allow_data_loss` is true, the node also starts the recovery.
 
 use std::sync::Arc;
 

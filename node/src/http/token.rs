@@ -1,7 +1,8 @@
-//! The command token, which the routes that change or reveal data require.
+//! The command token: a secret that a request must present to use the HTTP routes that change or
+//! reveal data.
 //!
-//! It is generated at each start and stored in `running.json`, so only users who can read the data
-//! directory can send commands.
+//! The token is generated at each start and stored in `running.json` in the data directory, so only
+//! users who can read that directory can send commands.
 
 use axum::http::{HeaderMap, StatusCode, header};
 

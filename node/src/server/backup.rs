@@ -135,9 +135,10 @@ pub fn start(
     Ok(service)
 }
 
-/// Turns off archiving in a copied data directory that has been detached from its original cluster,
-/// whose archive settings it inherited. Also clears the stored `--archive` options, so that the
-/// options given at this start are applied as changes.
+/// Turns off archiving in a copied data directory that has been detached from its original cluster.
+/// The copy has inherited that cluster's archive settings. Also clears the `--archive` options that
+/// were recorded at the last start, so that all options given at this start count as changed and
+/// are applied.
 pub(super) async fn forget_archive(server: &Server) -> Result<(), Exit> {
     let off = SettingsChange { turn_off: true, ..SettingsChange::default() };
     server.status.backup.configure(&off, IfUnavailable::Accept).await?;

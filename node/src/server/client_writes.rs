@@ -1,5 +1,6 @@
-//! Resolves the race between a client's first write and the node's decision to [abandon a cluster
-//! that it has just created](data_directory::rejoin). Only one of the two can succeed.
+//! A node can decide to [abandon a cluster that it has just created](data_directory::rejoin). This
+//! module resolves the race between that decision and the first write by a client. Only one of the
+//! two can succeed.
 //!
 //! Upholds: D1
 
@@ -13,8 +14,8 @@ use protocol::transaction::{CommitRequest, Outcome, Refusal, TransactionStatus};
 
 #[derive(Default)]
 pub struct ClientWrites {
-    /// Whether the commits that arrive may be those of clients. False while an internal session
-    /// creates the initial catalog, because its commits must not count as client writes.
+    /// Whether incoming commits may come from clients. False while an internal session creates the
+    /// initial catalog, because that session's commits must not count as client writes.
     has_clients: AtomicBool,
     is_allowed: OnceLock<bool>,
 }

@@ -1,5 +1,5 @@
-//! After a failover, the commits that never reached the new primary can be exported. This module
-//! connects that export to the SQL layer, which describes the commits as JSON and SQL.
+//! Connects the export of lost commits to the SQL layer, which describes them as JSON and SQL. Lost
+//! commits are those of a former primary that did not reach the new primary before a failover.
 
 use std::io::Write;
 use std::path::Path;

@@ -22,8 +22,8 @@ const FIXED_FILES: usize = 48;
 /// The file descriptors reserved per core, because each core has a connection thread with its own
 /// event loop.
 const FILES_PER_CORE: usize = 4;
-/// The minimum number of file descriptors that must remain after the fixed reservations. With
-/// fewer, the node does not start.
+/// The minimum number of file descriptors that must remain after `FIXED_FILES` and `FILES_PER_CORE`
+/// are reserved. With fewer, the node does not start.
 const MINIMUM_SHARED_FILES: usize = 64;
 /// An HTTP connection is closed when the node has written nothing to it for this long. That frees
 /// its slot for another client.

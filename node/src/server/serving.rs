@@ -158,9 +158,10 @@ pub async fn serve(
             if let Some(gateway) = &gateway {
                 tokio::select! {
                     () = until_rerouted(gateway) => {}
-                    // Treat a signal here as an ordinary stop, not as a forced one that interrupts
-                    // a drain. `quorate node drain` may already have returned, so the operator may
-                    // regard the drain as finished.
+                    // A stop signal during this wait causes an ordinary stop, although a signal
+                    // during the drain below causes a forced one. The reason is that `quorate node
+                    // drain` may already have returned, so the operator may regard the drain as
+                    // finished.
                     () = stops.wait() => break,
                 }
             }

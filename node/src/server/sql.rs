@@ -21,8 +21,8 @@ use crate::sql::node_view::View;
 use crate::sql::processors::{self, Processors};
 use crate::sql::{bootstrap, peers};
 
-/// Starts the SQL services. Returns a function that opens the gateway. If this call generated the
-/// admin password, it also returns the password.
+/// Starts the SQL services, and returns a function that opens the gateway. Also returns the admin
+/// password, if it was generated during this start.
 pub(super) async fn start(server: &Server) -> Result<(OpenGateway, Option<String>), Exit> {
     let Server { options, directory, member, status, .. } = server;
     let services = make_services(server)?;

@@ -60,8 +60,8 @@ async fn find_primary(addresses: &[String], config: &TransportConfig) -> Result<
     }
 }
 
-/// Creates the identity of a new standby cluster's first node. All checks run here, before anything
-/// is stored.
+/// Creates the identity of a new standby cluster's first node. The node's options are checked
+/// against the primary here, before anything is stored.
 pub async fn new_identity(
     options: &StartOptions,
     config: &ClusterConfig,
@@ -201,9 +201,9 @@ fn wrong_cluster(directory: &DataDirectory, problem: &str) -> Exit {
     )
 }
 
-/// Returns an error if `--standby-of` now names a cluster that is neither this cluster's primary
-/// nor a standby of that primary. If `check_upstream` finds no such cluster or skips the check, the
-/// future never completes.
+/// Completes with an error if `--standby-of` names a cluster that is neither this cluster's primary
+/// nor a standby of that primary. Never completes if `check_upstream` accepts the addresses or
+/// skips its check.
 pub(super) async fn detect_wrong_primary(server: &Server) -> Exit {
     match check_upstream(server).await {
         Ok(()) => std::future::pending().await,
@@ -235,7 +235,7 @@ async fn check_upstream(server: &Server) -> Result<(), Exit> {
         if !new.is_empty() {
             let Ok(primary) = find_primary(&new, &server.transport).await else { return Ok(()) };
             let own = replication.status();
-            // Fail if the address belongs to an unrelated primary. Skip this check if this cluster
+            // Fail if a new address belongs to an unrelated primary. Do not fail if this cluster
             // has been promoted to primary, because an unrelated cluster may now have the old
             // primary's address.
             if own.global_id != primary.global_id.to_string()

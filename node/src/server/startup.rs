@@ -167,9 +167,10 @@ fn member_config(
     }
 }
 
-/// Opens the node's roles. If corrupt or missing files prevent that, asks the other nodes for
-/// permission to discard this node's data and join again. If one agrees, the returned error
-/// requests a restart, after which the node rejoins the cluster.
+/// Opens the node's roles. If corrupt or missing files prevent that, this function asks the other
+/// nodes for permission to discard this node's data and join again. If another node gives
+/// permission, the function returns an error that requests a restart. The node rejoins the cluster
+/// after the restart.
 async fn open_member(
     config: MemberConfig,
     directory: &DataDirectory,

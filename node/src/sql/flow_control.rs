@@ -31,9 +31,9 @@ use transport::{Caller, Class, Route, Service};
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 const WAIT_MAX: Duration = Duration::from_secs(3);
 const CONGESTION_POLL: Duration = Duration::from_millis(20);
-/// Flow control applies to a commit that the node submits internally, if the commit has at least
-/// `LARGE_WRITES` writes or `LARGE_BYTES` bytes of values. It never applies to a commit that is
-/// submitted for a session.
+/// Flow control applies only to commits that the node submits internally, never to a commit that is
+/// submitted for a session. An internal commit is subject to it if the commit has at least
+/// `LARGE_WRITES` writes or `LARGE_BYTES` bytes of values.
 const LARGE_WRITES: Threshold = Threshold::new(2_000, 16..=256);
 const LARGE_BYTES: Threshold = Threshold::new(256 << 10, 1_024..=16_384);
 
@@ -64,13 +64,13 @@ impl FlowControl {
         FlowControl { commits, membership, heartbeats, storage, last_probe: Mutex::default() }
     }
 
-    /// Sends and tracks *probes*, which ask the other nodes to apply the commits up to this node's
-    /// watermark. Sends a new probe if the last one found a node behind with compaction, or if the
-    /// last one has completed and is at least `PROBE_INTERVAL` old.
+    /// Returns the *probe* that a large commit must wait for, if any. A probe asks the other nodes
+    /// to apply the commits up to this node's watermark.
     ///
-    /// Returns the probe that a large commit must wait for, if any. A commit waits for a probe that
-    /// is still unanswered after `PROBE_INTERVAL`. It also waits for a probe that was sent because
-    /// a node was behind with compaction.
+    /// If the last probe found a node behind with compaction, this sends a new probe, and the
+    /// commit waits for it. Otherwise nothing happens until the last probe is `PROBE_INTERVAL` old.
+    /// From then on, the commit waits for that probe if it is still unanswered. If it has been
+    /// answered, this sends a new probe, and the commit does not wait.
     fn probe_to_await(&self) -> Option<Probe> {
         let mut last = self.last_probe.lock();
         let was_congested = match &*last {

@@ -21,9 +21,9 @@ use runtime::Clock;
 use transport::{Caller, Class, Route, Service};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
-/// The grace period for a stalled disk, counted from when this node transfers its leadership
-/// because of the stall. If the disk has not recovered by then, the locks of this node's sessions
-/// are released.
+/// How long a stalled disk has to recover after this node has transferred its leadership because of
+/// the stall. If the disk is still stalled after this time, the locks of this node's sessions are
+/// released.
 const STALL_GRACE: Duration = Duration::from_secs(1);
 
 /// Starts this node's lock table, and returns the router for lock requests. Every node has a lock

@@ -81,9 +81,9 @@ impl PeerNetwork for Client {
     }
 
     /// The node that allocates the values of a sequence for the whole cluster. `key` is the
-    /// sequence's key. The leader of the key's shard is preferred, because leadership moves to the
-    /// nodes that write. If the leader serves no SQL or is unreachable, the reachable SQL node with
-    /// the lowest id is chosen.
+    /// sequence's key. The leader of the key's shard is preferred, because leaders move to the
+    /// nodes that write most, and those nodes need the values. If the leader serves no SQL or is
+    /// unreachable, the reachable SQL node with the lowest id is chosen.
     fn sequence_allocator(&self, key: &[u8]) -> u32 {
         let own = self.membership.node_id();
         let mut nodes = self.nodes();

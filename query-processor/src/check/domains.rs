@@ -20,8 +20,9 @@ use crate::execution::expressions;
 /// Checks the values of one table against the constraints of their domains.
 #[derive(Default)]
 pub struct DomainCheck {
-    /// A cache of bound domain constraints. The key includes the constraint's text, because the
-    /// check reads at several snapshots, and DDL may change the constraint between them.
+    /// A cache of bound domain constraints. The key includes the constraint's text, because
+    /// `DomainCheck` reads at several snapshots, and DDL may change a constraint between two of
+    /// them.
     bound: HashMap<(Oid, String), Expr>,
 }
 

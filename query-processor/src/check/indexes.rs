@@ -1,9 +1,10 @@
 //! Compares one secondary index with the rows of its table.
 //!
-//! The expected entries come from the code that writes them, so all index kinds are treated alike.
-//! They are compared with the stored entries by an order-independent fingerprint: sums of 64-bit
-//! keyed hashes, in buckets by entry key. An intact index therefore costs one sequential scan, and
-//! only entries in buckets that differ are looked up.
+//! The expected entries are computed by the same code that writes index entries, so all index kinds
+//! are treated alike. Entries are assigned to buckets by their key. For each bucket, the check
+//! compares the sums of the 64-bit keyed hashes of the expected and of the stored entries. A sum
+//! does not depend on the order of the entries, so an intact index costs one sequential scan. Only
+//! the entries in buckets whose sums differ are looked up.
 
 use std::hash::{BuildHasher, RandomState};
 
@@ -113,9 +114,8 @@ impl IndexCheck {
         self.is_vector && is_background_key(&entry.key)
     }
 
-    /// Marks every bucket of index keys as differing from the table, so that every entry is looked
-    /// up individually. Normally an entry is looked up only if its bucket's checksum in `sums` is
-    /// not zero.
+    /// Forces every index entry to be looked up individually. An entry is looked up only if the
+    /// checksum of its hash bucket is not zero, so this sets all checksums to 1.
     pub fn suspect_all(&mut self) {
         self.sums.fill(1);
     }
@@ -161,8 +161,8 @@ impl IndexCheck {
     }
 
     /// Looks up the row that an index entry points to, and reports the entry if it is stale or has
-    /// no row. The entry is skipped if the checksum of its bucket in `sums` is zero, which means
-    /// that the bucket matches the table.
+    /// no row. Index keys are hashed into buckets. An entry is skipped if its bucket's checksum in
+    /// `sums` is zero, because all entries in that bucket then match the table.
     pub fn look_up_row(
         &self,
         table: &Table<'_>,
@@ -231,8 +231,8 @@ impl IndexCheck {
     }
 
     /// Whether the background job has moved a vector index entry to the list of its nearest
-    /// centroid, in any generation of centroids. Writers add entries to a *pending* list, from
-    /// which the job later moves them.
+    /// centroid. Writers add entries to a *pending* list, from which the job later moves them. An
+    /// index can have several sets of centroids (*generations*), and all of them are searched.
     fn was_moved(&self, table: &Table<'_>, entry: &IndexEntry, vector: &[f32]) -> SqlResult<bool> {
         let (environment, index) = (table.environment, &entry.key[..PREFIX_BYTES]);
         let Some(class) = table.codec.index(self.position)?.vector else { return Ok(false) };

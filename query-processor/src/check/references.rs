@@ -98,8 +98,8 @@ pub fn check(system: &SystemSession, reporter: &mut Reporter) -> SqlResult<()> {
     Ok(())
 }
 
-/// All descriptors of the environment's database. The cluster-wide descriptors of roles and
-/// databases are included only for the database `postgres`.
+/// Returns the descriptors of all objects in the current database. Roles and databases belong to
+/// the whole cluster, so their descriptors are included only if the current database is `postgres`.
 pub fn descriptors(environment: &StatementEnvironment) -> SqlResult<Vec<Descriptor>> {
     let catalog = &environment.catalog;
     let tau = environment.transaction.tau_start();
@@ -339,8 +339,8 @@ fn check_stored_sql(
     whole: &Part,
     reporter: &mut Reporter,
 ) -> SqlResult<()> {
-    // Bind the stored SQL as the relation's owner, because planning executes calls of user
-    // functions that have constant arguments.
+    // Bind the stored SQL as the relation's owner, because planning can run user code: it evaluates
+    // calls of user-defined functions whose arguments are constant.
     let owner =
         SystemSession::with_role(&environment.services, &environment.catalog, relation.owner)?;
     let tau = environment.transaction.tau_start();

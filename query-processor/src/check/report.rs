@@ -180,8 +180,8 @@ impl Reporter {
         }
     }
 
-    /// Records a violation for an expression of `object` whose evaluation failed. If the cause is
-    /// the node, the cluster or corrupt data, returns the error instead.
+    /// Records `error`, which an expression of `object` raised, as a violation. If the error comes
+    /// from a failure of the node or the cluster, or from corrupt data, returns the error instead.
     pub(super) fn expression_error(
         &mut self,
         object: &str,

@@ -88,8 +88,8 @@ fn altered(table: &Relation) -> SqlError {
     SqlError::new(sqlstate::SERIALIZATION_FAILURE, message)
 }
 
-/// A table that is being checked. It is valid for one transaction, which runs as the table's owner
-/// and never commits.
+/// A table that is being checked. This value is valid for only one transaction, which runs as the
+/// table's owner and never commits.
 pub struct Table<'a> {
     pub environment: &'a StatementEnvironment,
     pub target: &'a Target,

@@ -68,8 +68,8 @@ pub fn with_keys(
         select.items.push(SelectItem { expr, alias: None, location });
         tables.push(relation.oid);
     }
-    // Check that the query can still be planned with the added `ctid` columns. It cannot if it has
-    // aggregates.
+    // Check that the query can still be planned with the added `ctid` columns. Planning fails if
+    // the query has aggregates.
     let fits = !tables.is_empty() && can_be_planned(&Statement::Query(Box::new(query.clone())));
     fits.then_some((query, tables))
 }

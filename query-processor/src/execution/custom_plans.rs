@@ -22,8 +22,8 @@ const TRIALS: u64 = 5;
 /// planner's cost unit.
 const PLANNING_COST: f64 = 2.5;
 
-/// A plan that is valid for all parameter values, with statistics about the custom plans tried
-/// instead.
+/// A plan that is valid for all parameter values. It also keeps statistics about the custom plans,
+/// each made for specific values, that were tried in its place.
 pub struct GenericPlan {
     pub plan: Arc<Statement>,
     estimates_epoch: u64,
@@ -73,8 +73,8 @@ impl GenericPlan {
         values: &[Datum],
         make: impl FnOnce() -> SqlResult<Statement>,
     ) -> SqlResult<Option<Arc<Statement>>> {
-        // Use the generic plan (return `None`) if it is the plan for all parameter values. Also use
-        // it if some values are missing, which can happen under EXPLAIN.
+        // Return `None`, which selects the generic plan, if the statement never uses custom plans.
+        // Do the same if some parameter values are missing, which can happen under EXPLAIN.
         if self.is_final() || values.len() < self.plan.parameters.len() {
             return Ok(None);
         }
@@ -86,8 +86,8 @@ impl GenericPlan {
         let mut custom = match make() {
             Ok(custom) => custom,
             Err(error) if error.sqlstate() == sqlstate::QUERY_CANCELED => return Err(error),
-            // If planning with these values fails, use the generic plan. The executor then reports
-            // an invalid value, and only if it evaluates it.
+            // If planning with these parameter values fails, use the generic plan. An invalid value
+            // then causes an error only if the executor actually evaluates the value.
             Err(_) => return Ok(None),
         };
         custom.root.columns = Arc::clone(&self.plan.root.columns);

@@ -44,8 +44,9 @@ use crate::wire::values::ValueCodec;
 
 /// The context in which one statement is planned and executed.
 ///
-/// It groups handles to shared state and the statement's own components, each of which keeps its
-/// state private. Its trait implementations delegate to them.
+/// It holds handles to shared state, such as the transaction and the catalog, and components that
+/// belong to this statement alone. Each component keeps its state private. The trait
+/// implementations of this type delegate to these fields.
 pub struct StatementEnvironment {
     pub services: Arc<Services>,
     pub transaction: Arc<Transaction>,
@@ -181,9 +182,9 @@ impl StatementEnvironment {
     /// Commits the buffered rows of tables that this transaction has created, ahead of its COMMIT,
     /// once enough of them have accumulated.
     pub fn flush_bulk(&self) -> SqlResult<()> {
-        // Do not commit rows ahead from a cursor's query. The query may resume after a later
-        // savepoint, and a rollback to that savepoint could not undo rows that are already
-        // committed.
+        // Do not commit rows ahead of COMMIT while running a cursor's query. The query may resume
+        // after a later savepoint, and a rollback to that savepoint could not undo rows that are
+        // already committed.
         if !self.modes.may_flush() || self.view().is_some() {
             return Ok(());
         }
@@ -266,8 +267,9 @@ pub fn describe_key(
         return Some(errors::table_detail("the catalog", None));
     }
     let relation = catalog.relation_of_table(table);
-    // In a conflict with a schema change, `table` is derived from the relation's OID and is not the
-    // id under which its rows are stored. Convert it back to the OID.
+    // If the transaction conflicted with a schema change, `table` is not a storage id but an id
+    // derived from the relation's OID. The lookup above then finds nothing, so convert `table` back
+    // to the OID.
     let relation =
         relation.or_else(|| catalog.relation(crate::services::commit::relation_of(table)))?;
     let schema = catalog.schema(relation.schema)?;

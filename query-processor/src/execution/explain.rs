@@ -66,8 +66,8 @@ impl Options {
     }
 }
 
-/// EXPLAIN's result column, which has type `json` for that format. Invalid options are reported
-/// later, at execution.
+/// The result column of EXPLAIN. Its type is `json` with FORMAT JSON, and `text` otherwise. Invalid
+/// options are reported later, at execution.
 pub fn column(items: &[OptionItem]) -> OutputColumn {
     let format = items.iter().rfind(|item| item.name == "format").map(format);
     let ty = match format {

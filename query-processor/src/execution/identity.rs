@@ -88,8 +88,8 @@ pub(super) fn set_in_function(
     value: &str,
     local: bool,
 ) -> SqlResult<()> {
-    // Reject the change in a function that runs as its owner. It must not be able to switch to the
-    // privileges of the session's user.
+    // Reject the change inside a function that runs as its owner. The function must not be able to
+    // switch to the privileges of the session user.
     if role.is_fixed() {
         let message = format!("cannot set parameter \"{name}\" within security-definer function");
         return Err(SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, message));

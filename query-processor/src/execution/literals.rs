@@ -1,9 +1,9 @@
-//! Makes each new plan of a prepared statement parse its literals as they were parsed when the
+//! Makes every plan of a prepared statement give its literals the values that they had when the
 //! statement was prepared.
 //!
-//! PostgreSQL keeps the analyzed statement, with its literals already parsed. Here each new plan
-//! starts from the syntax tree, so parsing must ignore later changes of `TimeZone`, `DateStyle`,
-//! `IntervalStyle`, `array_nulls` and the clock.
+//! PostgreSQL keeps the analyzed statement, with its literals already parsed. In Quorate, each new
+//! plan starts from the syntax tree and parses the literals again. That parsing must ignore later
+//! changes of `TimeZone`, `DateStyle`, `IntervalStyle`, `array_nulls` and the clock.
 
 use std::sync::Arc;
 
@@ -29,7 +29,7 @@ pub struct LiteralReading {
 }
 
 /// Supplies the settings for parsing literals while a statement is planned, and records whether any
-/// literal may depend on the clock. Both are kept in its [`LiteralReading`].
+/// literal may depend on the clock. The settings and that flag are kept in a [`LiteralReading`].
 #[derive(Default)]
 pub struct LiteralReader(Mutex<LiteralReading>);
 

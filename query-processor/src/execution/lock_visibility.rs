@@ -44,8 +44,8 @@ impl CatalogPin {
         self.is_free.load(Ordering::Relaxed)
     }
 
-    /// Returns a copy of this pin in its current state, pinned or free. A function that the
-    /// statement calls starts with that copy.
+    /// Returns a copy of this pin in its current state, pinned or free. When a statement calls a
+    /// function, the function starts with such a copy of the statement's pin.
     pub fn inherited(&self) -> CatalogPin {
         CatalogPin { is_free: AtomicBool::new(self.is_free()) }
     }
@@ -82,11 +82,11 @@ pub fn stale_schema() -> SqlError {
     .hint("Retry the transaction. Take the lock in its first statement to avoid this error.")
 }
 
-/// Makes the transaction's next statement see the commits of the earlier holders of the
-/// transaction's advisory locks. May block.
+/// Makes the transaction's next statement see everything that was committed by earlier holders of
+/// the advisory locks that this transaction has taken. May block.
 ///
-/// Returns `false` if the database's schema has changed since the snapshot. The transaction then
-/// needs a newer catalog, which this function does not load.
+/// Returns `false` if the database's schema has changed since the transaction's snapshot. The
+/// transaction then needs a newer catalog, which this function does not load.
 pub fn catch_up(
     services: &Services,
     transaction: &Transaction,
@@ -114,8 +114,8 @@ pub fn catch_up(
 }
 
 /// Moves the transaction's snapshot forward to the timestamp `horizon`, past another transaction's
-/// DDL, and returns the new catalog. Returns `None` if the transaction has written, or if a
-/// definition or row that it has read has changed. May block.
+/// DDL, and returns the new catalog. Returns `None` if this transaction has written anything, or if
+/// a table definition or row that it has read has changed. May block.
 pub fn move_past_ddl(
     services: &Services,
     transaction: &Transaction,
@@ -142,11 +142,11 @@ pub fn may_cross_ddl(services: &Services, transaction: &Transaction) -> bool {
 }
 
 /// Under READ COMMITTED, asks the session to load a newer catalog for a function's next statement.
-/// Returns whether it did.
+/// Returns whether a newer catalog was requested.
 ///
-/// An enclosing statement that uses relations cannot be restarted once the catalog has been
-/// replaced. So while there is such a statement, the catalog is replaced only if `is_needed` is
-/// set.
+/// The function may have been called by a statement that uses relations. Replacing the catalog
+/// makes it impossible to restart that calling statement. So in this case the catalog is replaced
+/// only if `is_needed` is set.
 pub fn follow_catalog_in_function(
     environment: &StatementEnvironment,
     is_needed: bool,
@@ -164,8 +164,8 @@ pub fn follow_catalog_in_function(
     Ok(follows)
 }
 
-/// Makes the next statement of a volatile function see the commits of the earlier holders of the
-/// transaction's advisory locks.
+/// Makes the next statement of a volatile function see everything that was committed by earlier
+/// holders of the advisory locks that this transaction has taken.
 pub fn catch_up_in_function(environment: &StatementEnvironment) -> SqlResult<()> {
     if environment.transaction.is_read_committed() {
         return follow_catalog_in_function(environment, false).map(drop);

@@ -55,9 +55,9 @@ pub struct Prepared {
     counters: Mutex<Option<(CountedAs, Arc<Counters>)>>,
 }
 
-/// The role, the database and the [`crate::statistics::usage::Usage`] epoch at the time when a
-/// statement cached its `pg_stat_statements` counters. The cached counters are valid only while all
-/// three are unchanged.
+/// The role, the database and the [`crate::statistics::usage::Usage`] epoch for which a statement
+/// cached its `pg_stat_statements` counters. The cached counters are valid only while all three are
+/// unchanged.
 type CountedAs = (Oid, Oid, u64);
 
 struct CachedPlan {
@@ -282,8 +282,9 @@ fn plan_with(
     Ok(planned)
 }
 
-/// Enforces `restrict_nonsystem_relation_kind` for views. `pg_dump` sets it, so that a table
-/// replaced by a view cannot run code as the dumping role.
+/// Enforces the setting `restrict_nonsystem_relation_kind` for views. `pg_dump` turns this
+/// restriction on, so that nobody can run code as the dumping role by replacing a table with a
+/// view.
 fn check_view_access(
     plan: &planner::plan::Statement,
     environment: &StatementEnvironment,

@@ -14,9 +14,9 @@ use crate::execution::privileges::superseded::check_superseded;
 use crate::execution::routines::session_requests::{self, Operation};
 use crate::governor::is_in_session_task;
 
-/// Asks the session to reload privileges if another transaction has changed them. It is called
-/// before each statement of a volatile function. It does nothing while a running statement depends
-/// on the current catalog.
+/// Asks the session to reload privileges if another transaction has changed them. This is called
+/// before each statement of a volatile function. The reload is skipped while a running statement
+/// depends on the catalog version that the session has now.
 pub fn follow_access_in_function(environment: &StatementEnvironment) -> SqlResult<()> {
     if environment.catalog_pin.is_free()
         && environment.services.has_newer_access(&environment.catalog)

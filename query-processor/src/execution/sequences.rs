@@ -1,10 +1,11 @@
-//! Implements a statement's sequence operations, by finding where the sequence's counter is kept.
+//! Implements a statement's sequence operations. Each operation first finds where the sequence's
+//! counter is kept.
 //!
 //! A temporary sequence keeps its counter in the session. A sequence that the transaction has
-//! restarted keeps it in the transaction's write set, so that a rollback undoes the restart and all
-//! values drawn since. Other sequences draw from blocks of values that each node reserves and
-//! caches. In locking mode, they draw from the block of the one node that hands out the sequence's
-//! values for the whole cluster.
+//! restarted keeps its counter in the transaction's write set, so that a rollback undoes the
+//! restart and all values drawn since. For other sequences, each node reserves and caches a block
+//! of values. In locking mode, one node hands out a sequence's values for the whole cluster, from
+//! its own block.
 
 use catalog::{Catalog, Relation, Sequence};
 use protocol::TableId;
@@ -46,8 +47,9 @@ fn with_restarted<T>(
     })
 }
 
-/// Returns the newest definition of the sequence, even if it was committed after the snapshot. The
-/// sequence's counter is not transactional, so it already follows the newest definition.
+/// Returns the newest definition of the sequence, even if that definition was committed after the
+/// snapshot. The sequence's counter is not transactional, so the counter already follows the newest
+/// definition.
 fn newest_definition(
     services: &Services,
     catalog: &Catalog,
@@ -63,8 +65,8 @@ fn newest_definition(
     let Some(newest) = newest.filter(|newest| newest.generation > known.generation) else {
         return Ok(known.clone());
     };
-    // Fail if the sequence's table was truncated since the snapshot. After TRUNCATE … RESTART
-    // IDENTITY, new values would collide with rows that this snapshot still sees.
+    // Fail if the table that owns the sequence was truncated since the snapshot. After TRUNCATE …
+    // RESTART IDENTITY, new values would collide with rows that this snapshot still sees.
     let rows = |catalog: &Catalog, table| catalog.relation(table).map(|table| table.table_id);
     if let Some((table, _)) = known.owned_by
         && rows(&present, table) != rows(catalog, table)

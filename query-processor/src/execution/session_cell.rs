@@ -52,8 +52,8 @@ struct Inner {
     /// read.
     cost_settings: Option<(u64, cost::Settings)>,
     /// The first field counts how often a running function has replaced the session's catalog or
-    /// transaction, for example by DDL or COMMIT. The second is the result of the latest such
-    /// replacement in the current transaction.
+    /// transaction, for example by DDL or COMMIT. The second field holds what the latest
+    /// replacement produced, and is cleared when the transaction ends.
     changed: (u64, Option<FunctionChange>),
 }
 
@@ -87,8 +87,8 @@ struct Undo {
 }
 
 impl Inner {
-    /// The value of [`SessionCell::epoch`]. Both counters only grow, so their sum changes whenever
-    /// one of them does.
+    /// Computes the value that [`SessionCell::epoch`] returns. The counter in `changed` and the
+    /// settings epoch only grow, so their sum changes whenever one of them does.
     fn epoch(&self) -> u64 {
         self.changed.0 + self.settings.epoch()
     }
@@ -414,8 +414,8 @@ impl SessionCell {
         });
     }
 
-    /// The number of times that statements inside functions have changed the session's catalog or
-    /// transaction, for example by DDL or COMMIT.
+    /// How often a statement inside a function has replaced the session's catalog or transaction,
+    /// for example by DDL or COMMIT.
     pub fn change_epoch(&self) -> u64 {
         self.inner.lock().changed.0
     }
@@ -576,7 +576,8 @@ impl SessionCell {
     }
 
     /// Records the current values of the ParameterStatus settings as already sent to the client.
-    /// This is for a session that has moved here, because its previous query processor sent them.
+    /// Call this for a session taken over from another query processor, which has already sent
+    /// them.
     pub fn assume_reported(&self) {
         self.take_reports();
     }

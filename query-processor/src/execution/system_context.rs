@@ -221,9 +221,9 @@ impl SystemContext for StatementEnvironment {
         let locks = &self.services.shared.locks;
         if request.waits {
             // Writers of a frequently written (hot) key wait in a queue, and the first one holds a
-            // lock called a permit. Release this transaction's permits before waiting. Otherwise
-            // the holder of the advisory lock could be waiting for one of them, which would be a
-            // deadlock.
+            // lock called a permit. Release this transaction's permits before waiting for the
+            // advisory lock. Otherwise the holder of the advisory lock could be waiting for one of
+            // those permits, which would be a deadlock.
             self.transaction.locks.release_permits();
         }
         let (taken, held) = with_waiter(self, |waiter| {

@@ -36,9 +36,9 @@ struct Inner {
     /// A cache: the shared catalog that was last used, and that catalog with the session's
     /// temporary objects (`descriptors`) added.
     complete: Option<(Weak<Catalog>, Arc<Catalog>)>,
-    /// The counter and increment of each temporary sequence. The key is the sequence's OID and the
-    /// generation (version number) of its definition, so that the earlier counter applies again if
-    /// ALTER SEQUENCE is rolled back.
+    /// The counter and increment of each temporary sequence. The map's key is the sequence's OID
+    /// and the version number of its definition. If an ALTER SEQUENCE is rolled back, the counter
+    /// of the earlier version therefore applies again.
     counters: BTreeMap<(Oid, u64), (Counter, i64)>,
     /// The ANALYZE result of each temporary table, with its encoded form. The encoding is cached
     /// because the session state is reported after every change.
@@ -100,8 +100,8 @@ impl TemporaryObjects {
         state.temporary = self.inner.lock().state();
     }
 
-    /// Returns the number of changes to the temporary objects so far. Also returns the encoded
-    /// objects if that number differs from `changes`, the one that the caller saw last.
+    /// Returns the number of changes to the temporary objects so far. `changes` is the number that
+    /// the caller saw last. If the two numbers differ, also returns the encoded objects.
     pub fn since(&self, changes: u64) -> (u64, Option<TemporaryState>) {
         let inner = self.inner.lock();
         (inner.changes, (inner.changes != changes).then(|| inner.state()))

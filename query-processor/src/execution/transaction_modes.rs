@@ -40,9 +40,9 @@ pub fn read_write_set_too_late() -> SqlError {
     SqlError::new(sqlstate::ACTIVE_SQL_TRANSACTION, message)
 }
 
-/// Handles a call of `set_config` on one of the settings in [`MODES`], such as
-/// `transaction_read_only`. Fails if it is too late in the transaction for the change. Returns
-/// whether `name` is one of those settings.
+/// Handles a call of `set_config`. If `name` is one of the settings in [`MODES`], such as
+/// `transaction_read_only`, the call fails when it is too late in the transaction to change that
+/// setting. Returns whether `name` is in `MODES`.
 pub fn change_transaction_mode(
     transaction: &Transaction,
     session: &SessionCell,

@@ -41,8 +41,8 @@ pub fn lists(
     if let Some(found) = environment.caches.vector_lists(id) {
         return Ok(found);
     }
-    // Bypass the node's cache if a function has run DDL in this transaction. That DDL may be rolled
-    // back, and its index id reused.
+    // Bypass the node's centroid cache if a function has run DDL in this transaction. That DDL may
+    // be rolled back, and the id of an index that it created may then be reused.
     let is_cacheable = environment.session.changed().1.is_none();
     let cache = &environment.services.vector_lists;
     let key = (index.oid, index.number);

@@ -59,7 +59,8 @@ fn resolve(environment: &StatementEnvironment, xid: Xid) -> SqlResult<Status> {
     }
     let now = now(services);
     // Under cluster version 1, the status of another node's transaction cannot be determined. That
-    // node may assign random ids, record no outcomes and not list its sessions.
+    // node might assign random transaction ids, might not record outcomes, and might not list its
+    // sessions.
     let is_tracked = services.allows(ClusterVersion::V2) || xid.is_from(services.node.number());
     if !is_tracked || xid < Xid::first_at(now.minus_nanos(OUTCOME_RETENTION_NANOS)) {
         return Ok(Status::Unknown);
@@ -92,13 +93,14 @@ async fn abort_unless_decided(services: &Services, xid: Xid) -> SqlResult<Status
     };
     let (status, tau) = match services.run_internal_transaction(make).await {
         Ok(decided) => decided,
-        // The abort was refused because this cluster is a standby. Only the primary can abort the
-        // transaction, so report it as still in progress.
+        // This cluster is a standby, so it cannot record `xid` as aborted. Only the primary can
+        // abort that transaction, so report it as still in progress.
         Err(error) if error.sqlstate() == sqlstate::READ_ONLY_SQL_TRANSACTION => {
             return Ok(Status::InProgress);
         }
-        // The internal commit that records the abort has an unknown outcome. Do not return 08007,
-        // which would wrongly suggest that the outcome of the caller's own transaction is unknown.
+        // The internal commit that records `xid` as aborted has an unknown outcome. Do not return
+        // 08007, which would wrongly suggest that the outcome of the caller's own transaction is
+        // unknown.
         Err(error) if error.sqlstate() == sqlstate::TRANSACTION_RESOLUTION_UNKNOWN => {
             return Err(errors::no_fresh_snapshot());
         }

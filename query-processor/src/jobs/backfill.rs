@@ -59,9 +59,9 @@ async fn step(
     let mut contended: Vec<Bytes> = Vec::new();
     loop {
         let environment = system.begin().await?;
-        // Wait for the permits of the rows on which earlier attempts conflicted. A permit is the
-        // row lock for which the writers of a hot key queue, so other writers of these rows then
-        // wait for this commit.
+        // Lock the rows on which earlier attempts conflicted. Writers of a frequently updated row
+        // queue for an in-memory lock on it, called a permit. While this transaction holds the
+        // permits, those writers wait for its commit instead of conflicting with it.
         refresh_with_permits(&environment, &contended).await?;
         let (before, context, rows) = (job.clone(), Arc::clone(&environment), *limit);
         let written = system.run(move || write_entries(&context, before, rows)).await;
@@ -138,8 +138,8 @@ fn write_entries(
             if split_entry(&existing)?.0 != split_entry(own)?.0 {
                 return Err(could_not_create_unique(&index.name));
             }
-            // The entry exists already: a concurrent transaction wrote the row after the index was
-            // created, and maintained the index.
+            // The index entry exists already. A concurrent transaction wrote the row after the
+            // index was created, so that transaction also wrote the entry.
             continue;
         }
         environment.write(entry)?;

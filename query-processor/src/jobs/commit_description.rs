@@ -1,11 +1,11 @@
 //! Describes the commits that a failover lost, as JSON and as a script for psql.
 //!
 //! The *fork* is the last timestamp that the new primary received. The commits after it are read
-//! twice. The first pass, the *survey*, finds the catalog at the fork and the rows of large
-//! transactions, which reach their tables only after the commit that publishes them. The second
-//! pass describes each commit using the catalog at its timestamp. Rows that a transaction committed
-//! ahead to a table that it created are kept in a temporary file until the commit that defines the
-//! table.
+//! twice. The first pass, the *survey*, finds the catalog at the fork. It also collects the rows of
+//! large transactions, which reach their tables only after the commit that publishes them. The
+//! second pass describes each commit using the catalog at its timestamp. A transaction can commit
+//! rows ahead to a table that it creates. Such rows are kept in a temporary file until the second
+//! pass reaches the commit that defines the table.
 //!
 //! A commit holds only the new version of a row, so an insert and an update are indistinguishable.
 //! Index entries and statistics are omitted.
@@ -81,8 +81,9 @@ pub struct RowName {
     /// key.
     #[serde(skip_serializing_if = "Option::is_none")]
     old: Option<Columns>,
-    /// The `ctid` that the row had before the change. The replay uses it to find the row on the new
-    /// primary. Set only if the table has no primary key and the row's old values are unknown.
+    /// The `ctid` that the row had before the change. The generated SQL script uses it to find the
+    /// row on the new primary. Set only if the table has no primary key and the row's old values
+    /// are unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     ctid: Option<String>,
 }
@@ -215,8 +216,8 @@ struct Commits {
     /// Bulk-loaded rows that were committed before their table's definition, by table. Each entry
     /// is a commit timestamp and the rows' location in the spool file.
     ahead: HashMap<TableId, Vec<(Timestamp, Extent)>>,
-    /// Sequence counters whose sequence does not exist yet. A counter can be committed before the
-    /// transaction that runs CREATE SEQUENCE commits.
+    /// Sequence counters whose sequence does not exist yet. Counters are written by separate
+    /// commits, which can precede the commit of the CREATE SEQUENCE statement.
     early_counters: HashMap<Oid, Counter>,
     last_printer: Option<Arc<Printer>>,
 }
@@ -239,8 +240,8 @@ impl CommitDescriber {
         Ok(CommitDescriber { script: Script::new(folder)?, commits })
     }
 
-    /// Scans a lost commit for catalog changes and for rows of large transactions. This first pass
-    /// must see all commits, in order, before `describe` is called.
+    /// Scans a commit that a failover lost, looking for catalog changes and for rows of large
+    /// transactions. Call this for all lost commits, in order, before the first call of `describe`.
     pub fn survey(&mut self, commit: &DecidedTransaction) -> SqlResult<()> {
         let Commits { history, moved, spool, .. } = &mut self.commits;
         history.survey(commit);
@@ -382,7 +383,8 @@ impl Commits {
     }
 
     /// Describes the bulk-loaded rows of `table` that reached the new primary before the failover.
-    /// The replay must insert them too, because the later commit that creates the table was lost.
+    /// The generated SQL script must insert these rows too, because the later commit that creates
+    /// the table was lost.
     fn describe_loaded_at_fork(
         &mut self,
         table: TableId,
@@ -482,9 +484,9 @@ impl Commits {
         described.map_or(Ok(()), |change| out.push(change, key.len() + bytes))
     }
 
-    /// Emits `setval` for the sequences that the commit changed. The new primary may have issued
-    /// later values, so the emitted SQL does not move a sequence backwards. The exception is a
-    /// sequence that the commit restarted.
+    /// Emits `setval` calls for the sequences that `commit` changed. These calls never move a
+    /// sequence backwards, because the new primary may have issued later values since the failover.
+    /// The exception is a sequence that `commit` restarted.
     fn describe_counters(
         &mut self,
         commit: &DecidedTransaction,

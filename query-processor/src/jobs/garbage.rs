@@ -2,16 +2,17 @@
 //!
 //! A large key range is deleted with one range tombstone, and a small or temporary one row by row.
 //! Either deletion waits until no snapshot in the cluster is older than the drop. After a crash,
-//! the remaining garbage is found by scanning the stored tables and indexes and this node's
-//! temporary table ranges.
+//! the collector finds the remaining garbage by scanning storage for tables and indexes that no
+//! catalog lists. It also checks the key ranges of this node's temporary tables.
 //!
-//! That scan also finds rows that a live transaction on another node has committed ahead to a table
-//! that it created. The transaction's snapshot delays their deletion. If its node is unreachable
-//! until the snapshot expires, the rows are deleted and the transaction's commit fails, because it
-//! conflicts with the deletion on [`reclaim_key`].
+//! A live transaction on another node may have created a table and committed rows ahead to it. No
+//! catalog lists that table yet, so the scan takes its rows for garbage. The transaction's snapshot
+//! delays their deletion. If the other node is unreachable until the snapshot expires, the rows are
+//! deleted. The transaction's commit then fails, because it conflicts with the deletion on
+//! [`reclaim_key`].
 //!
-//! A standby deletes only its own temporary rows, and leaves all other deletions to the primary. It
-//! runs the scan when it is promoted.
+//! A standby deletes only its own temporary rows, and leaves all other deletions to the primary. A
+//! standby scans for garbage when it is promoted.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -39,9 +40,10 @@ const POLL: Duration = Duration::from_secs(1);
 /// The minimum delay before the rows of a dropped table or index are deleted. It leaves time for a
 /// heartbeat, through which this node learns which snapshots other nodes still use.
 const HEARTBEAT_DELAY: Duration = Duration::from_secs(5);
-/// The upper limit, in milliseconds, on the fixed delay before the rows of a dropped table or index
-/// are deleted. An open snapshot can postpone the deletion further. Historical reads need no longer
-/// delay, because they still see the old versions of the deleted rows.
+/// The rows of a dropped table or index are deleted after a delay. The delay is
+/// `version_retention`, but at least `HEARTBEAT_DELAY` and at most this many milliseconds. An open
+/// snapshot can postpone the deletion further. The limit does not break historical reads, because
+/// they still see the old versions of the deleted rows.
 const DELAY: Threshold = Threshold::new(60_000, 5_000..=6_000);
 /// The limits on the keys and bytes that the garbage collector deletes in one transaction.
 const BATCH_KEYS: Threshold = Threshold::new(5_000, 4..=64);
@@ -159,9 +161,9 @@ impl GarbageCollector {
         }
     }
 
-    /// Checks again that no descriptor refers to the key range. Table ids are never reused. But the
-    /// entries of a failed index build may have been queued as garbage, and a retry of that build
-    /// may have committed since.
+    /// Checks again that no descriptor refers to the key range. Table ids are never reused, but an
+    /// index's key range can come back into use: a failed index build queues the range as garbage,
+    /// and a retry of that build may have committed since.
     fn still_garbage(&self, services: &Services, prefix: &[u8]) -> bool {
         let table = protocol::key::table_of(prefix).expect("checked when it was added");
         // The new rows of a running table rewrite are not garbage, although no descriptor refers to
@@ -221,8 +223,8 @@ impl GarbageCollector {
     }
 }
 
-/// Whether the key prefix `prefix` is still in use by `relation`: it covers the whole relation, its
-/// rows, or one of its current indexes.
+/// Whether `relation` still uses the key prefix `prefix`. That is the case if `prefix` is the
+/// prefix of the whole relation, of its rows, or of one of its current indexes.
 fn has_index(relation: &catalog::Relation, prefix: &[u8]) -> bool {
     let Some(number) = prefix.get(4..PREFIX_BYTES) else { return true };
     let number = u16::from_be_bytes(number.try_into().expect("two bytes"));

@@ -51,9 +51,9 @@ const FEW_ROWS: Threshold = Threshold::new(500, 1..=8);
 /// The maximum number of passes in which a table rewrite copies concurrently changed rows. After
 /// that it blocks writers, however many rows are left.
 const CATCH_UP_ROUNDS: usize = 12;
-/// How long a table rewrite blocks writers. It does so by setting `writers_wait_until` in the
-/// table's descriptor. The rewrite also holds a leased table lock, but that is not enough during an
-/// upgrade: nodes of the first release honour only `writers_wait_until`.
+/// How long a table rewrite blocks writers by setting `writers_wait_until` in the table's
+/// descriptor. The rewrite also holds a DDL lease, but the lease is not enough during an upgrade,
+/// because nodes of the first release honour only `writers_wait_until`.
 const WAIT_MICROSECONDS: i64 = 600_000;
 /// To switch to the new table, a rewrite blocks writers for `WAIT_MICROSECONDS`. After this many
 /// failed attempts, each further attempt doubles that time, so that the rewrite also completes on
@@ -85,8 +85,8 @@ impl From<SqlError> for Stop {
     }
 }
 
-/// Copies the rows and commits the new definition. Returns the job's final state, or `None` if this
-/// worker no longer owns the job.
+/// Copies the table's rows and commits its new definition. Returns the job's final state, or `None`
+/// if this worker no longer owns the job.
 pub async fn run(
     system: &SystemSession,
     job: &mut Job,
@@ -145,9 +145,10 @@ impl<'a> Rewrite<'a> {
                 "this node cannot track row changes for a table rewrite",
             )
         })?;
-        // `watch` reports only row changes that storage applies from now on, so the snapshot to be
-        // copied must include all commits that storage has already applied. Their timestamps may be
-        // ahead of this node's clock, so ask for a snapshot no older than the watermark.
+        // `watch` reports only the row changes that storage applies from now on. So the snapshot
+        // that the rewrite copies must include all commits that storage has already applied. The
+        // timestamps of those commits may be ahead of this node's clock, so ask for a snapshot no
+        // older than the watermark.
         let copied_until = services.fresh_snapshot(services.storage.watermark()).await?;
         let pin = services.storage.pin_snapshot(copied_until);
         let definitions =
@@ -166,8 +167,8 @@ impl<'a> Rewrite<'a> {
         for attempt in 0..SWITCH_ATTEMPTS {
             let doublings = (attempt + 1).saturating_sub(SHORT_ATTEMPTS);
             self.block_writers(WAIT_MICROSECONDS << doublings).await?;
-            // Copy the rows that were committed before the writers were blocked. If a writer
-            // commits even later, the switch to the new table is rejected and then retried.
+            // Copy the rows that were committed before the writers were blocked. If a writer still
+            // commits after this copy, `switch_tables` returns `false` and the loop tries again.
             self.catch_up().await?;
             if self.switch_tables().await? {
                 let old = self.definitions.old.table_id.0.to_be_bytes().to_vec();
@@ -178,8 +179,8 @@ impl<'a> Rewrite<'a> {
         Err(Stop::Ended(State::failed(&errors::conflict())))
     }
 
-    /// Takes the leased table lock that DDL uses. It makes writers wait while the last changed rows
-    /// are copied and the new definition is committed.
+    /// Takes the table's DDL lease. The lease makes writers wait while the rewrite copies the last
+    /// changed rows and commits the new definition.
     async fn lease_table(&self) -> Result<Lease, Stop> {
         let services = &self.system.services;
         let deadline = Instant::now() + services.config.transaction_age;
@@ -203,7 +204,8 @@ impl<'a> Rewrite<'a> {
             )
         })?;
         // Two rows may have swapped a unique value, so all old versions are removed before any new
-        // one is inserted.
+        // one is inserted. A few keys fit in one transaction, which does both. More keys need two
+        // passes.
         let passes: &[(bool, bool)] = if keys.len() <= STEP_ROWS.get() {
             &[(true, true)]
         } else {
@@ -260,8 +262,9 @@ impl<'a> Rewrite<'a> {
             transaction.write(after.write(Some(ConflictClass::Exclusive))?)?;
             transaction.finish_statement();
             let mut request = transaction.commit_request();
-            // Only this job writes to the new table, so its rows need no conflict checks. The
-            // table's definition is checked later, by the commit that switches to the new table.
+            // Only this job writes to the new table, so the copied rows need no conflict checks.
+            // Schema checks are not needed either, because the commit that switches to the new
+            // table checks the table's definition.
             request.schema.clear();
             for write in &mut request.writes {
                 if table_of(&write.key) == Some(self.definitions.new.table_id) {
@@ -304,7 +307,7 @@ impl<'a> Rewrite<'a> {
     }
 
     /// Begins a transaction at a fresh snapshot. Fails if the job record or the table's definition
-    /// has changed.
+    /// in that snapshot differs from what this rewrite expects.
     async fn begin_transaction(&self) -> Result<Arc<StatementEnvironment>, Stop> {
         let environment = self.system.begin().await?;
         self.check(&environment)?;
@@ -364,8 +367,8 @@ impl<'a> Rewrite<'a> {
         transaction.write(done.write(Some(ConflictClass::Exclusive))?)?;
         transaction.schema_use(SchemaUse::DefinitionAndRows(TableId(self.definitions.old.oid)));
         transaction.schema_use(SchemaUse::Definition(read_id(self.definitions.old.oid)));
-        // Abort concurrent writers of the tables whose foreign keys refer to this table. The
-        // foreign key checks of those writers locked rows in this table's old copy. Those locks
+        // Abort concurrent transactions that write to a table whose foreign key refers to this
+        // table. Their foreign key checks locked rows in this table's old copy, and those locks
         // protect nothing after the switch to the new copy.
         for child in self
             .definitions

@@ -55,8 +55,8 @@ fn is_transient(error: &SqlError) -> bool {
     matches!(error.sqlstate().get(..2), Some("53" | "57" | "40" | "08"))
 }
 
-/// Records `worker` as the job's owner. Returns `None` if the job record has changed since it was
-/// read.
+/// Records `worker` as the job's owner and returns the updated job. Returns `None` if the stored
+/// job record differs from `seen`.
 async fn claim(services: &Arc<Services>, worker: WorkerName, seen: Job) -> SqlResult<Option<Job>> {
     let expected = services.statistics.of(services, seen.relation);
     let expected = expected.map(|known| known.statistics.rows);

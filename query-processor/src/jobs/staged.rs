@@ -15,8 +15,8 @@ use crate::services::staged::state::State;
 use crate::services::staged::steps::{finish, lease_end};
 
 const POLL: Duration = Duration::from_secs(1);
-/// A lease that ends at least this much later than a lease granted now must have been written by a
-/// node with a wrong clock. Such a lease counts as expired.
+/// A large transaction's lease counts as expired if it ends at least this long after a newly
+/// granted lease would end. Only a node with a wrong clock can have written such a lease.
 const IMPLAUSIBLE_MICROSECONDS: i64 = 3_600_000_000;
 
 /// The large transactions that this node began before its restart, and whose sessions are therefore
@@ -27,8 +27,8 @@ pub fn orphans(services: &Services) -> HashSet<TransactionId> {
     own.map(|state| state.id).collect()
 }
 
-/// Periodically finishes the large transactions whose session has ended. Runs until the runtime
-/// shuts down.
+/// Periodically aborts or completes the large transactions whose session has ended. Runs until the
+/// runtime shuts down.
 pub async fn run(
     services: Arc<Services>,
     garbage: Arc<GarbageCollector>,

@@ -21,8 +21,9 @@ pub struct SystemSession {
     cell: Arc<SessionCell>,
     handle: SessionHandle,
     retained: limits::Retained,
-    /// Whether this session's transactions fail if the cluster is a standby. Set for a schema
-    /// change job, which must stop after a switchover so that the new primary can resume it.
+    /// Whether this session's transactions fail if the cluster is a standby. It is set for the
+    /// session of a schema change job. After a switchover the job must stop on the old primary, so
+    /// that the new primary can resume it.
     needs_primary: bool,
 }
 

@@ -37,7 +37,8 @@ const STEP_ENTRIES: usize = 1_000;
 /// since the last training.
 const GROWTH: u64 = 3;
 /// A maintenance pass over a vector index stops after it has conflicted with writers on this many
-/// rows. The entries of those rows stay unassigned to a centroid until a later pass.
+/// rows. The pass skips the index entries of those rows, and a later pass assigns them to
+/// centroids.
 const CONTENDED_MAX: usize = 32;
 
 /// Starts the background task that maintains vector indexes as their tables grow. It runs until
@@ -234,9 +235,9 @@ impl<'a> Step<'a> {
         let rows = self.environment.multi_get(&keys)?;
         for (((entry, suffix), key), row) in entries.iter().zip(suffixes).zip(keys).zip(rows) {
             // Writers add their entries to the *pending* list. When an entry is moved out of that
-            // list, require at commit that its row is unchanged. Otherwise this move could delete
-            // the new entry of a concurrent writer of the row. Moves from other lists need no such
-            // check.
+            // list, require at commit that the entry's row is unchanged. Otherwise the move could
+            // delete a new entry that a concurrent writer of the row has added. Writers add no
+            // entries to the other lists, so moves from those lists need no check.
             if !state.has_previous {
                 if progress.contended.contains(&key) {
                     continue;

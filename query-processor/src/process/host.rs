@@ -112,7 +112,8 @@ pub struct Attempt {
     /// The commit's sequence number within its query processor process.
     pub number: u64,
     /// Whether this commit, or an earlier one since the session was last idle, may have taken
-    /// effect. If so and the process crashes, the client is told that the outcome is unknown.
+    /// effect. If the query processor crashes while this is set, the client is told that the
+    /// outcome is unknown.
     pub is_open: bool,
 }
 
@@ -450,7 +451,8 @@ impl Launcher {
     }
 
     /// Handles one message from the child process. If the message carries a new RPC socket, the
-    /// server for that socket keeps a clone of `rpc_guard` until the socket closes.
+    /// thread that serves the socket keeps a clone of `rpc_guard` until the socket closes. After
+    /// the process exits, the node can then wait for all of those threads.
     fn handle_report(
         &self,
         child: &Arc<Child>,

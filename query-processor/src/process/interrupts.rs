@@ -1,9 +1,9 @@
-//! Forwards a statement's cancellation or timeout from a query processor's child process to the
-//! node. The receiver is the node thread that serves the statement's blocking RPC. That thread may
-//! be waiting for a quorum, for example.
+//! Forwards a statement's cancellation or timeout to the node, from a query processor that runs as
+//! a child process. The interrupt goes to the node thread that serves the statement's blocking RPC.
+//! That thread may be waiting for a quorum, for example.
 //!
-//! The query processor signals the interrupt by shutting down its sending half of the socket. It
-//! still reads the answer, so it always learns what the node did.
+//! The query processor signals the interrupt by shutting down its sending half of the RPC's socket.
+//! It still reads the response, so it always learns what the node did.
 
 use std::error::Error;
 use std::io;
@@ -74,8 +74,9 @@ impl InterruptibleRequests {
     }
 }
 
-/// Runs in the node. Fails with a cancellation once the query processor at the other end of
-/// `socket` has sent a byte, shut down its sending half, or exited.
+/// Runs in the node, and checks whether the query processor at the other end of `socket` has
+/// cancelled its request. Returns a cancellation error if the query processor has sent a byte, has
+/// shut down its sending half of the socket, or has exited.
 pub fn check_requester(socket: &UnixStream) -> SqlResult<()> {
     match recv(socket, &mut [0u8; 1][..], RecvFlags::PEEK | RecvFlags::DONTWAIT) {
         Err(rustix::io::Errno::WOULDBLOCK | rustix::io::Errno::INTR) => Ok(()),

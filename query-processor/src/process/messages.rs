@@ -33,14 +33,14 @@ const NUMBER: u32 = 10;
 /// several such rows.
 pub const MAXIMUM_MESSAGE_BYTES: usize = 1 << 30;
 const _: () = assert!(MAXIMUM_MOVED_CURSOR_BYTES <= MAXIMUM_MESSAGE_BYTES / 4 * 3);
-/// The prefix of a process's first message, which is the same in every release. It is followed by
-/// the process's protocol identifier and the version of its binary.
+/// The prefix of a query processor process's first message. The prefix is the same in every
+/// release. It is followed by the process's protocol identifier and the version of its binary.
 pub const HELLO: &str = "quorate query processor";
 
-/// The identifier of the protocol between the node and a query processor process; both must have
-/// the same one. It consists of [`NUMBER`] and a checksum. The checksum covers sample values of the
-/// message types from other modules, because those types may gain fields without a change to this
-/// file.
+/// The identifier of the protocol between the node and a query processor process. Both sides must
+/// have the same identifier. It consists of [`NUMBER`] and a checksum. Messages contain types from
+/// other modules, which may gain fields without a change to this file. The checksum covers sample
+/// values of those types, and so detects such changes.
 pub fn protocol() -> String {
     let mut state = SessionState::new(1, "d".to_owned(), "u".to_owned(), 10);
     let columns = Some(vec![ResultColumn::default()]);

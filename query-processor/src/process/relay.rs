@@ -1,5 +1,5 @@
-//! Relays one session between its client and a query processor process, and keeps the state needed
-//! to resume it in another.
+//! Relays one session between its client and a query processor process. The relay also keeps the
+//! state that is needed to resume the session in another process.
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
@@ -110,8 +110,8 @@ struct Relay {
     frames: Frames,
     outgoing: BytesMut,
     unanswered: Unanswered,
-    /// The session has been idle at least once, so `state` is complete and the startup messages
-    /// were sent.
+    /// Whether the session has been idle at least once. If so, `state` is complete, and the client
+    /// has been sent the startup messages.
     has_been_idle: bool,
     /// Prevents garbage collection of the row versions that the session's statements may read.
     /// `None` while the session is idle.
@@ -123,8 +123,9 @@ struct Relay {
     charset: Charset,
 }
 
-/// Removes a session from the node's records of a query processor process when it is dropped. The
-/// `i32` is the session's process id (its PostgreSQL backend pid), not an operating system pid.
+/// A guard that, when dropped, removes a session from the node's records of a query processor
+/// process. The `i32` is the session's process id (its PostgreSQL backend pid), not an operating
+/// system pid.
 struct Registration(Arc<Child>, i32);
 
 impl Drop for Registration {
@@ -223,8 +224,8 @@ async fn send_control(child: &Child, call: &Call, socket: Option<OwnedFd>) -> io
 }
 
 impl Relay {
-    /// Applies the session's client encoding and TCP keepalive settings. The node needs them
-    /// because it owns the client's socket and writes notifications to it.
+    /// Applies the session's client encoding and TCP keepalive settings. The node needs these
+    /// settings because it owns the client's socket and writes notifications to that socket.
     fn apply_settings(&mut self) {
         let settings =
             Settings::new(self.state.settings.clone(), self.state.reset_settings.clone())
@@ -307,8 +308,8 @@ impl Relay {
         }
     }
 
-    /// Forwards the client's input to the query processor process, together with the node's current
-    /// watermark and clock.
+    /// Forwards the client's input to the query processor process. The node's current watermark and
+    /// clock reading are sent with it.
     fn forward(&mut self) {
         if self.connection.unread() == 0 || self.outgoing.len() >= WAITING_BYTES {
             return;
@@ -316,9 +317,9 @@ impl Relay {
         let bytes = self.connection.take_input();
         self.unanswered.sent(&bytes);
         if self.snapshot_pin.is_none() && !self.unanswered.is_idle() {
-            // Pin a snapshot at the current watermark before reading the watermark that is sent to
-            // the query processor. This order ensures that the statement uses no snapshot older
-            // than the pinned one.
+            // Pin a snapshot at the current watermark first. `NodeProgress::now` below reads the
+            // watermark again and sends it to the query processor, so the statement cannot use a
+            // snapshot older than the pinned one.
             let storage = &self.child.services.storage;
             self.snapshot_pin = Some(storage.pin_snapshot(storage.watermark()));
         }
@@ -344,9 +345,9 @@ impl Relay {
             self.apply_settings();
         }
         self.has_been_idle = true;
-        // Forget the session's recorded commit attempt only if it was submitted before the query
-        // processor sent this update. Otherwise the record belongs to the session's next commit,
-        // which is already under way, and must be kept.
+        // The node records each session's latest commit attempt. Remove that record only if the
+        // attempt was submitted before the query processor sent `update`. A later attempt belongs
+        // to the session's next commit, which is already under way.
         let is_answered = |attempt: &Attempt| attempt.number <= commits;
         self.child.attempts.remove_if(&self.handle.process_id, |_, one| is_answered(one));
         if self.unanswered.is_idle() {
@@ -419,8 +420,9 @@ impl Relay {
         if matches!(end, End::Lost) {
             let error = lost_process_error(&self.child, self.handle.process_id).await;
             let error = error.severity(Severity::Fatal);
-            // Send the error only between frames. Otherwise the client may have received half of a
-            // message, and the error would corrupt it.
+            // Send the error only if no frame from the query processor is partly forwarded. After a
+            // partial frame, the client may hold half of a protocol message, and would read the
+            // error as the rest of that message.
             if !self.frames.is_halfway() {
                 wire::error(&mut self.connection.output, &error, "", self.charset);
             }
@@ -479,8 +481,9 @@ async fn arrived(mailbox: Option<&Mailbox>) {
     }
 }
 
-/// Returns `Ready` if the session has a cancel request, or a stop reason other than `sent`, that
-/// must be forwarded to its query processor process.
+/// Returns `Ready` if a signal must be forwarded to the session's query processor process. The
+/// signal is a cancel request, or a stop reason that differs from `sent`, the one already
+/// forwarded.
 fn is_signalled(handle: &SessionHandle, sent: StopReason) -> std::task::Poll<()> {
     match handle.is_cancelled() || handle.stop_reason() != sent {
         true => std::task::Poll::Ready(()),

@@ -97,8 +97,8 @@ impl NodeView for RemoteNodeView {
         self.rpc.known.commits_are_paused()
     }
 
-    /// Makes no RPC. The caller next sends an [`AsyncRequest::Reach`] request, and that request
-    /// tells the node that a transaction needs an up-to-date snapshot.
+    /// Makes no RPC, because the caller next sends an [`AsyncRequest::Reach`] request anyway. That
+    /// request tells the node that a transaction needs an up-to-date snapshot.
     fn reader_begins(&self) -> Timestamp {
         self.rpc.known.floor()
     }

@@ -47,8 +47,8 @@ impl RemoteLocks {
     }
 }
 
-/// Errors from releasing a lock are ignored. If the node is unreachable, it has exited and its
-/// locks are gone.
+/// Errors from releasing a lock are ignored. If this process cannot reach its node, the node has
+/// exited and its locks are gone.
 impl LockService for RemoteLocks {
     fn obtain(
         &self,
@@ -83,8 +83,8 @@ impl LockService for RemoteLocks {
         shown(&self.rpc)
     }
 
-    /// Does nothing. When the node receives the commit, it adds the checks that the session still
-    /// holds its advisory locks.
+    /// Does nothing in this process. When the node receives the commit request, the node itself
+    /// adds the checks that the session still holds its advisory locks.
     fn fence(&self, _: &Services, _: i32, _: &mut CommitRequest) -> Result<bool, Refusal> {
         Ok(false)
     }

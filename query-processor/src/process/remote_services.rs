@@ -38,8 +38,8 @@ pub fn connect(rpc: &Arc<RpcClient>) -> SharedServices {
     }
 }
 
-/// Implements the node's services by RPC. Methods that cannot fail return a default if the node is
-/// unreachable, because this process is then about to exit.
+/// Implements the node's services by RPC. A method whose signature has no error result returns a
+/// default value if the node is unreachable, because this process is then about to exit.
 struct RemoteNode {
     rpc: Arc<RpcClient>,
     requests: InterruptibleRequests,

@@ -80,9 +80,9 @@ impl ReadStorage for RemoteStorage {
         true
     }
 
-    /// Does nothing, because the node already pins a snapshot for each session that it relays to
-    /// this process. The node holds that pin from before the session's first statement until the
-    /// session is idle.
+    /// Does nothing, because the parent node process already pins a snapshot for each session that
+    /// it relays to this query processor. The node holds that pin from before the session's first
+    /// statement until the session is idle.
     fn pin_snapshot(&self, _tau: Timestamp) -> SnapshotPin {
         SnapshotPin::new(|| {})
     }

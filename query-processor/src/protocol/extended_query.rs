@@ -36,8 +36,9 @@ use crate::statements::prepare::analyze_statement;
 use crate::statements::{UtilityResult, allowed_when_failed, run_utility_with};
 use crate::wire::{self, Format};
 
-/// An encoded CloseComplete message. An automatic retry must recognize it in the unsent output,
-/// because some drivers send Close between Execute and Sync.
+/// An encoded CloseComplete message. Some drivers send Close between Execute and Sync. When a
+/// statement is retried at Sync, the retry replaces the statement's unsent output, but must keep
+/// the CloseComplete messages that follow it.
 const CLOSE_COMPLETE: [u8; 5] = [b'3', 0, 0, 0, 4];
 
 pub async fn parse_message(session: &mut Session, mut body: Body) -> SqlResult<()> {

@@ -341,9 +341,9 @@ mod tests {
         size_of::<F>()
     }
 
-    /// The future of `handle_message` is moved for each message. Its size is that of the largest
-    /// state at any await point, even on a rare path. Large futures on rare paths must therefore be
-    /// boxed.
+    /// The future that `handle_message` returns is moved in memory for each message, so it must
+    /// stay small. Its size is that of the largest state at any await point, even on a rare path.
+    /// Large futures on rare paths must therefore be boxed.
     #[test]
     fn protocol_message_handler_future_is_at_most_2_kib() {
         let bytes = bytes_of(handle_message);

@@ -161,9 +161,9 @@ fn simple_result_format(portals: &Portals, statement: &Statement) -> Format {
     }
 }
 
-/// Runs the steps that begin every statement. It rejects the statement if the transaction block has
-/// failed. Otherwise it logs the statement, updates the statistics, and chooses between a current,
-/// a stale and a historical snapshot.
+/// Runs the steps that begin every statement. If the transaction block has failed, it rejects the
+/// statement, unless the statement is allowed there, as ROLLBACK is. It then logs the statement,
+/// updates the statistics, and chooses between a current, a stale and a historical snapshot.
 pub async fn begin_statement(
     session: &mut Session,
     statement: &Statement,

@@ -31,8 +31,9 @@ pub struct Claim {
 }
 
 /// Whether two concurrent transactions conflict if they use the same key with these conflict
-/// classes. A read and a write count as a conflict here, which is stricter than in an adjudicator.
-/// An adjudicator could order the writer after the reader, but the callers of this function cannot.
+/// classes. This is stricter than an adjudicator's rule, because a read and a write always conflict
+/// here. An adjudicator can avoid that conflict by committing the writer after the reader. The
+/// callers of this function cannot choose the commit order.
 pub fn classes_conflict(one: ConflictClass, other: ConflictClass) -> bool {
     match (one, other) {
         (Exclusive, _) | (_, Exclusive) => true,

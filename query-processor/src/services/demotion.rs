@@ -3,13 +3,14 @@
 //!
 //! Notifications and advisory locks are not replicated. A listener on the former primary would
 //! receive no notifications, and a lock there could have a second holder on the new primary. The
-//! node keeps the listeners and locks, so it does not matter in which process a session runs.
+//! node's main process tracks all listeners and locks, so it also finds sessions that run in child
+//! processes.
 //!
 //! A session that listens or locks during the demotion is not missed. The demotion first changes
 //! the cluster's role, then flags all sessions as having seen a demotion, and then reads the
 //! listeners and locks. A session first registers as a listener or takes a lock, and then checks
-//! the role and its flag. So either the demotion sees the session, or the session sees the
-//! demotion.
+//! the cluster's role and its own flag. So either the demotion sees the session, or the session
+//! sees the demotion.
 
 use std::collections::HashSet;
 
@@ -43,17 +44,18 @@ impl Services {
         Err(SqlError::new(sqlstate::READ_ONLY_SQL_TRANSACTION, message))
     }
 
-    /// Ends the session if the cluster is now a standby. This covers a LISTEN in a transaction that
-    /// began while the cluster was the primary and ended after its demotion.
+    /// Ends a listening session if the cluster is now a standby. The check is needed because a
+    /// transaction can run LISTEN while the cluster is the primary, and commit after the cluster's
+    /// demotion.
     pub(crate) fn check_listener_role(&self, process_id: i32) {
         if self.node.is_standby() {
             self.registry.stop_by_process(process_id, StopReason::Demotion);
         }
     }
 
-    /// Ends a session that requests an advisory lock if the cluster was demoted to a standby while
-    /// the session was open. The session's client may have connected to this cluster because it was
-    /// the primary.
+    /// Called when a session requests an advisory lock. Ends the session if the cluster was demoted
+    /// to a standby while the session was open. Its client may still assume that it is connected to
+    /// the primary, where the lock would exclude other clients.
     pub(crate) fn check_lock_role(&self, process_id: i32) -> SqlResult<()> {
         if !(self.node.is_standby() && self.registry.has_seen_demotion(process_id)) {
             return Ok(());

@@ -22,8 +22,8 @@ const STALLED_TIMEOUT: Duration = Duration::from_millis(500);
 /// A [`Directory`] that reads the newest catalog.
 pub struct CatalogDirectory {
     services: Arc<Services>,
-    /// If storage did not catch up during the latest login, the watermark at the end of that wait.
-    /// Otherwise `None`.
+    /// The watermark at which the latest login stopped waiting for local storage to catch up.
+    /// `None` if storage did catch up.
     stalled_at: Arc<Mutex<Option<Timestamp>>>,
 }
 

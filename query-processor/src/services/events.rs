@@ -109,8 +109,8 @@ impl Log {
         Ok(rows)
     }
 
-    /// The key of the newest event as of `tau`. Callers compare it to detect that an event was
-    /// added.
+    /// The key of the newest event as of `tau`. Callers compare it with an earlier result to detect
+    /// that an event was added.
     pub fn newest_key(
         self,
         storage: &dyn ReadStorage,

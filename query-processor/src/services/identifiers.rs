@@ -1,5 +1,5 @@
-//! Allocates OIDs, row ids, transaction ids and temporary table ids. OIDs are reserved in blocks
-//! from a stored counter.
+//! Allocates OIDs, row ids, transaction ids and temporary table ids. OIDs are reserved in blocks by
+//! advancing a stored counter.
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -218,9 +218,10 @@ impl Services {
     }
 }
 
-/// A conflict key for the rows under the key prefix `rows`. The garbage collector adds a conflict
-/// check on it when it deletes those rows. A transaction that has committed those rows ahead adds
-/// one at COMMIT. So the two conflict.
+/// Returns a key that exists only to cause a conflict over the rows with the key prefix `rows`. The
+/// garbage collector adds a conflict check on this key when it deletes those rows. A transaction
+/// that has committed those rows ahead adds a check on the same key at COMMIT. That COMMIT
+/// therefore fails if the garbage collector has deleted the rows in the meantime.
 pub(crate) fn reclaim_key(rows: &[u8]) -> Bytes {
     [&SystemIndex::Reclaim.prefix()[..], rows].concat().into()
 }

@@ -112,8 +112,9 @@ pub trait NodeView: Send + Sync {
     }
 
     /// Tells the node that a transaction needs an up-to-date snapshot. The node then asks the
-    /// adjudicators to close timestamps in advance, so that the next such transaction need not wait
-    /// for them. Returns the oldest snapshot that the adjudicators would still accept for a commit.
+    /// adjudicators to close timestamps in advance, so that the next transaction with this need
+    /// does not have to wait for a closed timestamp. Returns the oldest snapshot that the
+    /// adjudicators would still accept for a commit.
     fn reader_begins(&self) -> Timestamp {
         Timestamp::ZERO
     }

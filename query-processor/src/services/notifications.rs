@@ -363,8 +363,9 @@ impl Notifications {
                 let own = &self;
                 if own.listeners.is_empty() {
                     own.polls.store(false, Ordering::SeqCst);
-                    // Check again. A session that started to listen just before `polls` was cleared
-                    // has started no polling task of its own, and relies on this one.
+                    // Check for listeners again. A session that started to listen just before
+                    // `polls` was cleared has started no polling task of its own, and relies on
+                    // this task.
                     if own.listeners.is_empty() || own.polls.swap(true, Ordering::SeqCst) {
                         return;
                     }

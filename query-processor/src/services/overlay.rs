@@ -12,8 +12,8 @@ pub type Change = (Bytes, Option<Bytes>);
 /// Changes in the order of the scan.
 pub type Changes = Box<dyn Iterator<Item = Result<Change, ReadError>> + Send>;
 
-/// A scan reads more rows from storage at a time as it skips rows that pending writes have deleted.
-/// This is the limit of that increase, in rows per read.
+/// The upper limit of the read-ahead, in rows per read from storage. A scan increases its
+/// read-ahead as it skips stored rows that pending writes have deleted.
 const READ_AHEAD_MAX: usize = 256;
 
 pub struct Empty;
@@ -39,8 +39,8 @@ pub fn scan_order(direction: Direction, left: &[u8], right: &[u8]) -> Ordering {
 /// Returns the request for the stored rows that the overlay's changes are merged with. It has no
 /// row limit, because the changes may delete any number of those rows.
 pub fn underlying(request: &ScanRequest) -> ScanRequest {
-    // Replace a limit with `u64::MAX` instead of removing it. A scan with a limit does not fill the
-    // row cache, and this scan must not fill it either.
+    // If the request has a limit, replace it with `u64::MAX` instead of removing it. Storage does
+    // not fill the row cache for a scan that has a limit, and removing the limit would change that.
     ScanRequest { limit: request.limit.map(|_| u64::MAX), ..request.clone() }
 }
 

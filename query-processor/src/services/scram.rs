@@ -13,8 +13,8 @@ pub fn verifier(password: &str) -> SqlResult<String> {
     verifier_with(password, DEFAULT_ITERATIONS.into())
 }
 
-/// Rejects an MD5 hash, which login cannot check. Treating it as the plain password would lock the
-/// role out.
+/// Rejects a password that is given as an MD5 hash, because login cannot check such a hash.
+/// Treating the hash as the plain password would lock the role out.
 fn refuse_unusable_hash(password: &str) -> SqlResult<()> {
     let is_digest = |hex: &str| {
         hex.len() == 32 && hex.bytes().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'))

@@ -70,9 +70,10 @@ impl Services {
                 Ok(at)
             }
             Age::AtMost(allowed) => {
-                // Tell the node that a transaction is starting, even though this one accepts a
-                // stale snapshot. That keeps the watermark advancing, so a recent snapshot is
-                // available if other nodes fail.
+                // Tell the node that a transaction is starting, even though this transaction
+                // accepts a stale snapshot. The node then asks the adjudicators to close
+                // timestamps, which keeps the watermark advancing. So a recent snapshot is
+                // available even if other nodes fail.
                 self.node.reader_begins();
                 let allowed = u64::try_from(allowed.as_nanos()).unwrap_or(u64::MAX);
                 let oldest = self.clock.now().latest.minus_nanos(allowed).max(last_commit);
@@ -90,8 +91,8 @@ impl Services {
         self.storage.catalog_changed_at() > catalog.access_version()
     }
 
-    /// Updates a transaction's `catalog` with the newest privileges. `age` is the age of the
-    /// transaction's snapshot.
+    /// Updates a transaction's `catalog` with the newest privileges. `age` says whether the
+    /// transaction reads a current or a historical snapshot.
     pub fn apply_present_access(&self, catalog: &mut Arc<Catalog>, age: Age) -> SqlResult<()> {
         if self.has_newer_access(catalog) {
             let present = self.latest_catalog(catalog.database)?;
@@ -190,8 +191,8 @@ impl Services {
         }
     }
 
-    /// The latest timestamp that storage has reached and that is certainly in the past, so reads at
-    /// it need no wait.
+    /// The latest timestamp that can be read without waiting: storage has reached it, and it is
+    /// certainly in the past.
     pub fn readable_up_to(&self) -> Timestamp {
         let watermark = self.storage.watermark();
         match self.node.others_commit() {

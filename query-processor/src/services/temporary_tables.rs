@@ -93,8 +93,8 @@ impl TemporaryTables {
                 }),
             )?;
             let first = FIRST_TEMPORARY_TABLE + u32::from(number) * RANGE;
-            // Leave the last id of each range unused. In the last range that id is the largest
-            // possible one, so a scan of its keys would have no upper bound.
+            // Leave the last id of each range unused. The last id of the last range is `u32::MAX`,
+            // and a scan of a table with that id would have no end key.
             *range = first..first + (RANGE - 1);
         }
         let table = range.start;

@@ -23,8 +23,8 @@ pub enum BlockKind {
     Explicit,
 }
 
-/// The state that ROLLBACK TO restores. Most fields hold the length that one of the lists in
-/// `Block` had at the savepoint.
+/// The state that ROLLBACK TO restores. Each `*_mark` field holds the length that a list of changes
+/// had when the savepoint was set.
 struct Savepoint {
     name: String,
     /// The state of the transaction's writes and locks at the savepoint. `None` if the savepoint
@@ -254,7 +254,8 @@ impl Block {
 
     /// Undoes the transaction's own DDL: restores the catalog `saved`, and keeps only the first
     /// `drop_count` entries of `drops`. If the transaction has reloaded a catalog that is newer
-    /// than `saved`, the newer one is restored instead, because the snapshot never moves back.
+    /// than `saved`, this restores the reloaded catalog instead, because a transaction's snapshot
+    /// never moves back.
     pub fn undo_ddl(&mut self, saved: Arc<Catalog>, drop_count: usize) {
         let reloaded = self.reloaded_catalog.clone().filter(|newer| newer.version > saved.version);
         self.catalog = reloaded.or(Some(saved));

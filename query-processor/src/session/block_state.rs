@@ -124,9 +124,9 @@ impl BlockState {
     }
 
     /// Whether the open transaction must try to advance its snapshot before its next statement.
-    /// Under READ COMMITTED the snapshot must include all commits. At other isolation levels, a
-    /// transaction that acquires an advisory lock must see the commits of that lock's earlier
-    /// holders.
+    /// Under READ COMMITTED, each statement must see everything that committed before it began. At
+    /// other isolation levels, a transaction that acquires an advisory lock must see the commits of
+    /// that lock's earlier holders.
     pub fn is_snapshot_behind(&self) -> bool {
         self.transaction().is_some_and(|open| match open.is_read_committed() {
             true => !self.is_snapshot_current,

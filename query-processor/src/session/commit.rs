@@ -113,9 +113,9 @@ pub async fn commit(session: &mut Session) -> SqlResult<()> {
     result
 }
 
-/// After a transaction with DDL has committed, updates the state that is not transactional: it
-/// keeps the session's temporary objects, forgets the cached values of dropped sequences, and
-/// schedules garbage collection.
+/// Updates non-transactional state after a transaction with DDL has committed. Saves the
+/// definitions of the session's temporary objects, forgets the cached values of dropped sequences,
+/// and schedules garbage collection of the rows of dropped objects.
 fn apply_committed_ddl(services: &Services, cell: &SessionCell, block: &mut BlockState) {
     let Some(block) = block.get_mut() else { return };
     if let Some(catalog) = block.catalog().filter(|_| block.defines_temporary()) {
@@ -193,8 +193,9 @@ async fn try_commit(
     let Some(transaction) = session.block.transaction().cloned() else {
         return commit_xid(&session.services, &session.cell).await;
     };
-    // A session-level advisory lock outlives the transaction. Later snapshots, even those with
-    // bounded staleness, must include the commits of the lock's earlier holders.
+    // The transaction may have taken a session-level advisory lock, which stays held after it ends.
+    // The session's later snapshots, even those with bounded staleness, must then include the
+    // commits of the lock's earlier holders.
     session.block.advance_last_commit(transaction.lock_horizon.wanted());
     let age_limit = session.services.config.transaction_age;
     if session.block.get().is_some_and(|block| block.elapsed() >= age_limit) {
@@ -266,8 +267,9 @@ async fn try_commit(
     }
 }
 
-/// The steps before the commit request is built: deferred checks, ON COMMIT actions, validation
-/// under READ COMMITTED, and staging. Returns the staged commit if the transaction is large.
+/// Runs the steps that precede building the commit request: deferred constraint checks, ON COMMIT
+/// actions, and validation under READ COMMITTED. If the transaction is large, also stages its
+/// writes and returns the staged commit.
 async fn prepare_commit(
     session: &mut Session,
     transaction: &Arc<Transaction>,
@@ -338,8 +340,8 @@ fn refusal_error(
     Ok(note_refusal(&session.block, &mut session.retry, transaction, &refusal, error))
 }
 
-/// Commits or rolls back in the middle of a statement, and opens an implicit block with the same
-/// modes. Procedures and online DDL do this.
+/// Commits or rolls back in the middle of a statement, and opens an implicit transaction block with
+/// the same isolation level and read-only mode. Procedures and online DDL do this.
 pub async fn restart_block(session: &mut Session, commits: bool) -> SqlResult<()> {
     let (serializable, read_only) = session.block.modes();
     if commits {

@@ -181,9 +181,9 @@ pub async fn start_plan(
         publish_system_views(&session.cell, &session.prepared, &session.portals);
     }
     environment.transaction.tables.note_plan(&plan);
-    // Record the statement's reads, so that after a lock wait the snapshot can advance if those
-    // rows are unchanged. A trivial statement takes no lock, so skip this if it is the only
-    // statement in its query string.
+    // Record the statement's reads. After a lock wait, the snapshot can then advance if the rows
+    // that were read are unchanged. A trivial statement takes no lock, so its reads need no
+    // recording if it is the only statement in its query string.
     if !plan.is_trivial || session.simple_query.is_multi_statement() {
         environment.transaction.track_reads();
     }

@@ -14,8 +14,8 @@ pub struct ExtendedQueryState {
 }
 
 impl ExtendedQueryState {
-    /// Stores the environment for reuse by the next protocol message of the same statement. Pass
-    /// `None` when the statement is over.
+    /// Stores `environment`, so that the next protocol message of the same statement can reuse it.
+    /// Pass `None` when the statement is over.
     pub fn keep_environment(&mut self, environment: Option<Arc<StatementEnvironment>>) {
         self.environment = environment;
     }

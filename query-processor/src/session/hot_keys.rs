@@ -1,5 +1,6 @@
-//! Runs a DML statement of an optimistic transaction that writes hot keys, which are keys with
-//! recent conflicts. The statement queues for their row locks first.
+//! Runs an optimistic transaction's DML statement that may write hot keys. A hot key is a key with
+//! recent conflicts. The statement waits in the queue for a hot key's row lock before it writes the
+//! key.
 
 use std::sync::Arc;
 
@@ -14,14 +15,15 @@ use crate::session::portal::Running;
 use crate::session::retry::RetryState;
 use crate::transaction::read_set::Comparison;
 
-/// One statement queues for the row locks of at most this many contended keys. After that, it runs
-/// without queueing.
+/// The maximum number of contended keys for which one statement waits in a row lock queue. Once a
+/// statement has reached this limit, it runs without queueing.
 const MAXIMUM_PERMITS: usize = 16;
 
 /// Runs a DML statement while some keys are hot (contended). Whenever the statement is about to
-/// write a hot key, it is undone and queues for the key's row lock. It then advances its snapshot
-/// to include the commits of the lock's previous holders, and runs again. The client sees nothing
-/// until the statement ends.
+/// write a hot key, this function undoes the statement and waits in the queue for the key's row
+/// lock. The function then advances the transaction's snapshot to include the commits of the lock's
+/// previous holders, and runs the statement again. The client sees nothing until the statement
+/// ends.
 pub async fn run_queued(session: &mut Session, bound: BoundPlan) -> SqlResult<Box<Running>> {
     // An open cursor reads from the old snapshot, so the snapshot must not move.
     let has_cursors = session.portals.has_running();

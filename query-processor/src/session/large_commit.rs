@@ -50,9 +50,9 @@ pub async fn check_not_reclaimed(
 ) -> Result<(), Refusal> {
     transaction.note_probe(probe.id);
     // If the snapshot of `probe` is too old for the adjudicators, `commit_ahead` checks for
-    // conflicts by reading storage instead. That check detects the garbage collector's deletions
-    // only if every node records the keys that its commits locked. This is guaranteed only if
-    // `may_spill` is true, so use a plain commit otherwise.
+    // conflicts by reading storage instead. That check notices the garbage collector's deletions
+    // only if every node records the keys that its commits locked. `may_spill` implies a cluster
+    // version at which all nodes do so. Without it, only the adjudicators can check the probe.
     let probing = match transaction.may_spill() {
         true => services.commit_ahead(probe),
         false => services.commit_visibly(probe),
@@ -96,8 +96,9 @@ async fn apply_temporary_writes(session: &mut Session, claims: Claims) {
     session.client.handle().stop(StopReason::Terminate);
 }
 
-/// Aborts a staged large transaction if its commit was refused because of a conflict. After any
-/// other refusal, the abort would be refused too, so it is left to the background cleanup job.
+/// Aborts a staged large transaction if its commit was refused because of a conflict. An abort is
+/// itself a commit, so after any other refusal it would be refused too. In that case, the
+/// background cleanup job aborts the transaction.
 pub async fn abort_staged(session: &mut Session, staged: StagedCommit, refusal: &Refusal) {
     if !matches!(refusal, Refusal::Data { .. } | Refusal::Schema { .. } | Refusal::Fenced { .. }) {
         return;
@@ -111,9 +112,10 @@ pub async fn abort_staged(session: &mut Session, staged: StagedCommit, refusal: 
     }
 }
 
-/// Collects the data that is needed to check the request for conflicts by reading storage. That
-/// check is used if the request's snapshot is too old for the adjudicators. Returns `None` if the
-/// check is impossible, because some node might not record what its commits locked.
+/// Collects the data that is needed to check `request` for conflicts by reading storage. That check
+/// is used if the request's snapshot is too old for the adjudicators. It requires every node to
+/// record the keys that its commits locked. Returns `None` if `may_spill` is false, because then
+/// some nodes may not record them.
 pub fn revalidation_scope(
     services: &Services,
     cell: &SessionCell,

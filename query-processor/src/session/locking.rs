@@ -101,9 +101,10 @@ pub async fn catch_up_statement(
 }
 
 /// Advances the snapshot of a REPEATABLE READ or SERIALIZABLE transaction if concurrent DDL has
-/// changed a table that the transaction is about to write. Otherwise its COMMIT would conflict with
-/// that DDL. Returns the new environment, or `None` if the transaction has already written, or has
-/// read something that has changed.
+/// changed a table that the transaction is about to write. With the old snapshot, the transaction's
+/// COMMIT would conflict with that DDL. Returns the statement's new environment, or `None` if the
+/// snapshot cannot be advanced, for example because the transaction has already written, or has
+/// read something that has since changed.
 async fn move_past_concurrent_ddl(
     session: &mut Session,
     environment: &Arc<StatementEnvironment>,
@@ -185,9 +186,9 @@ async fn run_attempt(
     bound: BoundPlan,
 ) -> SqlResult<Result<Box<Running>, Restart>> {
     let environment = Arc::clone(&bound.environment);
-    // A function may have opened this query as a cursor. Suspending the function's calling
-    // statement separates that statement's writes from the query's, so that a restart of the query
-    // does not undo them.
+    // A function may have opened this query as a cursor. In that case, suspend the statement that
+    // called the function. This separates that statement's writes from the query's writes, so that
+    // a restart of the query undoes only the query's writes.
     let _caller =
         session.functions.is_active().then(|| environment.transaction.suspend_statement());
     let start = begin_attempt(
@@ -296,8 +297,8 @@ pub(super) async fn validate_statements(
     Ok(Ok(()))
 }
 
-/// Ensures that transactions that later acquire this transaction's locks see its commit. If the
-/// outcome is unknown, the current time is used as the commit timestamp.
+/// Records this transaction's commit timestamp with its locks, so that the next holders of those
+/// locks see the commit. If the commit's outcome is unknown, records the current time instead.
 pub(super) fn note_commit(
     services: &Services,
     transaction: &Transaction,
@@ -313,7 +314,7 @@ pub(super) fn note_commit(
 }
 
 /// Waits until other nodes have applied this session's lock requests and releases. A client can
-/// then rely on them having taken effect before anything that it does next.
+/// then assume that these requests and releases take effect before anything that it does next.
 pub async fn settle_locks(cell: &SessionCell) {
     if let Some(handle) = cell.unsettled_locks() {
         Box::pin(handle.settled()).await;

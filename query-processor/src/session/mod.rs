@@ -79,8 +79,8 @@ pub struct Session {
     pub functions: FunctionState,
     pub timer: StatementTimer,
     pub log: StatementLog,
-    /// The state that the session had when it arrived at this query processor. The parts that can
-    /// change are kept up to date in the other fields of `Session`, not here.
+    /// The state that the session had when it arrived at this query processor. This copy is not
+    /// updated. Other fields of `Session` hold the current values of the parts that can change.
     initial_state: Box<SessionState>,
     /// Reports changes of the session state to the node, which keeps a copy. Set only in a query
     /// processor child process.
@@ -202,8 +202,8 @@ impl Session {
         }
     }
 
-    /// Starts the memory accounting and `statement_timeout` afresh for a new statement, and reloads
-    /// the connection's copy of the settings.
+    /// Resets the memory accounting and restarts `statement_timeout` for a new statement. Also
+    /// refreshes the copy of the session settings that `self.client` holds.
     pub fn restart_limits(&mut self) {
         let (timeout, settings) = self
             .cell

@@ -1,9 +1,9 @@
 //! The plan cache of the simple query protocol, with automatic parameterization.
 //!
-//! When a text differs from an earlier one only in its constants, it is planned once with
-//! parameters in their place. Only statements whose best plan is the same for all constants
-//! qualify: unique key lookups and short VALUES lists. Any error before execution falls back to
-//! normal parsing, so that error positions refer to the client's text.
+//! Statements that differ only in their constants share one plan, in which parameters replace the
+//! constants. A statement qualifies only if its best plan is the same for all constants, as for
+//! unique key lookups and short VALUES lists. After any error before execution, the original text
+//! is parsed normally, so that error positions refer to the client's text.
 
 use std::collections::HashMap;
 use std::sync::Arc;

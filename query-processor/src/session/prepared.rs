@@ -72,8 +72,9 @@ impl PreparedStatements {
         }
     }
 
-    /// Clears the set of changed statements. Called after the session's state was restored from the
-    /// node, which therefore already has these statements.
+    /// Clears the set of changed statements. This is called after a child process has restored the
+    /// session from state that the node sent. The node already has those statements, so they need
+    /// not be reported to it.
     pub(super) fn mark_reported(&mut self) {
         if let Some(changed) = &mut self.changed {
             changed.clear();

@@ -26,9 +26,9 @@ use crate::session::client::Client;
 /// the row lock of the key that conflicted.
 const MAXIMUM_RETRIES: u32 = 10;
 
-/// How much of the retry budget an ordinary retry uses up. A retry caused by concurrent DDL uses up
-/// only 1, so this many DDL retries cost as much as one ordinary retry. They are cheaper because
-/// each migration in a series may abort the same writer once.
+/// The cost of an ordinary retry, in units of `RETRY_BUDGET`. A retry caused by concurrent DDL
+/// costs only 1. Such retries are cheaper because a series of schema migrations may abort the same
+/// writer once per migration.
 const DDL_RETRIES: u32 = 10;
 
 /// The budget for the automatic retries of one transaction. Each retry uses up the amount that
@@ -92,8 +92,8 @@ pub fn remember_for_retry(
 pub struct RetryState {
     /// The key and time of the last conflict.
     conflict: Option<(Bytes, Instant)>,
-    /// The ids of the table locks needed by the session's most recently refused DDL, and the time
-    /// at which its commit was refused.
+    /// The ids of the tables that the session's last refused DDL needed to lock, and the time of
+    /// the refusal.
     ddl_locks: Option<(BTreeSet<TableId>, Instant)>,
     /// The last commit was rejected because of another transaction's DDL.
     lost_to_ddl: bool,
@@ -120,8 +120,9 @@ impl RetryState {
         self.ddl_locks = Some((ids, Instant::now()));
     }
 
-    /// If the session's DDL was rejected recently, takes the ids of the table locks that the DDL
-    /// needed. The retried transaction takes a DDL lease on these ids before it reads anything.
+    /// If a DDL commit of this session was refused within `DDL_RETRY_WINDOW`, takes the ids of the
+    /// tables that the DDL needed to lock. The retried transaction takes a DDL lease on these ids
+    /// before it reads anything.
     pub fn take_ddl_locks(&mut self) -> Option<BTreeSet<TableId>> {
         let (ids, rejected_at) = self.ddl_locks.take()?;
         (rejected_at.elapsed() < DDL_RETRY_WINDOW).then_some(ids)

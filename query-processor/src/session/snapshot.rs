@@ -46,9 +46,9 @@ pub async fn statement_environment(session: &mut Session) -> SqlResult<Arc<State
         && transaction.take_refreshes()
         && !session.portals.has_running()
     {
-        // LOCK TABLE has requested a refresh. Advance the snapshot to include the commits of the
-        // lock's previous holders, unless those commits changed something that this transaction has
-        // read.
+        // LOCK TABLE has requested a newer snapshot. Advance the snapshot to include the commits of
+        // the table lock's previous holders, unless those commits changed something that this
+        // transaction has read.
         transaction.refresh()?;
         Box::pin(session.services.wait_until_past(transaction.tau_start())).await;
     }
@@ -118,8 +118,8 @@ async fn start_transaction(session: &mut Session) -> SqlResult<()> {
     Ok(())
 }
 
-/// Builds an environment in the open transaction. `is_first` means that the snapshot was just
-/// taken.
+/// Builds a statement's environment in the open transaction. `is_first` is true if the
+/// transaction's snapshot was just taken.
 fn new_environment(
     session: &mut Session,
     is_first: bool,
@@ -170,17 +170,18 @@ pub(super) fn may_reload_catalog(block: &BlockState, portals: &Portals) -> bool 
     block.get().is_some_and(|block| !block.defines_temporary()) && !portals.has_running()
 }
 
-/// Whether a statement that failed with `error` may be retried with a newer snapshot. This requires
-/// that the snapshot is outdated: it may lack commits by the previous holders of the transaction's
-/// advisory locks.
+/// Whether a statement that failed with `error` may be retried with a newer snapshot. A retry is
+/// allowed only if the current snapshot may lack commits that were made by the previous holders of
+/// the transaction's advisory locks.
 pub fn may_retry_stale_read(session: &Session, error: &SqlError) -> bool {
     let transaction = session.block.transaction();
     may_retry_after(&session.cell, &session.client, error)
         && transaction.is_some_and(|open| open.lock_horizon.wanted() > open.tau_start())
 }
 
-/// Declares that the client's statement uses no relation. A function that it calls may therefore
-/// switch the transaction to a newer catalog.
+/// Allows a function that the client's statement calls to switch the transaction to a newer
+/// catalog. Call this only for a statement that uses no relation. A statement that itself runs
+/// inside a function does not get this permission.
 pub fn unpin_catalog(functions: &FunctionState, environment: &StatementEnvironment) {
     environment.catalog_pin.set_free(!functions.is_active());
 }

@@ -63,17 +63,17 @@ pub async fn choose_age(session: &mut Session, statement: &Statement) -> SqlResu
             block.set_age(Age::AtMost(Duration::from_millis(max_staleness)));
             block.make_read_only();
         }
-        // End the implicit block before a statement that may write, because the block's earlier
-        // read used a stale snapshot.
+        // An earlier read in this implicit block used a stale snapshot, so the block cannot write.
+        // End the block, because `statement` may write.
         (_, Age::AtMost(_)) if !only_reads => finish_implicit(session).await?,
         _ => {}
     }
     Ok(())
 }
 
-/// Whether the commit must wait until all nodes have applied it. This is needed if the open
-/// transaction changes privileges or a sequence, because other nodes use those without taking a
-/// fresh snapshot.
+/// Whether the commit must wait until all nodes have applied it. The wait is needed if the open
+/// transaction changes privileges or a sequence, because other nodes use privileges and sequences
+/// without taking a fresh snapshot.
 pub fn must_reach_all_nodes(services: &Services, block: &BlockState) -> bool {
     let block = block.get().filter(|block| !block.changed_objects().is_empty());
     let Some(block) = block.filter(|_| services.node.others_commit()) else {

@@ -1,5 +1,5 @@
-//! Reports changes of the session state to the node, so that an idle session survives its query
-//! processor process.
+//! Reports changes of a session's state to the node. An idle session can then survive the exit of
+//! the query processor process that runs it.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -22,8 +22,9 @@ pub struct StateReporter {
     settings: Option<(u64, types::Oid)>,
     sequences: u64,
     temporary: u64,
-    /// The WITH HOLD cursors whose rows were already sent to the node, by name. The pointer to the
-    /// cursor's statement distinguishes the cursor from a later one of the same name.
+    /// The WITH HOLD cursors whose rows were already sent to the node, keyed by cursor name. Each
+    /// value points to the cursor's statement. This pointer distinguishes the cursor from a later
+    /// one of the same name.
     cursors: BTreeMap<String, Weak<Prepared>>,
 }
 
@@ -70,9 +71,9 @@ pub fn assume_state_reported(session: &mut Session) {
 }
 
 /// Whether all of the session's temporary tables have been reported to the node. If so, the node
-/// discards their rows when the session ends. A query processor child process must leave that to
-/// the node, because the process cannot tell whether a session is ending or moving to another
-/// process.
+/// discards their rows when the session ends. A query processor that runs as a child process must
+/// not discard the rows itself, because it cannot tell whether a session is ending or moving to
+/// another process.
 pub fn node_tracks_temporary_tables(session: &Session) -> bool {
     let is_current =
         |reporter: &StateReporter| session.cell.temporary.since(reporter.temporary).1.is_none();
@@ -126,9 +127,8 @@ pub struct StateUpdate {
     /// query processor.
     pub taken: u64,
     pub last_commit: Timestamp,
-    /// The total number of commits that the query processor process had submitted, for all
-    /// sessions, when it sent this update. The count includes every commit that this session had
-    /// made by then.
+    /// How many commits the query processor's process had submitted, for all of its sessions, when
+    /// it sent this update. The count includes every commit that this session had made by then.
     pub commits: u64,
     pub settings: Option<ChangedSettings>,
     /// The changed prepared statements. `None` marks a removed one.

@@ -168,9 +168,9 @@ fn can_restart(
         && !portals.has_running()
 }
 
-/// Whether DDL in locking mode also needs a DDL lease, so that optimistic writers cannot abort it.
-/// It does if the session's DDL was rejected recently, or if the isolation level is above READ
-/// COMMITTED.
+/// Whether DDL in locking mode also needs a DDL lease, which keeps optimistic writers from aborting
+/// the DDL. The lease is needed if the session recently had a DDL commit refused, or if the
+/// isolation level is above READ COMMITTED.
 pub fn locking_ddl_needs_lease(retry: &mut RetryState, transaction: &Transaction) -> bool {
     transaction.is_locking()
         && (retry.take_ddl_locks().is_some() || !transaction.is_read_committed())
@@ -261,8 +261,8 @@ fn claim(tau_start: Timestamp, ids: &BTreeSet<TableId>) -> CommitRequest {
 
 /// Commits a transaction that writes no rows, but conflicts like DDL with the concurrent users of
 /// the tables whose lock ids are `ids`. The caller must hold a DDL lease on these ids. After this
-/// commit, a transaction can commit on those tables only if its snapshot includes the lease.
-/// Returns the commit timestamp, or `None` if every attempt fails.
+/// commit, a transaction can commit on those tables only if its snapshot is recent enough to see
+/// the lease. Returns the commit timestamp, or `None` if every attempt fails.
 pub async fn barrier(services: &Services, ids: &BTreeSet<TableId>) -> SqlResult<Option<Timestamp>> {
     for _ in 0..BARRIER_ATTEMPTS {
         let tau_start = services.fresh_snapshot(Timestamp::ZERO).await?;
@@ -273,13 +273,13 @@ pub async fn barrier(services: &Services, ids: &BTreeSet<TableId>) -> SqlResult<
     Ok(None)
 }
 
-/// Aborts the concurrent writers of the tables `ids`, as [`barrier`] does. The same commit checks
-/// that the catalog and this transaction's reads are unchanged. Returns `None` if they have
-/// changed.
+/// Aborts the concurrent writers of the tables `ids` with a commit that writes no rows, as
+/// [`barrier`] does. That commit also checks that the catalog and this transaction's reads are
+/// unchanged. Returns its timestamp, or `None` if they have changed.
 ///
-/// The abort and the check must happen in one commit. A separate commit that aborts the writers
-/// would also abort this transaction, unless this transaction's snapshot could advance past that
-/// commit.
+/// A commit that aborts the writers also aborts this transaction, unless this transaction advances
+/// its snapshot past that commit. Advancing is safe only if the reads are unchanged at that commit,
+/// so one commit does both the abort and the check.
 async fn validating_barrier(
     environment: &StatementEnvironment,
     ids: &BTreeSet<TableId>,
@@ -287,10 +287,10 @@ async fn validating_barrier(
     let services = &environment.services;
     match services.commit_visibly(validation(environment, ids)).await {
         Ok(tau) => Ok(Some(tau)),
-        // A schema refusal means that this snapshot already conflicts with earlier DDL, so separate
-        // commits do no further harm. An unknown outcome is handled in the same way. The first
-        // commit aborts the concurrent writers. The second checks that this transaction's reads are
-        // unchanged.
+        // Fall back to two separate commits. The first aborts the concurrent writers, and the
+        // second checks that this transaction's reads are unchanged. This does no further harm
+        // after a schema refusal, which means that the snapshot already conflicts with earlier DDL.
+        // An unknown outcome is handled in the same way.
         Err(CommitFailure::Refused(Refusal::Schema { .. }) | CommitFailure::Unknown { .. }) => {
             barrier(services, ids).await?;
             Ok(services.commit_visibly(validation(environment, &BTreeSet::new())).await.ok())

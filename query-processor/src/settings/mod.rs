@@ -89,8 +89,8 @@ pub struct ConnectionSettings {
 pub const IDENTITY: [&str; 4] = ["session_authorization", SESSION_USER_OID, "role", "is_superuser"];
 
 /// The name of an internal setting that holds the OID of the `session_authorization` role. The OID
-/// is kept because the role's name may later be reused by another role. Clients cannot set it,
-/// because it is neither a built-in setting nor a valid custom name.
+/// is kept because the role's name may later be reused by another role. Clients cannot change this
+/// setting, because its name is neither that of a built-in setting nor a valid custom name.
 pub const SESSION_USER_OID: &str = "session_user_oid";
 
 /// Looks up a setting, ignoring case.

@@ -1,9 +1,9 @@
 //! `DETACH PARTITION … CONCURRENTLY`, in two transactions.
 //!
 //! The first transaction commits the new table definitions while writers keep running. The second
-//! waits for the writers of the detached table. It then makes an empty commit that conflicts with
-//! any writers that remain, so they abort. After the statement has returned, no transaction that
-//! uses the old definitions can commit rows to that table.
+//! waits for the writers of the detached table if it runs in locking mode. It then makes an empty
+//! commit that conflicts with all remaining writers, so they abort. After the statement has
+//! returned, no transaction that uses the old definitions can commit rows to that table.
 
 use std::sync::Arc;
 
@@ -51,9 +51,9 @@ async fn exclude_earlier_writers(session: &mut Session, table: Oid) -> SqlResult
             let message = "could not exclude the writers of the detached partition";
             return Err(SqlError::new(sqlstate::LOCK_NOT_AVAILABLE, message));
         };
-        // Transactions that wrote to the table before the empty commit at `tau` will conflict with
-        // that commit and abort. Writers that are waiting for the table lock must get a snapshot
-        // that includes this commit, or they would abort too.
+        // `barrier` made an empty commit at `tau`. A writer of the table whose snapshot is older
+        // than `tau` conflicts with that commit and aborts. Writers that are waiting for the table
+        // lock must therefore get a snapshot that includes `tau`.
         transaction.locks.raise_horizon(tau);
         transaction.timestamps().into_iter().for_each(|mut all| all.note_barrier(tau));
         session.block.advance_last_commit(tau);

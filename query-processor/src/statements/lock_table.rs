@@ -6,12 +6,12 @@
 //! lease on the tables: [`crate::transaction::table_locks`]. The mode is enforced at COMMIT, where
 //! the second of two conflicting transactions fails.
 //!
-//! | mode | COMMIT fails if, since the snapshot, another transaction has committed |
+//! | mode | COMMIT fails if a transaction that committed after the snapshot |
 //! | --- | --- |
-//! | ACCESS SHARE, ROW SHARE | with an ACCESS EXCLUSIVE lock on the table; checked only if this transaction writes |
-//! | ROW EXCLUSIVE | a change of the table's definition (the same check as for any writer) |
-//! | SHARE UPDATE EXCLUSIVE | a change of the table's definition |
-//! | SHARE and above | a write to the table, or a change of its definition |
+//! | ACCESS SHARE, ROW SHARE | held an ACCESS EXCLUSIVE lock on the table; checked only if this transaction writes |
+//! | ROW EXCLUSIVE | changed the table's definition (the same check as for any writer) |
+//! | SHARE UPDATE EXCLUSIVE | changed the table's definition |
+//! | SHARE and above | wrote to the table, or changed its definition |
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -196,8 +196,8 @@ fn claim_without_excluding(
         if mode == Mode::TableShare {
             transaction.guard_table(relation.table_id);
         } else if !environment.modes.is_read_only() {
-            // Lock the key prefix of index number zero. No index has that number, so this key can
-            // represent the whole table.
+            // Lock a key that represents the whole table: the key prefix for index number zero. No
+            // index has that number, so the key belongs to no index entry.
             let key = bytes::Bytes::copy_from_slice(&protocol::key::prefix(relation.table_id, 0));
             environment.lock_keys(std::slice::from_ref(&key), Mode::Update)?;
             transaction.check(Check { key, class: ConflictClass::Exclusive });

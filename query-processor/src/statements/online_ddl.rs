@@ -24,8 +24,8 @@ use crate::session::execute::run_blocking;
 use crate::session::snapshot::statement_environment;
 use crate::statements::UtilityResult;
 
-/// If a table has fewer rows than this, DDL processes them in the statement's own transaction. It
-/// uses a background job only if the statement asks for one.
+/// If a table has fewer rows than this, a DDL statement processes them in its own transaction,
+/// unless CONCURRENTLY or ASYNC requests a background job.
 pub const SMALL_ROWS: Threshold = Threshold::new(1_000, 1..=8);
 /// How long the records of finished jobs are kept.
 const RETENTION_MICROSECONDS: i64 = 24 * 60 * 60 * 1_000_000;
@@ -198,8 +198,8 @@ pub async fn run_ddl_online(
         let environment = statement_environment(session).await?;
         let waited = run_blocking(session, move || wait(&environment, job.object)).await;
         if let Err(error) = waited {
-            // The wait has failed or was interrupted, so cancel the job. If the wait failed because
-            // the job did, the job has already been cleaned up.
+            // Waiting for the job failed or was interrupted, so cancel the job. If the error came
+            // from the job itself, the job has already been cleaned up.
             schema_change::abandon(&session.services, job.object).await?;
             return Err(error);
         }

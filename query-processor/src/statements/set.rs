@@ -132,8 +132,8 @@ pub fn set_identity(
     Ok(true)
 }
 
-/// Whether the statement runs with the rights of a superuser. Inside a function, the role that
-/// counts may be the function's owner.
+/// Whether the current statement runs with the rights of a superuser. Inside a function, the
+/// statement may run as the function's owner instead of the session's current user.
 fn acts_as_superuser(session: &Session) -> bool {
     let role =
         session.functions.role().map_or_else(|| session.cell.current_user().0, |role| role.0);

@@ -86,8 +86,8 @@ fn set_transaction(session: &mut Session, modes: &[TransactionMode]) -> SqlResul
         let message = "SET TRANSACTION can only be used in transaction blocks";
         session.cell.notice(warning(sqlstate::NO_ACTIVE_SQL_TRANSACTION, message));
     }
-    // Open an implicit block if needed, so that the modes apply to the rest of the query string or
-    // pipeline.
+    // Open an implicit transaction block if needed, so that `modes` apply to the rest of the query
+    // string or pipeline.
     session.ensure_block();
     apply_modes(session, modes)?;
     tag("SET")
@@ -138,8 +138,9 @@ fn set_session_characteristics(
     for (name, value) in modes.iter().map(setting).collect::<SqlResult<Vec<_>>>()? {
         session.cell.set(name, Some(value.to_owned()), false);
     }
-    // Setting changes are transactional, so open a block if there is none. The new block must use
-    // the new defaults, so the current transaction modes are reset first.
+    // Changes to settings are transactional, so open a transaction block if there is none. First
+    // reset the current transaction modes, such as the isolation level, so that the new block uses
+    // the defaults that were just set.
     if !session.block.is_open() {
         MODES.iter().for_each(|mode| session.cell.set(mode, None, true));
         session.ensure_block();

@@ -26,7 +26,7 @@ struct CurrentActivity {
     transaction_started_at: Option<i64>,
     query_started_at: Option<i64>,
     state_changed_at: i64,
-    /// The point in time up to which the session's time has been added to the `pg_stat_database`
+    /// The session's time up to this instant has already been added to the `pg_stat_database`
     /// counters.
     counted_until: i64,
     transaction_number: Option<i64>,

@@ -53,8 +53,8 @@ impl ChangeCounts {
         self.changes.get(&table).map_or(0, |rows| *rows)
     }
 
-    /// Subtracts `rows` from the table's count of changed rows. ANALYZE has accounted for that many
-    /// changes.
+    /// Subtracts `rows` from the table's count of changed rows. `rows` is the number of changes
+    /// that a finished ANALYZE has taken into account.
     pub fn forget_changes(&self, table: TableId, rows: u64) {
         self.changes.entry(table).and_modify(|left| *left -= rows.min(*left));
     }

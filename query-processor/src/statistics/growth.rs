@@ -1,11 +1,11 @@
 //! Tracks how much tables have grown since their last ANALYZE, to improve row estimates and to
 //! invalidate cached plans.
 //!
-//! The counts have two sources. Statements report the rows that they insert and delete, committed
-//! or not, which covers a transaction that fills a table. Full scans report the rows that they
-//! read, which covers writes by other processes and nodes: a plan that has become slow because it
-//! scans a grown table thus invalidates itself. A rollback is not subtracted, since an overestimate
-//! only favours indexes.
+//! The row counts have two sources. First, statements report the rows that they insert and delete,
+//! even before they commit. This detects a transaction that fills a table. Second, full scans
+//! report the rows that they read. This detects writes by other processes and nodes, so a plan that
+//! scans a grown table invalidates itself. Rolled-back rows are not subtracted, since an
+//! overestimate only makes the planner favour indexes.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -14,8 +14,8 @@ use parking_lot::RwLock;
 use protocol::TableId;
 use types::Oid;
 
-/// The maximum number of tables that are tracked. At this limit all entries are discarded,
-/// including those of dropped tables.
+/// The maximum number of tables that are tracked. When the limit is reached, all entries are
+/// discarded. This also removes the entries of dropped tables.
 const MAXIMUM_TABLES: usize = 100_000;
 /// Cached plans are invalidated when a table has doubled and has gained at least this many rows.
 const MINIMUM_GROWTH_ROWS: i64 = 64;

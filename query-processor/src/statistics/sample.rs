@@ -38,8 +38,8 @@ pub fn rows_of(table: TableId) -> (Bytes, Bytes) {
     (start.into(), end.into())
 }
 
-/// A sample of a table's rows. All rows are counted, and the sample is halved whenever it becomes
-/// too large.
+/// A sample of a table's rows. `seen` counts all rows, sampled or not. Whenever the sample becomes
+/// too large, about half of its rows are dropped and the sampling rate is halved.
 pub struct Sample {
     codec: RowCodec,
     rows: Vec<(u64, Row)>,
@@ -101,8 +101,8 @@ impl Sample {
                 .find(|group| group.object == oid && group.expression().is_none())
                 .cloned()
         };
-        // Keep the previous statistics on expressions instead of recomputing them, because only a
-        // session can evaluate expressions.
+        // Keep the previous statistics on expressions. Evaluating an expression requires a session,
+        // so a caller that has one recomputes these statistics separately.
         let earlier = before.iter().flat_map(|before| &before.groups);
         let of_expressions = earlier.filter(|group| {
             group.expression().is_some() && catalog.statistics(group.object).is_some()

@@ -1,9 +1,9 @@
-//! Caches the sizes of large tables for `pg_class` and `pg_database_size`. Monitoring tools call
-//! that function at every scrape.
+//! Caches the sizes of large tables for `pg_class` and `pg_database_size`, which monitoring tools
+//! poll regularly.
 //!
-//! Measuring a table reads all of it. The result of a slow measurement is cached for a hundred
-//! times the duration of that measurement, so polling costs about 1% of a core per large table.
-//! Small tables are measured every time.
+//! Measuring a table reads all of it. If a measurement is slow, its result is cached for a hundred
+//! times as long as the measurement took. Polling therefore costs about 1% of a core per large
+//! table. Small tables are measured every time.
 
 use std::time::{Duration, Instant};
 
@@ -41,8 +41,8 @@ impl RecentSizes {
     }
 }
 
-/// Caches the estimates for `pg_class.relpages`. Each estimate reads many rows, and every scan of
-/// `pg_class` needs all of them.
+/// Caches the table size estimates for `pg_class.relpages`. Computing one estimate reads many rows,
+/// and every scan of `pg_class` needs an estimate for every table.
 #[derive(Default)]
 pub struct RecentEstimates(DashMap<Key, (u64, Instant)>);
 

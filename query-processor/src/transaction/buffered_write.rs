@@ -28,7 +28,8 @@ impl BufferedWrite {
         }
         let class = stronger(before.class, self.class).map(|class| match class {
             // The merged write replaces the whole row, so its class changes from `Delta` to an
-            // ordinary update. A `Delta` without a value is a FOR SHARE lock, and keeps its class.
+            // ordinary update. The class `Delta` is also used, without a value, for a FOR SHARE
+            // lock. Such a lock keeps its class.
             ConflictClass::Delta if self.value.is_some() => ConflictClass::NonKeyUpdate,
             other => other,
         });

@@ -1,9 +1,10 @@
-//! Reads of a transaction that took an advisory lock after its snapshot, and so may have missed
-//! commits of the lock's earlier holders.
+//! Checks the reads of a transaction that acquired an advisory lock after taking its snapshot. The
+//! snapshot may lack commits of the lock's earlier holders.
 //!
-//! Each read is made twice: at the snapshot, and at the lock's *horizon*, a timestamp that includes
-//! those commits. It fails with 40001 if the results differ. A scan compares only the rows that
-//! pass its filter, and only as far as it is read.
+//! Each read is made twice: at the snapshot, and at a later timestamp that includes those commits.
+//! This module calls the later timestamp the lock's *horizon*. The read fails with 40001 if the two
+//! results differ. A scan compares only the rows that pass its filter, and only as far as the
+//! caller reads.
 
 use protocol::Timestamp;
 use protocol::storage::{ReadError, ReadStorage, ScanCursor, ScanRequest, StoredRow};

@@ -13,9 +13,9 @@ impl Transaction {
     }
 
     /// Records the id of a *probe*: a commit request without writes that is submitted before COMMIT
-    /// to check part of this transaction for conflicts. If a probe is refused as too old, the
-    /// shards that voted yes keep its keys fenced for a while. The real commit must not mistake
-    /// these fences for a conflict.
+    /// to check part of this transaction for conflicts. If one shard refuses a probe as too old,
+    /// the shards that voted yes keep the probe's keys fenced for a while. The real commit uses the
+    /// recorded ids so that it does not mistake these fences for a conflict.
     pub fn note_probe(&self, id: TransactionId) {
         self.inner.lock().probes.push(id);
     }
@@ -55,7 +55,8 @@ impl Transaction {
         }
         let read = |key| Check { key, class: ConflictClass::Read };
         // Make the commit fail if a garbage collector has deleted the rows that this transaction
-        // committed ahead. A collector does that if it wrongly concludes that the session has died.
+        // committed ahead. The collector deletes them if it wrongly concludes that the
+        // transaction's session has died.
         request.checks.extend(inner.fresh.reclaim_checks(ConflictClass::Exclusive));
         if self.serializable && has_written {
             // A FOR SHARE lock (conflict class `Delta`) already detects changes to its key. Remove

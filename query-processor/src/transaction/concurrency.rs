@@ -1,5 +1,5 @@
-//! The effects of `quorate.concurrency` on a transaction: its locks, and under READ COMMITTED its
-//! moving snapshot.
+//! The parts of a transaction that depend on the `quorate.concurrency` setting: its locks and,
+//! under READ COMMITTED, its advancing snapshot.
 
 use std::path::Path;
 
@@ -77,9 +77,9 @@ impl Transaction {
         }
     }
 
-    /// Under READ COMMITTED, advances the snapshot to `tau`; storage must have reached `tau`. Each
-    /// advance adds work to COMMIT, so the snapshot is left unchanged if nothing has been committed
-    /// since it was taken.
+    /// Under READ COMMITTED, advances the snapshot to `tau`. Storage's watermark must have reached
+    /// `tau`. Each advance adds work to COMMIT, so the snapshot stays unchanged if no transaction
+    /// has committed since the snapshot was taken.
     pub(crate) fn read_up_to(&self, tau: Timestamp) {
         if self.timestamps().is_some_and(|timestamps| !timestamps.is_sealed())
             && self.storage.changed_at() > self.tau_start()

@@ -46,8 +46,8 @@ struct Creation {
 /// timestamps of the first and the last batch. A step is like PostgreSQL's command id.
 struct Batches {
     step: Step,
-    /// The nesting depth of the statement that committed the batches: the number of calling
-    /// statements that were suspended while it ran.
+    /// The nesting depth of the statement that committed the batches. The depth is the number of
+    /// outer statements that were suspended while this statement ran.
     depth: u32,
     first: Timestamp,
     last: Timestamp,
@@ -75,8 +75,9 @@ impl Fresh {
         !self.flushed.is_empty()
     }
 
-    /// When the transaction first committed rows ahead. `None` if all such rows are in tables or
-    /// indexes that are temporary or no longer exist.
+    /// The commit timestamp of the first batch of rows that the transaction committed ahead.
+    /// Returns `None` unless some rows were committed ahead into a table or index that still exists
+    /// and is not temporary.
     pub fn loaded_since(&self) -> Option<Timestamp> {
         self.reclaim_checks(ConflictClass::Read).next()?;
         self.batches.first().map(|batches| batches.first)
@@ -86,8 +87,9 @@ impl Fresh {
         self.created.remove(prefix);
     }
 
-    /// Yields the key prefix and creation of the table that contains `key`, and then those of the
-    /// index that contains it. Skips either one unless this transaction created it.
+    /// Yields an item for the table that contains `key`, and then one for the index that contains
+    /// `key`. Each item is a key prefix with its `Creation` record. The table or the index is
+    /// skipped if this transaction did not create it.
     fn containing<'a>(&self, key: &'a [u8]) -> impl Iterator<Item = (&'a [u8], Creation)> {
         [size_of::<TableId>(), PREFIX_BYTES].into_iter().filter_map(move |length| {
             let prefix = key.get(..length)?;
@@ -101,9 +103,9 @@ impl Fresh {
         self.containing(key).any(|(_, creation)| creation.undo >= undo)
     }
 
-    /// The timestamp at which to read `key` from storage. A read at that timestamp sees the rows
-    /// committed ahead before step `below`, and no later ones. `None` if the key is not in a table
-    /// or index that this transaction created.
+    /// Returns the timestamp at which to read `key` from storage. A read at that timestamp sees the
+    /// rows that were committed ahead by steps before `below`, but not those of `below` or later
+    /// steps. Returns `None` if the key is not in a table or index that this transaction created.
     pub fn read_at(&self, key: &[u8], below: Step, snapshot: Timestamp) -> Option<Timestamp> {
         let (_, creation) = self.containing(key).next()?;
         let hidden = self.batches.get(self.batches.partition_point(|one| one.step < below));
@@ -114,9 +116,9 @@ impl Fresh {
         Some(tau.max(creation.snapshot))
     }
 
-    /// Whether the row `key` was inserted and committed ahead in step `since` or later, by a
-    /// statement whose nesting depth satisfies `is_wanted`. Steps are like PostgreSQL's command
-    /// ids.
+    /// Whether the row `key` was inserted and committed ahead in step `since` or a later step. Only
+    /// statements whose nesting depth satisfies `is_wanted` count. Steps are like PostgreSQL's
+    /// command ids.
     pub fn was_written(
         &self,
         storage: &dyn ReadStorage,
@@ -162,10 +164,10 @@ fn handler_position(inner: &Inner) -> usize {
 }
 
 impl Transaction {
-    /// Removes from the write set the running statement's inserts into tables that this transaction
-    /// created, and returns the request that commits them ahead. Does nothing if those inserts
-    /// amount to less than `at_least` bytes. Keys that the transaction has written before stay in
-    /// the write set.
+    /// Takes the rows that the running statement has inserted into tables that this transaction
+    /// created. Removes these rows from the write set, and returns a request that commits them
+    /// ahead. Does nothing if the rows amount to less than `at_least` bytes. A row stays in the
+    /// write set if the transaction had already written its key before.
     pub fn take_bulk(&self, at_least: usize) -> SqlResult<Option<CommitRequest>> {
         let mut guard = self.inner.lock();
         let inner = &mut *guard;
@@ -197,8 +199,9 @@ impl Transaction {
     pub fn request_ahead(&self, writes: Vec<Write>) -> CommitRequest {
         let inner = &mut *self.inner.lock();
         inner.bulk_commits += 1;
-        // From now on the statement cannot queue for a contended key. Queueing requires undoing the
-        // statement, and rows that were committed ahead cannot be undone.
+        // From now on the statement must not wait in the row lock queue of a contended key. A
+        // statement is undone before it waits there, and rows that were committed ahead cannot be
+        // undone.
         inner.hot_keys = None;
         for key in one_per_index(&writes) {
             let prefix = inner.fresh.containing(key).next().map(|(prefix, _)| prefix);
@@ -222,10 +225,11 @@ impl Transaction {
         }
     }
 
-    /// Builds a commit request without writes, to check that the rows committed ahead still exist.
-    /// The request is refused if the garbage collector has deleted any of them since the first
-    /// batch. Returns `None` if there is nothing to check, or if the first batch is not older than
-    /// `tau_start`. The final commit already checks the time from `tau_start` on.
+    /// Builds a commit request without writes, which checks that the rows committed ahead still
+    /// exist. The request is refused if the garbage collector has deleted any of these rows since
+    /// the first batch of them was committed. The transaction's final commit makes the same check,
+    /// but only for the time from `tau_start` on. So this function returns `None` if the first
+    /// batch is not older than `tau_start`. It also returns `None` if there are no rows to check.
     pub fn reclaim_probe(&self, tau_start: Timestamp) -> Option<CommitRequest> {
         let inner = self.inner.lock();
         let since = inner.fresh.batches.first()?.first;

@@ -129,8 +129,8 @@ impl Transaction {
         inner.guards.add(gap.range, Some(gap.floor), self.limits.ranges);
     }
 
-    /// Makes COMMIT check index ranges (`gaps`) that have grown since an exclusion constraint
-    /// checked them. Such a range grows when another transaction deletes the index entry at its
+    /// Makes COMMIT check `gaps`, which are index ranges that have grown since an exclusion
+    /// constraint checked them. A gap grows when another transaction deletes the index entry at its
     /// boundary.
     pub(crate) fn guard_grown_gaps(&self, gaps: Vec<Gap>) {
         let mut inner = self.inner.lock();
@@ -163,8 +163,9 @@ impl Transaction {
 mod tests {
     use super::*;
 
-    /// The test also checks that the ranges are widened to the whole index only if they have many
-    /// distinct `floor` keys, and so cannot be merged enough by `merge_gaps`.
+    /// Besides coverage, this test checks when ranges are widened to the whole index. That must
+    /// happen only if they have so many distinct `floor` keys that `merge_gaps` leaves too many
+    /// ranges.
     #[test]
     fn merging_conflict_check_ranges_still_covers_every_original_range() {
         for (floors, is_widened) in [(3, false), (40, true)] {

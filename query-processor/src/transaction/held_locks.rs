@@ -49,8 +49,8 @@ struct State {
     /// The session's handle to the lock service. Set before the transaction's first lock request.
     handle: Option<Arc<Handle>>,
     held: HashMap<Bytes, ModeSet>,
-    /// The undo log of the locks, in the order in which they were granted. Each entry holds a key
-    /// and the modes in which the transaction had locked that key before.
+    /// The undo log of the locks, in the order in which they were granted. Each entry holds a key,
+    /// and the modes that the transaction held on that key before the grant.
     log: Vec<(Bytes, ModeSet)>,
     /// The row locks that the transaction took only to wait for its turn on contended keys. Each
     /// entry holds the lock request's sequence number and the key. These locks may be released
@@ -61,8 +61,8 @@ struct State {
     unsent: BTreeMap<Mode, Vec<Bytes>>,
     usage: Usage,
     /// An upper bound on the commit timestamps of this transaction and of the earlier holders of
-    /// its locks. It is sent when the locks are released, so that the next lock holders take
-    /// snapshots that include all these commits.
+    /// its locks. The transaction sends this bound when it releases its locks, so that the next
+    /// holders take snapshots that include all those commits.
     horizon: Timestamp,
 }
 
@@ -78,8 +78,8 @@ impl State {
 }
 
 impl HeldLocks {
-    /// Stores the session's lock handle. Must be called before any lock request, so that the lock
-    /// is released when the transaction ends.
+    /// Stores the session's lock handle. Call this before requesting any lock, because the handle
+    /// is needed to release the locks when the transaction ends.
     pub fn attach(&self, handle: &Arc<Handle>) {
         self.0.lock().handle.get_or_insert_with(|| Arc::clone(handle));
     }

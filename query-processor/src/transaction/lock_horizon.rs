@@ -15,8 +15,8 @@ pub struct LockHorizon {
     /// that earlier held one of this transaction's advisory locks.
     wanted: AtomicU64,
     /// The timestamp as of which the transaction's reads must be correct. A new advisory lock
-    /// raises only `wanted`. This field follows after the session has tried to advance its
-    /// snapshot.
+    /// raises only `wanted`. This field is raised to `wanted` later, once the session has tried to
+    /// advance its snapshot.
     enforced: AtomicU64,
     /// If set, advisory locks do not raise `wanted`. It is set under AS OF SYSTEM TIME, which reads
     /// the past regardless of what a lock's previous holders committed.

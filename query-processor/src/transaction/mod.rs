@@ -73,8 +73,9 @@ const WRITE_OVERHEAD_BYTES: usize = 64;
 /// bytes, and then committed ahead.
 pub const BULK_BYTES: Threshold = Threshold::new(8 << 20, 16..=1_024);
 
-/// The maximum numbers of bytes and keys in one journal entry. If a transaction cannot spill to
-/// disk, these limits apply to all of its writes. Otherwise they apply only to its system rows.
+/// The maximum numbers of bytes and keys in one journal entry. For a transaction that cannot spill
+/// to disk, these limits apply to all of its writes. For any other transaction, they apply only to
+/// the system rows that it writes.
 const ENTRY_BYTES: usize = 64 << 20;
 const ENTRY_KEYS: usize = 1_000_000;
 /// The size of the largest row that nodes of cluster version 1 can send to each other, including
@@ -95,7 +96,7 @@ struct Inner {
     /// An error that occurred while reading a spilled write, in a function that cannot return
     /// errors. If it is set, the commit must fail.
     failure: Option<SqlError>,
-    /// Whether this transaction's writes were moved out to be committed as a staged large
+    /// Whether this transaction's writes were taken out of `writes` to be staged as a large
     /// transaction.
     has_staged: bool,
     /// The ids of this transaction's probes. A probe is a commit request without writes, which
@@ -108,8 +109,8 @@ struct Inner {
     deferred: Vec<DeferredCheck>,
     statement_deferred: Vec<DeferredCheck>,
     fresh: Fresh,
-    /// An upper bound on the undo log position of every rollback point (`Mark`) that is still in
-    /// use.
+    /// An upper bound on the positions in `undo` to which the transaction can still roll back. Each
+    /// `Mark` holds one such position.
     newest_mark: usize,
     bytes: usize,
     statement_bytes: usize,
@@ -133,9 +134,9 @@ struct Inner {
 }
 
 impl Inner {
-    /// Marks the running statement's writes, reads and deferred checks so far as finished. Also
-    /// increments `step`, which is like PostgreSQL's command id, so that later statements see those
-    /// writes.
+    /// Moves the writes, reads and deferred checks that the running statement has made so far into
+    /// the transaction's totals. Also increments `step`, which is like PostgreSQL's command id, so
+    /// that later statements see those writes.
     fn flush_statement(&mut self) {
         self.step += 1;
         self.bytes += std::mem::take(&mut self.statement_bytes);
@@ -163,9 +164,9 @@ impl Inner {
         }
     }
 
-    /// Whether a statement has written `key` since the running statement began. A write counts only
-    /// if `is_wanted` accepts the nesting depth of the statement that made it. The depth is the
-    /// number of that statement's suspended callers.
+    /// Whether `key` was written since the running statement began, by that statement or by one
+    /// nested in it. A write counts only if `is_wanted` accepts the nesting depth of the statement
+    /// that made it. A statement's depth is the number of statements that it runs inside.
     fn written_since_start(
         &mut self,
         storage: &dyn ReadStorage,
@@ -222,8 +223,8 @@ pub struct Transaction {
     pub(crate) tables: TableAccess,
     pub(crate) locks: HeldLocks,
     is_locking: bool,
-    /// The timestamp from which each written or locked key must be validated. Set only under READ
-    /// COMMITTED.
+    /// For each written or locked key, the timestamp after which another transaction's commit
+    /// counts as a conflict. Set only under READ COMMITTED.
     timestamps: Option<Box<Mutex<ReadTimestamps>>>,
     storage: Arc<dyn ReadStorage>,
     limits: TransactionLimits,
@@ -488,9 +489,9 @@ impl Transaction {
     /// Whether the running statement has written `key`. Called before the statement updates or
     /// deletes a row.
     ///
-    /// As a side effect, the statement's later writes are no longer committed ahead. Otherwise this
-    /// method would have to look for those writes in storage, and storage does not show an update
-    /// that leaves a row's value unchanged.
+    /// As a side effect, the statement's later writes stay in the write set instead of being
+    /// committed ahead. If they were committed ahead, this method would have to detect them in
+    /// storage. It could then miss an update that leaves a row's value unchanged.
     pub fn written_by_statement(&self, key: &[u8]) -> bool {
         let mut inner = self.inner.lock();
         inner.frames.note_row_change();
@@ -528,9 +529,9 @@ impl Transaction {
         let mut request = ScanRequest { start, end, tau, direction, filter, limit };
         if horizon.is_none() && !is_system_key(&request.start) && !inner.writes.is_empty() {
             let storage = &*self.storage;
-            // `is_same` tells whether storage is known to have the same rows at `other` as at
-            // `tau`. A node that reads rows remotely does not see every change, so it cannot use
-            // `changed_at` to decide this.
+            // `is_same` tells whether storage is known to have the same rows at timestamps `other`
+            // and `tau`. A node that reads its rows from another node does not see every change, so
+            // it cannot rely on `changed_at`.
             let is_same = |other: Timestamp| {
                 other == tau || !storage.is_remote() && storage.changed_at() <= other.min(tau)
             };
@@ -635,9 +636,9 @@ impl Transaction {
         let mut guard = self.inner.lock();
         let inner = &mut *guard;
         if self.serializable || is_fresh(inner, &key) {
-            // Write the whole row instead of a delta. A SERIALIZABLE transaction has read the row,
-            // so no other transaction may change it. In a table that this transaction created, the
-            // row has no other writers.
+            // Write the whole row instead of a delta in two cases. A SERIALIZABLE transaction has
+            // read the row, so it must conflict with any concurrent change. A row in a table that
+            // this transaction created has no other writers, so a delta gains nothing.
             drop(guard);
             let class = Some(ConflictClass::NonKeyUpdate);
             return self.write(Write { key, value: Some(value), class });
@@ -690,8 +691,9 @@ impl Transaction {
 
     pub fn check(&self, Check { key, class }: Check) {
         let mut inner = self.inner.lock();
-        // Do not add the conflict check if the key already has one that is at least as strong. This
-        // is safe, because any rollback that would keep the new check also keeps the earlier one.
+        // Skip this conflict check if the key already has one that is at least as strong. A
+        // rollback cannot leave the key unchecked, because a rollback that would keep the new check
+        // also keeps the earlier one.
         if inner.checks.class_in_memory(&key).is_none_or(|held| held > Some(class)) {
             self.note_claim(&inner, &key, Some(class));
             let version = inner.version(BufferedWrite::whole(None, Some(class)));
@@ -843,9 +845,9 @@ impl Transaction {
     }
 }
 
-/// The range of all rows of the table, if `key` is in a secondary index. Adjudicators check only
-/// row keys, not index entries. So a row that enters a range of the index is detected only by its
-/// row key, which can be anywhere in the table.
+/// If `key` is in a secondary index, returns the key range of all rows of the index's table.
+/// Adjudicators check only row keys, not index entries. A row that enters a scanned range of the
+/// index can therefore be detected only by its row key, which can be anywhere in the table.
 fn rows_behind_index(key: &[u8]) -> Option<(Bytes, Bytes)> {
     let prefix = key.get(..PREFIX_BYTES)?;
     let table = TableId(u32::from_be_bytes(prefix.get(..4)?.try_into().ok()?));

@@ -1,13 +1,15 @@
 //! Statements that a function or trigger runs in the middle of another statement.
 //!
-//! A nested statement sees what its caller has written so far, so it begins a new step (like
-//! PostgreSQL's command id). When the caller resumes, it must still read the rows as they were at
-//! its own first step. It must also know which rows it has changed itself: those written since that
-//! step, at its own nesting depth. A `Frame` keeps this state for each statement.
+//! A nested statement sees what the outer statement has written so far, so it begins a new step
+//! (like PostgreSQL's command id). When the outer statement resumes, it must still read the rows as
+//! they were at its own first step. It must also know which rows it has changed itself. These are
+//! the rows written since that step at its own nesting depth. A `Frame` keeps this state for each
+//! statement.
 //!
-//! For example, `UPDATE t … FROM u` matches one row twice, and a trigger writes an audit row.
-//! Without its frame, the UPDATE would apply the second match to the outdated row, and leave the
-//! index entries of the first match behind.
+//! For example, `UPDATE t … FROM u` matches one row of `t` twice, and a trigger writes an audit row
+//! between the two matches. Without its frame, the UPDATE would not know that it has already
+//! changed the row. It would update the old version of the row again, and the index entries written
+//! by the first update would be left behind.
 
 use std::sync::Arc;
 
@@ -86,8 +88,9 @@ impl Drop for Suspension {
 
 impl Transaction {
     /// Suspends the running statement while a function or trigger runs nested statements. From then
-    /// on, the suspended statement does not queue for the row locks of contended keys, because a
-    /// statement that queues must be undone and run again.
+    /// on, the suspended statement never waits in the row lock queue of a contended key. To wait
+    /// there, the statement would have to be undone and run again, together with its nested
+    /// statements.
     pub fn suspend_statement(self: &Arc<Self>) -> Suspension {
         let mut inner = self.inner.lock();
         inner.hot_keys = None;

@@ -47,7 +47,8 @@ pub struct ReadSet {
 
 impl ReadSet {
     /// If `tracks` is false, reads are not recorded. The snapshot can then advance only during the
-    /// first statement, because later it cannot be shown that earlier reads are unchanged.
+    /// first statement. Afterwards, advancing would require checking that the unrecorded reads are
+    /// unchanged.
     pub fn new(tracks: bool) -> ReadSet {
         ReadSet {
             keys: Vec::new(),
@@ -67,15 +68,15 @@ impl ReadSet {
         self.tracks
     }
 
-    /// Starts recording reads, unless an earlier read went unrecorded, which makes the read set
-    /// useless.
+    /// Starts recording reads. Does nothing if an earlier read was not recorded, because an
+    /// incomplete read set is useless.
     pub fn track(&mut self) {
         self.tracks |= !self.has_missed;
     }
 
-    /// Prevents the snapshot from advancing, because other transactions share it. Advancing is safe
-    /// only if no row that was read has changed, and the reads of those other transactions are
-    /// unknown.
+    /// Prevents the snapshot from advancing, because other transactions share the snapshot.
+    /// Advancing is safe only if no row that was read has changed, and this read set does not hold
+    /// the reads of the other transactions.
     pub fn fix(&mut self) {
         (self.is_fixed, self.has_missed, self.complete, self.tracks) = (true, true, false, false);
     }

@@ -1,10 +1,10 @@
 //! Under READ COMMITTED, records the timestamp from which each claim must be free of conflicts. A
 //! claim is a key, range or table that COMMIT checks for conflicts.
 //!
-//! The snapshot moves with every statement and lock, but a commit request has only one `tau_start`.
-//! So COMMIT first checks each claim in storage, from the claim's own timestamp up to the latest
-//! snapshot. The adjudicators then check from that snapshot up to the commit. Neither step relies
-//! on row or table locks.
+//! The transaction takes a newer snapshot for every statement and lock, but a commit request has
+//! only one `tau_start`. So COMMIT first reads storage to check each claim, from the claim's own
+//! timestamp up to the transaction's latest snapshot. The adjudicators then check from that
+//! snapshot up to the commit timestamp. Neither check relies on row or table locks.
 //!
 //! Upholds: I1
 
@@ -46,10 +46,12 @@ pub struct ReadTimestamps {
     tables: Vec<(TableClaim, Timestamp)>,
     definitions: HashMap<TableId, Timestamp>,
     /// Whether a key gets a new record each time it is written or locked at a later timestamp. This
-    /// is needed if storage cannot detect that a row was changed and then changed back.
+    /// is set if storage is remote, because a check against remote storage cannot detect that a row
+    /// was changed and then changed back.
     records_every_claim: bool,
-    /// The timestamps of this transaction's own barrier commits: the empty commits that abort the
-    /// writers of a table when the transaction takes a DDL lease on it.
+    /// The timestamps of this transaction's own barrier commits. A barrier is an empty commit that
+    /// the transaction makes when it takes a DDL lease on a table, in order to abort the table's
+    /// other writers.
     barriers: Vec<Timestamp>,
     /// The snapshot timestamp of the running top-level statement, the one that the client sent.
     statement: Timestamp,
@@ -209,8 +211,9 @@ impl ReadTimestamps {
     }
 
     /// Checks the keys, ranges and table definitions that the transaction depends on for
-    /// conflicting changes up to `tau`. Returns the index ranges of exclusion constraint checks
-    /// that have widened. Such a range can widen when other transactions remove index entries.
+    /// conflicting changes up to `tau`. Returns the gaps that have grown. A gap is an index range
+    /// in which an exclusion constraint found no conflict. It grows if another transaction deletes
+    /// the index entry at its start.
     pub fn validate(
         &self,
         storage: &Arc<dyn ReadStorage>,
@@ -226,8 +229,9 @@ impl ReadTimestamps {
         Ok(grown)
     }
 
-    /// Checks whether any of `records` conflicts with a transaction that committed at or before
-    /// `tau`. Also checks whether the table definitions changed between `oldest` and `tau`.
+    /// Checks each of `records` for conflicts with the transactions that committed after the
+    /// record's own timestamp, up to `tau`. Also checks the table definitions that this transaction
+    /// depends on for changes between `oldest` and `tau`. Adds every gap that has grown to `grown`.
     fn validate_part(
         &self,
         storage: &Arc<dyn ReadStorage>,

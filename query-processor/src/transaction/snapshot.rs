@@ -1,5 +1,5 @@
-//! Advances a transaction's snapshot after the transaction has waited for a lock. The lock is a row
-//! lock on a contended key, an advisory lock or a table lock.
+//! Advances a transaction's snapshot after the transaction has waited for a row lock on a contended
+//! key, for an advisory lock or for a table lock.
 
 use std::sync::atomic::Ordering;
 
@@ -70,8 +70,8 @@ impl Transaction {
         *self.snapshot_pin.lock() = self.storage.pin_past_snapshot(self.tau_start());
     }
 
-    /// Prevents the snapshot from being advanced from now on, because other transactions share the
-    /// snapshot.
+    /// Prevents the snapshot from advancing from now on. Called when the transaction exports or
+    /// imports its snapshot, which other transactions then share.
     pub(crate) fn fix_snapshot(&self) {
         self.inner.lock().reads.fix();
     }

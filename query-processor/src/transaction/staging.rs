@@ -26,9 +26,9 @@ use crate::services::staged::temporary::Claims;
 use crate::services::{Services, interruptible};
 use crate::transaction::Transaction;
 
-/// In a cluster, a commit above this size is staged even if it fits in memory. A commit that is not
-/// staged must finish before the shards' votes expire, which they do after a quarter of a second. A
-/// link of 100 Mbit/s carries 3 MB in that time.
+/// In a cluster, a transaction above this size is staged as a large transaction even if it fits in
+/// memory. An ordinary multi-shard commit must finish before the shards' votes expire, which takes
+/// a quarter of a second. A link of 100 Mbit/s carries only 3 MB in that time.
 const DIRECT_CLUSTER_BYTES: Threshold = Threshold::new(2 << 20, 128..=4_096);
 
 /// Why staging ended early.
@@ -171,9 +171,9 @@ impl StagedCommit {
         StagedCommit { services, state, renewed: None, is_shared: false, temporary }
     }
 
-    /// Makes one of the small commits of a large transaction. The commit renews the lease in the
-    /// system row that holds the transaction's state, writes the staged `blocks`, and makes the
-    /// table-level conflict checks in `schema`.
+    /// Makes one of the small commits of a large transaction. The commit rewrites the transaction's
+    /// state row, which renews the transaction's lease. It also writes `blocks`, which hold staged
+    /// writes, and makes the table-level conflict checks that `schema` lists.
     fn commit(&mut self, blocks: &[Write], schema: &[SchemaUse]) -> SqlResult<Timestamp> {
         let make = |stored: Option<State>, request: &mut CommitRequest| {
             if stored.map_or(self.renewed.is_some(), |stored| stored.phase == Phase::Aborted) {
@@ -269,9 +269,9 @@ impl StagedCommit {
             key = block.end();
         }
         // Before this large transaction is published, finish every published large transaction that
-        // uses one of the same tables. Finishing moves its staged writes to their tables. Two
-        // published transactions must not both have a staged write of the same key, because readers
-        // would not know which is newer.
+        // shares a table with it. Finishing a transaction moves its staged writes into their
+        // tables. Otherwise two published transactions could both have a staged write of one key,
+        // and readers would not know which write is newer.
         for other in others.iter().filter(|other| other.phase == Phase::Published) {
             finish(&services, other.id, || self.keep_alive())?;
         }

@@ -51,8 +51,9 @@ pub fn expressions(
     if bound::is_bound(list) {
         return expression(scope, relation, list, pretty);
     }
-    // Plain SQL text does not say whether it is a default, a CHECK constraint or another kind of
-    // definition. To find out, look for the same text among the relation's stored definitions.
+    // Plain SQL text does not show whether it is a default, a CHECK constraint or another kind of
+    // definition. To find the kind, look for the text `list` among the relation's stored
+    // definitions.
     let stored = relation.map(bound::stored_in_relation).unwrap_or_default();
     if let Some(stored) = stored.iter().find(|stored| stored.text == list) {
         return shown(scope, stored.owner, stored.usage, list, pretty);

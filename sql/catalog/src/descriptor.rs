@@ -116,9 +116,9 @@ pub struct DefaultPrivileges {
     /// The kind of object that the defaults apply to: `r` table or view, `S` sequence, `f`
     /// function, `n` schema.
     pub kind: char,
-    /// The schema that the entry applies to. In that schema, the entry's grants are added to the
-    /// global defaults. An entry with schema 0 is global: it applies to all schemas and replaces
-    /// the built-in defaults.
+    /// The schema that these defaults apply to, or 0 for all schemas. Defaults for all schemas
+    /// replace the built-in default privileges. Defaults for one schema are added to those for all
+    /// schemas.
     pub schema: Oid,
     pub grants: Vec<Grant>,
 }
@@ -247,9 +247,9 @@ pub struct Relation {
     pub partition: Option<crate::partitions::Partition>,
     /// The table's partitions, in the order in which they were attached.
     pub partitions: Vec<Oid>,
-    /// A table rewrite is about to replace the rows, so writers wait until this time or until the
-    /// table's definition changes. The time is in microseconds since 2000-01-01 UTC. The wait is
-    /// only a hint; correctness does not depend on it.
+    /// While a table rewrite replaces the rows, writers wait until this time or until the table's
+    /// definition changes. The time is in microseconds since 2000-01-01 UTC, and 0 means no wait.
+    /// Correctness does not depend on the wait.
     pub writers_wait_until: i64,
     pub marks: Marks,
     pub inheritance: crate::inheritance::Inheritance,
@@ -532,8 +532,8 @@ pub struct AggregateParts {
     pub serialize: Oid,
     pub deserialize: Oid,
     pub sort_operator: Oid,
-    /// The moving-aggregate options. They are only stored and displayed: window frames use the
-    /// functions above.
+    /// The aggregate's moving-aggregate options, such as MSFUNC. They are only stored and
+    /// displayed. A window aggregate always uses the ordinary transition and final functions.
     pub moving: Option<MovingParts>,
     /// The number of direct arguments of an ordered-set aggregate; `None` for other aggregates.
     pub direct: Option<u16>,
@@ -659,15 +659,17 @@ impl Index {
 }
 
 impl Relation {
-    /// Returns the relation without the properties that DDL may change while other transactions
-    /// read and write it: comments, statistics settings, storage parameters that have no effect,
-    /// and whether constraints are validated. Use the result only to compare two definitions.
+    /// Returns the relation without its annotations, which are the properties that DDL may change
+    /// while other transactions use the relation. They are comments, statistics settings, storage
+    /// parameters that have no effect, and the `validated` flags of constraints. Use the result
+    /// only to compare two definitions.
     pub fn without_annotations(mut self) -> Relation {
         self.comment = None;
         self.marks.clustered_on = 0;
         self.index_statistics.clear();
-        // Keep only the option `home_region`. This does not hide a change to a view, because every
-        // view option that has an effect is also stored in `self.view`.
+        // `home_region` is the only table option that has an effect. Removing the other options
+        // hides no change to a view, because every view option that has an effect is also stored in
+        // `self.view`.
         self.options.retain(|(name, _)| name == "home_region");
         for column in &mut self.columns {
             (column.comment, column.statistics_target) = (None, None);

@@ -1,8 +1,9 @@
 //! Table inheritance, and the table hierarchy that it shares with partitioning.
 //!
-//! Only the child stores the link. [`Catalog`] derives each parent's list of children, so a
-//! session's temporary table can inherit from a permanent one. Columns and check constraints
-//! correspond by name.
+//! An inheritance link is stored only in the child's descriptor, and [`Catalog`] derives each
+//! parent's list of children. A session's temporary table can therefore inherit from a permanent
+//! table without changing it. The columns and check constraints of a parent and its child are
+//! matched by name.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -28,8 +29,9 @@ pub struct Inheritance {
     pub(crate) children: Children,
 }
 
-/// The inheritance children of a table. This set is derived from the children's descriptors, so any
-/// two sets compare as equal.
+/// The inheritance children of a table. The set is derived from the children's descriptors and is
+/// not part of the table's own definition. So that it does not affect the comparison of two
+/// definitions, any two sets compare as equal.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Children(pub BTreeSet<Oid>);
 

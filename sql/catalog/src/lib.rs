@@ -77,8 +77,8 @@ fn sys_rows(scope: &scope::Scope<'_>) -> Vec<Row> {
         && let Some(wanted @ Datum::Uuid(id)) = scope.equal("transaction_id")
     {
         rows.retain(|row| matches!(row.first(), Some(Datum::Uuid(known)) if known == id));
-        // The node lists only the recent transactions of its own sessions. For any other id, look
-        // up the outcome in the cluster, which keeps outcomes for a day.
+        // `rows` covers only the recent transactions of this node's sessions. If `id` is not among
+        // them, look up its outcome in the cluster, which keeps outcomes for a day.
         if rows.is_empty()
             && let Ok(state) = scope.context.transaction_status(**id)
         {

@@ -479,9 +479,9 @@ fn may_overlap(from: &[End], to: &[End], restrictions: &[Restriction]) -> bool {
                 let mut key = known.clone();
                 key.push(value.clone());
                 let (low, high) = (place(from, &key), place_above(to, &key));
-                // The upper bound is exclusive, so a key equal to it is outside the range. That
-                // holds only if all key columns are known: if only a prefix is known, the later
-                // columns could still put the key inside the range.
+                // The upper bound is exclusive. So a key that equals the bound is outside the
+                // range, but only if all key columns are known. If only a prefix is known, the
+                // later columns could still put the key inside the range.
                 let is_whole = key.len() == from.len();
                 let above = high == Ordering::Less || high == Ordering::Equal && is_whole;
                 match restriction.comparison {

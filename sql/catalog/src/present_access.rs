@@ -28,8 +28,9 @@ use crate::descriptor::{Descriptor, Grant, Relation, Routine};
 use crate::row_security::RowSecurity;
 use crate::snapshot::{Catalog, DescriptorChange, TEMPORARY_SCHEMA};
 
-/// Records how a catalog's privileges differ from those at its snapshot, after
-/// [`Catalog::with_access_of`] or [`Catalog::with_access_changes`] has applied newer ones.
+/// Records how a catalog's access rules differ from the rules that held at the catalog's snapshot.
+/// They differ once [`Catalog::with_access_of`] or [`Catalog::with_access_changes`] has applied
+/// newer rules.
 #[derive(Clone, Default)]
 pub struct PresentAccess {
     version: Timestamp,
@@ -37,8 +38,9 @@ pub struct PresentAccess {
     superseded: BTreeSet<Oid>,
     /// Whether the catalog is used by a historical read, such as AS OF SYSTEM TIME.
     is_past: bool,
-    /// For an open transaction's catalog, this is the committed catalog that its privileges were
-    /// last taken from. `None` if this catalog is itself a committed one.
+    /// If this catalog belongs to an open transaction, the field holds the committed catalog from
+    /// which the transaction last took its privileges. `None` if this catalog is itself a committed
+    /// one.
     committed: Option<Arc<Catalog>>,
     /// Roles that have gained a privilege since an open transaction's snapshot.
     roles_with_new_access: BTreeSet<Oid>,
@@ -62,7 +64,8 @@ impl Catalog {
     }
 
     /// Whether the table's row-level security policies have changed since this catalog's snapshot.
-    /// The current policies cannot be applied to the table's past definition.
+    /// If so, the current policies cannot be applied to the older table definition that this
+    /// catalog holds.
     pub fn has_changed_policies(&self, table: Oid) -> bool {
         self.present_access.changed_policies.contains(&table)
     }

@@ -312,8 +312,8 @@ pub fn check_relation(
         return Ok(());
     }
     let by_column = matches!(privilege, 'r' | 'a' | 'w' | 'x');
-    // Check only the user columns. System columns have numbers below 1 and no grants of their own,
-    // so a grant on any column also allows access to them.
+    // Check only the user columns. A system column has a number below 1 and no grants of its own. A
+    // grant on any user column gives access to the system columns.
     let mut named = columns.iter().filter(|number| **number > 0).peekable();
     let allowed = by_column
         && if named.peek().is_none() {

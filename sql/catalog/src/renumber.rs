@@ -1,7 +1,7 @@
-//! Replaces the OIDs in a descriptor, for a copied database.
+//! Replaces the OIDs in a descriptor when a database is copied.
 //!
-//! Descriptors hold OIDs in many fields. So that none is missed, a serializer writes the descriptor
-//! in its stored form and maps every `u32` on the way.
+//! Descriptors hold OIDs in many fields. To miss none of them, this module serializes the
+//! descriptor, and replaces each `u32` that it writes unless the field is in `NON_OID_FIELDS`.
 
 use std::collections::{BTreeSet, HashMap};
 

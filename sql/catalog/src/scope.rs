@@ -166,9 +166,9 @@ pub fn opt_acl(catalog: &Catalog, grants: Option<&Vec<Grant>>) -> Datum {
     grants.map_or(Datum::Null, |grants| acl(catalog, grants))
 }
 
-/// Derives an OID for a part of the object `whole`, for parts that have no stored OID. The result
-/// is unique within one system catalog, stable across snapshots, and above the OIDs of all
-/// user-defined objects.
+/// Derives an OID for a part of the object `whole`. This is for parts that have no stored OID. The
+/// result is stable across snapshots, and above the OIDs of all user-defined objects. It is unique
+/// within one system catalog as long as `whole` fits in 20 bits and `part` in 11 bits.
 pub fn part_oid(whole: Oid, part: u32) -> Oid {
     0x8000_0000 | ((whole & 0x000F_FFFF) << 11) | (part & 0x7FF)
 }

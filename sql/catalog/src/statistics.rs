@@ -131,7 +131,8 @@ pub fn pg_statistic_ext_data(scope: &Scope<'_>) -> Vec<Row> {
 }
 
 /// The rows of `pg_stats_ext`: the extended statistics that ANALYZE gathered. A table is included
-/// only if the current role has the privileges of the table's owner.
+/// only if the current role has the privileges of the table's owner and is not subject to the
+/// table's row security.
 pub fn pg_stats_ext(scope: &Scope<'_>) -> Vec<Row> {
     let role = scope.context.current_role();
     let mut rows = Vec::new();

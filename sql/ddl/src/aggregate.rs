@@ -154,8 +154,8 @@ fn concrete_example(ty: Oid) -> Oid {
     }
 }
 
-/// If the `result` type is polymorphic and no argument determines it, returns the DETAIL text for
-/// that error.
+/// If the `result` type is polymorphic and no argument determines it, the definition is invalid. In
+/// that case, returns the DETAIL text of the error to report.
 pub(crate) fn undetermined_result_detail(
     result: Oid,
     name: &str,

@@ -61,8 +61,8 @@ pub(crate) fn add_column(
         }
         None => text,
     };
-    // The new column has no default, so existing rows have NULL in it, and NOT NULL can hold only
-    // if the table is empty.
+    // If the new column has no default, existing rows have NULL in it. NOT NULL then holds only if
+    // the table is empty.
     let depends_on_rows = not_null && text.is_none();
     match text {
         None => {

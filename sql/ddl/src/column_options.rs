@@ -49,7 +49,8 @@ pub(crate) fn reset(column: &mut Column, options: &[OptionItem]) {
 }
 
 /// Fails unless `column` is a `bigint`, as `merge = delta` requires. Deltas are added in place to
-/// the stored eight-byte value, and a value of that size is unlikely to overflow.
+/// the stored eight-byte value, and a `bigint` is large enough that the sum is unlikely to
+/// overflow.
 pub(crate) fn require_delta_type(column: &Column) -> SqlResult<()> {
     if column.type_oid == oid::INT8 {
         return Ok(());
@@ -60,8 +61,8 @@ pub(crate) fn require_delta_type(column: &Column) -> SqlResult<()> {
     ))
 }
 
-/// Schedules a table rewrite if a `merge = delta` column was added after some rows were written, so
-/// that those rows do not store it. A delta can be applied only to a stored value.
+/// Schedules a table rewrite if some rows do not store a `merge = delta` column, because they were
+/// written before the column was added. A delta can be applied only to a stored value.
 pub(crate) fn materialize_delta_columns(
     ddl: &mut DdlContext<'_>,
     table: &mut Relation,

@@ -318,7 +318,8 @@ pub(crate) fn create_database(ddl: &mut DdlContext<'_>, create: &CreateDatabase)
     }
     let (mut collate, mut ctype) = (template.collate.clone(), template.ctype.clone());
     // Store the locale name only if the cluster version is at least 2, because older nodes cannot
-    // store it. Omitting it is harmless, since all accepted locales behave alike.
+    // store it. Omitting the name is harmless, since all the locales that Quorate accepts behave
+    // alike.
     let is_stored = ddl
         .environment()
         .require_version(protocol::ClusterVersion::V2, "a database locale")

@@ -324,9 +324,9 @@ pub(crate) fn drop_with_dependents(
 ) -> SqlResult<()> {
     let reached = dependents::find_all(ddl.scope(), &targets)?;
     let all: Vec<Object> = reached.iter().map(|found| found.object).collect();
-    // Collect the dependents that need CASCADE. Objects that are dropped automatically do not need
-    // it, nor do the parts of a table or column that is itself dropped. No message lists those
-    // objects.
+    // Collect the dependent objects that can be dropped only with CASCADE. Leave out objects that
+    // are dropped automatically, and the parts of a table or column that is itself dropped. Error
+    // messages and notices do not list the objects that are left out.
     let mut cascaded: Vec<(Object, Object)> = Vec::new();
     for found in &reached {
         let owning_table = found.object.table().map(Object::Relation);

@@ -164,8 +164,9 @@ pub(crate) fn indexes_of_extension(catalog: &Catalog, extension: Oid) -> Vec<Obj
 pub(crate) fn reclassify_indexes(scope: &Scope<'_>, table: &mut Relation) -> SqlResult<()> {
     for index in &mut table.indexes {
         let method = index.access_method().to_owned();
-        // Treat the index of an exclusion constraint as an ordered index, regardless of the access
-        // method that the constraint names.
+        // An index that belongs to a constraint is treated as an ordered index, and its operator
+        // classes are not resolved again. This holds even for an exclusion constraint that names
+        // another access method, such as `gist`.
         let is_listed = has_listed_classes(&method)
             && !table.constraints.iter().any(|one| constraint_index(one) == Some(index.oid));
         for column in &mut index.columns {

@@ -1,9 +1,6 @@
 //! DDL: the effects of CREATE, ALTER, DROP, GRANT and COMMENT on the catalog.
 //!
-//! [`execute`] writes nothing. It returns the statement's descriptor changes, the tables whose
-//! schema it changes or relies on, its locks, and the [`RowWork`] on rows that the same transaction
-//! must do, such as building an index, rewriting a table or validating a constraint. The query
-//! processor writes the changes and does the work.
+//! [`execute`] writes nothing. It returns the statement's descriptor changes, its locks, and the tables whose schema the statement changes or relies on. It also returns [`RowWork`]: operations on stored rows that must run in the same transaction, such as building an index, rewriting a table or validating a constraint. The query processor writes the changes and runs these operations.
 //!
 //! `dispatch` routes each statement to a function in the module of its object type. The `context`
 //! module describes the state that those functions share.
@@ -46,8 +43,8 @@ pub trait DdlEnvironment: CatalogView {
         Vec::new()
     }
 
-    /// Fails if the cluster version is below `version`, because older nodes would misread the
-    /// feature's stored form.
+    /// Fails if the cluster version is below `version`, the first version that supports `feature`.
+    /// Older nodes would misread the stored form of that feature.
     fn require_version(&self, _version: protocol::ClusterVersion, _feature: &str) -> SqlResult<()> {
         Ok(())
     }
@@ -93,9 +90,9 @@ pub struct DdlEffects {
     pub notices: Vec<SqlError>,
 }
 
-/// Describes how the fields of changed composite types moved. Maps each type's OID to the old
-/// position of each field that remains, in the new field order. Added fields come after these and
-/// are not listed.
+/// Describes how the fields of changed composite types moved. For each type's OID, the list has one
+/// entry per surviving field, in the new field order. The entry is that field's old position. Added
+/// fields follow the surviving ones and are not listed.
 pub type FieldSources = std::collections::BTreeMap<Oid, Vec<usize>>;
 
 /// An operation on stored rows that a DDL statement requires.
@@ -126,7 +123,7 @@ pub enum RowWork {
     /// with 23503. Other violations of the foreign key are ignored.
     ValidateDetached { table: Oid, constraint: Oid, partition: Oid },
     /// Check that no two rows conflict under an exclusion constraint or a deferrable unique key. A
-    /// violation fails with 23P01.
+    /// violation fails with 23P01, or with 23505 for a unique key.
     ValidateExclusion { table: Oid, constraint: Oid },
     /// Check that every row satisfies the bounds of this partition and its ancestors. A violation
     /// fails with 23514.

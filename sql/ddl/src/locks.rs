@@ -1,8 +1,8 @@
 //! The lock mode of each DDL statement, and the locks and dependencies that follow from it.
 //!
-//! Modes are PostgreSQL's. A statement takes its mode on every existing object that it changes, and
-//! a shared lock on every object that it newly refers to. The query processor turns both into
-//! conflict checks; see `docs/using/ddl.md`.
+//! The lock modes are PostgreSQL's. A statement locks every existing object that it changes in the
+//! statement's own mode. It takes a shared lock on every object that it newly refers to. The query
+//! processor turns both kinds of lock into conflict checks; see `docs/using/ddl.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,8 +30,8 @@ pub struct Locks {
     /// Objects that the statement newly refers to. They must not be dropped or redefined
     /// concurrently.
     pub dependencies: BTreeSet<Oid>,
-    /// Roles whose memberships were read to rule out a membership cycle. Any concurrent change to
-    /// one of these roles must conflict with the statement.
+    /// The roles whose memberships the statement read to rule out a membership cycle. Any
+    /// concurrent change to one of these roles must conflict with the statement.
     pub granted_roles: BTreeSet<Oid>,
 }
 
@@ -145,8 +145,9 @@ impl Locks {
                         .extend(granted.flat_map(|one| before.memberships(one.role)));
                     locks.take(new.oid, ShareUpdateExclusive);
                 }
-                // Altering a database takes only a weak lock, because only DROP can invalidate
-                // another statement's reference to it. The same holds for a role.
+                // Altering a database takes only a weak lock, because no change other than DROP can
+                // invalidate another statement's reference to the database. The same holds for a
+                // role.
                 (Some(_), Descriptor::Database(new)) => locks.take(new.oid, ShareUpdateExclusive),
                 (Some(_), _) => locks.take(new.oid(), mode),
             }
@@ -167,9 +168,9 @@ impl Locks {
         locks
     }
 
-    /// Sorts locks into the order that applications expect, to avoid deadlocks. The tables that the
-    /// statement names come first, each grouped with its ancestors and descendants. A table comes
-    /// before its descendants.
+    /// Sorts `locks` into the order in which applications expect tables to be locked, to avoid
+    /// deadlocks. The tables that the statement names come first, each grouped with its ancestors
+    /// and descendants. A table comes before its descendants.
     pub fn sort<M>(&self, catalog: &Catalog, locks: &mut [(Oid, M)]) {
         let mut ranks = BTreeMap::new();
         for (rank, named) in self.named.iter().enumerate() {
@@ -240,8 +241,9 @@ pub fn weaken_concurrent_detach(
     }
     // Keep the schema conflict checks only for the tables in `excluded`, whose writers stay
     // blocked. For the partition and its ancestors, register the weaker check of an ordinary
-    // writer. If a concurrent transaction adds a foreign key that references one of these tables,
-    // it then conflicts with this statement, and so cannot come to depend on the detached rows.
+    // writer. A concurrent transaction then conflicts with this statement if it adds a foreign key
+    // that references the partition or an ancestor. So no new foreign key can come to depend on the
+    // detached rows.
     effects.schema.retain(|used| excluded.contains(&used.table().0));
     for table in catalog.with_ancestors(partition) {
         effects.locks.take(table, RowExclusive);

@@ -77,8 +77,8 @@ pub(crate) fn require_free(catalog: &Catalog, schema: Oid, name: &str) -> SqlRes
     Ok(())
 }
 
-/// Whether a relation or index is called `name`. Also checks `table` and its indexes, because its
-/// current version is not in the catalog yet.
+/// Whether a relation or index in `schema` is called `name`. Also checks the names of `table` and
+/// its indexes, because the current version of `table` is not in the catalog yet.
 pub(crate) fn is_taken(
     catalog: &Catalog,
     schema: Oid,

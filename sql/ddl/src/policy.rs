@@ -123,9 +123,9 @@ fn bind_condition(
     Ok(condition_of(scope.catalog(), relation, text, &bound))
 }
 
-/// Builds a policy's `Condition`, with the lists of the columns and routines that it uses. The
-/// lists are stored for nodes of cluster version 1, which cannot read these dependencies from the
-/// stored expression tree.
+/// Builds a policy's `Condition`, with lists of the columns and routines that the condition uses.
+/// The lists are stored for nodes of cluster version 1, which cannot read these dependencies from
+/// the stored expression tree.
 fn condition_of(
     catalog: &Catalog,
     relation: &Relation,

@@ -79,9 +79,9 @@ fn check_plpgsql(scope: &Scope<'_>, routine: &Routine) -> SqlResult<()> {
         };
         let Err(failure) = syntax::parse(&format!("{before}{text}")) else { return Ok(()) };
         let mut wrong = error(failure.sqlstate, failure.message);
-        // Find the error's position by searching the function body for the text of the failed
-        // statement. If the PL/pgSQL parser removed an INTO clause from that text, the search fails
-        // and the error gets no position.
+        // `failure.position` is relative to the parsed text. To convert it to a position in the
+        // function body, search the body for `text`. If the PL/pgSQL parser removed an INTO clause
+        // from `text`, the search fails and the error gets no position.
         let within = (failure.position as usize).saturating_sub(1 + before.len());
         let within = text.char_indices().nth(within).map_or(text.len(), |(offset, _)| offset);
         wrong.fields_mut().location =
@@ -123,8 +123,8 @@ fn check_sql(scope: &Scope<'_>, routine: &mut Routine) -> SqlResult<()> {
         })
         .collect();
     let types: Vec<Oid> = routine.input_types();
-    // A function that is recursive or polymorphic, or has its own search path, can be planned only
-    // when it is called.
+    // Some functions cannot be planned until they are called: those that are recursive, are
+    // polymorphic, or set their own search path.
     let has_own_path = routine.standard_body.is_none()
         && routine.settings.iter().any(|(name, _)| name == "search_path");
     let is_unplannable = has_own_path
@@ -254,8 +254,9 @@ fn check_result(scope: &Scope<'_>, routine: &Routine, result: ResultColumns) -> 
     Ok(())
 }
 
-/// Converts an error's position in the body to one in the statement, where the body begins at
-/// `start`. Removes the position if `start` is 0 (unknown).
+/// Converts an error's position from an offset in the routine body to an offset in the statement
+/// that defines the routine. `start` is the offset of the body in that statement. If `start` is 0
+/// (unknown), the error's position is removed.
 fn relocate_error(mut failure: SqlError, start: u32) -> SqlError {
     let inner = failure.fields_mut().location.take();
     failure.fields_mut().location = inner.filter(|_| start > 0).map(|inner| start + inner);
@@ -282,8 +283,8 @@ fn expects_one_column(is_row: bool, routine: &Routine) -> bool {
     !is_row || routine.outputs().count() == 1
 }
 
-/// Whether the error says that no index matches ON CONFLICT. Other errors with this SQLSTATE have a
-/// position.
+/// Whether the error says that no index matches an ON CONFLICT clause. That error is recognized by
+/// its SQLSTATE and its lack of a position: other errors with the same SQLSTATE have a position.
 fn lacks_arbiter(failure: &SqlError) -> bool {
     failure.sqlstate() == sqlstate::INVALID_COLUMN_REFERENCE
         && failure.fields().location.unwrap_or(0) == 0

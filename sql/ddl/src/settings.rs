@@ -40,9 +40,9 @@ pub(crate) fn apply_setting(
                     SetItem::String(text) | SetItem::Word(text) | SetItem::Number(text) => text,
                     SetItem::Interval { text, .. } => text,
                 })
-                // Quote each schema name of a `search_path`. A string with commas or quotes is
-                // stored unchanged because here, unlike in a plain SET, one string may hold the
-                // whole path.
+                // Quote each schema name of a `search_path`. In a stored default, unlike in a plain
+                // SET, one string may hold the whole path. So a string that contains commas or
+                // quotes is stored unchanged.
                 .map(|text| {
                     if is_path && !text.contains([',', '"']) {
                         catalog::quote_identifier(text)
@@ -103,9 +103,9 @@ fn change_defaults(
     Ok(())
 }
 
-/// Raises a notice if a default for the setting `role` names a role that does not exist, or that
-/// the session user may not switch to. This is not an error, because the setting is checked at each
-/// login.
+/// Raises a notice if `name`, a new default for the `role` setting, is unusable. It is unusable if
+/// no such role exists, or if the session user may not switch to that role. This is not an error,
+/// because the setting is checked at each login.
 fn report_unusable_role(ddl: &mut DdlContext<'_>, name: &str) {
     let user =
         lookup::resolve_role(ddl.scope(), &RoleName::SessionUser).unwrap_or_else(|_| ddl.role());

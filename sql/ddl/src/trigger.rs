@@ -454,8 +454,9 @@ fn rename_trigger_tree(
 }
 
 /// Enables or disables the foreign keys of a table and its partitions. A request to disable them
-/// has no effect unless the role is a superuser and the cluster version is at least 2. PostgreSQL
-/// also requires a superuser, because it enforces foreign keys with internal triggers.
+/// has no effect unless the current role is a superuser and the cluster version is at least 2.
+/// PostgreSQL also requires a superuser to disable foreign keys, because it enforces them with
+/// internal triggers.
 fn set_foreign_keys_disabled(
     ddl: &mut DdlContext<'_>,
     table: &Relation,

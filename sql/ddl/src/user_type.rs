@@ -40,8 +40,8 @@ pub(crate) fn new_type(
     })
 }
 
-/// Resolves the collation of a domain or of a composite type's field. Such values always compare by
-/// bytes, so a collation with any other order is rejected.
+/// Resolves the collation of a domain or of a composite type's field. Domain values and fields are
+/// always compared by their bytes, so a collation with any other order is rejected.
 pub(crate) fn resolve_part_collation(
     scope: &Scope<'_>,
     collation: Option<&ObjectName>,

@@ -50,8 +50,8 @@ fn bind_stored_query(scope: &Scope<'_>, query: &Query) -> SqlResult<StoredQuery>
     })
 }
 
-/// Binds the query of CREATE TABLE AS. It runs once, in this session, so it may use features that
-/// stored queries cannot.
+/// Binds the query of CREATE TABLE AS. The query runs only once, in this session, so it may use
+/// features that are not supported in a stored query such as a view's.
 fn bind_source_query(scope: &Scope<'_>, query: &Query) -> SqlResult<StoredQuery> {
     match bind_stored_query(scope, query) {
         Err(failure) if failure.sqlstate() == sqlstate::FEATURE_NOT_SUPPORTED => Ok(StoredQuery {

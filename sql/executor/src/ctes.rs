@@ -11,7 +11,8 @@ use crate::spill::RowBuffer;
 
 /// The result of a WITH query is computed on demand, in chunks. Until this many rows are buffered,
 /// each chunk is a single batch, so that no rows are computed before they are needed. After that,
-/// each new chunk doubles the buffered result, which limits the number of spill files.
+/// each new chunk is as large as all earlier chunks together. A chunk can have its own spill file,
+/// so this limits the number of files.
 const EXACT_ROWS: u64 = 1024;
 
 /// The runtime state of a WITH query.

@@ -195,12 +195,13 @@ pub trait Environment: EvalContext {
 pub struct DeferredCheck {
     pub constraint: types::Oid,
     pub child: types::Oid,
-    /// The referencing row's values of the key columns, in key order. Empty for an exclusion
-    /// constraint, whose check reads the row.
+    /// For a foreign key check, the values of the referencing row's foreign key columns, in the
+    /// order of the key. Empty for an exclusion constraint, whose check reads the values from the
+    /// row itself.
     pub values: Row,
-    /// The key of one referencing row to check. The field `rows` says whether other rows with the
-    /// same foreign key values are checked too. If all these rows have been deleted, the check
-    /// passes.
+    /// The storage key of one referencing row to check. The field `rows` says whether other rows
+    /// with the same foreign key values are checked too. The check passes if every row that it
+    /// covers has been deleted.
     pub row_key: Bytes,
     pub rows: CheckedRows,
     /// The constraint trigger to fire, if this entry stands for a deferred trigger instead of a
@@ -216,8 +217,9 @@ pub enum CheckedRows {
     One,
     /// Check only the rows that this transaction has written.
     Written,
-    /// Check all child rows that have these values, because their parent row was removed. Other
-    /// transactions may still change the foreign key columns of these child rows.
+    /// Check all child rows whose foreign key equals `DeferredCheck::values`, because their parent
+    /// row was removed. Other transactions may still change the foreign key columns of these child
+    /// rows.
     All,
 }
 

@@ -241,8 +241,8 @@ fn evaluate_any(expression: &Expr, row: &[Datum], scope: &Scope<'_>) -> SqlResul
         }
         Expr::Array { elements, element, nested } => {
             // The type `record` has no field names, so an array of anonymous records would lose
-            // them. To keep them, the element type is the internal OID that identifies the fields
-            // of the first record, if there is one.
+            // them. To keep the names, use as the element type an internal OID that identifies the
+            // first record's fields. An empty array keeps the type `record`.
             let element = match elements.first() {
                 Some(first) if *element == oid::RECORD && !nested => {
                     functions::record_shapes::identifier(expression_type(first))

@@ -138,8 +138,9 @@ impl Execution {
         run_events(self.context.env(), &self.context.events)
     }
 
-    /// Completes the statement when the caller wants no more rows. If it modifies data and none of
-    /// its rows were requested, it has not run yet, and is executed now.
+    /// Completes the statement when the caller wants no more rows. A data-modifying statement does
+    /// not run until its first row is requested. If no row was requested, this call runs the
+    /// statement.
     pub fn finish(&mut self) -> SqlResult<()> {
         limits::catch(|| match self.source {
             Source::Unrun => self.run_modification(),

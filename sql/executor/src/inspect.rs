@@ -116,8 +116,8 @@ pub fn is_pushable(expression: &Expr) -> bool {
 /// Whether an expression can be evaluated in storage or on a helper thread (see `is_pushable`), and
 /// also raises no error for any row.
 pub fn is_infallible(expression: &Expr) -> bool {
-    // `leaks` finds the subexpressions that can raise an error, but it ignores a computation that
-    // reads no column, such as `1 / $1`. Look for such computations separately.
+    // `planner::walk::leaks` finds the subexpressions that can raise an error, but it ignores a
+    // computation that reads no column, such as `1 / $1`. Look for such computations separately.
     let computes_without_columns = |part: &Expr| {
         !matches!(part, Expr::Constant { .. } | Expr::Parameter { .. } | Expr::ExecParameter { .. })
             && planner::walk::all_columns(part, &|_| false)

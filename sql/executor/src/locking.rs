@@ -24,9 +24,9 @@ pub enum Locked {
     /// The lock was not taken: another transaction holds it, and the statement says NOWAIT or SKIP
     /// LOCKED.
     Busy,
-    /// One of the rows has changed since the snapshot. The statement should change no more rows,
-    /// but lock the remaining ones and then fail with [`outdated`]. It is then retried at a later
-    /// snapshot.
+    /// One of the rows has changed since the snapshot. The statement should change no more rows. It
+    /// should lock its remaining rows and then fail with [`outdated`]. The statement is then
+    /// retried at a later snapshot.
     Outdated,
 }
 
@@ -58,8 +58,8 @@ pub trait Locks {
     fn lock_entry(&self, key: &Bytes, mode: Mode);
 
     /// Records that the index entry `key`, which belongs to a locked row, was just read with
-    /// `get_latest`. COMMIT then checks the entry only against commits after that read. Otherwise
-    /// it would check against all commits since the start of the statement.
+    /// `get_latest`. COMMIT then checks the entry for conflicts only with commits after that read.
+    /// Without this call, COMMIT checks it against all commits since the start of the statement.
     fn note_entry_read(&self, key: &Bytes);
 
     /// Under READ COMMITTED, makes `get_latest` and `scan_latest` see all commits so far. Returns
@@ -71,8 +71,8 @@ pub trait Locks {
     /// locked by this transaction.
     fn reserve_unique(&self, key: &Bytes, on_duplicate: OnDuplicate) -> SqlResult<Option<Bytes>>;
 
-    /// Runs `search`, which writes nothing. If it returns true, the locks that it took are
-    /// released.
+    /// Runs `search`, which must not write. If `search` returns `true`, releases the locks that it
+    /// took.
     fn unlock_if(&self, search: &mut dyn FnMut() -> SqlResult<bool>) -> SqlResult<()>;
 
     /// Locks a table that the statement uses implicitly, such as the other side of a foreign key.
@@ -93,8 +93,9 @@ pub trait Locks {
     /// those rows. Without this call, it considers all rows.
     fn end_candidates(&self);
 
-    /// Whether the statement must finish reading its rows before it is retried. The retry needs the
-    /// complete set of rows that satisfied the statement's filter in this execution.
+    /// Whether the statement must finish reading its rows before it is retried. That is the case if
+    /// the retry needs the complete set of rows that satisfy the statement's filter in this
+    /// execution.
     fn awaits_candidates(&self) -> bool;
 }
 

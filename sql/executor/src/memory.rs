@@ -19,8 +19,8 @@ pub const MINIMUM_OPERATOR_BYTES: usize = 16 * 1024;
 /// this many bytes.
 const EARLY_SPILL_BYTES: usize = 4 << 20;
 
-/// An operator spills above this size even if memory is free. The size is unlimited unless the test
-/// setting `QUORATE_TINY_THRESHOLDS` lowers it.
+/// An operator that uses more bytes than this spills even if memory is free. There is no such limit
+/// unless the test setting `QUORATE_TINY_THRESHOLDS` is set.
 const OPERATOR_BYTES: Threshold = Threshold::unlimited(64..=4_096);
 
 /// Tracks the memory that one statement uses, against its budget.
@@ -109,14 +109,15 @@ impl Reservation {
         self.is_over_budget() || (self.bytes > EARLY_SPILL_BYTES && limits::memory_is_short())
     }
 
-    /// Whether the statement is above its budget and this operator is above
+    /// Whether the statement has exceeded its memory budget and this operator uses more than
     /// [`MINIMUM_OPERATOR_BYTES`].
     fn is_over_budget(&self) -> bool {
         self.account.is_exhausted() && self.bytes > MINIMUM_OPERATOR_BYTES
     }
 
-    /// Whether memory is short and this operator alone uses more than twice the statement's budget.
-    /// This is the limit for operator state that is hard or impossible to spill.
+    /// Whether the statement or the server is short of memory, and this operator alone uses more
+    /// than twice the statement's budget. This limit applies to operator state that is hard or
+    /// impossible to spill.
     pub fn exceeds_hard_limit(&self) -> bool {
         self.lacks_memory() && self.bytes > self.account.budget.saturating_mul(2)
     }

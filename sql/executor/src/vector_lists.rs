@@ -267,7 +267,7 @@ fn first_centres(
         let total: f64 = distances.iter().sum();
         if total <= 0.0 || !total.is_finite() {
             // Stop early, because the sample has fewer distinct vectors than the requested number
-            // of cluster centres.
+            // of cluster centres. The same exit is taken if the sum of the distances is not finite.
             break;
         }
         let mut left = random.unit() * total;

@@ -33,9 +33,9 @@ pub enum CastPath {
         element: Box<CastPath>,
         target_element: Oid,
     },
-    /// Applies the cast `base`, then checks the domain's constraints. This is used for the elements
-    /// of an array of a domain, because the caller of the cast does not check the constraints of
-    /// elements.
+    /// Applies the cast `base`, then checks the domain's constraints. This is used for each element
+    /// in a cast to an array of a domain. The caller of a cast checks the constraints of a target
+    /// domain, but not those of an array's elements.
     Domain {
         base: Box<CastPath>,
         domain: Oid,
@@ -163,8 +163,9 @@ pub fn apply_cast(
         }
         CastPath::InputOutput { source, target } => {
             let text = input_output::output(context, *source, value)?;
-            // The input function rejects a value of the wrong length, but an explicit cast must
-            // truncate or pad it, so the modifier is applied afterwards.
+            // An explicit cast must truncate or pad a string of the wrong length, but the input
+            // function would reject it. So for such a cast, call the input function without the
+            // type modifier, and apply the modifier afterwards.
             let element = types::builtin::element_of(*target).unwrap_or(*target);
             if !explicit || !matches!(element, oid::BIT | oid::VARBIT | oid::BPCHAR | oid::VARCHAR)
             {

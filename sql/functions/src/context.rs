@@ -28,7 +28,8 @@ pub enum TypeLayout {
 }
 
 /// The session, transaction and statement in which an expression is evaluated. The default methods
-/// suit a constant expression, so that tests and constant folding need no session.
+/// are sufficient for evaluating a constant expression, so tests and constant folding need no
+/// session.
 pub trait EvalContext: Send + Sync {
     fn formats(&self) -> &Formats;
 

@@ -128,8 +128,9 @@ pub struct FunctionDef {
 }
 
 impl FunctionDef {
-    /// Whether the result is a row. It is if the function has several output columns, or if it
-    /// returns a composite type whose only field is its single output column.
+    /// Whether the result is a row. That is the case if the function has several output columns. It
+    /// is also the case if the function has one output column, and returns a composite type that
+    /// wraps that column.
     pub fn gives_row(&self) -> bool {
         match self.columns.as_slice() {
             [] => false,
@@ -138,8 +139,8 @@ impl FunctionDef {
         }
     }
 
-    /// Creates the initial state of this aggregate function for one group. `definition` is the
-    /// `AggregateDef` in the function's body.
+    /// Creates the initial state of this aggregate function for one group. The caller passes this
+    /// function's own `AggregateDef` as `definition`.
     pub fn accumulator(
         &self,
         definition: &AggregateDef,
@@ -250,8 +251,8 @@ pub enum CastMethod {
     Function(fn(&dyn EvalContext, &Datum, i32, bool) -> SqlResult<Datum>),
     /// Calls the source type's output function, then the target type's input function.
     InputOutput,
-    /// The function named in CREATE CAST. It receives the value and, if it declares them, the type
-    /// modifier and whether the cast is explicit.
+    /// The function named in CREATE CAST. Its first argument is the value. If it has a second and a
+    /// third argument, they are the type modifier and whether the cast is explicit.
     UserDefined(FunctionRef),
 }
 
@@ -309,8 +310,8 @@ pub struct UserDefinedAggregate {
     pub finish: Option<FunctionRef>,
     /// FINALFUNC_EXTRA: the final function also receives a NULL for each aggregated argument.
     pub finish_extra: bool,
-    /// The number of direct arguments. They come first in each row and go only to the final
-    /// function.
+    /// The number of direct arguments, such as `0.5` in `percentile_cont(0.5) WITHIN GROUP (...)`.
+    /// They come first in each input row, and are passed only to the final function.
     pub direct: usize,
 }
 

@@ -284,8 +284,8 @@ fn trigram_entry(letters: [char; 3]) -> Vec<u8> {
 }
 
 fn trigram_query(operator: &str, text: &str) -> EntryQuery {
-    // If the text contains `Σ`, match every row. The lower case of `Σ` depends on whether it ends a
-    // word, which a pattern does not determine.
+    // If the text contains `Σ`, match every row. The lower case of `Σ` depends on whether the
+    // letter ends a word, and a pattern does not show whether it does.
     if text.contains('Σ') {
         return EntryQuery::All;
     }

@@ -247,8 +247,8 @@ pub fn resolve_function(
     finish(types, call, found.swap_remove(chosen)).map(Resolution::Function)
 }
 
-/// The actual type of each declared argument. An argument that takes its default has its declared
-/// type, or `unknown` if the declared type is polymorphic.
+/// The actual type of each declared argument. If the call omits an argument that has a default, the
+/// result is the argument's declared type, or `unknown` if that type is polymorphic.
 fn given_types(candidate: &Candidate, call: &Call<'_>) -> Vec<Oid> {
     candidate
         .sources
@@ -278,8 +278,8 @@ fn candidates_of(definition: &FunctionRef, call: &Call<'_>) -> Vec<Candidate> {
         let spread = call.arguments.len() - fixed;
         let mut declared = definition.arguments[..fixed].to_vec();
         declared.extend(std::iter::repeat_n(definition.variadic, spread));
-        // Without the VARIADIC keyword, a user-defined function accepts an array for its variadic
-        // argument only if the type matches exactly.
+        // Without the VARIADIC keyword in the call, a user-defined function accepts an array as its
+        // whole variadic argument only if the array's type is exactly the declared one.
         let is_inexact = definition.oid >= oid::FIRST_USER_OID
             && definition.arguments.last() != call.arguments.last();
         if definition.variadic == oid::ANY || is_inexact {

@@ -18,8 +18,9 @@ pub static RESOLVE_TID: FunctionDef = define("resolve_tid", FunctionBody::Catalo
 /// FROM as a function call.
 pub(crate) static IDENTITY: FunctionDef =
     define("value", FunctionBody::Scalar(|_, arguments| Ok(arguments[0].clone())));
-/// Returns its first argument, a record, or fails if the record does not match the column
-/// definition list. The other arguments describe that list: one NULL of each column's type.
+/// Checks a function's record result against the column definition list in FROM. The first argument
+/// is the record, which is returned if it matches. The other arguments describe the list: one NULL
+/// of each column's type.
 pub(crate) static CHECK_RECORD: FunctionDef =
     define("check_record", FunctionBody::TypedScalar(check_record));
 

@@ -569,9 +569,9 @@ pub struct BoundInsert {
     pub input: Logical,
     /// The plan columns that hold the values to insert, one for each column of the table.
     pub columns: Vec<ColumnId>,
-    /// The id of the first column of the stored row. RETURNING reads this row. In ON CONFLICT,
-    /// `stored` refers to the existing row, and `proposed` refers in the same way to the EXCLUDED
-    /// row.
+    /// The id of the first column of the row in the table. In RETURNING, this is the row that was
+    /// written. In ON CONFLICT, it is the existing row. `proposed` is the id of the first column of
+    /// the EXCLUDED row.
     pub stored: ColumnId,
     pub proposed: ColumnId,
     pub arbiters: Option<Vec<usize>>,

@@ -15,8 +15,8 @@ use crate::optimize::selectivity;
 use crate::plan::{EqualTo, Operator, Plan, Scan, Statement};
 use crate::{tree, walk};
 
-/// The costs above which a full scan and a range scan count as costly. If a costly scan filters by
-/// a parameter, planning again for each value is cheap compared with the scan.
+/// The estimated costs from which a full scan and a range scan count as costly. If a costly scan
+/// filters by a parameter, planning again for each parameter value is cheap compared with the scan.
 const COSTLY_FULL_SCAN: f64 = 50.0;
 const COSTLY_RANGE_SCAN: f64 = 1_000.0;
 /// A value counts as unusually common if it occurs in at least `COMMON_ROWS` rows, and in at least
@@ -44,15 +44,15 @@ pub(crate) fn substitute(root: &mut Bound, columns: &mut Columns, values: &[Datu
 /// How likely it is that the best plan depends on the parameter values.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Sensitivity {
-    /// The values are unlikely to affect the plan: the parameters are only stored, returned or
+    /// The parameter values are unlikely to affect the plan: they are only stored, returned or
     /// looked up in an index.
     #[default]
     None,
-    /// The values may affect the plan: a parameter bounds a range, filters or limits rows, or
-    /// determines their order.
+    /// The parameter values may affect the plan: a parameter bounds a range, filters or limits
+    /// rows, or determines their order.
     Possible,
-    /// The values probably affect the plan: the generic plan reads many rows only to filter them by
-    /// a parameter, or it expects far too few rows for the given parameter value.
+    /// The parameter values probably affect the plan. Either the generic plan reads many rows only
+    /// to filter them by a parameter, or it expects far too few rows for a given value.
     High,
 }
 
@@ -87,9 +87,8 @@ pub fn dependence(generic: &Statement, catalog: &dyn CatalogView) -> Dependence 
     if generic.is_trivial || generic.parameters.is_empty() || generic.relations.is_empty() {
         return found;
     }
-    // These flags detect a plan that reads tables only by unique key, and has no set-returning
-    // function that could multiply those lookups. Knowing the parameter values cannot improve such
-    // a plan.
+    // These flags detect a plan that parameter values cannot improve. Such a plan reads tables only
+    // by unique key, and has no set-returning function that could repeat those lookups.
     let (mut has_choice, mut has_scan, mut has_function) = (false, false, false);
     each_node(generic, &mut |plan, deciding| {
         let mut sensitivity = match deciding.iter().any(|expr| has_parameter(expr)) {
@@ -188,8 +187,8 @@ fn first_parameter(expr: &Expr) -> Option<usize> {
     found
 }
 
-/// Visits the plan nodes of a statement and its subqueries. `visit` receives each node, and the
-/// node's expressions whose values could change the planner's choices.
+/// Visits the plan nodes of a statement and its subqueries. `visit` receives each node, together
+/// with those of its expressions whose values could change the planner's choices.
 fn each_node(statement: &Statement, visit: &mut dyn FnMut(&Plan, &[&Expr])) {
     for plan in statement.ctes.iter().map(|cte| &cte.plan).chain([&statement.root]) {
         visit_node(plan, visit);

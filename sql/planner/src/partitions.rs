@@ -170,9 +170,9 @@ impl Keys<'_> {
                 let ty = walk::type_of(operand).oid;
                 let is_padded = Family::of(ty) == Family::Padded;
                 // Do not prune if equal keys can be in different partitions. Rows are routed by the
-                // bytes of their key, including the trailing blanks that comparisons ignore. This
-                // affects a `char` key without a fixed length, and an array of `char(n)` under hash
-                // partitioning.
+                // bytes of their key, including the trailing blanks that comparisons ignore. Two
+                // kinds of key are affected: a `bpchar` without a declared length, and, under hash
+                // partitioning, an array of `char(n)`.
                 let is_scattered = is_padded && padded_to.is_none()
                     || ty == oid::BPCHAR_ARRAY && of.members.strategy == Strategy::Hash;
                 if value.is_some() && is_scattered {
@@ -194,10 +194,11 @@ fn either(arms: impl Iterator<Item = Vec<Term>>) -> Vec<Term> {
 }
 
 /// Rewrites a restriction on a `char(n)` partition key so that it applies to the key's padded
-/// bytes. Every matching row still satisfies the result. The rewrite is needed because rows are
-/// routed to partitions by their padded bytes, whereas comparisons ignore the padding. Returns
-/// `None` for an upper bound that contains a character that sorts before the space, because such a
-/// character can make padded and unpadded values sort differently.
+/// bytes. Rows are routed to partitions by those bytes, whereas comparisons ignore the padding.
+/// Every row that satisfies the original restriction also satisfies the rewritten one.
+///
+/// Returns `None` if the restriction is an upper bound whose value has a byte below the space
+/// character. Such a byte can make padded and unpadded values sort differently.
 fn on_padded_key(mut restriction: Restriction, length: usize) -> Option<Restriction> {
     for value in &mut restriction.values {
         let Datum::Text(text) = &*value else { continue };

@@ -64,8 +64,8 @@ pub enum Operator {
         input: Box<Plan>,
         expressions: Vec<Expr>,
     },
-    /// Evaluates the set-returning functions in the select list. Each input row yields as many rows
-    /// as the function that returns the most rows.
+    /// Evaluates the set-returning functions in the select list. For each input row, the number of
+    /// output rows is that of the longest function result.
     ProjectSet {
         input: Box<Plan>,
         items: Vec<ProjectSetItem>,
@@ -196,9 +196,9 @@ pub struct Statement {
     /// Whether the statement does only small, bounded work, such as point lookups or a short VALUES
     /// list. It may then run directly on the task that serves the connection.
     pub is_trivial: bool,
-    /// Whether the statement never blocks and calls no user-defined function. While its executions
-    /// stay short, such a statement may run directly on the task that serves the connection, as a
-    /// trivial statement does.
+    /// Whether the statement never blocks and calls no user-defined function. As long as its
+    /// executions finish quickly, the statement may run directly on the task that serves the
+    /// connection, like a statement with `is_trivial`.
     pub is_self_contained: bool,
 }
 
@@ -291,8 +291,8 @@ pub enum Effort {
     /// Search this many of the vector index's lists (clusters of nearby vectors). The number comes
     /// from `ivfflat.probes`.
     Lists(u32),
-    /// Read `factor * sqrt(n)` of the index's `n` lists (clusters of nearby vectors). The field is
-    /// `factor`, which is `hnsw.ef_search` / 40.
+    /// Read `factor * sqrt(n)` of the index's `n` lists (clusters of nearby vectors). The variant
+    /// holds `factor`, which is the setting `hnsw.ef_search` divided by 40.
     Root(f64),
 }
 
@@ -414,9 +414,9 @@ pub enum EqualTo {
     /// `= ANY (array)`: one look-up per distinct element, in the index's order.
     AnyOf(Expr),
     IsNull,
-    /// A skip scan, which searches once for each distinct value of the column. If the column has
-    /// too many values, the scan reads all entries instead, and does not use the conditions on
-    /// later index columns to skip any.
+    /// A skip scan, which searches the index once for each distinct value of the column. If the
+    /// column has too many distinct values, the scan reads every index entry instead. Conditions on
+    /// later index columns then do not narrow the read.
     Each,
 }
 
@@ -522,7 +522,7 @@ pub struct IndexJoin {
     /// The join kind, which is one of `Inner`, `Left`, `Semi` and `Anti`.
     pub kind: JoinKind,
     /// The index scan that runs for each left row. Its range bounds are expressions over the left
-    /// row, and its filter is an expression over its own columns.
+    /// row, and its filter is an expression over the scan's output columns.
     pub scan: Scan,
     /// The part of the join condition that the index search does not enforce. It is evaluated over
     /// the left row followed by the scan's columns.
@@ -585,10 +585,12 @@ pub struct Exclusion {
     /// The number of leading index columns that are compared by `=`.
     pub equal: usize,
     /// Whether the index has this layout: first the columns that the constraint compares with `=`,
-    /// then exactly one ascending column whose ranges must not overlap.
+    /// then exactly one more column. That column is ascending, and holds range values that must not
+    /// overlap.
     pub is_ordered: bool,
-    /// Tests whether two rows conflict. It is evaluated over the index columns of one row followed
-    /// by those of the other. `None` if any two rows with equal leading columns conflict.
+    /// The condition under which two rows conflict. It is evaluated over the index columns of one
+    /// row followed by those of the other. If it is `None`, two rows conflict whenever their first
+    /// `equal` index columns are equal.
     pub condition: Option<Expr>,
     /// The positions of the index columns, in the order in which the constraint lists them.
     pub written: Vec<usize>,
@@ -676,13 +678,13 @@ pub struct OutgoingKey {
     pub columns: Vec<usize>,
 }
 
-/// A foreign key that references the table being written. It is needed for the key's ON DELETE and
-/// ON UPDATE actions.
+/// A foreign key that references the table being written. The executor needs it to run the foreign
+/// key's ON DELETE and ON UPDATE actions.
 #[derive(Clone)]
 pub struct IncomingKey {
     pub constraint: Constraint,
-    /// The referencing table. The executor binds it as a write target only when a cascade reaches
-    /// it.
+    /// The referencing table. The executor binds this table as a write target only when a cascading
+    /// action must modify it.
     pub child: Arc<Relation>,
     /// The positions of the referencing columns in the child table's row.
     pub child_columns: Vec<usize>,
@@ -736,14 +738,14 @@ pub struct Update {
     /// The SET items: the position of each assigned column in the table's row, and its new value as
     /// an expression over the input row.
     pub assignments: Vec<(usize, Expr)>,
-    /// The RETURNING list. It is evaluated over the new row, followed by the input row and the new
-    /// row's system columns.
+    /// The RETURNING list. It is evaluated over the concatenation of the new row, the input row and
+    /// the new row's system columns.
     pub returning: Option<Vec<Expr>>,
     /// WITH CHECK OPTION conditions, over the new row.
     pub view_checks: Vec<Check>,
     pub policy_checks: Vec<PolicyCheck>,
-    /// The positions of the delta columns, if the update only increments those. It then does not
-    /// conflict with other such updates.
+    /// If the UPDATE only increments `merge = delta` columns, this lists their positions. Two
+    /// UPDATEs that only increment do not conflict with each other.
     pub delta_columns: Vec<usize>,
 }
 
@@ -766,8 +768,8 @@ pub struct Merge {
     pub input: Plan,
     pub actions: Vec<MergeAction>,
     pub policy_checks: Vec<PolicyCheck>,
-    /// The RETURNING list. It is evaluated over the new row (the old one for DELETE), followed by
-    /// the input row, the text of `merge_action()` and the row's system columns.
+    /// The RETURNING list. It is evaluated over the concatenation of the new row (the old row for
+    /// DELETE), the input row, the text of `merge_action()` and the target row's system columns.
     pub returning: Option<Vec<Expr>>,
 }
 

@@ -424,8 +424,8 @@ pub fn same_text(left: &Expr, right: &Expr) -> bool {
             Expr::RowCompare { operator: b, pairs: y },
         ) => a == b && x.len() == y.len(),
         (Expr::SubPlan(a), Expr::SubPlan(b)) => return Arc::ptr_eq(&a.plan, &b.plan),
-        // Two bindings of the same SQL text get different execution parameter slots. Rename the
-        // right slot to the left one before comparing the bodies.
+        // Binding the same SQL text twice gives `Let` expressions with different parameter slots.
+        // So replace slot `b` with slot `a` in the right body before comparing the bodies.
         (
             Expr::Let { slot: a, value: x, body: left },
             Expr::Let { slot: b, value: y, body: right },

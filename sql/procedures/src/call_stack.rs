@@ -27,8 +27,8 @@ impl CallFrame {
 
     pub(crate) fn move_to(&self, line: u32, activity: &'static str) {
         self.line.store(line, Relaxed);
-        // Two string constants may share an address if one is a prefix of the other, so the length
-        // is mixed in.
+        // Two string constants may share an address if one is a prefix of the other. To tell them
+        // apart, combine the address with the length.
         let address = activity.as_ptr().addr() ^ activity.len().rotate_right(8);
         if self.activity_address.load(Relaxed) != address {
             self.activity_address.store(address, Relaxed);

@@ -1,5 +1,5 @@
-//! Compile-time checks of a body, run by CREATE FUNCTION and DO: variable names, labels and the
-//! form of RETURN.
+//! Compile-time checks of a PL/pgSQL body: variable names, labels and the form of RETURN. CREATE
+//! FUNCTION and DO run these checks.
 
 use types::sqlstate;
 
@@ -74,8 +74,9 @@ impl Parser<'_> {
         }
     }
 
-    /// Checks that EXIT or CONTINUE is inside a loop, or inside the block or loop that its label
-    /// names. `word` is the token index of the keyword, and the label is the next token.
+    /// Checks that EXIT or CONTINUE has a target. Without a label, the statement must be inside a
+    /// loop. With a label, it must be inside the loop of that name, or for EXIT, inside the block
+    /// of that name. `word` is the token index of the keyword, and the label is the next token.
     pub(crate) fn require_exit_target(
         &self,
         is_continue: bool,

@@ -128,8 +128,8 @@ impl Interpreter<'_> {
         Ok(NewCursor { name: None, query, scrolls: cursor.scrolls, rows, tables })
     }
 
-    /// Runs a cursor's query. If possible, the result includes the row keys that `WHERE CURRENT OF`
-    /// needs.
+    /// Runs a cursor's query. If possible, the rows include the row keys that `WHERE CURRENT OF`
+    /// needs. Also returns the tables that those keys belong to.
     fn keyed(&self, text: &str) -> SqlResult<(Rows, Vec<Oid>)> {
         let scope = self.scope();
         let keyed = self.host.with_row_keys(text, &scope.bindings);

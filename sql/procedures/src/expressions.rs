@@ -76,8 +76,8 @@ impl<'a> Interpreter<'a> {
             Preparation::Simple(prepared) => self.is_valid(prepared),
         };
         if !is_current {
-            // If preparation fails, run the expression as a statement, which reports the full error
-            // or succeeds with a newer catalog.
+            // If the expression cannot be prepared, it is run as an SQL statement below. The
+            // statement either reports the full error, or succeeds because it sees a newer catalog.
             *preparation = self.prepare(sql).unwrap_or_default();
         }
         match &*preparation {
@@ -143,8 +143,9 @@ impl<'a> Interpreter<'a> {
         Ok(())
     }
 
-    /// Caches `index` as the variable to which the expression `sql` is assigned. If the expression
-    /// appends an element to that same variable, also caches the element's expression.
+    /// Records that the expression `sql` is assigned to the variable at `index`, so that later
+    /// executions need no lookup by name. If `sql` appends an element to the array in that same
+    /// variable, also caches the expression that computes the element.
     fn set_target(&mut self, sql: &Sql, index: usize) {
         let site = &mut self.sites[sql.number];
         site.target = Some(index);

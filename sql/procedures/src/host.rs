@@ -20,8 +20,8 @@ pub struct Binding {
 }
 
 /// Identifies a statement in a function's body, together with the names and types of its variables.
-/// Two executions with the same id can share a plan if their function calls use the same
-/// [`crate::Scopes`].
+/// An id is meaningful only within one [`crate::Scopes`], the cache of a function's variable
+/// scopes. Two executions that have the same id and use the same cache can share a plan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct StatementId {
     pub(crate) statement: usize,
@@ -82,12 +82,13 @@ pub trait Expression {
     /// Whether the catalog, the transaction and the settings are unchanged since preparation.
     fn is_current(&self) -> bool;
 
-    /// Evaluates the expression. `values` holds the value of each parameter that it reads. An
-    /// exceeded limit unwinds to the caller's [`limits::catch`].
+    /// Evaluates the expression. `values` holds the value of each parameter that the expression
+    /// reads. If evaluation exceeds a resource limit, the stack unwinds to the caller's
+    /// [`limits::catch`].
     fn evaluate(&self, values: &[Datum]) -> SqlResult<Datum>;
 
-    /// If this expression is `array_append(a, x)` or `a || x` for a parameter `a`, returns the
-    /// position of `a`, and `x` as an expression.
+    /// If this expression is `array_append(a, x)` or `a || x`, where `a` is a parameter, returns a
+    /// pair: the position of `a` among the parameters, and the expression `x`.
     fn as_append(&self) -> Option<(usize, Box<dyn Expression>)>;
 }
 

@@ -227,8 +227,8 @@ impl<'a> Interpreter<'a> {
         let fatal = failure.fields().severity != types::Severity::Error;
         let Some(handler) = handler.filter(|_| !fatal) else { return Err(failure) };
         self.truncate_variables(inside);
-        // Exceeding a resource limit unwinds the stack. If that happened in an inner block's
-        // exception handler, the error that it was handling is still in `self.handled`.
+        // Discard the errors that inner exception handlers left in `self.handled`. A handler leaves
+        // its error there if it exceeds a resource limit, because that unwinds the stack.
         self.handled.truncate(handled);
         self.host.roll_back_to(mark)?;
         self.host.forget_mark();

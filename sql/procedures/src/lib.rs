@@ -4,9 +4,10 @@
 //! transactions, catalogs or plans: it passes every expression and statement to its [`Host`] as
 //! SQL, together with the variables in scope.
 //!
-//! The parser numbers the expressions and statements of a body. A function call caches what it has
-//! resolved for each of them in an array, indexed by that number. All calls of one function share
-//! its [`Scopes`], which list the variables that each statement can refer to.
+//! The parser numbers the expressions and statements of a function's body. Each call of the
+//! function keeps an array, indexed by those numbers, that caches what the call has resolved. All
+//! calls of one function share the same [`Scopes`], which list the variables that each statement
+//! can refer to.
 
 mod call_stack;
 mod compile;

@@ -101,8 +101,8 @@ pub(crate) struct Parser<'a> {
     shadowing: Vec<String>,
     /// The number to assign to the next expression or SQL statement that is parsed.
     sql_count: usize,
-    /// The variables in scope. `None` disables the compile-time checks, which ran at CREATE
-    /// FUNCTION.
+    /// The variables in scope, which the compile-time checks need. `None` disables those checks. It
+    /// is used for an existing function, which CREATE FUNCTION has already checked.
     pub(crate) names: Option<Names>,
     pub(crate) returns: Option<Returns>,
     pub(crate) enclosing: Vec<Enclosing>,

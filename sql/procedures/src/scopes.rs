@@ -21,9 +21,9 @@ const MAXIMUM_SCOPES: usize = 256;
 /// memory.
 const MAXIMUM_BINDINGS: usize = 16_384;
 
-/// Where the value of a name is stored. `index` is the position of the variable that holds the
-/// value. `named` is the position of the variable that supplies the name. The two differ only for
-/// an alias.
+/// Where the value of a name in a SQL statement is stored. `index` is the position of the PL/pgSQL
+/// variable that holds the value, and `named` is the position of the variable that has the name.
+/// The two positions differ only if the name is an alias.
 #[derive(Clone, Copy)]
 pub(crate) enum Slot {
     Found,
@@ -33,8 +33,9 @@ pub(crate) enum Slot {
 
 /// The variables that a statement can refer to.
 pub(crate) struct Scope {
-    /// This scope's index in the [`Scopes`] cache, or `None` if the cache was full. Without an
-    /// index, the `Host` looks up a plan by the statement's text and bindings.
+    /// This scope's index in the [`Scopes`] cache, or `None` if the cache was full. If there is no
+    /// index, the session finds a statement's cached plan by the statement's text and bindings
+    /// instead.
     number: Option<usize>,
     /// The variables from which a cached scope was resolved.
     variables: Vec<Variable>,

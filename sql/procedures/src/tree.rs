@@ -10,8 +10,8 @@ const SELECT: &str = "SELECT ";
 /// One occurrence of an expression or a SQL statement in a function body.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Sql {
-    /// Identifies this piece of SQL within its function body, and so also the variables in scope.
-    /// Numbering starts at 0 and has no gaps.
+    /// Identifies this piece of SQL within its function body. The number therefore also determines
+    /// which variables are in scope. Numbering starts at 0 and has no gaps.
     pub number: usize,
     statement: String,
     /// The offset in `statement` of the text as written.

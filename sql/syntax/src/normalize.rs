@@ -5,8 +5,9 @@ use std::fmt::Write;
 
 use crate::lexer::{TokenKind, tokenize};
 
-/// Replaces numbers and strings with parameters, numbered after the highest existing one. Column
-/// positions (`ORDER BY 1`) are kept. The text is cut off at a lexical error.
+/// Replaces numeric and string constants with parameters. The new parameters are numbered after the
+/// highest `$n` that is already in `sql`. Column positions (`ORDER BY 1`) are kept. The text is cut
+/// off at a lexical error.
 pub fn normalize(sql: &str) -> String {
     let tokens = tokenize(sql).tokens;
     let numbers = tokens.iter().filter(|token| token.kind == TokenKind::Parameter);

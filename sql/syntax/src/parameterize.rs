@@ -1,6 +1,6 @@
 //! Simple parameterization: replaces the constants of a statement with parameters, so that
-//! statements that differ only in constants share a plan. The name and the idea are SQL Server's.
-//! This version scans the bytes before parsing.
+//! statements that differ only in constants share a plan. The name and the idea come from SQL
+//! Server. This module works on the statement's text, before it is parsed.
 
 use std::fmt::Write;
 

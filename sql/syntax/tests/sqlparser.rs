@@ -1,5 +1,5 @@
-//! Measures how much of the differential corpus sqlparser's grammar rejects, for the decision
-//! record on the SQL engine. `--nocapture` shows the figures.
+//! Measures how much of the differential test corpus the `sqlparser` crate rejects. The figures
+//! support the design decision on the SQL engine. Run with `--nocapture` to see them.
 
 use std::fs;
 use std::panic::catch_unwind;

@@ -30,8 +30,8 @@ pub struct Newest {
 /// `None` if the key has no version.
 #[derive(Default)]
 pub struct NewestVersions<'a> {
-    /// Each key with its newest version, in the order in which the keys were first used. For a
-    /// large transaction, that order is sorted by key.
+    /// Each key with its newest version, in the order in which the keys were first used. A large
+    /// transaction uses its keys in sorted order.
     versions: Vec<(&'a [u8], Option<Newest>)>,
     slots: HashTable<usize>,
     /// The position in `versions` just after the key that was looked up last. The next lookup tries
@@ -55,8 +55,8 @@ impl<'a> NewestVersions<'a> {
         Ok(slot)
     }
 
-    /// Reads the stored newest versions of `keys` from the engine in one sorted pass, so that later
-    /// lookups find them in memory.
+    /// Reads the newest stored version of each of `keys` from the engine in one sorted pass, so
+    /// that later lookups find the versions in memory.
     pub fn read_ahead(
         &mut self,
         engine: &dyn KvEngine,

@@ -1,6 +1,6 @@
-//! Lets a scan skip key ranges in which the row cache knows every row to be deleted, and reports
-//! newly found ones to the cache. An ascending scan reports only the tombstones at its start. A
-//! descending scan reports any consecutive tombstones.
+//! Lets a scan skip key ranges in which the row cache knows every row to be deleted. The scan also
+//! reports to the cache the ranges of deleted rows that it finds. An ascending scan reports only
+//! the tombstones at its start. A descending scan reports any run of consecutive tombstones.
 
 use bytes::Bytes;
 use protocol::Timestamp;
@@ -20,9 +20,9 @@ impl LeadingTombstones {
     /// starts counting the tombstones that follow.
     pub fn skip(snapshot: &ScanSnapshot, start: &mut Bytes, end: &Bytes) -> LeadingTombstones {
         let known = snapshot.cache().skip_deleted(start, snapshot.tau());
-        // Skip the cached range of deleted rows, unless the read is below the horizon. The cached
-        // range does not account for tombstones that were already garbage collected, and their rows
-        // may still be visible to such a read.
+        // Skip the cached range of deleted rows, unless the read timestamp is below the horizon. A
+        // cached range ignores tombstones that were already garbage collected. The rows that those
+        // tombstones deleted may still be visible below the horizon.
         if let Some(known) = known.filter(|_| !snapshot.is_below_horizon()) {
             *start = known.min(end.clone());
         }
@@ -50,8 +50,8 @@ pub struct TombstoneRun {
     end: Vec<u8>,
     count: usize,
     newest: Option<Timestamp>,
-    /// Set if the row cache has rejected a report because the index was written after the scan
-    /// began. The scan then stops reporting tombstones to the row cache.
+    /// Set if the row cache has rejected this scan's report of tombstones, because the scanned
+    /// index was written after the scan began. The scan then sends no more reports.
     is_outdated: bool,
 }
 
@@ -77,9 +77,9 @@ impl TombstoneRun {
         }
         self.is_outdated = self.is_outdated
             || !cache.note_deleted_run(key, &self.end, newest, snapshot.first_sequence());
-        // Skip a cached run of tombstones, unless the read is below the horizon. The cached run
-        // does not account for tombstones that were already garbage collected, and their rows may
-        // still be visible to such a read.
+        // Skip a cached run of tombstones, unless the read timestamp is below the horizon. A cached
+        // run ignores tombstones that were already garbage collected. The rows that those
+        // tombstones deleted may still be visible below the horizon.
         let lower =
             cache.skip_deleted_run(key, snapshot.tau()).filter(|_| !snapshot.is_below_horizon());
         self.restart(lower.as_deref().unwrap_or(key));

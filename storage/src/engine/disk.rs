@@ -51,8 +51,10 @@ const BLOCK_BYTES: u32 = 16 << 10;
 const RESTART_INTERVAL: u8 = 4;
 /// For each LSM level, whether the index and the filter of an SSTable are partitioned into blocks.
 /// They are partitioned from level 2 on, where files are compressed and one file may hold gigabytes
-/// of rows. Partitioning saves memory while such a file is built: each index key keeps its source
-/// block in memory until the key's partition is written.
+/// of rows. Partitioning saves memory while compaction builds such a file. Each index key points
+/// into the input block that it was read from, and so keeps that block in memory until the key is
+/// written. A partitioned index writes its keys one partition at a time, rather than all at the
+/// end.
 const IS_PARTITIONED: [bool; 3] = [false, false, true];
 
 /// Keys no longer than this are looked up without allocating.
@@ -137,9 +139,9 @@ impl DiskEngine {
                 .cache_size(options.cache_bytes)
                 .max_cached_files(Some(options.open_files))
                 .worker_threads(options.worker_threads)
-                // Let fjall buffer writes in memory instead of flushing its own journal each time.
-                // This is safe, because the Raft journals keep each batch's transactions until
-                // `persist` has made them durable.
+                // Let fjall buffer writes in memory instead of flushing its own journal after each
+                // batch. This is safe, because the Raft journals keep each batch's transactions
+                // until `persist` has made them durable.
                 .manual_journal_persist(true)
                 .open()
                 .map_err(translate)?;
@@ -241,9 +243,10 @@ impl DiskEngine {
     /// Seals the active memtable when it is full. The size limit grows with the number of memtables
     /// that await a flush.
     ///
-    /// This replaces fjall's own size check, which sends the worker thread a rotation request with
-    /// every write. During a long compaction those requests fill the worker's queue. The worker
-    /// then deadlocks when it adds a flush to its own queue.
+    /// This replaces fjall's own size check. Once the memtable is full, that check asks the worker
+    /// thread to seal it, and repeats the request with every write. During a long compaction those
+    /// requests fill the worker's queue. The worker then deadlocks when it adds a flush to its own
+    /// queue.
     fn begin_memtable_when_full(&self) -> Result<(), fjall::Error> {
         let waiting = self.tree.sealed_memtable_count() as u64;
         let size = self.tree.tree.active_memtable().size();
@@ -284,10 +287,11 @@ impl DiskEngine {
     }
 }
 
-/// Extra references to fjall's memtables, so that fjall never drops the last one.
+/// Extra references to fjall's memtables, so that fjall never drops a memtable's last reference.
 ///
-/// fjall drops a memtable under the lock that every read takes, and freeing 64 MiB of small rows
-/// takes a quarter of a second. When an old snapshot ends, several may be freed at once.
+/// Otherwise fjall would free memtables under the lock that every read takes. Freeing 64 MiB of
+/// small rows takes a quarter of a second, and several memtables may be freed at once when an old
+/// snapshot ends.
 #[derive(Default)]
 struct Memtables(Mutex<Vec<Arc<dyn Any + Send + Sync>>>);
 

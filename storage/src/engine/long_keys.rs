@@ -1,8 +1,8 @@
 //! Stores keys that are too long for fjall, the key-value engine, which takes at most 65,535 bytes.
 //!
-//! They occur in `History`, where escaping can double a key, and in journal entries written by
-//! releases without a key limit. Storage must apply every entry, so each key space has an overflow
-//! area:
+//! Long keys occur in the `History` key space, where escaping can double a key's length. They also
+//! occur in journal entries from releases that did not limit key length. Storage must apply every
+//! journal entry, so each key space has an overflow area with this layout:
 //!
 //! ```text
 //! key     space | 0x80 ‖ the key's first 60,000 bytes ‖ SHA-256 of the key

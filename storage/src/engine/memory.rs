@@ -1,8 +1,9 @@
-//! The in-memory engine: a map from each key to the values that open views can still see.
+//! The in-memory engine: a map from each key to the values that open views (snapshots) can still
+//! see.
 //!
-//! Batches are numbered, and a view sees the last value at or before its batch number. A replaced
-//! value is kept only while a view is older than its replacement. Without views this is a plain
-//! map, and opening a view takes constant time.
+//! Write batches are numbered, and a view sees the values as of the last batch before it was
+//! opened. An overwritten value is kept only while some view is older than the overwrite. Without
+//! views the engine is a plain map. Opening a view takes constant time.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;

@@ -1,12 +1,14 @@
-//! The copy-on-write engine of a clone: a local engine over a read-only base of user rows.
+//! The copy-on-write engine of a clone. It consists of a local engine and a *base*, which is a
+//! read-only set of user rows.
 //!
 //! A read of the `Latest` key space goes to the base if the local engine lacks the key. So if MVCC
 //! garbage collection simply removed the tombstone of a base row, the row would reappear. Instead,
-//! the removal is stored as a *whiteout*. A whiteout is an empty value, and real row versions are
-//! never empty.
+//! the tombstone is replaced with a *whiteout*. A whiteout is an empty value, and real row versions
+//! are never empty.
 //!
-//! The base's name is stored in the local engine but hidden from scans. A snapshot for another node
-//! therefore contains all rows and no reference to the base.
+//! The local engine stores the name of the base, but scans do not return that entry. Scans do
+//! return the base's rows. A storage snapshot for another node therefore contains all rows and no
+//! reference to the base.
 
 use std::cmp::Ordering;
 use std::ops::Bound;
@@ -96,8 +98,9 @@ impl KvEngine for OverlayEngine {
             return self.local.write(batch);
         }
         // A removal needs a whiteout (a marker that hides a row of the clone's base) only if the
-        // base has the key. An unnecessary whiteout is harmless. So after one lookup in the base
-        // has failed, the batch's remaining removals get whiteouts without any lookup.
+        // base has the key. An unnecessary whiteout is harmless. So once a lookup in the base
+        // returns an error, that removal and all later ones in the batch get whiteouts without
+        // further lookups.
         let mut has_failed = false;
         let mut may_be_in_base =
             |key| has_failed || self.base.get(key).inspect_err(|_| has_failed = true) != Ok(None);

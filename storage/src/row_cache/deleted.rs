@@ -13,8 +13,8 @@ use protocol::Timestamp;
 use protocol::threshold::Threshold;
 
 const RANGES_MAX: Threshold = Threshold::new(1_024, 1..=4);
-/// The maximum number of `Step`s per deleted key range. When a range reaches this limit, every
-/// second step is dropped.
+/// The maximum number of `Step`s (prefixes, each with the time at which it became empty) that one
+/// deleted key range records. When a range reaches this limit, every second step is dropped.
 const STEPS_MAX: usize = 33;
 
 /// A leading part of a deleted range. A read at `since` or later finds no row from the start of the

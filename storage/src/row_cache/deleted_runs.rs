@@ -1,10 +1,10 @@
 //! Records runs of consecutive tombstones that descending scans have passed, so that later scans
 //! can skip them.
 //!
-//! A write into a run splits the run. Both parts stay recorded, because new rows usually arrive
-//! above the deleted ones. Like the invalidation of cached spans, the split happens before the
-//! write's batch reaches the engine. Garbage collection leaves a run valid, because it only removes
-//! tombstones.
+//! A write into a run splits the run, before the write's batch reaches the engine. The row cache
+//! invalidates its cached key ranges at the same point. Both parts of the run stay recorded,
+//! because new rows usually have higher keys than the deleted ones. Garbage collection leaves a run
+//! valid, because removing a tombstone makes no row visible.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -16,11 +16,12 @@ use protocol::threshold::Threshold;
 use super::successor;
 
 /// The maximum number of tombstone runs that the cache records. At this limit the cache forgets all
-/// runs. This also discards the runs whose tombstones have been garbage collected.
+/// runs, including the obsolete ones whose tombstones have been garbage collected.
 const RUNS_MAX: Threshold = Threshold::new(4_096, 2..=64);
 /// The maximum number of adjacent tombstone runs that the cache keeps separate. Beyond this number,
-/// neighbours are merged in pairs. Separate runs keep their own timestamps, so a scan at an older
-/// snapshot can still skip the older runs.
+/// neighbours are merged in pairs. Keeping runs separate is useful because each has its own
+/// timestamp: a scan whose snapshot is too old to skip the newer runs can still skip the older
+/// ones.
 const ADJACENT_MAX: usize = 32;
 
 /// A run of consecutive tombstones. A read at `since` or later finds no row from `start` up to the

@@ -5,11 +5,11 @@
 //! commit, and by the next transaction.
 //!
 //! Each key maps to one slot. Before a batch writes a cached key, the slot is emptied. After the
-//! write, the slot gets the new version. A reader fills a slot only if no write batch was in
-//! progress at any time since just before its read.
+//! write, the slot gets the new version. A reader that has read a row from the storage engine fills
+//! the slot only if no write batch was in progress from just before that read until now.
 //!
-//! A cached tombstone may already have been garbage collected in the engine. No read at or above
-//! the horizon can tell the difference.
+//! A cached tombstone may already have been garbage collected in the storage engine. A read at or
+//! above the horizon finds no row in either case.
 
 use bytes::Bytes;
 use parking_lot::Mutex;

@@ -1,5 +1,6 @@
-//! Filter pushdown to a storage replica. The gateway node reapplies its whole filter, so the
-//! replica returns any row that it cannot evaluate.
+//! Filter pushdown to a storage replica. The gateway node applies the whole filter again to the
+//! rows that it receives. So if the replica cannot evaluate the filter for a row, it can safely
+//! return the row.
 
 use std::error::Error;
 use std::mem::discriminant;
@@ -12,8 +13,9 @@ use protocol::threshold::Threshold;
 use types::Datum;
 use types::compare::compare_as;
 
-/// The maximum number of rows that a replica filters for one request. It returns further rows
-/// unfiltered, so that the response fills up and the request ends in bounded time.
+/// The maximum number of rows that a replica tests against the pushed-down filter in one request.
+/// The replica returns all further rows untested. The response then reaches its size limit even if
+/// few rows match, so the request ends in bounded time.
 const ROWS_PER_REQUEST: Threshold = Threshold::new(200_000, 1..=16);
 
 /// The filter that a replica applies to a remote scan. It keeps a row if the row is in the

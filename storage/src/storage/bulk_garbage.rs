@@ -58,9 +58,8 @@ impl BulkGarbage {
     }
 
     /// If a full compaction is due, returns the size of the old row versions that bulk changes have
-    /// left behind. A full compaction is due when two conditions hold. All those versions must be
-    /// collectable at `horizon`, and their size must have grown since the engine last declined a
-    /// full compaction.
+    /// left behind. It is due once all those versions are collectable at `horizon`. If the storage
+    /// engine has declined a full compaction, their size must also have grown since then.
     pub(super) fn due(&self, horizon: Timestamp) -> Option<u64> {
         (self.bytes > self.declined_bytes && self.due_at <= horizon).then_some(self.bytes)
     }

@@ -24,8 +24,9 @@ impl Storage {
         let view = self.engine.view();
         let mut versions =
             view.range(Space::History, Included(&start), Included(&end), Direction::Ascending);
-        // The loop reads the versions from newest to oldest. When it finds the key's last change,
-        // it sets `previous` to the value before that change.
+        // The loop reads the key's versions from newest to oldest. It sets `previous` to the first
+        // value that differs from `newest`, which is the value that the key had before its last
+        // change.
         let mut previous: Option<Option<Vec<u8>>> = None;
         while let Some((_, stored)) = versions.next()? {
             let value = split_history(stored)?;

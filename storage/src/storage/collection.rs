@@ -69,9 +69,9 @@ impl Storage {
         Ok(Some(step))
     }
 
-    /// Starts to remove the rows under a range tombstone, by dropping the SSTables that lie
-    /// entirely within its range. Dropping files is durable at once, so the range tombstone and the
-    /// horizon are made durable first.
+    /// Starts to remove the rows that the range tombstone `deletion` covers, by dropping the
+    /// SSTables that lie entirely within its range. Dropping files is durable at once, so the range
+    /// tombstone and the horizon are made durable first.
     fn begin_purge(&self, deletion: Arc<RangeDeletion>) -> Result<(), EngineError> {
         self.engine.persist()?;
         deletion.drop_files(self.engine.as_ref())?;
@@ -80,8 +80,9 @@ impl Storage {
         Ok(())
     }
 
-    /// Lets the engine compact, after [`Storage::collect`] has removed all due garbage. Returns
-    /// whether it should be called again soon.
+    /// Lets the key-value engine compact its files. Call this after [`Storage::collect`] has
+    /// removed all garbage that is due. Returns whether the caller should call this function again
+    /// soon.
     pub fn compact(&self) -> Result<bool, EngineError> {
         self.reclaim().and_then(|()| self.engine.compact()).inspect_err(|error| self.note(error))
     }

@@ -168,8 +168,8 @@ fn unavailable_storage_shard_fails_the_read() {
     assert!(scattered.here.find(Timestamp(1), foreign).is_err());
 }
 
-/// Three fake replicas. Replica 0 stores all rows. It first times out a number of times, given by
-/// the `u32`, and then answers. Replicas 1 and 2 each store half of the rows, and are always down.
+/// Three fake replicas. Replica 0 stores all rows, but answers only after some timeouts; the `u32`
+/// is the number of timeouts. Replicas 1 and 2 each store half of the rows, and are always down.
 struct LateOrDead(Arc<Storage>, Mutex<u32>);
 
 impl Replicas for LateOrDead {

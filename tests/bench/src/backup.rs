@@ -88,8 +88,9 @@ impl Bench<'_> {
         output(&mut command, name)
     }
 
-    /// Runs pgbench, and returns its output and the highest backup lag during the run. The lag is
-    /// also sampled on the node that has no backup, so that sampling slows both nodes equally.
+    /// Runs pgbench on `node`, and returns pgbench's output and the highest backup lag during the
+    /// run. The benchmark compares a node that has a backup with one that has none. This function
+    /// samples the lag on either node, so that sampling slows both equally.
     fn pgbench(
         &self,
         name: &str,
@@ -172,8 +173,9 @@ impl Bench<'_> {
         self.pgbench("plain", &plain, &load)?;
         let (_, load_lag) = self.pgbench("source", &source, &load)?;
         let (first_clone, _) = self.fork("clone", "loaded", &source)?;
-        // Comparing the clone with the source has warmed the source's caches. Run the same query on
-        // the node without backup, so that both start warm.
+        // `fork` has compared the clone's rows with those of `source`, and that query has warmed
+        // the caches of `source`. Run the same query on `plain`, the node without backup, so that
+        // both nodes start warm.
         self.compare(source.target(), plain.target())?;
         let run = ["-n", "-M", "prepared", "--max-tries=100", "-c", "8", "-j", "2", "-T", &seconds];
         let (mut rates, mut lag) = ([Vec::new(), Vec::new()], 0.0f64);

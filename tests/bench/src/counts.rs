@@ -34,8 +34,9 @@ use self::workloads::{Size, Workload};
 use crate::disk::temporary_folder;
 use crate::servers::{Binaries, PostgresServer, QuorateServer, Target};
 
-/// The node's options. The retention is the shortest that a node accepts. Query processors run as
-/// threads, because the node counts only the allocations of its own process.
+/// The options of the benchmarked Quorate node. Old row versions are retained for the shortest time
+/// that a node accepts. Query processors run as threads, because the node counts only the
+/// allocations of its own process.
 const NODE_OPTIONS: &[&str] = &["--version-retention", "1s", "--qp-isolation", "thread"];
 
 #[derive(Args)]

@@ -11,8 +11,8 @@ use crate::versus_postgres::report::median;
 const FSYNCS: usize = 500;
 const RECORD_BYTES: usize = 512;
 
-/// Creates a temporary folder that other OS users can access. If the benchmark runs as root,
-/// PostgreSQL runs as another user.
+/// Creates a temporary folder that other OS users can access. PostgreSQL needs this access, because
+/// it runs as another user if the benchmark runs as root.
 pub fn temporary_folder(parent: Option<&Path>) -> Result<tempfile::TempDir, String> {
     let mut builder = tempfile::Builder::new();
     builder.prefix("quorate-versus-").permissions(fs::Permissions::from_mode(0o755));

@@ -63,8 +63,8 @@ pub fn of_quorate(
     Ok(nodes)
 }
 
-/// Repeats a query until it returns `wanted`. Errors are retried, because the server may still be
-/// starting.
+/// Repeats a query until it returns `wanted`. A query that fails is also repeated, because the
+/// server may still be starting.
 pub fn await_answer(
     query: impl Fn(&str) -> Result<String, String>,
     sql: &str,

@@ -1,9 +1,9 @@
 //! The advisory lock workload: advisory locks protect a read followed by an insert.
 //!
 //! Each lock has a sequence of numbered rows, called tickets. The holder of a lock reads that
-//! lock's highest ticket and inserts the next one. No constraint and no write conflict prevents a
-//! duplicate ticket. Only mutual exclusion does, together with a snapshot that includes the
-//! previous holder's commit.
+//! lock's highest ticket and inserts the next one. Neither a constraint nor a write conflict
+//! prevents a duplicate ticket. Tickets are unique only if the lock is mutually exclusive and each
+//! holder's snapshot includes the previous holder's commit.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,8 +16,8 @@ use tokio_postgres::Client;
 use crate::session::{Outcome, Session, number};
 
 const LOCKS: u64 = 2;
-/// Sets the minimum commit rate. Each way of taking the lock (see `Form`) must commit at least once
-/// per `SECONDS_PER_COMMIT` seconds of fault-free time.
+/// Each way of taking the advisory lock (see `Form`) must produce at least one commit for every
+/// `SECONDS_PER_COMMIT` seconds that the test runs without faults.
 const SECONDS_PER_COMMIT: u64 = 10;
 
 pub const SCHEMA: &str = "drop table if exists tickets;

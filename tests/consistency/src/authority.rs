@@ -1,6 +1,6 @@
 //! The certificate authority of a test cluster with TLS. It creates and renews certificates with
-//! `quorate cert`, as an operator would. That command takes lifetimes in days, so this module
-//! itself signs the certificates that must expire within seconds.
+//! `quorate cert`, as an operator would. That command takes lifetimes in whole days, so
+//! certificates that must expire within seconds are signed directly by this module.
 
 use std::error::Error;
 use std::fs;

@@ -25,9 +25,10 @@ const POLL: Duration = Duration::from_millis(10);
 /// The probability that `Nemesis::Storm` kills a query processor when a fault is due. It is small,
 /// because the supervisor backs off after crashes in close succession.
 const STORM_KILLS: f64 = 0.1;
-/// The time allowed for one fault of `Nemesis::Mixed`, which has fourteen kinds of faults that take
-/// a few seconds each. A valid test run must inject one kind, plus one more for each `MIXED_LIMIT +
-/// 2 * pause` of its duration. It never needs more than `MIXED_KINDS` kinds.
+/// These two constants determine how many different kinds of fault a test run with `Nemesis::Mixed`
+/// must inject to be valid. The run must inject one kind, plus one more for each `MIXED_LIMIT + 2 *
+/// pause` of its duration, up to `MIXED_KINDS` kinds. `MIXED_LIMIT` is the time allowed for one
+/// fault. The nemesis has fourteen kinds of fault, which take a few seconds each.
 const MIXED_LIMIT: Duration = Duration::from_secs(20);
 const MIXED_KINDS: u64 = 7;
 /// The duration of a long pause of a node's process. It often exceeds the lease of an advisory
@@ -130,9 +131,9 @@ pub(crate) fn inject_faults(
         let until = Instant::now() + pause + Duration::from_millis(random.random_range(GAP_MS));
         let is_due = || Instant::now() >= until && progress.is_fault_due(&commits);
         fault_log.wait_for(&cluster, progress, begun, is_due);
-        // Check for completion only here, after the wait above. An injected clock jump stays in
-        // effect until the next fault, and the clients experience it during that wait. An earlier
-        // check would end the run before the last jump had any effect.
+        // Check whether the test run is complete only after the wait above. An injected clock jump
+        // stays in effect until the next fault, so it affects the clients during that wait. An
+        // earlier check would end the run before the last jump had any effect.
         let is_complete = progress.wanted_faults().is_some_and(|wanted| {
             let replaced = || cluster.processors_replaced().saturating_sub(replaced_before);
             !fault_log.findings.is_empty() || fault_log.counted(nemesis, replaced) >= wanted
@@ -196,8 +197,9 @@ pub(crate) fn inject_faults(
     cluster.heal();
     progress.mark_healed();
     fault_log.wait_for(&cluster, progress, begun, || false);
-    // Check that the nodes really used the relay. Every node connects to its peers, so fewer
-    // relayed connections than nodes mean that traffic bypassed it.
+    // Check that the nodes really connected through the test's simulated network links. Every node
+    // connects to its peers. So if the links carried fewer connections than there are nodes, some
+    // traffic bypassed them.
     if let Some(links) = links.filter(|links| links.opened() < links.nodes() as u64) {
         fault_log.findings.push(format!("only {} connections between nodes", links.opened()));
     }

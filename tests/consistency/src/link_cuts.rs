@@ -2,9 +2,10 @@
 //! the link is still cut.
 //!
 //! To take a snapshot, each of the two nodes needs the closed timestamps of the other's journal,
-//! and the cut blocks them. Raft starts no election, because both leaders still reach a majority.
-//! The test puts a leader on every full node by setting each journal's home region, where its
-//! leader is placed.
+//! and the cut blocks these. Raft starts no election, because both leaders still reach a majority.
+//!
+//! A journal's leader is placed in the journal's home region. The test sets the home regions so
+//! that every full node leads a journal.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;

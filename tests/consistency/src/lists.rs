@@ -235,8 +235,9 @@ fn floors(seconds: u64, isolation: Isolation) -> MinimumCoverage {
 }
 
 /// Whether a run that is still in progress can be expected to end with the minimum coverage
-/// `floors`. The counts can only grow, so they must just meet their minimums now. The fraction of
-/// failed transactions can still fall, so it must be twice its minimum now.
+/// `floors`. Counts, such as the number of commits, can only grow, so it is enough that they meet
+/// their minimums now. The fraction of failed transactions can still fall, so it must be at least
+/// twice its minimum now.
 pub(crate) fn will_reach(report: &Report, floors: MinimumCoverage) -> bool {
     report
         .vacuity(&MinimumCoverage { failed_per_mille: 2 * floors.failed_per_mille, ..floors })

@@ -29,14 +29,14 @@ const THINK_TIME_MS: u64 = 30;
 /// Sets the minimum rate of migrations. At least one must finish per `SECONDS_PER_MIGRATION`
 /// seconds of fault-free time.
 const SECONDS_PER_MIGRATION: u64 = 15;
-/// The number of column copies after which the table is replaced. Each copy drops a column, and
-/// dropped columns count towards the limit of 1,600 per table.
+/// The workload replaces the table after this many column-copy migrations. Each of them drops a
+/// column, and dropped columns count towards the limit of 1,600 columns per table.
 const COPIES_PER_TABLE: u64 = 100;
 /// The workload rolls back one large index build for every this many ordinary index builds.
 const BUILDS_PER_ROLLBACK: u64 = 200;
-/// The padding per row for the index build that the workload rolls back. It makes the index larger
-/// than the 8 MiB that a transaction buffers in memory, so index entries have already been written
-/// when the build is rolled back.
+/// The padding per row, in bytes, for an index whose build the workload rolls back. The padding
+/// makes the index larger than the 8 MiB that a transaction buffers in memory. Some index entries
+/// have therefore already been written when the build is rolled back.
 const PADDING_BYTES: usize = 9_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

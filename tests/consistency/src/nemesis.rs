@@ -8,8 +8,8 @@ use tests::Options;
 use crate::layout::Layout;
 use crate::scenarios;
 
-/// The `--max-clock-offset` for clock faults. It is much longer than the latency between nodes, so
-/// that a missing commit wait causes an anomaly.
+/// The `--max-clock-offset` of the nodes in a run with clock faults. It is much longer than the
+/// latency between nodes, so that a missing commit wait would cause a visible anomaly.
 pub const CLOCK_BOUND: Duration = Duration::from_millis(20);
 
 /// The `--max-clock-offset` of each of the first three nodes, in milliseconds. Only the faults that
@@ -72,8 +72,8 @@ pub enum Nemesis {
     Link,
     /// The network link between two nodes that each lead a journal is cut in one direction.
     OneWayLink,
-    /// Cut links, clock jumps, kills and long pauses in turn, on nodes with unequal
-    /// `--max-clock-offset` bounds.
+    /// Applies these faults in turn: cut network links, clock jumps, killed nodes and long pauses.
+    /// The nodes have unequal `--max-clock-offset` bounds.
     MixedLinks,
     /// A primary and its standby swap roles, behind `quorate endpoint`.
     Switchover,
@@ -156,8 +156,8 @@ impl Nemesis {
         }
     }
 
-    /// Whether the nemesis runs only as a failure scenario, on a cluster made by
-    /// [`crate::Cluster::for_scenarios`].
+    /// Whether this kind of fault is used only in the failure scenarios, and not in ordinary runs.
+    /// The scenarios run on a cluster made by [`crate::Cluster::for_scenarios`].
     pub fn is_scenario_only(self) -> bool {
         scenarios::reaction(self).is_some() && !Nemesis::ALL.contains(&self)
     }

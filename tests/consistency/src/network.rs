@@ -214,9 +214,10 @@ async fn serve(to: usize, listener: Listener, places: Arc<Vec<Place>>, links: Li
     while let Ok((stream, source)) = listener.accept().await {
         let (target, places, links) = (places[to].node, places.clone(), links.clone());
         tokio::task::spawn_local(async move {
-            // Retry the lookup, because `/proc/net/tcp` can omit entries when it changes during a
-            // read. Run it on a blocking thread: the read is slow, and nodes redial a dead peer
-            // constantly, so on this thread it would stall all links.
+            // Look up which node opened the connection. Retry, because `/proc/net/tcp` can omit
+            // entries when it changes during a read. Use a blocking thread, because that file is
+            // slow to read and nodes redial a dead peer constantly. On this thread, the lookups
+            // would stall all links.
             let find = move || (0..SENDER_TRIES).find_map(|_| sender(source, &places));
             // If no sending node is found, drop the connection. It does not come from a node, or
             // its node has just been killed.

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use crate::nemesis::Nemesis;
 use crate::workload::Work;
 
-/// A workload needs about `BASE_COMMITS` commits, plus `COMMITS_PER_SECOND` for each fault-free
-/// second. After that many, it usually has enough commits and conflicts for a valid test run.
+/// A workload usually has enough commits and conflicts for a valid test run once it has made
+/// `BASE_COMMITS` commits, plus `COMMITS_PER_SECOND` for each fault-free second.
 const BASE_COMMITS: u64 = 15;
 const COMMITS_PER_SECOND: u64 = 15;
 /// The maximum overtime for a test run of fixed duration (`Length::Time`). On a busy machine, a run
@@ -59,8 +59,8 @@ impl Length {
     }
 }
 
-/// The progress of a run. The clients and the fault injector share it, because each waits for the
-/// other's counts.
+/// The progress of a test run. The clients and the fault injector share it, because the clients run
+/// until enough faults have been injected, and the injector waits for enough commits.
 pub(crate) struct Progress {
     length: Length,
     undisturbed_seconds: u64,
@@ -76,8 +76,8 @@ pub(crate) struct Progress {
 struct WorkloadProgress {
     commits: AtomicU64,
     /// Whether the workload has done all that the test run requires. Once set, the flag is never
-    /// cleared, so that all clients of the workload stop together. A single remaining client could
-    /// not cause the required conflicts.
+    /// cleared, so that all clients of the workload stop together. Otherwise one client could be
+    /// left running alone, and could never cause the required conflicts.
     is_complete: AtomicBool,
 }
 
@@ -114,10 +114,10 @@ impl Progress {
         let (done, elapsed) = (own.commits.load(Ordering::Relaxed), self.begun.elapsed());
         match self.length {
             Length::Time(time) => {
-                // Decide whether the workload has made enough commits and conflicts. If it records
-                // a transaction history, estimate this from its commit count. The exact answer
-                // would require running the checker, which stalls all clients when the history is
-                // long.
+                // Decide whether the workload has made enough commits and conflicts. For a workload
+                // that records a transaction history, estimate the answer from the commit count.
+                // The exact answer would require running the history checker, which stalls all
+                // clients when the history is long.
                 let has_commits = done >= BASE_COMMITS + seconds * COMMITS_PER_SECOND;
                 let has_enough = || match work.has_history() {
                     true => has_commits,

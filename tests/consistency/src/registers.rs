@@ -194,8 +194,8 @@ fn orders(done: &[Done], findings: &mut Vec<String>) -> BTreeMap<u64, BTreeMap<u
             findings.push(format!("version {version} of register {key} is {other} and {value}"));
         }
     }
-    // Fill in more versions from committed reads. They reveal which writes of unknown outcome took
-    // effect.
+    // Add the versions that committed transactions read. These reads reveal which transactions with
+    // an unknown outcome actually committed.
     for (status, access) in all() {
         if let Access::Saw { key, value, version } = *access
             && status == Status::Committed
@@ -213,11 +213,11 @@ fn orders(done: &[Done], findings: &mut Vec<String>) -> BTreeMap<u64, BTreeMap<u
     orders
 }
 
-/// Infers the values of register versions that no committed transaction wrote or read. Every
-/// version below a known version must have existed, so a transaction with an unknown outcome wrote
-/// it. If only one such transaction wrote that version, its value is used. If several did, the
-/// value comes from the one that has another write known to have taken effect. Unless exactly one
-/// has such a write, the version stays unknown.
+/// Infers the values of register versions that no committed transaction is known to have written or
+/// read. Every version below a known version must have existed, so a transaction with an unknown
+/// outcome must have written it. If there is only one candidate transaction, its value is used. If
+/// there are several, and exactly one of them made another write that is known to have taken
+/// effect, that transaction's value is used. Otherwise the version stays unknown.
 fn fill_holes(orders: &mut BTreeMap<u64, BTreeMap<u64, u64>>, done: &[Done]) {
     let unknown: Vec<Vec<(u64, u64, u64)>> = done
         .iter()

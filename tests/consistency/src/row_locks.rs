@@ -1,9 +1,10 @@
-//! Row and table locks protect a read followed by a write, in both concurrency modes and at each
+//! Checks that row and table locks prevent lost updates, in both concurrency modes and at each
 //! isolation level.
 //!
-//! A transaction locks one or two counters, increments each, and inserts the new value as a ticket.
-//! Tickets have no constraint and cause no write conflict. A lost update therefore shows as a
-//! ticket that was issued twice, or as a counter that differs from the number of its tickets.
+//! A transaction locks one or two counters and increments each. It also inserts each new value into
+//! a second table, as a *ticket*. Tickets have no constraint and cause no write conflict. A lost
+//! update therefore shows as a ticket that was issued twice, or as a counter that differs from the
+//! number of its tickets.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -23,8 +24,8 @@ const COUNTERS: u64 = 4;
 const MUTEXES: u64 = 2;
 /// The pause between the read and the write, so that faults often occur while a lock is held.
 const HOLD: Duration = Duration::from_millis(3);
-/// Each combination of concurrency mode and isolation level must commit at least once in this many
-/// seconds of fault-free time, on average.
+/// Each combination of concurrency mode and isolation level must average at least one commit per
+/// this many seconds. Only time without injected faults counts.
 const SECONDS_PER_COMMIT: u64 = 5;
 /// The minimum number of commits that this workload must make in any test run. In addition, each
 /// concurrency mode must commit at least once at READ COMMITTED.

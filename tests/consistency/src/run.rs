@@ -150,8 +150,8 @@ async fn drive(plan: &Plan, cluster: Cluster) -> FinishedRun {
         ended.push(client.await);
     }
     let took = begun.elapsed();
-    // Signal the end before a client's panic is propagated below. Otherwise the runtime would wait
-    // forever for the fault injector.
+    // Mark the clients as ended before `expect` below propagates a client's panic. Otherwise the
+    // fault injector would never stop, and the runtime would wait for it forever.
     progress.mark_clients_ended();
     let mut transactions = vec![0; works.len()];
     for (slot, tried) in ended.into_iter().enumerate() {

@@ -129,9 +129,9 @@ pub(crate) fn once(
     all_serve(cluster).map_err(|finding| format!("before a fault: {finding}"))?;
     let (led, victim, number) = choose_victim(cluster, turn)?;
     availability.leaders_hit += u64::from(led > 0);
-    // Choose one of the fault's two variants. `turn` is the number of earlier faults. The formula
-    // gives the sequence 0, 1, 1, 0 or its opposite, so the first two turns use both variants. Even
-    // turns hit a journal leader, so turns 0 and 2 apply each variant to a leader.
+    // Choose one of the fault's two variants. `turn` is the number of earlier faults. Turns 0 to 3
+    // get the variants 0, 1, 1, 0 or 1, 0, 0, 1, depending on the seed. So the first two turns
+    // cover both variants. Turns 0 and 2, which hit a journal leader, also cover both.
     let form = (turn.div_ceil(2) + usize::from(seed.is_multiple_of(2))) % 2;
     let mut scenario = Scenario { cluster, random, availability, links, victim, number, form };
     let outcome = procedure(&mut scenario).and_then(|()| match scenario.cluster.all_run() {

@@ -33,9 +33,9 @@ use crate::timeline::{Log, Timeline};
 use crate::verdict::Report;
 use crate::workload::{Work, Workload};
 
-/// How far the reader's clock is set back. This lag must not be larger. A node stops trusting a
-/// wall clock that differs from cluster time by more than 500 ms plus twice the node's clock error
-/// bound.
+/// How far the reader's clock is set back. A larger lag would not work, because a node stops
+/// trusting its wall clock once the clock differs too much from cluster time. The limit is 500 ms
+/// plus twice the node's clock error bound.
 const LAG: Duration = Duration::from_millis(500);
 const DEADLINE: Duration = Duration::from_secs(120);
 const WRITER: usize = 0;

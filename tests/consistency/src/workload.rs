@@ -164,9 +164,9 @@ impl Work {
         matches!(self, Work::Lists(_) | Work::Registers(_))
     }
 
-    /// Whether the workload has made enough commits and conflicts for a valid test run. The
-    /// required numbers grow with `seconds`, an estimate of how long the run's work would take
-    /// without faults.
+    /// Whether the workload has produced enough commits and conflicts for a valid test run. The
+    /// required numbers grow with `seconds`, which estimates how long the work done in this test
+    /// run would take without faults.
     pub fn has_enough(&self, seconds: u64) -> bool {
         match self {
             Work::Lists(work) => work.has_enough(seconds),
@@ -181,9 +181,9 @@ impl Work {
         }
     }
 
-    /// Runs the workload's checker. The checker also verifies that the workload made enough commits
-    /// and conflicts. The required numbers grow with `seconds`, an estimate of how long the test
-    /// run's work would take without faults.
+    /// Runs the workload's checker. The checker also verifies that the workload produced enough
+    /// commits and conflicts. The required numbers grow with `seconds`, which estimates how long
+    /// the work done in this test run would take without faults.
     pub fn evaluate(self, seconds: u64) -> Evaluation {
         let (history, report, short) = match self {
             Work::Lists(work) => work.evaluate(seconds),

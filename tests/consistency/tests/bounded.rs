@@ -37,8 +37,8 @@ fn run_valid(plan: &Plan, cluster: Cluster) -> (Report, Cluster) {
 }
 
 /// Runs the workloads that only read and write rows. Each entry of `nemeses` gives a kind of fault,
-/// and how many times to inject it. The nodes are started only once, with the options for the fault
-/// `started_for`. Those options must suit every fault in `nemeses`.
+/// and how many times to inject it. The nodes are started only once, with the startup options that
+/// the fault kind `started_for` needs. Those options must also suit every fault in `nemeses`.
 fn under(layout: Layout, started_for: Nemesis, nemeses: &[(Nemesis, u64)]) {
     let mut cluster = Cluster::start(layout, started_for);
     for (nemesis, faults) in nemeses {

@@ -6,8 +6,8 @@
 use super::compare::{FIRST_OWN_OID, Outcome, orders_rows};
 use super::wire::{Answer, Diagnostic};
 
-/// PostgreSQL assigns OIDs from here on during its build or `initdb`, so they vary between
-/// installations.
+/// PostgreSQL assigns OIDs from this value upwards during its build or `initdb`, so these OIDs vary
+/// between installations.
 const FIRST_UNSTABLE_OID: u32 = 10_000;
 /// `record` and its array type. Their binary format holds the OID of each field's type.
 const RECORD_TYPES: [u32; 2] = [2249, 2287];
@@ -118,8 +118,9 @@ fn for_each_element(array: &mut [u8], visit: fn(&mut [u8])) -> Option<()> {
     Some(())
 }
 
-/// Masks the OIDs in the detail of a unique violation on a catalog index. PostgreSQL reports some
-/// duplicate objects that way, and the OIDs in the key vary between runs.
+/// Masks the OIDs in the DETAIL of a unique violation on a catalog index. PostgreSQL reports some
+/// attempts to create a duplicate object with this error, and the OIDs in the reported key vary
+/// between runs.
 fn mask_catalog_key(error: &mut Diagnostic) {
     if error.code != UNIQUE_VIOLATION || !error.message.contains("constraint \"pg_") {
         return;

@@ -40,8 +40,8 @@ impl Statement {
         let sql = self.sql.to_ascii_lowercase();
         let reads =
             ["select", "values", "table", "with", "("].iter().any(|word| sql.starts_with(word));
-        // `;` is in the list because the repetition uses the extended protocol, which does not
-        // accept several statements in one string.
+        // `writes` includes `;` because the second execution uses the extended protocol, which does
+        // not accept several statements in one string.
         let writes = ["nextval", "setval", "insert", "update ", "delete", "merge", " into ", ";"];
         reads && !self.flags.is_text_only && !writes.iter().any(|word| sql.contains(word))
     }

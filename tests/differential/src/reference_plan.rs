@@ -41,8 +41,8 @@ const TIME_ZONES: [&str; 3] = ["UTC", "America/New_York", "Asia/Tokyo"];
 /// The highest acceptable percentage of queries that fail under the reference plan. Such a query
 /// checks nothing, and a higher percentage means that the generator is broken.
 const MAXIMUM_REFUSED_PERCENT: u64 = 15;
-/// A run of at least this many rounds also checks coverage: it fails unless the planner applied
-/// each rule that the generated queries target.
+/// A run of at least this many rounds also checks coverage. The generated queries are designed to
+/// trigger certain planner rules, and the run fails if one of those rules was never applied.
 const ROUNDS_FOR_ALL_RULES: u64 = 10;
 
 #[derive(Args)]

@@ -77,8 +77,8 @@ impl Report {
         })
     }
 
-    /// Prints the differences, followed by the table of areas. Known differences are printed only
-    /// if `with_listed` is set.
+    /// Prints the differences, followed by a table with the counts for each area of the corpus.
+    /// Differences that are listed as known are printed only if `with_listed` is set.
     pub fn print(&self, with_listed: bool) {
         for finding in &self.findings {
             if finding.reason.is_some() && !with_listed {

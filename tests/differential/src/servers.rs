@@ -1,7 +1,8 @@
-//! The servers that are compared: existing ones given by URL, or child processes.
+//! The servers that are compared. Each is either an existing server, given by URL, or a child
+//! process.
 //!
-//! `tests/setup` finds PostgreSQL 16, or installs it once. PostgreSQL refuses to run as root, so
-//! root starts it as another user.
+//! `tests/setup` finds PostgreSQL 16, or installs it once. PostgreSQL refuses to run as root, so if
+//! this program runs as root, it starts PostgreSQL as another user.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, chown};

@@ -27,8 +27,8 @@ impl Side {
             "set timezone = 'UTC'".to_owned(),
             "set datestyle = 'ISO, MDY'".to_owned(),
             "set intervalstyle = 'postgres'".to_owned(),
-            // Turn off Memoize. In PostgreSQL 16 it omits parameters of some lateral subqueries
-            // from its cache key, and then loses rows.
+            // Turn off Memoize. PostgreSQL 16 omits the parameters of some lateral subqueries from
+            // the Memoize cache key, so the query loses rows.
             "set enable_memoize = off".to_owned(),
             "set statement_timeout = '30s'".to_owned(),
             format!("set search_path = {schema}"),
@@ -67,8 +67,8 @@ impl Side {
 
     pub fn clean(&mut self) {
         if let Some(connection) = &mut self.connection {
-            // Errors are ignored: leftover objects do no harm, and the next run drops the schema
-            // too.
+            // Errors are ignored, because leftover objects do no harm. The next test run drops the
+            // schema before it creates it again.
             let _ = connection.simple("rollback", None);
             // Drop temporary tables now. Otherwise they would outlive the connection for a moment.
             let _ = connection.simple("discard all", None);

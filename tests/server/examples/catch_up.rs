@@ -31,8 +31,8 @@ async fn main() {
     let begun = Instant::now();
     servers[2].restart();
     println!("ready after {:.1} s", begun.elapsed().as_secs_f64());
-    // A client of the restarted node must see every earlier commit. So once such clients complete
-    // transfers, the node has caught up.
+    // A client of the restarted node must see every earlier commit. So the node has caught up once
+    // its own clients complete bank transfers.
     let own = Load::start(&[&servers[2]], &next).await;
     own.progress("on the restarted node", &[&servers[2]]).await;
     println!("thirty transfers on it after {:.1} s", begun.elapsed().as_secs_f64());

@@ -53,8 +53,8 @@ async fn cluster(mut deployment: Deployment, archive: &str) {
         let locality = ["--locality", &format!("region={place}"), "--tags", name];
         deployment.prepare(name, false, &[&LIMITS[..], &HOMES, &locality].concat())
     });
-    // Write the data before the other nodes join. They then start from a storage
-    // snapshot, which they write as SSTables.
+    // Write the data before the other nodes join. Those nodes then start from a storage snapshot,
+    // and write that snapshot to disk as SSTables.
     one.restart();
     write(&one, &OBJECTS).await;
     start_with(&mut two, "--join", &one);
@@ -93,8 +93,8 @@ async fn roles(mut deployment: Deployment, archive: &str) {
     deployment.pack(archive, &named[..6]);
 }
 
-/// Writes the golden archive of a primary and its standby. It makes one switchover, so that the
-/// replication history of both clusters includes a change of primary.
+/// Writes the golden archive of a primary and its standby. The two clusters go through one
+/// switchover, so that the replication history of both includes a change of primary.
 async fn standby(mut deployment: Deployment, archive: &str) {
     let [mut standby, mut primary] =
         ["standby", "primary"].map(|name| deployment.prepare(name, false, &[]));
@@ -195,8 +195,8 @@ fn start_with(server: &mut Server, option: &str, peer: &Server) {
     server.restart();
 }
 
-/// Inserts a marker row into `steps`, which identifies a restore point. Returns a time after the
-/// insert.
+/// Inserts `number` into the table `steps`, as a marker that identifies a restore point. Returns a
+/// time after the insert.
 async fn step(server: &Server, number: u32) -> String {
     let client = connect(server).await;
     rows(&client, "create table if not exists steps (step int primary key)").await;
@@ -204,8 +204,8 @@ async fn step(server: &Server, number: u32) -> String {
     rows(&client, "select now()").await.remove(0)
 }
 
-/// Writes the first two steps of test data, and creates a restore point for each: a named snapshot
-/// after step 1, and a recorded time after step 2.
+/// Inserts the marker rows 1 and 2 into `steps`, and creates a restore point after each. The first
+/// restore point is a named snapshot, and the second is a recorded time.
 async fn first_steps(deployment: &mut Deployment, source: &Server) {
     step(source, 1).await;
     deployment.run(source, &["backup", "create", "named"]);

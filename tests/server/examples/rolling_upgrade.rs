@@ -110,8 +110,8 @@ impl Cluster {
 
     /// Restarts a node with the `old` binary, or with the one under test if that is `None`.
     async fn restart(&mut self, index: usize, old: Option<&Path>) {
-        // Before restarting this node, check that its clients have had no errors. So far they have
-        // seen only restarts of other nodes.
+        // Before restarting this node, check that its clients have had no errors. Since they
+        // connected, only other nodes have been restarted.
         let unharmed = self.replace_load(index).await;
         self.transfers.extend(unharmed.end_without_errors().await);
         let (server, begun) = (&mut self.servers[index], Instant::now());

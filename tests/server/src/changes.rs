@@ -1,5 +1,5 @@
-//! Five kinds of online schema change under concurrent writers, each run to completion or
-//! interrupted by `kill -9`.
+//! Runs five kinds of online schema change while clients write to the table. Each change either
+//! runs to completion or is interrupted by `kill -9`.
 
 use std::time::{Duration, Instant};
 

@@ -1,8 +1,8 @@
-//! Shared by the rollout and blue/green tests: alternative binaries, nodes that `quorate` itself
-//! starts, and a load that reconnects.
+//! Helpers for the rollout and blue/green tests: alternative binaries, nodes that the `quorate`
+//! command starts rather than the test, and a client workload that reconnects.
 //!
-//! `TESTS_OLD_BIN` names an earlier build to upgrade from; by default that is the program under
-//! test.
+//! The environment variable `TESTS_OLD_BIN` names an earlier build to upgrade from. If it is not
+//! set, the tests upgrade from the program under test.
 
 use std::io::Write;
 use std::net::SocketAddr;
@@ -46,8 +46,8 @@ pub fn script(path: PathBuf, text: &str) -> PathBuf {
 }
 
 /// Writes an executable file by running the shell `command`, with `path` as `$1` and `source` as
-/// `$2`. If this process opened the file for writing, a child forked by another test could inherit
-/// the descriptor, and `exec` would fail with ETXTBSY.
+/// `$2`. The test process must not open the file for writing itself. A child forked by another test
+/// could inherit the descriptor, and executing the file would then fail with ETXTBSY.
 fn write_executable(path: &Path, command: &str, source: impl AsRef<std::ffi::OsStr>) {
     let status = Command::new("sh").args(["-c", command, "sh"]).arg(path).arg(source).status();
     assert!(status.expect("sh runs").success());
@@ -76,8 +76,8 @@ pub fn runs(data_dir: &Path, binary: &Path) -> bool {
         .is_some_and(|pid| file(format!("/proc/{pid}/exe").as_ref()) == file(binary))
 }
 
-/// Kills the node that runs on this data directory when dropped, even if that process is not a
-/// child of the test.
+/// Dropping this value kills the node that runs on the given data directory, even if the node's
+/// process is not a child of the test.
 pub struct Detached(pub PathBuf);
 
 impl Detached {

@@ -21,8 +21,8 @@ pub const ENDPOINTS_PATH: &str = "/api/v1/endpoints";
 pub const OPTIONS_PATH: &str = "/api/v1/options";
 pub const TRANSACTIONS_PATH: &str = "/api/v1/transactions";
 /// The HTTP route from which `quorate demo` fetches a node's status and metrics for the web
-/// console. A request must carry the node's secret command token. It also names the newest metrics
-/// sample that the caller already has.
+/// console. A request must carry the node's secret command token. The request also names the newest
+/// metrics sample that the caller already has.
 pub const REPORT_PATH: &str = "/console/report";
 
 /// A command that keeps the cluster at its current cluster version (`Hold`), or activates the new

@@ -262,8 +262,8 @@ fn rotate(
             true => Authority::create(issue::AUTHORITY_DAYS)?,
             false => signer,
         };
-        // When a new CA is created, only it and the current CA are trusted from now on. Any older
-        // CA was already replaced by an earlier rotation.
+        // After a new CA is created, the nodes trust only the new CA and its immediate predecessor.
+        // Any older CA was already replaced by an earlier rotation.
         let older = match authority {
             true => Authority::read(directory)?.newest_pem(),
             false => String::new(),

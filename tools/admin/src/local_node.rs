@@ -1,7 +1,8 @@
 //! How a command finds the node of a data directory.
 //!
-//! A directory that the user names identifies one node. If that node is not running, the command
-//! fails: a default port may belong to another database.
+//! If the user names a data directory, the command uses only that directory's node, and fails if
+//! the node is not running. It does not fall back to a default port, which may belong to another
+//! database.
 
 use std::path::{Path, PathBuf};
 

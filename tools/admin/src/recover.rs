@@ -1,5 +1,5 @@
-//! `quorate cluster recover`: shows what may be lost, asks for confirmation, and waits for the
-//! recovery.
+//! `quorate cluster recover`: recovers a cluster after the loss of nodes. It shows which data may
+//! be lost, asks for confirmation, and waits until the recovery is complete.
 
 use std::collections::BTreeSet;
 use std::io::IsTerminal;
@@ -111,8 +111,8 @@ impl RecoverOptions {
         std::io::stdin().read_line(&mut line).is_ok() && line.trim() == "yes"
     }
 
-    /// Sends the recovery request and returns the plan. Returns `None` if the node's release has no
-    /// recovery route.
+    /// Sends the recovery request to the node, and returns the recovery plan from its response.
+    /// Returns `None` if the node runs a release that lacks the HTTP route for recovery.
     async fn request(&self, allow_data_loss: bool) -> Result<Option<Preview>, Exit> {
         let request = RecoveryRequest {
             lost: self.lost.iter().copied().collect(),

@@ -13,8 +13,8 @@ use units::parse_duration;
 use crate::api::{Line, REPLICATION_PATH};
 use crate::http_client;
 
-/// How long the client keeps waiting after a command's timeout, so that the node has time to undo
-/// the command's changes.
+/// How long this client keeps waiting for a response after a command's timeout has expired. The
+/// extra time lets the node that runs the command undo the command's changes.
 const CANCEL_TIME: Duration = Duration::from_secs(20);
 
 #[derive(Debug, Args)]

@@ -29,9 +29,9 @@ use crate::backup::{absolute, print_line};
 /// added to this limit.
 const ARCHIVER_ALIVE_SECONDS: f64 = 6.0;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The extra time allowed for the next update of an idle database's backup archive. Such an archive
-/// is updated only at a fixed interval. An update can be late, because an idle archiver checks for
-/// work less often, and has to reconnect.
+/// The extra time allowed for the next update of an idle database's backup archive, which is
+/// updated only at a fixed interval. An update can be late, because the archiver (the task that
+/// writes the backup) checks for work less often while idle, and has to reconnect.
 const IDLE_MARGIN: Duration = Duration::from_secs(10);
 const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval between progress lines when standard error is not a terminal.
@@ -155,8 +155,8 @@ pub async fn resolve(archive: &Archive, to: &str) -> Result<Timestamp, Exit> {
     Ok(archive.resolve(&target)?)
 }
 
-/// How many seconds the archiver (the task that writes the backup) is behind schedule. `latest` is
-/// the latest restorable time. The result is its age, minus the pause that the archiver may take
+/// How many seconds the archiver (the task that writes the backup) is behind schedule. The result
+/// is the age of `latest`, the latest restorable time, minus the pause that the archiver may take
 /// while the database is idle.
 fn overdue_seconds(archive: &Archive, latest: WallTime) -> f64 {
     let idle = archive.idle_interval().map_or(Duration::ZERO, |interval| interval + IDLE_MARGIN);
@@ -165,8 +165,8 @@ fn overdue_seconds(archive: &Archive, latest: WallTime) -> f64 {
 
 /// Whether the last edits of the archive's manifest may have been lost. This is suspected if two
 /// signs occur together: the archive has data files that the manifest does not reference, and the
-/// latest restorable time is not advancing. A running backup also leaves unreferenced files, but
-/// only briefly, and it advances the restorable time.
+/// latest restorable time is not advancing. The first sign alone is not enough, because a running
+/// backup also leaves files unreferenced for a short time.
 async fn may_have_lost_edits(archive: &Archive) -> Result<bool, Exit> {
     let Some(latest) = Summary::of(archive).latest_restorable else { return Ok(false) };
     // If the archive's manifest already records that data was lost, other code reports that loss
@@ -197,7 +197,7 @@ pub async fn run(method: Method, options: RestoreOptions) -> Result<(), Exit> {
     let key_file = absolute(options.archive_key_file.as_deref())?;
     let archive = Archive::connect(&location, key_file.as_deref())?;
     // If this command repeats an interrupted one, reuse the timestamp that the interrupted command
-    // chose. Do so even if `--to` is a relative time.
+    // chose, even if `--to` is a relative time that would now give a later timestamp.
     let is_same = |earlier: &Origin| {
         (earlier.method, &earlier.to, earlier.parent.cluster_id)
             == (method, &options.to, archive.cluster_id())

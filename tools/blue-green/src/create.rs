@@ -128,8 +128,8 @@ pub async fn run(options: &CreateOptions, read: ReadOptions) -> Result<Report, E
         }
         // Wait for each node to become ready before starting the next. The other nodes can join
         // only after the first has copied the old (blue) cluster's rows. Skip the wait if other
-        // nodes already joined during an earlier `create`, because no node then becomes ready until
-        // a quorum of nodes has started.
+        // nodes already joined during an earlier `create`. In that case the first node cannot
+        // become ready alone, because it needs a quorum.
         let has_formed =
             nodes[1..].iter().any(|other| other.data_dir.join("quorate.json").exists());
         while !has_formed && !node.is_ready().await {
@@ -326,8 +326,8 @@ impl GreenNode {
         words.map(quote).collect::<Vec<_>>().join(" ")
     }
 
-    /// Creates the data directory of a node of the new (green) cluster, and issues the node a
-    /// certificate if it needs one.
+    /// Issues a certificate for this node of the new (green) cluster, and creates the folder that
+    /// holds it. Does nothing if `authority` is `None` or the node already has a certificate.
     fn prepare(&self, authority: Option<&Authority>) -> Result<(), Exit> {
         let folder = self.data_dir.join(CERTIFICATES);
         let Some(authority) =
@@ -387,7 +387,7 @@ impl Waiter {
                 format!("{reason}; green keeps running, so repeat the command to keep waiting");
             return Err(Exit::new(Code::NotReady, message));
         }
-        // Limit how often the reason is printed, because a reason that includes the replication lag
+        // Limit how often `reason` is printed. It may include the replication lag, and then it
         // changes with every poll.
         if self.shown.as_ref().is_none_or(|(last, at)| *last != reason && at.elapsed() > POLL * 10)
         {

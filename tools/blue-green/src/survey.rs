@@ -94,9 +94,9 @@ fn is_writer(cluster: &Cluster) -> bool {
 
 /// Finds the cluster in `topology` that `data_dir` belongs to.
 ///
-/// If the user did not name the directory (`is_named` is false), it may be missing on this host. In
-/// that case, the function chooses among the clusters other than the one that served `topology`. It
-/// returns the primary if that is among them. Otherwise there must be exactly one of them.
+/// If the user did not name the directory (`is_named` is false), it may be missing on this host.
+/// The candidates are then all clusters except the one that served `topology`. If the primary is a
+/// candidate, it is returned. Otherwise there must be exactly one candidate.
 fn find<'a>(
     topology: &'a Topology,
     color: &str,
@@ -158,8 +158,8 @@ impl Survey {
     }
 
     /// Returns the direction in which the primary role can move now: from the old (blue) cluster to
-    /// the new (green) one, or back. Returns `None` if neither cluster is the primary or is in the
-    /// middle of a switchover.
+    /// the new (green) one, or back. Returns `None` if there is no primary among the two clusters
+    /// and neither of them is in the middle of a switchover.
     pub fn next(&self) -> Option<Direction> {
         let mut sides =
             [(&self.blue, Direction::Switch), (&self.green, Direction::Rollback)].into_iter();

@@ -33,8 +33,8 @@ pub async fn status(
     Ok(Report { guardrails, ..Report::new(Outcome::Done, message) }.with(&survey))
 }
 
-/// Keeps the new (green) cluster at its current cluster version. If green finalized a newer one,
-/// the old (blue) cluster could no longer replicate from it.
+/// Keeps the new (green) cluster at its current cluster version. If green moved to a newer cluster
+/// version, the old (blue) cluster could no longer replicate from green.
 pub async fn hold(survey: &Survey, green: &Running) -> Result<(), Exit> {
     if survey.green.versions().is_some_and(|(active, supported)| active < supported) {
         progress("holding green's cluster version");

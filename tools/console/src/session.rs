@@ -63,8 +63,8 @@ struct Open {
 pub struct Session {
     host: Arc<dyn Host>,
     credentials: Credentials,
-    /// Whether the role was a superuser at sign-in. It is not checked again, because it only
-    /// unlocks the demo's controls, and those must work while no node serves SQL.
+    /// Whether the role was a superuser at sign-in. The role is not checked again, because this
+    /// flag only unlocks the demo's controls, which must work even while no node serves SQL.
     is_superuser: bool,
     monitor: Mutex<Option<Open>>,
     editor: Mutex<Option<Open>>,
@@ -178,8 +178,9 @@ impl Session {
     }
 
     /// Takes the SQL editor's connection out of `slot`. If the connection is closed or does not
-    /// match `target`, opens a new one and returns a notice for the user. Fails instead if a
-    /// transaction was open, so that a statement meant for that transaction never runs outside it.
+    /// match `target`, opens a new one and returns a notice for the user. If the old connection had
+    /// an open transaction, the call fails instead, so that a statement meant for that transaction
+    /// never runs outside it.
     async fn take_editor(
         &self,
         slot: &mut Option<Open>,

@@ -17,8 +17,8 @@ const MAXIMUM_SESSIONS: usize = 64;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 const MAXIMUM_AGE: Duration = Duration::from_secs(12 * 60 * 60);
 
-/// The limit on concurrent sign-ins. They are expensive, because the console derives the SCRAM key
-/// on the node, whereas an SQL client derives it on its own machine.
+/// The limit on concurrent sign-ins. A sign-in is expensive for the node, because the console
+/// derives the SCRAM key from the password there. An SQL client does that work on its own machine.
 const CONCURRENT_LOGINS: usize = 2;
 const LOGIN_QUEUE_TIMEOUT: Duration = Duration::from_secs(20);
 /// After a failed sign-in, the next attempt from the same client address waits this long.

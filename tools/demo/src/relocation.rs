@@ -62,9 +62,9 @@ fn candidates(nodes: &mut Nodes) -> Option<Vec<(u32, String)>> {
     Some(all).filter(|running| !running.is_empty())
 }
 
-/// Whether the node is ready, and the nodes that it reports as journal leaders are all running.
-/// After a leader has died, a node still reports ready for a while, but its statements would wait
-/// for the election or fail.
+/// Whether the node with `status` is ready, and all the nodes that it reports as journal leaders
+/// are running. After a leader has died, the other nodes still report that they are ready for a
+/// while, but their statements would wait for the election or fail.
 fn can_serve(status: &StatusDocument, answers: &[(u32, StatusDocument)]) -> bool {
     let is_running = |node: u64| {
         answers.iter().any(|(_, other)| {

@@ -1,5 +1,5 @@
-//! Each time this endpoint polls a node, it reports the primary to which it routes writers.
-//! `quorate blue-green switch` waits for these reports.
+//! Tells each polled node which primary cluster this endpoint routes write connections to. `quorate
+//! blue-green switch` waits for these reports.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;

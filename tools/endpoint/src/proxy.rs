@@ -134,9 +134,9 @@ impl Proxy {
                 self.cancel(&packet).await;
                 return Ok(());
             }
-            // Refuse remote clients that do not use TLS. A secure node would reject them anyway. An
-            // insecure node accepts only loopback clients, and the proxy would make a remote client
-            // look like one.
+            // Refuse remote clients that do not use TLS. A node in secure mode would reject them
+            // anyway. A node in insecure mode accepts only loopback clients, and the proxy would
+            // make a remote client look like a loopback client.
             if packet.kind == Kind::Startup && !is_local {
                 return self.refuse(client, packet, Refusal::Unencrypted).await;
             }

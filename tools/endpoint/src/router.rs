@@ -86,8 +86,8 @@ pub(crate) struct Router {
     /// that database was restored from a backup, the clusters of the original database are
     /// included.
     clusters: BTreeSet<String>,
-    /// The known members of databases that were replaced by a restore from backup. The key is the
-    /// id of the replaced database.
+    /// For each database that the router has switched away from because of a restore from backup,
+    /// the members that it was known to have. The key is the database's global id.
     replaced: BTreeMap<String, Members>,
     targets: BTreeMap<String, Target>,
 }
@@ -141,13 +141,13 @@ impl Router {
     }
 
     /// Called when a different database answers at `address`. Returns whether the router should
-    /// switch to it. Three conditions must hold: `address` belonged to the primary, no other node
-    /// of the primary answers, and the answering database was restored from a backup of the current
-    /// one.
+    /// switch to that database. Three conditions must hold: `address` belonged to the primary, no
+    /// other node of the primary answers, and the answering database was restored from a backup of
+    /// the current one.
     ///
-    /// The router never switches to a new, empty database, because successful writes there would
-    /// hide that the data is missing. It does switch back to the original database if that returns
-    /// after a restore, because the restore may have been a trial.
+    /// The third condition is also met by an original database that returns after a restore
+    /// replaced it, because the restore may have been a trial. A new, empty database never meets
+    /// it, because successful writes there would hide that the data is missing.
     fn is_restored_in_place(&self, address: &str, topology: &Topology) -> bool {
         let is_primary = |report: &Report| {
             matches!(report.role, ClusterRole::Primary | ClusterRole::Switching)

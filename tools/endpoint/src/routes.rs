@@ -61,9 +61,9 @@ impl Routes {
     }
 
     /// Whether an open connection to `backend` may stay open. `epoch` is the replication epoch in
-    /// which the connection was routed; the epoch rises with each change of primary. A node that is
-    /// only excluded from new connections keeps its open ones. A drain or an abandoned switchover
-    /// therefore interrupts no transaction.
+    /// which the connection was routed; the epoch rises with each change of primary. A node that
+    /// has merely stopped receiving new connections keeps its open ones. Draining a node or
+    /// cancelling a switchover therefore interrupts no transaction.
     pub(crate) fn keeps(&self, service: &Service, backend: &Backend, epoch: u64) -> bool {
         let is_superseded = *service == Service::Writer
             && self.epoch > epoch

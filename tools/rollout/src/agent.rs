@@ -1,10 +1,11 @@
 //! The rollout agent, which observes and restarts one node on that node's host.
 //!
 //! For a node on the local host, the rollout calls [`Agent::handle`] directly. For another host it
-//! runs `quorate rollout-agent` there, with one JSON [`Request`] on standard input. That way no
-//! path passes through a remote shell, and the node's command token stays on its host.
+//! runs `quorate rollout-agent` there, with one JSON [`Request`] on standard input. A remote shell
+//! therefore never interprets a file path, and the token that authenticates commands to the node
+//! stays on the node's host.
 //!
-//! The agent needs only the status document and the drain command from the node's binary, and every
+//! The agent needs only two features of the node: its status report and its drain command. Every
 //! release has both. The agent's files are in `rollout/` in the data directory.
 
 pub mod binary;

@@ -205,8 +205,8 @@ impl Rollout {
             }
         }
         // If a node is in the middle of its upgrade, continue with that node's cluster, so that the
-        // node returns to service. Do so even if another cluster is unhealthy. Begin upgrading
-        // another node only when all upgraded clusters of the ring (upgrade group) are healthy.
+        // node returns to service. Do so even if another cluster is unhealthy. Begin upgrading a
+        // new cluster only when all upgraded clusters of the ring (upgrade group) are healthy.
         let is_busy = |at: &&usize| self.clusters[**at].progress.phase != Phase::Pending;
         let next = working.iter().find(is_busy).or(working.first().filter(|_| unhealthy.is_none()));
         if let Some(&cluster) = next {
@@ -227,8 +227,8 @@ impl Rollout {
         Step::Advanced(format!("ring {}: done", ring.tag))
     }
 
-    /// Takes the next step of the rollback after a failure. Every cluster that is half upgraded is
-    /// rolled back, not only the one that failed.
+    /// Takes the next step of the rollback after a failure. Every cluster whose upgrade is in
+    /// progress is rolled back, not only the one that failed.
     fn roll_back(&mut self, now: Time, views: &Views, reason: String) -> Step {
         let Some(&cluster) = self.watched().first() else {
             return Step::Finished(Outcome::Stopped(reason));
@@ -239,8 +239,9 @@ impl Rollout {
         self.with((cluster, now, views), Upgrade::roll_back)
     }
 
-    /// Finalizes the cluster version of the next cluster. Standbys come first, because they must
-    /// understand the formats that their primary writes.
+    /// Takes the next step in finalizing the cluster version of the upgraded clusters, one cluster
+    /// at a time. Standbys come first, because they must understand the formats that their primary
+    /// writes.
     fn finalize(&mut self, now: Time, views: &Views) -> Step {
         let is_primary = |cluster: &usize| {
             let mut roles = views[cluster].statuses().filter_map(|one| one.replication.as_ref());

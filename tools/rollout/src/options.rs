@@ -24,8 +24,8 @@ pub enum Class {
     Mode,
     /// The option is a limit. A blue-green upgrade copies it from the old (blue) cluster to the new
     /// (green) one. Clients may switch to green only if green's limit is at least as high as
-    /// blue's. If blue's limit is set explicitly and green's is higher, green's must be set
-    /// explicitly too.
+    /// blue's. A higher limit on green is not accepted if it is only a default and blue's limit was
+    /// set explicitly.
     Limit(Unit),
 }
 
@@ -166,8 +166,9 @@ pub fn default_statement_memory(query_memory: u64) -> u64 {
     query_memory.saturating_mul(SPILL_FACTOR).max(LEAST_BYTES)
 }
 
-/// Whether the values of option `name` on two nodes are compatible, so that the node of the new
-/// (green) cluster may take over the clients of the node of the old (blue) cluster.
+/// Whether option `name` has compatible values on a node of the old (blue) cluster and on a node of
+/// the new (green) cluster. Compatible means that the option does not prevent the green node from
+/// taking over the blue node's clients.
 fn replaces(name: &str, class: Class, blue: &Options, green: &Options) -> bool {
     let (Some(old), Some(new)) = (blue.get(name), green.get(name)) else { return true };
     let (old_text, new_text) = (old.value.as_deref(), new.value.as_deref());

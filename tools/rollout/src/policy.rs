@@ -50,8 +50,8 @@ pub struct Ring {
 #[derive(Clone, Debug)]
 pub struct ClusterSpec {
     pub name: String,
-    /// The tag of the ring (upgrade group) that the cluster belongs to. If `None`, the ring is
-    /// chosen by the `--tags` option of the cluster's nodes.
+    /// The tag of the ring (upgrade group) that the cluster belongs to. If `None`, the cluster
+    /// belongs to the ring whose tag its nodes carry in their `--tags` option.
     pub tag: Option<String>,
     pub id: Option<String>,
     pub nodes: Vec<NodeSpec>,

@@ -60,8 +60,8 @@ pub enum Stage {
     Verify,
 }
 
-/// Whether the rollout must keep the cluster at its current cluster version. As long as the new
-/// version is not finalized, the nodes can be rolled back to the old binary.
+/// Whether the rollout must hold the cluster at its current cluster version. Until the new binary's
+/// cluster version is finalized, the nodes can be rolled back to the old binary.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Hold {

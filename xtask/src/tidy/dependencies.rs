@@ -1,5 +1,5 @@
-//! The allowed dependencies between crates. Every external crate also needs a row in the decision
-//! record.
+//! The allowed dependencies between crates. Every external crate also needs a row in
+//! `docs/internals/decisions/dependencies.md`.
 //!
 //! ```text
 //! libs ◀── sql ◀── query processor ─┐

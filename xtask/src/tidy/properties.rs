@@ -10,8 +10,8 @@ use super::{Finding, SourceFile};
 const RULE: &str = "property";
 const DEFINITIONS: &str = "docs/internals/properties.md";
 const EXEMPT: &str = "not built yet";
-/// The folder that this rule skips, because the rule's own source code contains the property tags
-/// that it searches for.
+/// The folder that this tidy rule skips. It holds the rule's own source code, which contains the
+/// tags that the rule searches for.
 const OWN_FOLDER: &str = "xtask/";
 
 /// For each property, the file and line of the first `Upholds:` or `Checks:` tag that names it.

@@ -1,9 +1,9 @@
 //! The consistency conditions of the TPC-C standard, clauses 3.3.2.1 to 3.3.2.12.
 //!
 //! Each condition is a query that returns its violations in one warehouse. A warehouse is checked
-//! in one snapshot, so the conditions also hold while transactions run. In the standard, 3.3.2.11
-//! holds only for the freshly loaded tables (2,100 delivered orders per district); the query here
-//! also counts the deliveries since the load.
+//! in one snapshot, so the check can run concurrently with transactions. As written in the
+//! standard, 3.3.2.11 holds only for freshly loaded tables, which have 2,100 delivered orders per
+//! district. The query here also counts the deliveries since the load.
 
 use tokio_postgres::{Client, SimpleQueryMessage};
 

@@ -256,8 +256,8 @@ impl Terminal<'_> {
             CustomerChoice::Number(number) => Ok(*number),
             CustomerChoice::LastName(name) => {
                 let rows = self.rows(Text::CustomerByName, &[&w, &d, name]).await?;
-                // If no customer has this last name, return id 0, which does not exist. The next
-                // statement then fails, and that error is reported.
+                // If no customer has this last name, return id 0, which no customer has. The
+                // transaction's next statement then fails, and the benchmark reports that error.
                 rows.get(rows.len().saturating_sub(1) / 2).map_or(Ok(0), |row| row.try_get(0))
             }
         }

@@ -26,8 +26,8 @@ impl Members {
         self.removed.contains(cluster)
     }
 
-    /// Records what a node of `cluster` has reported. `listed` is the node's list of clusters,
-    /// which may be stale if the node is not ready.
+    /// Records what a node of `cluster` has reported. `listed` holds the ids of the primary and
+    /// standby clusters that the node knows of. It may be stale if the node is not ready.
     pub(crate) fn observe(
         &mut self,
         cluster: &str,

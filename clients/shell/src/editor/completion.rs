@@ -144,9 +144,9 @@ impl<C: Catalog> Collector<'_, C> {
         }
     }
 
-    /// Adds the completion candidates for a position in an expression. There are thousands of
-    /// functions and keywords, so they and the schemas are offered only if something has been typed
-    /// and no column or alias matches it.
+    /// Adds the completion candidates for a position in an expression. Functions, keywords and
+    /// schemas are offered only if the user has typed a prefix that matches no column or alias,
+    /// because there are thousands of functions and keywords.
     fn add_for_expression(&mut self, scope: &Scope<'_>) {
         for reference in scope.references().take(MAXIMUM_REFERENCES) {
             let columns = scope.columns(reference, self.names);

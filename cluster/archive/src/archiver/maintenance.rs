@@ -47,9 +47,9 @@ impl Archiver {
             Some(Job::Expire(cutoff)) => self.update(Update::Expire { cutoff }),
         };
         self.has_failed.store(done.is_err(), Ordering::Relaxed);
-        // After a failure, clear `swept_at`, so that the next call first deletes orphaned files
-        // with `sweep`. `sweep` commits a manifest edit, which settles whether the failed job's own
-        // edit took effect.
+        // After a failure, clear `swept_at`, so that the next call starts with `sweep`, which
+        // deletes orphaned files. The failed job may have left a manifest edit with an unknown
+        // outcome. `sweep` commits another edit, after which that outcome is known.
         done.map(|()| true).inspect_err(|_| *swept_at = None)
     }
 
@@ -68,8 +68,8 @@ impl Archiver {
         self.archive.commit(&Edit::Claim { writer: self.writer, epoch: self.epoch()? + 1 })?;
         let manifest = self.archive.manifest();
         drop(shipping);
-        // If the manifest records damage, keep the files that earlier archivers wrote, because a
-        // lost manifest edit may refer to them.
+        // If the manifest records damage, one of its edits may have been lost. That edit may refer
+        // to files that earlier archivers wrote, so keep those files.
         let first = manifest.damaged_until().map_or(0, |_| self.archive.epoch_at_open() + 1);
         let is_orphan = |id: LayerId| {
             (first..manifest.epoch()).contains(&id.epoch) && !manifest.layers().contains_key(&id)
@@ -120,10 +120,10 @@ impl Archiver {
         self.update(Update::AddLayer(Arc::new(writer.finish()?)))
     }
 
-    /// Merges the small layers of changes that were archived after `busy_until`, so that they do
-    /// not pile up while a long maintenance job is running. That job calls this function between
-    /// two of its output files. Large layers are not merged, because that could keep the job from
-    /// finishing.
+    /// Merges small log layers, so that they do not pile up while a long maintenance job is
+    /// running. Only layers after `busy_until` are merged. The long job calls this function between
+    /// two of its output files. Large layers are not merged, because merging them could keep the
+    /// long job from finishing.
     fn between_files(&self, busy_until: Timestamp) -> Result<()> {
         self.epoch()?;
         let manifest = self.archive.manifest();

@@ -48,9 +48,9 @@ impl Merge {
             self.order.remove(0);
             return Ok(());
         }
-        // Move the cursor that just advanced to its sorted place in `order`. Consecutive records
-        // mostly come from one layer, so first check with one comparison whether it can stay in
-        // front.
+        // Move the cursor that just advanced from the front of `order` to its sorted place.
+        // Consecutive records mostly come from one layer, so first check with one comparison
+        // whether the cursor can stay at the front.
         let precedes = |other: &usize| self.compare(*other, first).is_lt();
         if self.order.get(1).is_some_and(precedes) {
             let passed = self.order[1..].partition_point(precedes);

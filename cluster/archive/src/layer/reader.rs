@@ -26,7 +26,7 @@ impl<K, V> quick_cache::Weighter<K, (V, usize)> for BySize {
 type SizedCache<K, V> = quick_cache::sync::Cache<K, (Arc<V>, usize), BySize>;
 
 /// A cache of decoded file indexes and blocks. All readers that share it must read at the same
-/// timestamp.
+/// timestamp, because a decoded block lists only the versions that are visible at that timestamp.
 pub struct Cache {
     indexes: SizedCache<(LayerId, usize), FileIndex>,
     blocks: SizedCache<(LayerId, usize, usize), Block>,
@@ -147,10 +147,10 @@ impl LayerReader {
         fetch: impl FnOnce(Range<u64>) -> Result<Bytes>,
     ) -> Result<Arc<Block>> {
         let extent = &index.blocks[block];
-        // A key's versions may span several blocks. When reading as of a timestamp, only the block
-        // that holds the key's last version up to that timestamp may return the key. So if the next
-        // block starts with a version at or before the timestamp, that version's key (`superseded`)
-        // must not be returned from this block.
+        // A key's versions may span several blocks. In a read as of a timestamp, the key must come
+        // only from the block that holds its last version at or before that timestamp. If the next
+        // block starts with a version at or before the timestamp, `superseded` is that version's
+        // key, and this block must not return it.
         let next = index.blocks.get(block + 1).or(self.layer.files.get(file + 1));
         let is_visible = |extent: &&Extent| self.as_of.is_some_and(|at| extent.first_tau <= at);
         let superseded = next.filter(is_visible).map(|next| &next.first_key[..]);

@@ -113,10 +113,10 @@ impl<'a> LayerWriter<'a> {
         self.objects.seal(&name, &postcard::to_stdvec(&index).expect("plain data"), &mut bytes);
         let end = bytes.len() as u64;
         if !self.objects.store().create(&name, bytes.into())? {
-            // An object with this file's name already exists. Names are unique, so it should come
-            // from an earlier attempt of this same upload; check that it can really be read. If it
-            // is missing, report the store as unavailable rather than damaged, because the manifest
-            // does not refer to the file yet.
+            // An object with this file's name already exists. Names are unique, so an earlier
+            // attempt of this upload should have created the object. Check that the object can be
+            // read. If it is missing, report the store as unavailable rather than damaged, because
+            // the manifest does not refer to the file yet.
             self.objects.store().read(&name, Some(end - 1..end)).map_err(|error| match error {
                 Error::Missing(_) => {
                     Error::Unavailable(format!("the store refuses to create {name}"))

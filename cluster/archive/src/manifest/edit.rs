@@ -143,8 +143,8 @@ impl Manifest {
     }
 
     fn register(&mut self, layer: &Arc<Layer>) -> Result<()> {
-        // Reject a layer that was written in an earlier epoch of the archive, because its files may
-        // already have been deleted as orphans.
+        // Reject a layer from an earlier epoch, that is, from before the current writer claimed the
+        // archive. The layer's files may already have been deleted as unreferenced.
         require(layer.id.epoch == self.epoch)?;
         self.layers.insert(layer.id, layer.clone());
         Ok(())

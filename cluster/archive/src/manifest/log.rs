@@ -7,9 +7,9 @@
 //! loses nothing unless it is the last.
 //!
 //! After an old edit has been deleted, a stalled writer can create another edit with the same
-//! number. Edits are deleted only up to a checkpoint, so every read and write detects this risk by
-//! listing the checkpoints at its end. If there is a new checkpoint, the operation starts over from
-//! that checkpoint.
+//! number. An edit is deleted only after a checkpoint covers it, so this can happen only if a
+//! checkpoint has appeared. Every read and write of the manifest therefore ends by listing the
+//! checkpoints. If there is a new one, the operation starts over from that checkpoint.
 
 use std::sync::Arc;
 
@@ -23,8 +23,8 @@ use crate::layer::Layer;
 use crate::store::{Store, map_concurrently};
 
 /// The minimum and maximum number of manifest edits between two checkpoints. Between these bounds,
-/// a larger manifest gets more edits per checkpoint, which keeps the checkpoint cost per edit
-/// constant.
+/// the number grows with the size of the manifest. A larger checkpoint is thus written less often,
+/// and the average cost per edit stays constant.
 const MIN_EDITS: usize = 32;
 const MAX_EDITS: usize = 1024;
 const FILES_PER_EDIT: usize = 64;
@@ -95,7 +95,8 @@ impl ManifestLog {
 
     /// Sets the in-memory manifest to `manifest`, the state after edit `number`, and remembers
     /// `edit` as the last edit. If another writer has stored a checkpoint meanwhile, `manifest` may
-    /// be outdated, so this reloads it from the store instead and returns `false`.
+    /// be outdated. This function then reloads the manifest from the store instead, and returns
+    /// `false`.
     fn confirm(
         &mut self,
         manifest: Arc<Manifest>,
@@ -107,8 +108,8 @@ impl ManifestLog {
             return self.reload().map(|()| false);
         }
         // If the newest checkpoint has disappeared, check whether the whole archive was replaced,
-        // and fail if it was. Otherwise keep the in-memory manifest, from which the scrubber will
-        // rewrite the checkpoint.
+        // and fail if it was. Otherwise keep the in-memory manifest. The scrubber, which checks and
+        // repairs the archive, will rewrite the checkpoint from it.
         if newest < self.end.checkpoint {
             self.objects.check_identity()?;
         }
@@ -132,9 +133,9 @@ impl ManifestLog {
                     return self.confirm(manifest, number, last_edit).map(drop);
                 }
                 Err(error @ Error::Unavailable(_)) => return Err(error),
-                // The manifest edit cannot be used: it is damaged, or a stalled writer has reused
-                // its number after the original edit was deleted. Reloading the manifest handles
-                // both cases.
+                // The manifest edit cannot be used. Either it is damaged, or the original edit was
+                // deleted and a stalled writer then created another with the same number. Reloading
+                // the manifest handles both cases.
                 Err(_) => return self.reload(),
             }
         }
@@ -151,10 +152,10 @@ impl ManifestLog {
     /// Durably appends an edit to the stored manifest, and returns the layers that are no longer
     /// referenced.
     ///
-    /// If an earlier edit has been lost from the store, only `Edit::Claim` is accepted. A new
-    /// archiver takes over with that edit, which makes the loss permanent. Until then, the lost
-    /// edit can still be recovered. A running archiver has the whole manifest in memory, and an
-    /// operator may have a copy of the lost object.
+    /// If an earlier edit has been lost from the store, this function accepts only `Edit::Claim`,
+    /// with which a new archiver takes over. The claim makes the loss permanent. Other edits are
+    /// refused because the lost edit may still be recovered: a running archiver has the whole
+    /// manifest in memory, and an operator may have a copy of the lost object.
     pub fn commit(&mut self, edit: &Edit) -> Result<Vec<Arc<Layer>>> {
         for attempt in 0..ATTEMPTS {
             let (mut next, number) = (Manifest::clone(&self.manifest), self.end.number + 1);
@@ -233,9 +234,9 @@ impl ManifestLog {
     }
 
     /// Checks the manifest's stored edits and checkpoints, including the redundant ones that
-    /// loading skips. `known` holds the last edit and checkpoint that the caller has seen. If the
-    /// store no longer reaches them, that also counts as damage. Returns the first damage found,
-    /// and the approximate number of objects.
+    /// loading skips. `known` holds the numbers of the last edit and checkpoint that the caller has
+    /// seen. If the stored edits or checkpoints end before those numbers, that also counts as
+    /// damage. Returns the first damage found, and the approximate number of objects.
     pub fn find_damage(objects: &Arc<Objects>, known: LogEnd) -> Result<(Option<Error>, u64)> {
         let store = objects.store();
         for _ in 0..ATTEMPTS {

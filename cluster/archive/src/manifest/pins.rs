@@ -2,9 +2,9 @@
 //! that keeps one timestamp restorable. With the copy, that timestamp stays restorable even if the
 //! manifest's edits and checkpoints are lost.
 //!
-//! Each copy is an object that holds a manifest with only that pin, and the number of the last
-//! manifest edit at the time of writing. The object is written after the edit that creates the pin.
-//! It is read only if an edit is lost or the manifest lacks the pin.
+//! Each copy is one object with two parts: a manifest that has only that pin, and the number of the
+//! last manifest edit at the time of writing. The object is written after the edit that creates the
+//! pin. It is read only if an edit is lost or the archive's manifest lacks the pin.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -72,9 +72,10 @@ pub(super) fn read_all(objects: &Objects) -> Result<Vec<Manifest>> {
     Ok(all)
 }
 
-/// Returns the highest manifest edit number among the stored pin copies that `manifest` does not
-/// list, or 0 if there are none. An edit with that number must once have existed, so the caller can
-/// use the number to detect lost edits.
+/// Each stored copy of a pin records the number of the last manifest edit at the time of its
+/// writing. Returns the highest of these numbers among the copies whose pins are not in `manifest`,
+/// or 0 if there are none. An edit with that number must once have existed, so the caller can use
+/// the number to detect lost edits.
 pub(super) fn last_edit_of_unknown(objects: &Objects, manifest: &Manifest) -> Result<u64> {
     let known: BTreeSet<String> =
         lasting(manifest).map(|(name, pin)| object_name(name, pin)).collect();
@@ -101,7 +102,8 @@ pub fn find_damage(objects: &Objects, listed: &[String]) -> Result<Vec<(String, 
 
 /// Deletes and writes the separately stored copies of the pins until they match the pins in
 /// `manifest`. `listed` names the existing copies. The caller must list them before it reads
-/// `manifest`. Damaged copies are repaired too, and the error of the first one is returned.
+/// `manifest`. This function also repairs damaged copies, and returns the error from reading the
+/// first damaged copy.
 pub fn reconcile(
     objects: &Objects,
     manifest: &Manifest,

@@ -46,9 +46,9 @@ pub(crate) fn separate_damage<T>(read: Result<T>) -> Result<Result<T>> {
     }
 }
 
-/// Decodes the contents of a manifest object. Contents that have a valid checksum but cannot be
-/// decoded are reported as a newer format and not as damage, because a repair would overwrite a
-/// damaged object.
+/// Decodes the contents of a manifest object. If the contents have a valid checksum but cannot be
+/// decoded, the error says that they have a newer format. Reporting them as damage would let a
+/// repair overwrite the object.
 pub(super) fn decode<'a, T: Deserialize<'a>>(name: &str, plain: &'a [u8]) -> Result<(T, &'a [u8])> {
     postcard::take_from_bytes(plain).map_err(|error| {
         Error::Incompatible(format!("cannot decode {name} ({error}); use a newer Quorate"))
@@ -150,9 +150,10 @@ pub(super) fn replay(objects: &Objects, checkpoints: &[u64]) -> Result<Replayed>
     // files exist, there must be at least one edit.
     let has_lost_its_end =
         listed.last() < checkpoints.last() || number == 0 && !store.list(layer::FOLDER)?.is_empty();
-    // Each pin is also stored outside the manifest, with the number of the manifest's last edit at
-    // that time. If that number is above the last listed edit, the edit was either lost or created
-    // after the listing. List the edits again to tell which.
+    // Each pin (a point in time that the archive must keep) also has a copy outside the manifest.
+    // The copy records the manifest's last edit number at the time of writing. If that number is
+    // above the last listed edit, an edit was either lost or created after the listing. List the
+    // edits again to tell which.
     let has_lost_a_pin = next > number
         && manifest.keeps_copies()
         && pins::last_edit_of_unknown(objects, &manifest)? > number

@@ -1,13 +1,13 @@
 //! Rebuilds as much as possible of a manifest when one of its edits is lost. No I/O.
 //!
-//! The edits after the lost one cannot be applied unchanged, but their layers are still valid: each
-//! holds all commits of its time range. Those layers are needed even to restore earlier times,
-//! because a merge may have replaced earlier layers with them. If the lost edit appended commits,
-//! their time range becomes a gap in the archive.
+//! The edits after the lost one cannot be applied unchanged. But the layers (data files) that they
+//! add are still valid: each layer holds all commits of its time range. Those layers are needed
+//! even to restore earlier times, because a merge may have replaced earlier layers with them. If
+//! the lost edit appended commits, their time range becomes a gap in the archive.
 //!
-//! The lost edit may have recorded a change of the clock offset, so no wall time after it can be
-//! restored. Named snapshots can, because they do not depend on the clock. The next archiver
-//! accepts the loss, and continues with a new snapshot.
+//! The lost edit may have recorded a change of the clock offset, so no wall time after that edit
+//! can be restored. Named snapshots can still be restored, because they do not depend on the clock.
+//! The next archiver accepts the loss, and continues with a new snapshot.
 
 use std::sync::Arc;
 
@@ -59,8 +59,9 @@ impl Manifest {
 
     fn salvage_update(&mut self, update: &Update) {
         // The lost edit may have raised the archive's epoch, which rises when a new archiver takes
-        // over and before each sweep for orphaned files. So take the epoch from the id of this
-        // update's layer. That epoch is correct, because the update was valid when it was written.
+        // over and before each sweep for orphaned files. A layer's id contains an epoch, so take
+        // the epoch from the layer that this update adds. That epoch is correct, because the update
+        // was valid when it was written.
         if let Update::Append { layer: Some(layer), .. } | Update::AddLayer(layer) = update {
             self.epoch = layer.id.epoch;
         }
@@ -69,8 +70,8 @@ impl Manifest {
         {
             self.include_span(*from, *from);
             // `tip` records where the archive ends. Set its watermark to `from`, where this update
-            // starts. If it were already at the update's end, `self.update` would ignore the update
-            // as a duplicate.
+            // starts. If the watermark were already at the update's end, `self.update` would ignore
+            // the update as a duplicate.
             self.tip = Some(tip.clone());
             self.tip.iter_mut().for_each(|before| before.watermark = *from);
         }

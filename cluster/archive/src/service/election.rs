@@ -57,8 +57,9 @@ impl Election {
         now >= self.progress_at + STALL
     }
 
-    /// Decides whether `node` should try to become the archiver now. If so, returns what it should
-    /// do about journal entries that it no longer has. `previous` is the last known archiver.
+    /// Decides whether `node` should try to become the archiver now, and returns `None` if not.
+    /// Otherwise the result says whether the node may leave a gap in the archive if its journals no
+    /// longer have the entries that the archive needs next. `previous` is the last known archiver.
     pub fn should_claim(
         &self,
         now: Duration,

@@ -1,6 +1,8 @@
-//! The cluster's backup settings: JSON rows of a system table that older binaries never read.
+//! The cluster's backup settings. They are stored as JSON rows in a system table that older
+//! binaries never read.
 //!
-//! Each setting has its own row, so concurrent changes of different ones do not undo each other.
+//! Each setting has its own row, so concurrent changes to different settings do not undo each
+//! other.
 
 use std::path::PathBuf;
 use std::time::Duration;

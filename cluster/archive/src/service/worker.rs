@@ -13,8 +13,8 @@ use super::{BackupService, blocking, monotonic};
 use crate::{Archiver, Error, ExpiryClock, Location, OnGap, Result, Scrubber, Tuning};
 
 const SHIP_INTERVAL: Duration = Duration::from_secs(1);
-/// While nothing is committed, the archiver checks at this interval whether it must extend the time
-/// range to which the archive can be restored.
+/// While nothing is committed, the archiver checks at this interval whether it must advance the
+/// archive's latest restorable time.
 const IDLE_NANOS: u64 = 2_500_000_000;
 /// In an idle cluster, the archiver makes a dummy commit (a heartbeat commit) at this interval.
 /// That lets the journals be trimmed, and keeps the last archived commit recent.
@@ -117,9 +117,10 @@ async fn claim(service: &Arc<BackupService>, settings: &Settings, on_gap: OnGap)
         blocking(move || Archiver::claim(archive, source, Tuning::default(), on_gap)).await;
     if matches!(claimed, Err(Error::NotReady(_))) {
         // This node's journals end before the position that the archive has reached. Either the
-        // node lags, or it runs on an old copy of the cluster's data. Make a dummy commit, which
-        // lets the next attempt tell the two cases apart. Make it now, because the journals of an
-        // old copy could later grow past the archived positions.
+        // node lags, or it runs on an old copy of the cluster's data. Make a dummy commit: a
+        // lagging node catches up in order to apply it, whereas an old copy stays different from
+        // the archive. The next attempt can then tell the two cases apart. Make the commit now,
+        // because the journals of an old copy could later grow past the archived positions.
         service.commit_heartbeat().await;
     }
     let archiver = Arc::new(claimed?);
@@ -128,9 +129,10 @@ async fn claim(service: &Arc<BackupService>, settings: &Settings, on_gap: OnGap)
     if let Some(write) = settings.mark_created() {
         service.commit(vec![write]).await?;
     } else {
-        // Make a dummy commit, so that the archive ends with a commit that no earlier copy of this
-        // cluster's data directories contains. A cluster that is started from such a copy is then
-        // detected, and cannot append to the archive.
+        // Make a dummy commit, so that the archive ends with a new commit. No existing copy of this
+        // cluster's data directories contains that commit. If a cluster is later started from one
+        // of those copies, the missing commit identifies it as a copy, and it cannot append to the
+        // archive.
         service.commit_heartbeat().await;
     }
     {
@@ -138,8 +140,9 @@ async fn claim(service: &Arc<BackupService>, settings: &Settings, on_gap: OnGap)
         if state.settings.destination != settings.destination {
             return Ok(false);
         }
-        // Setting `state.archiver` starts the progress reports to the other nodes. Do so before the
-        // first upload: on a slow link, another node would otherwise take over during that upload.
+        // Setting `state.archiver` makes this node report its progress as the archiver to the other
+        // nodes. Set it before the first upload. On a slow link, another node would otherwise see
+        // no progress during that upload and become the archiver.
         tracing::info!(archive = %archiver.archive(), "this node archives");
         state.archiver = Some(archiver.clone());
     }
@@ -224,9 +227,10 @@ async fn maintain(service: Arc<BackupService>, archiver: Arc<Archiver>) {
             }
             Err(_) => {
                 tokio::time::sleep(backoff).await;
-                // Increase the backoff only if the object store is reachable. In that case the
-                // failed job may have uploaded a lot of data, and each retry would upload it again.
-                // During an outage of the store, attempts fail at once and cost little.
+                // Increase the backoff only if the object store is reachable, that is, if archiving
+                // reports no error. The failed maintenance job may then have uploaded a lot of
+                // data, and each retry would upload that data again. During an outage of the store,
+                // retries fail at once and cost little.
                 if service.state.lock().error.is_none() {
                     backoff = (backoff * 2).min(MAX_BACKOFF);
                 }

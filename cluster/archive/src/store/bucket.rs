@@ -21,8 +21,8 @@ use crate::envelope::{HEADER, HEADER_COPY};
 use crate::error::{Error, Result};
 
 const S3_CONCURRENCY: usize = 16;
-/// The assumed size of one page of a listing or one batch of deletions, from which the request's
-/// timeout is computed.
+/// The assumed size in bytes of a request that lists one page of objects or deletes one batch of
+/// them. The timeout of those requests is computed from this size.
 const BATCH_BYTES: u64 = 512 << 10;
 
 /// Requests run on a dedicated tokio runtime, so a caller can block on one from a thread of any
@@ -86,8 +86,9 @@ impl Bucket {
         (self.client.clone(), self.path(name), self.requests.clone().expect("the bucket is on S3"))
     }
 
-    /// Fails if the archive's directory is unmounted or was moved. That is an outage: reads must
-    /// not report it as damage, and writes must not recreate the directory.
+    /// Fails if the archive's directory is unmounted or was moved. A missing directory counts as an
+    /// outage: reads must not report the archive as damaged, and writes must not recreate the
+    /// directory.
     fn check_mounted(&self, name: &str) -> Result<()> {
         match &self.location {
             Location::Directory(root) if name != HEADER => self.header_file(root).map(drop),

@@ -1,8 +1,9 @@
 //! Creates the files of an archive that is stored in a local directory. Each file gets the owner
 //! and the permissions of the archive's header file.
 //!
-//! Commands that are run by other users, such as root, also add manifest edits to the archive.
-//! Whatever their umask, the archiver must be able to read these files from the moment they exist.
+//! The archiver is not the only writer: a command that another user runs, such as root, can also
+//! add files to the archive. Whatever that user's umask, the archiver must be able to read each
+//! file from the moment it exists.
 
 use std::fs::{DirBuilder, File, Metadata, OpenOptions, Permissions};
 use std::io::{self, ErrorKind, Write};

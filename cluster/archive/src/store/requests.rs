@@ -1,8 +1,9 @@
 //! Time limits and retries of S3 requests.
 //!
-//! A download times out when nothing arrives for a while. The progress of an upload is not visible,
-//! so its timeout grows with its size, at a rate that adapts to the link. TCP's own timeouts end a
-//! connection to a host that is down or no longer reads.
+//! A download times out when no data arrives for a while. The progress of an upload cannot be
+//! observed, so its timeout is computed from its size and the expected upload rate. That rate is
+//! adjusted from earlier uploads. TCP's own timeouts end a connection to a host that is down or has
+//! stopped reading.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -87,7 +88,7 @@ impl Requests {
     }
 
     /// Runs a request that transfers `bytes` and reports no progress while it runs. Its timeout is
-    /// the expected transfer time plus `self.silence`, the time for which any request may make no
+    /// the expected transfer time plus `self.silence`, which is how long any request may go without
     /// progress.
     pub async fn limit<T>(
         &self,

@@ -76,8 +76,9 @@ struct JsonPosition {
 
 /// The last field of a `StreamPosition` in its postcard encoding. The first two variants encode
 /// exactly like the `Option` that cluster version 2 stores in this field. The third variant adds
-/// the timestamp of each journal's last commit (its head). The heads could not be appended as an
-/// optional trailing field instead, because positions are embedded in other serialized types.
+/// the timestamp of each journal's last commit (its head). The heads cannot be an optional extra
+/// field at the end, because a position is embedded in other serialized types, where more data
+/// follows it.
 #[derive(Serialize, Deserialize)]
 enum PostcardCommits {
     None,

@@ -132,8 +132,8 @@ impl Sample {
                 matches!(other, Target::Time(_)) && other_at.0.abs_diff(at.0) + 2_000 < distance
             };
             // The time that the error suggests must be the nearest restorable one. Skip this check
-            // for a named snapshot if a manifest edit is lost, because the snapshot's timestamp may
-            // have been lost with that edit.
+            // if the target is a named snapshot and the archive's manifest has lost an edit. The
+            // lost edit may have held the snapshot's timestamp.
             let has_time =
                 !matches!(target, Target::Name(_)) || archive.manifest().loss().is_none();
             assert!(!has_time || !exact.iter().any(is_nearer), "{case}: {target:?}: {nearest:?}");
@@ -221,8 +221,8 @@ fn archive_scrubber_detects_and_repairs_damage_to_any_object() {
             let layer_bytes = store.bytes("layers");
             Scrubber::default().run(archiver.archive()).expect(&case);
             assert_eq!(store.bytes("layers"), layer_bytes, "{case}");
-            // Deleting one of these objects causes no warning, because it is rewritten silently or
-            // is not needed.
+            // Deleting an object whose name starts with a prefix in `spare` causes no warning. Such
+            // an object is either rewritten silently or not needed.
             let spare = ["pins", "archive-copy", "checkpoints/00000000000000000001"];
             let is_spare =
                 how == Corruption::Delete && spare.iter().any(|one| name.starts_with(one));
@@ -267,9 +267,9 @@ fn archiver_takeover_of_a_damaged_archive_preserves_restore_points() {
             for (target, at) in before.into_iter().chain([(Target::Latest, sample.database.now)]) {
                 assert_eq!(sample.restore(&archive, &target), Ok(at), "{case}");
             }
-            // After the new archiver has taken over, a time after the lost manifest edit may or may
-            // not be restorable. A restore that succeeds must give the right rows, which `restore`
-            // asserts.
+            // The archive's manifest has lost an edit, and a new archiver has taken over. A time
+            // after the lost edit may or may not be restorable. A restore that succeeds must give
+            // the right rows, which `restore` asserts.
             for (target, _) in &sample.targets {
                 let restored = sample.restore(&archive, target);
                 assert!(matches!(

@@ -141,8 +141,7 @@ impl Database {
         database
     }
 
-    /// Returns the database that a node would start with on a copy of this database's data
-    /// directory.
+    /// Copies this database, as if a node were started on a copy of its data directory.
     pub fn copy(&self) -> Database {
         let (engine, mut copy) = (Arc::new(MemoryEngine::new()), self.storage.copy_out());
         while let Some(chunk) = copy.next_chunk(1 << 20).expect("reads") {
@@ -264,8 +263,9 @@ impl Database {
         self.storage.collect(u64::MAX).expect("collected");
     }
 
-    /// Makes `commits` random changes within `seconds` of simulated time. Some of them increment
-    /// one row from several journals at the same timestamp, with one commit in each journal.
+    /// Makes `commits` random changes within `seconds` of simulated time. Some of these changes
+    /// consist of several commits, one per journal, that increment the same row at the same
+    /// timestamp.
     pub fn work(&mut self, random: &mut StdRng, commits: u64, seconds: u64) {
         let end = self.now.plus_nanos(seconds * SECOND);
         for _ in 0..commits {
@@ -311,9 +311,9 @@ impl Database {
         );
     }
 
-    /// Asserts that every state of the database that the archive can restore is restored correctly.
-    /// Each state is restored at both the first and the last timestamp at which it held. Returns
-    /// the number of states checked.
+    /// Restores every state of the database that the archive covers, and asserts that the rows are
+    /// correct. Each state is restored at both the first and the last timestamp at which the
+    /// database was in that state. Returns the number of states checked.
     pub fn assert_windows_restore(&self, archive: &Archive) -> usize {
         let mut instants = Vec::new();
         for (first, last) in archive.manifest().windows() {

@@ -67,8 +67,8 @@ fn idle_archiver_makes_few_store_requests_and_archives_the_next_commit_at_once()
             scrub_at = now + scrubber.run(archiver.archive()).expect("checks");
         }
     }
-    // The test store counts each deleted object as a request of its own, so this number includes
-    // one request per deleted object.
+    // `requests` includes one request for each deleted object, because the test store counts every
+    // deletion separately.
     let requests = *store.requests.lock() - before;
     assert!(requests < 2_500, "{requests}");
     idle(&mut database, 1);

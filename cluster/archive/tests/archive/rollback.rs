@@ -91,11 +91,12 @@ fn cluster_rolled_back_to_an_old_copy_cannot_corrupt_its_archive() {
     }
 }
 
-/// The directory still has the latest commit, but lacks an earlier one from another journal.
+/// A rolled-back data directory still has the latest archived commit, but lacks an earlier commit
+/// from another journal.
 ///
-/// The archive in this test starts at cluster version 2, which does not record each journal's last
-/// commit timestamp. The test upgrades the archive to version 3, which records them. The rollback
-/// is then detected from those timestamps.
+/// The archiver detects this from each journal's last commit timestamp, which an archive records
+/// only from cluster version 3 on. The test creates the archive at version 2, and upgrades it to
+/// version 3 before these two commits.
 #[test]
 fn archiver_rejects_a_data_directory_that_lost_an_earlier_commit() {
     let random = &mut StdRng::seed_from_u64(1);

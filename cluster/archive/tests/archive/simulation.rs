@@ -155,8 +155,9 @@ impl Cluster {
         expected.reverse();
         assert_eq!(scan(storage, start, end, Direction::Descending), expected);
         if let Some((base, name)) = &self.base {
-            // Open the clone's source archive afresh, because the running clone may have cached a
-            // layer that was wrongly deleted.
+            // Open the clone again from its source archive. The running clone reads through a
+            // cache, so it might not notice that an object it needs was wrongly deleted from that
+            // archive.
             base.refresh().expect("reads");
             open_clone(base, name, Arc::new(MemoryEngine::new())).expect("the base is complete");
         }

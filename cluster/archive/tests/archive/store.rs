@@ -1,5 +1,5 @@
-//! An in-memory object store whose requests can fail, take effect late, or be preempted by other
-//! work.
+//! An in-memory object store for tests. A test can make a request fail or take effect late, and can
+//! run other work between two requests.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -48,8 +48,8 @@ pub struct JournalSource {
 #[derive(Clone, Serialize, Deserialize)]
 struct PreviewRequest {
     lost: BTreeSet<u32>,
-    /// The responding node must count the commits in its journals that are later than this
-    /// timestamp, because the recovery may drop them.
+    /// The responding node must count its journals' commits after this timestamp, because the
+    /// recovery may drop those commits.
     above: Timestamp,
 }
 
@@ -57,8 +57,8 @@ struct PreviewRequest {
 struct SurvivorState {
     survey: Survey,
     rows: StorageShard,
-    /// The position that the node's storage has applied in each journal. Both this vector and
-    /// `has_majority` are indexed by journal.
+    /// For each journal, the position up to which the node's storage has applied it. Both this
+    /// vector and `has_majority` are indexed by journal.
     positions: Vec<Position>,
     has_majority: Vec<bool>,
     nodes: BTreeSet<u32>,
@@ -213,8 +213,9 @@ fn check(
     let surveys: BTreeMap<u32, Survey> =
         all.iter().map(|(node, one)| (*node, one.survey.clone())).collect();
     let plan = Plan::new(&surveys);
-    // Refuse the recovery if every journal still has a majority of its voters. Ask the node with
-    // the most advanced log, because it has the latest Raft configuration.
+    // Refuse the recovery if every journal still has a majority of its voters. For each journal,
+    // use the report of the node with the most advanced log, because that node has the latest Raft
+    // configuration.
     if plan.sources.iter().enumerate().all(|(journal, node)| all[node].has_majority[journal]) {
         return Err(has_quorum());
     }

@@ -16,10 +16,10 @@ use crate::copies::Provenance;
 use crate::{DataDirectory, recovery};
 
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
-/// A node may create a new cluster by mistake, when it should have rejoined its old one. It
-/// abandons the new cluster only if it learns of the mistake within this time after it started. The
-/// members of the old cluster need much less time to report the mistake, so a cluster that has run
-/// for longer was probably created on purpose.
+/// A node that should have rejoined its old cluster may create a new cluster by mistake. The node
+/// abandons the new cluster only if it learns of the mistake within this time after startup. The
+/// members of the old cluster report the mistake much sooner, so a cluster that has run for longer
+/// was probably created on purpose.
 const CLAIM_WINDOW: Duration = Duration::from_secs(15);
 
 /// The parts of a running node that are needed to detect that it must rejoin.
@@ -62,8 +62,8 @@ impl Monitor<'_> {
         // corrupt node could discard its data on the assumption that this node's log is intact.
         self.rpc.remove(ServiceId::QuorumRecovery);
         self.rpc.remove(ServiceId::Replacement);
-        // Stop the journals first. The other nodes must elect new leaders before they can answer
-        // this node's request to rejoin.
+        // Stop this node's journals before asking to rejoin. The other nodes can answer that
+        // request only after they have elected new leaders in place of this node.
         let has_stopped =
             tokio::time::timeout(STOP_TIMEOUT, member.journals().shutdown()).await.is_ok();
         if damage.is_none() && has_stopped {
@@ -91,8 +91,9 @@ impl Monitor<'_> {
         }
     }
 
-    /// Waits until storage has recorded corruption and a peer agrees that this node may discard its
-    /// data. Until then the node keeps serving the data that it can read.
+    /// Waits until storage has recorded that this node's data is corrupt, and a peer has agreed
+    /// that this node may discard the data. Until then the node keeps serving the data that it can
+    /// read.
     async fn until_released(&self) -> Exit {
         let mut last_logged = String::new();
         loop {
@@ -161,10 +162,9 @@ impl Monitor<'_> {
             tokio::time::sleep(CHECK_INTERVAL).await;
             let nodes = membership.nodes();
             let mut claims = Vec::new();
-            // If this node runs on a copied data directory, do not tell other nodes that their
-            // addresses belong to this cluster. A copy has a different cluster id, so the nodes of
-            // the original cluster would look like foreign nodes that occupy its members'
-            // addresses.
+            // Send no claims if this node runs on a copied data directory. A copy has a new cluster
+            // id, but still lists the original cluster's addresses as its members. It would wrongly
+            // claim the addresses of the original cluster's nodes.
             let is_original = self.directory.provenance == Provenance::Original;
             for absent in
                 nodes.iter().filter(|one| is_original && !membership.is_reachable(one.node))

@@ -41,17 +41,18 @@ const PEER_EXPIRY: i64 = 7 * SECOND;
 /// Two wall clocks contradict each other if they differ by more than the sum of their error bounds
 /// plus this margin.
 const JUMP_LIMIT: i64 = 500 * MILLISECOND;
-/// If this node's clock is this far behind the nodes' wall clocks, it steps forward instead of
-/// slewing.
+/// If this node's clock is more than this far behind the median of the voters' wall clocks, it
+/// steps forward instead of slewing.
 const WALL_STEP: i64 = 100 * MILLISECOND;
-/// If this node's clock is more than this far behind another node's, it steps forward. It corrects
-/// a smaller difference by slewing, because the other nodes might not notice so small a step.
+/// If this node's clock is more than this far behind a peer's, it steps forward. A smaller
+/// difference is corrected by slewing, because the peers might not detect so small a step.
 const PEER_STEP: i64 = 20 * MILLISECOND;
 /// This node's clock is not slewed towards the wall clocks while it is within this distance of
 /// them.
 const DEAD_BAND: i64 = MILLISECOND / 20;
-/// The kernel's clock error bound is used only if the uncertainty from probing the peers exceeds
-/// this value. That happens between regions.
+/// The kernel's error bound for the wall clock is used only if probing the peers measures cluster
+/// time with an uncertainty greater than this. That happens when the nodes are in different
+/// regions.
 const POOR_MEASUREMENT: i64 = 5 * MILLISECOND;
 /// SQL shows the time of day as cluster time minus a correction, `ahead_of_wall`, which says how
 /// far cluster time is ahead of the wall clocks. The correction is updated only when it is off by
@@ -119,8 +120,8 @@ impl Estimator {
         }
     }
 
-    /// Sets this node's clock to the hardware counter plus `offset`. This is done, for example,
-    /// when a single node gets its first peer.
+    /// Sets this node's clock to the hardware counter plus `offset`. For example, a node that has
+    /// run alone does this when it gets its first peer.
     pub fn set(&mut self, offset: i64) {
         (self.clock, self.source) = (offset, Source::Measured);
     }
@@ -161,8 +162,8 @@ impl Estimator {
         self.peers.get(&node)
     }
 
-    /// Whether the estimate of cluster time is stable. False while the node waits for peers to
-    /// respond, or for them to complete a forward step of the clock.
+    /// Whether the estimate of cluster time is stable. It is unstable while this node waits for its
+    /// peers to answer probes, and while the nodes' clocks are stepping forward.
     pub fn is_settled(&self) -> bool {
         self.is_settled
     }
@@ -279,10 +280,10 @@ impl Estimator {
         peer.source != Source::Measured && self.is_near(peer)
     }
 
-    /// Chooses the bounds on cluster time. The first choice is this node's wall clock, if it is
-    /// trusted, which means that it has a reliable error bound. The second is the peers with
-    /// trusted wall clocks, and the last is the median of the voters' clocks. Also returns the
-    /// hardware counter's value at the time when the bounds were last confirmed.
+    /// Returns bounds on cluster time, and the hardware counter's value when they were last
+    /// confirmed. The bounds come from this node's wall clock if it is trusted, which means that it
+    /// has a reliable error bound. Otherwise they come from the peers with trusted wall clocks. If
+    /// there are no such peers, they come from the median of the voters' clocks.
     fn choose_bounds(
         &mut self,
         local: Local,
@@ -308,8 +309,9 @@ impl Estimator {
         }
         let sent = self
             .quorum(voters, peers, Bounds::exact(local.counter), |peer| Bounds::exact(peer.sent));
-        // If no majority of the voters has answered, use the bounds `alone`. They begin `PEER_STEP`
-        // below this node's clock, because a peer may lag by that much without stepping forward.
+        // `alone` is the fallback for when no majority of the voters has answered. Its lower bound
+        // is `PEER_STEP` below this node's clock, because a peer's clock may lag by that much
+        // without stepping forward.
         let alone = Bounds { low: self.clock - PEER_STEP, high: self.clock };
         (median(self).unwrap_or(alone), sent.map(|sent| sent.low))
     }
@@ -373,12 +375,13 @@ impl Estimator {
     }
 
     /// Checks whether the peers' wall clocks show that this node's wall clock is off by more than
-    /// `--max-clock-offset`. If so, returns those peers, each with how far its wall clock is ahead
-    /// of this node's.
+    /// `--max-clock-offset`. If so, returns the peers that contradict this node, each with how far
+    /// its wall clock is ahead of this node's.
     ///
-    /// Those peers must agree with each other and outnumber the nodes that agree with this node, so
-    /// that two groups cannot both be declared wrong. This node's own clock counts as `own_votes`
-    /// nodes. A starting node passes zero, so that running nodes win a tie.
+    /// The contradicting peers must agree with each other, and must outnumber the nodes that agree
+    /// with this node. This rule prevents two groups of nodes from each declaring the other wrong.
+    /// This node's own clock counts as `own_votes` nodes. A starting node passes zero, so that
+    /// running nodes win a tie.
     pub fn outvoted_by(&self, local: Local, own_votes: usize) -> Option<Vec<(u32, i64)>> {
         let wall = |bounds: Bounds, error: i64| bounds.widened(error + JUMP_LIMIT / 2);
         let own = wall(Bounds::exact(local.wall), self.declared_error?);

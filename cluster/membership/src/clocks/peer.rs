@@ -73,8 +73,8 @@ pub enum Source {
     /// or the kernel.
     Wall,
     /// The node runs a binary of cluster version 1, and takes its time from its own wall clock.
-    /// Unlike a `Wall` node, it reports the raw wall clock. After a jump of that clock, the report
-    /// may therefore differ from the timestamps that the node uses.
+    /// Unlike a `Wall` node, it reports the raw reading of that clock rather than the time that it
+    /// uses for timestamps. The two may differ after the wall clock has jumped.
     LegacyWall,
 }
 
@@ -155,8 +155,9 @@ impl Peer {
         if self.shares_counter {
             return Bounds::exact(offset);
         }
-        // Widen the bounds by how far the peer's clock may have drifted since the probe. Add one
-        // second's worth of slewing, because a node may apply that much in a single update.
+        // Widen the bounds by how far the peer's clock may have drifted since the probe. The peer
+        // also corrects its clock gradually (slewing), and may apply a whole second's correction at
+        // once. Add that amount too.
         let error = drift(now - self.sent, OSCILLATOR_PPM + SLEW_PPM) + drift(SECOND, SLEW_PPM);
         let Bounds { low, high } = self.counter_offset;
         Bounds { low: low + offset, high: high + offset }.widened(error)

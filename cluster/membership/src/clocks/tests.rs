@@ -20,8 +20,8 @@ const WAN: i64 = 30 * MILLISECOND;
 
 #[derive(Clone, Copy)]
 enum Daemon {
-    /// Models systemd-timesyncd: the clock is up to 0.4 s off after each poll, yet the kernel's
-    /// error bound (`maxerror`) is reset to zero.
+    /// Models systemd-timesyncd. Each time that it polls its time server, it resets the kernel's
+    /// error bound (`maxerror`) to zero, although the clock may still be up to 0.4 s off.
     Timesyncd,
     /// The machine runs chrony: its wall clock is correct, and so is the error bound that its
     /// kernel reports.

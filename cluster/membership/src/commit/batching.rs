@@ -23,8 +23,8 @@ const MIN_CONCURRENCY: usize = 8;
 /// If no commit has arrived for this long, the batch stops waiting for more. The value equals the
 /// timer's resolution.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
-/// Batching is skipped if the last commit took this long. Such commits are waiting for the network,
-/// so their concurrency does not indicate load.
+/// A node does not batch commits if its last commit took at least this long. Commits this slow are
+/// waiting for the network, so a large number of concurrent commits does not mean high load.
 const SLOW_COMMIT: Duration = Duration::from_millis(15);
 
 #[derive(Default)]
@@ -34,8 +34,8 @@ struct State {
     waiting: Vec<oneshot::Sender<()>>,
     /// The number of commits that are waiting for their batch or have been submitted.
     committing: usize,
-    /// The number of commits that makes a batch full. It is the peak number of concurrent commits
-    /// (`committing`) since the last time that a batch timed out.
+    /// The number of commits that makes a batch full. It is the highest value that `committing` has
+    /// reached since a batch last timed out.
     batch_size: usize,
     last_latency: Duration,
     /// Whether a commit has arrived or finished since the waiting batch last polled this state.

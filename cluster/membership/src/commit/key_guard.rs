@@ -8,9 +8,11 @@ use storage::engine::long_keys::needs_overflow;
 /// Refuses a commit request if one of its keys is too long for some node's storage.
 ///
 /// `has_old_nodes` returns whether some node may be unable to store long keys, and `is_stored`
-/// returns whether a key exists. Deleting an existing key that is longer than
-/// `MAXIMUM_ENCODED_KEY_BYTES` is always allowed. The delete cannot stop any further node: a node
-/// that cannot store the key already stopped when it applied the key's write.
+/// returns whether a key exists.
+///
+/// Deleting an existing key that is longer than `MAXIMUM_ENCODED_KEY_BYTES` is always allowed. A
+/// node stops when it applies a key that it cannot store. Any node that cannot store this key
+/// therefore stopped when the key was written, and the delete does no further harm.
 pub fn check(
     request: &CommitRequest,
     has_old_nodes: impl Fn() -> bool,

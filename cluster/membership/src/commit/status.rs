@@ -2,15 +2,16 @@
 //!
 //! The lookup uses the current time as a *cutoff*. It first asks storage whether the transaction
 //! committed at or before the cutoff; storage records every commit up to its watermark. It then
-//! asks every shard whether the transaction committed later, and gives the cutoff as the
-//! transaction's snapshot. The real snapshot cannot be later than the cutoff, because a commit is
-//! reported as unknown only once its snapshot is in the past.
+//! asks every shard whether the transaction committed later. That query needs a snapshot timestamp,
+//! and the lookup passes the cutoff. The transaction's real snapshot cannot be later than the
+//! cutoff, because a commit is reported as unknown only once its snapshot is in the past.
 //!
-//! A shard that has not committed the transaction refuses it from then on. The shard's later
-//! leaders refuse it too, because their floors are above the cutoff.
+//! If a shard has not committed the transaction when it is asked, the shard refuses the transaction
+//! from then on. The shard's later leaders refuse it too, because their floors are above the
+//! cutoff.
 //!
 //! Storage must be asked first. A shard's leader does not know which transactions earlier leaders
-//! committed, and would wrongly record one of them as refused.
+//! committed, and would wrongly record such a transaction as refused.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,12 +27,12 @@ use storage::Storage;
 
 use super::{AttemptIds, poll_outcome};
 
-/// The creation time in a transaction id comes from the system clock, which may differ from commit
-/// timestamps by this much.
+/// The maximum assumed difference between the system clock and commit timestamps. It matters
+/// because the creation time in a transaction id comes from the system clock.
 const CLOCK_MARGIN_NANOS: u64 = 3_600_000_000_000;
-/// In a restored cluster, storage knows the outcome of a transaction only if the transaction's id
-/// was created at least this long after the restore point. The margin is small, so that the
-/// restored cluster can soon look up its own commits.
+/// In a restored cluster, storage's outcome records are trusted to cover a transaction only if the
+/// transaction's id was created at least this long after the restore point. The margin is small, so
+/// that the restored cluster can soon look up its own commits.
 const RESTORE_MARGIN_NANOS: u64 = 1_000_000_000;
 
 /// Whether storage would still have an outcome record for transaction `id` at `now`, if the

@@ -80,7 +80,8 @@ pub struct Detector {
     now: Duration,
     pending: [Pending; DIVISORS.len()],
     /// The recently finished disk operations, with their durations. An operation is kept only if it
-    /// was pending in at least two samples. This bounds the number of operations within `WINDOW`.
+    /// was pending in at least two samples, so the sampling rate limits how many entries `WINDOW`
+    /// can hold.
     finished: VecDeque<Finished>,
     space: FreeSpace,
     is_stalled: bool,

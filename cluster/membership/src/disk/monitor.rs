@@ -1,12 +1,14 @@
-//! Samples the disk, and keeps the node from leading while its disk is sick.
+//! Samples the disk, and keeps the node from leading journals while its disk is full, stalled or
+//! slow.
 //!
 //! A node steps down and stays out of a journal's elections only while a majority of the voters
-//! have better disks. Without such a majority no other leader could commit either, so the
-//! leadership stays.
+//! have better disks. Without such a majority no other leader could commit either, so the node
+//! remains the leader.
 //!
-//! This module never waits for the disk. A leader transfer is only a message, after which the Raft
-//! group sends no more heartbeats; a group that is blocked on the WAL sends none anyway. The
-//! server's log file may be on the sick disk, so another thread writes this module's log messages.
+//! This module never waits for the disk. A leader transfer needs only a message. After that message
+//! the old leader sends no more Raft heartbeats, and a leader that is blocked on the WAL sends none
+//! anyway. The server's log file may be on the unhealthy disk, so another thread writes this
+//! module's log messages.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,8 +28,9 @@ use crate::member::Context;
 use crate::placement::MAX_LAG_TO_LEAD;
 
 const TICK: Duration = Duration::from_millis(100);
-/// Each sample of the disk adds at most this much to the measured duration of a pending operation.
-/// A pause of the whole process is therefore not blamed on the disk.
+/// When the monitor samples the disk, it adds the time since the previous sample to the duration of
+/// a pending operation, but at most this much. A pause of the whole process therefore does not
+/// count as a disk stall.
 const LONGEST_TICK: Duration = Duration::from_millis(200);
 /// The interval between repeated leader transfer requests.
 const STEP_DOWN_RETRY: Duration = Duration::from_secs(1);
@@ -44,8 +47,8 @@ pub(crate) struct DiskMonitor {
 
 /// The state kept for a journal that this node avoids leading because its disk is unhealthy.
 struct Abstention {
-    /// The later of two times: when this node began to avoid leading the journal, and when it last
-    /// saw a responsive peer leading the journal.
+    /// The last time that this node saw a responsive peer leading the journal. The initial value is
+    /// the time at which this node began to stay out of the journal's elections.
     led_at: Instant,
     /// The time at which this node last asked to step down as the journal's leader, and the task
     /// that runs its first leader transfer attempt.
@@ -140,8 +143,8 @@ impl DiskMonitor {
 
     fn compare(&self) {
         let Context { membership, heartbeats, .. } = &*self.context;
-        // Compare only with peers that store rows. The disks of other nodes have too little work
-        // for a fair comparison.
+        // Compare this node's disk latency only with that of peers that store rows. The disks of
+        // other nodes have too little work for a fair comparison.
         let peers = membership.nodes().into_iter();
         let peers = peers.filter(|one| one.node != membership.node_id() && one.role.keeps_rows());
         let waits = peers.filter_map(|one| heartbeats.last_response(one.node)?.progress);
@@ -151,9 +154,9 @@ impl DiskMonitor {
         heartbeats.set_disk(detector.report());
     }
 
-    /// Ranks `node` as the next leader, for when this node must step down because its disk is
-    /// unhealthy. Returns `None` unless `node` is a responsive peer with a better disk. Peers on an
-    /// older release report no disk state and count as healthy.
+    /// Ranks `node` as a successor to this node, which must step down as leader because its disk is
+    /// unhealthy. The lowest rank is preferred. Returns `None` unless `node` is a responsive peer
+    /// with a better disk. Peers on an older release report no disk state and count as healthy.
     fn rank(&self, node: u64) -> Option<(bool, bool, bool)> {
         let Context { membership, heartbeats, .. } = &*self.context;
         let node = u32::try_from(node).ok().filter(|node| *node != membership.node_id())?;
@@ -202,8 +205,9 @@ impl DiskMonitor {
             Some((asked_at, transfer)) => {
                 if transfer.is_finished() && now - *asked_at >= STEP_DOWN_RETRY {
                     *asked_at = now;
-                    // The timeout can be ignored: a Raft group that is blocked on the disk handles
-                    // no requests, but its followers then elect another leader by themselves.
+                    // A timeout is ignored. It occurs if the Raft group is blocked on the disk and
+                    // handles no requests, and the followers then elect another leader by
+                    // themselves.
                     let _ = tokio::time::timeout(TICK, journals.step_down(journal, next)).await;
                 }
             }

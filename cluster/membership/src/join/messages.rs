@@ -95,8 +95,8 @@ pub(super) enum Reply {
 }
 
 impl Reply {
-    /// Serializes the reply, followed by the complete node rows and the cluster versions, which the
-    /// reply's own serde encoding omits.
+    /// Serializes the reply, and appends two things that its serde encoding omits: the complete
+    /// membership row of each node, and the cluster versions.
     pub(super) fn encode(&self) -> Bytes {
         let (rows, versions): (Vec<Vec<u8>>, _) = match self {
             Reply::Accepted(response) | Reply::AcceptedWithHomes(response, _) => {

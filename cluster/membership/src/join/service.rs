@@ -53,8 +53,8 @@ impl JoinService {
         }
         super::reachability::check(&self.network, identity.node_id, &request.node_addr).await?;
         let wanted = if identity.secure { u32::try_from(caller.node).ok() } else { request.node };
-        // Refuse joins until this node has its own row in the membership table, because the joining
-        // node looks there for a node to copy its storage from.
+        // Refuse joins until this node has its own row in the membership table. The joining node
+        // searches that table for a member from which to copy a storage snapshot.
         if membership.get(identity.node_id).is_none() {
             return Err(ChangeError::Unavailable("the first node is still starting".to_owned()));
         }
@@ -127,10 +127,11 @@ fn check_version(request: &JoinRequest, needed: ClusterVersion) -> Result<(), Ch
 /// Chooses the node id for a joining node whose certificate contains the node id `certified`.
 ///
 /// `address` is the address at which the joining node has just been reached. If an existing member
-/// has the same certificate and the same address, the joining node is that member, and has lost its
-/// data. It then gets a new id that is derived from the old one (a [successor id](node_id)).
-/// Otherwise the result is the latest id used with the certificate. [`assign_id`] accepts that id
-/// only if its node has never been a voter.
+/// has the same certificate and the same address, the joining node must be that member after losing
+/// its data. It then gets a new id that is derived from the old one (a [successor id](node_id)).
+///
+/// Otherwise the result is the latest id used with the certificate, or the certificate's own id if
+/// no node has used it. [`assign_id`] refuses an id that may have belonged to a voter.
 fn id_for_certificate(snapshot: &MembershipSnapshot, certified: u32, address: Option<&str>) -> u32 {
     let original = node_id::original(certified);
     let holders = || snapshot.nodes.iter().filter(|one| node_id::original(one.node) == original);

@@ -213,9 +213,9 @@ impl Startup {
 
     fn into_resync(self, journal: JournalId, trimmed: Position) -> Resync {
         let MemberConfig { identity, platform, network, services, .. } = self.config;
-        // While it copies another node's storage, this node does not vote. Stop answering
-        // heartbeats and clock probes, so that peers neither count it towards their quorum nor wait
-        // for its clock.
+        // This node is about to copy another node's storage, and casts no Raft votes during the
+        // copy. Stop answering heartbeats and clock probes, so that peers neither count this node
+        // towards their quorum nor wait for its clock.
         services.remove(ServiceId::Heartbeat);
         services.remove(ServiceId::Clock);
         let mut required = self.positions;
@@ -364,10 +364,10 @@ fn journal_config(
 ) -> JournalConfig {
     let timing = journal::timing::for_round_trip(longest_round_trip)
         .with_min_election_timeout(min_election_timeout);
-    // Give a witness a longer election timeout than other nodes, because if it won an election it
-    // would have to transfer the leadership at once. The timeout is only 1.5 times as long, because
-    // it also sets the length of the leader lease. During that lease the witness refuses to vote
-    // for other candidates.
+    // Give a witness a longer election timeout than other nodes, because a witness that wins an
+    // election must transfer the leadership at once. Make it only 1.5 times as long, because the
+    // timeout is also the length of the leader lease, during which the witness refuses to vote for
+    // a new leader.
     let (election_ms, candidacy) = match identity.role {
         Role::Witness => (timing.election_ms * 3 / 2, Candidacy::Last),
         _ => (timing.election_ms, Candidacy::InTurn),

@@ -20,8 +20,8 @@ use std::time::Duration;
 /// response. The duration is longer than a heartbeat round, so that a node does not become late
 /// just because it has newly joined or has missed a single round.
 const LATE_AFTER: Duration = Duration::from_millis(2_500);
-/// One check of the heartbeats adds at most this much to a peer's silent time. A longer gap between
-/// two checks means that this process itself was not running.
+/// The most that one check of the heartbeats adds to the time for which a peer counts as silent. A
+/// longer gap between two checks means that this process itself was not running.
 const MAX_STEP: Duration = Duration::from_secs(1);
 const RECOVERY_RATE: u32 = 3;
 
@@ -120,8 +120,9 @@ impl FailureDetector {
         }
     }
 
-    /// Whether the node has failed and has answered no heartbeat for at least `self.delay`. A node
-    /// that answers but cannot write to its disk can fail, but it is not dead.
+    /// Whether the node counts as failed and has also answered no heartbeat for at least
+    /// `self.delay`. A node that answers but cannot write to its disk may count as failed, but
+    /// never as dead.
     pub fn is_dead(&self, node: u32) -> bool {
         self.nodes.get(&node).is_some_and(|one| one.has_failed && one.since_answer >= self.delay)
     }

@@ -6,7 +6,7 @@
 //! removes dead nodes that are being decommissioned or were started with `--ephemeral`.
 //!
 //! A voter is replaced after it has been silent for some time. Every node, leader or not, watches
-//! the heartbeats of all others, so an election does not restart that timer.
+//! the heartbeats of all others, so a new leader already knows how long a voter has been silent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -173,8 +173,8 @@ impl Reconciler {
             step => step,
         };
         let is_settled = matches!(step, Step::Done | Step::Wait) && !status.is_changing;
-        // Move the leaders of all journals to one node only if the cluster version is at least 3.
-        // At earlier versions, open transactions lose their locks in a leader transfer.
+        // Regrouping moves the leaders of all journals to one node. It requires cluster version 3,
+        // because at earlier versions open transactions lose their locks in a leader transfer.
         let may_regroup = is_settled && membership.version().allows(ClusterVersion::V3);
         let lower = (0..journal.0).map(|lower| journals.leader(JournalId(lower)));
         let target = placement.group_leader(lower).filter(|_| may_regroup);

@@ -15,13 +15,13 @@ use tokio::time::Instant;
 
 use super::Placement;
 
-/// A journal's leadership moves to the node that leads another journal only after this delay. The
-/// journal's Raft term and the target node must stay the same throughout it.
+/// The delay before a journal's leadership moves to a node that leads another journal. The delay
+/// restarts if the journal's Raft term or the target node changes.
 const DELAY: Duration = Duration::from_secs(3);
 
 impl Placement<'_> {
-    /// Chooses the node that should lead this journal so that it shares its leader with a
-    /// lower-numbered journal. `lower` holds the leaders of the lower-numbered journals, in order.
+    /// Chooses a node that already leads a lower-numbered journal and should take over this journal
+    /// too. `lower` holds the leaders of the lower-numbered journals, in order.
     pub fn group_leader(&self, lower: impl IntoIterator<Item = Option<u64>>) -> Option<u64> {
         let own_rank = self.leader_rank(self.own)?;
         for leader in lower {
@@ -92,8 +92,9 @@ mod tests {
         placement.group_leader(lower.iter().copied())
     }
 
-    /// A journal's leadership moves to the node that leads a lower-numbered journal, provided that
-    /// this node is a voter with a healthy disk and respects the home region.
+    /// A journal's leadership moves to the node that leads a lower-numbered journal. The target
+    /// must be a voter with a healthy disk. The leadership does not move out of the journal's home
+    /// region.
     #[test]
     fn journal_leaders_are_gathered_on_one_node() {
         assert_eq!(target(&[], None, 0), None);

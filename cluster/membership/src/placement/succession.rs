@@ -1,5 +1,5 @@
-//! Chooses the successor of a stopping leader, and keeps the leadership from returning to that node
-//! while it exits.
+//! Chooses the successor of a leader that is stopping, and prevents the stopping node from becoming
+//! leader again.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,9 +17,9 @@ use crate::record::{NodeRecord, NodeState};
 const MINIMUM_TENURE: Duration = Duration::from_secs(2);
 
 /// Chooses the node to which a stopping node transfers its leadership. The successor is a voter
-/// that has caught up. The order of preference is: allowed to lead, an active member that stores
-/// rows, and in the same region. Even a poor successor is better than none, because the row locks
-/// are lost if the cluster has to wait for an election timeout.
+/// that has caught up. A node that passes `may_lead` is preferred first, then an active member that
+/// stores rows, then a node in this node's region. Even a poor successor is better than none,
+/// because the row locks are lost if the cluster has to wait for an election timeout.
 pub fn successor_at_stop(
     own: u64,
     status: &GroupStatus,
@@ -73,8 +73,8 @@ mod tests {
         successor_at_stop(1, &status, &nodes, |node| !silent.contains(&node))
     }
 
-    /// It prefers a node that can keep the leadership: one that is not drained, not a witness and
-    /// not in a distant region.
+    /// A stopping leader prefers a successor that can keep the leadership: a node that is not
+    /// drained, is not a witness, and is in the leader's own region.
     #[test]
     fn leader_that_shuts_down_picks_the_most_suitable_successor() {
         assert_eq!(successor(|_| {}, &[]), Some(2));

@@ -1,10 +1,10 @@
 //! Finds the region that most commits come from, so that the journals' leaders can follow the
 //! workload.
 //!
-//! Journals that are not assigned to a home region are led from that region, unless the operator
-//! has set leader regions. A leadership transfer stalls commits for about a second, so a region
-//! must make most commits for a while before it is chosen. All nodes see the same commit counts and
-//! only one region can make most commits, so all leaders choose the same region.
+//! The leader of a journal without a home region moves to that region, unless the operator has set
+//! leader regions. A leadership transfer stalls commits for about a second, so a region is chosen
+//! only after it has made most commits for a while. All nodes see the same commit counts, and only
+//! one region can make most commits, so all leaders choose the same region.
 
 use std::collections::{BTreeMap, VecDeque};
 

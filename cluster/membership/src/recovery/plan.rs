@@ -3,10 +3,10 @@
 //!
 //! Each journal continues from its most advanced log, which has every entry that any survivor has
 //! applied. The logs end at different times, and a commit at the end of one may have read a commit
-//! that is missing from another. So all journals are cut at the latest timestamp up to which all of
-//! them are known to be complete:
+//! that is missing from another. So all journals are cut at one timestamp, up to which all of them
+//! are known to be complete. That timestamp is the later of:
 //!
-//! - a survivor's watermark, since it has applied everything up to there; or
+//! - the highest watermark of any survivor, since that node has applied all commits up to it;
 //! - the earliest of the journals' last commits, since a journal is ordered by commit timestamp.
 //!
 //! A commit over several shards is in one entry of one journal, so it is kept or dropped as a
@@ -130,8 +130,9 @@ mod tests {
         ]);
         let plan = Plan::new(&surveys);
         assert_eq!((&plan.sources[..], plan.cut, plan.term), (&[4, 2, 4][..], Timestamp(30), 2));
-        // The recovery keeps all commits up to one timestamp, the cut. If a survivor's watermark is
-        // later than an idle journal's last commit, the cut moves up to that watermark.
+        // The recovery keeps all commits up to one timestamp, the cut. An idle journal's last
+        // commit normally limits the cut. If a survivor's watermark is later than that commit, the
+        // cut moves up to the watermark.
         surveys.get_mut(&2).expect("there").watermark = Timestamp(45);
         assert_eq!(Plan::new(&surveys).cut, Timestamp(45));
     }

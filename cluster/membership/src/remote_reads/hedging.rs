@@ -45,8 +45,8 @@ pub enum Alternative {
 pub trait Read: Sync {
     type Answer: Send;
 
-    /// Whether the read is so small that sending it to a second replica costs about as much as
-    /// probing the first.
+    /// Whether the read is so small that repeating it on a second replica costs about as much as a
+    /// probe (an empty read) of the first replica.
     fn is_short(&self) -> bool;
 
     fn send(&self, node: u32) -> BoxFuture<'_, Result<Self::Answer, ReadError>>;
@@ -71,8 +71,8 @@ pub struct Budget {
 
 impl Budget {
     fn earn(&self) {
-        // Each read pays back one unit of the hedging budget. The update fails only if `spent` is
-        // already zero, so the error is ignored.
+        // Each read reduces `spent` by one, which makes room for later hedged reads. The update
+        // fails only if `spent` is already zero, so the failure is ignored.
         let _ = self.update(|spent| spent.checked_sub(1));
     }
 
@@ -86,8 +86,9 @@ impl Budget {
     }
 }
 
-/// Waits until the most recently asked replica is overdue with its answer, and returns the replica
-/// to try next. `None` means that the read must be split among several replicas.
+/// Waits until the last replica in `asked` is overdue with its answer, and returns the replica to
+/// try next. Returns `None` if no single replica can take over, so that the read must be split
+/// among several.
 async fn overdue(read: &impl Read, budget: &Budget, asked: Vec<u32>) -> Option<u32> {
     let (begun, node) = (Instant::now(), *asked.last().expect("one was asked"));
     sleep(DELAY).await;
@@ -110,9 +111,10 @@ async fn overdue(read: &impl Read, budget: &Budget, asked: Vec<u32>) -> Option<u
     }
 }
 
-/// Sends the read to the replica `first`, and to further replicas if that one is late. Returns the
-/// first successful answer. Fails when all replicas that were asked have failed, or when the caller
-/// should divide the read among several other replicas.
+/// Sends the read to the replica `first`, and to further replicas if `first` is late. Returns the
+/// first successful answer. Fails when all replicas that were asked have failed. Also fails when no
+/// single replica can take over from a late one, so that the caller can split the read among
+/// several.
 pub async fn run<R: Read>(read: &R, budget: &Budget, first: u32) -> Result<R::Answer, ReadError> {
     budget.earn();
     let send = |node: u32| read.send(node).map(move |answer| (node, answer));

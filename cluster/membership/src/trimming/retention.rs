@@ -1,10 +1,10 @@
 //! Decides how much of a journal is kept for members that lag behind.
 //!
 //! An entry is kept until every member's storage has applied it durably, unless the log exceeds its
-//! size limit. A member whose entries are trimmed must copy another node's storage
-//! ([`crate::resync`]). So even beyond the limit, an entry is trimmed only once it is durable in
-//! the storage of a node that the lagging member could copy from. Without such a node, the log is
-//! the member's only way to catch up, and is kept at any size.
+//! size limit. A member that needs a trimmed entry must copy another node's storage
+//! ([`crate::resync`]). So even when the log is over its limit, an entry is trimmed only if the
+//! lagging member can copy from a node whose storage has applied the entry durably. Without such a
+//! node, the log is the member's only way to catch up, and is kept at any size.
 
 use protocol::journal::Position;
 
@@ -28,8 +28,9 @@ pub struct Progress {
     pub durable: Position,
 }
 
-/// Chooses the position up to which a journal is trimmed. Trimming up to `at_limit` would bring the
-/// log down to its size limit.
+/// Chooses the position up to which a journal is trimmed. `own` is this node's progress, and
+/// `others` is that of the other members. `at_limit` is the trim position that would bring the log
+/// down to its size limit.
 pub fn trim_position(own: &Progress, others: &[Progress], at_limit: Position) -> Position {
     let in_snapshot = |member: &NodeRecord| {
         let can_seed = |source: &NodeRecord| source.can_seed(member.role, member.share);
@@ -68,8 +69,8 @@ mod tests {
         Progress { record, durable: Position(durable) }
     }
 
-    /// The journal is trimmed past a lagging node only if that node can copy storage from other
-    /// nodes.
+    /// The journal entries that a lagging node needs are trimmed only if that node can copy storage
+    /// from another node instead.
     #[test]
     fn oversized_journal_is_trimmed_only_as_far_as_lagging_nodes_can_recover() {
         // Each case lists three things: the members with their durable positions (this node first),

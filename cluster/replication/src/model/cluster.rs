@@ -180,8 +180,9 @@ impl Cluster {
     }
 
     pub fn commit(&mut self, state: State, rows: &[u8]) {
-        // Leave a standby's commit out of the model's journal if it changes no rows. No commit
-        // stream reads such commits, and they would multiply the number of states to explore.
+        // Leave a standby's commit out of the model's journal if the commit changes no rows. No
+        // commit stream needs a commit of this kind, and recording each one would multiply the
+        // number of states to explore.
         let leads = |state: &State| state.timeline().primary == state.cluster();
         if leads(&self.state) || leads(&state) || !rows.is_empty() {
             self.append(&state, rows);
@@ -273,8 +274,9 @@ impl Cluster {
     /// the position at which the new primary `peer` took over. Returns `None` unless `peer`
     /// announces that the switchover is complete.
     ///
-    /// A journal that ends before the fork counts as diverged. A cluster in the model has only one
-    /// node, which cannot lag behind its own commits, so such a journal must have been rolled back.
+    /// If this cluster's journal ends before the fork, the cluster counts as diverged. A cluster in
+    /// the model has only one node, which cannot lag behind its own commits, so the journal must
+    /// have been rolled back.
     pub fn check_fork(&self, peer: &Announcement) -> Option<ForkCheck> {
         let fork = self.state.switchover_fork(peer)?;
         Some(match self.judge(&fork.position, fork.last_write) {

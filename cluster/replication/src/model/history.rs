@@ -106,8 +106,8 @@ fn is_write(commit: &DecidedTransaction) -> bool {
 }
 
 struct Consumer {
-    /// Whether this reader of the commit stream is a standby. Otherwise it is an archive, which
-    /// stores the stream position unchanged.
+    /// Whether this consumer of the commit stream is a standby. Otherwise it is an archive, which
+    /// stores each stream position exactly as the source returned it.
     is_standby: bool,
     at: Checkpoint,
     writes: Vec<TransactionId>,
@@ -245,8 +245,8 @@ fn simulate(seed: u64, version: ClusterVersion, judge: Judge) -> Result<usize, S
     let commit_weight = [1, 3, 10][run.random.random_range(0..3)];
     for step in 1..STEPS {
         run.clock += 1;
-        // Adding `step` gives each step a distinct timestamp, even if the simulated clock repeats a
-        // value.
+        // Adding `step` gives each step a distinct timestamp, even if the simulated clock goes back
+        // and repeats a value.
         let now = Timestamp(run.clock * STEPS + step);
         let journal = run.random.random_range(0..run.source.journals.len());
         match run.random.random_range(0..36 + commit_weight) {
@@ -311,8 +311,8 @@ fn simulation_catches_deliberate_bugs_in_the_divergence_check() {
     }
 }
 
-/// Two standbys have the same last write, but only one of them has an earlier write from another
-/// journal. The divergence must be detected.
+/// Two standbys have applied the same last write, but only one of them has also applied an earlier
+/// write from another journal. Comparing their checkpoints must show that their rows differ.
 #[test]
 fn standby_diverges_if_the_primary_loses_a_commit_from_one_journal() {
     let mut original = Directory { journals: vec![Vec::new(); 2], watermark: Timestamp::ZERO };

@@ -39,13 +39,13 @@ pub enum Action {
     /// The cluster receives a message in which another cluster announced its state. The fields are
     /// the sender, and the message's index among that sender's announcements.
     Receive(usize, usize),
-    /// A standby receives one thing from the primary: the next write, the commit that stops writes
-    /// for a switchover, or a snapshot. The standby keeps what it received in memory, and does not
-    /// apply it yet.
+    /// A standby receives one of these from the primary: the next write, the commit with which the
+    /// primary stops accepting writes for a switchover, or a snapshot. The standby keeps what it
+    /// received in memory until its `Commit` action.
     Fetch,
     /// The cluster commits the batch of writes or the snapshot that it received in its `Fetch`
-    /// action. If the cluster is a former primary, this action instead exports the writes that it
-    /// lost in a failover.
+    /// action. If the cluster is a former primary, this action instead exports its writes that the
+    /// new primary never received.
     Commit,
     TakeOver,
     /// A standby crashes, and loses the batch or snapshot that it had fetched but not committed.
@@ -176,8 +176,9 @@ impl World {
             Action::Expire => 4,
             Action::Receive(..) | Action::RollBack { .. } => 2,
             Action::FailOver | Action::Reseed | Action::Remove(_) => 1,
-            // A wipe may only be the last replacement of a data directory in a simulation. The
-            // earlier replacements are rollbacks, and a wipe would leave them no data to roll back.
+            // Choose a wipe only when the budget allows exactly one more replacement of a data
+            // directory. The earlier replacements are then rollbacks. An earlier wipe would leave
+            // those rollbacks no data to roll back.
             Action::Wipe { .. } => u32::from(self.budget.replacements == 1),
         }
     }
@@ -190,8 +191,8 @@ impl World {
         let next = match action {
             Action::Write if own.is_read_only => return None,
             Action::Write => spend(&mut budget.writes).map(|()| state.clone()),
-            // The real switchover command does not repeat a pending request, and fails on a removed
-            // standby.
+            // The real switchover command sends no new request while one is pending, and fails on a
+            // standby that has been removed.
             Action::Request if state.request_deadline().is_some() || own.is_removed() => {
                 return None;
             }
@@ -288,8 +289,9 @@ impl World {
     fn seed(&self, at: usize) -> Option<World> {
         let own = &self.clusters[at];
         let (source, primary) = self.source_of(own, own.state.timeline())?;
-        // A real standby contacts the primary before it copies the rows, and so already knows the
-        // primary's timeline. Require that here too.
+        // A real standby contacts the primary before it copies the primary's rows, and so learns
+        // the primary's timeline. The model therefore lets a standby copy rows only from a writable
+        // primary on the standby's own timeline.
         let leads = primary.state.is_writable() && primary.state.timeline() == own.state.timeline();
         let seeding = own.state.begin_seeding().filter(|_| leads)?;
         let mut position = primary.position();
@@ -452,10 +454,11 @@ impl World {
             {
                 return Err("the clusters have not converged".to_owned());
             }
-            // Check that every acknowledged write was either kept or exported as lost. Skip the
-            // check if a cluster was removed. Also skip it if concurrent failovers created
-            // competing primaries, because a primary exports its lost writes only when a failover
-            // has replaced it.
+            // Check that every acknowledged write is either in the primary's rows or was exported
+            // as lost. Skip the check if a cluster was removed. Also skip it if concurrent
+            // failovers created competing primaries. A primary exports its lost writes only when a
+            // failover has replaced it, so a primary that lost to a competitor may not have
+            // exported them.
             if !self.has_removal && primary.state.history().len() == self.timelines.len() {
                 let mut all = [&primary.rows[..], &self.exported].concat();
                 all.sort_unstable();

@@ -83,10 +83,10 @@ impl Replication {
         let Err(error) = self.apply_stream(from, until, round, failures).await else {
             return Ok(());
         };
-        // If this standby is known to have diverged from the primary, keep reporting that error.
-        // Once the primary's journals are trimmed, the primary can no longer detect the divergence.
-        // The standby must not then copy the primary's rows again, because that would discard the
-        // commits that only the standby has.
+        // If this standby is known to have diverged from the primary, keep reporting `Diverged`.
+        // Once the primary's journals are trimmed, the primary can no longer detect the divergence,
+        // and reports `Trimmed` instead. That error would make the standby copy the primary's rows
+        // again, and so discard the commits that only the standby has.
         let error = match error {
             Error::Trimmed | Error::Unavailable(_) if record.state.has_diverged() => {
                 Error::Diverged
@@ -179,9 +179,9 @@ impl Replication {
     }
 
     /// Commits `changes`. The same transaction moves the standby's stored position (its checkpoint)
-    /// from `from` to `to`. Returns `false` if the position is not `to` afterwards. Either the
-    /// position has advanced into the commit stream of the next primary, or another node has
-    /// changed it.
+    /// from `from` to `to`. Returns `false` if the position is not `to` afterwards. That happens if
+    /// the position has advanced into the commit stream of the next primary, or if another node has
+    /// changed the position.
     async fn commit_batch(
         &self,
         changes: &Changes,

@@ -397,9 +397,9 @@ impl Run<'_> {
             }
             ClusterRole::Standby | ClusterRole::Fenced => {}
         }
-        // Require a reachable primary. Otherwise the standby would discard its position in the
-        // commit stream without being able to copy the rows again, and a failover to it would
-        // become impossible.
+        // A rejoin discards this cluster's position in the primary's commit stream, and copies the
+        // primary's rows again. So require that the primary is reachable. Otherwise the copy could
+        // not run, and a failover to this cluster would become impossible.
         let primary = record.state.timeline().primary;
         self.retry(|| service.contact(primary, false)).await?;
         if self.command.dry_run {

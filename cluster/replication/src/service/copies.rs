@@ -1,9 +1,9 @@
 //! Replication in a copied data directory. The copy runs under a new cluster id, but its
 //! replication record still names the original cluster.
 //!
-//! Such an *inherited* record stays stored, because `node confirm-move` may still declare this
-//! directory to be the original. The node never changes the record, hides the other clusters listed
-//! in it, and neither contacts nor answers those clusters.
+//! The node keeps this *inherited* record unchanged, because `node confirm-move` may still declare
+//! the copy to be the original. Meanwhile the node hides the other clusters that the record lists,
+//! and neither contacts nor answers them.
 
 use archive::stream::StreamPosition;
 use topology::ClusterRole;

@@ -83,9 +83,9 @@ pub fn receive(
     if record.directory.is_removed(cluster) && cluster != record.state.timeline().primary {
         return Err(Error::Removed);
     }
-    // Add the peer to the list of member clusters before handling its switchover request, because
-    // that request stops writes. Skip this if the peer knows of a later primary: this cluster then
-    // follows that primary in any case.
+    // Add the peer to the list of member clusters first, because its summary may request a
+    // switchover, which stops this cluster's writes. Skip this if the peer knows of a later
+    // primary, because this cluster then follows that primary in any case.
     if record.state.is_writable()
         && peer.announcement.timeline <= record.state.timeline()
         && let Some(directory) = record.directory.observe(peer, record.state.timeline())?
@@ -115,16 +115,17 @@ impl Replication {
             )));
         }
         // Refuse if this node runs on a copy of another cluster's data directory. The copy has a
-        // temporary cluster id, and replication state stored under that id would no longer match
-        // after `quorate node confirm-move`.
+        // temporary cluster id, which `quorate node confirm-move` replaces. Replication state
+        // stored under the temporary id would then no longer match the cluster.
         if self.config.is_copy || self.has_inherited_record() {
             return Err(Error::refused(super::COPY_ADVICE));
         }
         if self.is_ready.get().is_none() || self.config.member.quorum().is_lost() {
             return Err(Error::Unavailable(format!("node {node} is starting or has no quorum")));
         }
-        // If the cluster has no replication record yet, refuse requests until this node is ready,
-        // because a new cluster has no catalog before its first node serves SQL.
+        // A cluster without stored replication state may be new, and a new cluster has no catalog
+        // until its first node serves SQL. So such a cluster refuses requests until this node is
+        // ready.
         if !self.is_global() && !self.is_ready.get().is_some_and(|is_ready| is_ready()) {
             return Err(Error::Unavailable(format!("node {node} is not ready")));
         }
@@ -187,8 +188,8 @@ impl Replication {
         })
     }
 
-    /// Builds the initial record of a cluster that has none yet. A primary stores this record when
-    /// it gets its first standby.
+    /// Builds the initial replication state for a cluster that has none yet. A primary stores this
+    /// state when it gets its first standby.
     pub(super) fn lone_record(&self, start: archive::stream::StreamPosition) -> Record {
         let cluster = self.cluster_id();
         let state = match self.config.identity.standby_of {
@@ -273,9 +274,9 @@ impl Replication {
             };
             self.update(Changes::NONE, |record, _| {
                 // `check` says whether this cluster's journals contain `fork`, the position at
-                // which the peer took over. `fork` was computed from cached state, and the current
-                // state may give a different position. In that case, discard `check`. The next
-                // exchange checks the new position.
+                // which the peer took over as primary. `fork` was computed from cached state. If
+                // the current state gives a different position, discard `check`. The next exchange
+                // of summaries checks the new position.
                 let is_checked = record.state.switchover_fork(&peer.announcement) == fork;
                 receive(record, &peer, check.filter(|_| is_checked))
             })

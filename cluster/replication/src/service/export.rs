@@ -1,5 +1,5 @@
 //! Exports to files the transactions that a former primary lost in a failover. The export runs
-//! before the new primary's rows overwrite the former primary's.
+//! before the former primary's rows are overwritten with those of the new primary.
 
 use std::fs::File;
 use std::io::{BufWriter, Write};

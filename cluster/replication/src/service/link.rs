@@ -21,8 +21,8 @@ pub(super) struct Link {
     /// The index of the address to try first. It is incremented after each failure, so that a node
     /// that answers but cannot serve requests is not always tried first.
     first: AtomicUsize,
-    /// Locked during the periodic exchange with this cluster, so that only one such exchange runs
-    /// at a time.
+    /// Locked while this node has its periodic exchange of messages with the other cluster, so that
+    /// only one such exchange runs at a time.
     pub periodic: tokio::sync::Mutex<()>,
 }
 

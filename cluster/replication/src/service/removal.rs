@@ -37,10 +37,10 @@ pub fn after_removal(
         let fork = state.history().last()?.fork.as_ref()?;
         // This cluster was promoted before it learned that an operator had removed it as a standby.
         // It becomes independent, under a new global id, only if every other cluster has reported
-        // the removal. A cluster that has not reported it may already be following this cluster,
-        // and would then make the old primary stop writing. The old primary must also have reported
-        // the removal. The exception is a cluster that failed over during its own switchover, and
-        // so is itself the old primary.
+        // the removal. A cluster that has not reported the removal may already be following this
+        // cluster, and would then make the old primary stop writing. The old primary must also have
+        // reported the removal, unless this cluster is itself the old primary. That happens if this
+        // cluster failed over during its own switchover.
         let old_primary = fork.timeline.primary;
         let was_removed_first = timeline.is_forced
             && (informants.contains(&old_primary) || old_primary == state.cluster())

@@ -40,14 +40,15 @@ struct Presence {
 }
 
 /// A node's replication report to the other nodes of its cluster. It is sent as JSON, so that
-/// fields can be added. Older binaries that lack this RPC service ignore it.
+/// fields can be added. A node of an older release has no RPC service for these reports, and
+/// ignores them.
 #[derive(Serialize, Deserialize)]
 struct Report {
     presence: Presence,
     changed_at: Timestamp,
     peers: Vec<Relayed>,
-    /// How far the standby has applied the primary's commits, and its current error. Only the node
-    /// that coordinates replication sends them.
+    /// How far this standby has applied the primary's commits, and its current replication error.
+    /// Only the node that coordinates replication fills this field.
     applier: Option<(Option<Progress>, Option<Error>)>,
     /// The cluster's stored replication state. It is sent only to a witness node, which has no rows
     /// to read it from.
@@ -173,9 +174,9 @@ impl Replication {
                 self.publish(record);
             }
         } else if may_be_behind {
-            // Wait for the reported change to be applied here before reading the stored replication
-            // state again. The wait is needed because the local watermark might not advance to that
-            // change unless a reader asks for it.
+            // Wait until local storage has reached `report.changed_at`, and then read the stored
+            // replication state again. The wait also makes the local watermark advance, which it
+            // might not do unless a reader asks for it.
             let service = self.clone();
             runtime::spawn(async move {
                 service.store.reach(report.changed_at).await.and_then(|()| service.refresh())

@@ -1,6 +1,6 @@
-//! Seeding: makes a standby's rows equal to a snapshot of the primary, whatever they were before.
-//! It is used for a new standby, one that fell too far behind or has diverged, and a former
-//! primary.
+//! Seeding: replaces a standby's rows, whatever they are, with a snapshot of the primary's rows.
+//! Seeding is used for a new standby, for a standby that has diverged or fallen too far behind, and
+//! for a former primary.
 //!
 //! The standby sends a hash of each page of its rows, and the primary answers with the rows of the
 //! pages that differ. Repeating an interrupted seeding therefore transfers little. The standby
@@ -113,9 +113,9 @@ impl Replication {
         sender: &mut StreamSender,
         inbox: &mut Inbox,
     ) -> Result<()> {
-        // Make an empty commit, and store its transaction id in the stream position that is sent
-        // with the rows. Looking up this id later shows whether the standby has diverged from this
-        // cluster, for example after a rollback of this cluster's data directory.
+        // Make an empty commit, and store its transaction id in the stream position that is sent to
+        // the standby. If this cluster later cannot find that id, the standby has diverged from it.
+        // That happens, for example, when this cluster's data directory is rolled back.
         let touched = self.store.update(Changes::NONE, |record, _| Ok(record.cloned())).await?;
         let mut position = self.store.source.position();
         position.last_commit = touched.commit;
@@ -182,8 +182,8 @@ impl Replication {
     }
 
     /// Records that this standby begins a full copy of the primary's rows (seeding), and returns
-    /// the number that identifies the copy. `reason` is the step that the replication state
-    /// required when the caller read it. Fails if the state now requires another step.
+    /// the number that identifies the copy. `reason` is what `next_step()` returned when the caller
+    /// decided to seed. Fails if `next_step()` now returns something else.
     async fn begin_seeding(&self, reason: &Step) -> Result<u64> {
         let begin = |record: Option<&Record>, _: &_| {
             let record = record.filter(|record| record.state.next_step() == *reason);
@@ -251,8 +251,8 @@ impl Replication {
     }
 
     /// Loads the latest rows from the `--seed-from` archive into this standby. Returns the position
-    /// of those rows in the primary's commit stream, if streaming from the primary can continue
-    /// there.
+    /// of those rows in the primary's commit stream, or `None` if the standby cannot start
+    /// streaming from that position.
     async fn load_archive(&self, run: u64) -> Result<Option<Checkpoint>> {
         let Some((location, key_file)) = self.config.seed_archive.clone() else { return Ok(None) };
         let (sender, mut pages) = mpsc::channel::<Rows>(4);
@@ -279,9 +279,10 @@ impl Replication {
         let record = self.record().ok_or_else(superseded)?;
         let timeline =
             record.state.history().last().filter(|timeline| timeline.id.primary == owner);
-        // Streaming can continue from the archive only if the archive reaches the point at which
-        // the current primary took over. The first primary needs no such check, because its history
-        // also includes everything that it wrote before it had standbys.
+        // The standby can stream from the archive's last position (`tip`) only if that position is
+        // at or after the point at which the current primary took over. The first timeline, which
+        // has no fork, needs no such check: it also includes everything that its primary wrote
+        // before it had standbys.
         let continues =
             |(timeline, tip): &(&crate::timeline::Timeline, archive::stream::StreamPosition)| {
                 timeline.fork.is_none() || tip.watermark >= timeline.start.watermark

@@ -79,8 +79,8 @@ impl Replication {
             Ok(()) => Ok(ForkCheck::OnHistory),
             Err(Error::Diverged) => Ok(ForkCheck::Diverged),
             // The journals are trimmed, so check the stored replication state instead. During a
-            // switchover, the last commit to change that state is the one that stopped writes, and
-            // the standby takes over at that commit. If `fork` does not end there, this cluster's
+            // switchover, the last commit to change this state is the one that stopped writes. The
+            // standby takes over at that commit, so `fork` must end there. Otherwise this cluster's
             // data directory was rolled back, and may have commits that the new primary lacks.
             Err(Error::Trimmed) => match self.store.state_written_at()? {
                 Some(marker_at) if fork.ends_at(marker_at) => Ok(ForkCheck::Trimmed),
@@ -92,8 +92,7 @@ impl Replication {
 
     /// Fails if a standby has diverged, that is, if its stream `position` is not part of the
     /// history in this cluster's journals. `last_write` is the timestamp of the last write that the
-    /// standby has applied. It is never earlier than the snapshot from which the standby copied its
-    /// rows.
+    /// standby has applied, or of the snapshot that seeded the standby if that is later.
     async fn check_on_history(
         &self,
         position: &StreamPosition,
@@ -111,10 +110,10 @@ impl Replication {
         self.store.present().await?;
         let mut verdict = judge().await?;
         if verdict == Verdict::Behind {
-            // Make an empty commit, to find out whether this node merely lags or the whole
-            // cluster's data was rolled back. If the standby's `position` is part of this cluster's
-            // history, the new commit must come after it, both in timestamp order and in journal
-            // order.
+            // The standby is ahead of this node. Either this node lags, or the whole cluster's data
+            // was rolled back. Make an empty commit to find out which. If the standby's `position`
+            // is part of this cluster's history, the new commit must come after `position`, both in
+            // timestamp order and in journal order.
             let touched = self.store.update(Changes::NONE, |record, _| Ok(record.cloned())).await?;
             verdict = match touched.commit {
                 Some((_, tau)) if tau <= position.watermark => Verdict::Diverged,

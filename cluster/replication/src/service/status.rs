@@ -77,9 +77,8 @@ impl std::fmt::Display for Status {
 }
 
 impl Replication {
-    /// The timestamp up to which this standby has applied all commits. It refers to the timeline
-    /// (one primary's history) of the standby's stored checkpoint. Progress on any other timeline
-    /// is ignored.
+    /// The timestamp up to which this standby has applied all commits. Only progress on the
+    /// timeline of the standby's stored checkpoint counts.
     pub(super) fn complete(&self, state: &State) -> Option<Timestamp> {
         let stored = state.checkpoint()?;
         let progress = self
@@ -95,7 +94,7 @@ impl Replication {
     }
 
     /// Builds the status summary that this cluster sends to another cluster. `known` is the latest
-    /// timeline (one primary's history) that the other cluster is known to have reached.
+    /// timeline that the other cluster is known to have reached.
     pub(super) fn summary(&self, record: &Record, known: TimelineId) -> Summary {
         let complete = self.complete(&record.state);
         Summary {
@@ -143,10 +142,10 @@ impl Replication {
         });
         let error = match record.is_removed() {
             true => Some(Error::Removed),
-            // Hide the `Removed` error while it exists only in memory, so that the status reports
-            // this cluster's removal only once it is durable. An operator who sees the removal and
-            // then fails over can then be sure that the cluster starts a separate global database,
-            // with a new global id.
+            // Hide the `Removed` error until this cluster's removal from its global database is
+            // durable. A removed cluster that fails over starts a separate global database, with a
+            // new global id. An operator who sees the removal in the status must be able to rely on
+            // that.
             false => self.memory.lock().error.clone().filter(|error| *error != Error::Removed),
         };
         let error = error.filter(|_| !record.state.is_writable());

@@ -1,7 +1,8 @@
 //! Moves a shard's row locks to the next leader in a planned leader transfer.
 //!
-//! If a message is lost, locks are either lost or held until their lease expires, as after a crash.
-//! This is safe because COMMIT still validates every key.
+//! If a message between the two nodes is lost, the affected locks either disappear or stay held
+//! until their lease expires, as after a crash. This is safe because COMMIT still checks every key
+//! for conflicts.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -38,8 +39,8 @@ impl Departing {
     }
 }
 
-/// The row locks and queued lock requests of selected sessions. A leader transfer has copied them
-/// to the shard's next leader.
+/// Identifies the row locks and queued lock requests that a leader transfer has copied to the
+/// shard's next leader `to` for the sessions in `owners`.
 pub struct CopiedLocks {
     router: Arc<NodeRouter>,
     to: u32,
@@ -66,8 +67,8 @@ impl Drop for Departing {
         let stays = leader == Some(network.own_node());
         server.end_departure(network.shards(), shard, stays);
         // If the intended node did not become the leader, clear the copy of the row locks that was
-        // sent to it. The stale copy would show waits that have ended, and so cause false
-        // deadlocks.
+        // sent to it. The stale copy would show waits that have ended, so deadlock detection could
+        // report deadlocks that do not exist.
         if leader.is_some_and(|leader| leader != self.to)
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
@@ -136,9 +137,9 @@ impl NodeRouter {
     async fn forward(&self, successors: Vec<(ShardId, u32)>, request: Request) {
         let mut nodes = Vec::new();
         for (shard, node) in successors {
-            // Wait until the locks have been copied to the next leader, so that the release does
-            // not arrive there before them. The channel closes when the copy ends, so the error
-            // from `changed` is expected.
+            // Wait until the shard's locks have been copied to its next leader, so that the release
+            // request does not arrive there before the locks. The channel closes when the copy
+            // ends, so the error from `changed` is expected.
             let copy = self.copies.lock().get(&shard).cloned();
             if let Some(mut sent) = copy {
                 let _ = sent.changed().await;

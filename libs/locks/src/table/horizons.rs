@@ -32,8 +32,8 @@ impl Horizons {
         hasher.finish() as usize % self.0.len()
     }
 
-    /// An upper bound on the commit timestamps of the earlier holders of `key` whose modes may
-    /// conflict with `mode`.
+    /// An upper bound on the commit timestamps of the transactions that have held the lock on `key`
+    /// in a mode that may conflict with `mode`.
     pub fn of(&self, key: &[u8], mode: Mode) -> Timestamp {
         let bucket = self.0[self.position(key)];
         if mode.is_weak() { bucket.strong } else { bucket.any }

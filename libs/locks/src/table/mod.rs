@@ -315,10 +315,11 @@ impl LockTable {
     }
 
     /// Advances the tick count, releases the locks of the sessions whose leases have expired, and
-    /// returns those sessions. `now` is recorded as the latest time at which they may have
-    /// committed.
+    /// returns those sessions. The table records `now` as the latest time at which those sessions
+    /// may have committed.
     ///
-    /// Leases count ticks rather than time, so that a pause of this node expires none of them.
+    /// Leases are measured in ticks rather than in time, so that no lease expires merely because
+    /// this node was paused.
     pub fn tick(&mut self, now: Timestamp) -> Vec<Owner> {
         self.ticks += 1;
         let mut expired: Vec<Owner> =

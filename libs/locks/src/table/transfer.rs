@@ -126,8 +126,9 @@ impl LockTable {
         for (key, waiter) in waits {
             let Claim { owner, sequence, .. } = waiter.claim;
             let lease = self.leases.get_or_insert(owner);
-            // A session waits for at most one key. If it already waits in this lock table, skip the
-            // imported wait: the session will repeat its request and queue again.
+            // A session waits for at most one key. If the session already waits in this lock table,
+            // do not import its wait from the previous leader. The session will repeat its request
+            // and queue again.
             if lease.waiting.is_none() {
                 lease.waiting = Some(RequestedKey { sequence, key: key.clone() });
                 self.locks.entry(key.clone()).or_default().queue.push(waiter);

@@ -78,27 +78,28 @@ pub enum SystemIndex {
     /// appending the commit timestamp and the transaction id. The record is garbage collected
     /// together with the row versions of that timestamp.
     LockLog = index_of(LOCK_TABLE, 101),
-    /// Conflict keys for rows that were committed ahead, one for each key prefix of such rows. The
-    /// transaction that wrote the rows and the garbage collector that would delete them both lock
-    /// this key, so only one of the two can commit.
+    /// One conflict key for each key prefix under which rows were committed ahead. The transaction
+    /// that wrote the rows locks the prefix's conflict key, and so does the garbage collector
+    /// before it deletes them. So only one of the two can commit.
     Reclaim = index_of(LOCK_TABLE, 102),
     /// The ids of the primary's commits that a standby has applied.
     StandbyOutcomes = index_of(REPLICATION_TABLE, 2),
-    /// The previous versions of the descriptors that a commit replaces. A former primary needs them
-    /// to export the commits that it lost in a failover.
+    /// The previous versions of the descriptors that a commit replaces. After a failover, the
+    /// former primary needs them to export the commits that the new primary never received.
     PreviousDefinitions = index_of(REPLICATION_TABLE, 0x20),
-    /// Marks the tables that a commit truncates, for the export of commits that were lost in a
-    /// failover.
+    /// Marks the tables that a commit truncates. After a failover, the former primary reads these
+    /// markers when it exports the commits that the new primary never received.
     TruncatedMarkers = index_of(REPLICATION_TABLE, 0x21),
-    /// Records when a transaction first committed rows ahead, before the client sent COMMIT. A
-    /// former primary needs this time to export the commits that it lost in a failover.
+    /// Records when a transaction first committed rows ahead (before its client sent COMMIT). After
+    /// a failover, the former primary needs this time to export the commits that the new primary
+    /// never received.
     LoadedSinceMarkers = index_of(REPLICATION_TABLE, 0x22),
     /// The state of the cluster's nodes and journals at the time when the event log was last
     /// updated.
     ClusterEventState = index_of(CLUSTER_EVENT_TABLE, 2),
     /// The writes of a large transaction, staged in blocks. Sharding ignores the high byte of an
-    /// index number, so this index and `StagedDecisions` are on the same shard as the table's
-    /// primary index.
+    /// index number, so index 0x101 and index 0x201 (`StagedDecisions`) are on the same shard as
+    /// the primary index of `STAGED_TABLE`.
     StagedBlocks = index_of(STAGED_TABLE, 0x101),
     /// One conflict key for each large transaction. The commit that publishes the transaction and
     /// the commit that aborts it both lock this key, so only one of them can succeed.

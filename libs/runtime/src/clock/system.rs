@@ -14,16 +14,16 @@ use rustix::time::{ClockId, clock_gettime};
 
 use super::{Clock, machine_time};
 
-/// When this clock is ahead of the wall clock, it loses one nanosecond in every `CATCH_UP_DIVISOR`
-/// until the wall clock has caught up.
+/// While an uncalibrated `SystemClock` is ahead of the wall clock, it runs slow by one nanosecond
+/// in every `CATCH_UP_DIVISOR`, so that the wall clock catches up.
 const CATCH_UP_DIVISOR: u64 = 1_024;
-/// `SystemClock::anchor` is the clock's offset from the hardware counter. It is raised to follow
-/// the wall clock only if it lags by more than this, so that most clock readings need not write to
-/// it.
+/// `SystemClock::anchor` is the clock's offset from the hardware counter. The anchor is raised only
+/// if the clock lags the wall clock by more than this amount. Most clock readings therefore need
+/// not write the anchor.
 const ANCHOR_STEP_NANOS: u64 = 10_000;
-/// `counter_nanos` checks at most once in this interval whether the machine was suspended. It
+/// `counter_nanos` checks whether the machine was suspended, but at most once in this interval. It
 /// cannot miss a suspension, because suspending and resuming always advances the raw hardware
-/// counter by more than this.
+/// counter by more than this interval.
 const SUSPEND_CHECK_NANOS: i64 = 200_000;
 
 /// A clock's serialized state. Another process on this machine uses it to keep the same time.

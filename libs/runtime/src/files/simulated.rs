@@ -2,9 +2,9 @@
 //!
 //! It records every write since a file's last sync, and every name change since a directory's last
 //! sync. [`SimulatedFiles::crash`] keeps, drops or tears each of them, as determined by a seed. A
-//! torn write keeps any subset of its 512-byte sectors, some of them only in part. This also covers
-//! reordering, because a later write may survive an earlier one. Handles opened before the crash
-//! fail afterwards.
+//! torn write keeps any subset of its 512-byte sectors, some of them only in part. A later write
+//! may survive while an earlier one is dropped, which simulates reordering. Handles opened before
+//! the crash fail afterwards.
 //!
 //! As on Linux, writes that precede a failed sync stay readable until the crash, but no later sync
 //! makes them durable.
@@ -225,7 +225,8 @@ impl SimulatedFiles {
     }
 
     /// Simulates a power cycle. The seed determines which unsynced changes are kept, dropped or
-    /// torn. All handles become invalid, and all faults except the capacity are cleared.
+    /// torn. All handles become invalid. All injected faults are cleared, except the limit on the
+    /// disk's capacity.
     pub fn crash(&self, seed: u64) {
         let mut random = StdRng::seed_from_u64(seed);
         let disk = &mut *self.shared.disk.lock();

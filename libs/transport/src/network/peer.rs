@@ -113,10 +113,11 @@ impl Peer {
         }
     }
 
-    /// Calls `send` on the current connection; `None` while connecting.
+    /// Calls `send` on the current connection. Returns `None` while a connection is being
+    /// established.
     ///
-    /// The state stays locked during the call. Otherwise the connection could be replaced, found
-    /// idle and closed between choosing it and sending on it.
+    /// `self.state` stays locked during the call. Otherwise another task could replace the
+    /// connection, find it idle and close it before `send` has used it.
     pub fn try_send<T>(
         &self,
         send: impl FnOnce(&Arc<Link>, Path) -> Result<T, Refusal>,
@@ -252,8 +253,8 @@ impl Dialer {
                 next = self.relayed_after(0) => next,
                 next = self.direct_after(2) => next,
             };
-            // Wait once more before giving up on the old connection. A peer that was only paused
-            // responds on the old and the new connection at about the same time.
+            // Wait one more probe interval before giving up on the old connection. If the peer was
+            // only paused, it responds on the old and the new connection at about the same time.
             self.pause(1).await;
             if link.activity() == activity {
                 return next;

@@ -101,11 +101,11 @@ impl Zone {
         Zone { name, rules: Rules::Fixed(seconds_east) }
     }
 
-    /// Parses an IANA name in any case, an abbreviation, a POSIX zone or an offset such as
+    /// Parses a case-insensitive IANA name, an abbreviation, a POSIX zone or an offset such as
     /// `+05:30`. Fails with 22023.
     ///
-    /// A bare offset is positive to the west, as in POSIX, because PostgreSQL reads `AT TIME ZONE
-    /// '+5'` and `SET TimeZone = '+5'` that way.
+    /// A positive bare offset is west of UTC, as in POSIX, because PostgreSQL reads `AT TIME ZONE
+    /// '+5'` and `SET TimeZone = '+05:30'` that way.
     pub fn parse(name: &str) -> SqlResult<Zone> {
         LAST_ARGUMENT.with(|cache| {
             cached(cache, name, |name| Zone::abbreviated(name).or_else(|| Zone::named(name)))
@@ -172,8 +172,8 @@ impl Zone {
         matches!(&self.rules, Rules::Table(zone) if zone.following(instant(i64::MIN)).next().is_some())
     }
 
-    /// The session's time zone; UTC if the setting is invalid. A bare number is read as hours east
-    /// of UTC.
+    /// The session's time zone, or UTC if the `TimeZone` setting is invalid. A setting that is just
+    /// a number, such as `5.5`, means hours east of UTC.
     pub fn of(formats: &Formats) -> Zone {
         if let Ok(hours) = formats.time_zone.trim().parse::<f64>()
             && (hours * 3600.0).abs() <= f64::from(super::MAX_ZONE_SECONDS)

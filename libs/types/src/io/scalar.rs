@@ -31,8 +31,8 @@ fn plain_digits(text: &str) -> Option<i64> {
     })
 }
 
-/// An integer between `low` and `high`: decimal, or hexadecimal, octal or binary with its prefix,
-/// with single underscores between digits.
+/// Parses an integer between `low` and `high`. It may be decimal, or have the prefix `0x`, `0o` or
+/// `0b`. Single underscores are allowed between digits.
 pub fn parse_integer(text: &str, low: i64, high: i64, type_name: &str) -> SqlResult<i64> {
     if let Some(value) = plain_digits(text).filter(|value| (low..=high).contains(value)) {
         return Ok(value);

@@ -57,8 +57,8 @@ impl<'a> PathQuery<'a> {
         reader.finish().map(|()| PathQuery(levels))
     }
 
-    /// Whether `path` matches. The time is proportional to the pattern's levels times the path's
-    /// labels.
+    /// Whether `path` matches the pattern. The running time is proportional to the number of levels
+    /// in the pattern multiplied by the number of labels in the path.
     pub fn matches(&self, path: &str) -> bool {
         let labels: Vec<&str> = labels(path).collect();
         // `reached` has one entry for each prefix of the path that matches the pattern's levels so

@@ -86,8 +86,8 @@ impl Numeric {
         }
         let scale = i32::from(self.scale().max(other.scale()));
         let (mut left, mut right) = (self.abs(), other.abs());
-        // Euclid's algorithm at least halves the value every two steps, so the digit count bounds
-        // the loop.
+        // Euclid's algorithm at least halves `right` every two iterations, so the number of
+        // iterations is at most proportional to the number of digits.
         while !right.is_zero() {
             limits::check();
             let rest = left.rem(&right)?;
@@ -139,8 +139,8 @@ pub(super) fn square_root(value: &Digits, scale: i32) -> Digits {
     // Eight guard digits: one decides the rounding, and the rest absorb the iteration's error.
     let working = scale.max(0) + 8;
     let half = Digits::from_mantissa(5, 1);
-    // Write x as m · 10000^w with w even. The floating-point root of m gives an estimate of about
-    // 15 digits.
+    // Write `value` as `mantissa` · 10000^`even`, where `even` is an even number. The
+    // floating-point square root of `mantissa` gives an estimate with about 15 correct digits.
     let even = value.weight & !1;
     let mut mantissa = 0.0;
     for offset in 0..5 {
@@ -167,9 +167,9 @@ pub(super) fn square_root(value: &Digits, scale: i32) -> Digits {
         }
     }
     root.round(scale);
-    // Rounding an already rounded root can give the wrong last digit when the root is near the
-    // midpoint of two results. Correct that by comparing the squares of the midpoints with the
-    // input.
+    // `root` has been rounded twice, so its last digit can be wrong if the exact root is almost
+    // halfway between two possible results. To correct the digit, square the values half a unit
+    // below and above `root`, and compare the squares with the input.
     let unit = Digits::from_mantissa(1, scale.max(0) as u16);
     let half_unit = unit.mul(&half, working);
     let is_above = |midpoint: Digits| midpoint.mul(&midpoint, 2 * working).compare(&value).is_gt();

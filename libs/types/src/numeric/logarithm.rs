@@ -1,5 +1,5 @@
-//! Logarithms of `numeric` values. The result's scale is chosen from an estimate of its magnitude,
-//! so that it has 16 significant digits.
+//! Logarithms of `numeric` values. The result's scale is chosen from an estimate of the result's
+//! magnitude, so that the result has at least 16 significant digits.
 
 use super::digits::{Digits, GROUP_BASE, GROUP_DIGITS};
 use super::functions::square_root;

@@ -41,9 +41,9 @@ pub fn holds(query: &Query, lookup: Lookup<'_>) -> bool {
     }
 }
 
-/// The positions at which the matches of a part of a `tsquery` end. If `negated` is set, the part
-/// matches at all positions except these. `width` is the distance from a match's first word to its
-/// last.
+/// Describes where a subexpression of a `tsquery` matches a document. `at` holds the position at
+/// which each match ends. If `negated` is set, the subexpression matches at all positions except
+/// those in `at`. `width` is the distance from a match's first word to its last.
 #[derive(Default)]
 pub struct MatchPositions {
     pub at: Vec<i32>,

@@ -157,9 +157,9 @@ impl fmt::Display for Query {
     }
 }
 
-/// Removes stop words. Returns the remaining query and two distances, which count the word
-/// positions removed at its left and right ends. An enclosing phrase operator must add them to its
-/// own distance.
+/// Removes stop words. Returns the remaining query, followed by the numbers of word positions that
+/// were removed at the query's left end and at its right end. An enclosing phrase operator (`<N>`)
+/// must add these numbers to its distance N.
 fn remove_stop_words(query: Query) -> (Option<Query>, u16, u16) {
     limits::check();
     let (left, right, distance) = match query {

@@ -205,7 +205,7 @@ impl Reader<'_> {
             }
             self.rest = &self.rest[digits..];
             let mut weight = 0;
-            // Read the weight letter. Weight D is 0, which also means that no weight is set yet, so
+            // Read the weight letter. The value 0 stands both for weight D and for no weight, so
             // another letter may follow a D.
             while weight == 0 {
                 weight = match self.rest.bytes().next().map(|byte| byte.to_ascii_lowercase()) {

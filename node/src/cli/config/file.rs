@@ -105,8 +105,9 @@ impl ConfigFile {
         Ok(settings)
     }
 
-    /// Matches the keys of `table` with the options of `command`, and its tables with the
-    /// subcommands of `root`.
+    /// Appends to `entries` each key of the TOML table `table`, paired with the option of `command`
+    /// that it sets. A nested table is named after a subcommand of `root`, and sets the options of
+    /// that subcommand.
     fn collect<'a>(
         &self,
         table: &'a DeTable<'a>,
@@ -250,8 +251,9 @@ fn scalar(value: &DeValue<'_>) -> Result<String, String> {
     }
 }
 
-/// Runs the option's parser on this flag alone, so that an error can name the line of the
-/// configuration file.
+/// Runs the parser of `option` on `flag`, the command-line argument built from one entry of the
+/// configuration file. Each argument is parsed separately, so that an error can name the entry's
+/// line.
 fn validate(name: &str, option: &Arg, flag: &OsString) -> Result<(), String> {
     let alone = Arg::new("value")
         .long(name.to_owned())

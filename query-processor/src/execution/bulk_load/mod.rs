@@ -24,8 +24,9 @@ use crate::execution::environment::StatementEnvironment;
 use crate::services::Services;
 use crate::transaction::BULK_BYTES;
 
-/// The size of one bulk-load commit in a multi-node cluster. The commit must be small enough to
-/// cross a slow link before the votes of the other shards expire.
+/// The size of one bulk-load commit in a multi-node cluster. If the commit spans several shards, it
+/// must cross even a slow network link to the deciding shard before the votes of the other shards
+/// expire.
 const CLUSTER_BATCH_BYTES: Threshold = Threshold::new(2 << 20, 16..=1_024);
 const BATCH_WRITES: usize = 100_000;
 /// Rows scanned between two progress reports.
@@ -38,8 +39,9 @@ pub fn new_sorter(services: &Services) -> PairSorter {
     )
 }
 
-/// Sorts the index entries of all rows visible to `environment`. `progress` receives the number of
-/// rows read so far, and stops the scan by returning `false`.
+/// Builds and sorts the entries of the index at `position` in `relation`, for all rows visible to
+/// `environment`. `progress` receives the number of rows read so far, and can stop the scan by
+/// returning `false`.
 pub fn sort_index(
     environment: &StatementEnvironment,
     relation: &Arc<Relation>,

@@ -1,11 +1,11 @@
 //! Turns the locks and dependencies of a DDL statement into conflict checks for its transaction's
 //! commit.
 //!
-//! DDL statements on dependent objects conflict through the catalog rows that hold the objects'
-//! descriptors, as writes to the parent and child of a foreign key do. Creating an object checks
-//! the descriptors that it depends on like FOR KEY SHARE, and an ACCESS EXCLUSIVE lock becomes an
-//! exclusive write of the descriptor. Conflicts between DDL and row writes are handled by
-//! [`crate::transaction::table_locks`].
+//! Each object's descriptor is stored in a catalog row. DDL statements conflict through these rows,
+//! in the same way as writes to the parent and child rows of a foreign key. A statement that
+//! creates an object checks the descriptors of the object's dependencies, as FOR KEY SHARE would.
+//! An ACCESS EXCLUSIVE lock on an object becomes an exclusive write of its descriptor. Conflicts
+//! between DDL and row writes are handled by [`crate::transaction::table_locks`].
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -51,9 +51,9 @@ pub fn record(environment: &StatementEnvironment, effects: &DdlEffects) {
         if old.is_none() {
             transaction.tables.note_created(new.oid);
         }
-        // A table's row type has no entry of its own in the catalog's name index. Check the key
-        // that it would have, so that the commit conflicts with a concurrent new type of the same
-        // name.
+        // A table's row type has no entry of its own in the catalog's name index. Add a conflict
+        // check on the key that such an entry would have. The commit then conflicts with any
+        // concurrent transaction that creates a type of the same name.
         let has_new_name = old.is_none_or(|old| (old.schema, &old.name) != (new.schema, &new.name));
         if has_new_name && new.type_oid != 0 && !new.is_temporary() {
             let row_type = Descriptor::Type(Arc::unwrap_or_clone(row_type(new)));

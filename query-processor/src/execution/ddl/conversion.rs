@@ -43,8 +43,9 @@ impl Conversion {
         Ok(Conversion { old: RowCodec::new(old)?, new: RowCodec::new(new)?, columns })
     }
 
-    /// Returns a row id and the converted row. The id is used only if the new table has no primary
-    /// key. If the old table had none either, the row keeps its id.
+    /// Converts a stored row to the new table definition, and returns it with a row id. The id is
+    /// used only if the new table has no primary key. If the old table had no primary key either,
+    /// the row keeps its id.
     pub fn convert(
         &self,
         key: &[u8],

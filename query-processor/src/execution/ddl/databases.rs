@@ -60,8 +60,8 @@ pub fn sessions_in(
     }
 }
 
-/// Copies the template's definitions and rows into a new database. An empty template yields the
-/// standard schemas.
+/// Copies the definitions and rows of the database `template` into the new `database`. If the
+/// template has no definitions of its own, the new database gets only the standard schemas.
 pub fn copy_template(
     environment: &StatementEnvironment,
     database: Oid,

@@ -20,9 +20,10 @@ use crate::services::events::{Author, Event, Log};
 /// only the number of the others.
 const NAMED_OBJECTS: usize = 10;
 
-/// Adds the DDL statement's `sys.events` entry to its transaction, unless the statement changes
-/// only temporary objects or nothing. If the statement starts a background `job`, the entry gets a
-/// key by which the job can [`retract`] it on failure.
+/// Writes a `sys.events` entry for a DDL statement, in the statement's own transaction. No entry is
+/// written if the statement changes nothing, or only temporary objects. If the statement starts a
+/// background `job`, the entry's key is derived from the job, so that a failed job can [`retract`]
+/// the entry.
 pub fn record(
     environment: &StatementEnvironment,
     statement: &Statement,

@@ -29,8 +29,8 @@ pub fn counter_removal(table: TableId) -> Write {
 /// `u16::MAX` if no id is left.
 pub fn allocate(environment: &StatementEnvironment, table: &Relation) -> SqlResult<u16> {
     let (services, rows) = (&environment.services, table.table_id);
-    // If this statement has just allocated the table's storage id, no earlier index can have left
-    // entries under that id. So `next_index` is safe to use.
+    // If the catalog does not know the table's storage id, this statement has just allocated it. No
+    // earlier index can have left entries under that id, so `next_index` is safe to use.
     if environment.catalog.relation_of_table(rows).is_none() {
         return Ok(table.next_index);
     }

@@ -126,9 +126,9 @@ impl Job {
         }
     }
 
-    /// Whether this record is still open: it belongs to `job`, and its state is `Running`. The
-    /// record may belong to another job, because a later schema change of the same table uses the
-    /// same key.
+    /// Whether this stored record belongs to `job` and its state is still `Running`. The record may
+    /// belong to another job, because a later schema change of the same table stores its record
+    /// under the same key.
     pub fn is_open(&self, job: &Job) -> bool {
         self.created_at == job.created_at && self.state == State::Running
     }
@@ -242,9 +242,9 @@ pub fn require_visible(environment: &StatementEnvironment, object: Oid) -> SqlRe
 
 /// The rows of `sys.jobs` that the current role may see.
 pub fn rows(environment: &StatementEnvironment) -> Vec<Vec<Datum>> {
-    // Read at a timestamp that every new snapshot includes. Storage's watermark can be later than
-    // that, and reading there could show a job as finished before a new statement can see its
-    // result.
+    // Read the jobs at a timestamp that every new snapshot includes. Storage's watermark can be
+    // later than that timestamp. A read at the watermark could therefore show a job as finished
+    // before a new statement can see the job's result.
     let tau = environment.services.readable_up_to().max(environment.snapshot());
     match all_at(&environment.services, tau) {
         Ok(jobs) => jobs
@@ -282,8 +282,8 @@ pub fn wait(environment: &StatementEnvironment, object: Oid) -> SqlResult<()> {
         }
         environment.check_interrupts_now()?;
         let ended = tokio::time::timeout(pause, services.jobs.any_ended());
-        // The wait ends early only when a job on this node ends. If the job runs on another node,
-        // this loop notices its end by polling.
+        // Only a job that ends on this node cuts the pause short. If the awaited job runs on
+        // another node, this loop notices its end by polling.
         let _ = services.block_on(ended);
         pause = (pause * 2).min(POLL_INTERVALS.1);
     }

@@ -1,8 +1,8 @@
 //! Decides whether a background job could evaluate an expression differently from the session that
 //! starts the job.
 //!
-//! A job runs with the default settings and its own role, not those of the session, because another
-//! node may take the job over.
+//! A job does not inherit the session's settings or role, because another node may take the job
+//! over. It runs with the default settings and its own role.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -101,7 +101,7 @@ fn of_function(types: &dyn TypeCatalog, function: &FunctionDef) -> Dependence {
 }
 
 /// Whether the text form of a value of type `ty` may contain object names, as a `regclass` does.
-/// Such text depends on `search_path`. Every composite type is assumed to have such a field.
+/// Such text depends on `search_path`. Every composite type is assumed to contain object names.
 fn may_hold_names(types: &dyn TypeCatalog, ty: Oid) -> bool {
     let ty = base_type(types, ty);
     match element_type(types, ty) {
@@ -176,8 +176,8 @@ fn any_needs_session(
         || has_changed(environment, &["search_path"])
         || environment.session.with_settings(Settings::has_custom);
     let may_differ = |node: &Expr| match dependence(types, node) {
-        // Reading the clock does not require the session. The background job gets the result that
-        // the statement itself would get if it ran later.
+        // An expression that only reads the clock does not need the session. The background job
+        // gets the same result as the DDL statement would get if it ran later.
         Dependence::None | Dependence::Time => false,
         Dependence::ImmutableRoutine => other_settings,
         Dependence::Session => true,

@@ -102,9 +102,9 @@ impl Environment for StatementEnvironment {
     }
 
     fn guard(&self, gap: Gap) -> SqlResult<()> {
-        // `gap` is an index range in which an exclusion constraint found no conflicting row; COMMIT
-        // must check that no other transaction has added one. Skip this for a temporary table,
-        // which no other transaction writes.
+        // `gap` is an index range in which an exclusion constraint found no conflicting row. COMMIT
+        // must check that no other transaction has added a conflicting row there. A temporary table
+        // needs no check, because no other transaction writes it.
         if !is_temporary(&gap.floor) {
             self.transaction.guard_gap(gap);
         }

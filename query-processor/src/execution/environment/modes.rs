@@ -27,7 +27,7 @@ impl StatementModes {
     }
 
     /// Whether rows of tables that this transaction has created may be committed ahead of its
-    /// COMMIT. This requires that no rollback to a savepoint could undo them.
+    /// COMMIT. That is allowed only if no rollback to a savepoint could undo those rows.
     pub fn may_flush(&self) -> bool {
         self.may_flush
     }

@@ -43,8 +43,8 @@ impl EffectiveRole {
         self.search_path = search_path.into();
     }
 
-    /// Whether the statement runs as the owner of a function or table. SET ROLE must not change
-    /// such a role.
+    /// Whether the statement runs as the owner of a function or table, rather than as the session's
+    /// current role. SET ROLE must not take effect in that case.
     pub fn is_fixed(&self) -> bool {
         self.is_fixed
     }

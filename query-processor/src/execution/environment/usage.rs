@@ -8,15 +8,16 @@ use types::Oid;
 
 #[derive(Default)]
 pub struct StatementUsage {
-    /// The tables that the statement has already locked and registered for writing with its
-    /// transaction.
+    /// The tables that the statement has already locked, and that it has registered with its
+    /// transaction as tables that it writes.
     touched: Mutex<Vec<Oid>>,
     /// A lower bound on the bytes of bulk-loaded rows that this statement has already committed
     /// ahead of the transaction's COMMIT.
     flushed_bytes: AtomicUsize,
     /// For each sequence, how many values the statement has drawn. Values are counted only in
-    /// locking mode when other nodes commit too, because the sequence then hands them out in one
-    /// order across the cluster.
+    /// locking mode, and only while other nodes commit too. In that case a sequence hands out its
+    /// values in one cluster-wide order, through the session's `fetched_values`, which needs this
+    /// count.
     sequence_draws: Mutex<HashMap<Oid, i64>>,
 }
 

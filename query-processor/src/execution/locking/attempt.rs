@@ -74,8 +74,8 @@ struct Candidates {
 }
 
 /// The state of the current execution of a statement. In locking mode, a statement may be
-/// restarted, for example when a row that it locks has changed. The timestamps are used only under
-/// READ COMMITTED.
+/// restarted, for example when a row that it locks has changed. The timestamps `snapshot` and
+/// `catalog_at` are used only under READ COMMITTED.
 pub struct Attempt {
     snapshot: AtomicU64,
     /// The timestamp up to which the environment's catalog is known to be current.
@@ -159,8 +159,9 @@ impl Attempt {
     }
 
     /// Whether a restarted statement may process the row at `key`. It may if the row matched in the
-    /// statement's first execution. It also may if a primary key in the row's table has been
-    /// updated since then, because individual key changes are not tracked.
+    /// statement's first execution. A row that matched may have moved to a new key since then, and
+    /// such moves are tracked only per table. So all rows of a table are allowed if any of its
+    /// primary keys has been updated.
     ///
     /// The callback `key_changes` finds the tables with such updates, given the snapshot and the
     /// matching keys of the first execution. If it returns `None`, all rows are allowed.
@@ -224,9 +225,10 @@ pub fn refresh_in_function(environment: &StatementEnvironment) -> SqlResult<()> 
     Ok(())
 }
 
-/// Takes locks while the executor is running, and blocks the thread if they are busy. If the
-/// statement is not allowed to block its thread, its execution is aborted instead. The statement
-/// then waits outside the executor until it gets the locks in `wait_mode`, and runs again.
+/// Takes locks while the executor is running, and blocks the thread if they are busy. If they are
+/// busy and the statement must not block its thread, the execution is aborted instead. The
+/// statement then waits outside the executor until it gets the locks in `wait_mode`, and runs
+/// again.
 pub(super) fn acquire_in_place(
     environment: &StatementEnvironment,
     keys: &[Bytes],

@@ -1,11 +1,10 @@
 //! Finds the tables in which primary keys changed between two executions of a restarted statement.
 //!
 //! In storage, an UPDATE of a primary key looks the same as a DELETE and an INSERT. A statement
-//! that waited for the row must process the updated row, but not a newly inserted one. To tell the
-//! two cases apart, each table has a marker key. A transaction that changes a row's key takes a
-//! `KeyShare` lock on the marker key of the row's table. If the row moves to another table, it
-//! locks that table's marker key. This lock conflicts with nothing, but it appears in the
-//! [`lock_log`].
+//! that waited for a row's lock must process that row if its key was updated, but must not process
+//! a newly inserted row. To tell the two cases apart, each table has a marker key. A transaction
+//! that changes a row's key takes a `KeyShare` lock on the marker key of the table that holds the
+//! row afterwards. This lock conflicts with nothing, but it appears in the [`lock_log`].
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -34,7 +34,7 @@ use crate::transaction::Transaction;
 type Keys = SmallVec<[Bytes; 1]>;
 
 /// The conflict class of a key that was locked in `mode`. COMMIT checks the key against the commits
-/// made since the lock was taken, and the class determines which of them conflict.
+/// made since the lock was taken. The class determines which of those commits count as conflicts.
 fn class_of(mode: Mode) -> Option<ConflictClass> {
     match mode {
         Mode::KeyShare => Some(ConflictClass::KeyShare),
@@ -83,9 +83,9 @@ fn changed_keys(
     let latest = match (transaction.is_read_committed(), transaction.is_locking()) {
         (true, _) => transaction.tau_start(),
         (false, true) => transaction.locks.horizon(),
-        // Optimistic mode. `locks.horizon()` is a timestamp that covers the commits of the locks'
-        // earlier holders. But most optimistic writers take no lock, so their commits may be later.
-        // Therefore also check up to the latest readable timestamp.
+        // The transaction is optimistic. The earlier holders of these locks committed at or before
+        // `locks.horizon()`. Most optimistic writers take no lock, however, and may have committed
+        // later. So check up to the latest readable timestamp too.
         (false, false) => transaction.locks.horizon().max(environment.services.readable_up_to()),
     };
     if keys.is_empty() || latest <= environment.snapshot() {
@@ -122,8 +122,9 @@ impl Locks for StatementEnvironment {
         let (keys, transaction) =
             (shared_keys(&self.transaction, &self.modes, keys), &self.transaction);
         // Under READ COMMITTED, the transaction records a timestamp for each locked key. Spill
-        // these records to disk if they have grown large. Doing so only on writes is not enough,
-        // because a statement that will be restarted locks its rows without writing them.
+        // these records to disk if they have grown large. It is not enough to spill them when rows
+        // are written, because a statement that will be restarted locks its rows without writing
+        // them.
         transaction.spill_timestamps(self.spill_directory())?;
         let skips_changed =
             wait == LockWait::SkipLocked && self.locks_writes() == self.reads_latest();
@@ -245,10 +246,11 @@ impl Locks for StatementEnvironment {
     fn is_candidate(&self, key: &Bytes) -> SqlResult<bool> {
         self.attempt.is_candidate(key, |since, mut keys| {
             let (storage, now) = (&self.services.storage, self.snapshot());
-            // A transaction that changes primary keys announces this by locking a marker key of the
-            // table. Nodes of release 0.2.0 do not lock that key, and they may exist before cluster
-            // version 3. Use the cluster version from the start of the transaction, because the
-            // upgrade may have been finalized while the statement waited.
+            // A transaction that changes primary keys announces the change by locking a marker key
+            // of the table. Nodes that run release 0.2.0 do not lock that key, and a cluster may
+            // contain such nodes until its version is 3. Use the cluster version from the start of
+            // the transaction, because the upgrade may have been finalized while this statement
+            // waited for a lock.
             let has_markers = self.transaction.first_cluster_version >= ClusterVersion::V3;
             if !has_markers && self.services.node.others_commit() && since < now {
                 keys.sort_unstable();

@@ -16,8 +16,8 @@ use crate::execution::locking::attempt::acquire_in_place;
 use crate::execution::locking::waits::{Outcome, acquire_locks, block_on_lock};
 use crate::services::Services;
 
-/// What other transactions have changed in a statement's tables since the statement's snapshot. It
-/// is determined after the tables have been locked.
+/// The kind of change that other transactions have made to a statement's tables since the statement
+/// took its snapshot. The statement checks for changes after it has locked the tables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Changes {
     None,
@@ -97,8 +97,8 @@ pub async fn lock_table(
     check_locked_table(environment, relation, mode).map(Some)
 }
 
-/// Locks a table that the executor reaches indirectly, such as a partition or the parent of a
-/// foreign key.
+/// Locks a table that the executor reaches indirectly, such as a partition or the table that a
+/// foreign key references.
 pub(crate) fn lock_table_in_place(
     environment: &StatementEnvironment,
     relation: &Relation,
@@ -139,8 +139,8 @@ fn changed_descriptors(
 ///
 /// For a query or DML statement, changes by VALIDATE CONSTRAINT and COMMENT are ignored: the
 /// statement's lock does not block those commands, and the statement cannot always load a newer
-/// catalog. For DDL every change counts, because the DDL would otherwise overwrite the change with
-/// the old descriptor.
+/// catalog. For a DDL statement every change counts. The statement would otherwise write back a
+/// descriptor based on the old one, and undo the change.
 fn is_redefined(
     services: &Services,
     catalog: &Catalog,
@@ -164,8 +164,8 @@ fn is_redefined(
     Ok(false)
 }
 
-/// Whether the statement would write or lock rows of a table that was altered after the
-/// transaction's snapshot. Always false under READ COMMITTED.
+/// Whether the statement would write or lock rows in a table whose definition has changed since the
+/// transaction took its snapshot. Always false under READ COMMITTED.
 pub fn writes_redefined_table(
     environment: &StatementEnvironment,
     plan: &Statement,

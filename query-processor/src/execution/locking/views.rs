@@ -8,8 +8,8 @@ use types::{Oid, SqlError, sqlstate};
 
 use crate::services::Services;
 
-/// The OID of the relation that a lock belongs to, for `pg_locks`. If a locked row is in another
-/// database, this returns the storage id of its table instead.
+/// The OID of the relation that a lock belongs to, for `pg_locks`. For a row lock in another
+/// database, `catalog` does not know the table, so the result is the table's storage id instead.
 fn relation_of_lock(catalog: &Catalog, entry: &Entry) -> Oid {
     let Some(table) = table_of(&entry.key) else { return 0 };
     let stored = catalog.relation_of_table(table).filter(|_| !entry.mode.is_for_table());

@@ -22,20 +22,20 @@ use crate::statistics::activity::LiveSession;
 use crate::transaction::Transaction;
 use crate::transaction::held_locks::BATCH_KEYS;
 
-/// Writers of a frequently written (hot) key queue for a permit to write it. A writer stops waiting
-/// once a single holder has kept the permit for this long.
+/// The writers of a frequently written (hot) key queue for the key's row lock, which is called a
+/// permit. A writer stops waiting once a single holder has kept the permit for this long.
 const STALLED_HOLDER: Duration = Duration::from_secs(1);
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause between requests while a shard has no leader.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// Sessions in overlapping deadlock cycles may each expect a different session to abort, so that
-/// none does. So a session that has found a cycle this many times in a row, and has waited this
-/// many times `STALLED_HOLDER`, breaks the cycle itself. It aborts, or moves ahead in the lock's
-/// queue.
+/// none does. A session therefore breaks a cycle itself once it has found one in this many
+/// consecutive checks. It must also have waited for `STALLED_HOLDER` multiplied by this number. To
+/// break the cycle, the session aborts or moves ahead in the lock's queue.
 const MAXIMUM_DETECTIONS: u32 = 3;
 /// A session that waits for a table lock checks for deadlocks at least this often, even if its own
-/// `deadlock_timeout` is longer. Its check may move it ahead in the lock's queue, which can be the
-/// only way to end a deadlock that another session has detected.
+/// `deadlock_timeout` is longer. A session decides to move ahead in a lock's queue only during its
+/// own check. That move may be the only way to end a deadlock that another session has detected.
 const TABLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of threads per core that may be blocked waiting for a lock. The limit keeps
 /// threads available for the statements that hold the locks.
@@ -118,9 +118,10 @@ pub(super) fn block_on_lock<T>(
     services.block_on(request)
 }
 
-/// Locks `keys` in order, in batches. If the result is [`Outcome::Busy`], no key of the last batch
-/// is held. On return, storage includes the commits of the locks' earlier holders. Under READ
-/// COMMITTED, the transaction's snapshot includes them too.
+/// Locks `keys` in order, in batches. If the result is [`Outcome::Busy`], the transaction holds
+/// none of the locks in the batch that was busy. On return, storage has applied the commits of the
+/// transactions that held the locks earlier. Under READ COMMITTED, this transaction's snapshot also
+/// includes those commits.
 pub async fn acquire_locks(
     environment: &StatementEnvironment,
     keys: &[Bytes],
@@ -138,8 +139,9 @@ pub async fn acquire_locks(
             outcome = Outcome::NoRoom;
             break;
         }
-        // First request all keys from their shards' leaders in parallel, and do not wait for busy
-        // keys. If any key is busy, lock the keys in order instead, to avoid deadlocks.
+        // First request all the locks from their shards' leaders in parallel, without waiting. If
+        // any lock is busy, request the locks again in order and wait for them. The order avoids
+        // deadlocks.
         let tries_all = missing.len() > 1 && wait != Wait::No && !mode.is_for_table();
         outcome = match tries_all && environment.services.node.others_commit() {
             true => request_locks(environment, &missing, mode, Wait::No).await?,
@@ -185,8 +187,8 @@ async fn request_locks(
     mode: Mode,
     wait: Wait,
 ) -> SqlResult<Outcome> {
-    // Make the first request a non-blocking one, so that the clock and the timeout settings are
-    // read only if a lock is really busy.
+    // Try first without waiting, so that this function reads the clock and the timeout settings
+    // only if a lock is busy.
     let mut request = new_request(environment, keys.to_vec(), mode, Wait::No);
     let is_ordered = wait != Wait::No && keys.len() > 1;
     if !is_ordered
@@ -264,10 +266,10 @@ async fn wait_for_grant(
                 continue;
             }
             Status::Queued(..) if grant.granted == 0 => {
-                // This transaction's DDL may hold a lease that delays the commits of other writers
-                // of a table. The holder of the requested lock may be one of those writers, which
-                // would be a deadlock. So skip the lease's next renewal: it then expires if both
-                // transactions keep waiting.
+                // This transaction may hold a DDL lease, which makes a table's writers wait at
+                // COMMIT. If one of those writers holds the requested lock, the two transactions
+                // are deadlocked. So skip the lease's next renewal. If the wait continues, the
+                // lease expires and the deadlock ends.
                 environment.transaction.tables.lease().inspect(|lease| lease.note_wait());
                 if Instant::now() >= waiting.next_check {
                     check_for_deadlock(environment, request, waiting).await?;
@@ -345,9 +347,9 @@ async fn check_for_deadlock(
     Ok(())
 }
 
-/// Waits for the permits of `keys`. A permit is the row lock for which the writers of a frequently
-/// written (hot) key queue. Then advances the transaction's snapshot to include the commits of the
-/// writers that were ahead in the queues. The transaction must not have read anything yet.
+/// Waits for the permits of `keys`, and then advances the transaction's snapshot to include the
+/// commits of the permits' earlier holders. A permit is a row lock that serializes the writers of a
+/// frequently written (hot) key. The transaction must not have read anything yet.
 pub async fn refresh_with_permits(
     environment: &StatementEnvironment,
     keys: &[Bytes],

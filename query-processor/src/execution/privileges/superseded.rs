@@ -40,9 +40,10 @@ pub(super) fn check_superseded(
     }
     let superseded = statement.routines.iter().filter(|oid| catalog.is_superseded(**oid));
     for routine in superseded.filter_map(|oid| catalog.routine(*oid)) {
-        // An indirect call, through a stored definition such as a view, needs a stricter check than
-        // a direct call. The plan does not record which kind a call is. So treat the call as
-        // indirect if reading any of the statement's relations evaluates stored expressions.
+        // A function that is called indirectly, for example by a view, needs a stricter check than
+        // one that the client calls directly. The plan does not record how a function is called. So
+        // treat the call as indirect if the statement uses any relation that evaluates stored
+        // expressions when it is read.
         if statement.relations.iter().any(|used| calls_when_read(catalog, &used.relation)) {
             check_superseded_routine(environment, routine, view_owners())?;
         }
@@ -86,8 +87,9 @@ fn check_superseded_routine(
         .detail("Its definition has changed since that time."))
 }
 
-/// Fails if the session's roles or any of `owners` have gained a privilege since the snapshot.
-/// `owners` are the owners of the views and functions whose rights the statement uses.
+/// Fails if one of the session's roles, or one of `owners`, has gained a privilege since the
+/// transaction's snapshot. `owners` are the roles whose privileges the statement uses through views
+/// and SECURITY DEFINER functions.
 fn require_no_gain(
     environment: &StatementEnvironment,
     name: &str,

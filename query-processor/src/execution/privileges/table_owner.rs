@@ -13,9 +13,9 @@ use types::{SqlError, SqlResult, sqlstate};
 use crate::execution::environment::StatementEnvironment;
 use crate::transaction::Transaction;
 
-/// Runs `work` as the relation's owner. If that is not the current role, this is what PostgreSQL
-/// calls a security-restricted operation: changes of settings are undone afterwards, and temporary
-/// objects and deferred triggers are errors.
+/// Runs `work` as the relation's owner. If the owner is not the current role, `work` runs as a
+/// security-restricted operation, as in PostgreSQL. Any settings that it changes are restored
+/// afterwards, and its use of temporary objects or deferred triggers raises an error.
 pub fn as_owner<T>(
     environment: &Arc<StatementEnvironment>,
     relation: &Relation,

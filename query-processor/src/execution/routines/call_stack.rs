@@ -13,8 +13,8 @@ use crate::execution::routines::triggers::TransitionTable;
 pub struct CallStack {
     /// The innermost PL/pgSQL call, for error contexts.
     frame: Option<Arc<CallFrame>>,
-    /// The cache of parsed and planned functions. It is shared by all function calls that one
-    /// client statement causes.
+    /// The cache of parsed and planned functions. All function calls within one client statement
+    /// share it, including nested calls.
     compiled: OnceLock<Arc<CompiledRoutines>>,
     routine_depth: u32,
     trigger_depth: i32,

@@ -100,9 +100,9 @@ pub(super) fn compiled_routine(
     if let Some(known) = known.filter(|known| known.conditions == conditions) {
         return Ok(known);
     }
-    // `routine` comes from the calling statement's catalog snapshot, and a function may since have
-    // run CREATE OR REPLACE on it. Later statements reuse the cache entry, so compile the current
-    // definition.
+    // `routine` comes from the calling statement's catalog snapshot. It is out of date if a
+    // function called by that statement has since run CREATE OR REPLACE on it. Later statements
+    // reuse the cache entry, so compile the current definition.
     let current = environment.catalog.routine(routine.oid).map_or(routine, |found| &**found);
     let body = parse_body(environment, current)?;
     let compiled =

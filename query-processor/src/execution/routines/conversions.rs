@@ -44,8 +44,10 @@ impl Call {
         Ok(converted)
     }
 
-    /// Tries an explicit cast, for example from boolean to integer, after the other conversions for
-    /// an assignment have failed. Returns `None` if the cast could truncate the value.
+    /// Tries an explicit cast, for example from boolean to integer. It is the last resort for an
+    /// assignment, after the conversion through text has failed. Returns `None` if there is no such
+    /// cast or the cast fails. Also returns `None` if the cast goes through text, if either type is
+    /// user-defined, or if `to` has a type modifier, which could truncate the value.
     fn cast_explicitly(&self, value: Datum, from: Oid, to: SqlType) -> Option<Datum> {
         let path = find_cast(&BuiltinTypes, from, to.oid, CastContext::Explicit)?;
         let is_text = matches!(path, CastPath::InputOutput { .. });

@@ -27,8 +27,9 @@ pub struct FunctionChange {
     /// Under READ COMMITTED, the timestamp up to which `catalog` is known to be current.
     pub catalog_at: protocol::Timestamp,
     pub transaction: Arc<Transaction>,
-    /// The length of the transaction block's list of dropped tables and indexes, after the
-    /// function's statement has run.
+    /// The number of tables and indexes that the transaction block has dropped so far. When a
+    /// PL/pgSQL exception handler undoes later DDL, the block's list of drops is truncated to this
+    /// length.
     pub drops: usize,
 }
 
@@ -82,9 +83,9 @@ pub fn send(environment: &StatementEnvironment, operation: Operation) -> SqlResu
         SqlError::new(sqlstate::QUERY_CANCELED, "canceling function because its session has ended")
     };
     // Fail if the function is running on the session's own task, because waiting for the session's
-    // reply would then deadlock. A function runs there only if the planner did not see its call.
-    // For example, parsing an array from text can evaluate a domain's CHECK, which calls the
-    // function.
+    // reply would then deadlock. A function runs on that task only if the planner did not see the
+    // call. For example, parsing an array from text can evaluate a domain's CHECK constraint, which
+    // can call a function.
     if crate::governor::is_in_session_task() {
         return Err(SqlError::new(
             sqlstate::FEATURE_NOT_SUPPORTED,

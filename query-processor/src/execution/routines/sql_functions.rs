@@ -6,8 +6,8 @@ use types::{Datum, SqlError, SqlResult, SqlType, oid, sqlstate};
 
 use crate::execution::routines::statements::{Call, Source};
 
-/// Runs the body, whose last statement gives the result. `fields` are the result's field types, if
-/// it is a row of known shape.
+/// Runs `statements`, the body of an SQL function or procedure. The last statement gives the
+/// result. If the result is a row of known shape, `fields` holds its field types.
 pub fn run<'t>(
     call: &Call,
     routine: &Routine,

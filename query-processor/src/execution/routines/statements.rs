@@ -82,17 +82,17 @@ impl<'a> Source<'a> {
 
 /// Runs the SQL statements of one function call.
 pub struct Call {
-    /// The environment of the function's statements, and the session's epoch when it was built. The
-    /// epoch changes with the session's catalog, transaction or settings, and the environment is
-    /// then rebuilt.
+    /// The environment in which the function's statements run, and the session's epoch at the time
+    /// that environment was built. The epoch is a counter that changes with the session's catalog,
+    /// transaction or settings. After such a change, the environment is rebuilt.
     environment: Mutex<(Arc<StatementEnvironment>, u64)>,
     volatile: bool,
     conflicts: VariableConflict,
     /// Whether the statements come from a stored definition, whose names were already resolved when
     /// the definition was created.
     is_stored: bool,
-    /// The statement that called the function. It is suspended when the function first starts a
-    /// statement of its own.
+    /// Holds the suspension of the statement that called the function. That statement is suspended
+    /// when the function first starts a statement of its own.
     suspended: Mutex<Option<Suspension>>,
     pub(super) casts: Mutex<Casts>,
     plans: Plans,
@@ -117,9 +117,9 @@ impl Call {
         volatile: bool,
         conflicts: VariableConflict,
     ) -> Call {
-        // `epoch` identifies the state of the session that `environment` reflects. If a function
-        // has changed the session's catalog or transaction since `environment` was built, `epoch`
-        // differs from the session's epoch, and the first statement builds a new environment.
+        // The *epoch* is a counter that changes with the session's catalog, transaction or
+        // settings. Record the epoch that `environment` was built for. If the session's epoch
+        // already differs, this call's first statement builds a new environment.
         let epoch = environment.change_epoch() + environment.session.settings_epoch();
         Call {
             environment: Mutex::new((environment, epoch)),
@@ -340,9 +340,9 @@ impl Call {
                 escaped = with_escapes(&self.environment().session, sql);
                 (Source::Numbered(id, &escaped), &*escaped)
             }
-            // A function body that was resolved at CREATE FUNCTION needs no SQL text. The text is
-            // used only for utility statements and for strings of several statements, and such a
-            // body has neither.
+            // `Source::Bound` is a statement of a function body that was resolved at CREATE
+            // FUNCTION. It needs no SQL text, because the code below uses the text only for utility
+            // statements and for strings of several statements. A resolved body contains neither.
             Source::Bound { .. } => (source, ""),
         };
         let plan = match self.plan(source, variables, &parameters)? {

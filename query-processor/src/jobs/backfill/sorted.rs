@@ -26,8 +26,9 @@ use crate::services::Services;
 use crate::services::commit::acknowledgement::Acknowledgement;
 use crate::services::commit::submit::{new_commit_id, request_at};
 
-/// The interval at which the job commits its progress while it scans the table. Such a commit fails
-/// with a conflict if another transaction has written to the table since the previous one.
+/// The interval at which the backfill job commits its progress while it scans the table. A progress
+/// commit fails with a conflict if another transaction has written to the table since the job's
+/// previous commit.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A chain of commits, each of which uses the previous commit's timestamp as its snapshot.
@@ -67,8 +68,8 @@ pub fn fill(environment: &Arc<StatementEnvironment>, job: Job) -> SqlResult<Opti
         if reported.elapsed() < PROGRESS_INTERVAL {
             return Ok(true);
         }
-        // The backfill first scans the rows and then writes the entries. Count each scanned row as
-        // half a row of progress.
+        // The job's progress is a number of rows. The backfill first scans all rows and then writes
+        // their index entries, so each of the two phases counts for half of the progress.
         (reported, chain.job.rows) = (Instant::now(), rows / 2);
         let submitted = chain.submit(Vec::new())?;
         Ok(chain.has_committed(submitted))

@@ -1,8 +1,9 @@
-//! Reconstructs the DDL of a commit that a failover lost. The journals do not hold SQL statements,
-//! so the DDL is derived from the catalog descriptors before and after the commit.
+//! Reconstructs the DDL of a commit that a failover lost, for the SQL script that replays lost
+//! commits. The journals do not hold SQL statements, so the DDL is derived from the catalog
+//! descriptors before and after the commit.
 //!
 //! Each new descriptor is compared with the descriptor that the reconstructed statements would
-//! produce. If they differ, the replay script fails at that transaction.
+//! produce. If they differ, the script fails when it reaches that commit.
 
 mod columns;
 mod relations;
@@ -63,8 +64,8 @@ enum Step {
 pub struct Plan {
     /// The reasons why the commit cannot be replayed.
     pub stops: Vec<String>,
-    /// The tables whose rows the commit replaces. The caller must first emit SQL that checks that
-    /// these tables still hold their old rows.
+    /// The tables whose rows the commit replaces. Before it emits the SQL of this plan, the caller
+    /// must emit a check that these tables still hold their old rows.
     pub replaced: Vec<Oid>,
     pub before_rows: String,
     pub after_rows: String,
@@ -74,8 +75,8 @@ struct Planner<'a> {
     old: &'a Printer,
     new: &'a Printer,
     steps: BTreeMap<Step, String>,
-    /// Dropped objects, by step and kind. They may depend on each other, so each group is dropped
-    /// in one statement.
+    /// The names of the dropped objects, grouped by step and kind. The objects of a group may
+    /// depend on each other, so one statement drops the whole group.
     dropped: BTreeMap<(Step, &'static str), Vec<String>>,
     truncated: Vec<&'a Relation>,
     replaced: Vec<Oid>,
@@ -85,13 +86,13 @@ struct Planner<'a> {
     reuses_names: bool,
     /// Whether the commit is known to have truncated the table whose DDL is being generated.
     is_truncated: bool,
-    /// Whether the DDL emitted so far recreates the current object exactly as the commit defined
-    /// it.
+    /// Whether the DDL emitted so far reproduces the object that is being processed, exactly as the
+    /// lost commit defined it.
     is_exact: bool,
 }
 
 /// The object's kind and name, such as `schema public`. `None` for the kinds of object that the
-/// description identifies only by OID.
+/// export of a lost commit identifies only by OID.
 fn name_of(object: &Descriptor) -> Option<String> {
     Some(match object {
         Descriptor::Database(database) => format!("database {}", database.name),
@@ -248,9 +249,9 @@ pub fn plan<'a>(
         if planner.is_exact {
             planner.object(change.before.as_ref(), change.after.as_ref())?;
         } else if has_database {
-            // The object is in another database, so its DDL cannot be replayed. This commit also
-            // creates, alters or drops a database, which already makes the replay fail. A second
-            // reason is not needed.
+            // The object is in another database, so its DDL cannot be replayed. Add no reason to
+            // `stops` for it: this commit also creates, alters or drops a database, which already
+            // makes the replay fail.
             continue;
         }
         if !planner.is_exact {
@@ -388,8 +389,9 @@ impl<'a> Planner<'a> {
         let granted = after.iter().filter(|one| !before.contains(one)).map(|one| (one, true));
         for (&(grantee, grantor, letter, is_option), is_granted) in revoked.chain(granted) {
             let word = PRIVILEGES.iter().find(|(known, _)| *known == letter);
-            // The script runs as a superuser, and PostgreSQL records a superuser's GRANT as made by
-            // the object's owner. So a grant by any other role cannot be replayed.
+            // The replay script runs as a superuser, and PostgreSQL records a superuser's GRANT as
+            // made by the object's owner. So a grant can be replayed only if its grantor is the
+            // owner.
             self.require(grantor == owners.1 && word.is_some());
             let (word, role) = (word.map_or("", |(_, word)| word), self.new.role(grantee));
             let what = format!("{word}{column} ON {object}");
@@ -404,9 +406,9 @@ impl<'a> Planner<'a> {
     }
 
     /// Emits a REVOKE of everything that ALTER DEFAULT PRIVILEGES could grant on a new object. It
-    /// covers the defaults of all roles, because the role that will run the script is unknown.
-    /// `kind` is the object type as in `pg_default_acl`. Call this before [`Planner::grants`] for
-    /// the same object.
+    /// covers the default privileges of all roles, because it is not known which role will run the
+    /// replay script. `kind` is the object type as in `pg_default_acl`. Call this before
+    /// [`Planner::grants`] for the same object.
     fn revoke_defaults(&mut self, kind: char, object: &str, owner: Oid) {
         let new = self.new;
         let defaults = new.catalog.roles().flat_map(|role| &role.default_privileges);

@@ -36,11 +36,12 @@ pub struct Redefinition {
 pub struct History {
     rows: BTreeMap<Bytes, Bytes>,
     pub catalogs: Catalogs,
-    /// The encoded descriptors as they were before the first commit that the failover lost. Only
-    /// descriptors that the lost commits write are included.
+    /// For each descriptor that a lost commit writes, its encoded value before the first lost
+    /// commit. A *lost commit* is one that did not reach the new primary before a failover.
     at_fork: BTreeMap<Bytes, Option<Bytes>>,
-    /// The keys of the descriptors whose value is unknown at the lost commit that is being
-    /// described. For each of them, the first value that a lost commit writes serves as a guess.
+    /// The keys of the descriptors whose earlier value the lost commits did not record. Until a
+    /// lost commit writes such a descriptor, its value is unknown, and the value of that first
+    /// write serves as a guess.
     unknown: HashSet<Bytes>,
     /// The ids of the tables whose descriptors the lost commits write.
     defined_tables: HashSet<TableId>,

@@ -19,15 +19,16 @@ use crate::services::Services;
 /// The maximum number of rows in `OldRows::remembered`, which holds the latest row versions for
 /// tables without a primary key.
 const MAXIMUM_REMEMBERED: usize = 900_000;
-/// How far the time in a row id can be ahead of the row's commit timestamp. In a table without a
-/// primary key, each row id starts with the clock time of the node that generated it.
+/// The most by which the time in a row id can be ahead of the row's commit timestamp. Rows of a
+/// table without a primary key are keyed by a row id, which starts with the clock time of the node
+/// that generated it.
 const CLOCK_MARGIN_NANOS: u64 = 5_000_000_000;
 
 pub enum OldRow {
     Absent,
     Known(Bytes),
-    /// The old row's values are unknown, but the replay can find the row by its key: if it existed,
-    /// the new primary stores it under the same key.
+    /// The old row's values are unknown. The script that replays the lost commits can still find
+    /// the row by its key: if the row existed, the new primary stores it under the same key.
     UnderSameKey,
     Unknown,
 }
@@ -39,8 +40,9 @@ pub struct OldRows {
     /// primary received. The pin keeps them from being garbage-collected.
     pin: Option<SnapshotPin>,
     /// For tables without a primary key, the latest version of each row that the lost commits
-    /// wrote. The replay script inserts such rows under new keys, so it must find them by their
-    /// values. This map is used only if storage no longer has the old versions (`pin` is `None`).
+    /// wrote. The script that replays the lost commits inserts such rows under new keys, so it must
+    /// find them by their values. This map is used only if storage no longer has the old versions
+    /// (`pin` is `None`).
     remembered: HashMap<Box<[u8]>, Extent>,
     has_overflowed: bool,
     spool: Spool,
@@ -77,8 +79,9 @@ impl OldRows {
         })
     }
 
-    /// Remembers a row that a lost commit wrote to a table without a primary key. If a later commit
-    /// changes the row, the replay script finds it by these values.
+    /// Remembers `row`, which a lost commit wrote to a table without a primary key. If a later lost
+    /// commit changes the row, the script that replays the lost commits finds the row by these
+    /// values.
     pub fn written(&mut self, key: &[u8], row: Option<&[u8]>) -> SqlResult<()> {
         self.remembered.remove(key);
         let Some(row) = row.filter(|_| !self.storage_has_fork()) else { return Ok(()) };

@@ -50,8 +50,9 @@ fn digest_query<'c>(table: &str, columns: impl Iterator<Item = &'c Column>) -> S
     format!("(SELECT count(*) || ' ' || coalesce(sum({hash}), 0) FROM ONLY {table} t)")
 }
 
-/// Builds an SQL check for the replay script. The lost commit at `tau` rewrote the table. The check
-/// fails unless the table has exactly the rows that it had just before that commit.
+/// Builds an SQL check for the script that replays the commits lost in a failover. The lost commit
+/// at `tau` rewrote `table`. The check fails unless the table has exactly the rows that it had just
+/// before that commit.
 pub fn check_rows(
     services: &Services,
     (printer, table): (&Printer, &Arc<Relation>),

@@ -16,8 +16,8 @@ use super::spool::{Extent, Spool};
 
 pub const HEADER: &str = "-- Transactions lost in a failover. Review them, then run psql -X -f on the new primary as a superuser.\n\
                           \\set ON_ERROR_STOP on\n";
-/// The settings under which values were printed. The script must read and compare them under the
-/// same settings.
+/// The settings for each replayed transaction. They include the settings under which the script's
+/// values were printed, because the replay must parse and compare those values in the same way.
 const SETTINGS: &str = "SET LOCAL session_replication_role = replica; SET LOCAL standard_conforming_strings = on; \
     SET LOCAL DateStyle = 'ISO, MDY'; SET LOCAL IntervalStyle = postgres; SET LOCAL TimeZone = 'UTC'; \
     SET LOCAL extra_float_digits = 1; SET LOCAL bytea_output = hex; SET LOCAL check_function_bodies = off;";
@@ -48,8 +48,8 @@ pub fn fail_if(condition: &str, message: &str) -> String {
     block(&format!("BEGIN IF {condition} THEN {raise}; END IF; END"))
 }
 
-/// Returns two pieces of SQL. The first disables the table's triggers that fire even under
-/// `session_replication_role = replica`. The second enables those triggers again.
+/// Returns two pieces of SQL. The first disables those triggers of the table that would fire even
+/// under `session_replication_role = replica`. The second enables those triggers again.
 pub fn trigger_switches(table: &str, relation: &Relation) -> (String, String) {
     let (mut off, mut on) = (String::new(), String::new());
     for trigger in relation.triggers.iter().filter(|one| matches!(one.enabled, 'A' | 'R')) {
@@ -207,9 +207,9 @@ impl Replay<'_> {
             let quoted = database.replace('\\', "\\\\").replace('\'', "\\'");
             let quoted = format!("dbname='{quoted}'").replace('\\', "\\\\").replace('\'', "''");
             let quoted = quoted.replace('\n', "\\n").replace('\r', "\\r");
-            // Write each double quote as four, because psql unquotes the argument of `\connect`
-            // once more, as an identifier. The outer two open and close a quoted identifier, and
-            // the inner two stand for the character.
+            // Write each double quote as four double quotes, because psql unquotes the argument of
+            // `\connect` once more, as an identifier. Of the four, the outer two open and close a
+            // quoted identifier, and the inner two stand for one literal double quote.
             let quoted = quoted.replace('"', r#""""""#);
             self.write(&format!("\n\\connect -reuse-previous=on '{quoted}'\n"))?;
             self.write("SET client_encoding = 'UTF8';\n")?;

@@ -1,5 +1,6 @@
-//! A temporary file for the rows of commits that a failover lost. A row waits here until it can be
-//! described, for example until its table's definition is known.
+//! A temporary file for the rows of commits that a failover lost. A row stays in the file until the
+//! job that describes these commits can process it, for example until its table's definition is
+//! known.
 
 use std::path::Path;
 

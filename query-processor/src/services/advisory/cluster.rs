@@ -64,9 +64,9 @@ pub struct ClusterLocks {
 #[derive(Clone, Copy)]
 struct Actor {
     owner: LockOwner,
-    /// Whether one of the session's commits has an unknown outcome. If so, a change to the lock's
-    /// row also aborts that pending commit. Otherwise it could take effect after the session has
-    /// released the lock.
+    /// Whether one of the session's commits has an unknown outcome. If so, the transaction that
+    /// changes a lock's row also aborts the pending commit. Without that abort, the pending commit
+    /// could take effect after the session has released the lock.
     is_in_doubt: bool,
 }
 
@@ -384,9 +384,9 @@ impl ClusterLocks {
         if sessions.claim_renewer() {
             services.spawn(keep_lease(Arc::downgrade(services), self.parent.clone(), interval));
         }
-        // Leave `is_in_doubt` unset. The session's commits with an unknown outcome need to be
-        // cancelled only when it releases a lock, because only a release lets another session
-        // proceed.
+        // Leave `is_in_doubt` false, so that taking a lock does not abort the session's commits
+        // with an unknown outcome. Those commits must be aborted only when the session releases a
+        // lock, because only a release lets another session proceed.
         Ok(Actor { is_in_doubt: false, ..Actor::new(services, process_id, session) })
     }
 

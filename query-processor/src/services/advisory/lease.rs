@@ -32,8 +32,8 @@ use types::{SqlError, SqlResult, sqlstate};
 use crate::services::Services;
 use crate::services::advisory::LockOwner;
 
-/// A node stops relying on its lease this long before the lease expires and other nodes may revoke
-/// it.
+/// A node stops relying on its lease this long before the lease expires. After the expiry, other
+/// nodes may revoke the lease.
 const MARGIN: Duration = Duration::from_secs(2);
 
 const LEASE_ROW: u8 = 0;
@@ -78,8 +78,8 @@ pub fn fence_checks(owner: LockOwner) -> [Check; 2] {
     keys.map(|key| Check { key, class: ConflictClass::Read })
 }
 
-/// A write that deletes `key`. It is also used on fence keys, which never have a row. There its
-/// only effect is to conflict with the commits that check the key.
+/// Returns a write that deletes `key`. A fence key never has a row, so the only effect of deleting
+/// one is a conflict with the commits that check that key.
 pub fn deletion(key: Bytes) -> Write {
     Write { key, value: None, class: Some(ConflictClass::Exclusive) }
 }

@@ -27,8 +27,8 @@ const MAXIMUM_WAITING: usize = 256;
 pub enum Attempt {
     Granted,
     Busy,
-    /// Another node has joined, so locks are no longer kept in memory. Nothing was granted, and the
-    /// caller must request the lock from the cluster's system rows.
+    /// Another node has joined, so locks are now kept in a system table instead of in memory.
+    /// Nothing was granted, and the caller must request the lock through that table.
     InCluster,
 }
 
@@ -75,17 +75,17 @@ impl State {
 }
 
 impl LocalLocks {
-    /// Locks the state. After a short wait for the mutex, this thread hands its other async tasks
-    /// to another thread. That is needed because [`LocalLocks::move_holders`] holds the mutex
-    /// across commits, and those commits need the runtime's worker threads.
+    /// Locks the mutex. If a short wait is not enough, this thread hands its other async tasks to
+    /// another thread before it blocks. That is needed because [`LocalLocks::move_holders`] holds
+    /// the mutex across commits, and those commits need the runtime's worker threads.
     fn lock(&self) -> MutexGuard<'_, State> {
         let guard = self.state.try_lock_for(SHORT_MUTEX_WAIT);
         guard.unwrap_or_else(|| tokio::task::block_in_place(|| self.state.lock()))
     }
 
-    /// Tries to take an in-memory lock without waiting. `has_cluster` is evaluated under the mutex,
-    /// so that no lock is granted in memory after [`LocalLocks::move_holders`] has moved the locks
-    /// to the cluster.
+    /// Tries to take an in-memory lock without waiting. `has_cluster` tells whether another node
+    /// has joined. It is called under the mutex, so that no lock is granted in memory after
+    /// [`LocalLocks::move_holders`] has moved the locks to a system table.
     pub fn try_acquire(
         &self,
         wanted: &LockRequest,
@@ -102,8 +102,9 @@ impl LocalLocks {
         Ok(if is_granted { Attempt::Granted } else { Attempt::Busy })
     }
 
-    /// Queues for the lock, and blocks until it is granted. Returns `Attempt::InCluster` instead
-    /// once `has_cluster` returns true, which means that locks are no longer kept in memory.
+    /// Queues for the lock, and blocks until it is granted. If `has_cluster` returns true in the
+    /// meantime, another node has joined and locks are no longer kept in memory. This function then
+    /// returns `Attempt::InCluster`.
     pub fn wait(
         &self,
         wanted: &LockRequest,
@@ -193,8 +194,8 @@ impl LocalLocks {
     }
 
     /// Removes the holders of each in-memory lock and passes them to `publish`, which stores them
-    /// in the cluster's system rows. The mutex is held throughout, so a concurrent release finds
-    /// its lock either in memory or in those rows.
+    /// in a system table that all nodes share. The mutex is held throughout, so a session that
+    /// concurrently releases a lock finds it either in memory or in that table.
     pub fn move_holders(&self, publish: impl Fn(LockName, &[Holder<LockOwner>])) {
         self.lock().locks.retain(|name, lock| {
             let holders = lock.take_holders();

@@ -113,9 +113,9 @@ pub trait LockService: Send + Sync {
     /// The rows of `pg_locks`.
     fn shown(&self) -> Vec<AdvisoryLock>;
 
-    /// If the session holds advisory locks, adds checks to `request` that make the commit fail if
-    /// the locks' lease was lost. If the result is `true`, the caller must call
-    /// [`LockService::commit_decided`] once the commit's outcome is known.
+    /// If the session holds advisory locks, adds conflict checks to `request` that make the commit
+    /// fail if the node has lost the lease on those locks. If this method returns `true`, the
+    /// caller must call [`LockService::commit_decided`] once the commit's outcome is known.
     fn fence(
         &self,
         services: &Services,
@@ -244,8 +244,9 @@ impl AdvisoryLocks {
     /// Moves the in-memory locks to the system rows if the node is now part of a cluster. Returns
     /// `true` if no lock was held in memory.
     fn publish_local_locks(&self) -> bool {
-        // Clear `is_watching` while holding the mutex of the local locks. Then a session that takes
-        // an advisory lock afterwards starts a new task to watch for joining nodes.
+        // Clear `is_watching` while holding the mutex of the in-memory locks. A session that later
+        // takes an advisory lock then finds the flag cleared, and starts a new task with
+        // `watch_for_join`.
         if self.local.if_none_held(|| self.is_watching.store(false, Ordering::Release)) {
             return true;
         }
@@ -283,16 +284,15 @@ impl LockService for AdvisoryLocks {
     }
 
     fn release(&self, wanted: &LockRequest, scope: Scope) -> bool {
-        // Try memory first: a lock that was taken on a single node stays there until it is moved to
-        // the cluster's rows.
+        // Try the in-memory locks first. A lock that was taken while this node ran alone stays in
+        // memory until it is moved to the cluster's system rows.
         self.local.release(wanted, scope)
             || self.cluster.as_ref().is_some_and(|cluster| cluster.release(wanted, scope))
     }
 
     fn release_session(&self, process_id: i32) {
-        // Release the session's in-memory locks before those in the cluster's system rows. Locks
-        // move only from memory to those rows, so in this order a lock that moves concurrently is
-        // not missed.
+        // A lock can move from memory to the cluster's system rows, but never back. So release the
+        // in-memory locks first, to avoid missing a lock that moves during this call.
         self.local.release_scopes(process_id, &[Scope::Session]);
         if let Some(cluster) = self.cluster.as_ref() {
             cluster.release_session(process_id);
@@ -307,8 +307,8 @@ impl LockService for AdvisoryLocks {
     }
 
     fn sessions(&self) -> Vec<i32> {
-        // Locks move only from memory to the cluster's rows. Reading memory first ensures that a
-        // lock that moves concurrently is not missed.
+        // A lock can move from memory to the cluster's system rows, but never back. So read the
+        // in-memory locks first, to avoid missing a lock that moves during this call.
         let local = self.local.list();
         let in_cluster = self.cluster.iter().flat_map(ClusterLocks::sessions);
         local.iter().map(|lock| lock.process_id).chain(in_cluster).collect()

@@ -15,8 +15,8 @@ pub struct LeasedSession {
     /// The epoch of the node's lease at the time when the session took its advisory locks. The node
     /// starts a new epoch whenever its lease has lapsed.
     pub epoch: u64,
-    /// The number of times that the session has acquired the advisory locks that it holds, summed
-    /// over all locks. A lock that it is waiting for counts too.
+    /// The number of the session's advisory lock acquisitions that it has not released, summed over
+    /// all locks. An acquisition that is still waiting counts too.
     pub locks: Counts,
     /// The number of the session's commits that were submitted and may still take effect.
     pub undecided_commits: u32,

@@ -15,8 +15,8 @@ const CHANGES_MAX: Threshold = Threshold::new(4_096, 2..=64);
 
 #[derive(Default)]
 pub struct DescriptorChanges {
-    /// Reports which descriptor keys have changed in storage. `None` before the first update, and
-    /// in a query processor child process.
+    /// Reports which descriptor keys have changed in storage. It is `None` until `update` is first
+    /// called, and always `None` in a query processor that runs as a child process.
     watch: Option<Arc<dyn ChangeWatch>>,
     /// The keys of the changed descriptors, in ascending timestamp order. An entry's timestamp is
     /// the watermark at which the change was noticed, so it is at or after the change itself.
@@ -43,8 +43,8 @@ impl DescriptorChanges {
             forgotten.map(|(tau, _)| tau).fold(self.complete_after, Timestamp::max);
     }
 
-    /// A superset of the keys that changed between `tau` and the last update; `None` if the log
-    /// does not reach back that far.
+    /// Returns a superset of the descriptor keys that changed between `tau` and the last call of
+    /// `update`. Returns `None` if `log` does not reach back to `tau`.
     pub fn since(&self, tau: Timestamp) -> Option<BTreeSet<&Bytes>> {
         let later = self.log.iter().rev().take_while(|(changed_by, _)| *changed_by > tau);
         (self.watch.is_some() && self.complete_after <= tau)

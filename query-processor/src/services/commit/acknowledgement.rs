@@ -2,8 +2,8 @@
 //!
 //! One thread receives the commit's outcome, and a crossbar thread later reports that storage has
 //! applied the commit. Waking the connection task is a large part of the cost of a short commit. So
-//! the first thread does not wake the task. It registers the task's waker instead, which is called
-//! when the commit is visible.
+//! the thread that receives a successful outcome does not wake the task. Instead it registers the
+//! task's waker with storage, and the waker is called when the commit is visible.
 
 use std::pin::Pin;
 use std::sync::Arc;

@@ -30,9 +30,9 @@ pub fn truncated_tables(commit: &DecidedTransaction) -> Vec<Oid> {
     tables.map(|oid| Oid::from_be_bytes(*oid)).collect()
 }
 
-/// Returns a marker which records that the transaction first committed rows ahead at `tau`. The
-/// tool that exports the commits lost in a failover needs this time. Under READ COMMITTED, it is
-/// earlier than the transaction's final snapshot.
+/// Returns a marker that records `tau` as the time at which the transaction began to commit rows
+/// ahead of its COMMIT. The tool that exports the commits lost in a failover needs this time,
+/// because under READ COMMITTED it can be earlier than the transaction's final snapshot.
 pub fn loaded_since(tau: Timestamp) -> Write {
     marker(SystemIndex::LoadedSinceMarkers, &tau.0.to_be_bytes())
 }

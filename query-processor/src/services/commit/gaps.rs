@@ -49,9 +49,9 @@ pub fn validate(
     compare(entries(before)?, entries(after)?, floor, &range.start)
 }
 
-/// Checks an index range that an exclusion constraint found free of conflicts, by comparing the
+/// Rechecks an index range in which an exclusion constraint found no conflict, by comparing the
 /// index entries at two timestamps. Fails if an entry was added to the range. Otherwise returns the
-/// range's new start, which is lower than `start` if the entry that bounded it was deleted.
+/// range's new start, which is lower than `start` if the entry at `start` was deleted.
 ///
 /// `before` and `after` yield the entries in descending order, from the end of the range down to
 /// `floor`, the lowest key that could conflict.
@@ -113,8 +113,8 @@ mod tests {
             ("bd", "", 'd', Some('0')),
             ("bd", "bc", 'd', None),
             ("bd", "a", 'd', None),
-            // The checked range starts at `d`, an index entry that only the transaction itself has
-            // written, so it is in neither list.
+            // The checked range starts at `d`, an index entry that the transaction itself has
+            // written but not committed. So `d` is in neither `before` nor `after`.
             ("b", "a", 'd', Some('d')),
             ("bd", "b", '0', Some('0')),
             ("", "b", '0', None),

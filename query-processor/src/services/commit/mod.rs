@@ -33,8 +33,8 @@ pub fn read_id(relation: Oid) -> TableId {
     TableId(relation | READ_BIT)
 }
 
-/// The relation that a table lock id belongs to. Each relation has two such ids: its OID for
-/// writers, and its OID with `READ_BIT` set for readers.
+/// The relation that `id` stands for in table-level conflict checks. Each relation has two such
+/// ids: its OID for writes, and its OID with `READ_BIT` set for reads.
 pub fn relation_of(id: TableId) -> Oid {
     id.0 & !READ_BIT
 }
@@ -74,10 +74,10 @@ impl Services {
         self.commit_with(tries, Some(session), request, scope)
     }
 
-    /// Like [`Services::commit_visibly`], but if the request is refused as too old, this node
-    /// checks for conflicts by reading storage and retries with a later snapshot. Rows that are
-    /// committed ahead use it. They cannot conflict, because no other transaction can see their
-    /// table.
+    /// Commits rows ahead, that is, into a table whose creating transaction is still open. It works
+    /// like [`Services::commit_visibly`], except when the request is refused as too old. This node
+    /// then checks for conflicts by reading storage, and retries with a later snapshot. The rows
+    /// cannot conflict, because no other transaction can see their table.
     pub(crate) fn commit_ahead(&self, request: CommitRequest) -> Acknowledgement {
         self.commit_with(submit::TRIES, None, request, Some(Scope::default()))
     }
@@ -110,10 +110,10 @@ impl Services {
         let tracked = monitor
             .commit_submitted(self, session, &request)
             .map(|submitted| (submitted, Arc::clone(monitor), Arc::clone(&self.clock)));
-        // A cluster node may be partitioned just after a commit, so a session waits only a bounded
-        // time for its commit to reach local storage. That is safe, because the session's next
-        // snapshot waits for the commit anyway. Internal transactions and jobs read at the
-        // watermark, so their commits wait without a limit.
+        // A cluster node may be cut off by a network partition just after a commit. So a session
+        // waits only a bounded time for its commit to reach local storage. That is safe, because
+        // the session's next snapshot waits for the commit anyway. Internal transactions and jobs
+        // read at the watermark and could miss their own commits, so they wait without a limit.
         let is_job = |write: &Write| table_of(&write.key) == Some(JOB_TABLE);
         let may_be_unseen =
             session.is_some() && self.node.others_commit() && !request.writes.iter().any(is_job);

@@ -1,10 +1,10 @@
 //! When a commit replaces catalog descriptors, this module also writes their old values to the
-//! journal. After a failover, the export of lost commits needs the catalog as of the last commit
-//! that the new primary received. It rebuilds that catalog from these values, even after storage
-//! has garbage collected the old versions.
+//! journal. After a failover, the former primary exports the commits that the new primary never
+//! received. To do so, it needs the catalog as it was before those commits. It rebuilds that
+//! catalog from the old values, even after storage has garbage collected the old versions.
 //!
-//! Every such commit overwrites the same system row with its values; only the copy in the journal
-//! is ever read. The row is neither replicated nor archived.
+//! Each commit that replaces descriptors writes their old values to the same system row. Only the
+//! copy in the journal is ever read. The row is neither replicated to standbys nor archived.
 
 use bytes::Bytes;
 use protocol::key::{

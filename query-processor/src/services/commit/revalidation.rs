@@ -71,9 +71,10 @@ pub async fn catch_up(storage: &dyn ReadStorage, tau: Timestamp) -> Result<(), R
     reached.unwrap_or_else(|_| Err(ReadError::NotYet { watermark: storage.watermark() }))
 }
 
-/// Returns the state of the large transaction that the commit at `tau` published, or `None` if
-/// `lock` shows no such transaction. `lock` is one of that commit's locks. A commit that publishes
-/// or aborts a large transaction locks a special key, which contains the large transaction's id.
+/// If the commit at `tau` published a large transaction, and `lock` identifies that transaction,
+/// returns the transaction's state. `lock` must be one of the commit's locks. A commit that
+/// publishes or aborts a large transaction locks a special key, which contains the large
+/// transaction's id.
 pub fn published_by(
     storage: &Arc<dyn ReadStorage>,
     lock: &Claim,
@@ -116,9 +117,8 @@ impl<'a> Validator<'a> {
             && !is_private(protocol::key::PREFIX_BYTES)
     }
 
-    /// Makes the validator also check for conflicts with the large transaction `state`. At the end
-    /// of the time interval that the validator checks, that transaction is prepared but not yet
-    /// committed.
+    /// Makes the validator also check for conflicts with the large transaction `state`, which is
+    /// prepared but not yet committed at the end of `self.interval`.
     pub fn add_prepared(&mut self, state: &State) {
         self.others.push(BlockReader::new(self.storage, state, self.interval.1));
     }
@@ -244,16 +244,16 @@ pub(super) fn rows_of(
 /// adjudicator.
 #[derive(Clone, Default)]
 pub struct Scope {
-    /// Whether the transaction holds row locks on its keys. If so, a `Refusal::Fenced` on such a
-    /// key comes from the unfinished commit of the lock's previous holder, and need not be a real
-    /// conflict.
+    /// Whether the transaction holds row locks on the keys that it writes. If so, a
+    /// `Refusal::Fenced` for one of those keys means that the lock's previous holder has not
+    /// finished its commit. That need not be a real conflict.
     pub is_locking: bool,
     /// The key prefixes of the tables and indexes that the transaction has created, in ascending
     /// order.
     pub private: Vec<Vec<u8>>,
-    /// The tables whose rows the transaction's DDL may depend on. They are needed to check the
-    /// request's [`SchemaUse::DefinitionAndRows`] entries if the conflict check reads storage
-    /// instead of asking the adjudicators.
+    /// The tables whose rows the transaction's DDL may depend on. Revalidation uses this list when
+    /// it checks the request's [`SchemaUse::DefinitionAndRows`] entries by reading storage instead
+    /// of asking the adjudicators.
     pub tables: Vec<TableId>,
     /// The index ranges that exclusion constraints have checked, as a map from each range's end key
     /// to the lowest key that could conflict.
@@ -264,8 +264,9 @@ pub struct Scope {
     pub probes: Vec<TransactionId>,
 }
 
-/// Gives a refused commit request a later snapshot. It first reads storage to check that no commit
-/// up to that snapshot conflicts with the request.
+/// Moves a refused commit request to a later snapshot, so that it can be submitted again. Before it
+/// does so, it reads storage to check that no commit up to the later snapshot conflicts with the
+/// request.
 #[derive(Clone)]
 pub struct Revalidation {
     pub storage: Arc<dyn ReadStorage>,
@@ -279,11 +280,12 @@ impl Revalidation {
     ///
     /// `TooOld` only means that the adjudicator could not check the snapshot.
     ///
-    /// `Schema` may name a fence id, which represents several tables in conflict checks against
-    /// large transactions. The two transactions may have used different tables.
+    /// `Schema` may name a fence id instead of a table id. One fence id represents several tables
+    /// in conflict checks against large transactions. So this transaction and the large transaction
+    /// may have used different tables.
     ///
-    /// `Data` may name a key in a range that an exclusion constraint checked. There, adjudicators
-    /// cannot tell a removed index entry from an added one.
+    /// `Data` may name a key in a range that an exclusion constraint checked. In such a range,
+    /// adjudicators cannot tell a removed index entry from an added one.
     ///
     /// `Fenced` may be spurious if it names no key, or if the transaction is in locking mode (see
     /// [`Scope::is_locking`]).
@@ -326,10 +328,11 @@ impl Revalidation {
         validating.await.unwrap_or_else(|_| Err(refusal.clone()))
     }
 
-    /// Submits a *probe*: a separate commit without writes. The probe carries those table-level
-    /// checks of the request that depend on a table's rows, such as the checks of DDL. Reading
-    /// storage cannot replace these checks, because storage does not record a table's readers. The
-    /// probe succeeds only if the adjudicators' conflict history reaches back to the snapshot.
+    /// Submits a *probe*: a separate commit without writes. Some table-level checks in `request`,
+    /// such as those of DDL, depend on a table's rows. The probe asks the adjudicators to run only
+    /// these checks. Reading storage cannot replace them, because storage does not record a table's
+    /// readers. The probe succeeds only if the adjudicators' conflict history reaches back to the
+    /// request's snapshot.
     ///
     /// Returns the probe's id and commit timestamp. Returns `None` if no probe was needed, if its
     /// outcome is unknown, or if it was refused for a reason other than a table-level conflict.

@@ -20,16 +20,16 @@ use crate::services::commit::revalidation::Revalidation;
 /// last submission was refused because a shard had no leader.
 pub const TRIES: usize = 6;
 /// The maximum number of times that a commit is submitted in locking mode. Applications that use
-/// this mode do not retry transactions, so the submissions must outlast leader elections in several
-/// shards.
+/// this mode do not retry transactions, so this limit is high enough to keep retrying through
+/// leader elections in several shards.
 pub const LOCKING_TRIES: usize = 8;
-/// The maximum number of times that a commit is submitted while a shard elects a leader. Until its
-/// new leader has synced an entry, the shard refuses each submission at once. The pauses between
-/// the submissions add up to about six seconds.
+/// The maximum number of times that a commit is submitted while a shard elects a leader. Until the
+/// new leader has synced its first journal entry, the shard refuses each submission at once. The
+/// pauses between the submissions add up to about six seconds.
 const LEADER_TRIES: usize = 8;
-/// If a request has at most this many writes, `decide` always keeps a copy of it for resubmission.
-/// It copies a larger request only if the caller passes a `Revalidation`, which checks a refused
-/// commit for conflicts in storage before it is submitted again.
+/// Resubmitting a refused request requires a copy of it. `decide` always keeps a copy of a request
+/// that has at most this many writes. It copies a larger request only if the caller passes a
+/// `Revalidation`, which checks a refused commit for conflicts in storage before it is resubmitted.
 const WRITES_MAX: usize = 10_000;
 /// The pause before a commit is submitted for the second time when its shard has no leader. The
 /// pause doubles for each later submission.
@@ -38,9 +38,10 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// happens while a shard's yes vote for the earlier submission still fences the keys. Such a vote
 /// expires after a little over a second.
 const OWN_VOTE_PAUSE: Duration = Duration::from_millis(500);
-/// The total time for which a commit is retried while a shard has no leader. A refusal that took
-/// long to arrive is still retried within this time, because it does not prove that the quorum is
-/// lost. A leader with a slow disk may have transferred its leadership while it held the request.
+/// The total time for which a commit is retried while a shard has no leader. Within this time, the
+/// commit is retried even if a refusal was slow to arrive. A slow refusal does not prove that the
+/// shard has lost its quorum: a leader with a slow disk may have held the request and then
+/// transferred its leadership.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// When a commit is resubmitted, its new id differs from the original id only in these bits.
@@ -66,11 +67,11 @@ pub fn attempt_ids(id: TransactionId) -> impl Iterator<Item = TransactionId> {
     (0..=ATTEMPT_MASK).map(move |attempt| TransactionId(Uuid::from_u128(id.0.as_u128() ^ attempt)))
 }
 
-/// Whether the refusal was caused by an earlier attempt of the same commit `id`.
+/// Whether `refusal` was caused by an earlier attempt of the commit `id`.
 ///
-/// A leader that refuses a snapshot as too old cannot know whether a previous leader has committed
-/// the request. So it does not tell the other shards to abort, and their yes votes keep the
-/// request's keys fenced until they expire.
+/// This can happen after a shard's leader has refused the earlier attempt as too old. That leader
+/// cannot know whether its predecessor committed the attempt, so it does not tell the other shards
+/// to abort. Their yes votes keep the keys fenced until the votes expire.
 fn meets_own_vote(refusal: &Refusal, id: TransactionId) -> bool {
     let (Refusal::Fenced { holder: other, .. } | Refusal::Data { winner: Some(other), .. }) =
         refusal
@@ -90,8 +91,9 @@ fn pause(refusal: &Refusal, has_waited: bool, tries_made: u32) -> Option<Duratio
     }
 }
 
-/// Submits a commit, on behalf of `session` if given, retries temporary refusals, and returns the
-/// outcome. If `tries` is 1, this function does not retry and leaves that to the caller.
+/// Submits a commit, retries temporary refusals, and returns the outcome. `session` is the process
+/// id of the session that commits, if there is one. If `tries` is 1, this function does not retry
+/// and leaves that to the caller.
 pub async fn decide(
     commit: &dyn Commit,
     tries: usize,
@@ -130,8 +132,8 @@ pub async fn decide(
         let has_waited = begun.elapsed() >= LEADER_TIMEOUT;
         let pause = match revalidation {
             Some(_) if is_own_vote => Some(OWN_VOTE_PAUSE),
-            // Back off: a new leader refuses snapshots below its floor, and that floor may be up to
-            // a second in the future.
+            // Wait before the retry. A new leader refuses snapshots below its floor as too old, and
+            // its floor may be up to a second in the future.
             Some(_) => Some(PAUSE * (1 << tries_made >> 1)),
             None => pause(&refusal, has_waited, tries_made),
         };

@@ -65,14 +65,15 @@ impl Status {
     }
 }
 
-/// The time to put in a new transaction id. It is at least the watermark, so that ids keep
-/// increasing after a restart with a clock that was set back.
+/// The time to put in a new transaction id. It is at least the storage watermark, so that ids keep
+/// increasing even if the node restarts with its clock set back.
 pub fn now(services: &Services) -> Timestamp {
     services.clock.now().latest.max(services.storage.watermark())
 }
 
-/// The number of the last period in which this node deleted old transaction outcome records. Time
-/// is divided into fixed periods, and the deletion runs once in each.
+/// Time is divided into numbered periods of `EXPIRY_PERIOD_NANOS`, and this node deletes expired
+/// outcome records at most once in each. This is the number of the last period in which it started
+/// a deletion.
 #[derive(Default)]
 pub struct OutcomeExpiry(AtomicU64);
 
@@ -112,7 +113,8 @@ pub fn record_commit(services: &Services, xid: Xid, request: &mut CommitRequest)
 }
 
 /// Commits a transaction that has no writes but has asked for its id. The commit only stores the
-/// outcome `committed` for that id. The transaction's snapshot may be of any age.
+/// outcome `committed` for that id. It runs as a new internal transaction, so the age of the
+/// original transaction's snapshot does not matter.
 pub async fn commit_read_only(services: &Services, xid: Xid) -> SqlResult<()> {
     let make = |tau| match records::read(services, xid, tau)? {
         Some(_) => Err(declared_aborted()),

@@ -8,9 +8,10 @@ use uuid::Uuid;
 
 const NODE_BITS: u32 = 12;
 const NODE_MASK: i64 = (1 << NODE_BITS) - 1;
-/// The low bits of a transaction id's time field that hold the low bits of the replication epoch
-/// instead of the time. The epoch increases with each switchover or failover, so a new primary does
-/// not repeat the last ids of earlier primaries, even if its clock is behind.
+/// Selects the lowest bits of a transaction id's time field. These bits hold the low bits of the
+/// replication epoch instead of the time. The epoch increases with each switchover or failover. A
+/// new primary therefore does not repeat the ids of its recent predecessors, even if its clock is
+/// behind theirs.
 const EPOCH_MASK: i64 = 0b11;
 /// The smallest numeric difference between two transaction ids that the same node assigns.
 const STEP: i64 = (EPOCH_MASK + 1) << NODE_BITS;
@@ -50,9 +51,9 @@ impl Xid {
     }
 }
 
-/// The bits of a transaction id that identify the node. They come from the id under which the node
-/// first joined. A node's id grows by a million each time that it loses its data and rejoins, and
-/// the low bits of that new id could equal those of another live node.
+/// The bits of a transaction id that identify the node. They come from the node's original id,
+/// under which it first joined. The current id is unsuitable: it grows by a million each time that
+/// the node loses its data and rejoins, so its low bits could equal those of another live node.
 fn node_bits(node: u32) -> i64 {
     i64::from(node_id::original(node)) & NODE_MASK
 }

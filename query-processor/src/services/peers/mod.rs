@@ -1,9 +1,10 @@
 //! Requests to all nodes that serve SQL, for state that lives in their memory: sessions and
-//! sequence blocks.
+//! reserved blocks of sequence values.
 //!
 //! A request goes to the nodes in parallel, this one included, and is never retried. A node that
-//! does not answer in time is reported as unreachable; each caller has a safe result for that case.
-//! The types here are sent between nodes, so they change only by appended variants.
+//! does not answer in time is reported as unreachable, and each caller must handle that case
+//! safely. The types here are sent between nodes, so the only compatible change is to append a
+//! variant.
 
 mod sessions;
 
@@ -116,8 +117,8 @@ impl Peers {
         self.network.get()
     }
 
-    /// Makes the node list its sessions from its query processor child processes. Only the first
-    /// call has an effect.
+    /// Registers `processes` as the source from which the node lists the sessions in its child
+    /// processes. Only the first call has an effect.
     pub(crate) fn use_processes(&self, processes: Arc<dyn SessionSource>) {
         self.processes.get_or_init(|| processes);
     }

@@ -184,8 +184,9 @@ impl SequenceAllocator for Blocks {
             services,
             services.run_internal_transaction(|tau| {
                 let stored = Stored::read(services, oid, tau)?;
-                // If this node's block is still the most recently reserved one, continue after the
-                // last value used from it. This avoids a gap after ALTER SEQUENCE.
+                // If no node has reserved a later block than this node's, continue after the last
+                // value that this node used. ALTER SEQUENCE invalidates the block, and its unused
+                // values would otherwise be skipped.
                 let from = match held.as_ref().filter(|block| block.stored == stored) {
                     Some(block) => {
                         Counter::after(block.unused.first.wrapping_sub(block.unused.increment))

@@ -70,16 +70,16 @@ pub trait SequenceAllocator: Send + Sync {
         wanted: i64,
     ) -> SqlResult<ValueRange>;
 
-    /// Allocates values that come after all values returned to earlier calls of this method, on any
-    /// node.
+    /// Allocates sequence values that come after all values that earlier calls of this method have
+    /// returned on any node.
     fn ordered_values(&self, services: &Services, request: OrderedRequest)
     -> SqlResult<ValueRange>;
 
     /// Serves a request that [`SequenceAllocator::ordered_values`] has sent to this node.
     fn serve_ordered(&self, services: &Services, request: OrderedRequest) -> SqlResult<ValueRange>;
 
-    /// Takes back unused sequence values so that they can be handed out again, unless later values
-    /// have been handed out in the meantime.
+    /// Takes back unused sequence values so that they can be handed out again. Does nothing if
+    /// later values have been handed out in the meantime.
     fn give_back(&self, oid: Oid, values: ValueRange);
 
     /// How far this process has used its reserved block of the sequence's values. Returns `None` if

@@ -23,8 +23,8 @@ use crate::services::{Services, interruptible};
 const DRAWN_PER_FETCHED: i64 = 4;
 const LARGEST_BATCH: i64 = 1_024;
 
-/// A request for at least one and at most `wanted` consecutive sequence values, which must be
-/// ordered across all nodes.
+/// A request for consecutive values of a sequence: at least one, and at most `wanted`. Across all
+/// nodes, a later request must receive later values.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct OrderedRequest {
     pub sequence: Oid,

@@ -10,9 +10,9 @@
 //! | epoch | random bytes; absent until first set | unchecked; the counter's check covers it | unchecked |
 //! | fence | none | read | exclusive |
 //!
-//! DDL overwrites the counter without reading it, so earlier reservations (its own transaction's
-//! among them) must not abort it. The fence aborts only the reservation that read the counter
-//! before the DDL and would commit after it.
+//! DDL overwrites the counter without reading it, so earlier reservations must not abort the DDL.
+//! That includes reservations made by the DDL's own transaction. The fence aborts a reservation
+//! only if it read the counter before the DDL committed and would itself commit afterwards.
 
 use bytes::Bytes;
 use protocol::key::{PRIMARY_INDEX, SEQUENCE_TABLE, prefix};
@@ -91,10 +91,9 @@ impl Stored {
 
     /// The writes with which DDL replaces the sequence's stored state.
     pub fn overwrite(&self, services: &Services, sequence: Oid) -> Vec<Write> {
-        // This DDL must conflict with concurrent reservations of sequence values. The DDL and a
-        // reservation normally conflict on a dedicated key of the sequence, but nodes of cluster
-        // version 1 do not check that key. So in that version the write of the counter must cause
-        // the conflict.
+        // DDL must conflict with concurrent reservations of sequence values. The `FENCE` key
+        // normally causes that conflict, but nodes of cluster version 1 do not check it. At that
+        // version, the write of the counter must therefore cause the conflict.
         let counter = (!services.allows(ClusterVersion::V2)).then_some(ConflictClass::Exclusive);
         self.writes(sequence, counter, ConflictClass::Exclusive)
     }

@@ -12,9 +12,9 @@ use protocol::{Timestamp, TransactionId};
 use crate::services::claim::Claim;
 use crate::services::staged::state::{State, block_key, last_key_of};
 
-/// The target size of a block of a large transaction's staged writes. The size determines the cost
-/// of a point read, which must decode a whole block until the published writes have been moved to
-/// their tables.
+/// The target size of one staged block, which holds some of a large transaction's writes. After the
+/// transaction commits, and until its writes have been moved to their tables, a point read must
+/// decode a whole block. This size therefore determines the cost of such a read.
 pub const BLOCK_BYTES: Threshold = Threshold::new(16 << 10, 16..=512);
 
 /// One staged block of a large transaction. It holds one or more of the transaction's writes and
@@ -32,8 +32,8 @@ impl Block {
         [&last_key_of(&self.key)[..], &[0]].concat().into()
     }
 
-    /// The write that deletes this staged block. It has a conflict check, so that only one commit
-    /// can move the block's writes to their tables.
+    /// The write that deletes this staged block. The deletion has a conflict check, so that only
+    /// one commit can move the block's writes to their tables.
     pub fn deletion(&self) -> Write {
         Write { key: self.key.clone(), value: None, class: Some(ConflictClass::Exclusive) }
     }
@@ -124,8 +124,8 @@ impl BlockReader {
         Claims { reader, start, end, direction, has_begun: false, ready: Vec::new() }
     }
 
-    /// The large transaction's first staged write or lock that conflicts with a read of
-    /// `start..end`.
+    /// Returns the first of the large transaction's staged writes and locks that conflicts with a
+    /// read of `start..end`.
     pub fn conflict_in(&self, start: &Bytes, end: &Bytes) -> Result<Option<Claim>, ReadError> {
         let read = Claim::lock(start.clone(), ConflictClass::Read);
         let mut claims = self.range(start.clone(), end.clone(), Direction::Ascending);

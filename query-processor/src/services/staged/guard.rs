@@ -1,6 +1,7 @@
-//! Checks every commit of this node for conflicts with large transactions that are prepared or
-//! published, and whose writes are therefore not yet in their tables. This implements rules 2 to 4
-//! of the [large transaction protocol](super).
+//! Checks every commit of this node for conflicts with large transactions. A large transaction's
+//! writes are not yet in their tables while it is prepared, or for some time after it is published,
+//! so the usual conflict checks miss them. This module implements rules 2 to 4 of the [large
+//! transaction protocol](super).
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -76,16 +77,17 @@ impl StagedGuard {
         if self.node.cluster_version() >= ClusterVersion::V3 {
             previous_definitions::append(&mut request, &*self.storage);
         }
-        // A commit that moves a staged block's writes to their tables changes no query result, so
-        // it needs no check against large transactions.
+        // A large transaction's writes are staged in blocks, and later commits move them to their
+        // tables. Such a commit changes no query result, so it needs no check against large
+        // transactions.
         if request.writes.last().is_some_and(|write| is_block(&write.key)) {
             return self.forward(session, request);
         }
         let tables = tables_of(&request);
         // Make the commit conflict with large transactions on the same tables. Each table has a
         // *fence*: a reserved id that a large transaction claims when it prepares. Add these ids to
-        // the request's conflict checks. Skip temporary tables, and tables for which the request
-        // has no conflict checks, because no other transaction uses them.
+        // the request's conflict checks. Skip temporary tables, which no other session can use.
+        // Also skip a table if the request checks none of its keys for conflicts.
         let shared =
             tables.iter().filter(|(table, checked)| *checked && table.0 < FIRST_TEMPORARY_TABLE);
         request.schema.extend(shared.map(|(table, _)| SchemaUse::Rows(fence_of(*table))));
@@ -120,8 +122,9 @@ impl StagedGuard {
                     }
                 }
             } else if let Some(key) = first_conflict(&mut reader, claims, request)?
-                // If this request itself publishes a prepared large transaction, fail without
-                // waiting: two prepared transactions must not wait for each other.
+                // If this request itself publishes a prepared large transaction (`own`), fail
+                // without waiting for the conflicting one. Two prepared transactions must not wait
+                // for each other.
                 && (own.is_some() || !self.aborts(state.id).await?)
             {
                 return Err(Invalid::Refused(data_conflict(&key, None)));
@@ -135,8 +138,9 @@ impl StagedGuard {
         Ok(self.storage.watermark())
     }
 
-    /// Waits until the prepared large transaction `id` is published or aborted, so that a retry of
-    /// the caller's commit does not conflict with it again. Returns whether it aborted.
+    /// Waits, for at most `DECISION_TIMEOUT`, until the prepared large transaction `id` is
+    /// published or aborted. A retry of the caller's commit then does not conflict with `id` again.
+    /// Returns whether `id` aborted.
     async fn aborts(&self, id: TransactionId) -> Result<bool, Invalid> {
         let began = Instant::now();
         while began.elapsed() < DECISION_TIMEOUT {

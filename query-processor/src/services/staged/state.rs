@@ -1,5 +1,5 @@
-//! The rows of a large transaction, and the *fences* of its tables: the reserved ids through which
-//! other commits notice it.
+//! The system rows that store a large transaction, and the *fences* of its tables. A fence is a
+//! reserved table id through which other commits detect conflicts with the transaction.
 //!
 //! ```text
 //!  staged ‖ 0x0001 ‖ id               its [`State`]
@@ -8,7 +8,8 @@
 //! ```
 //!
 //! The mapping of keys to shards ignores the high byte of the index number (the second key part).
-//! So all three kinds of keys are in one shard, and most steps are single-shard commits.
+//! So all three kinds of keys are in one shard, and most of a large transaction's commits involve
+//! only that shard.
 
 use bytes::Bytes;
 use protocol::key::{PREFIX_BYTES, PRIMARY_INDEX, STAGED_TABLE, SystemIndex, prefix, prefix_end};
@@ -46,8 +47,8 @@ pub struct State {
     /// The tables that the large transaction writes or locks, in ascending order. Set when the
     /// transaction is prepared.
     pub tables: Vec<TableId>,
-    /// All remaining staged blocks end at or after this key. Readers start here, to skip the
-    /// tombstones of the blocks that were already removed.
+    /// A lower bound for the last keys of the transaction's remaining blocks of staged writes.
+    /// Readers start at this key, to skip the tombstones of the blocks that were already removed.
     pub first_key: Bytes,
 }
 
@@ -74,9 +75,9 @@ pub fn last_key_of(block_key: &Bytes) -> Bytes {
     block_key.slice(PREFIX_BYTES + size_of::<Uuid>()..)
 }
 
-/// The conflict check on a key that stands for the outcome of the large transaction `id`. The
-/// commit that publishes the transaction and the commit that aborts it both include this check, so
-/// only one of them can succeed.
+/// The conflict check on the decision key of the large transaction `id`. This key is locked but
+/// never written. Both a commit that publishes the transaction and a commit that aborts it include
+/// this check, so only one of the two can succeed.
 pub fn decision(id: TransactionId) -> Check {
     Check {
         key: key(SystemIndex::StagedDecisions.number(), id, &[]),

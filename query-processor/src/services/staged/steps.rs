@@ -16,18 +16,18 @@ use crate::services::staged::blocks::BlockReader;
 use crate::services::staged::state::{Phase, State, decision};
 use crate::services::{Services, interruptible};
 
-/// The most bytes and keys in one of a large transaction's small commits. This bounds how long
-/// other commits wait behind it, on a slow link and in storage.
+/// The size limits, in bytes and in keys, for each small commit of a large transaction. The limits
+/// bound how long one such commit delays other commits, both on a slow link and in storage.
 pub const STEP_BYTES: Threshold = Threshold::new(512 << 10, 64..=2_048);
 pub const STEP_KEYS: Threshold = Threshold::new(4_096, 2..=32);
-/// The maximum numbers of bytes and of keys in one of a large transaction's small commits when
-/// there is only one node. No network is involved, so the limits are higher. They are high enough
-/// for storage to write the commit straight to a file.
+/// The size limits, in bytes and in keys, for each small commit of a large transaction when there
+/// is only one node. No network is involved, so the limits are higher than `STEP_BYTES` and
+/// `STEP_KEYS`. They are high enough for storage to write the commit straight to a file.
 const LOCAL_STEP: (Threshold, Threshold) =
     (Threshold::new(4 << 20, 64..=2_048), Threshold::new(32 << 10, 2..=32));
-/// The maximum total size of the staged blocks that one commit deletes when it cleans up an aborted
-/// large transaction. The limit is larger than `STEP_BYTES`, because these blocks are only deleted
-/// and not copied to tables.
+/// When a large transaction has aborted, its staged blocks are deleted by a series of commits. This
+/// is the maximum total size of the blocks that one of these commits deletes. The limit is larger
+/// than `STEP_BYTES`, because the blocks are only deleted and not copied to tables.
 const DISCARD_BYTES: Threshold = Threshold::new(8 << 20, 64..=2_048);
 /// The assumed size of one staged key and value, used to estimate a number of bytes from a number
 /// of keys.
@@ -37,8 +37,8 @@ const TYPICAL_CLAIM_BYTES: usize = 128;
 pub const STEP_TIMEOUT: Duration = Duration::from_secs(30);
 pub const PAUSE: Duration = Duration::from_millis(10);
 
-/// The maximum numbers of bytes and of keys in a large transaction's next small commit. `done` is
-/// the number of keys that have been committed so far.
+/// Returns the size limits, in bytes and in keys, for the next of the small commits that make up a
+/// large transaction. `done` is the number of keys that have been committed so far.
 pub fn step_size(services: &Services, done: usize) -> (usize, usize) {
     let (bytes, keys) =
         if services.node.others_commit() { (STEP_BYTES, STEP_KEYS) } else { LOCAL_STEP };
@@ -51,11 +51,13 @@ pub fn lease_end(services: &Services) -> i64 {
     services.now().saturating_add(lease.unwrap_or(i64::MAX))
 }
 
-/// Runs one small commit of the large transaction `id`. `make` gets the transaction's stored state
-/// at the commit's snapshot, and fills an empty request. Returns `None` if `make` adds no writes.
+/// Runs one small commit of the large transaction `id`. `make` receives the transaction's stored
+/// state, as of the commit's snapshot, and an empty request to fill. Returns `None` if `make` adds
+/// no writes.
 ///
-/// Each such commit writes the row that stores this state, so a delayed duplicate of an earlier
-/// commit conflicts and is refused. A commit with an unknown outcome can therefore be retried.
+/// Every small commit writes the row that stores the transaction's state. So a delayed duplicate of
+/// an earlier small commit conflicts on that row and is refused. A commit with an unknown outcome
+/// can therefore be retried.
 pub fn commit_step(
     services: &Services,
     id: TransactionId,
@@ -81,9 +83,10 @@ pub fn commit_step(
                 | Refusal::TooOld { .. }
                 | Refusal::Unavailable { .. }
         );
-        // After `Fenced` or `Expired`, retry the commit with the same snapshot. A newer snapshot
-        // would not help. A transaction may wait for a fenced key only if it is older than the
-        // transaction that holds the fence, and is refused otherwise.
+        // After `Fenced` or `Expired`, retry the commit with the same snapshot, because neither
+        // refusal means that the snapshot is stale. A newer snapshot would also not help against a
+        // fence: a transaction may wait for a fenced key only if it is older than the transaction
+        // that holds the fence.
         let is_early = matches!(refusal, Refusal::Fenced { .. } | Refusal::Expired);
         if !(is_stale || is_early) || began.elapsed() >= STEP_TIMEOUT {
             return Err(errors::from_refusal(refusal, |_, _| None));
@@ -117,9 +120,10 @@ pub fn abort(services: &Services, id: TransactionId) -> SqlResult<()> {
     commit_step(services, id, step).map(drop)
 }
 
-/// Finishes a large transaction. If it is published, moves its staged writes to their tables;
-/// otherwise aborts it and deletes its staged blocks. Any number of callers may do this at once.
-/// `between` runs before each commit.
+/// Finishes a large transaction. If the transaction is published (has reached its commit point),
+/// this function moves the staged writes to their tables. Otherwise it aborts the transaction and
+/// deletes the staged blocks. Any number of callers may do this at once. The work takes several
+/// small commits, and `between` runs before each of them.
 pub fn finish(
     services: &Services,
     id: TransactionId,
@@ -147,9 +151,9 @@ pub fn finish(
 }
 
 /// Returns the writes of one cleanup commit of a large transaction. The first write updates the
-/// transaction's state row, or deletes it if no blocks remain. The other writes remove the next
-/// staged blocks. If the transaction is published, they also move the rows of those blocks to their
-/// tables.
+/// transaction's state row, or deletes that row if no staged blocks remain. The other writes remove
+/// some of the remaining blocks. If the transaction is published (has reached its commit point),
+/// these writes also move the rows of the removed blocks to their tables.
 fn remove_blocks(
     services: &Services,
     mut state: State,

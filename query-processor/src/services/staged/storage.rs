@@ -23,8 +23,8 @@ use crate::services::overlay::{Changes, Overlay, underlying};
 use crate::services::staged::blocks::BlockReader;
 use crate::services::staged::state::{Phase, State};
 
-/// The maximum number of entries in the cache of prepared or published large transactions. Each
-/// entry is for one timestamp.
+/// The maximum number of entries in `StagedStorage::cache`. Each entry lists the large transactions
+/// that were prepared or published at one timestamp.
 const CACHED: Threshold = Threshold::new(64, 1..=4);
 /// The maximum number of keys that one poll for changed keys returns while a large transaction is
 /// in the published phase. If more keys have changed, the poll returns `None`.
@@ -32,14 +32,13 @@ const WATCHED_KEYS_MAX: usize = 4_000_000;
 
 pub struct StagedStorage {
     tables: Arc<dyn ReadStorage>,
-    /// Caches the finding that no large transaction is prepared or published. It holds the value
-    /// that `staged_changed_at` had when this was found. While `staged_changed_at` still has this
-    /// value, reads need not look for staged writes.
+    /// The value of `staged_changed_at` when a read last found that no large transaction was
+    /// prepared or published. While `staged_changed_at` still has this value, reads at or after
+    /// this timestamp need not look for staged writes.
     quiet_at: AtomicU64,
-    /// A cache that holds, for recently read timestamps, the states of the large transactions that
-    /// were prepared or published then. An entry's key is the earlier of the read's timestamp and
-    /// `staged_changed_at`, so all reads after the last change share one entry. The newest entry is
-    /// first.
+    /// For recently read timestamps, the states of the large transactions that were then prepared
+    /// or published. An entry's key is the read's timestamp or `staged_changed_at`, whichever is
+    /// earlier. So all reads after `staged_changed_at` share one entry. The newest entry is first.
     cache: Mutex<VecDeque<(Timestamp, Arc<[State]>)>>,
 }
 
@@ -99,8 +98,8 @@ impl StagedStorage {
         Ok(states)
     }
 
-    /// Readers of the staged writes of the large transactions that are published at `tau` and
-    /// satisfy `is_wanted`. No two of these transactions write the same key.
+    /// Returns one reader of staged writes for each large transaction that is in the published
+    /// phase at `tau` and satisfies `is_wanted`. No two of these transactions write the same key.
     fn published(
         &self,
         tau: Timestamp,
@@ -218,8 +217,8 @@ impl ReadStorage for StagedStorage {
             changed.binary_search_by_key(&one.position, |known| known.position).is_err()
         });
         // The keys left in `stored` were written between `before` and `after`, but have the same
-        // value at both timestamps. Report such a key as changed, unless its only write was the
-        // move of a large transaction's staged value into the table.
+        // value at both timestamps. Report each as changed, with one exception: a key whose only
+        // write moved a large transaction's staged value into the table.
         for one in stored {
             let key = &keys[one.position];
             if one.is_repeated || staged_write(&mut unresolved, key)?.is_none() {

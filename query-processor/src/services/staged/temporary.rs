@@ -1,9 +1,10 @@
 //! The writes of a large transaction to temporary tables.
 //!
-//! These writes are not staged, because standbys and backups get the staged blocks but must not get
-//! temporary rows. They need no atomic commit, because only their own session reads them. The
-//! session applies them after the commit point, before its next statement. If that fails, the
-//! session ends and its temporary tables are dropped.
+//! These writes are not staged with the transaction's other writes, because standbys and backups
+//! receive everything that is staged but must not receive temporary rows. The writes need no atomic
+//! commit, because only their own session reads them. The session applies them after the
+//! transaction has committed and before its next statement. If applying them fails, the session
+//! ends and its temporary tables are dropped.
 
 use std::iter::Peekable;
 use std::time::Instant;

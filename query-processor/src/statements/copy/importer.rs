@@ -413,8 +413,8 @@ impl Importer {
     }
 }
 
-/// Whether the error is a data exception or a constraint violation, which `ON_ERROR ignore` skips.
-/// It does not skip a cancellation or a server failure.
+/// Whether the error is a data exception or a constraint violation. COPY with `ON_ERROR ignore`
+/// skips rows with these errors, but still fails on a cancellation or a server failure.
 fn is_data_error(error: &SqlError) -> bool {
     matches!(error.sqlstate().get(..2), Some("22" | "23"))
 }

@@ -291,8 +291,9 @@ fn csv_fields(line: &[u8], options: &CopyOptions, names: &[String]) -> SqlResult
     }
 }
 
-/// Writes one row; a `None` field is NULL. For the header row pass no `names`, because FORCE_QUOTE
-/// does not apply to it.
+/// Writes one row; a `None` field is NULL. `names` holds the column names, which are matched
+/// against the FORCE_QUOTE option. Pass an empty `names` for the header row, because FORCE_QUOTE
+/// does not apply to the header.
 pub fn write_row(
     out: &mut Vec<u8>,
     row: &[Option<String>],

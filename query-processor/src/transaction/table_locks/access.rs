@@ -1,5 +1,5 @@
-//! The relations that one transaction has read and locked, and the conflict checks that follow from
-//! them.
+//! Tracks the relations that one transaction has read or locked, and builds the conflict checks
+//! that COMMIT needs for those relations.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -55,8 +55,8 @@ struct State {
     locks: Vec<TableLock>,
     lease: Option<Arc<Lease>>,
     /// The table ids that the transaction's DDL lease covers. After leasing an id, the transaction
-    /// makes an empty commit, which aborts the writers that have not seen the lease. The value for
-    /// each id says whether the transaction's snapshot includes that empty commit.
+    /// makes an empty commit, which aborts the table's writers that have not seen the lease. Each
+    /// id maps to whether the transaction's snapshot includes that empty commit.
     leased: BTreeMap<TableId, bool>,
 }
 
@@ -99,8 +99,8 @@ impl TableAccess {
         self.0.lock().locks.len()
     }
 
-    /// Keeps the first `mark` table locks and forgets the rest. If locks were forgotten and none
-    /// remains, also releases the transaction's DDL lease.
+    /// Keeps the first `mark` table locks and forgets the rest. If this removes the transaction's
+    /// last table lock, it also releases the transaction's DDL lease.
     pub fn roll_back_to(&self, mark: usize) {
         let undone = self.mark() > mark;
         self.0.lock().locks.truncate(mark);
@@ -129,8 +129,8 @@ impl TableAccess {
         self.0.lock().locks.iter().flat_map(TableLock::ids).collect()
     }
 
-    /// The table ids that `locks` need and that the transaction's DDL lease does not cover yet.
-    /// Relations that the transaction has created need no lease.
+    /// Returns the table ids that must be leased for `locks` but that the transaction's DDL lease
+    /// does not cover yet. Relations that the transaction has created need no lease.
     pub fn unleased(&self, locks: &[TableLock]) -> BTreeSet<TableId> {
         let state = self.0.lock();
         let existing = locks.iter().filter(|lock| !state.created.contains(&lock.relation));
@@ -153,8 +153,8 @@ impl TableAccess {
         if !state.locks.is_empty() {
             state.add_claims(&mut request.schema);
         }
-        // A request without table-level or key checks needs no checks for its reads either. For
-        // example, a transaction that wrote only temporary tables counts as read-only.
+        // If the request checks no table and no key, add no checks for the transaction's reads
+        // either. For example, a transaction that wrote only temporary tables counts as read-only.
         if request.schema.is_empty() && request.checks.is_empty() {
             return;
         }
@@ -175,13 +175,14 @@ impl TableAccess {
 impl State {
     /// Adds to `schema` the conflict check that COMMIT makes for each table lock.
     ///
-    /// If the transaction has read no rows, it can be ordered after concurrent writers of the
-    /// table, so the check covers only the table's definition. If it has read rows, it may have
-    /// missed those writers' rows, so the check also conflicts with the writers.
+    /// A transaction that has read no rows can be ordered after the table's concurrent writers, so
+    /// its check covers only the table's definition. A transaction that has read rows may have
+    /// missed the rows of those writers, so its check also conflicts with the writers.
     ///
-    /// A read of any table counts as having read rows, with one exception. When a transaction takes
-    /// a DDL lease, it makes an empty commit that aborts earlier writers. If the transaction's
-    /// snapshot is older than that commit, only reads of the locked relation count.
+    /// Normally a read of any table counts as having read rows. The exception concerns a DDL lease.
+    /// After taking the lease, the transaction makes an empty commit that aborts earlier writers.
+    /// If the transaction's snapshot is older than that commit, only reads of the locked relation
+    /// count.
     fn add_claims(&self, schema: &mut Vec<SchemaUse>) {
         let mut claims: BTreeMap<TableId, bool> = BTreeMap::new();
         for lock in &self.locks {

@@ -21,7 +21,7 @@ use uuid::Uuid;
 use crate::services::Services;
 use crate::statistics::activity::LiveSession;
 
-/// A table lease that expires at least this far in the future is assumed to come from a node with a
+/// A DDL lease that expires at least this far in the future is assumed to come from a node with a
 /// wrong clock, and is ignored. The limit is the same on all nodes, whatever lease duration they
 /// are configured with.
 const IMPLAUSIBLE_MICROSECONDS: i64 = 20_000_000;
@@ -54,7 +54,7 @@ impl Leases {
     /// Decodes the row that stores the DDL leases. Leaves out the leases that have expired at
     /// `now`, and those whose expiry is implausibly far in the future.
     fn decode(row: &[u8], now: i64) -> Leases {
-        // Treat an unreadable row as holding no table leases, instead of blocking commits. This is
+        // Treat an unreadable row as holding no DDL leases, instead of blocking commits. This is
         // safe, because the leases only decide who waits; conflicts are still detected at commit.
         let stored: Vec<StoredLease> = postcard::from_bytes(row).unwrap_or_default();
         let mut leases = Leases::default();

@@ -21,9 +21,8 @@ use crate::services::overlay::{Overlay, underlying};
 const LEAST_DELETIONS: Threshold = Threshold::new(16, 1..=4);
 const RANGES_MAX: usize = 8;
 
-/// A key range that is known to contain no rows for a read at `tau`, provided that the read sees
-/// the transaction's own writes of all steps before `below`. Steps are like PostgreSQL's command
-/// ids.
+/// A key range in which a read at `tau` finds no rows. This holds only for a read that sees the
+/// transaction's own writes of all steps before `below`. Steps are like PostgreSQL's command ids.
 struct Emptied {
     range: Range<Bytes>,
     direction: Direction,
@@ -51,8 +50,8 @@ impl EmptiedRanges {
         }
     }
 
-    /// Forgets the ranges that are empty only because of deletions made in `step` or later. Steps
-    /// are like PostgreSQL's command ids.
+    /// Forgets the empty ranges that may depend on deletions made in `step` or later. Steps are
+    /// like PostgreSQL's command ids.
     pub fn forget_since(&mut self, step: Step) {
         self.ranges.retain(|known| known.below <= step);
     }

@@ -1,9 +1,10 @@
 //! The sorted files (runs) to which one write set has spilled, and their merge.
 //!
-//! Each version of a key is stored in three parts. The first is its step (8 bytes), which is like
-//! PostgreSQL's command id. The second is its statement's nesting depth (4 bytes). The third is its
-//! value and conflict class, encoded as a `Claim` without a key. A run is never modified: a
-//! rollback only hides the versions of the undone steps.
+//! Each version of a key is stored in three parts. The first is the step that wrote it (8 bytes); a
+//! step is like PostgreSQL's command id. The second is the nesting depth of the statement that
+//! wrote it (4 bytes). The third is the value and conflict class, encoded as a `Claim` (a write or
+//! lock) with an empty key. A run is never modified: a rollback only hides the versions of the
+//! undone steps.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -42,8 +43,8 @@ struct SpilledRun {
 }
 
 impl SpilledRun {
-    /// Whether this spilled run's versions of `key` are still valid, that is, `key` is not under a
-    /// discarded prefix.
+    /// Whether this spilled run's versions of `key` are still valid. They are invalid if `key`
+    /// starts with one of the prefixes in `discarded`.
     fn is_live(&self, key: &[u8]) -> bool {
         !self.discarded.iter().any(|prefix| key.starts_with(prefix))
     }

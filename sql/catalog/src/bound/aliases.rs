@@ -114,8 +114,8 @@ impl<'a> Aliases<'a> {
         let mut has_bare_names = false;
         for item in select.items() {
             let range = self.tree.ranges.get(item.range)?;
-            // Clear the names from an earlier visit: a subquery is printed twice if it is also a
-            // sort key.
+            // Clear any column names that were chosen for this FROM item before. A subquery is
+            // printed twice if it is also a sort key, so its items can be named twice.
             for column in &range.columns {
                 self.columns.remove(&(item.range, column.number));
             }
@@ -240,8 +240,8 @@ impl<'a> Aliases<'a> {
             Source::Table { .. } | Source::Join(_) => false,
         };
         if always_lists || named != natural {
-            // For display, omit the columns that a function's result type gained after binding, as
-            // PostgreSQL does.
+            // A function's result type may have gained columns after the query was bound. If the
+            // SQL is only displayed, omit those columns, as PostgreSQL does.
             let omits_added =
                 !self.is_executable && matches!(item.source, Source::Functions { .. });
             let last =
@@ -322,8 +322,8 @@ impl<'a> Aliases<'a> {
             let wanted = alias.map_or(&*name, |alias| &alias.name);
             *name = forced(*number).unwrap_or_else(|| unique(wanted, |name| taken.contains(name)));
             // Renaming a column would change the output of a whole-row reference, as in
-            // `row_to_json(t)`. So a duplicate name is kept if the query reads no column by that
-            // name.
+            // `row_to_json(t)`. So if the query has such a reference, a later column may repeat
+            // this column's name, unless the query reads a column by that name.
             let may_repeat = self.is_executable
                 && range.reads_whole_row
                 && !range.columns.iter().any(|column| column.is_read && column.name == *name);

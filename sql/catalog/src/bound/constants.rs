@@ -32,8 +32,8 @@ pub(super) fn object_without_session(ty: Oid, object: Oid) -> Option<String> {
     output(&NoSession::default(), ty, &Datum::Oid(object)).ok()
 }
 
-/// Builds the text form of a stored constant. The first argument of each callback is the type of
-/// the value to format, which may be nested in the constant.
+/// Builds the text form of a stored constant. The callbacks `scalar` and `object` format one value,
+/// which may be nested in the constant. Their first argument is the type of that value.
 pub(super) struct ConstantText<'a> {
     pub tree: &'a Tree,
     pub catalog: &'a Catalog,

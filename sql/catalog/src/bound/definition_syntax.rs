@@ -1,9 +1,11 @@
 //! Produces the syntax tree that the binder needs for a stored definition, such as a view's query.
 //!
-//! Normally the stored bound tree is converted back to a syntax tree. The stored SQL is parsed only
-//! if there is no bound tree, or if the tree no longer fits the catalog. The latter happens because
-//! DDL does not update the temporary views of other sessions; binding their SQL then reports the
-//! missing object by its name.
+//! A definition is stored as SQL text, usually together with a *bound tree*, in which names are
+//! already resolved. Normally the bound tree is converted back to a syntax tree. The SQL text is
+//! parsed only if there is no bound tree, or if that tree no longer fits the catalog. A tree can
+//! become outdated because DDL does not update the temporary views of other sessions. If such a
+//! view refers to an object that no longer exists, binding its SQL text reports that object by
+//! name.
 
 use std::collections::BTreeSet;
 
@@ -16,8 +18,8 @@ use super::{Owner, Tree, sql};
 use crate::Catalog;
 use crate::user_values::composite_fields;
 
-/// The syntax of a stored expression, for the binder. Whole-row references and `tableoid` in it
-/// refer to the table `owner`.
+/// Returns the syntax tree of a stored expression, for the binder. Whole-row references and
+/// `tableoid` in the expression refer to the table `owner`.
 pub fn expression(catalog: &Catalog, owner: Owner<'_>, text: &str) -> SqlResult<Expr> {
     let lower = |tree: &Tree| Lowering::new(tree, catalog, owner, Naming::Pinned).expression();
     lowered_or_parsed(catalog, text, lower, syntax::parse_expression)
@@ -62,12 +64,12 @@ fn lowered_or_parsed<T>(
     }
 }
 
-/// Whether every field of a composite type that the tree names still exists. A tree can still have
-/// the old name of a renamed field. Converting that tree back to syntax would treat the field as
-/// newly added, and give it the value NULL.
+/// Whether every composite-type field that `tree` names still exists under that name. A stored tree
+/// can contain the old name of a renamed field. If the tree were converted back to syntax, the
+/// renamed field would be treated as newly added and would get the value NULL.
 fn has_current_fields(tree: &Tree, catalog: &Catalog) -> bool {
-    // Check only the fields of composite types. Skip table columns (`composite` is 0) and dropped
-    // fields (the name is empty).
+    // Check only the fields of composite types. The filter skips table columns, whose `composite`
+    // is 0, and dropped fields, whose name is empty.
     let fields = || tree.fields.iter().filter(|one| one.composite != 0 && !one.name.is_empty());
     let composites: BTreeSet<_> = fields().map(|field| field.composite).collect();
     composites.into_iter().all(|composite| {

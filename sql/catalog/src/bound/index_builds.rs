@@ -15,9 +15,9 @@ pub struct IndexBuild {
     /// The [`unicode_version`] of the binary that built the index; `None` if the entries do not
     /// depend on Unicode data.
     pub unicode_version: Option<String>,
-    /// If set, the reason why the index's entries may not match its definition. This can only
-    /// affect entries that were written while the catalog stored the index's expressions as SQL
-    /// text instead of bound trees.
+    /// If set, the reason why the index's entries may not match its definition. Such a mismatch is
+    /// possible only for entries that were written while the catalog stored the index's expressions
+    /// as SQL text instead of bound trees.
     pub suspicion: Option<String>,
 }
 

@@ -166,8 +166,8 @@ impl Tree {
     }
 
     /// The objects that the stored expression or query depends on. A table's column and a composite
-    /// type's field are both returned as a `Reference::Column`. That reference holds the OID of the
-    /// table, or of the type if it is a standalone composite type.
+    /// type's field are both returned as a `Reference::Column`. For a field of a standalone
+    /// composite type, the reference holds the type's OID in place of a table's OID.
     pub fn dependencies(&self, catalog: &Catalog, owner: Option<&Relation>) -> BTreeSet<Reference> {
         let resolve = |reference: &Reference| {
             let Reference::Field(field) = reference else { return Some(*reference) };
@@ -186,8 +186,8 @@ impl Tree {
         self.references.iter().filter_map(resolve).collect()
     }
 
-    /// Updates the column and attribute names in the tree that were renamed between the catalogs
-    /// `before` and `after`.
+    /// Updates the tree for the columns and composite type attributes that were renamed between the
+    /// catalogs `before` and `after`.
     pub fn rename_fields(&mut self, own_type: Oid, before: &Catalog, after: &Catalog) {
         for field in &mut self.fields {
             let composite = if field.composite == 0 { own_type } else { field.composite };

@@ -88,8 +88,8 @@ impl From<SqlType> for Type {
 #[serde(remote = "Self")]
 pub enum Value {
     Null,
-    /// The value's text output with ISO dates and the time zone UTC. This form parses to the same
-    /// value under all settings.
+    /// The value's text output, printed with `DateStyle` ISO and `TimeZone` UTC. This text parses
+    /// to the same value under all settings.
     Text(String),
     /// An enum value, identified by its label's sort position (`pg_enum.enumsortorder`).
     Label(f32),
@@ -481,8 +481,8 @@ pub struct RangeColumn {
     pub field: Option<(usize, usize)>,
 }
 
-/// The column number of the WITH ORDINALITY column when a function in FROM returns a relation's row
-/// type. The other columns then use that relation's attribute numbers.
+/// If a function in FROM returns a relation's row type, its columns use that relation's attribute
+/// numbers. Its WITH ORDINALITY column then uses this number.
 pub const ORDINALITY: AttributeNumber = AttributeNumber::MAX;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

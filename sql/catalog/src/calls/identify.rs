@@ -182,8 +182,9 @@ fn type_identity(scope: &Scope<'_>, ty: Oid) -> String {
         return user_defined_type_identity(scope, ty).unwrap_or_default();
     };
     let bare = name.trim_end_matches("[]").trim_matches('"');
-    // `numeric`, `interval` and `bit` need a special case: they are SQL keywords, but also the
-    // names of their types in `pg_type`.
+    // A type that SQL spells with a keyword is not qualified. Most such types are recognized
+    // because the keyword differs from their name in `pg_type`. For `numeric`, `interval` and `bit`
+    // the two are equal, so they are listed here.
     let is_keyword = matches!(bare, "numeric" | "interval" | "bit");
     let info = types::builtin::type_info(types::builtin::element_of(ty).unwrap_or(ty));
     if is_keyword || info.is_none_or(|info| info.name != bare) {

@@ -54,8 +54,8 @@ fn owns(scope: &Scope<'_>, owner: Oid) -> bool {
     privileges::has_privileges_of(scope.catalog, scope.context.current_role(), owner)
 }
 
-/// Whether the current role owns the relation, or holds one of these privileges on it or on any
-/// column.
+/// Whether the current role owns the relation, or holds one of the `wanted` privileges on the
+/// relation or on any of its columns.
 fn holds_any(scope: &Scope<'_>, relation: &Relation, wanted: &str) -> bool {
     let role = scope.context.current_role();
     owns(scope, relation.owner)

@@ -16,9 +16,9 @@ fn specific_name(routine: &Routine) -> Name {
     (routine.schema, format!("{}_{}", routine.name, routine.oid))
 }
 
-/// Returns the names that identify the object whose definition is `stored`. They are the leading
-/// columns of a row of `view`, which is one of the `information_schema.*_usage` views. Returns
-/// `None` if `view` does not list this kind of definition.
+/// Returns the names that identify the object whose definition is `stored`. These names form the
+/// leading columns of a row in `view`, which is one of the `information_schema.*_usage` views.
+/// Returns `None` if `view` does not list this kind of definition.
 fn user(catalog: &Catalog, view: &str, stored: &Stored<'_>) -> Option<Vec<Name>> {
     let table = stored.owner.relation();
     Some(match (view.split('_').next()?, stored.site) {

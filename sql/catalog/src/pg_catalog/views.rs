@@ -92,7 +92,8 @@ pub fn pg_indexes(scope: &Scope<'_>) -> Vec<Row> {
 }
 
 /// The rows of `pg_stats`, which shows the results of ANALYZE. A column is included only if the
-/// current role may read that column in every row of its table.
+/// current role may read the column and row-level security hides none of the table's rows from the
+/// role.
 pub fn pg_stats(scope: &Scope<'_>) -> Vec<Row> {
     let wanted = scope.equal_text("tablename");
     let role = scope.context.current_role();

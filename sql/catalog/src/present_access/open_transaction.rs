@@ -5,9 +5,12 @@
 //! therefore has three inputs: the transaction's catalog (`own`), the committed catalog that it
 //! last merged (`base`), and the newest committed catalog (`now`).
 //!
-//! A merged descriptor never reaches storage. Another transaction wrote that descriptor after the
-//! snapshot, so a commit that also writes it is rejected as a conflict. An object that was dropped
-//! in the meantime keeps the privileges that the transaction last saw.
+//! A descriptor that the merge has changed never reaches storage. The merge changes it only if
+//! another transaction wrote it after the open transaction's snapshot. If the open transaction
+//! writes it too, its commit is rejected as a conflict.
+//!
+//! If another transaction drops an object, the object keeps the privileges that the open
+//! transaction last saw.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -105,8 +108,8 @@ fn single_grants(grants: &[Grant]) -> Vec<Grant> {
 }
 
 /// Returns three versions of an object for a three-way merge: the transaction's (`own`), the common
-/// ancestor (`base`) and the newly committed one (`now`). Returns `None` if a version is missing,
-/// or if `base` and `now` are the same `Arc`, so that there is nothing to merge.
+/// ancestor (`base`) and the newly committed one (`now`). Returns `None` if there is nothing to
+/// merge: a version is missing, or `base` and `now` are the same `Arc`.
 fn versions<'c, T: Clone>(
     base: &'c Arc<T>,
     now: Option<&'c Arc<T>>,

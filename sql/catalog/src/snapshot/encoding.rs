@@ -11,10 +11,10 @@ use crate::descriptor::Descriptor;
 /// The version byte before each stored descriptor.
 const DESCRIPTOR_VERSION: u8 = 1;
 
-/// A descriptor from an older release lacks the fields that were added since. Before decoding it,
-/// this many zero bytes are appended, so that the missing fields decode as their defaults. The
-/// number must be at least the total encoded size of the defaults of all fields ever added to a
-/// descriptor.
+/// A descriptor from an older release lacks the fields that later releases added. Before such a
+/// descriptor is decoded, this many zero bytes are appended, so that the missing fields decode as
+/// their defaults. The number must be large enough to encode the defaults of all fields that were
+/// ever added to a descriptor.
 const ADDED_BYTES: usize = 64;
 
 impl Descriptor {
@@ -51,8 +51,8 @@ impl Descriptor {
                 oid::to_stored(cast.source),
                 &oid::to_stored(cast.target).to_string(),
             )],
-            // Use only the table's OID as the name key, so that a table can have at most one row
-            // security descriptor.
+            // Build the name key from the table's OID alone, so that a table can have at most one
+            // row security descriptor.
             Descriptor::RowSecurity(security) => vec![key(b'p', security.table, "")],
             Descriptor::Routine(routine) => {
                 let mut name = routine.name.clone();

@@ -90,10 +90,11 @@ impl Catalog {
                         descriptors.push(descriptor.as_seen_by(BOOTSTRAP_DATABASE, database));
                     }
                     None if is_own => gaps.unreadable.extend([trailing_oid(&row.key)]),
-                    // This descriptor could not be decoded. Its key range holds the objects of the
-                    // database `postgres`, and also all roles and databases. This catalog does not
-                    // need the former. If the descriptor is a role or a database, keep its name
-                    // reserved.
+                    // A descriptor in the cluster-wide key range could not be decoded. That range
+                    // holds all roles and databases, and also the objects of the database
+                    // `postgres`. This catalog is for another database, so it does not need the
+                    // objects of `postgres`. If the descriptor is a role or a database, keep its
+                    // name reserved.
                     None => {
                         let oid = trailing_oid(&row.key);
                         for kind in [b'a', b'd'] {

@@ -83,8 +83,8 @@ impl EffectLog {
     }
 
     /// Makes DROP DATABASE conflict with concurrent writers of `relation`, which belongs to the
-    /// dropped database. Call this only once per relation, because it does not check for an earlier
-    /// record.
+    /// dropped database. Call this only once per relation, because it does not check whether
+    /// `schema_uses` already lists the relation.
     pub fn record_database_table_drop(&mut self, relation: Oid) {
         self.schema_uses.push(SchemaUse::DefinitionAndRows(TableId(relation)));
     }

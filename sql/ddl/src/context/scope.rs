@@ -44,8 +44,8 @@ impl<'a> Scope<'a> {
         }
     }
 
-    /// The session's environment. Its catalog does not include the changes of the current
-    /// statement.
+    /// The session's environment. The environment's catalog does not include the changes of the
+    /// current statement.
     pub fn environment(&self) -> &'a dyn DdlEnvironment {
         self.environment
     }
@@ -60,8 +60,8 @@ impl<'a> Scope<'a> {
         self.catalog.changes()
     }
 
-    /// The index from each object to the stored definitions that reference it. Calls `build` to
-    /// compute it unless it is cached.
+    /// Returns the index that maps each object to the stored definitions that reference it. If the
+    /// index is not cached, calls `build` to compute it.
     pub fn usage_index(&self, build: impl FnOnce() -> UsageIndex) -> &UsageIndex {
         self.catalog.usage_index(build)
     }

@@ -176,8 +176,9 @@ pub(crate) fn change_acl(
     if grant.is_grant {
         return Ok(letters.len());
     }
-    // ACLs written by Quorate's first release may contain grants whose grantor has since lost the
-    // grant option. That grantor cannot revoke them, so a REVOKE by the owner removes them.
+    // An ACL written by Quorate's first release may contain a grant whose grantor has since lost
+    // the grant option. That grantor can no longer revoke the grant, so a REVOKE by the object's
+    // owner removes it.
     for entry in
         before.iter().filter(|entry| grantor == object.owner && grantees.contains(&entry.grantee))
     {

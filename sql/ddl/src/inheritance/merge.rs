@@ -74,8 +74,9 @@ fn is_same_check(
     }
 }
 
-/// Fails if the child's check `own` is weaker than the parent's check of the same name: it is NO
-/// INHERIT, or it is NOT VALID while the parent's check is validated.
+/// Fails if the child's CHECK constraint `own` is weaker than the parent's constraint of the same
+/// name. `own` is weaker if it is NO INHERIT, or if it is NOT VALID while the parent's constraint
+/// is validated.
 fn require_as_strong(own: &Constraint, of_parent: &Constraint, table: &str) -> SqlResult<()> {
     let weakness = if !own.is_inheritable_check() {
         "non-inherited"
@@ -274,8 +275,8 @@ pub(crate) fn require_overridable(inherited: &Column, own: Generated) -> SqlResu
     )))
 }
 
-/// Copies the parent's CHECK constraint to a child or partition, unless that table already has an
-/// equal constraint.
+/// Copies the parent's CHECK constraint to `table`, which is a child table or a partition. If
+/// `table` already has an equal constraint, no copy is added.
 pub(crate) fn inherit_check(
     ddl: &mut DdlContext<'_>,
     parent: &Relation,

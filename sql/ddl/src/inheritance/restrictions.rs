@@ -182,8 +182,8 @@ fn require_not_null_below(catalog: &Catalog, table: &Relation, name: &str) -> Sq
     Ok(())
 }
 
-/// Searches `root` and its descendants for a table that also has a parent outside this hierarchy,
-/// and returns that table's name. `parents` returns the parents to consider for a table.
+/// Searches `root` and its descendants for a table that has a parent outside that set of tables,
+/// and returns the table's name. `parents` returns the parents to consider for a table.
 fn find_table_with_outside_parent(
     catalog: &Catalog,
     root: Oid,

@@ -76,9 +76,9 @@ pub(crate) fn inherit_index(
     reason: InheritReason,
 ) -> SqlResult<()> {
     let constraint = constraint_of(parent, index.oid);
-    // CREATE INDEX on the parent may attach a partition's existing index even if it is still
-    // invalid, provided that the partition is itself partitioned. This is not allowed for a unique
-    // index, because uniqueness would not be enforced.
+    // CREATE INDEX on the parent may attach an existing index of a partition even if that index is
+    // still invalid. The partition must itself be partitioned. The parent's index must not be
+    // unique, because an invalid index would not enforce uniqueness.
     let may_wait =
         reason == InheritReason::Altered && table.is_partitioned() && !parent.is_key(index);
     let existing = table.indexes.iter().find(|own| {
@@ -100,9 +100,9 @@ pub(crate) fn inherit_index(
     Ok(())
 }
 
-/// For an index created with `ON ONLY`: if the table has partitions, marks as invalid each index
-/// that is missing from `before`, the table's earlier version. Such an index stays invalid until
-/// every partition has attached a matching index.
+/// Marks the indexes that `CREATE INDEX ... ON ONLY` has added to a table as invalid, if the table
+/// has partitions. `before` is the table's definition before the statement. Such an index stays
+/// invalid until every partition has attached a matching index.
 pub(crate) fn invalidate_new_indexes(ddl: &mut DdlContext<'_>, before: &Relation) -> SqlResult<()> {
     if before.partitions.is_empty() {
         return Ok(());

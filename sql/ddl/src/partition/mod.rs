@@ -282,8 +282,8 @@ fn inherit_foreign_key(
     table.constraints.push(Constraint { oid, name, kind, comment: None, ..constraint.clone() });
     let is_self = referenced.oid == table.oid;
     foreign_keys::record_reference(ddl, table, &referenced, is_self, reason != InheritReason::New)?;
-    // Validate only on ATTACH PARTITION. A foreign key that is added to the parent is validated
-    // once on the parent, for all partitions.
+    // Validate the foreign key here only for ATTACH PARTITION. When a foreign key is instead added
+    // to the parent, one validation on the parent covers all partitions.
     if reason == InheritReason::Attached && constraint.validated {
         ddl.effects_mut()
             .schedule(RowWork::ValidateForeignKey { table: table.oid, constraint: oid });

@@ -21,8 +21,8 @@ pub struct Migration {
 }
 
 /// Finds the objects whose definitions, such as view queries, are stored only as SQL text and may
-/// need migration to the bound (name-resolved) form. Returns their descriptor OIDs, grouped by the
-/// role that owns them.
+/// need migration to the bound (name-resolved) form. Returns the OIDs of their descriptors, grouped
+/// by owner role.
 pub fn unmigrated(catalog: &Catalog) -> BTreeMap<Oid, BTreeSet<Oid>> {
     let mut pending: BTreeMap<Oid, BTreeSet<Oid>> = BTreeMap::new();
     for stored in bound::all_stored(catalog).filter(|stored| !bound::is_bound(stored.text)) {
@@ -76,8 +76,8 @@ pub fn migrate(session: &dyn DdlEnvironment, descriptors: &[Oid]) -> Migration {
 }
 
 /// Returns the `IndexBuild` records, which hold each index's Unicode version, for a table whose
-/// stored definitions are being migrated. Quorate's first release recorded no Unicode version, so
-/// the current one is assumed.
+/// stored definitions are being migrated. Quorate's first release recorded no Unicode version. If
+/// an index depends on Unicode and has no recorded version, the current version is assumed.
 fn migrated_builds(scope: &Scope<'_>, old: &Relation, new: &Relation) -> Vec<IndexBuild> {
     let builds = old.indexes.iter().map(|index| {
         let known = old.index_builds.iter().find(|build| build.index == index.oid).cloned();

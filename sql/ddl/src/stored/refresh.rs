@@ -1,6 +1,6 @@
-//! The last step of a DDL statement, which brings stored SQL up to date. It binds the SQL text that
-//! the statement stored in the catalog. If other definitions, such as views, name an object that
-//! the statement changed, it also regenerates their SQL.
+//! The last step of a DDL statement, which brings stored SQL up to date. This step binds the SQL
+//! text that the statement stored in the catalog. It also regenerates the SQL of other definitions,
+//! such as views, that name an object that the statement changed.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -107,8 +107,8 @@ fn encode_new(scope: &Scope<'_>, stored: &Stored<'_>) -> Option<String> {
 }
 
 /// Regenerates the SQL text of a stored definition, such as a view, after the statement has changed
-/// names that the definition uses. Returns `None` if the old text should be kept. This includes a
-/// definition that was already invalid, which must not make the statement fail.
+/// names that the definition uses. Returns `None` if the old text should be kept. A definition that
+/// was already invalid also keeps its old text, because it must not make the statement fail.
 fn regenerate(
     scope: &Scope<'_>,
     old: &Stored<'_>,
@@ -135,8 +135,8 @@ fn regenerate(
                 .chain(tree.fields.iter().map(|field| field.composite))
                 .find(|oid| objects.contains(oid))?;
             // Clear the name of each dropped composite field in the stored expression tree.
-            // Otherwise, if a new field is later added under the same name, a stored constant would
-            // give it the dropped field's value.
+            // Otherwise, if a new field is later added under the same name, a composite constant in
+            // the tree would give the new field the value of the dropped one.
             for field in tree.fields.iter_mut().filter(|field| objects.contains(&field.composite)) {
                 let mut current =
                     composite_fields(scope.catalog(), field.composite).into_iter().flatten();
@@ -160,9 +160,9 @@ fn regenerate(
         false => tree.to_portable_sql(scope.catalog(), new.owner),
     };
     let text = text.ok().filter(|text| text != old.text)?;
-    // The stored SQL may come from another release that formats it differently. Compare with the
-    // SQL that this release generates for the old catalog, so that formatting alone does not
-    // rewrite the descriptor.
+    // The stored SQL may come from another release that formats it differently. So compare the new
+    // text with the SQL that this release generates for the old catalog. A difference in formatting
+    // alone then does not cause the descriptor to be rewritten.
     if let Some(tree) = Tree::decode(old.text) {
         unchanged = tree.encode(before, old.owner, old.usage).ok();
     }

@@ -232,8 +232,9 @@ fn add_key(
     Ok(())
 }
 
-/// If the table's newest constraint is a deferrable key, schedules its validation, because building
-/// its non-unique index does not detect duplicates.
+/// If the table's newest constraint is a deferrable primary key or unique constraint, schedules its
+/// validation. The index of such a constraint is not unique, so building the index does not detect
+/// duplicates.
 pub(crate) fn validate_deferrable(effects: &mut EffectLog, table: &Relation) {
     let Some(constraint) = table.constraints.last() else { return };
     let is_key = matches!(
@@ -282,8 +283,8 @@ fn make_not_null(effects: &mut EffectLog, table: &mut Relation, columns: &[i16],
     }
 }
 
-/// Assigns an index id and adds the index to `table`. For an existing table, schedules the index
-/// build, or a rewrite if it is the primary index.
+/// Assigns an index id and adds the index to `table`. For an existing table, also schedules the
+/// index build. If the index is the primary index, a table rewrite is scheduled instead.
 pub(crate) fn add_index(
     ddl: &mut DdlContext<'_>,
     table: &mut Relation,
@@ -421,8 +422,8 @@ pub(crate) fn require_ordered(scope: &Scope<'_>, type_oid: Oid) -> SqlResult<()>
     ))
 }
 
-/// Called when the new constraint has the same name as `known`. Fails unless the new constraint is
-/// a CHECK that may be merged with an inherited one.
+/// Checks a new constraint that has the same name as the existing constraint `known`. Fails unless
+/// `new` is a CHECK and `known` is only inherited, in which case the two may be merged.
 fn require_mergeable(
     table: &Relation,
     known: &Constraint,

@@ -112,8 +112,8 @@ pub(crate) fn create_table(ddl: &mut DdlContext<'_>, create: &CreateTable) -> Sq
     Ok(())
 }
 
-/// Adds the inherited columns to a new table, then the table's own columns. The table's constraints
-/// are only collected in `copied`; the caller creates them later.
+/// Adds the inherited columns to a new table, then the table's own columns. This function creates
+/// no constraints. It collects them in `copied`, and the caller creates them later.
 fn define_columns(
     ddl: &mut DdlContext<'_>,
     table: &mut Relation,

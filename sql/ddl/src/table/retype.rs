@@ -11,8 +11,8 @@ use crate::table::foreign_keys;
 use crate::{RowWork, display, lookup, statistics, type_names};
 
 /// If `action` changed the type of a column, rechecks that column's foreign keys and statistics.
-/// Call it after all actions of the statement, so that every table of a hierarchy is rewritten
-/// before the validation reads its rows.
+/// Call this after all actions of the statement. The rewrites of the table `root` and its
+/// descendants are then scheduled before the foreign key validations that read their rows.
 pub(crate) fn recheck_foreign_keys(
     ddl: &mut DdlContext<'_>,
     root: Oid,
@@ -67,8 +67,8 @@ pub(crate) fn recheck_foreign_keys(
     Ok(())
 }
 
-/// Whether the change is a plain cast between integer types. Such a cast preserves every key, so
-/// the rewrite can run as a background job.
+/// Whether a column's type change is a plain cast between integer types. Such a cast preserves
+/// every value, so the foreign keys that reference the column need not be validated again.
 fn keeps_values(scope: &Scope<'_>, old: &Column, new: &Column, using: Option<&Expr>) -> bool {
     let is_integer = |ty: Oid| matches!(ty, oid::INT2 | oid::INT4 | oid::INT8);
     let is_column = |expr: &Expr| matches!(expr, Expr::ColumnRef(name) if name.fields.last() == Some(&new.name));

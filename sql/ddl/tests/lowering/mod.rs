@@ -31,8 +31,9 @@ fn view_text(session: &Session, name: &str) -> String {
     view.view.as_ref().expect("it is a view").query.clone()
 }
 
-/// A stored definition consists of a name-resolved tree and SQL text. Returns it with the SQL text
-/// replaced by garbage, so that a test can prove that only the tree is used.
+/// Returns the stored definition `text` with its SQL part replaced by garbage. A stored definition
+/// consists of a name-resolved tree and SQL, so a test can use the result to prove that only the
+/// tree is read.
 fn without_sql(text: &str) -> String {
     assert!(bound::is_bound(text), "{text} is unbound");
     let length = bound::sql(text).len();
@@ -135,8 +136,9 @@ fn view_with_long_operator_chain_converts_back_to_its_stored_sql() {
     .expect("the stack suffices");
 }
 
-/// DDL does not update another session's temporary views. The test simulates such a view by keeping
-/// its stored text from before the DDL.
+/// DDL does not update another session's temporary views, so their stored definitions can refer to
+/// renamed or dropped objects. The test simulates such a view: it saves a view's stored text before
+/// running DDL, and converts that text afterwards.
 #[test]
 fn stored_view_converts_to_sql_after_its_table_is_renamed_or_dropped() {
     let mut session = session_with(

@@ -38,8 +38,8 @@ use crate::rows::{RowCodec, indexed_part, split_entry};
 /// Index entries read per batch.
 const BATCH_ENTRIES: Threshold = Threshold::new(64, 1..=4);
 
-/// The range of index keys, `start..end`, that contains every entry that could conflict with a new
-/// row under an exclusion constraint.
+/// The range of index keys, `start..end`, to search when a new row is checked against an exclusion
+/// constraint. It contains every index entry that could conflict with the row.
 struct SearchRange {
     /// The encoded values of the columns that the constraint compares with `=`. In locking mode,
     /// the writer locks this key.
@@ -87,7 +87,7 @@ fn search_range(
         Ok(key.into())
     };
     // Start the search after the index entries for empty ranges, because an empty range conflicts
-    // with nothing. The search also leaves out the entries for NULL.
+    // with nothing. Entries whose range is NULL are also outside the searched keys.
     let start = first_from(Bound::default())?;
     let end = match &range.upper.value {
         // The new row's range has no upper bound, so search to the end of the index entries for

@@ -138,8 +138,9 @@ impl EventQueue {
     }
 
     /// Whether the next entry in the queue concerns the same removed or updated parent key as
-    /// `change`, but through a different foreign key on the same child columns. If so, the two
-    /// referential actions must run in the order in which their foreign keys were created.
+    /// `change`, but through a different foreign key on the same child columns. If so, a NO ACTION
+    /// check for `change` must not be postponed, because the actions of the two foreign keys must
+    /// run in the order in which the keys were created.
     fn next_is_same_change(&self, change: &ParentChange) -> bool {
         self.changes.front().is_some_and(|next| {
             let (own, other) = (&change.key, &next.key);
@@ -360,8 +361,8 @@ pub fn run_deferred(env: &dyn Environment, check: &DeferredCheck) -> SqlResult<(
         return Ok(());
     };
     let rows = (check.rows, &check.row_key);
-    // Skip the check if the child row was deleted: locking its parent could wait or deadlock
-    // needlessly.
+    // In locking mode, skip the check if no child row to be checked still has these key values.
+    // Locking the parent row could then wait or deadlock needlessly.
     if locking::for_writes(env).is_some()
         && children::is_obsolete(env, &target.relation, &key.columns, &check.values, rows)?
     {
@@ -370,8 +371,8 @@ pub fn run_deferred(env: &dyn Environment, check: &DeferredCheck) -> SqlResult<(
     require_parent(env, &target.relation, key, &check.values, rows)
 }
 
-/// Enforces a foreign key for the key `values`. Fails if one of the child `rows` still references
-/// this key although no parent row has it.
+/// Fails if no parent row has the key `values` and one of the child `rows` still references that
+/// key.
 fn require_parent(
     env: &dyn Environment,
     child: &Arc<Relation>,
@@ -384,9 +385,9 @@ fn require_parent(
     {
         return Ok(());
     }
-    // Before failing, look for the parent again among the latest commits. Another transaction may
-    // have committed the parent after this statement began. In locking mode, locking the parent's
-    // key does not make such a new row visible.
+    // In locking mode, look for the parent row again among the latest commits before failing.
+    // Another transaction may have committed the parent after this statement began, and locking the
+    // parent's key does not make a newly inserted row visible.
     if let Some(locks) = locking::for_writes(env)
         && locks.refresh_latest()?
         && mark_parent(env, child, key, values)?
@@ -517,8 +518,8 @@ fn absent_parent(
         .detail(format!("{text} is not present in table \"{}\".", key.parent.name)))
 }
 
-/// Returns the table that declares the foreign key: the child, or the partitioned ancestor from
-/// which it inherits the key.
+/// Returns the table that declares the foreign key. This is the referencing table itself, or the
+/// partitioned ancestor from which that table inherits the key.
 fn named_child(env: &dyn Environment, key: &IncomingKey) -> SqlResult<Arc<Relation>> {
     let (mut child, mut constraint) = (Arc::clone(&key.child), key.constraint.oid);
     loop {

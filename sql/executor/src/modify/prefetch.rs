@@ -27,8 +27,8 @@ pub fn unique_keys<'a>(
     env.prefetch(keys_of(codec, rows))
 }
 
-/// In locking mode, locks the unique keys of a batch of new rows before the rows are inserted.
-/// Locks only the keys that precede the first key that already exists. Does nothing if triggers or
+/// In locking mode under READ COMMITTED, locks the unique keys of a batch of new rows before the
+/// rows are inserted. Stops before the first key that already exists. Does nothing if triggers or
 /// generated columns could change the keys. Each insert still checks its own keys afterwards.
 pub fn lock_new_keys<'a>(
     env: &dyn Environment,

@@ -26,9 +26,9 @@ impl<'a> TargetRows<'a> {
     /// Calls `change` with each row to update or delete, and with the row's key.
     ///
     /// READ COMMITTED may retry the statement at a later snapshot. As in PostgreSQL, the retry
-    /// changes only the rows that satisfy the statement's filter at both snapshots. This
-    /// restriction also avoids a second retry. It applies only if the filter depends on nothing but
-    /// the row's own values.
+    /// changes only the rows that satisfy the statement's filter at both the original and the later
+    /// snapshot. Limiting the retry to those rows also avoids a second retry. The retry is limited
+    /// only if the filter depends on nothing but the row's own values.
     pub fn for_each(
         mut self,
         context: &Context,

@@ -297,9 +297,11 @@ impl TriggerQueue {
     }
 
     /// Queues a changed row for AFTER triggers and transition tables. `triggers` lists the row
-    /// triggers to fire, as returned by [`after_row`]. A row of a partition or child table can also
-    /// be queued for the transition tables of its ancestor `relation`. Then `triggers` is empty,
-    /// and the row must have the column order of `relation`.
+    /// triggers to fire, as returned by [`after_row`].
+    ///
+    /// `relation` may also be an ancestor of the partition or child table that holds the row. In
+    /// that case the row is queued only for the ancestor's transition tables: `triggers` is empty,
+    /// and the row must have the ancestor's column order.
     pub fn row(
         &mut self,
         relation: &Arc<Relation>,
@@ -338,9 +340,10 @@ impl TriggerQueue {
         self.groups.len()
     }
 
-    /// Reorders the queue so that the AFTER triggers of the statement's WITH queries fire first,
-    /// because those queries finished earlier. The main statement has `own` entries in `groups`,
-    /// starting at position `first`.
+    /// Reorders the queue so that the AFTER triggers of a statement's WITH queries fire before
+    /// those of the main statement, because the WITH queries finished earlier. `first` is the
+    /// position of the main statement's first entry in `groups`, and `own` is the number of its
+    /// entries.
     pub fn move_behind_ctes(&mut self, first: usize, own: usize) {
         if let Some(since) = self.groups.get_mut(first..).filter(|since| since.len() >= own) {
             since.rotate_left(own);

@@ -33,8 +33,8 @@ use crate::rows::RowCodec;
 /// The largest amount that one update may add to a `merge = delta` column as a delta. Even if 2^31
 /// such deltas commit while one transaction is running, they change the column by at most 2^62.
 pub const MAXIMUM_DELTA: i64 = 1 << 31;
-/// A `merge = delta` column is updated by deltas only while its absolute value is at most this. The
-/// limit leaves room in a `bigint` for concurrent deltas that add up to 2^62.
+/// The largest absolute value that a `merge = delta` column may have for an update to be sent as a
+/// delta. This limit leaves room in a `bigint` for concurrent deltas that add up to 2^62.
 const MAXIMUM_COUNTER: u64 = 1 << 62;
 
 /// The description of a table to write to. For the table that the statement names, it is borrowed
@@ -499,11 +499,11 @@ impl<'a> TableWriter<'a> {
         Ok(())
     }
 
-    /// Whether an update of the row at `key` must check its foreign keys even if their columns are
-    /// unchanged. PostgreSQL checks them if the same transaction wrote the row earlier. This extra
-    /// check matters in only two cases. The first is a NOT VALID foreign key. The second is an
-    /// update that changes the row's key (`moves`), because an already queued check would find no
-    /// row under the old key.
+    /// Whether an update of the row at `key` must check the row's foreign keys even if their
+    /// columns are unchanged. PostgreSQL does so if the same transaction wrote the row earlier.
+    /// Quorate follows that rule only in the two cases where the extra check matters. The first is
+    /// a NOT VALID foreign key. The second is an update that changes the row's key (`moves`),
+    /// because a check queued by the earlier write would find no row under the old key.
     fn checks_unchanged_keys(&self, key: &[u8], moves: bool) -> SqlResult<bool> {
         if self.outgoing.iter().all(|key| key.constraint.validated && !moves) {
             return Ok(false);

@@ -27,8 +27,8 @@ use crate::spill::{MAXIMUM_PARTITION_DEPTH, Partitions, SpillFile, SpillWriter};
 
 pub struct AggregateState {
     input: Input,
-    /// Whether the aggregation may start on the helper threads of a parallel scan below this node,
-    /// with each helper aggregating the rows that it reads.
+    /// Whether the helper threads of a parallel scan below this node may partially aggregate the
+    /// rows that they read.
     is_partial: bool,
     groups: std::vec::IntoIter<Group>,
     reservation: Option<Reservation>,
@@ -74,10 +74,10 @@ impl<'a> Grouping<'a> {
         }
     }
 
-    /// Whether `error` should mark only its group as failed, instead of failing the statement. If
-    /// `marks_failed_groups` is set, this holds for the errors that input values can cause: data
-    /// exceptions, domain violations, unknown names and unsupported arguments. Cancellation and
-    /// lack of resources always fail the statement.
+    /// Whether `error` should mark only its group as failed, instead of failing the statement. That
+    /// requires `marks_failed_groups` to be set, and the error to be one that input values can
+    /// cause: a data exception, a domain violation, an unknown name or an unsupported argument.
+    /// Cancellation and lack of resources always fail the statement.
     pub(super) fn marks(&self, error: &SqlError) -> bool {
         self.marks_failed_groups
             && matches!(error.sqlstate().get(..2), Some("22" | "23" | "3F" | "42" | "0A"))
@@ -228,8 +228,8 @@ fn grow(
     let (before, after) = (reservation.bytes(), groups.iter().map(Group::size_bytes).sum());
     reservation.clear();
     reservation.grow(after);
-    // If spilling freed less than an eighth of the memory, the aggregates' own states are too
-    // large, so fail.
+    // If spilling freed less than an eighth of the groups' memory, most of that memory holds
+    // aggregate states, which cannot be spilled. The statement then fails.
     if is_too_large && after > before / 8 * 7 {
         Err(out_of_memory(reservation.budget()))
     } else {

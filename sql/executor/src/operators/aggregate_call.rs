@@ -27,8 +27,8 @@ pub struct AggregateCall {
     /// sorted before they are aggregated.
     collected: Option<Vec<Keyed>>,
     /// The sorted spill files of this call's inputs, oldest first. Under DISTINCT, the files also
-    /// list the values that the accumulator received before the first spill, so that they are not
-    /// added again. The rows for those values have sort keys but no arguments.
+    /// list the values that the accumulator received before the first spill, so that those values
+    /// are not added again. Each such value is stored as a row that has sort keys but no arguments.
     runs: Vec<SpillFile>,
     size: usize,
 }

@@ -1,10 +1,13 @@
 //! Bitmap scans: find candidate rows in inverted indexes, or by combining several indexes.
 //!
-//! The rows that contain one indexed value (its posting list) are stored as one key range, in row
-//! key order. For AND, the shortest list is read first. If it is short, the other lists are not
-//! read in full: only its rows are looked up in them. Candidate rows are held as their row keys
-//! without the table prefix. If these keys exceed the memory budget, the whole table is scanned
-//! instead, which is correct because the condition is rechecked on each row.
+//! A *posting list* names the rows that contain one indexed value. It is stored as one key range,
+//! in row key order. For AND, the scan reads the shortest list first. If that list has few rows,
+//! the scan looks up each of those rows in the other lists instead of reading the other lists in
+//! full.
+//!
+//! Candidate rows are held as their row keys without the table prefix. If these keys exceed the
+//! memory budget, the whole table is scanned instead. That is correct because the scan's condition
+//! is rechecked on each row.
 
 use bytes::Bytes;
 use functions::inverted::EntryQuery;
@@ -184,8 +187,8 @@ impl Reader<'_> {
                 other => others.push(other),
             }
         }
-        // Intersect the lists of matching rows in this order: fully read lists before partly read
-        // ones, and shorter lists before longer ones.
+        // Each index lookup has found a list of rows. Intersect the fully read lists before the
+        // partly read ones, and shorter lists before longer ones.
         first.sort_by_key(|(_, posting)| (!posting.complete, posting.rows.len()));
         let mut found: Rows = None;
         for (start, posting) in first {

@@ -263,8 +263,8 @@ impl HashJoinState {
         };
         let mut table = self.table.take().ok_or_else(|| internal("a hash table is missing"))?;
         // Move the hash table's memory reservation to `held`, which the statement's thread owns.
-        // Helper threads share the table, and releasing the reservation must not depend on when
-        // they end.
+        // Helper threads share the table and may outlive the statement, and they must not delay the
+        // release of the reservation.
         held.push(std::mem::replace(&mut table.reservation, Reservation::new(context.memory())));
         self.phase = Phase::Done;
         Ok(Some((below, Step::Probe(pipeline::Probe::new(join, output, table)))))
@@ -300,9 +300,9 @@ impl HashJoinState {
         }
     }
 
-    /// Reduces the hash table's size if the planner expects few left rows and many right rows. It
-    /// reads the left rows first, builds a Bloom filter of their join keys, and pushes that filter
-    /// down into the right input.
+    /// Shrinks the hash table if the planner expects few left rows and many right rows. This
+    /// function reads the left rows first, builds a Bloom filter of their join keys, and pushes
+    /// that filter down into the right input.
     fn filter_build_side(&mut self, join: &HashJoin, context: &Context) -> SqlResult<()> {
         let (left_rows, right_rows) = (join.left.estimate.rows, join.right.estimate.rows);
         let drops_rights =

@@ -39,8 +39,8 @@ const AHEAD_BYTES: Threshold = Threshold::new(8 << 20, 16..=512);
 const BATCH_BYTES: Threshold = Threshold::new(256 << 10, 16..=512);
 /// The maximum number of rows in one batch that a parallel scan reads.
 const PART_ROWS: Threshold = Threshold::new(1024, 1..=16);
-/// A batch ends after this many examined rows, so that a selective filter does not delay
-/// cancellation.
+/// A batch ends once the scan has examined this many rows, so that a filter that rejects most rows
+/// does not delay cancellation.
 const LOOKED_AT_MAX: Threshold = Threshold::new(32 << 10, 1..=16);
 /// How often a statement checks for cancellation while it waits for a helper thread of a parallel
 /// scan.
@@ -213,8 +213,8 @@ struct Part {
 
 #[derive(Default)]
 struct PartState {
-    /// The cursor over this part of the scan. It is `None` while a thread is reading from it, and
-    /// after the part has been read to its end.
+    /// The cursor over this part of the scan. It is `None` while a thread has taken the cursor to
+    /// read from it, and after the part has been read to its end.
     cursor: Option<Box<dyn ScanCursor>>,
     being_read: bool,
     batches: VecDeque<(SqlResult<PartBatch>, usize)>,
@@ -353,9 +353,9 @@ impl Shared {
     /// thread has claimed, until none is left or the read-ahead limit is reached.
     fn help(&self) {
         while !self.should_pause() {
-            // Search for an unclaimed part from index `at`, the part that the statement's thread is
-            // consuming; earlier parts are finished. The statement's thread reads part `at` itself
-            // unless a helper claims it first.
+            // Search for an unclaimed part, starting at index `at`. The statement's thread is
+            // consuming part `at`, and all earlier parts are finished. That thread reads part `at`
+            // itself unless a helper claims the part first.
             let from = self.at.load(Ordering::Relaxed);
             let free = self.parts.iter().skip(from).find_map(|part| {
                 let mut state = part.lock();

@@ -1,13 +1,13 @@
 //! Partial aggregation on the helper threads of a parallel scan.
 //!
-//! A batch of a thousand rows often has only a few groups. The helper aggregates the batch and
-//! returns the partial states ([`functions::definition::Accumulator::state`]), which the statement
-//! merges into its own groups. This requires aggregates whose result does not depend on how the
-//! rows are divided, which excludes floating-point sums. Once a full batch has too many groups to
-//! benefit, it and all later batches are returned as rows.
+//! A batch of a thousand rows often has only a few groups. A helper thread aggregates the batch and
+//! returns the partial states ([`functions::definition::Accumulator::state`]). The statement's
+//! thread merges them into its own groups. Each aggregate's result must be independent of how the
+//! rows are divided, so floating-point sums are excluded. Once a full batch has too many groups to
+//! benefit, that batch and all later ones are returned as rows.
 //!
-//! Filters, projections and hash joins may lie between the scan and the aggregation. The helper
-//! then passes each row through their [`Pipeline`] first.
+//! Filters, projections and hash joins may lie between the scan and the aggregation. They form a
+//! [`Pipeline`], through which the helper thread passes each row first.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -34,8 +34,9 @@ use crate::keys::{FastMap, borrowed_keys, same};
 const ROWS_FROM: Threshold = Threshold::new(4096, 1..=16);
 /// Partial aggregation is worthwhile only with at least this many rows per group.
 const ROWS_PER_GROUP: usize = 3;
-/// The maximum number of matching rows that the hash joins may visit for one batch of scanned rows.
-/// This limits how long a helper thread keeps working after its scan has been dropped.
+/// The maximum number of matching rows that the hash joins below a partial aggregation may visit
+/// for one batch of scanned rows. This limits how long a helper thread keeps working after its scan
+/// has been dropped.
 const VISITS_MAX: Threshold = Threshold::new(1 << 20, 8..=512);
 
 /// What the helper threads of a parallel scan need in order to aggregate the rows that they read:
@@ -112,8 +113,9 @@ impl PartialProgram {
     /// Aggregates one batch of scanned rows into partial groups. Returns `None` if the caller
     /// should pass the rows on unaggregated instead.
     ///
-    /// `is_full` is false for the last batch of each part of the parallel scan. That batch may be
-    /// small, so having too few rows per group in it does not disable partial aggregation.
+    /// A batch with too few rows per group disables partial aggregation for later batches, but only
+    /// if `is_full` is set. `is_full` is false for the last batch of each part of the parallel
+    /// scan, because that batch may be small.
     pub fn groups<'a>(
         &self,
         rows: impl ExactSizeIterator<Item = &'a [Datum]>,
@@ -224,9 +226,9 @@ impl BatchGroups<'_> {
             for (call, aggregate) in groups[position].calls.iter_mut().zip(grouping.aggregates) {
                 match call.add(aggregate, row, scope) {
                     Ok(_) => {}
-                    // This error fails only the row's group, not the statement. Give up on
-                    // aggregating this batch here. The statement's thread will aggregate its rows,
-                    // hit the same error, and mark the group as failed.
+                    // This error must fail only the row's group, not the statement. Stop
+                    // aggregating this batch on the helper thread. The statement's thread will
+                    // aggregate the batch again, hit the same error, and mark the group as failed.
                     Err(error) if grouping.marks(&error) => {
                         self.refusal = Some(Refusal::FailedGroup);
                         return Ok(false);

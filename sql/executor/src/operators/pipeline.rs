@@ -203,8 +203,8 @@ impl Run<'_> {
         self.enter(0, row, sink)
     }
 
-    /// Adds this thread's row counts to the pipeline's totals, for EXPLAIN ANALYZE. A caller that
-    /// discards the output rows must not call this.
+    /// Adds this thread's row counts to the pipeline's totals, for EXPLAIN ANALYZE. If the caller
+    /// discards the rows that this `Run` produced, it must not call this function.
     pub fn finish(self) {
         for (stage, rows) in self.stages.iter().zip(self.rows.windows(2)) {
             stage.input_rows.fetch_add(rows[0], Ordering::Relaxed);

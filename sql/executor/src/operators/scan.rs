@@ -66,7 +66,7 @@ pub struct ScanState {
     /// The state of the nearest-neighbour search, if the scan uses an approximate vector index.
     search: Option<Search>,
     /// Set once a vector search has read the whole index and still found too few rows. The scan
-    /// then continues with the table's rows that have no entry in the vector index.
+    /// then reads the rows that have no entry in the vector index from the table.
     is_beyond_lists: bool,
     /// The number of examined rows that have not yet been added to the table's cumulative
     /// statistics.
@@ -150,9 +150,9 @@ impl ScanState {
         if let Some(prepared) = &mut self.prepared {
             prepared.reader.key_filters = std::mem::take(&mut self.key_filters).into();
             prepared.reader.partial = self.partial.take().filter(|_| scan.limit.is_none());
-            // Apply the top-N sort's bound only if the scan has no filter, or if storage evaluates
-            // the filter. Any other filter may be volatile, so no row may be discarded before it
-            // runs.
+            // Use the top-N sort's bound to discard rows only if the scan has no filter, or if
+            // storage evaluates the filter. A filter that the executor evaluates may be volatile,
+            // so it must see every row.
             let is_filtered_first = scan.filter.is_none() || prepared.pushed.is_some();
             prepared.reader.top_bound = self.top_bound.take().filter(|_| is_filtered_first);
             if let Some(bitmap) = &scan.bitmap {

@@ -25,9 +25,9 @@ impl ValuesState {
         let end = (self.position + BATCH_ROWS.get()).min(rows.len());
         let mut batch = Vec::with_capacity(end - self.position);
         // End the batch before a row that may call a volatile user-defined function, because such a
-        // function must see the rows that the statement has written so far. Subqueries are not
-        // inspected: if the statement calls any user-defined function (see `routines`), assume that
-        // every subquery calls a volatile one.
+        // function must see the rows that the statement has written so far. This check does not
+        // look inside subqueries. If the statement calls any user-defined function
+        // (`has_routines`), it assumes that every subquery calls a volatile one.
         let has_routines = !context.statement().routines.is_empty();
         let sees_earlier_rows = |expression: &Expr| {
             calls_volatile_routine(expression) || has_routines && has_subplan(expression)

@@ -2,9 +2,9 @@
 //!
 //! The sort publishes a bound: the sort keys of the last row that it would return so far. The
 //! scan's threads decode only the sort keys of a row, and discard the row if it sorts after the
-//! bound. The published row precedes all unread rows in scan order, and the bound only tightens.
-//! The scan therefore discards only rows that the sort would discard itself, and ties keep their
-//! order.
+//! bound. The bound only tightens, and it comes from a row that precedes all unread rows in scan
+//! order. The scan therefore discards only rows that the sort would discard itself, and ties keep
+//! their order.
 
 use std::cmp::Ordering;
 use std::sync::atomic::{self, AtomicU64};

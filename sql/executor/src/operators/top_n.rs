@@ -1,8 +1,10 @@
 //! ORDER BY with LIMIT: returns the first rows without sorting the whole input.
 //!
-//! Whenever the buffer holds twice the limit, it is sorted and truncated. WITH TIES also keeps the
-//! rows equal to the last one. Rows that exceed the memory budget are spilled as sorted runs.
-//! A scan below the operator discards most rows itself, by a [`TopBound`].
+//! Input rows are collected in a buffer. Whenever the buffer holds twice as many rows as the limit,
+//! it is sorted and truncated to the limit. WITH TIES also keeps the rows that tie with the last
+//! kept row. Rows that exceed the memory budget are spilled as sorted runs. The operator can share
+//! a [`TopBound`] with the scan below it, so that the scan itself discards the rows that sort too
+//! late to be in the result.
 
 use std::sync::Arc;
 
@@ -142,9 +144,10 @@ impl TopNState {
         let mut cut_at = count.saturating_mul(2).max(SMALLEST_CUT.get());
         // The `count`th smallest row so far. Any row that sorts after it can be discarded.
         let mut worst: Option<Keyed> = None;
-        // If the input is already sorted by the first `presorted` keys, reading can stop early.
-        // `last_group` holds the sort keys of the `count`th input row. Reading stops at the first
-        // later row that differs in those first keys.
+        // If the input is already sorted by the first `presorted` sort keys, reading can stop
+        // early. Once `count` rows have been read, `last_group` holds the sort keys of the last of
+        // them. Reading stops at the next row that differs from `last_group` in the first
+        // `presorted` keys.
         let (mut read, mut last_group): (usize, Option<Row>) = (0, None);
         if presorted > 0 {
             self.input.expect_rows(input, count.saturating_add(1));

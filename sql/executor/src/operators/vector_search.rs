@@ -88,11 +88,12 @@ impl Search {
         Ok(Some(search))
     }
 
-    /// Queues the clusters ("lists") of a vector index for reading, nearest to `vector` first.
+    /// Adds the clusters ("lists") of a vector index to the queue `self.lists`, nearest to `vector`
+    /// first.
     ///
-    /// The search's effort setting gives the number of nearest clusters that must be read. These
-    /// join the first `self.least` entries of the queue, which are always read. The other clusters
-    /// go to the end of the queue, and are read only if too few rows have been found.
+    /// The first `self.least` clusters of the queue are always read. `nearest.effort` determines
+    /// how many of the new clusters are added to that part of the queue. The other new clusters go
+    /// to the end of the queue, and are read only if too few rows have been found.
     fn add_lists(&mut self, prefix: &[u8], lists: &Lists, vector: &[f32], nearest: &Nearest) {
         let least = nearest.effort.lists(lists.count());
         for (rank, list) in lists.by_distance(vector).into_iter().enumerate() {

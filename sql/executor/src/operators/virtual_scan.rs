@@ -116,7 +116,8 @@ impl VirtualScanState {
     }
 
     /// Reads the rows of a virtual relation. The result includes every row that satisfies the
-    /// `equals` conditions and the key filter of a parent join, and may include other rows.
+    /// `equals` conditions, and may include other rows. If a parent join has passed its keys to
+    /// this scan, rows that match none of those keys may be left out.
     fn read(
         &self,
         relation: &Relation,

@@ -277,9 +277,9 @@ fn range_edge(
         return Ok(if following { last } else { first });
     };
     if is_nan(&bound) && !is_nan(key) {
-        // The frame's bound was computed as infinity minus infinity, which is NaN. Every number
-        // lies within an infinite offset of the current row's key, so let the frame cover all rows
-        // except those whose key is NaN. NaN sorts above all numbers.
+        // The frame's bound was computed as infinity minus infinity, which is NaN. The offset is
+        // therefore infinite, and every number lies within it. So extend this end of the frame over
+        // all numeric keys, but not over NaN keys, which sort above all numbers.
         let edge = keys.partition_point(first..last, |key| is_nan(key) == partition.descending)?;
         let numbers = if partition.descending { edge..last } else { first..edge };
         return Ok(if is_start { numbers.start } else { numbers.end });

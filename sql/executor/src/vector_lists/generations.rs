@@ -32,18 +32,18 @@ pub const TRAINING_ROWS_MIN: u64 = 2_000;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct State {
-    /// The number of the vector index's newest generation. A generation is the set of cluster
-    /// centres from one training. A background job moves the index entries to the clusters of the
-    /// newest one.
+    /// The number of the index's newest generation. A generation consists of the cluster centres
+    /// from one training and their lists of index entries. A background job moves all entries into
+    /// the newest generation.
     pub current: u32,
-    /// Whether the vector index still has entries that are grouped by the cluster centres from
-    /// before its last retraining.
+    /// Whether the previous generation still has index entries that the background job has not
+    /// moved to the current generation.
     pub has_previous: bool,
     /// The number of rows that the table had when the vector index's current cluster centres were
     /// computed.
     pub trained_rows: u64,
-    /// The number of index entries that have been moved to the current clusters, including entries
-    /// whose row has since been changed or deleted.
+    /// The number of index entries that have been moved into the current generation, including
+    /// entries whose row has since been changed or deleted.
     pub entries: u64,
 }
 

@@ -123,8 +123,8 @@ fn hash_join_results_are_unchanged_by_filtering_the_probe_side_scan() {
         let rows: Vec<types::Row> = wanted.iter().map(|&key| ints(&[key])).collect();
         let mut left = scan(&relation, Direction::Ascending, None);
         if nested {
-            // Add a semi-join that keeps all rows. The join above must then push its Bloom filter
-            // of keys through this semi-join to reach the scan.
+            // Add a semi-join that keeps all rows. The parent join must then push the Bloom filter
+            // of its keys through this semi-join to reach the scan.
             let keys: Vec<types::Row> = (0..ROWS / 2).map(|key| ints(&[key])).collect();
             left = plan(
                 Operator::HashJoin(Box::new(HashJoin {

@@ -22,7 +22,7 @@ pub(super) struct NumericVariance {
     origin: Option<Numeric>,
     sum: Numeric,
     squares: Numeric,
-    /// A power of ten by which every value's distance from `origin` is scaled. It is set once a
+    /// A power of ten that multiplies every value's distance from `origin`. It is `None` until some
     /// distance has too many fractional digits to be squared exactly.
     factor: Option<Numeric>,
     sample: bool,

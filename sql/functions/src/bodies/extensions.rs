@@ -301,8 +301,8 @@ fn word_similarity_of(left: &str, right: &str) -> f32 {
                 let all = wanted.len() + seen.len() - shared;
                 best = best.max(shared as f32 / all as f32);
             }
-            // Stop extending the sequence: with this many distinct trigrams, it is too dissimilar
-            // to improve `best`.
+            // Stop extending this run of trigrams. It has so many distinct trigrams that its
+            // similarity to `wanted` cannot reach 1/8, however far it is extended.
             if seen.len() > wanted.len().saturating_mul(8) + 64 {
                 break;
             }

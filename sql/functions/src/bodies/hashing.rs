@@ -57,8 +57,8 @@ fn hash_bytes(bytes: &[u8], seed: u64) -> u64 {
     let rest = chunks.remainder();
     state[0] = state[0].wrapping_add(word(&rest[..rest.len().min(4)]));
     state[1] = state[1].wrapping_add(word(rest.get(4..rest.len().min(8)).unwrap_or_default()));
-    // Shift the remaining input bytes up by one byte, because the hash algorithm reserves the
-    // lowest byte of the last word for the input's length.
+    // Shift the input bytes of the last word up by one byte, because the hash algorithm reserves
+    // that word's lowest byte for the input's length.
     state[2] = state[2].wrapping_add(word(rest.get(8..).unwrap_or_default()) << 8);
     let [_, high, low] = finish(state);
     u64::from(high) << 32 | u64::from(low)

@@ -124,8 +124,8 @@ fn expected_array(key: &str) -> SqlError {
         .hint(format!("See the value of key \"{key}\"."))
 }
 
-/// Converts a JSON value to a datum of the field's type. If the field is a record, any of its
-/// fields that the JSON object omits are taken from `base`.
+/// Converts a JSON value to a datum of type `type_oid`. If that is a record type, the fields that
+/// the JSON object omits are taken from the record `base`.
 fn converted(
     context: &dyn EvalContext,
     value: Value<'_>,

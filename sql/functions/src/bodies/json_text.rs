@@ -89,8 +89,8 @@ fn is_scalar(value: &str) -> bool {
 
 fn json_items<'a>(value: &'a str, function: &str) -> SqlResult<Vec<&'a str>> {
     let scalar = || Err(type_error(&format!("cannot call {function} on a scalar")));
-    // Reject a scalar now, except in the `_text` functions. Those must parse it first, so that an
-    // invalid escape is the error that they report.
+    // Reject a scalar before parsing it, except in the functions whose names end in `_text`. Those
+    // functions parse the scalar first, so that an invalid escape in it is reported instead.
     if is_scalar(value) && !function.ends_with("_text") {
         return scalar();
     }

@@ -76,8 +76,8 @@ pub(super) fn steps(arguments: &[Datum], position: usize) -> SqlResult<Option<Ve
 }
 
 /// Reads the path argument of a function that modifies the JSON document `value`. A NULL path
-/// element is an error if the elements before it lead to an object or array. For any other NULL
-/// element, the result is `None` and the caller leaves the document unchanged.
+/// element is an error if the elements before it lead to an object or array. If they lead to a
+/// scalar or to nothing, the result is `None` and the caller leaves the document unchanged.
 fn edited_path(value: &Json, arguments: &[Datum], scalar: &str) -> SqlResult<Option<Vec<String>>> {
     let path = array(arguments, 1)?;
     if path.dimensions.len() > 1 {

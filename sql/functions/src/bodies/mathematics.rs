@@ -260,8 +260,8 @@ double_unary_functions! {
     radians: value => Ok(Datum::Float8(value.to_radians()));
 }
 
-/// Snaps an angle to a multiple of 15 degrees if it is within rounding error, so that `asind(0.5)`
-/// is exactly 30.
+/// Rounds an angle to the nearest multiple of 15 degrees if the two differ only by a floating-point
+/// error, so that `asind(0.5)` is exactly 30.
 fn exact_degrees(angle: f64) -> f64 {
     let nearest = (angle / 15.0).round() * 15.0;
     if (angle - nearest).abs() < 1e-12 { nearest } else { angle }

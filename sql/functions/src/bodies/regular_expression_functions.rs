@@ -371,9 +371,10 @@ pub(crate) fn regexp_count(context: &dyn EvalContext, arguments: &[Datum]) -> Sq
     int4_result(regex.matches(value, start).count())
 }
 
-/// Finds the match that the SQL arguments select. `first` is the index of the start position
-/// argument, which the occurrence number follows. Returns the byte range of the match. If the
-/// argument at `group_position` selects a capture group, returns the range of that group instead.
+/// Finds the match that the SQL arguments select, and returns its byte range. Argument number
+/// `first` is the position at which the search starts, and the next argument says which occurrence
+/// to find. If the argument at `group_position` selects a capture group, the result is the range of
+/// that group instead.
 fn locate(
     context: &dyn EvalContext,
     arguments: &[Datum],

@@ -38,8 +38,8 @@ system_functions! {
     pg_is_in_recovery(c, a) => {
         Ok(Datum::Bool(c.setting("in_hot_standby")?.as_deref() == Some("on")))
     };
-    // This function always fails. It exists because monitoring queries call it for each row of the
-    // replication views, which are empty here.
+    // This function always fails. It is defined so that monitoring queries can be planned. They
+    // call it only for rows of PostgreSQL's replication views, which are empty in Quorate.
     pg_current_wal_lsn(c, a) => {
         let message = "WAL locations are not supported: each journal has its own log";
         Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message))
@@ -135,8 +135,8 @@ system_functions! {
         if type_oid == 0 {
             return Ok(Datum::text("-"));
         }
-        // If the type has no length, print `bpchar` or `"bit"`. The names `character` and `bit`
-        // would mean a length of one in a column definition.
+        // If the caller passed the modifier -1, which means no length, print `bpchar` or `"bit"`.
+        // The names `character` and `bit` would mean a length of one in a column definition.
         if modifier == -1 && !a[1].is_null() {
             let element = types::builtin::element_of(type_oid);
             let name = [(oid::BPCHAR, "bpchar"), (oid::BIT, "\"bit\"")]
@@ -185,8 +185,8 @@ fn sleep(context: &dyn EvalContext, seconds: f64) -> SqlResult<Datum> {
         context.check_interrupts()?;
         std::thread::sleep(std::time::Duration::from_secs_f64(left.min(POLL_SECONDS)));
         left -= POLL_SECONDS;
-        // Stop early if the clock shows that enough time has passed. Without a session the clock
-        // does not advance, and the loop ends only when the remaining time, `left`, runs out.
+        // Stop early if the context's clock shows that enough time has passed. In a context without
+        // a session, that clock does not advance, and the loop ends only when `left` reaches zero.
         let passed = context.clock_time().saturating_sub(start) as f64 / 1_000_000.0;
         if passed >= seconds {
             break;

@@ -250,9 +250,9 @@ fn split_direct_arguments(
     Ok(())
 }
 
-/// Makes an aggregate's ORDER BY follow the collations of its keys. An ICU collation needs a
-/// separate sort key. With DISTINCT or WITHIN GROUP, the aggregate sorts the argument values
-/// directly, so an ICU collation is rejected.
+/// Makes an aggregate's ORDER BY follow the collations of its keys. Under an ICU collation, values
+/// are ordered by a sort key that is computed from them. With DISTINCT or WITHIN GROUP, the
+/// aggregate sorts the argument values themselves, so an ICU collation is rejected.
 fn collate_aggregate_order(
     binder: &mut Binder<'_>,
     call: &ast::FunctionCall,

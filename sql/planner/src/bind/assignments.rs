@@ -63,7 +63,8 @@ pub(super) fn bind_assignments(
                 None => {
                     reject_partial_default(target)?;
                     // For `SET column = DEFAULT` through a view, use the view's default. An
-                    // identity column always uses the base table's default.
+                    // identity column or a generated column always uses the base table's
+                    // definition.
                     if column.generated == Generated::No {
                         bind_default(binder, named, place)?
                     } else {
@@ -157,9 +158,9 @@ fn bind_set_item<'s>(
     Ok((targets, values))
 }
 
-/// Whether SET writes the column. A generated column accepts only DEFAULT, and SET does not write
-/// it because it is computed later. A GENERATED ALWAYS identity column also accepts only DEFAULT,
-/// but SET does write it.
+/// Whether an UPDATE's SET clause writes `given` to the column. Fails if the column accepts only
+/// DEFAULT and `given` is another value. For DEFAULT, returns true for a GENERATED ALWAYS identity
+/// column, and false for a generated column, whose value is computed later.
 fn is_assigned(column: &catalog::Column, given: &ColumnValue) -> SqlResult<bool> {
     let kind = match column.generated {
         Generated::No | Generated::IdentityByDefault => return Ok(true),

@@ -34,8 +34,8 @@ pub struct CoercedCall {
     pub argument_types: Vec<Oid>,
 }
 
-/// Whether a built-in function with this name belongs to `schema`. This covers only schemas other
-/// than `pg_catalog`.
+/// Whether `schema` has a built-in function with this name. Always false for `pg_catalog`, which
+/// this function does not cover.
 fn is_builtin_in(schema: &str, name: &str) -> bool {
     match schema {
         "information_schema" => name.starts_with("_pg_"),
@@ -239,8 +239,8 @@ pub(super) fn bind_call_arguments(
     Ok((arguments, names))
 }
 
-/// Resolves the function of a call that is written in the statement, and coerces the already bound
-/// arguments to its parameter types.
+/// Resolves a function call that appears in the statement's text. Coerces `arguments`, which are
+/// already bound, to the function's parameter types.
 pub(super) fn resolve_written_call(
     binder: &mut Binder<'_>,
     call: &ast::FunctionCall,

@@ -332,8 +332,8 @@ pub(super) fn collate_aggregate(
     Ok(())
 }
 
-/// Converts the result of `min` or `max` under an ICU collation from a sort key back to a string.
-/// Those aggregates are computed over sort keys. For any other `function`, returns `column`
+/// If `function` is `min` or `max` under an ICU collation, its result `column` is a sort key. This
+/// function converts that key back to a string. For any other `function`, it returns `column`
 /// unchanged.
 pub(super) fn string_from_key(
     column: Expr,
@@ -366,7 +366,8 @@ pub(super) fn greatest_or_least(
 }
 
 /// Returns the type of the string from which a collation sort key was computed. If `arguments` is a
-/// single sort key, the type is `text` with that string's collation. Otherwise it is plain `text`.
+/// single sort key, the result is `text` with the collation of the key's source string. For any
+/// other `arguments`, the result is plain `text`.
 pub fn type_behind_key(arguments: &[Expr]) -> SqlType {
     match arguments {
         [Expr::Call(call)] if std::ptr::eq(&*call.function, &collations::KEY) => {

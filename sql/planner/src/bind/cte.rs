@@ -107,9 +107,9 @@ fn bind_pending(binder: &mut Binder<'_>, position: usize) -> SqlResult<()> {
         return Ok(());
     };
     binder.ctes.set_kind(position, CteKind::InProgress { location: table.location });
-    // `levels` may exceed the current number of query levels, and `suspend` then removes nothing.
-    // This happens while an aggregate of an outer query is being bound, because the inner levels
-    // are already out of scope.
+    // `levels` is the number of query levels that were in scope at the WITH clause. Fewer may be in
+    // scope now, because binding an aggregate of an outer query hides the inner levels. In that
+    // case `suspend` removes nothing.
     let inner_levels = binder.scopes.suspend(levels);
     let inner_names = binder.ctes.suspend(visible);
     let written_row = std::mem::take(&mut binder.written_row);

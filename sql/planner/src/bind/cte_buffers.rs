@@ -75,8 +75,9 @@ pub(super) fn read_buffer(binder: &mut Binder<'_>, buffer: CteBuffer) -> SqlResu
 /// array. A WITH query is buffered if it is volatile and refers to an outer query. The entries of
 /// `ctes` before position `first` are skipped.
 pub(super) fn add_buffers(ctes: &CteScope, query: &mut Logical, first: usize) {
-    // Wrap the join in barrier nodes. They keep the optimizer from merging it with other joins,
-    // where the array of the WITH query's rows could be computed more than once.
+    // Each array of a WITH query's rows is attached to `query` by a join. Wrap that join in barrier
+    // nodes, so that the optimizer does not merge it with other joins. In a merged join, the array
+    // could be computed more than once.
     let apart = |input: Logical| Logical::Barrier { input: Box::new(input) };
     for position in (first..ctes.count()).rev() {
         if let CteKind::Buffered(buffer) = ctes.kind(position) {

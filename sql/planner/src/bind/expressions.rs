@@ -222,8 +222,8 @@ fn bind_type_cast(binder: &mut Binder<'_>, cast: &ast::TypeCast) -> SqlResult<Ex
     {
         return Ok(operand);
     }
-    // An error in a literal points at the literal. An error for a cast that does not exist points
-    // at the cast expression.
+    // By default, an error's position is that of the operand, which suits an invalid literal. If
+    // the cast does not exist, report the position of the cast expression instead.
     explicit_cast(binder, operand, target, location).map_err(|mut error| {
         if error.sqlstate() == sqlstate::CANNOT_COERCE {
             error.fields_mut().location = Some(cast.location);

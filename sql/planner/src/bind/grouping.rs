@@ -179,8 +179,9 @@ fn bind_group_keys(
 }
 
 /// Deduplicates the set-returning calls of the current query level, so that each is evaluated once.
-/// The first `before` calls come from the select list. A later call is dropped if it equals one of
-/// them. Returns `bound`, rewritten to use the calls that remain.
+/// `before` is the number of calls that come from the select list; they are first in the level's
+/// list. A later call is dropped if it equals a call from the select list. Returns `bound`,
+/// rewritten to use the calls that remain.
 pub(super) fn merge_set_calls(
     plan_columns: &Columns,
     scopes: &mut Scopes,

@@ -203,8 +203,8 @@ fn mark_nullable(binder: &mut Binder<'_>, side: &mut Source) {
     side.input = std::mem::replace(&mut side.input, Logical::one_row()).projected(markers);
 }
 
-/// Replaces each pair of USING columns of the two join inputs with the single column in `merged`,
-/// and applies the join's aliases.
+/// Replaces each pair of USING columns of the two join inputs with the corresponding column of
+/// `merged`, and applies the join's aliases.
 fn apply_join_names(
     scopes: &mut Scopes,
     row_locks: &RowLocks,

@@ -32,8 +32,8 @@ pub fn takes_fields(function: Oid) -> bool {
     POPULATE.contains(&function)
 }
 
-/// For a function that reads records from JSON, returns the variant that produces their fields as
-/// columns in FROM.
+/// For `json_to_record` and similar functions, returns the variant to call in a FROM clause. That
+/// variant returns each field of a record as a separate column.
 pub fn row_source(function: Oid) -> Option<&'static functions::FunctionDef> {
     let source = if SINGLE.contains(&function) {
         "json_record_row"

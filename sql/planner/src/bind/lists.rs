@@ -25,8 +25,9 @@ pub(super) fn bind_in_list(binder: &mut Binder<'_>, list: &ast::InListExpr) -> S
     if items.len() == 1 || !items.iter().any(reads_column) || !walk::is_repeatable(&operand) {
         return compare_with_list(binder, operand, items, list);
     }
-    // List items that read a column are compared one by one, and the other items together.
-    // PostgreSQL does the same, and stored index predicates have this form.
+    // Compare the operand separately with each list item that reads a column, and with all the
+    // other items as one list. PostgreSQL does the same, and index predicates are stored in this
+    // form.
     let (columns, constants): (Vec<_>, Vec<_>) =
         items.into_iter().zip(list.list.iter().cloned()).partition(|item| reads_column(&item.0));
     let mut tests = Vec::new();
@@ -65,8 +66,9 @@ fn compare_with_list(
             && common != oid::RECORD
             && members.iter().all(|member| converts_implicitly(binder.catalog, *member, common))
         {
-            // Literals are parsed as the common type, which may differ from the operator's
-            // input type: `regclass` uses the equality of `oid`.
+            // Parse untyped literals as the list's common type, not as the operator's input type.
+            // The two can differ: for example, `regclass` values are compared with the `=` operator
+            // of `oid`.
             for (item, syntax) in items.iter_mut().zip(&list.list) {
                 if type_of(item).oid == oid::UNKNOWN && common != oid::VARCHAR {
                     *item = coerce(binder, item.clone(), common, location_of(syntax))?;
@@ -125,8 +127,9 @@ fn build_in_list(
         values.push(coerce(binder, item, wanted, location_of(syntax))?);
     }
     if own != wanted {
-        // The operator coerced the left operand of IN to a wider type than that of the list's
-        // items, as when an integer is compared with `real`. Convert the items to that type too.
+        // Resolving `=` coerced the left operand of IN to a type that is wider than the type of the
+        // list's items. This happens when an integer is compared with `real`, for example. Convert
+        // the items to the wider type too.
         return build_in_list_as(binder, operand, values, own, list);
     }
     Ok(Expr::InList {

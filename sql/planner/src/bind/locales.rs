@@ -1,5 +1,6 @@
-//! Makes two substitutions that overload resolution cannot make. Under the `C` locale, case-folding
-//! functions become their ASCII-only variants. Text search values are ordered by their sort keys.
+//! Makes two rewrites that overload resolution cannot make. Under the `C` locale, case-folding
+//! functions are replaced by their ASCII-only variants. Where `tsvector` or `tsquery` values are
+//! ordered, they are replaced by `bytea` sort keys.
 
 use functions::FunctionRef;
 use functions::collations::{self, ascii};
@@ -51,8 +52,9 @@ pub(super) fn text_search_key(catalog: &dyn CatalogView, value: Expr) -> Expr {
 }
 
 /// Rewrites an inequality of `tsvector` or `tsquery` values as a comparison of their sort keys.
-/// Indexes and partitions order these values by their text, and the operators use a different
-/// order. So the planner must not use the comparison for index scans or partition pruning.
+/// Indexes and partitions order these values by their text, but the inequality operators use a
+/// different order. The rewrite keeps the planner from using the inequality for index scans or
+/// partition pruning.
 pub(super) fn text_search_comparison(catalog: &dyn CatalogView, mut call: Call) -> Call {
     let of_bytes = match call.function.oid {
         3616 | 3662 => "bytealt",

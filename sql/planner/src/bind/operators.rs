@@ -220,10 +220,11 @@ pub(super) fn lookup_operator(
     let name = if name == "!=" { "<>" } else { name };
     let mut operators = binder.catalog.operators(written, name);
     operators.retain(|operator| pin.is_none_or(|pin| pin == operator.oid));
-    // In a definition from the catalog, prefer the built-in operator for an unqualified name. Such
-    // a definition qualifies every user-defined operator with its schema. So an unqualified
-    // operator, such as the implicit `=` of IN, CASE or NULLIF, must stay the built-in one, even if
-    // a matching user-defined operator was created later.
+    // In a definition from the catalog, prefer the built-in operator for an unqualified name. A
+    // stored definition qualifies every user-defined operator with its schema, so an unqualified
+    // operator was built-in when the definition was stored. It must stay built-in even if a
+    // matching user-defined operator was created later. An example is the implicit `=` of IN, CASE
+    // or NULLIF.
     if binder.origin.is_stored()
         && written.is_none()
         && !operators.is_empty()
@@ -439,8 +440,8 @@ pub(super) fn bind_between(binder: &mut Binder<'_>, between: &ast::BetweenExpr) 
         })
     };
     // If possible, repeat the operand of BETWEEN in both comparisons instead of evaluating it once
-    // into a parameter. A parameter would hide a row constructor, which must be compared field by
-    // field. It would also prevent the use of an index.
+    // into a parameter. A row constructor must be compared field by field, and a parameter would
+    // hide its fields. A parameter would also prevent the use of an index.
     if constructor_fields(&operand).is_some() || crate::walk::is_repeatable(&operand) {
         compare(binder, operand)
     } else {

@@ -1,7 +1,7 @@
 //! Turns the select list into output columns, and decides where in the plan each is computed.
 //!
-//! As in PostgreSQL, volatile and set-returning functions that the sort does not need run after it.
-//! They are then evaluated in sort order, and only for the rows that LIMIT keeps.
+//! As in PostgreSQL, volatile and set-returning functions run after the sort, unless a sort key
+//! needs them. They are then evaluated in sort order, and only for the rows that LIMIT keeps.
 
 use super::Binder;
 use super::record_names::shaped_type;
@@ -62,8 +62,9 @@ pub(super) fn output_columns(
     let mut items = Vec::new();
     let mut outputs = Vec::with_capacity(targets.len());
     for Target { name, expr, .. } in targets {
-        // Reuse an existing plan column only if this query produces it. Copy a column of an outer
-        // query to a new column, because an outer join may have to set the copy to NULL.
+        // If the select item is a column that this query produces, reuse that plan column. If it is
+        // a column of an outer query, copy it to a new column. This query may be on the nullable
+        // side of an outer join, which must set only the copy to NULL.
         let id = if let Expr::Column { index, ty } = &expr
             && (input.makes(*index)
                 || binder.scopes.current().sets.iter().any(|set| set.0 == *index))

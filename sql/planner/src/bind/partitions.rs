@@ -24,9 +24,9 @@ use crate::{CatalogView, walk};
 /// Limits the depth of subpartitioning, so that a corrupt catalog cannot cause an endless loop.
 const DEPTH_MAX: usize = 32;
 
-/// A partition tree, flattened. `levels` holds the partitioned tables and `leaves` the leaf
-/// partitions. `paths` holds each leaf's path from the root, as pairs of an index into `levels` and
-/// a position among that table's partitions.
+/// A flattened partition tree. `levels` holds the partitioned tables, and `leaves` holds the leaf
+/// partitions. `paths` holds each leaf's path from the root. Each step of a path is a pair: a
+/// table's index in `levels`, and the position of the chosen partition within that table.
 #[derive(Default)]
 struct Hierarchy {
     levels: Vec<Level>,

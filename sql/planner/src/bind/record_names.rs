@@ -26,8 +26,9 @@ pub fn refine(resolved: &mut ResolvedFunction, argument_types: &mut [Oid], argum
         resolved.result.modifier = common_shape(arguments);
     }
     for (ty, argument) in argument_types.iter_mut().zip(arguments) {
-        // These functions need the record's field names, so pass an OID that identifies the names
-        // instead of plain `record`. `array_agg` stores that OID as the array's element type.
+        // The functions named below need the field names of a record argument. Pass them an OID
+        // that identifies the names instead of plain `record`. `array_agg` stores that OID as the
+        // array's element type.
         if *ty == oid::RECORD
             && (function.name.contains("json")
                 || matches!(&*function.name, "array_agg" | "hstore" | "populate_record"))

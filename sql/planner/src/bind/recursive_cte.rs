@@ -151,9 +151,10 @@ fn coerce_recursive_term(
     for (position, (name, ty)) in columns.iter().enumerate() {
         let column = binder.columns.column(ids[position]);
         let source = type_of(&column);
-        // Coerce to the column's type without its type modifier. If the two terms have different
-        // modifiers, the UNION's column has none. That is an error below if the non-recursive term
-        // has a modifier.
+        // Coerce to the column's type without its type modifier. If the recursive and non-recursive
+        // terms have different modifiers, the UNION's result column has no modifier. If the
+        // non-recursive term has one, its type then differs from the result's, and the code below
+        // reports an error.
         let target = SqlType::new(ty.oid);
         let context = functions::CastContext::Implicit;
         let cast = try_coerce(binder, column, target, context, operation.location)?;

@@ -132,9 +132,10 @@ impl RowLocks {
         clauses.flat_map(|clause| clause.of.iter().map(|name| (keywords(clause.strength), name)))
     }
 
-    /// Adds the node that locks rows for FOR UPDATE or FOR SHARE. It belongs after ORDER BY and
-    /// before LIMIT. For a subquery without a LIMIT, OFFSET or locking clause of its own, no node
-    /// is added: the outer query locks the rows instead, so that rows it filters out stay unlocked.
+    /// Adds the plan node that locks rows for FOR UPDATE or FOR SHARE. The node belongs after ORDER
+    /// BY and before LIMIT. No node is added for a subquery without a LIMIT, OFFSET or locking
+    /// clause of its own. The outer query locks that subquery's rows instead, so that the rows that
+    /// the outer query filters out stay unlocked.
     pub fn apply(&mut self, input: Logical, query: &ast::Query) -> Logical {
         let is_limited = query.limit.is_some() || query.offset.is_some();
         if self.tables.is_empty() || (self.clauses.is_empty() && !is_limited) {
@@ -155,8 +156,8 @@ impl RowLocks {
 }
 
 /// Runs `bind` with `locks` as the FOR UPDATE/SHARE state of the query being bound. If the query
-/// marks tables for locking but adds no lock node for them, they are passed on to the outer query,
-/// which locks them.
+/// marks tables for locking but adds no lock node for them, the marked tables are passed on to the
+/// outer query, which locks their rows.
 pub(super) fn with_row_locks<T>(
     binder: &mut Binder<'_>,
     locks: RowLocks,

@@ -120,8 +120,8 @@ impl Clause {
     }
 }
 
-/// A named column in scope. The expression is usually a plan column, but may be computed, like the
-/// COALESCE of FULL JOIN USING.
+/// A named column in scope. `expr` is usually a reference to a column of the plan. It can also be
+/// computed: for example, FULL JOIN USING merges two columns with COALESCE.
 #[derive(Clone)]
 pub struct ScopeColumn {
     pub name: String,
@@ -140,11 +140,11 @@ pub struct Item {
     pub columns: Vec<ScopeColumn>,
     /// The row type of a plain relation, for whole-row references.
     pub row_type: Oid,
-    /// For a stored table, its first plan column and its number of attributes. The system columns
-    /// follow the attributes.
+    /// If this FROM item is a stored table: the id of its first column in the plan, and its number
+    /// of attributes. The ids of the system columns follow those of the attributes.
     pub stored: Option<(ColumnId, usize)>,
-    /// Whether the item is a function with a scalar result. Its alias then also refers to that
-    /// value.
+    /// Whether this FROM item is a function with a scalar result. If so, the item's alias can also
+    /// be used as a column name for that result.
     pub scalar: bool,
     /// Whether the item is on the nullable side of an outer join. If the join finds no match, a
     /// whole-row reference to the item is NULL, not a row of NULLs.
@@ -213,8 +213,9 @@ pub struct Level {
     /// The columns that are in scope but are left out of `*`, each with its table qualifier. For
     /// example, `*` in a recursive term leaves out the columns that the CYCLE clause adds.
     pub unlisted: Vec<(String, ScopeColumn)>,
-    /// The name and the marker column of each FROM item that is on the nullable side of an outer
-    /// join and has no `ctid`. The marker is NULL if the join found no matching row of that item.
+    /// One entry for each FROM item that is on the nullable side of an outer join and has no
+    /// `ctid`. An entry holds the item's name and an extra column, which is NULL if the join found
+    /// no matching row of the item.
     pub presence_markers: Vec<(String, ColumnId)>,
 }
 

@@ -47,8 +47,8 @@ struct OutputClauses {
     having: Vec<Expr>,
     order: Vec<SortKey>,
     distinct_on: Vec<Expr>,
-    /// For each key of ORDER BY, then of DISTINCT ON: the position of the select-list item that it
-    /// names, if any.
+    /// One entry for each ORDER BY key, followed by one for each DISTINCT ON key. If the key names
+    /// a select-list item, the entry is that item's position.
     key_targets: Vec<Option<usize>>,
 }
 

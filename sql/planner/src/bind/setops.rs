@@ -18,8 +18,8 @@ pub(super) fn bind_set_operation(
     binder: &mut Binder<'_>,
     top: &ast::SetOperation,
 ) -> SqlResult<BoundQuery> {
-    // The set operations down the left side of the tree, outermost first. Each is paired with the
-    // counts of the outer joins and set operations that enclose it.
+    // `spine` lists the set operations down the left side of the tree, outermost first. Each is
+    // paired with its `Enclosing`, which counts the outer joins and set operations around it.
     let mut spine = vec![(top, binder.enclosing)];
     let (mut left, mut in_left) = (&top.left, binder.enclosing.in_left_arm(top));
     while let ast::QueryBody::SetOperation(next) = left {
@@ -143,8 +143,8 @@ fn combine_arms(
     Ok(BoundQuery { input: Logical::SetOperation(Box::new(operation)), outputs })
 }
 
-/// The text locations of the output columns of one operand of a set operation. If they are not
-/// known, returns the single location `otherwise`.
+/// The positions in the SQL text of the output columns of one operand of a set operation. If they
+/// are not known, returns the single position `otherwise`.
 pub fn item_locations(body: &ast::QueryBody, otherwise: u32) -> Vec<u32> {
     let mut body = body;
     loop {

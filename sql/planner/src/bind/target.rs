@@ -21,8 +21,8 @@ use crate::logical::ColumnId;
 use crate::plan::{Check, Exclusion, IncomingKey, OutgoingKey, Target, TargetIndex};
 use crate::{CatalogView, walk};
 
-/// Represents a deferrable unique key as an exclusion constraint, because the key's index does not
-/// enforce uniqueness.
+/// Represents a deferrable unique key as an exclusion constraint. The index of such a key allows
+/// duplicates, so uniqueness must be checked separately.
 fn deferrable_key(
     constraint: &catalog::Constraint,
     index: u32,

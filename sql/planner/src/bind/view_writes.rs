@@ -118,8 +118,9 @@ struct BoundLayer {
     positions: Vec<Option<usize>>,
 }
 
-/// The columns for which a view's default replaces the base table's. Each entry holds the column's
-/// position in the table, the view, and the column's position in the view.
+/// The columns for which a view's default overrides the base table's default. Each entry is a
+/// triple: the column's position in the base table, the view that defines the default, and the
+/// column's position in that view.
 pub type ViewDefaults = Vec<(usize, Arc<Relation>, usize)>;
 
 impl ViewRow {

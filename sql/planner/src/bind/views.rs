@@ -12,8 +12,8 @@ use super::{Binder, error};
 use crate::logical::Bound;
 
 /// The role whose privileges and policies apply to the relations that a view reads. This is
-/// normally the view's owner. For a `security_invoker` view it is the current user (`None`), even
-/// if another view refers to this one.
+/// normally the view's owner. For a `security_invoker` view, returns `None`, which means the
+/// current user. The current user applies even if the view is read through another view.
 pub(super) fn checked_role(view: &Relation) -> Option<Oid> {
     let is_invoker = view.view.as_ref().is_some_and(|view| view.security_invoker);
     (!is_invoker).then_some(view.owner)
@@ -63,8 +63,8 @@ pub(super) fn bind_sequence_query(
     bind_isolated_query(binder, &query, binder.privileges.role(), None)
 }
 
-/// Binds the query of a view or sequence under the privileges of `owner`. The query cannot refer to
-/// names of the enclosing statement.
+/// Binds the query that produces the rows of a view or sequence, under the privileges of `owner`.
+/// The query cannot refer to names in the enclosing statement.
 fn bind_isolated_query(
     binder: &mut Binder<'_>,
     query: &ast::Query,

@@ -310,8 +310,8 @@ impl Writer {
             node.properties.push(("One-Time Filter", text));
             return node;
         }
-        // As in PostgreSQL, the filter is shown on the input node, combined with that
-        // node's own filter.
+        // As in PostgreSQL, a filter gets no EXPLAIN node of its own. Its condition is shown on the
+        // input's node, combined with any filter of that node.
         let mut node = inner;
         let own = match &input.operator {
             Operator::Scan(scan) if scan.bitmap.is_none() => scan.filter.as_ref(),

@@ -37,9 +37,9 @@ pub(super) fn plan_append(
         planned.push((input, own, inner.order));
     }
     // Use a Merge Append in two cases: no input needs a full sort, or there is a LIMIT and the
-    // inputs that need a full sort hold at most half of the rows. Otherwise a single sort above an
-    // Append is better. Under a LIMIT that sort keeps only the first rows, whereas sorting each
-    // input keeps all rows.
+    // inputs that need a full sort hold at most half of the rows. Otherwise, use an Append with a
+    // single sort above it. Under a LIMIT, a single sort has to keep only the first rows, whereas a
+    // separate sort of each input keeps all rows.
     let merges = !need.order.is_empty()
         && !planner.settings.is_reference
         && (unordered == 0.0 || need.limit.is_some() && streamed >= unordered);

@@ -316,9 +316,9 @@ fn lookups(class: InvertedClass, operator: &str, argument: &Expr) -> Option<f64>
         match query {
             EntryQuery::All | EntryQuery::Nothing => 0.0,
             EntryQuery::Entry(_) | EntryQuery::Prefix(_) => 1.0,
-            // The index groups range values into classes by their length, and a query searches one
-            // key range in each class. Most classes are empty, so count each key range as a
-            // fraction of a lookup.
+            // An index on a range column groups its values into classes by their length, and a
+            // query searches one interval of index keys in each class. Most classes are empty, so
+            // count each interval as a fraction of a lookup.
             EntryQuery::Between(..) => 0.25,
             EntryQuery::And(parts) | EntryQuery::Or(parts) => parts.iter().map(count).sum(),
         }
@@ -390,8 +390,8 @@ fn is_repeated(term: &Expr, known: &[Expr]) -> bool {
     })
 }
 
-/// Calls `visit` with each expression of a bitmap. The flag is true for a condition over the scan's
-/// columns, and false for a search value.
+/// Calls `visit` with each expression in `source`. The second argument of `visit` is true for a
+/// condition over the scan's columns, and false for a value that an index is searched for.
 pub fn parts_mut(
     source: &mut BitmapSource,
     visit: &mut dyn FnMut(&mut Expr, bool) -> types::SqlResult<()>,

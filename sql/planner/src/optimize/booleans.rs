@@ -79,10 +79,10 @@ fn or(terms: impl Iterator<Item = Expr>) -> Expr {
     Expr::Or(flat.collect())
 }
 
-/// Matches a boolean expression that is compared with TRUE or FALSE by `=` or `<>`, such as `(a <
-/// b) = true`. Returns the position of that expression among the operands (0 or 1), and a flag. The
-/// flag is true if the comparison is equivalent to the expression, and false if it is equivalent to
-/// its negation.
+/// Matches a comparison of a boolean expression with TRUE or FALSE, by `=` or `<>`. An example is
+/// `(a < b) = true`. Returns the position of the expression among the operands (0 or 1), and a
+/// flag. The flag is true if the whole comparison is equivalent to the expression, and false if it
+/// is equivalent to the expression's negation.
 fn compared_with_truth(condition: &Expr) -> Option<(usize, bool)> {
     let (left, kind, right) = comparison(condition)?;
     let (position, operand, truth) = match (left, right) {

@@ -102,8 +102,9 @@ fn joined(plan: &SubPlan, current: &mut Logical, columns: &mut Columns) -> Optio
 }
 
 /// Matches a correlated scalar subquery that computes aggregates, such as `(SELECT avg(y) + 1 FROM
-/// t WHERE t.k = outer.k)`. Returns a copy of its aggregation, which refers to the outer columns
-/// instead of to parameters, and the subquery's result as an expression over the aggregates.
+/// t WHERE t.k = outer.k)`. Returns two things. The first is a copy of the subquery's aggregation,
+/// in which outer columns replace the parameters. The second is the subquery's result as an
+/// expression over the aggregates.
 fn plain_aggregate(
     plan: &SubPlan,
     is_outer: &dyn Fn(ColumnId) -> bool,
@@ -175,8 +176,9 @@ fn group_by(
             .position(|(inner, outer)| is_correlation(inner, outer))?;
         let inner = &call.arguments[side];
         // After the rewrite, the grouping key is evaluated for all rows of the subquery. So if the
-        // key may raise an error, rewrite only if the original subquery also evaluates it for all
-        // rows. That is the case if no other condition can be evaluated first.
+        // key may raise an error, rewrite only if the original subquery also evaluates the key for
+        // all rows. The original does so if it has no other condition that could be evaluated
+        // first.
         if may_fail(inner)
             && (correlation.len() > 1 || sublinks::may_fail_within(&mut groups.input))
         {
@@ -195,9 +197,10 @@ fn group_by(
     Some(on)
 }
 
-/// If the aggregation may raise an error, rewrites it to mark the affected group as failed instead.
-/// An error in one group then does not abort the statement. Returns `None` if an error could occur
-/// outside any group, or if the statement could not continue after the error.
+/// If the aggregation may raise an error, rewrites the aggregation so that it marks the affected
+/// group as failed instead. An error in one group then does not abort the statement. Returns `None`
+/// if an error could occur outside any group, or if the statement could not continue after the
+/// error.
 fn defer_failures(groups: &mut Aggregation, columns: &mut Columns) -> Option<()> {
     let mut filters = Vec::new();
     sublinks::extract(&mut groups.input, &sublinks::is_fallible_filter, &mut filters);

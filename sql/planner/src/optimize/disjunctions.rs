@@ -44,9 +44,9 @@ fn factor_branches(branches: Vec<Expr>, result: &mut Vec<Expr>) {
         return;
     };
     // Move the conditions that all branches share out of the OR. A condition that can raise an
-    // error is moved only if all conditions before it were moved too, because they may prevent the
-    // error. If a shared equality must stay in the branches for this reason, add a copy of it after
-    // the OR. The copy can still serve as a join or index key.
+    // error is moved only if all conditions before it were moved too, because those conditions may
+    // exclude the rows that raise the error. If this rule keeps a shared equality in the branches,
+    // add a copy of the equality after the OR. The copy can still serve as a join or index key.
     let (mut common, mut keys) = (Vec::new(), Vec::new());
     for (place, term) in first.iter().enumerate() {
         if !others.iter().all(|other| other.iter().any(|known| same(known, term))) {
@@ -81,14 +81,14 @@ fn factor_branches(branches: Vec<Expr>, result: &mut Vec<Expr>) {
     result.extend(keys);
 }
 
-/// `term` is an OR that refers to several tables. Returns a condition that the OR implies and that
-/// uses only the columns of `side`.
+/// Derives a condition from the OR `term`, which refers to several tables. The OR implies the
+/// returned condition, and that condition uses only the columns of `side`, one input of a join.
 pub fn implied(term: &Expr, side: &Logical) -> Option<Expr> {
     let Expr::Or(branches) = term else {
         return None;
     };
-    // If the OR uses only this side's columns, there is nothing to derive: the OR itself is pushed
-    // down.
+    // If the OR uses only the columns of `side`, there is nothing to derive, because the OR itself
+    // is pushed down to `side`.
     if uses_only(term, &|id| side.makes(id)) {
         return None;
     }

@@ -1,8 +1,9 @@
 //! Decides which statements may run directly on the thread that serves their connection.
 //!
 //! Other connections share that thread, so such a statement must not wait. It also must not call a
-//! user-defined function, even through a constraint or an index. Such a function may run SET, DDL
-//! or cursor commands, and the session cannot serve those while the statement occupies the thread.
+//! user-defined function, even through a constraint or an index. A user-defined function may run
+//! SET, DDL or cursor commands. The session must execute those commands, and it cannot do so while
+//! the statement occupies its thread.
 
 use functions::{FunctionBody, FunctionDef, Volatility};
 use types::Datum;

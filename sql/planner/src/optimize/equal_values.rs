@@ -13,9 +13,9 @@ use crate::logical::{ColumnId, Logical};
 use crate::plan::JoinKind;
 use crate::walk::{self, type_of};
 
-/// Replaces join conditions with filters on `side`. An equality `a = b` in `on` qualifies if `b` is
-/// a column of `side`, and `known` returns a condition `a = value`. The function removes that
-/// equality from `on`, and adds `b = value` to `conditions`.
+/// Replaces join conditions with filters on the join input `side`. An equality `a = b` in `on` is
+/// replaced if `b` is a column of `side`, `a` is not, and `known(a)` returns a condition `a =
+/// value`. The function then removes `a = b` from `on`, and adds `b = value` to `conditions`.
 pub fn transfer(
     on: &mut Vec<Expr>,
     known: &dyn Fn(ColumnId) -> Option<Expr>,

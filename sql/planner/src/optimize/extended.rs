@@ -1,9 +1,9 @@
-//! Estimates from extended statistics: the joint selectivity of several conditions, and the number
-//! of groups of several columns.
+//! Uses extended statistics to estimate the joint selectivity of several conditions, and the number
+//! of groups that several columns form.
 //!
-//! The order is that of PostgreSQL's `statext_clauselist_selectivity`: lists of most common values
-//! (MCV) first, then functional dependencies for the remaining equalities. All other conditions
-//! count as independent.
+//! Statistics are applied in the same order as in PostgreSQL's `statext_clauselist_selectivity`.
+//! Lists of most common values (MCV) come first, then functional dependencies for the remaining
+//! equalities. All other conditions count as independent.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -84,8 +84,8 @@ pub(super) fn equal(left: &Datum, right: &Datum) -> bool {
         || order_of(left, right) == Some(Ordering::Equal)
 }
 
-/// Evaluates the condition, taking each column's value from `value`. Returns `None` if the result
-/// is unknown.
+/// Evaluates the condition `term`, taking each column's value from `value`. Returns `None` if the
+/// result is NULL or cannot be computed here.
 fn holds<'v>(term: &Expr, value: &impl Fn(ColumnId) -> &'v Datum) -> Option<bool> {
     limits::check();
     let one_of = |operand: &Expr, constants: &[&Datum]| {
@@ -146,9 +146,10 @@ fn decisive<'v>(
 }
 
 /// Estimates the selectivity of conditions from a list of most common values (MCV). `mcv` is the
-/// frequency of the list's matching entries, and `total` that of all its entries. `simple` is the
-/// estimate for the whole table if the columns are independent, and `independent_mcv` is the same
-/// estimate for the matching entries.
+/// summed frequency of the list entries that match the conditions, and `total` is that of all
+/// entries. `simple` is the selectivity over the whole table, assuming independent columns.
+/// `independent_mcv` is the frequency that the matching entries would have under the same
+/// assumption.
 ///
 /// The result is `mcv` plus an estimate for the rows outside the list. That estimate is `simple -
 /// independent_mcv`, capped at `1 - total`.

@@ -126,8 +126,8 @@ fn is_scan(node: &Logical) -> bool {
         | Logical::Project { input, .. }
         | Logical::Barrier { input } => is_scan(input),
         Logical::SetOperation(operation) => operation.inputs.iter().all(|input| is_scan(&input.0)),
-        // Any other kind of node is not a plain scan. An aggregate over it reads its whole input,
-        // not just the first row.
+        // Other plan nodes do not count as scans, so an aggregate over one of them reads its whole
+        // input.
         _ => false,
     }
 }

@@ -1,5 +1,5 @@
-//! Determines which expressions can raise an error, so that no rewrite evaluates them for rows that
-//! the query excludes.
+//! Determines which expressions can raise an error. A rewrite must not cause such an expression to
+//! be evaluated for rows that the query excludes.
 //!
 //! An expression counts as fallible unless it is known to succeed for all values.
 
@@ -36,8 +36,9 @@ pub fn may_fail(expr: &Expr) -> bool {
     may_fail_for(expr, &|_| true)
 }
 
-/// Combines the conditions with AND, putting those that cannot raise an error first. The others
-/// keep their order, because one may exclude the rows for which the next would fail.
+/// Combines the conditions with AND, putting those that cannot raise an error first. The conditions
+/// that can raise an error keep their relative order, because an earlier one may exclude the rows
+/// for which a later one would fail.
 pub fn ordered_conjunction(mut terms: Vec<Expr>) -> Option<Expr> {
     let is_risky = |part: &Expr| !is_total(part) || matches!(part, Expr::SubPlan(_));
     if terms.len() > 1 {
@@ -46,8 +47,9 @@ pub fn ordered_conjunction(mut terms: Vec<Expr>) -> Option<Expr> {
     walk::conjunction(terms)
 }
 
-/// Whether a statement can go on after the expression has failed. A user-defined function or a
-/// subquery may leave state behind that only a rollback undoes.
+/// Whether a statement can continue without a rollback if evaluating the expression raises an
+/// error. A failed user-defined function or subquery may leave state behind that only a rollback
+/// undoes.
 pub fn is_recoverable(expr: &Expr) -> bool {
     !walk::any(expr, &|part| match part {
         Expr::Call(call) => !is_builtin(&call.function),
@@ -139,8 +141,8 @@ fn is_total_call(call: &Call) -> bool {
         return true;
     }
     match (operator_name(function.oid), &*function.arguments) {
-        // A pattern match raises an error only if the pattern is malformed. So a match with a
-        // constant pattern fails either for every row or for none.
+        // A pattern match raises an error only if the pattern is malformed. With a constant
+        // pattern, the error does not depend on the row, so the match counts as unable to fail.
         (Some("~~" | "!~~" | "~~*" | "!~~*" | "~" | "!~" | "~*" | "!~*"), [_, _]) => {
             call.arguments.last().is_some_and(walk::is_constant)
         }

@@ -160,8 +160,8 @@ fn fold_cast(cast: &Cast, context: &dyn EvalContext) -> Option<Expr> {
         .map(|value| Expr::Constant { value, ty: cast.ty })
 }
 
-/// Expands `expression BETWEEN low AND high` to two comparisons, which indexes and estimates can
-/// use.
+/// Expands `value BETWEEN low AND high` to two plain comparisons, which indexes and estimates can
+/// use. `body` holds the two comparisons, and refers to `value` through the parameter `slot`.
 fn between(slot: ExecParameter, value: &Expr, body: &Expr) -> Option<Expr> {
     let (Expr::And(sides) | Expr::Or(sides)) = body else { return None };
     let is_comparison = |side: &Expr| matches!(side, Expr::Call(call) if call.arguments.len() == 2);

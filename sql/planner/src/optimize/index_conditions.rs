@@ -27,8 +27,8 @@ pub enum Condition<'e> {
 pub enum KeyConstraint {
     Equal(EqualTo),
     NotNull,
-    /// The key lies between an optional lower and an optional upper bound. The flag tells whether
-    /// all keys between the bounds satisfy the condition.
+    /// The key lies between an optional lower and an optional upper bound. The `bool` is true if
+    /// every key between the bounds satisfies the query's condition.
     Between(Option<Bound>, Option<Bound>, bool),
 }
 
@@ -310,8 +310,9 @@ fn comparison_constraint(
     search(left, kind, right).or_else(|| search(right, kind.swapped(), left))
 }
 
-/// Whether values of type `ty` have the same index key encoding as `key`. That holds for integers
-/// of all widths and for floats of both widths, but not for domains over them.
+/// Whether values of type `ty` have the same index key encoding as `key`. All integer types share
+/// one encoding, and both float types share another. The result is false for a domain over one of
+/// those types.
 fn has_same_keys(key: &KeyShape, ty: Oid) -> bool {
     matches!(
         (Family::of(key.ty.oid), Family::of(ty)),
@@ -356,9 +357,10 @@ fn local_time_constraint(ty: Oid, kind: Comparison, value: &Expr) -> Option<KeyC
     })
 }
 
-/// The type that a value must have to be looked up in the index. It is normally the key's type. If
-/// the operator compares the key as a type of another `Family`, such as a domain's base type, it is
-/// that other type.
+/// The type that a value must have to be looked up in the index. `operand` is the index key as it
+/// appears in the comparison, possibly with a cast, such as from a domain to its base type. The
+/// result is the type of `operand` if its `Family` differs from the key's, and otherwise the key's
+/// type.
 fn searched_type(key: &KeyShape, operand: &Expr) -> Oid {
     let compared = type_of(operand).oid;
     if Family::of(compared) == Family::of(key.ty.oid) { key.ty.oid } else { compared }

@@ -13,8 +13,9 @@ pub fn inline_ctes(root: &mut Bound, columns: &mut Columns) {
     if ctes.is_empty() {
         return;
     }
-    // The number of references to each WITH query. A WITH query reads only those with lower ids, so
-    // its count is final when the descending loop below reaches it.
+    // The number of references to each WITH query. A WITH query can refer only to WITH queries with
+    // lower ids. The loop below visits them by descending id, so each count is final when the loop
+    // reaches it.
     let mut reads = vec![0_usize; ctes.len()];
     let count = |node: &Logical, reads: &mut [usize]| {
         if let Logical::Cte { id, .. } = node {

@@ -30,8 +30,9 @@ pub struct ParameterizedSide {
     pub on: Vec<Expr>,
 }
 
-/// Matches a condition that equates a column of the join input `side` with a value that does not
-/// come from `side`. Returns the column, and which operand (0 or 1) is the value.
+/// Checks whether `term` equates a column of the join input `side` with a value that does not come
+/// from `side`. If so, returns the column, and the position of the value among the operands (0 or
+/// 1).
 pub fn key_of(term: &Expr, side: &Logical) -> Option<(ColumnId, usize)> {
     let (left, Comparison::Equal, right) = comparison(term)? else { return None };
     if walk::is_volatile(term) || walk::has_subplan(term) {
@@ -80,8 +81,8 @@ pub(super) fn cost_by_keys(planner: &Planner<'_>, side: &Logical, on: &[Expr]) -
     costs.min_by(f64::total_cmp).map(|cost| cost + RESTART_COST)
 }
 
-/// Estimates the cost of finding the rows of `node` in which `column` equals a given value. The
-/// estimate descends the plan tree along the same path as [`push`] would take with that equality.
+/// Estimates the cost of finding the rows of `node` in which `column` equals a given value. This
+/// function visits the same plan nodes that [`push`] would visit to push down that equality.
 fn cost_by_column(planner: &Planner<'_>, node: &Logical, column: ColumnId) -> Option<f64> {
     limits::check();
     let is_among = |keys: &[Expr]| keys.iter().any(|key| as_column(key) == Some(column));
@@ -104,8 +105,8 @@ fn cost_by_column(planner: &Planner<'_>, node: &Logical, column: ColumnId) -> Op
         | Logical::DistinctOn { input, keys, .. } => {
             is_among(keys).then(|| cost_by_column(planner, input, column))?
         }
-        // Each row found in one input of this join needs a lookup in its other input too, so count
-        // the cost twice.
+        // For each row found in one input of this join, the other input needs a lookup too. So
+        // double the cost.
         Logical::Join(join) => {
             let side = if join.left.makes(column) { &join.left } else { &join.right };
             cost_by_column(planner, side, column).map(|cost| cost * 2.0)

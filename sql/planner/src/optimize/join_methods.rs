@@ -33,8 +33,9 @@ struct Pair {
     /// Whether the join's right side runs once per left row, and receives the left columns that it
     /// uses as parameters.
     is_parameterized: bool,
-    /// The estimated number of left rows needed to produce the rows that the parent wants, if the
-    /// left side can stop early. It can be less than one if a left row has many matches.
+    /// If the join can stop reading its left side early, the estimated number of left rows that it
+    /// needs to produce the rows that the parent plan node wants. The number can be less than one
+    /// if a left row has many matches.
     left_goal: Option<f64>,
     /// Whether the join must preserve the order of its left side so that it can stop after
     /// `left_goal` left rows. This is the case if the parent node wants its first rows in that
@@ -88,9 +89,10 @@ pub(super) fn plan_pair(planner: &mut Planner<'_>, join: Join, need: &Need) -> S
             false => pair.merge_join(planner, right, rows),
         };
     }
-    // A nested loop is the only remaining algorithm, so reject the joins that may not use one. One
-    // such join is a FULL JOIN whose condition is not constant. The executor could run it, but
-    // PostgreSQL rejects it. Quorate rejects it too, unless `quorate.reference_plan` is on.
+    // A nested loop is the only remaining algorithm, so reject the joins that may not use one. A
+    // right or full join may not if its right side refers to its left side. A full join also may
+    // not if its condition is not constant. The executor could run the latter, but PostgreSQL
+    // rejects it, so Quorate allows it only if `quorate.reference_plan` is on.
     let is_constant = pair.on.iter().all(walk::is_constant);
     if keeps_right(pair.kind) && pair.is_lateral
         || pair.kind == JoinKind::Full && !is_constant && !settings.is_reference
@@ -132,10 +134,10 @@ impl Pair {
             free.clear();
             free_columns(&mut right, &mut free);
         }
-        // Decide whether this join passes parameters to its right side. The right side may refer to
-        // columns of the left side and to columns of an enclosing join. Normally this join passes
-        // both kinds. But a right or full join reads its right side only once. It therefore passes
-        // no parameters for the enclosing join's columns; the enclosing join passes those itself.
+        // Decide whether this join passes column values to its right side as parameters. The right
+        // side may refer to columns of the left side and to columns of an enclosing join. Normally
+        // this join passes both kinds. A right or full join reads its right side only once, so it
+        // leaves the enclosing join to pass its own columns.
         let is_parameterized = !free.is_empty() && (is_lateral || !keeps_right(kind));
         let lateral = free.iter().filter(|id| left.makes(**id));
         let lateral: Vec<Expr> = lateral.map(|id| planner.columns.column(*id)).collect();
@@ -186,8 +188,9 @@ impl Pair {
         Ok((pair, right, search))
     }
 
-    /// If an index join is cheaper than reading the right table once, returns its total cost and
-    /// the row count of that table after its own filter.
+    /// Returns `None` unless an index join is cheaper, or returns its first rows sooner, than a
+    /// join that reads the right table once. Otherwise returns the index join's total cost, and the
+    /// number of rows of the right table that pass the table's own filter.
     fn index_join_cost(
         &self,
         planner: &Planner<'_>,
@@ -295,9 +298,10 @@ impl Pair {
         }
     }
 
-    /// Whether a nested loop is cheaper than a hash join when the parent node wants only the first
-    /// rows, in the order of the left side. A hash join loses that order if it spills. A plan with
-    /// a hash join would therefore have to read the whole left side and sort the result.
+    /// Whether a nested loop is cheaper than a hash join, given that the parent plan node wants
+    /// only the first rows in the order of the join's left side. A hash join loses that order if it
+    /// spills. A plan with a hash join would therefore have to read the whole left side and sort
+    /// the result.
     fn loops_sooner(&self, planner: &Planner<'_>, right: &Physical, rows: f64) -> bool {
         let (settings, left) = (&planner.settings, self.left.plan.estimate);
         self.left_goal.filter(|_| self.keeps_order && settings.nested_loop).is_some_and(|goal| {

@@ -31,8 +31,8 @@ const MAXIMUM_SEARCH: usize = 12;
 /// set of inputs is a 64-bit mask. Any larger group of inputs is joined in the written order.
 const MAXIMUM_INPUTS: usize = 64;
 /// The cost of one index lookup in a join, in units of a sequential page read: `LOOKUP_POINT` for a
-/// lookup by a whole key, and `LOOKUP_RANGE` for a range. They were measured at 6 and 25
-/// microseconds, on a machine that scans 17,000 pages in 0.2 s.
+/// lookup by a whole unique key, and `LOOKUP_RANGE` for a range. These lookups took 6 and 25
+/// microseconds on a machine that reads a page in about 12 microseconds.
 const LOOKUP_POINT: f64 = 0.5;
 const LOOKUP_RANGE: f64 = 2.0;
 /// The cost of each row that an index lookup finds: `FETCHED_ROW` if the row must be fetched from
@@ -69,8 +69,8 @@ struct KeyColumn {
 }
 
 impl Lookup {
-    /// The cost of one lookup in this index once the join inputs in `set` are available. Returns
-    /// `None` if they supply no usable search key.
+    /// The cost of one lookup in this index after the join inputs in the bit set `set` have been
+    /// joined. Returns `None` if those inputs supply no value that the lookup can use.
     fn cost(&self, set: u64, all_rows: f64) -> Option<f64> {
         let (mut kept, mut joins, mut known) = (1.0, false, 0);
         for column in &self.columns {
@@ -182,8 +182,8 @@ impl Classes {
             samples.push((a, b, call.clone()));
             unite(&mut sets, a, b);
         }
-        // Drop an equivalence class that contains two columns of the same join input. Its
-        // equalities then stay as they were written.
+        // Drop an equivalence class if it contains two columns of the same join input, or a column
+        // that no input produces. The equalities of a dropped class stay as the query wrote them.
         sets.retain(|set| {
             leaves.iter().all(|leaf| set.iter().filter(|id| leaf.makes(**id)).count() <= 1)
                 && set.iter().all(|id| leaves.iter().any(|leaf| leaf.makes(*id)))
@@ -508,8 +508,9 @@ fn lookups(
         (own.is_some() || !joined.is_empty())
             .then(|| KeyColumn { own: own.map(|term| estimator.of(term)), joined })
     };
-    // A partial index is usable only if its predicate is known to hold. The table's filter may
-    // imply the predicate, and so may a join condition that excludes NULL.
+    // A partial index is usable only if its predicate is known to hold. The predicate may follow
+    // from the table's filter or from a join condition. For example, `a.x = b.x` implies `a.x IS
+    // NOT NULL`.
     let known: Vec<&Expr> = table.filter.iter().chain(terms.iter().copied()).collect();
     let indexes = table.relation.indexes.iter().enumerate().filter(|(_, index)| {
         index.state == catalog::IndexState::Valid && !index.is_inverted() && !index.is_vector()
@@ -629,9 +630,10 @@ pub fn kept_of(planner: &Planner<'_>, input: &Logical, rows: f64, conditions: &[
     planner.estimator(rows).all(conditions).max(least_kept(input, conditions))
 }
 
-/// A lower bound on the fraction of rows that the conditions keep. It matters when a condition
-/// tests a column of a left join's right side with `IS NULL`. Such a test keeps the unmatched rows,
-/// like an anti-join, even if the table has no NULLs in that column.
+/// A lower bound on the fraction of the rows of `input` that `conditions` keep. The bound is zero,
+/// unless `input` is a left join and a condition tests a column of its right side with `IS NULL`.
+/// Such a test keeps the unmatched rows, like an anti-join, even if the column holds no NULLs in
+/// its table.
 pub fn least_kept(input: &Logical, conditions: &[Expr]) -> f64 {
     let Logical::Join(join) = input else { return 0.0 };
     let is_unmatched = |term: &Expr| {
@@ -690,8 +692,8 @@ impl Search {
     }
 
     /// Estimates the row count and cost after the join input at position `place` is joined to the
-    /// inputs in the bit set `set`. Returns `None` if the new input depends on an input that is not
-    /// in `set`.
+    /// inputs in the bit set `set`. Returns `None` if the input at `place` depends on an input that
+    /// is not in `set`.
     fn extend(&self, set: u64, rows: f64, cost: f64, place: usize) -> Option<(f64, f64)> {
         let leaf = &self.leaves[place];
         if leaf.depends & !set != 0 {

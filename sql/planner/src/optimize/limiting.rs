@@ -142,17 +142,18 @@ pub(super) fn plan_set_operation(
     Ok(planner.physical(operator, operation.columns, estimate, Vec::new()))
 }
 
-/// Whether rows that are equal in `ties`, the keys of WITH TIES, are also equal in `sorted`, the
-/// keys of the sort below the limit. This can be false if the sort belongs to a subquery and has
-/// more keys.
+/// Whether rows that are equal in the keys `ties` are also equal in the keys `sorted`. `ties` are
+/// the keys of WITH TIES, and `sorted` are the keys of the sort below the Limit operator. The
+/// result can be false if the sort belongs to a subquery and has more keys.
 fn ties_alike(sorted: &[SortKey], ties: &[SortKey]) -> bool {
     sorted
         .iter()
         .all(|key| ties.iter().any(|tie| walk::same_text(&key.expression, &tie.expression)))
 }
 
-/// Whether a projection at the top of the plan may raise an error and can be moved above a LIMIT.
-/// The projections above it must be movable too.
+/// Whether the plan begins with a chain of projections that can all be moved above a LIMIT, and of
+/// which at least one may raise an error. A projection can be moved if it has no volatile
+/// expression and no subplan.
 fn has_fallible_projection(operator: &Operator) -> bool {
     limits::check();
     let Operator::Project { input, expressions } = operator else { return false };

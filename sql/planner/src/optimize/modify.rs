@@ -45,8 +45,8 @@ pub fn plan_statement(
         Bound::Merge(_) => StatementKind::Merge,
     };
     let root = plan_bound(&mut planner, bound, is_cursor)?;
-    // Drop the SELECT requirements that name no column: the target of a write needs no SELECT
-    // privilege if none of its columns is read.
+    // Drop the SELECT privilege checks that name no column. The target of a write needs no SELECT
+    // privilege if the statement reads none of its columns.
     let mut relations = planner.columns.relations;
     relations.retain(|used| used.access != Access::Select || !used.columns.is_empty());
     let effort = if ctes.is_empty() { effort::of_plan(&root) } else { Effort::General };
@@ -63,9 +63,9 @@ pub fn plan_statement(
     })
 }
 
-/// Removes each projection whose only new columns are unused markers. A marker column records
-/// whether an outer join found a match; only a whole-row reference needs it. If the projection
-/// stayed, the planner could not use an index join with the table below it.
+/// Removes each projection that only adds unused marker columns. A marker column records whether an
+/// outer join found a match, and only a whole-row reference needs one. Such a projection would
+/// prevent an index join with the table that it reads.
 fn drop_unused_markers(root: &mut Bound, columns: &mut Columns) {
     let Columns { ctes, subqueries, unused_markers, .. } = columns;
     if unused_markers.is_empty() {
@@ -210,8 +210,9 @@ fn plan_merge(planner: &mut Planner<'_>, merge: BoundMerge) -> SqlResult<Plan> {
     Ok(finished(Operator::Merge(Box::new(node)), columns, estimate))
 }
 
-/// Plans the input of UPDATE, DELETE or MERGE. Each of its rows has all columns of the existing
-/// target row, then that row's storage key, then the columns that the expressions in `extra` use.
+/// Plans the input of UPDATE, DELETE or MERGE. Each input row has all columns of the existing
+/// target row, then the target row's storage key, then the columns that the expressions in `extra`
+/// use.
 fn row_input(
     planner: &mut Planner<'_>,
     input: Logical,

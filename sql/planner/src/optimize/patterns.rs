@@ -9,8 +9,8 @@ use crate::catalog_view::ColumnStatistics;
 
 /// A histogram with fewer bounds than this is not used to estimate a pattern's selectivity.
 const FEWEST_BOUNDS: usize = 10;
-/// If the histogram has at least this many bounds, the estimate uses only the histogram. It ignores
-/// the guess that is based on the pattern's characters.
+/// If the histogram has at least this many bounds, the estimate gives no weight to the fallback
+/// selectivity, which is guessed from the pattern's characters.
 const ENOUGH_BOUNDS: usize = 100;
 /// The factors by which each part of a LIKE pattern multiplies its estimated selectivity: a literal
 /// character, `_` and `%`, in that order.
@@ -22,9 +22,9 @@ const ANYTHING: f64 = 5.0;
 const LEAST: f64 = 0.0001;
 
 /// Estimates the fraction of rows whose column value satisfies `holds`, by testing the values in
-/// the column's statistics. `guess` is a fallback selectivity for the rows outside the most common
-/// values. It is used to the extent that the histogram is too short. Returns `None` if `holds`
-/// returns `None` for any value.
+/// the column's statistics. For the rows outside the most common values, the estimate blends the
+/// histogram's result with the fallback selectivity `guess`. The shorter the histogram, the more
+/// weight `guess` has. Returns `None` if `holds` returns `None` for any value.
 pub fn matching(
     column: &ColumnStatistics,
     guess: f64,

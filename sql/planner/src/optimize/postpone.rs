@@ -66,8 +66,8 @@ pub fn inline(expr: &mut Expr, projections: &[Items]) {
     }
 }
 
-/// Whether the tree starts with projections that may raise an error and that can be moved. At least
-/// one of them must be able to fail, and the subquery below them must satisfy `is_plain`.
+/// Whether the tree starts with projections that are worth moving up. At least one of them must be
+/// able to raise an error, and the node below them must satisfy `is_plain`.
 fn has_fallible_projection(mut node: &Logical) -> bool {
     let mut found = false;
     while let Logical::Project { input, items } = node {
@@ -120,9 +120,9 @@ struct Lift<'a> {
 
 impl Lift<'_> {
     /// Removes expressions that can be computed later from the projections at the top of `side`,
-    /// and adds them to `self.lifted`. If one of `conditions` uses the column of a removed
-    /// expression, the expression is inlined into that condition. The columns in `pinned` are not
-    /// moved.
+    /// which is an input of a join or filter. Adds the removed expressions to `self.lifted`. If one
+    /// of `conditions` uses the column that a removed expression computes, the expression is
+    /// inlined into that condition. The columns in `pinned` are not moved.
     fn take(
         &mut self,
         side: &mut Logical,

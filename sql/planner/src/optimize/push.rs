@@ -92,8 +92,9 @@ fn uses_only_keys(term: &Expr, keys: &[Expr]) -> bool {
 }
 
 /// Moves conditions into the filter of a table scan. A condition with a subquery stays above the
-/// scan, unless an index search might use it. A later condition that may raise an error also stays
-/// above the scan, so that it is not evaluated for rows that the subquery's condition rejects.
+/// scan, unless an index search might use it. If a condition that may raise an error follows a
+/// condition with a subquery, it also stays above the scan. It is then not evaluated for rows that
+/// the earlier condition rejects.
 fn push_into_table(mut table: Box<Table>, conditions: Vec<Expr>) -> Logical {
     let mut follows_subquery = !table.guarded && table.filter.iter().any(walk::has_subplan);
     let (own, above): (Vec<Expr>, Vec<Expr>) = conditions.into_iter().partition(|term| {
@@ -171,7 +172,8 @@ fn has_subplan_over_rows(term: &Expr) -> bool {
 }
 
 /// Whether the condition may raise an error for some row, and the table has no partial, inverted or
-/// expression index. Such an index might need the condition to be in the scan's filter.
+/// expression index. A table with one of those indexes is excluded because the planner might be
+/// able to use the index only if the condition is in the scan's filter.
 fn may_fail_without_index(term: &Expr, table: &Table) -> bool {
     let is_plain = |index: &catalog::Index| {
         index.predicate.is_none()
@@ -189,8 +191,9 @@ fn uses_any(term: &Expr) -> bool {
 }
 
 /// Whether a condition consists only of plain comparisons of columns. Such a condition never raises
-/// an error, and does not distinguish equal values such as 1.0 and 1.00. Only such a condition can
-/// be pushed below EXCEPT, where it is also evaluated for the rows that EXCEPT removes.
+/// an error, and does not distinguish equal values such as 1.0 and 1.00. No other condition can be
+/// pushed below EXCEPT, because a pushed condition is also evaluated for the rows that EXCEPT
+/// removes.
 fn only_compares(term: &Expr) -> bool {
     limits::check();
     let is_plain = |operand: &Expr| as_column(operand).is_some() || !uses_any(operand);

@@ -25,8 +25,8 @@ pub fn is_search_term(term: &Expr, table: &Table) -> bool {
         && (!table.guarded || !walk::leaks(term))
 }
 
-/// Returns the term with each column that does not belong to `table` replaced by an execution
-/// parameter.
+/// Returns a copy of the condition `term` in which an execution parameter replaces each column that
+/// does not belong to `table`.
 fn with_parameters(term: &Expr, table: &Table, slot: &mut dyn FnMut(&Expr) -> usize) -> Expr {
     let mut term = term.clone();
     walk::replace(&mut term, &mut |part| match part {
@@ -38,8 +38,8 @@ fn with_parameters(term: &Expr, table: &Table, slot: &mut dyn FnMut(&Expr) -> us
     term
 }
 
-/// The cost of one index search that uses these conditions on the table. Returns `None` if no index
-/// can use any of them.
+/// The cost of one index search of `table` that uses the conditions `terms`. Returns `None` if no
+/// index can use any of the conditions.
 pub(super) fn search_cost(planner: &Planner<'_>, table: &Table, terms: &[&Expr]) -> Option<f64> {
     if terms.is_empty() || table.relation.is_virtual() {
         return None;

@@ -208,8 +208,8 @@ impl Estimator<'_> {
         if self.unique(id) {
             return (1.0 / self.rows.max(1.0)).min(1.0);
         }
-        // Use the distinct count of the whole table, even if this input has fewer rows. Statistics
-        // may store that count as a fraction, which is relative to the size of the table.
+        // Use the number of distinct values in the whole table, even if fewer rows reach this
+        // condition. Statistics may store that number as a fraction of the table's row count.
         let distinct = self.distinct(id);
         let known = self.column(id, |column| equal_fraction(column, distinct, value));
         known.unwrap_or_else(|| (1.0 / self.distinct(id)).max(1.0 / self.rows.max(1.0)).min(1.0))

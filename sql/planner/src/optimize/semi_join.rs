@@ -54,8 +54,9 @@ pub fn plan(planner: &mut Planner<'_>, mut join: Join, need: &Need) -> SqlResult
 }
 
 /// Turns a semi-join into an inner join with the distinct values of its subquery, so that the plan
-/// can look up each value in the left side. The join is changed only if these lookups are cheaper
-/// than reading the whole left side, and the left side is not a plain table.
+/// can look up each value in the join's left input. This is done only if the lookups are cheaper
+/// than reading the whole left input. A join whose left input is a single table is not changed
+/// here.
 pub fn drive_by_subqueries(planner: &Planner<'_>, node: &mut Logical) {
     for input in node.inputs_mut() {
         drive_by_subqueries(planner, input);

@@ -1,9 +1,9 @@
 //! Computes the current value of an expression such as `now() - interval '1 hour'`, for use in
 //! selectivity estimates.
 //!
-//! The value is not stored in the plan, which evaluates the expression on each execution, so it may
-//! be approximate. But computing it must have no side effect: only built-in functions are called,
-//! and an error just means that the value is unknown.
+//! The value may be approximate, because the plan does not store it: each execution evaluates the
+//! expression again. Computing the value must have no side effect, so only built-in functions are
+//! called. An error just means that the value is unknown.
 
 use std::borrow::Cow;
 use std::cmp::Ordering;

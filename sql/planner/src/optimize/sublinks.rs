@@ -129,9 +129,9 @@ fn as_join(
     let mut input = columns.subqueries[id].as_ref()?.input.clone();
     let is_exists = matches!(plan.kind, SubPlanKind::Exists);
     let correlated = !plan.parameters.is_empty();
-    // Whether the conditions that link the subquery to the outer row must be applied first. That
-    // order keeps the subquery's other conditions from raising an error for a row that does not
-    // match the outer row. It is required for IN, and for an EXISTS with LIMIT or DISTINCT.
+    // Whether the conditions that link the subquery to the outer row must be evaluated before its
+    // other expressions. Those expressions then cannot raise an error for a row that does not match
+    // the outer row. IN needs this order, and so does an EXISTS with LIMIT or DISTINCT.
     let is_protected = !is_exists || !is_plain(&input);
     if correlated {
         if is_exists {
@@ -202,9 +202,9 @@ fn correlated_in(
     let mut terms = Vec::new();
     extract(input, &|term| uses_any_of(term, is_outer) || is_fallible_filter(term), &mut terms);
     let (mut fallible, correlation): (Vec<Expr>, Vec<Expr>) = terms.into_iter().partition(fails);
-    // Move the comparisons that may raise an error to `fallible`. Make an exception for comparisons
-    // that can fail only by integer overflow, so that they stay usable as hash keys. Without these
-    // keys, the join would be quadratic in the number of rows that match the same outer values.
+    // Move the comparisons that may raise an error to `fallible`. Keep those that can fail only by
+    // integer overflow in `on`, so that they stay usable as hash keys. Without these keys, the
+    // join's cost would be quadratic in the number of rows that match the same outer values.
     let (fallible_tests, mut on): (Vec<Expr>, Vec<Expr>) =
         tests.into_iter().partition(|test| may_fail_without_overflow(test, &|id| !is_outer(id)));
     fallible.extend(fallible_tests);
@@ -245,8 +245,9 @@ pub fn may_fail_within(node: &mut Logical) -> bool {
             node.expressions_mut(&mut |expr| found = found || may_fail(expr));
             found || node.inputs_mut().into_iter().any(may_fail_within)
         }
-        // Unless these nodes have LATERAL references, they are computed in full whether or not the
-        // subquery becomes a join, so the rewrite cannot make them raise new errors.
+        // The nodes below are computed in full whether or not the subquery becomes a join, so the
+        // rewrite cannot make them raise new errors. The exception is a node with LATERAL
+        // references.
         Logical::Values { .. }
         | Logical::Function { .. }
         | Logical::Cte { .. }

@@ -137,9 +137,9 @@ fn run_condition<'e>(term: &'e Expr, calls: &[(ColumnId, WindowCall)]) -> Option
     )
 }
 
-/// Adds a limit that stops the window early. This is done if a condition bounds a window function,
-/// as `rank() <= n` does, and the window has no PARTITION BY. The conditions must still be applied
-/// to the rows within that limit.
+/// Adds a Limit node above `window`, so that the window computation stops early. This requires that
+/// one of the `conditions` bounds a window function, as `rank() <= n` does, and that the window has
+/// no PARTITION BY. The caller must still apply the conditions to the rows that the Limit returns.
 pub fn limited_by_rank(window: Logical, conditions: &[Expr]) -> Logical {
     let Logical::Window { partition, calls, .. } = &window else { return window };
     // Do not stop the window computation early if the window has partitions. Do not stop it either

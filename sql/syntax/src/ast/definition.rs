@@ -385,9 +385,9 @@ pub enum FunctionReturns {
 
 #[derive(Debug, Clone, PartialEq)]
 pub enum FunctionOption {
-    /// The body (two strings for a C function), and the offset of the first string's contents in
-    /// the statement. The offset is 0 if the contents differ from the source text because of
-    /// escapes.
+    /// The function's body (two strings for a C function), and the offset in the statement at which
+    /// the first string's contents begin. The offset is 0 if escapes make the contents differ from
+    /// the source text.
     As(Vec<String>, Location),
     Language(String),
     Transform(Vec<TypeName>),

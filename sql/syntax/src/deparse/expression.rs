@@ -1,6 +1,6 @@
-//! Prints expressions as SQL. Compound operands get parentheses, except for a left operand whose
-//! operator has the same precedence, as in `a + b + c`. In a long chain, those parentheses would
-//! nest thousands deep.
+//! Prints expressions as SQL. Compound operands get parentheses. The exception is a left operand
+//! whose operator has the same precedence, as in `a + b + c`. Without this exception, a long chain
+//! of operators would be printed with thousands of nested parentheses.
 
 use super::{Printer, quote_literal};
 use crate::ast::*;
@@ -609,9 +609,8 @@ impl Printer {
                 printer.operand(key);
                 printer.push(" : ");
             }
-            // If modifiers follow, put the argument in parentheses. Without them, a WITH UNIQUE
-            // modifier after an argument that ends in IS JSON would be parsed as part of that IS
-            // JSON test.
+            // If modifiers follow, put the argument in parentheses. Otherwise, if the argument ends
+            // in IS JSON, a WITH UNIQUE modifier would be parsed as part of the IS JSON test.
             if json.modifiers.is_empty() {
                 printer.expression(&argument.value);
             } else {

@@ -1,5 +1,6 @@
 //! Prints a syntax tree as SQL that parses back to the same tree. Queries, expressions, type names
-//! and DML can be printed. DDL cannot, because the catalog stores its parts instead.
+//! and DML can be printed. DDL has no printer, because the catalog stores only parts of a DDL
+//! statement, such as expressions and queries.
 
 mod data;
 mod expression;

@@ -203,8 +203,9 @@ fn unicode_escape_character(scanner: &mut Scanner<'_>) -> Result<char, SyntaxErr
     }
 }
 
-/// The next token after white space and comments. Returns `None` if that token starts with `U&`.
-/// Scanning such a token would look ahead for UESCAPE again, and so call this function recursively.
+/// Returns the next token after white space and comments, for the UESCAPE lookahead that follows a
+/// `U&` literal. Returns `None` if the next token also starts with `U&`, because scanning it would
+/// start another lookahead and so call this function recursively.
 fn next_significant<'a>(scanner: &mut Scanner<'a>) -> Result<Option<Token<'a>>, SyntaxError> {
     while scanner.position < scanner.bytes.len() {
         let unicode = matches!(scanner.byte(scanner.position), b'u' | b'U')

@@ -396,8 +396,8 @@ impl Parser<'_> {
             (Some(from), None) => vec![text, from],
             (Some(from), Some(length)) => vec![text, from, length],
             (None, Some(length)) => {
-                // PostgreSQL casts the length to int4, so that the call cannot resolve to another
-                // overload.
+                // As in PostgreSQL, cast the length to int4, so that the call can resolve only to
+                // the overload of `substring` that takes a position and a length.
                 let cast = TypeCast {
                     expr: length,
                     type_name: TypeName::system("int4", location),

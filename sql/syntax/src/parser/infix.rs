@@ -119,9 +119,10 @@ impl Parser<'_> {
                 self.extend_chain(&mut chain)?;
             }
             left = self.infix(left, precedence, grammar)?;
-            // A chain such as `a + b + c` is cloned in a loop. A chain such as `a::int::text` is
-            // cloned recursively, so it must be shorter. Each step other than an operator, AND or
-            // OR therefore counts extra towards the length limit, `MAX_CHAIN`.
+            // The syntax tree of a chain of binary operators, such as `a + b + c`, is cloned in a
+            // loop. Other chains, such as `a::int::text`, are cloned recursively, so they must be
+            // shorter to fit the stack. Each step other than an operator, AND or OR therefore
+            // counts extra towards the length limit, `MAX_CHAIN`.
             if !matches!(left, Expr::Operator(_) | Expr::And(_) | Expr::Or(_)) {
                 chain += OTHER_CHAIN_COST - 1;
             }
@@ -176,8 +177,9 @@ impl Parser<'_> {
     fn right_operand(&mut self, precedence: u8, grammar: Grammar) -> Parse<Expr> {
         let right = self.climb(precedence + 1, grammar)?;
         // Reject a second operator of the same precedence, as in `a = b = c`. `infix_precedence`
-        // expects the left operand, but uses it only to detect OVERLAPS, which has a different
-        // precedence. Passing `right` is therefore safe.
+        // expects the expression to the left of the next operator, but uses it only to detect
+        // OVERLAPS. OVERLAPS has a different precedence, so passing only `right` does not affect
+        // this comparison.
         if self.infix_precedence(grammar, &right) == Some(precedence) {
             return Err(self.unexpected());
         }

@@ -1,11 +1,12 @@
-//! Repairs the engine's folder after a crash, before fjall opens it.
+//! Repairs the engine's folder after a crash, before fjall (the LSM tree library) opens it.
 //!
-//! fjall creates its files in several steps, and cannot open a folder in which only some were made.
+//! fjall creates its files in several steps, and cannot open a folder that has only some of them.
 //! Such a folder is emptied, but only if its contents prove that nothing was ever stored in it.
 //!
-//! After a failed fsync, Linux marks the unwritten pages as clean. fjall would replay them from the
-//! page cache and append to its journal, and a reboot would then leave a hole before writes that
-//! were reported as durable. So the newest journal file is rewritten and synced.
+//! After a failed fsync, Linux marks the unwritten pages as clean. fjall would replay those pages
+//! from the page cache, and append new writes after them in its own journal. After a reboot, that
+//! journal would have a hole before writes that were reported as durable. To prevent this, the
+//! newest journal file is rewritten and synced.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, ErrorKind};
@@ -20,9 +21,9 @@ const KEYSPACES: &str = "keyspaces";
 const META_KEYSPACE: &str = "0";
 const CHUNK_BYTES: usize = 1 << 20;
 
-/// Prepares `folder` before fjall opens it. An unused folder is cleared. In a used folder, the
-/// newest journal file is rewritten and the stored options are upgraded. Returns true if the folder
-/// holds no engine yet.
+/// Prepares `folder` before fjall opens it. If nothing was ever stored in the folder, it is
+/// cleared. Otherwise fjall's newest journal file is rewritten, and the stored options of its
+/// keyspaces are upgraded. Returns true if the folder holds no database yet.
 pub(super) fn prepare(folder: &Path) -> io::Result<bool> {
     // fjall creates its lock file before all other files, so a folder without it holds no engine.
     let lock = match File::options().read(true).write(true).open(folder.join(LOCK)) {
@@ -43,8 +44,9 @@ pub(super) fn prepare(folder: &Path) -> io::Result<bool> {
         let list = folder.join(KEYSPACES).join(META_KEYSPACE);
         let upgrade =
             || super::partitioning::upgrade(&list).map_err(|error| super::translate(error.into()));
-        // A failed upgrade is only logged: the old options still work, and if the list of keyspaces
-        // is damaged, fjall reports that when it opens the folder.
+        // A failed upgrade is only logged, because the stored keyspace options still work without
+        // it. If the upgrade failed because the list of keyspaces is damaged, fjall reports the
+        // damage when it opens the folder.
         if let Err(error) = super::guarded(upgrade) {
             tracing::warn!(%error, "could not update the layout of storage indexes");
         }

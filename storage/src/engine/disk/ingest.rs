@@ -21,8 +21,8 @@ pub(super) const CONGESTED_RUNS: usize = 20;
 /// When level 0 of the LSM tree has this many sorted runs, batches are written to the memtable
 /// instead of being ingested as SSTables. At 30 runs, fjall would stop all writes.
 const RUNS_MAX: usize = 24;
-/// A large batch is ingested directly as an SSTable even if it has comparatively few writes. It
-/// must have at least `WIDE_BATCH_BYTES` bytes and at least `WIDE_BATCH_WRITES` writes.
+/// A batch with too few writes to reach `ingest_writes` is still ingested as an SSTable if it has
+/// at least `WIDE_BATCH_BYTES` bytes and at least `WIDE_BATCH_WRITES` writes.
 const WIDE_BATCH_BYTES: usize = 2 << 20;
 const WIDE_BATCH_WRITES: usize = 256;
 

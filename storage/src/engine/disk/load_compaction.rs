@@ -1,10 +1,11 @@
 //! Runs compactions on a dedicated thread during a bulk load.
 //!
-//! Every ingested file overlaps all of level 1, so each compaction of level 0 rewrites level 1.
-//! Level 1 should therefore stay small. The worker thread of fjall, the key-value engine, does not
-//! achieve that: it runs one compaction per flush, and during a load it always chooses level 0. The
-//! dedicated thread keeps level 1 small, and writes it as small files. A file that holds only
-//! loaded rows overlaps nothing in the lower levels, so it moves down without being rewritten.
+//! Every ingested file overlaps all of level 1 of the LSM tree, so each compaction of level 0
+//! rewrites level 1. Level 1 should therefore stay small. The worker thread of fjall, the key-value
+//! engine, lets level 1 grow: it runs one compaction per flush, and during a load it always
+//! compacts level 0. The dedicated thread keeps level 1 small, and writes it as small files. A file
+//! that holds only loaded rows overlaps nothing in the deeper levels, so it moves down without
+//! being rewritten.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{SyncSender, sync_channel};

@@ -1,9 +1,10 @@
-//! Changes how fjall partitions index and filter blocks in a folder from before version 0.2.
+//! Upgrades a storage folder from before Quorate 0.2, by changing how fjall, the key-value engine,
+//! partitions index and filter blocks.
 //!
 //! fjall stores a keyspace's options when it creates the keyspace, and has no call to change them.
 //! This module therefore replaces the options directly in fjall's list of keyspaces. It does so in
 //! one atomic ingestion, while fjall is closed. Each SSTable describes its own layout, so old files
-//! stay readable until compactions replace them, and version 0.2 can still open the folder.
+//! stay readable until compactions replace them, and Quorate 0.2 can still open the folder.
 
 use std::path::Path;
 
@@ -18,8 +19,9 @@ const OPTION_SUFFIX: &[u8] = b"_block_partitioning_policy";
 /// each level.
 const DEFAULT_POLICY: [u8; 5] = [4, 0, 0, 0, 1];
 
-/// Replaces the old partitioning options in fjall's list of keyspaces, which is in the folder
-/// `list`. The caller must hold the engine's lock.
+/// Replaces fjall's default partitioning options with those of `IS_PARTITIONED`. fjall stores the
+/// options in its list of keyspaces, which is in the folder `list`. The caller must hold the
+/// engine's lock.
 pub(super) fn upgrade(list: &Path) -> lsm_tree::Result<()> {
     if !list.join("current").exists() {
         return Ok(());

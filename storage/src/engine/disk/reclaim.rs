@@ -52,7 +52,7 @@ impl DiskEngine {
 
     /// Runs a full compaction, and returns whether it ran. The compaction is skipped if there is
     /// too little garbage or free space, or if the LSM tree is too large. Files that the tree no
-    /// longer uses are deleted in either case.
+    /// longer uses are deleted even if the compaction is skipped.
     pub(super) fn compact_fully(&self, garbage: u64) -> Result<bool, fjall::Error> {
         let tree = &self.tree.tree;
         let flush = || {
@@ -69,8 +69,8 @@ impl DiskEngine {
             && self.free_bytes().is_none_or(|free| free > bytes + self.reserve_bytes);
         if is_due {
             // Seal and flush the memtable again just before compacting, so that the compaction
-            // removes as much garbage as possible. A compaction keeps every version that a snapshot
-            // taken before the latest sealing could read.
+            // removes as much garbage as possible. fjall's compaction keeps every version that was
+            // still readable before the memtable was last sealed.
             flush()?;
             self.tree.major_compact()?;
         }

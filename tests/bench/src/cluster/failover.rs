@@ -35,8 +35,9 @@ const LOAD_PAUSE: Duration = Duration::from_millis(20);
 /// How long the load runs before the kill. It is random, so that kills are not in phase with
 /// heartbeats.
 const LOAD_MILLIS: Range<u64> = 300..600;
-/// The maximum number of rounds. Each round writes a new key on each shard. A shard's keys all come
-/// from one stripe, a block of `STRIPE_KEYS` consecutive keys.
+/// The maximum number of rounds. Each round needs a new key on each shard. The benchmark takes a
+/// shard's keys from one block of `STRIPE_KEYS` consecutive keys, so the block's size limits the
+/// rounds.
 const ROUNDS_MAX: i64 = STRIPE_KEYS - 1;
 /// The names of the figures that a round measures.
 const FIGURES: [&str; 4] =

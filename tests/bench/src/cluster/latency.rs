@@ -1,9 +1,9 @@
 //! Measures one client's commit and read latency across zones and regions.
 //!
-//! The report includes the cost of an fsync and of the [round trips](super::round_trip), measured
-//! in the same run. Readers query the rows that are being written. They pause between reads.
-//! Without the pause, thousands of fast reads would fit between two slow ones, and the median would
-//! not reflect the slow reads.
+//! The report includes the cost of an fsync and of the network [round trips](super::round_trip),
+//! measured in the same run. Reads are measured on rows that are being written at the same time,
+//! with a pause between reads. Without the pause, thousands of fast reads would fit between two
+//! slow ones, and the median would not reflect the slow reads.
 
 use std::ops::Range;
 use std::path::Path;

@@ -56,8 +56,8 @@ impl Cluster {
         folder: &Path,
     ) -> Result<Cluster> {
         eprintln!("starting a cluster of {}", specs.len());
-        // The delays must be set before any node starts, because a node tunes its election timeout
-        // to the round trips at startup.
+        // Set the simulated network delays before any node starts, because a node derives its
+        // election timeout from the round-trip times that it measures at startup.
         let network = (connectivity == Connectivity::Delayed).then(|| delayed(specs));
         let options = |(index, spec): (usize, &NodeSpec)| {
             let folder = Some(folder.to_owned());

@@ -24,8 +24,9 @@ use super::table::{Operation, STRIPE_KEYS, Table};
 const SHARDS_MAX: i64 = 4;
 const SHARDS: [i64; 3] = [1, 2, SHARDS_MAX];
 const KEYS_PER_CLIENT: i64 = 32;
-/// The maximum number of clients per shard. In the benchmark case with one shard, the keys of all
-/// clients must fit into one stripe, a block of adjacent keys that belongs to a single shard.
+/// The maximum number of clients per shard. One benchmark case puts `SHARDS_MAX` times this many
+/// clients on a single shard. All their keys must fit into one stripe, a block of adjacent keys
+/// that belongs to one shard.
 const CLIENTS_MAX: i64 = STRIPE_KEYS / KEYS_PER_CLIENT / SHARDS_MAX;
 const TICKS_PER_SECOND: f64 = 100.0;
 const WARM_UP: Duration = Duration::from_millis(300);

@@ -20,8 +20,8 @@ const WAIT_LIMIT: Duration = Duration::from_secs(1_800);
 /// that the node can collect more garbage.
 pub const CREATE_MARKERS: &str = "create table markers (id bigserial primary key)";
 /// The minimum number of rounds in `clean_up_quorate`. A node waits five seconds before it deletes
-/// the rows of a truncated or rewritten table. Each round takes at least [`QUIET_PERIOD`], so this
-/// many rounds outlast that delay.
+/// the rows of a truncated or rewritten table. Each round takes at least [`QUIET_PERIOD`], so two
+/// rounds last longer than that wait.
 const ROUNDS_MIN: u32 = 2;
 const ROUNDS_MAX: u32 = 20;
 /// Garbage collection counts as finished if a round of `clean_up_quorate` collects at most this

@@ -13,8 +13,8 @@ use std::time::Duration;
 use crate::servers::{processor_time, times};
 
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(20);
-/// The maximum number of times that [`Usage::of`] reads the totals. The last attempt is accepted
-/// even if it is inconsistent.
+/// The maximum number of times that [`Usage::of`] reads a server's resource usage. It reads again
+/// if a child process started or exited during the read. It accepts the last attempt in any case.
 const READ_ATTEMPTS: u32 = 5;
 
 /// The process and thread ids that name the entries of a folder in `/proc`.

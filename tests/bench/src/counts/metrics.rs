@@ -8,8 +8,8 @@ use ::tests::server::http_get;
 
 const ALLOCATIONS: &str = "quorate_allocations_total";
 const ENGINE_KEYS: &str = "quorate_storage_written_keys_total";
-/// The cost of a scrape is averaged over this many scrapes, because the node's threads publish
-/// their allocations in batches.
+/// Scraping `/metrics` itself causes allocations in the node. Their number is averaged over this
+/// many scrapes, because the node's threads update the allocation counter in batches.
 const CALIBRATION_SCRAPES: u32 = 20;
 
 pub struct NodeMetrics {

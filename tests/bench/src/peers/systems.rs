@@ -1,5 +1,5 @@
-//! The interface of a system with three replicas, and its implementations for Quorate and
-//! PostgreSQL.
+//! The `System` trait, which describes a benchmarked database with three replicas, and its
+//! implementations for Quorate and PostgreSQL.
 
 use std::path::Path;
 use std::process::Command;

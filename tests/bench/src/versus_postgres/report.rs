@@ -35,9 +35,10 @@ impl<'a> Comparison<'a> {
         self.runs[target].iter().map(of).sum()
     }
 
-    /// Returns the median CPU times over the quietest third of the rounds: those in which the
-    /// baseline server used the least CPU time. Other load on the machine slows all servers alike,
-    /// so this choice favours neither database.
+    /// Returns the median CPU times over the quietest third of the rounds. These are the rounds in
+    /// which the baseline server, which answers every query with a fixed row, used the least CPU
+    /// time. Other load on the machine slows all servers alike, so this choice favours neither
+    /// database.
     fn quiet(&self) -> Option<Quiet> {
         let mut rounds: Vec<(f64, usize)> = self.exchange_micros.iter().copied().zip(0..).collect();
         rounds.sort_by(|a, b| a.0.total_cmp(&b.0));

@@ -61,8 +61,8 @@ pub(super) fn jump(scenario: &mut Scenario<'_>) -> Result<(), String> {
         scenario.victim().server.restart();
         Ok(())
     })?;
-    // Check all nodes again. If the victim stored a wrong timestamp, that timestamp could not have
-    // spread to the other nodes before this restart.
+    // Check the time on every SQL node, now that the victim has restarted. If the victim stored a
+    // wrong timestamp, that timestamp can reach the other nodes only after the restart.
     scenario
         .cluster
         .nodes

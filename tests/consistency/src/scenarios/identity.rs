@@ -19,8 +19,9 @@ const OLD_DATA: Exit = Exit { code: 6, words: &["older than"] };
 const OTHER_CLUSTER: Exit = Exit { code: 6, words: &["belongs to another cluster"] };
 const EXPIRED: Exit = Exit { code: 2, words: &["expired", "quorate cert rotate"] };
 
-/// The number of extra nodes that join the cluster. Two nodes would be enough to raise the number
-/// of voters to the next odd number. The scenario checks that the voters do not change.
+/// The number of extra nodes that join the cluster. The scenario checks that they do not become
+/// voters. It uses two nodes, because a cluster needs two more to reach the next odd number of
+/// voters.
 pub(crate) const SURPLUS: usize = 2;
 /// How long the voters must stay unchanged after the extra nodes have joined.
 const SURPLUS_STAY: Duration = Duration::from_secs(3);
@@ -77,8 +78,9 @@ fn snapshot(server: &Server, copy: &Path) -> Result<(), String> {
 }
 
 /// Kills the victim node, and starts the first node of another cluster at the victim's address.
-/// This foreign node then tries to join the cluster under test. Its certificate comes from the same
-/// authority and is for node id 1. TLS therefore rejects it, unless the victim is node 1 too.
+/// This foreign node later tries to join the cluster under test. Its certificate is signed by the
+/// same CA as the cluster's, and names node id 1. If the victim is node 1 too, the other nodes
+/// reject the foreign node because of its cluster id. Otherwise they reject its certificate.
 pub(super) fn stranger(scenario: &mut Scenario<'_>) -> Result<(), String> {
     scenario.expect_others_commit(|scenario| {
         scenario.victim().server.kill();

@@ -31,7 +31,7 @@ pub(super) fn one_way(scenario: &mut Scenario<'_>) -> Result<(), String> {
     })
 }
 
-/// Partitions the victim node from all other nodes except one. That one node can still reach every
+/// Partitions the victim node from all other nodes except `middle`. `middle` can still reach every
 /// node, and must keep committing.
 pub(super) fn bridge(scenario: &mut Scenario<'_>) -> Result<(), String> {
     let (middle, pairs) = (scenario.others()[0], scenario.pairs());

@@ -20,17 +20,17 @@ use schedule::{Episode, Schedule};
 use super::seed_from_clock;
 use crate::diff_postgres::{Options, start_postgres, start_quorate};
 
-/// Server settings. They are passed as environment variables, because an older release ignores
-/// unknown variables but rejects unknown flags.
+/// The settings of the Quorate server. They are passed as environment variables so that an older
+/// release can be tested too: it ignores unknown variables but rejects unknown flags.
 pub const SERVER_ENVIRONMENT: &[(&str, &str)] = &[
     ("QUORATE_TRANSACTION_MEMORY", "64KiB"),
     // Use long leases, so that a stall of the machine does not abort a transaction.
     ("QUORATE_LOCK_LEASE", "1min"),
     ("QUORATE_LARGE_COMMIT_LEASE", "1min"),
 ];
-/// The coverage check applies only to runs of at least this many episodes. It fails the run if no
-/// statement waited for a lock, or if more than a quarter of the episodes ended early at an
-/// accepted difference.
+/// A run of at least this many episodes fails if it has tested too little. That is the case if no
+/// statement waited for a lock, or if more than a quarter of the episodes ended early. An episode
+/// ends early when a known, accepted difference leaves the two servers in different states.
 const EPISODES_FOR_A_SHARE: usize = 100;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

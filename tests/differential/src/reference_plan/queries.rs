@@ -2,7 +2,8 @@
 //!
 //! SQL does not specify which of several equal values (such as 1.0 and 1.00) represents a group,
 //! nor the order of tied rows. So the generated queries convert group keys and ordered results to a
-//! canonical form. A query that has LIMIT without WITH TIES selects only its sort keys.
+//! canonical form. A query that has LIMIT without WITH TIES selects only its sort keys, so that its
+//! result does not depend on which tied rows are kept.
 
 mod conditions;
 mod sources;

@@ -16,7 +16,7 @@ use super::{Counts, Round, require, rows, send};
 
 pub const GRAMMAR: &str = "tests/differential/plans.grammar";
 /// The maximum number of queries that a test round generates for one planner rule. The round moves
-/// on to the next rule as soon as a query's plan uses this one.
+/// on to the next rule as soon as the planner has applied the current rule to a query.
 const MAXIMUM_QUERIES_PER_RULE: u32 = 5;
 /// The number of times that a prepared statement is executed. This is enough for the planner to
 /// switch from custom plans to a generic plan.

@@ -1,9 +1,9 @@
 //! Several data directories and a backup archive, packed so that the nodes can start in any folder
 //! and on any ports.
 //!
-//! Nodes store absolute paths and each other's addresses. To keep these valid, the stored paths
-//! begin with `/proc/self/cwd`, and each node runs with the deployment's folder as its working
-//! directory. `--reach` redirects every stored address.
+//! Nodes store absolute paths and each other's addresses. To keep the paths valid, they begin with
+//! `/proc/self/cwd`, and each node runs with the deployment's folder as its working directory. The
+//! option `--reach` maps each stored address to the node's new address.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};

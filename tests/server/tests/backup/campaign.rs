@@ -120,8 +120,8 @@ async fn record(
 
 /// Runs the backup test on `nodes`. Clients write while nodes and the object store are killed. Then
 /// the backup is restored to random past times, and each result is checked. The first `sql_nodes`
-/// of `nodes` serve SQL. `homes` holds the options to append to the test's two CREATE TABLE
-/// statements.
+/// of `nodes` serve SQL. The test creates two tables, and appends one string of `homes` to each
+/// CREATE TABLE statement.
 async fn campaign(
     mut store: Store,
     mut nodes: Vec<Server>,

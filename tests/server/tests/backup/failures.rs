@@ -102,8 +102,8 @@ async fn fill_the_store() {
     let lost = sql(&node, "select now()").await.remove(0);
     assert!(node.stop().success());
     assert!(first_segment.exists(), "unarchived entries were trimmed below the limit");
-    // Restart the node, because the first WAL segment after a start is small. The test can then
-    // exceed the retention limit without having to fill a large segment.
+    // Restart the node, because the first WAL segment that a node creates after it starts is small.
+    // The test can then exceed the limit on retained WAL without having to fill a large segment.
     node.restart();
     for _ in 0..10 {
         sql(&node, write).await;

@@ -54,9 +54,9 @@ async fn restored_cluster_inherits_sequences_but_not_locks_or_membership() {
     );
     let outcomes = format!("select pg_xact_status('{xid}'), pg_xact_status('{late}')");
     assert_eq!(rows(&client, &outcomes).await, ["committed|aborted"]);
-    // If a transaction did not ask for its id, only storage records its outcome, and those records
-    // are not archived. So for such a transaction from before the restore, the status must be
-    // `forgotten`, not `aborted`.
+    // If a transaction never asked for its transaction id, only storage records its outcome.
+    // Storage's outcome records are not archived. So if such a transaction ran before the restore,
+    // its status must be `forgotten`, not `aborted`.
     let millis = format!(
         "lpad(to_hex((extract(epoch from timestamptz '{time}') * 1000)::bigint - 500), 12, '0')"
     );

@@ -23,9 +23,10 @@ async fn backup_never_silently_omits_commits_after_a_disk_rollback() {
     let is_refused = |status: &serde_json::Value| {
         status["state"] == "failing" && status["error"].to_string().contains("have diverged")
     };
-    // If the backup has not reported a divergence, check that it is complete. A disk rollback does
-    // not always make the journal diverge from the archive. After a slow start, the node may have
-    // appended so many ceiling entries that its journal again contains the last archived position.
+    // If the backup has not reported a divergence, check that the backup is complete. Restoring an
+    // old copy of the disk does not always make the journal diverge from the archive. If the node
+    // was slow to start, it may have appended so many ceiling entries that its journal has reached
+    // the last archived position again.
     if !is_refused(&status_when(&source, |status| is_refused(status) || status["state"] == "ok")) {
         succeeded(quorate(&source, &["backup", "create", "after"]));
         let restored = store.fork(&["restore", "--to", "after"], options());

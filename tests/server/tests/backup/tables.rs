@@ -174,10 +174,10 @@ async fn table_restore_from_another_archive_works_beyond_the_transaction_size_li
 async fn interrupted_table_restore_leaves_nothing() {
     let (store, scratch) = (Store::directory(), TempDir::new().expect("a directory"));
     let node = Server::start(forming::stall_tolerant(store.options()));
-    // The test needs the restore to block while it copies the last row into the running cluster. So
-    // the domain's check calls the function `pause`. After the backup, the test redefines `pause`
-    // to block at the last row. The restore's temporary clone has the original definition, and does
-    // not block.
+    // The test needs the restore to block while it copies the last row into the running cluster.
+    // The domain's check therefore calls the function `pause`, which the test redefines after the
+    // backup so that it blocks at the last row. The restore's temporary clone keeps the original
+    // `pause`, so only the running cluster blocks.
     let schema = "
         create function pause(int) returns bool language sql as 'select true';
         create domain slow as int check (pause(value));

@@ -8,8 +8,8 @@ use tests::{Options, forming};
 use tokio_postgres::Client;
 
 /// The time allowed until a killed node's locks are released. It covers that node's lock lease,
-/// failure detection, and a margin for a busy machine. The surviving nodes are configured with a
-/// lease that is longer than this timeout.
+/// failure detection, and a margin for a busy machine. Only the killed node has a short lease: the
+/// lease of the surviving nodes is longer than this timeout.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(50);
 
 #[tokio::test(flavor = "multi_thread")]

@@ -204,7 +204,7 @@ fn demo_runs_commands_and_reports_usage_errors() {
 }
 
 /// The first node chooses its heartbeat interval while it is still alone and cannot measure any
-/// latency. The interval is therefore shorter than the latency to the nodes that join later.
+/// latency. In this test, that interval is shorter than the latency to the nodes that join later.
 #[test]
 fn idle_demo_cluster_can_commit_despite_high_network_latency() {
     let mut command = Command::new(program());

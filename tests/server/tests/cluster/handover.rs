@@ -76,8 +76,9 @@ async fn lock_queues_survive_a_drain_and_the_old_leaders_exit() {
     assert!(nodes[1..].iter().filter_map(adopted).sum::<f64>() >= 1.0, "{}", nodes[0].log());
 }
 
-/// A node connects to the leader's lock table when one of its sessions first needs a lock. That
-/// connection must keep working after a drain has ended those sessions.
+/// A node connects to the shard leader's lock table when one of its sessions first needs a lock. A
+/// drain ends all sessions of the node, but that connection must still work after the node is
+/// undrained.
 #[tokio::test(flavor = "multi_thread")]
 async fn follower_acquires_locks_after_drain_and_undrain() {
     let nodes = cluster();

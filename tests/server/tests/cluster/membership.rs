@@ -94,8 +94,8 @@ fn sigterm_stops_a_node_that_is_waiting_to_join() {
     let mut server = Server::start(Options::adjudicators(1));
     assert!(server.stop().success());
     std::fs::remove_dir_all(server.data_directory()).expect("removed");
-    // The node joins through its own address. That port is bound but does not answer until the node
-    // has joined, so the node waits forever.
+    // Point `--join` at the node's own address. The node binds that port but does not answer on it
+    // until it has joined, so it waits forever.
     let address = server.node_address().to_string();
     *server.options_mut() = Options::adjudicators(1).with(&["--join", &address]);
     server.spawn();

@@ -96,8 +96,8 @@ async fn member_keeps_serving_when_another_cluster_takes_over_its_join_address()
     let mut servers = three_with_a_row().await;
     servers[..2].iter_mut().for_each(Server::kill);
     servers[1].restart();
-    // Create the new cluster with `quorate init`. If `quorate start` had created it, the wiped node
-    // could rejoin the old cluster.
+    // Wipe the first node and create a new cluster on it with `quorate init`. If `quorate start`
+    // created the new cluster instead, the wiped node could rejoin the old cluster.
     std::fs::remove_dir_all(servers[0].data_directory()).expect("removed");
     let initialized =
         run(&servers[0].data_directory(), &["init", "--insecure", "--adjudicators=1"]);
@@ -180,8 +180,8 @@ async fn wiped_or_corrupt_node_rejoins_under_a_new_id_using_its_certificate() {
     assert!(has_committed.await.is_some(), "{}", servers[0].log());
 }
 
-/// A node is refused if it uses a different data directory, if its certificate was revoked, or if
-/// it was decommissioned.
+/// The cluster refuses a node that claims a member's identity from a different data directory. It
+/// also refuses a node whose certificate was revoked, and a node that was decommissioned.
 #[tokio::test(flavor = "multi_thread")]
 async fn valid_member_identity_is_required_to_rejoin_by_certificate() {
     let ca_directory = tempfile::tempdir().expect("a temporary directory");

@@ -178,8 +178,9 @@ async fn rollout_upgrades_three_cluster_groups_under_load_and_rolls_back_a_broke
     for (cluster, load) in clusters.into_iter().zip(loads) {
         cluster.assert_serves(&new);
         let tally = load.end().await;
-        // Clients may have seen 53100 (disk full) or 08007 (commit outcome unknown), because the
-        // node with the broken binary may have led a journal before it was drained.
+        // Clients may have seen 53100 (disk full) or 08007 (commit outcome unknown). The binary
+        // `full` above made a node treat its disk as full, and that node may have led a journal
+        // before it was drained.
         let is_excused =
             |error: &&String| ["53100", "08007"].iter().any(|code| error.starts_with(code));
         assert_eq!(tally.unexpected_errors.iter().find(|error| !is_excused(error)), None);

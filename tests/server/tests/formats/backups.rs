@@ -87,8 +87,8 @@ async fn node_upgraded_from_0_2_0_continues_its_backup() {
     let deployment = Deployment::unpack("0.2.0-encrypted", &[]);
     let [source] = deployment.open(["source"]);
     assert_answers(&source, &["spread"]).await;
-    // Retry the command, because a node that was stopped for more than a day must first upload a
-    // new snapshot.
+    // Retry `backup create`, because a node that was stopped for more than a day must upload a new
+    // snapshot before the command can succeed.
     let create = || deployment.command(&source, &["backup", "create", "continued"]);
     let created = poll(global::LIMIT, || (create().code == Some(0)).then_some(()));
     assert!(created.is_some(), "{:?}", create());

@@ -1,5 +1,5 @@
-//! Opens the data directories of single nodes, clusters and standbys that ran release 0.2.0 and
-//! were then killed.
+//! Tests that the current binary can open the data directories left by single nodes, clusters and
+//! standbys that ran release 0.2.0 and were then killed.
 
 use tests::connect::{config, connect_as, rows, sqlstate};
 use tests::golden::{Deployment, assert_answers};

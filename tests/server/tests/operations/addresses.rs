@@ -1,5 +1,5 @@
-//! Tests of a node that is waiting to join or cannot be reached. They cover signals, host names
-//! that do not resolve, and wrong advertised addresses.
+//! Tests of a node that is waiting to join a cluster, or that other nodes cannot reach. The tests
+//! cover signals, host names that do not resolve, and wrong advertised addresses.
 
 use rustix::process::Signal;
 use tests::command::run;

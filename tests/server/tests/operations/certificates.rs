@@ -91,8 +91,8 @@ async fn node_accepts_connections_after_its_first_certificate_expires() {
     let options = with_path(Options::secure(), "--ca-dir", directory.path());
     let first = Server::start(options.clone().with(&["--cert-lifetime", "8s"]));
     let file = first.data_directory().join("certs/node.crt");
-    // The certificate is renewed at half of its lifetime, so the first one has expired after three
-    // renewals.
+    // A certificate is renewed halfway through its lifetime. After three renewals, the node's
+    // original certificate has therefore expired.
     for _ in 0..3 {
         let before = std::fs::read(&file).expect("readable");
         poll(LIMIT, || std::fs::read(&file).ok().filter(|now| *now != before)).expect("renewed");

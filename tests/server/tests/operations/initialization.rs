@@ -1,5 +1,5 @@
-//! Nodes that share one `--join` list form one cluster, and a wiped first node does not create
-//! another.
+//! Tests that nodes with the same `--join` list form one cluster. The first node must not create a
+//! second cluster after its data directory is wiped.
 
 use rustix::process::Signal;
 use tests::command::run;

@@ -92,8 +92,9 @@ struct Load {
     is_over: AtomicBool,
 }
 
-/// Increments the client's own row until the load ends. Returns the counts of committed, failed and
-/// unknown outcomes, or an error if the row contradicts a reported outcome.
+/// Increments row `number` of the table `counter` until `load` is over. Returns the numbers of
+/// committed, failed and unknown outcomes. Fails if the row's value contradicts the outcomes that
+/// the server reported.
 async fn add(server: &Server, number: i32, load: &Load) -> Result<[u32; 3], String> {
     let mut ended = [0; 3];
     let (mut least, mut most) = (0_i64, 0_i64);
@@ -135,9 +136,9 @@ async fn add(server: &Server, number: i32, load: &Load) -> Result<[u32; 3], Stri
 async fn reconnect_and_read(server: &Server, number: i32) -> (Watched, i64) {
     loop {
         let session = watched(server).await;
-        // Use an unnamed statement. With a named one, the driver would send the statement's Close
-        // message together with the next request. An error caused by that request would then be
-        // attributed to the Close.
+        // Use an unnamed statement. The driver closes a named statement by sending a Close message
+        // together with the session's next request. An error that belongs to that request would
+        // then be taken for the response to the Close.
         let sql = format!("select n from counter where id = {number}");
         if let Ok(read) = session.client.query_typed(&sql, &[]).await {
             return (session, read[0].get(0));

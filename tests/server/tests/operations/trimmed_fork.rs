@@ -97,9 +97,10 @@ async fn old_primary_keeps_diverged_commits_after_its_journal_is_trimmed() {
     poll(LIMIT, || old_segments.iter().all(|path| !path.exists()).then_some(()))
         .expect("the journal is trimmed");
 
-    // Repeat the switchover, so that the primary commits a second switchover marker for the same
-    // attempt. Advance the clock by more than a day. Then restore the standby to its state after
-    // the first switchover, in which it is the primary, and restart both clusters.
+    // Begin the switchover again. Both clusters were rolled back, so the primary commits a second
+    // switchover marker for what it takes to be the first attempt. Advance the clock by more than a
+    // day. Then restore the standby to the snapshot `promoted`, in which it is the primary, and
+    // restart both clusters.
     interrupt_switchover(&mut primary, &mut standby).await;
     primary.kill();
     kernel.set(Daemon::Timesyncd, 26 * 3_600_000);

@@ -37,8 +37,8 @@ const RELATIONS: &str =
     where relnamespace::regnamespace::text in ('pg_catalog', 'information_schema', 'sys')
       and relkind in ('r', 'v') and attnum > 0 and typtype <> 'p' group by attrelid";
 
-/// Reads every system relation. That suffices as a check, because the row encoder refuses a value
-/// that is not of its column's type.
+/// Reading every system relation is enough to check the types, because the row encoder refuses a
+/// value that is not of its column's type.
 #[tokio::test]
 async fn catalog_values_have_the_types_of_their_columns() {
     let server = Server::start(Options::default());

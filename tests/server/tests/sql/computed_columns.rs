@@ -1,5 +1,5 @@
-//! Virtual generated columns, which PostgreSQL has since version 18: they are computed when they
-//! are read.
+//! Tests virtual generated columns, which are computed when they are read. PostgreSQL has them
+//! since version 18.
 
 use tests::connect::{connect, failure, rows};
 use tests::{Options, Server};

@@ -1,5 +1,5 @@
-//! The planner's row estimates keep up with the passing of time and the growth of tables, and
-//! cached statements get plans that suit their parameter values.
+//! Tests that the planner's row estimates stay accurate as time passes and tables grow. Also tests
+//! that cached statements get plans that suit their parameter values.
 
 use tests::connect::{connect, failure, rows};
 use tests::{Options, Server};

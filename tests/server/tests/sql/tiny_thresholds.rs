@@ -26,8 +26,9 @@ async fn tiny_thresholds_option_treats_small_transactions_as_large() {
             let counted = poll(LIMIT, || metric(&server, name).filter(|count| *count > 0.0));
             assert!(counted.is_some(), "{name} with {isolation} isolation");
         }
-        // With `temp_file_limit = 0`, a sort that spills fails. This shows that the query
-        // processor's own thresholds are small enough to make this sort spill.
+        // With `temp_file_limit = 0`, a sort that spills fails. So the expected error shows that
+        // even this small sort spills, which means that the query processor uses the tiny
+        // thresholds too.
         rows(&client, "set temp_file_limit = 0").await;
         let sort = "select id from t order by -id";
         assert_eq!(tests::connect::failure(&client, sort).await, "53400", "{isolation}");

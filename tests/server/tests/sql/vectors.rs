@@ -259,8 +259,9 @@ async fn hnsw_indexes_support_every_distance_operator() {
     assert_eq!(rows(&client, classes).await, ["hnsw|vector_l2_ops|f", "ivfflat|vector_l2_ops|t"]);
 }
 
-/// Waits until the background job has divided the vector index's entries into clusters (lists). The
-/// job counts as done once a search reads less than a third of the table's rows.
+/// Waits until a background job has divided the vector index's entries into clusters, which
+/// pgvector calls lists. The job counts as done once a search reads less than a third of the
+/// table's rows.
 async fn wait_for_lists(client: &Client, table_rows: usize) {
     let explain = "explain (analyze, costs off, timing off) select id from c order by e <-> '[9,9,9,9,9,9]' limit 10";
     let is_sorted = poll_async(Duration::from_secs(120), || async {

@@ -274,8 +274,8 @@ async fn lock_table_waits_for_the_holder_and_checks_privileges() {
     assert_eq!(failure(&two, "lock table t in share mode").await, "42501");
 }
 
-/// An optimistic writer takes no table lock, so its conflict with LOCK TABLE aborts whichever
-/// transaction commits later.
+/// An optimistic writer takes no table lock. If it conflicts with a transaction that ran LOCK
+/// TABLE, whichever of the two commits later is aborted.
 #[tokio::test]
 async fn lock_table_conflicts_with_an_optimistic_writer_at_commit() {
     let server = Server::start(Options::default());

@@ -291,8 +291,8 @@ async fn max_transaction_size_rejects_larger_transactions() {
     assert_eq!(rows(&client, "select * from t").await, ["1|small"]);
 }
 
-/// Index entries are not checked for conflicts, so an index scan must count as a read of the whole
-/// table. Checks: I3.
+/// Index entries are not checked for conflicts, so under SERIALIZABLE an index scan must count as a
+/// read of the whole table. Checks: I3.
 #[tokio::test]
 async fn serializable_index_scan_conflicts_with_phantom_inserts() {
     let (server, one) = start().await;

@@ -121,8 +121,8 @@ async fn hot_key_wait_ends_on_timeout_or_lease_expiry() {
     run(&one, "begin; update c set n = n + 1 where id = 1").await;
     run(&two, "set statement_timeout = 300").await;
     assert_eq!(failure(&two, "update c set n = n + 1 where id = 1").await, "57014");
-    // An idle session is first in the queue of writers for this contended row. When its lease on
-    // the row expires, the next writer proceeds, and the idle session's COMMIT fails.
+    // Session `one` is idle, and is first in the queue of writers for the contended row. When its
+    // lease on the row expires, session `three` proceeds. The COMMIT of session `one` then fails.
     run(&three, "update c set n = n + 10 where id = 1").await;
     assert_eq!(failure(&one, "commit").await, "40001");
     assert_eq!(rows(&two, "select n from c where id = 1").await, ["10"]);

@@ -42,8 +42,9 @@ async fn race(one: &Client, two: &Client, first: &str, second: &str) -> Result<(
     run(two, second).await;
     run(one, "commit").await;
     let result = two.batch_execute("commit").await;
-    // The two transactions can conflict only at COMMIT. The server queues the writers of a row that
-    // has already had a conflict, so callers must use a row that has had none.
+    // This helper expects any conflict to appear at COMMIT, so callers must use a row that has not
+    // had a conflict yet. After a conflict, the server queues the row's writers, and the second
+    // write would wait for the first transaction.
     result.map_err(|error| sqlstate(&error))
 }
 

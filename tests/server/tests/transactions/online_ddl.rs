@@ -29,7 +29,7 @@ async fn start() -> (Server, Client) {
 }
 
 /// Updates, inserts and deletes rows until `stop` is set, and returns how many statements
-/// succeeded. All writers update row 1.
+/// succeeded. Every writer also updates row 1, so that the writers conflict.
 async fn write(client: Client, number: i32, stop: Arc<AtomicBool>) -> u64 {
     let mut done = 0;
     for step in 0.. {

@@ -122,8 +122,9 @@ fn repeated_ssl_and_gss_requests_are_limited() {
     let server = server();
     let mut wire = Wire::open(&server);
     let pair = [frontend::ssl_request(), frontend::gss_request()].concat();
-    // Wait for the response to each request before sending the next. The server rejects pipelined
-    // requests anyway, so they would not test the limit on repetitions.
+    // Wait for the response to each encryption request before sending the next. The server rejects
+    // pipelined requests anyway, so they would not test its limit on the number of encryption
+    // requests.
     let mut answers = 0;
     for request in [&pair[..8], &pair[8..]].into_iter().cycle().take(10_000) {
         let mut byte = [0];

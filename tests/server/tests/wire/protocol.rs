@@ -1,8 +1,8 @@
 //! Conformance to PostgreSQL's wire protocol: edge cases that protocol libraries get wrong, and
 //! behaviour that drivers need.
 //!
-//! The expected responses are those of PostgreSQL 16. With `QUORATE_TEST_URL`, most of these tests
-//! can run against it.
+//! The expected responses are those of PostgreSQL 16. Most of these tests can also run against
+//! PostgreSQL, if `QUORATE_TEST_URL` names such a server.
 
 use std::time::Duration;
 

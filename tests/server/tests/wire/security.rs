@@ -416,8 +416,9 @@ async fn new_sessions_inherit_no_state() {
             .await
             .expect("set");
             drop(one);
-            // Wait for a recycle of the query processor in one round only. The test then covers
-            // consecutive sessions both on the same query processor and on different ones.
+            // Wait for the query processor to be replaced, but only after one of the rounds. The
+            // test then covers both consecutive sessions that share a query processor and
+            // consecutive sessions that do not.
             if round == 1 {
                 wait_for_increase(&server, "quorate_query_processor_starts_total", 1);
             }

@@ -153,9 +153,10 @@ fn may_have_committed(history: &History, writer: u32) -> bool {
     history.transactions[writer as usize].status != Status::Failed
 }
 
-/// The auxiliary graph node (hub) that orders the appends to `key` that no read observed. One edge
-/// leads to the hub from the writer of the last observed append. One edge leads from the hub to the
-/// writer of each unobserved append. This keeps the number of edges linear.
+/// The auxiliary graph node (hub) for the unobserved appends to `key`, which are those that no read
+/// saw. The hub orders them after the last observed append. One edge leads from the writer of that
+/// append to the hub, and one edge leads from the hub to the writer of each unobserved append. This
+/// keeps the number of edges linear.
 fn hub_of_writes(layout: &Layout, key: u32) -> u32 {
     layout.hubs + key * 2
 }
@@ -215,9 +216,10 @@ fn add_read_edges(
             }
             Some(_) => {}
             None if key.unobserved.iter().any(|version| version.writer == read.reader) => {
-                // Normally, one edge to an auxiliary node (the hub) orders a read before all unread
-                // appends to its key. Here the reader made one of those appends, so that edge would
-                // order the reader before itself. Add direct edges to the other writers instead.
+                // Normally, a read is ordered before all appends to its key that no read observed,
+                // by one edge to an auxiliary node (the hub). Here the reader made one of those
+                // appends, so that edge would order the reader before itself. Add direct edges to
+                // the other writers instead.
                 for version in &key.unobserved {
                     if version.writer != read.reader {
                         let commit = layout.commit(version.writer);

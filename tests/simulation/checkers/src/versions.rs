@@ -2,9 +2,9 @@
 //! without a dependency graph.
 //!
 //! Each key holds a list, and every read returns the whole list. The longest list read from a key
-//! therefore gives the order of its appends. The transaction that wrote the last element of that
-//! list may have appended more elements, which then come next. All other unread appends come last,
-//! in unknown order.
+//! therefore gives the order of the key's appends. The transaction that wrote the last element of
+//! that list may have appended more elements that nobody read. Those come next in the order. All
+//! other unread appends come last, in unknown order.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -351,9 +351,9 @@ impl<'h> Inference<'h> {
             let one = &self.history.transactions[version.writer as usize];
             one.completed.filter(|_| one.status == Status::Committed)
         };
-        // Precompute, for each prefix of each key's list, the earliest acknowledged append that is
-        // not in the prefix. A read that returned only that prefix must have been sent before that
-        // acknowledgement.
+        // For each prefix of each key's list, find the append outside the prefix that was
+        // acknowledged first. If a read was sent after that acknowledgement and returned only the
+        // prefix, the append was lost.
         let missing: Vec<Vec<Option<(u32, Version)>>> = versions
             .keys
             .iter()

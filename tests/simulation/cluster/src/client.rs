@@ -217,9 +217,9 @@ impl Client {
         self.context
             .trace
             .line(format_args!("client {} node {node} T{number} {kind:?}", self.index));
-        // Record that the transaction began. Its snapshot is not known yet, so `tau_start` is
-        // `u64::MAX` until it is filled in. The checker can never mistake that placeholder for a
-        // stale snapshot.
+        // Record that the transaction began. Its snapshot is not known yet, so `tau_start` holds a
+        // placeholder until it is filled in. The placeholder is `u64::MAX`, so that the checker
+        // cannot mistake it for a stale snapshot.
         if !matches!(kind, Kind::ReadAll { age } if age > 0) {
             let tau_start = u64::MAX;
             record.client_events.push(ClientEvent::Began { transaction: number as u64, tau_start });

@@ -1,5 +1,5 @@
-//! A machine's simulated disk. It has a storage engine that tracks which writes are durable. For
-//! injecting a deliberate bug, it also offers WAL files whose fsync does nothing.
+//! A machine's simulated disk. Its storage engine tracks which writes are durable. This module also
+//! provides WAL files whose fsync does nothing, which tests use to inject a deliberate bug.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -237,8 +237,8 @@ impl World {
         for one in self.plan.nodes() {
             for other in self.plan.nodes().filter(|other| *other > one) {
                 let apart = place(one).abs_diff(place(other));
-                // With three nodes, every pair would be neighbours and no link would be cut. So in
-                // that case the first and the last node do not count as neighbours.
+                // In a ring of three nodes, every pair would be neighbours and no link would be
+                // cut. So with three nodes, the first and the last do not count as neighbours.
                 let are_neighbours = apart == 1 || (apart == count - 1 && count > 3);
                 if !are_neighbours {
                     self.cut(one, other, lasts);

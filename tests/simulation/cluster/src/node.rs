@@ -169,8 +169,8 @@ async fn open(setup: &Arc<Setup>, services: Services) -> Result<Opened, Exit> {
     );
     let network = Network::start_over(config, sockets, services.clone());
     if setup.plan.seed % 4 >= 2 {
-        // In half of the simulations, disable relaying through other nodes. Relaying hides partial
-        // network partitions, and the protocol must survive those too.
+        // In half of the simulations, do not let nodes relay messages through other nodes. Relaying
+        // hides partial network partitions, and the protocol must survive such partitions too.
         network.relay_when(|| false);
     }
     let platform: Arc<dyn Platform> = setup.clone();

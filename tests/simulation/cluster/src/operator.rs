@@ -140,9 +140,9 @@ impl Operation {
                 Step::FillLeader,
                 Step::WatchSickLeader,
                 Step::Mark("membership: sick leader replaced"),
-                // Let the other nodes learn that the disk has recovered. Otherwise, if the next
-                // leader's disk also fills up, that leader would not see a majority of healthy
-                // disks, and would not step down.
+                // Wait for the other nodes to learn that the full disk has space again. A leader
+                // with a full disk steps down only if it sees a majority of healthy disks. Without
+                // this wait, the next leader might not step down if its own disk fills up.
                 Step::Wait(2 * SECOND),
             ],
             Self::WaitMs(millis) => vec![Step::Wait(millis * MILLI)],

@@ -49,16 +49,16 @@ pub struct Mix {
     /// The role of each machine: `full` (the default), `witness`, `gateway`, or a storage shard
     /// such as `1/2`.
     pub roles: Vec<String>,
-    /// The possible numbers of voters per journal, from which the seed picks one. By default, as
-    /// many as the initial nodes allow.
+    /// The possible numbers of voters per journal, from which the seed picks one. If the list is
+    /// empty, each journal gets as many voters as the initial number of nodes allows.
     pub voters: Vec<u32>,
     pub repair_after_ms: u64,
     /// The operations that the simulated operator performs while faults are injected. If there are
     /// any, fault injection ends as soon as the last one is complete.
     pub script: Vec<Operation>,
     pub journal_retention_bytes: Option<u64>,
-    /// The step of simulated time during the fault phase: 1, 2, 5 or 10 ms. Longer steps make the
-    /// simulation faster.
+    /// How far simulated time advances in each tick while faults are injected: 1, 2, 5 or 10 ms.
+    /// Longer ticks make the simulation faster.
     pub tick_ms: u64,
     pub longest_fault_ms: u64,
     pub shards: Range,
@@ -179,10 +179,10 @@ pub enum Mutant {
 
 /// The mutants (deliberate bugs) that this simulator is tested with, each with its description.
 ///
-/// Three other mutants are tested only by the core simulator and the model checker. One treats a
-/// lost commit decision as an abort, and one returns a read before its snapshot is in the past.
-/// This simulator does not detect those two within a few hundred seeds. The third lets a deposed
-/// leader append, which openraft prevents.
+/// Three other mutants are tested only by the core simulator and the model checker. The first
+/// treats a lost commit decision as an abort. The second returns the result of a read while the
+/// read's snapshot timestamp may still be in the future. This simulator does not detect these two
+/// within a few hundred seeds. The third lets a deposed leader append, which openraft prevents.
 pub const MUTANTS: [(&str, Mutant); 25] = [
     (
         "commit acknowledged before it is durable",

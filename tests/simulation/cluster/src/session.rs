@@ -1,9 +1,9 @@
 //! Serves a simulated client's transactions: snapshot, scans and commit.
 //!
 //! This module follows the query processor's rules. A transaction waits for two conditions before
-//! it begins. The local watermark must reach the latest time that any clock could show when the
-//! request arrived. The timestamp of the snapshot's last commit must also be in the past on every
-//! clock. A commit is acknowledged once it is visible locally.
+//! it begins. First, the local watermark must reach the upper bound of the clock reading taken when
+//! the client asked to begin. Second, the timestamp of the last commit in the snapshot must be in
+//! the past on every clock. A commit is acknowledged once it is visible locally.
 
 use std::io;
 use std::sync::Arc;

@@ -8,8 +8,8 @@ use crate::world::World;
 
 const STEP_DOWN_LIMIT: u64 = 5 * SECOND;
 /// How long the leader's disk stays full. This is long enough for the leader to step down
-/// (`STEP_DOWN_LIMIT`), and for the cluster to then move leaders back to one node. The test
-/// therefore notices if the node regains leadership while its disk is still full.
+/// (`STEP_DOWN_LIMIT`), and for the cluster to then gather the leaders of all journals on one node.
+/// The test therefore notices if that step makes the node with the full disk a leader again.
 const SICKNESS: u64 = 9 * SECOND;
 
 /// Makes the disk of the first journal's leader report that it is full. Returns `false` if that

@@ -2,8 +2,8 @@
 //!
 //! Each process is a single-threaded tokio runtime with no sockets and a paused clock. Dropping the
 //! runtime kills the process, with all its pending tasks. Time advances in ticks of a few
-//! milliseconds. In each tick the network delivers, then each process in turn runs everything that
-//! is due by the end of the tick. Nothing runs concurrently.
+//! milliseconds. In each tick, the network first delivers its messages. Then each process in turn
+//! runs every task that is due by the end of the tick. Nothing runs concurrently.
 
 mod standbys;
 
@@ -91,8 +91,8 @@ pub(crate) struct Machine {
     pub sync: Arc<AtomicU64>,
     incarnation: u64,
     running: Option<Running>,
-    /// Whether a disk fault was injected, in which case the process is allowed to exit. The fault
-    /// might not take effect until the process has restarted.
+    /// Whether a disk fault was injected on this machine. If so, the node's process is allowed to
+    /// exit. The fault might not take effect until the process has restarted.
     pub has_disk_fault: bool,
     /// The disk is full.
     pub full: bool,
@@ -165,8 +165,8 @@ impl Running {
         self.runtime.block_on(async { tokio::time::sleep_until(until).await });
     }
 
-    /// Advances the clock of a paused process to `now` in one jump. Its tasks therefore do not run
-    /// for the time that the pause lasted.
+    /// Advances the clock of a paused process to `now` in one jump. Unlike `run_to`, this does not
+    /// run the process's tasks at the intermediate times.
     fn jump_to(&self, now: u64) {
         let until = self.base + Duration::from_nanos(now - self.begun);
         self.runtime.block_on(async {
@@ -355,8 +355,8 @@ impl World {
     /// Checks that every node trims its logs up to the positions in `committed`, and that every
     /// node's storage catches up.
     fn check_replicas(&mut self, committed: &Positions) {
-        // A request to catch up counts as a read on every node. Make one now, so that each node
-        // keeps receiving closed timestamps during the wait below.
+        // Closed timestamps are sent only to nodes that are reading, and catching up counts as a
+        // read. Catch up now, so that every node keeps receiving them during the wait below.
         self.catch_up_replicas();
         self.tick_while(3 * SECOND, |world| world.plan.script.is_empty());
         self.require(
@@ -374,9 +374,9 @@ impl World {
                     })
             },
         );
-        // Let the replicas catch up again, and pin that snapshot immediately. Without the pin,
-        // garbage collection could remove the snapshot while a replica with a slow disk is still
-        // catching up.
+        // Let the replicas catch up again, and immediately pin the snapshot at `present`. Without
+        // the pin, garbage collection could remove that snapshot while a replica with a slow disk
+        // is still catching up.
         let present = self.catch_up_replicas();
         self.pins =
             self.storages().iter().map(|(_, storage)| storage.pin_snapshot(present)).collect();
@@ -401,8 +401,9 @@ impl World {
             Some((&running.runtime, running.node.get()?.member.storage().clone()))
         });
         let running: Vec<_> = running.collect();
-        // Make every replica catch up, including the one with the highest watermark. If that one
-        // stood still, the other replicas could move far ahead of it.
+        // Make every replica wait for `furthest`, even the replica with the highest watermark. If
+        // that replica did not wait, its watermark could stand still while the others moved far
+        // ahead.
         let now = Timestamp(START + self.now);
         let furthest =
             running.iter().map(|(_, storage)| storage.watermark()).fold(now, Timestamp::max);

@@ -38,9 +38,9 @@ fn mutant(name: &str) -> Option<usize> {
 fn cluster_upholds_properties_under_every_fault_mix() {
     let mut done = assert_passes(&options(2 * MIXES.len() as u64));
     assert!(done.committed > 500, "too little happened: {}", done.committed);
-    // Try further seeds of the `resync` fault mix until a lagging node has completed a resync (a
-    // new copy of its data). Only about a third of the seeds complete a resync before the faults
-    // stop.
+    // Try further seeds of the `resync` fault mix until a lagging node has completed a resync,
+    // which replaces its data with a new copy. Only about a third of the seeds complete a resync
+    // before the simulator stops injecting faults.
     for first in 0..16 {
         if !done.marks.contains_key("membership: resynced") {
             let resync = CampaignOptions { first, plan: Some("resync".to_owned()), ..options(1) };

@@ -49,8 +49,8 @@ impl Site {
         match self {
             Site::MessageDelayed | Site::CrashAfterDurable => 10,
             Site::DiskStalls | Site::FlushLate => 30,
-            // These sites are reached every five milliseconds, so they get a low probability of
-            // firing.
+            // The simulation reaches these fault injection sites every five milliseconds, so each
+            // visit has a low probability of injecting the fault.
             Site::AllCrash | Site::AllElect | Site::IsolateNode => 2,
         }
     }

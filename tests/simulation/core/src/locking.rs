@@ -1,11 +1,11 @@
-//! READ COMMITTED bank transfers that take row locks, and run concurrently with the optimistic
-//! transactions.
+//! READ COMMITTED bank transfers that take row locks, and run concurrently with the simulation's
+//! optimistic transactions.
 //!
 //! Each node runs the production lock table. A transfer locks one account and reads it at a
 //! snapshot that includes the previous lock holder's commit, and then does the same with the second
-//! account. It then checks in its replica that both accounts are unchanged at a fresh snapshot, and
-//! commits from that snapshot. Lock messages are lost and delayed like all other messages, a crash
-//! drops the node's lock table, and leases expire.
+//! account. It then takes a fresh snapshot, checks in its node's replica that both accounts are
+//! unchanged at that snapshot, and commits from that snapshot. Lock messages are lost and delayed
+//! like all other messages, a crash drops the node's lock table, and leases expire.
 
 use bytes::Bytes;
 use checkers::Status as Ended;

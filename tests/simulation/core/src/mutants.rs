@@ -9,8 +9,8 @@ use crate::request::Omission;
 
 /// All mutants (deliberate bugs) that this simulator is tested with, each with its description.
 ///
-/// `Mutation::AbortWithoutAuthority` is not listed, because 20,000 seeds do not expose it. That
-/// would take four events while one shard's vote is pending: a lost decision, a leader change, a
+/// `Mutation::AbortWithoutAuthority` is not listed, because 20,000 seeds do not expose it. It shows
+/// only if four events occur while one shard's vote is pending: a lost decision, a leader change, a
 /// late duplicate request, and an older conflicting transaction. The model checker detects this
 /// mutant.
 pub const ALL: [(&str, Mutant); 26] = [

@@ -81,8 +81,8 @@ pub struct Plan {
     pub cuts: u64,
     pub clock_steps: u64,
     pub clock_bound: u64,
-    /// How far commit timestamps may run ahead of the clock, in nanoseconds. Zero also means that
-    /// leaders send closed timestamps only on request.
+    /// How far commit timestamps may run ahead of the clock, in nanoseconds. If it is zero, leaders
+    /// also do not push closed timestamps to other nodes, and send them only on request.
     pub lead: u64,
     /// Whether the simulated clocks may be off by more than their declared error bound.
     pub clocks_beyond: bool,

@@ -21,9 +21,9 @@ impl World {
         }
         if self.injects_faults && self.random.per_mille(self.plan.duplication) {
             self.mark("message duplicated");
-            // The network delivers a duplicate of this message to the current leader. Mark the
-            // transaction as duplicated, because one copy of its request may now be refused while
-            // the other commits.
+            // The network delivers a duplicate of this message to the shard's current leader. If
+            // the message asks for a commit, mark its transaction as duplicated, because one copy
+            // may now be refused while the other commits.
             match message.as_ref() {
                 ShardMessage::Commit(request) => self.duplicated(request.id),
                 ShardMessage::Prepare(prepare) if prepare.deciding_part.is_some() => {

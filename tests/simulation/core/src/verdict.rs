@@ -191,10 +191,10 @@ impl Evidence<'_> {
             let report = checkers::check(&history, level);
             add_counters(counters, &report.counters);
             for finding in &report.findings {
-                // For registers, ignore reports of a read that returned a value that no client
-                // wrote. Such a report may be false, because the history leaves out some writes
-                // whose outcome was unknown. `oracle::check_reads` covers these reads by comparing
-                // them with the journals.
+                // Ignore the register checker's `GarbageRead` findings, which say that a read
+                // returned a value that no client wrote. They may be false, because the history
+                // leaves out some writes whose outcome was unknown. `oracle::check_reads` checks
+                // the same reads against the journals.
                 if !(checker == Checker::Registers && finding.class == Class::GarbageRead) {
                     add(checker, finding.to_string());
                 }

@@ -19,8 +19,8 @@ pub const ACCOUNTS: (u64, u64) = (200, 203);
 pub const DUTIES: (u64, u64) = (300, 303);
 pub const NAMES: (u64, u64) = (400, 403);
 pub const COUNTERS: (u64, u64) = (500, 503);
-/// The key that represents the table's schema. A transaction depends on this key if it uses one of
-/// the unique keys in `NAMES`.
+/// The key that represents the table's schema. A transaction that uses a key in the `NAMES` range
+/// also depends on this key.
 pub const DEFINITION: u64 = 600;
 pub const OPENING_BALANCE: u64 = 100;
 pub const OPENING_COUNT: i64 = 1_000;
@@ -223,8 +223,8 @@ fn amount(random: &mut Random) -> i64 {
     if random.per_mille(250) { -amount } else { amount }
 }
 
-/// A transaction's writes, deltas and conflict checks, each identified by a numeric key, and its
-/// schema dependencies.
+/// A transaction's writes, deltas, conflict checks and schema dependencies. The keys are numbers,
+/// which `encode_key` converts to storage keys.
 #[derive(Clone, Debug, Default)]
 pub struct Intents {
     pub writes: BTreeMap<u64, (Option<Bytes>, ConflictClass)>,

@@ -175,8 +175,9 @@ pub(crate) struct Node {
     pub active: Vec<usize>,
     pub is_poll_posted: bool,
     pub poll_interval: u64,
-    /// Under [`Rule::Watermark`](crate::plan::Rule::Watermark), no transaction begins on this node
-    /// until its watermark reaches this timestamp.
+    /// Under [`Rule::Watermark`](crate::plan::Rule::Watermark), a transaction's snapshot is its
+    /// node's watermark. No transaction then begins on this node until the watermark reaches this
+    /// timestamp.
     pub serve_from: Timestamp,
 }
 

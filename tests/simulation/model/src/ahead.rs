@@ -17,7 +17,8 @@ const STEPS: u8 = 2;
 type Time = usize;
 type Step = u8;
 /// The rows of the model's only table, one per key. A row's value is the number of the last
-/// statement that changed the row. `Action::Touch` updates a row but keeps its value.
+/// statement that wrote the row. The exception is `Action::Touch`, which updates a row but keeps
+/// its value.
 type Rows = [Option<Step>; KEYS];
 
 /// A deliberate bug: one rule of the protocol that the model leaves out.

@@ -22,8 +22,9 @@ pub enum Plan {
 /// A deliberate bug: one rule of the protocol that the model leaves out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutation {
-    /// When the transaction advances its snapshot, it trusts its locks and ignores changes to the
-    /// keys that it has read. It then misses any change between a read and the new snapshot.
+    /// When a transaction moves to a later snapshot, it trusts its locks and does not check whether
+    /// the keys that it has read have changed. It then misses any change between a read and the new
+    /// snapshot.
     TrustLocks,
     /// After locking a row, the transaction reads it at the statement's older snapshot, and so can
     /// miss the commit of the lock's previous holder.

@@ -26,9 +26,9 @@ pub enum Property {
     F2,
     /// A refused transaction has not committed.
     A1,
-    /// A snapshot that is taken after a commit was acknowledged includes that commit. The model
-    /// checks this only if the coordinator learned of the commit from the journal's delivery to its
-    /// own node.
+    /// A snapshot that is taken after a commit was acknowledged includes that commit. A coordinator
+    /// learns of a commit either from an adjudicator's reply, or when the journal delivers the
+    /// commit to the coordinator's node. The model checks this property only in the second case.
     L1,
 }
 
@@ -129,9 +129,10 @@ fn check_outcomes(world: &World) -> Result<(), Violation> {
                 }
                 Outcome::Refused(Refusal::Unavailable { .. } | Refusal::DiskFull) => {}
                 // A `TooOld` refusal from a new leader does not prove an abort, because the
-                // previous leader may have committed another copy of the request. The coordinator
-                // accounts for the copies that it sent itself, but not for duplicates made by the
-                // network.
+                // previous leader may have committed another copy of the request. So accept the
+                // refusal if it is only a reply to the coordinator, which knows whether it sent the
+                // request twice. Also accept it if the network duplicated a message, because the
+                // coordinator cannot know about that copy.
                 Outcome::Refused(Refusal::TooOld { .. })
                     if audience == Audience::Coordinator || world.has_duplicate => {}
                 Outcome::Refused(_) if durable.is_some() => {
@@ -149,8 +150,8 @@ fn check_outcomes(world: &World) -> Result<(), Violation> {
 
 /// Checks that no commit was acknowledged while its timestamp was still in the future. Otherwise a
 /// transaction that began at that moment could take the true time as its snapshot, and miss the
-/// commit. The check covers a commit only if the coordinator learned of it from the journal's
-/// delivery to its own node.
+/// commit. A coordinator learns of a commit either from an adjudicator's reply, or when the journal
+/// delivers the commit to the coordinator's node. This check covers only the second case.
 fn check_commit_waits(world: &World) -> Result<(), Violation> {
     for one in &world.transactions {
         if let (Some(now), Some(Outcome::Committed { tau_commit })) =

@@ -7,13 +7,13 @@
 /// open.
 const COMMITS: u32 = 5;
 
-/// The rule that a READ COMMITTED transaction uses at commit to validate a locked key. No other
-/// transaction may have changed the key since it was locked.
+/// How a READ COMMITTED transaction checks at commit that no other transaction has changed a key
+/// since the key was locked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyRule {
     Versions,
-    /// Compares the key's value at commit with its value when the transaction locked it, and with
-    /// its value when the transaction wrote it. A node that cannot read row versions uses this
+    /// Requires the key's value at commit to equal both its value when the transaction locked it,
+    /// and its value when the transaction wrote it. A node that cannot read row versions uses this
     /// rule.
     ValuesAtEachClaim,
     /// A deliberate bug: compares the key's value at commit only with its value when it was locked.
@@ -21,7 +21,8 @@ pub enum KeyRule {
 }
 
 /// A counterexample in which an update is lost. `values` are the successive values of a counter. A
-/// transaction locks the counter at index `locked`, and writes its whole row at index `written`.
+/// transaction locks the counter when it holds `values[locked]`, and overwrites the counter's whole
+/// row when it holds `values[written]`.
 #[derive(Debug, PartialEq, Eq)]
 pub struct LostUpdate {
     pub values: Vec<i32>,
@@ -108,11 +109,12 @@ fn validate_gap(
 
 /// Checks the validation of a transaction that adds a booking (a range under an exclusion
 /// constraint). No other transaction may add a booking in the gap between the new booking and the
-/// nearest booking below it. The transaction validates the gap twice, while other transactions
-/// change the table arbitrarily. If that lower booking is deleted, the gap must extend down to the
-/// nearest remaining booking. `grows: false` disables this extension.
+/// nearest booking below it. If that lower booking is deleted, the gap must extend down to the
+/// nearest remaining booking. `grows: false` disables this extension. The transaction validates the
+/// gap twice, while other transactions change the table arbitrarily.
 ///
-/// Returns the number of cases in which the transaction commits, or two bookings that overlap.
+/// Returns the number of cases in which the transaction commits. If a case commits two overlapping
+/// bookings, returns those bookings as the error.
 pub fn check_exclusion(grows: bool) -> Result<usize, Overlap> {
     let (tables, mut commits) = (tables(0), 0);
     let bookings = (0..SLOTS).flat_map(|start| (start + 1..=SLOTS).map(move |end| (start, end)));

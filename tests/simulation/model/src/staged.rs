@@ -40,8 +40,8 @@ impl Plan {
     }
 }
 
-/// A deliberate bug, which disables one rule of the protocol. `Model::has` returns true for the
-/// rules that are still enabled.
+/// A deliberate bug, which disables one rule of the protocol. `Model::has(mutation)` returns true
+/// if the rule is in force, that is, if the model runs without that bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutation {
     NoFence,
@@ -126,8 +126,8 @@ pub enum Action {
 struct World {
     database: Database,
     transactions: [Transaction; TRANSACTIONS],
-    /// For each large transaction, the staged blocks that are being resolved. A block is resolved
-    /// by a commit that moves its writes into the table, and that commit is still in flight.
+    /// For each large transaction, the staged blocks that are being resolved. A block is in this
+    /// set while a commit that moves its writes into the table is in flight.
     resolving: [Set; TRANSACTIONS],
     has_forgotten: bool,
     /// For each key, the last transaction that committed a write to it. Reads must return this
@@ -171,8 +171,8 @@ impl Model {
     }
 
     /// Whether transaction `own` must wait for staged writes to be moved into the table. It must
-    /// wait if its snapshot includes a committed large transaction, and that transaction's writes
-    /// to one of `keys` are still staged.
+    /// wait if its snapshot includes a committed large transaction whose write to one of `keys` is
+    /// still staged.
     fn must_resolve(&self, world: &World, own: usize, keys: Set) -> bool {
         let is_left =
             |other: usize| world.database.blocks[other] & self.plans[other].writes & keys != 0;
@@ -307,8 +307,9 @@ impl Model {
                     world.database.table[key] = Some(large);
                 }
                 world.database.blocks[large] &= !(1 << key);
-                // The commit has moved a staged block into the table. If the block existed until
-                // now, leave the commit in flight, to model a duplicate of it that arrives later.
+                // This action applies a commit that moves a staged block into the table. If the
+                // block still existed, keep its bit in `resolving`, so that the action can run
+                // again. That models a duplicate of the commit that arrives later.
                 world.resolving[large] &= if exists { Set::MAX } else { !(1 << key) };
             }
             Action::RemoveBlock(large, key)

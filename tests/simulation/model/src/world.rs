@@ -113,8 +113,8 @@ pub enum Action {
         which: Which,
         ahead: u64,
     },
-    /// The adjudicator announces a closed timestamp without being asked. Before it does, it sets
-    /// its timestamps to run ahead of the clock by `lead`.
+    /// The adjudicator announces a closed timestamp without being asked. It first starts to choose
+    /// its commit timestamps `lead` ahead of the clock.
     Push {
         shard: usize,
         which: Which,

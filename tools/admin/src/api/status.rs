@@ -103,8 +103,8 @@ pub struct JournalEntry {
     pub term: u64,
     pub voters: Vec<u64>,
     pub learners: Vec<u64>,
-    /// A membership change is in progress. Until it commits, the quorum may need the previous
-    /// voters.
+    /// Whether a membership change is in progress. Until the change commits, a quorum may also need
+    /// the voters of the previous membership.
     pub is_changing: bool,
     /// Each lagging member and its lag in entries. Known only on the leader.
     #[serde(rename = "lacks")]

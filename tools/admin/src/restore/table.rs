@@ -1,9 +1,9 @@
-//! `quorate restore --table`: copies the past rows of one table into a new table of a running
-//! cluster.
+//! `quorate restore --table`: copies the rows that one table had at an earlier time into a new
+//! table of a running cluster.
 //!
-//! A [temporary clone](temporary_clone) serves the database as of the target time, so only the
-//! system tables and this table are read from the archive. [`definition`] derives the new table's
-//! columns, and [`load`] streams the rows into it.
+//! A [temporary clone](temporary_clone) serves the database as of that time. Only the system tables
+//! and the requested table are read from the archive. [`definition`] derives the new table's
+//! columns, and [`load`] streams the rows into the new table.
 
 mod connection;
 mod definition;
@@ -28,8 +28,9 @@ use crate::backup::{absolute, ask, print_line};
 use crate::local_node::LocalNode;
 use crate::status;
 
-// Unlike the options of `quorate sql`, these do not use clap's `env` attribute. Clap would treat a
-// variable that is set as an option that was given, and would then demand `--table`.
+// Unlike the options of `quorate sql`, these options do not use clap's `env` attribute. Clap treats
+// an option as given whenever its environment variable is set. Some of these options require
+// `--table`, so clap would then demand `--table` for every restore.
 #[derive(Debug, Args)]
 #[command(next_help_heading = "One table")]
 pub struct TableOptions {
@@ -89,8 +90,8 @@ impl Interrupts {
     }
 }
 
-/// An open archive, with its location and key file. The temporary node that serves the restored
-/// data needs them to open the archive too.
+/// An open archive, with its location and key file. The restored data is served by a temporary
+/// node, which needs the location and the key file to open the same archive.
 struct Source {
     archive: Archive,
     location: Location,

@@ -72,8 +72,8 @@ impl Collector {
         resources::points(&self.rings, self.end(), seconds)
     }
 
-    /// The last sampling interval that the charts show. This is the newest interval that all
-    /// answering nodes have reported. However, the charts never lag more than `MAXIMUM_DELAY_SLOTS`
+    /// The last sampling interval that the charts show. This is the newest interval that every
+    /// responding node has reported. However, the charts never lag more than `MAXIMUM_DELAY_SLOTS`
     /// intervals behind the newest sample of any node.
     fn end(&self) -> u64 {
         let newest = self.rings.values().filter_map(Ring::newest_slot).max().unwrap_or(0);

@@ -4,9 +4,9 @@ use serde::Serialize;
 
 use super::{COUNTERS, Counter, INTERVAL, LATENCY_BOUNDS, Ring, SLOTS};
 
-/// The target number of points in a chart line. A line can have one more, because the periods are
-/// aligned to the Unix epoch. For a long time range, each point combines several sampling
-/// intervals.
+/// The target number of points in a chart line. Each point covers a period of one sampling
+/// interval, or of several if the time range is long. A line can have one extra point, because the
+/// periods are aligned to the Unix epoch.
 pub(super) const POINTS: u64 = 150;
 
 /// One point of the throughput and latency charts. Counts are per second; a latency is `None` if
@@ -34,8 +34,9 @@ struct Period {
     slots: Option<(u64, u64)>,
 }
 
-/// The chart points for a range of `seconds` seconds that ends with sampling interval `end`.
-/// Periods without any sample are left out.
+/// The chart points for the last `seconds` seconds up to the sampling interval numbered `end`. Each
+/// point covers a period of one or more sampling intervals. Periods without any sample are left
+/// out.
 pub(super) fn points<'a>(
     rings: impl Iterator<Item = &'a Ring>,
     end: u64,

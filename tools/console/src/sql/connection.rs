@@ -13,8 +13,8 @@ const APPLICATION_NAME: &str = "quorate console";
 
 pub struct Login<'a> {
     pub user: &'a str,
-    /// If a password is given, the server must verify it with SCRAM. A login that succeeds without
-    /// the password is treated as failed.
+    /// If a password is given, the server must verify it with SCRAM. If the server accepts the
+    /// login without checking the password, the login is treated as failed.
     pub password: Option<&'a str>,
     pub database: &'a str,
     pub settings: &'a [(&'a str, &'a str)],

@@ -73,8 +73,8 @@ pub struct Table {
 #[derive(Debug, Default, Serialize)]
 pub struct Outcome {
     pub results: Vec<Table>,
-    /// The number of results that were dropped because of `MAXIMUM_TABLES`. They precede the last
-    /// result.
+    /// The number of results that were dropped because of `MAXIMUM_TABLES`. The dropped results
+    /// came just before the last entry of `results`.
     omitted_results: u64,
     pub notices: Vec<ServerMessage>,
     omitted_notices: u64,
@@ -126,8 +126,8 @@ impl Outcome {
         }
     }
 
-    /// Decides whether a row fits within the result limits. Once one row is omitted, all later rows
-    /// are omitted too, so that the rows shown are a prefix of the result.
+    /// Decides whether a row fits within the size limits of a result. Once one row is omitted, all
+    /// later rows are omitted too, so that the rows shown are a prefix of the result.
     fn admit_row(&mut self, bytes: usize) -> bool {
         let Table { columns, rows, omitted_rows, .. } = &self.current;
         let has_room = !columns.is_empty() && *omitted_rows == 0 && rows.len() < MAXIMUM_ROWS;

@@ -1,9 +1,10 @@
 //! A UDP socket that replies from the address at which the query arrived.
 //!
-//! On a wildcard address the kernel would choose the source of a reply by its routes, and a client
-//! that queried a second address, such as a floating one, would drop that reply. With `IP_PKTINFO`,
-//! Linux reports the destination of each datagram in a control message, and accepts the same
-//! message as the source of a reply. Neither tokio nor rustix offers it.
+//! For a socket that is bound to a wildcard address, the kernel chooses the source address of a
+//! reply from its routing table. A client that queried another of the host's addresses, such as a
+//! floating IP, would drop that reply. With `IP_PKTINFO`, Linux reports the destination address of
+//! each datagram in a control message. Sending the reply with the same control message makes that
+//! address the reply's source. Neither tokio nor rustix offers `IP_PKTINFO`.
 #![expect(unsafe_code, reason = "no dependency has a safe form of IP_PKTINFO")]
 
 use std::io;

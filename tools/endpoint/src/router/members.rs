@@ -26,8 +26,9 @@ impl Members {
         self.removed.contains(cluster)
     }
 
-    /// Updates the known clusters from the list that a node of `cluster` has reported. Only the
-    /// report of a ready primary can remove clusters, because other nodes may have an old list.
+    /// Updates the known clusters from `listed`, the member clusters that a node of `cluster` has
+    /// reported. Only the report of a ready primary can remove clusters, because other nodes may
+    /// have an old list.
     pub(crate) fn observe(
         &mut self,
         cluster: &str,
@@ -54,8 +55,9 @@ impl Members {
         }
     }
 
-    /// Handles a cluster that reports the id of another global database (a primary and its
-    /// standbys). Such a cluster never belonged to this database, so its epoch is forgotten.
+    /// Handles a cluster that reports the id of a different global database (a primary and its
+    /// standbys) than the one that this endpoint serves. Such a cluster never belonged to the
+    /// served database, so its epoch is forgotten.
     pub(crate) fn note_independent(&mut self, cluster: &str, global_id: &str) {
         // A node that has not yet learned the id of its global database (a primary and its
         // standbys) reports its cluster's id instead. That report does not prove that the cluster

@@ -252,8 +252,8 @@ fn removed_standby_gets_no_connections_even_if_promoted() {
     assert_eq!(fixture.addresses(Service::Writer), "a1:1");
 }
 
-/// The address of the new primary now belongs to an unrelated cluster, so the router forgets the
-/// epoch that was reported there.
+/// Cluster `b` becomes the primary, and then an unrelated cluster starts answering at `b`'s
+/// address. The router must forget the epoch that `b` reported.
 #[test]
 fn router_returns_to_the_old_primary_if_the_new_one_is_replaced() {
     let mut fixture = primary_and_standby();

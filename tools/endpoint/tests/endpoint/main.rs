@@ -1,5 +1,5 @@
-//! The endpoint over real sockets, in front of mock nodes. `tests/compat/drivers` runs it in front
-//! of real ones.
+//! Tests of `quorate endpoint` over real sockets, in front of mock nodes. `tests/compat/drivers`
+//! tests it in front of real nodes.
 
 mod dns;
 mod mock;

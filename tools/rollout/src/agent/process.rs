@@ -180,8 +180,8 @@ impl Launch {
                 .spawn()
         };
         let child = spawn().map_err(|error| failed("start", binary, &error))?;
-        // Nothing reaps the process until `child` is dropped, so its `/proc` entry exists even if
-        // it has already exited.
+        // Nothing reaps the process until `child` is dropped. So the process has a `/proc` entry
+        // even if it has already exited.
         let (.., process) = child.id().and_then(stat).ok_or("could not read /proc")?;
         Ok(Spawned { process, log: self.log.clone(), log_offset })
     }

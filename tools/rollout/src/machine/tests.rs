@@ -58,16 +58,16 @@ fn killed_at(defect: Defect, point: usize) -> Option<(Fleet, Outcome)> {
     if fleet.drive(rollout, |_| chances.next() == Some(point)).is_some() {
         return None;
     }
-    // Skip the case in which the rollback completed before the kill. Restarting the rollout would
-    // then begin a new upgrade, which other tests cover.
+    // Skip the case in which the first rollout had already rolled `dev-a` back when it was killed.
+    // Running the rollout again would then begin a new upgrade, which other tests cover.
     let clusters = &fleet.saved.as_ref()?.clusters;
     (clusters["dev-a"].state() != "rolled_back").then_some(())?;
     let outcome = fleet.run();
     Some((fleet, outcome))
 }
 
-/// The rollout respects the maintenance windows and the bake time, which is the wait between
-/// groups.
+/// The rollout upgrades clusters only in their maintenance windows, and waits for the bake time
+/// between one group of clusters and the next.
 #[test]
 fn rollout_upgrades_groups_of_clusters_in_order_and_on_schedule() {
     let mut fleet = Fleet::new(Defect::None);

@@ -47,8 +47,8 @@ impl<'a, A: NodeApi> Hosts<'a, A> {
         answer.map_err(|reason| format!("{}: {reason}", agent.join(" ")))
     }
 
-    /// Asks every host for the hash and release of the binary at `path`. Fails unless it is the
-    /// same on every host.
+    /// Asks every host for the hash and release of the binary at `path`. Fails unless all hosts
+    /// have the same binary.
     pub async fn inspect(&self, policy: &Policy, path: &Path) -> Result<(Binary, Release), String> {
         let (mut first, mut asked): (Option<(Binary, Release)>, _) = (None, BTreeSet::new());
         for cluster in &policy.clusters {

@@ -1,5 +1,5 @@
-//! The binary formats of `hstore`, and of types such as `tsvector` whose values are stored as
-//! normalized text.
+//! The binary formats of `hstore`, and of the types that are stored as normalized text, such as
+//! `tsvector`.
 
 use bytes::{BufMut, BytesMut};
 
@@ -141,8 +141,8 @@ impl Reader<'_> {
             }
             lexemes.push(Lexeme { word, positions });
         }
-        // Parse the result again, so that binary input cannot store a value that text input
-        // rejects.
+        // Parse the text form of the decoded value, so that binary input cannot store a value that
+        // text input rejects.
         let text = Vector::new(lexemes).to_string();
         Vector::parse(&text).map(|_| Datum::text(text))
     }

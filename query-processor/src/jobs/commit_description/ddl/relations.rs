@@ -49,8 +49,8 @@ fn plain_indexes(table: &Relation) -> impl Iterator<Item = &Index> {
     })
 }
 
-/// Whether the table has a parent or children. DDL on its columns and constraints then affects
-/// other tables too, or is allowed only on the parent.
+/// Whether the table has a parent, or has or once had children. In a table hierarchy, DDL on
+/// columns and constraints affects other tables too, or is allowed only on the parent.
 fn is_in_hierarchy(table: &Relation) -> bool {
     table.partition.is_some()
         || !table.partitions.is_empty()
@@ -199,8 +199,8 @@ impl<'a> Planner<'a> {
     }
 
     /// Adds a table rewrite to the replay script. The script deletes the table's old rows, so that
-    /// the commit's rows replace them. It also runs a [check](rewrites), and fails if the deletion
-    /// would discard changes made on the new primary.
+    /// the commit's rows replace them. The script also runs a [check](rewrites), which fails if the
+    /// deletion would discard changes made on the new primary.
     fn rewrite(&mut self, before: &Relation, after: &Relation) {
         if self.knows_old_rows {
             self.replaced.push(before.oid);
@@ -222,8 +222,8 @@ impl<'a> Planner<'a> {
             self.constraints(before, after);
             self.indexes(before, after);
             self.triggers(before, after);
-            // New partitions are replayed before this step, so they would miss the indexes,
-            // constraints and triggers that this commit adds to their parent. So mark the replay as
+            // The script creates new partitions before this step, so they would miss the indexes,
+            // constraints and triggers that this commit adds to their parent. Mark the replay as
             // inexact if the table has partitions and its number of indexes, constraints or
             // triggers has changed.
             let parts = |table: &Relation| {
@@ -260,9 +260,9 @@ impl<'a> Planner<'a> {
         self.grants((&object, ""), owners, &relation_grants(before), &relation_grants(after));
         let object = format!("{} {name}", keyword(after));
         self.comment(&object, before.comment.as_ref(), after.comment.as_ref());
-        // The check below marks the replay as inexact unless `created` equals `after`. Copy these
-        // fields from `after`, so that the check ignores them. Each is handled above, set by the
-        // DDL of another object, or internal.
+        // The replay is marked as inexact below unless `created` equals `after`. Copy some fields
+        // from `after`, so that the comparison ignores them. Each of these fields is either handled
+        // above, set by the DDL of another object, or internal to the server.
         let mut inheritance = created.inheritance.clone();
         inheritance.had_children = after.inheritance.had_children;
         let created = Relation {
@@ -368,9 +368,9 @@ impl<'a> Planner<'a> {
         for new in &after.triggers {
             let (table, name) = (self.new.relation(after), quote_identifier(&new.name));
             let old = before.triggers.iter().find(|old| is_same(old, new));
-            // Create a new trigger before the row changes are replayed. While the script replays
-            // them, it disables by name the triggers that the table has after the commit. So all of
-            // those triggers must exist by then.
+            // If the commit added this trigger, create it before the row changes are replayed. To
+            // replay row changes, the script disables each of the table's triggers by name,
+            // including the new ones. So the new triggers must already exist.
             if old.is_none() {
                 let text = catalog::triggers::definition(&self.new.scope(after), new.oid, false);
                 self.require(text.is_some());

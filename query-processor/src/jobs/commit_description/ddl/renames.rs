@@ -1,5 +1,6 @@
-//! DDL for renames. Only an object's names before and after a commit are known. If a name passes
-//! from one object to another, as in a swap, all renamed objects first get temporary names.
+//! Generates the DDL that replays a commit's renames. Only each object's names before and after the
+//! commit are known, not the order of the renames. If a name passes from one object to another, as
+//! in a swap, all renamed objects therefore first get temporary names.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;

@@ -39,9 +39,9 @@ impl Lowering<'_> {
         })))
     }
 
-    /// Converts a call such as `EXTRACT(f FROM x)` back to a syntax tree, for `Naming::Portable`.
-    /// The result keeps the special SQL syntax, so that the call is still displayed that way after
-    /// it is bound again.
+    /// Converts a call such as `EXTRACT(f FROM x)` back to a syntax tree that will be bound again
+    /// (`Naming::Portable`). The result keeps the special SQL syntax, so that the rebound call is
+    /// still displayed in that syntax.
     fn sql_syntax_call(&mut self, call: &SqlSyntaxCall<'_>) -> Option<Expr> {
         let string = |node| word(node).map(|word| literal(LiteralValue::String(word)));
         let arguments = match (call.name, call.arguments.as_slice()) {

@@ -27,8 +27,9 @@ pub enum Style<'a> {
 
 /// Indentation of a nested query.
 const QUERY_INDENT: i32 = 8;
-/// When the indentation reaches this many characters, it restarts at zero and grows at a quarter of
-/// the rate, modulo this limit. This keeps deeply nested SQL from producing huge output.
+/// Limits indentation, so that deeply nested SQL does not produce huge output. An indentation of
+/// `n` characters, where `n` is at least this limit, is printed as `(n - INDENT_LIMIT) / 4`
+/// characters, modulo the limit.
 const INDENT_LIMIT: i32 = 40;
 
 pub struct Printer<'a> {

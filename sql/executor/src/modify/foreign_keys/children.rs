@@ -36,7 +36,8 @@ struct Search<'a> {
 
 /// Whether a row of the referencing table `child` has `values` in `columns`. `rows` selects the
 /// rows to search: only the row at `row_key`, the rows that this transaction wrote, or all rows.
-/// The row at `row_key` had these values when the foreign key check was queued.
+/// `row_key` is the key of the row for which the caller's foreign key check was queued. That row
+/// had `values` at that time.
 pub(super) fn has_children(
     env: &dyn Environment,
     child: &Arc<Relation>,

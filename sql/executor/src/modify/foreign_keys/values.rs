@@ -20,8 +20,8 @@ pub(super) fn convert(env: &dyn Environment, value: &Datum, from: Oid, to: Oid) 
     }
 }
 
-/// If `ty` is a domain over `char(n)`, returns its length modifier. It matters because index keys
-/// of such a domain keep their trailing blanks.
+/// If `ty` is a domain over `char(n)`, returns the domain's length modifier. Callers need the
+/// length because index keys of such a domain keep their trailing blanks.
 fn padded_domain_modifier(env: &dyn Environment, ty: Oid) -> Option<i32> {
     (ty != oid::BPCHAR && env.base_type(ty) == oid::BPCHAR).then(|| env.domain_modifier(ty))
 }
@@ -92,8 +92,8 @@ pub(super) fn assigned(
     env.check_domain(target.type_oid, &value)?;
     match value {
         Datum::Null => Ok(value),
-        // Convert the value to text and back, because the domain's input function applies its
-        // length or precision.
+        // The target type is a domain. Convert the value to text and back, because the domain's
+        // input function applies the domain's length or precision.
         _ => input_output::input(env, target.type_oid, &input_output::output(env, to, &value)?, -1),
     }
 }

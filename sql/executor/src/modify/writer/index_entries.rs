@@ -15,9 +15,9 @@ use crate::modify::{errors, exclusion};
 use crate::rows::{IndexEntry, split_entry};
 
 impl TableWriter<'_> {
-    /// Checks exclusion constraints and deferrable keys, or queues the check for the end of the
-    /// statement or transaction. `before` holds the row's old key, if any, and `key` is its new
-    /// key.
+    /// Checks exclusion constraints and deferrable unique keys, or queues the check for the end of
+    /// the statement or transaction. `before` holds the row's old storage key, if any, and `key` is
+    /// its new storage key.
     pub(super) fn check_exclusions(
         &self,
         old: Option<&[Datum]>,
@@ -65,9 +65,9 @@ impl TableWriter<'_> {
         Ok(())
     }
 
-    /// Returns the conflict class for writing an index entry, which determines the concurrent
-    /// transactions that the write conflicts with at COMMIT. A unique entry is `Exclusive`. So is
-    /// an entry of an exclusion constraint, so that concurrent transactions detect it when they
+    /// Returns the conflict class for writing an index entry. The class determines which concurrent
+    /// transactions the write conflicts with at COMMIT. A unique entry is `Exclusive`. So is an
+    /// entry of an exclusion constraint, so that concurrent transactions detect the entry when they
     /// check their key ranges. Other entries are not checked.
     fn class_of(&self, position: usize, entry: &IndexEntry) -> Option<ConflictClass> {
         let is_watched = self.target.exclusions.iter().any(|known| known.index == position);
@@ -82,9 +82,10 @@ impl TableWriter<'_> {
         let mut unique =
             indexes.filter(|(at, index)| index.unique && is_arbiter(*at)).map(|(at, _)| at);
         let (first, has_several) = (unique.next(), unique.next().is_some());
-        // Decide whether a conflict releases the key locks that the search takes. It must not if an
-        // ON CONFLICT arbiter is an exclusion constraint. The check of such a constraint reads an
-        // index range that is validated at COMMIT, so the range must stay locked until then.
+        // Decide whether to release the key locks that the search takes if it finds a conflict.
+        // They must be kept if an ON CONFLICT arbiter is an exclusion constraint. The check of an
+        // exclusion constraint reads an index range that is validated at COMMIT, so the range must
+        // stay locked until then.
         let has_exclusion = self.target.exclusions.iter().any(|known| is_arbiter(known.index));
         let Some(locks) = locking::for_writes(self.env).filter(|_| has_several && !has_exclusion)
         else {
@@ -220,8 +221,7 @@ impl TableWriter<'_> {
         Ok(Some((self.codec.index_entries(position, &values, row, key, &lists)?, values)))
     }
 
-    /// Writes a new index entry. If the entry must be unique, first fails if its key already
-    /// exists.
+    /// Writes a new index entry. Fails if the entry must be unique and its key already exists.
     pub(super) fn write_entry(
         &self,
         position: usize,
@@ -275,10 +275,10 @@ impl TableWriter<'_> {
         let (after, values) = after.unwrap_or_default();
         if let ([before], [after]) = (before.as_slice(), after.as_slice()) {
             // In a vector index, rewrite the entry if the row's vector changed, even if the old and
-            // new entries are equal. Such an index groups similar vectors into lists. If it was
-            // created without cluster centres, writers compute list 0 for every entry. But a
-            // background job may since have moved the stored entry to the list that suits the old
-            // vector.
+            // new entries are equal. A vector index groups similar vectors into numbered lists. If
+            // the index was created without centroids, writers put every entry into list 0, so the
+            // two entries look equal. But a background job may since have moved the stored entry to
+            // the list that suits the old vector.
             if self.codec.index(position)?.vector.is_some()
                 && before == after
                 && !types::compare::equal(&old_values[0], &values[0])

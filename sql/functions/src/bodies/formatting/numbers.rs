@@ -39,9 +39,9 @@ fn roman(value: &Numeric) -> String {
     out
 }
 
-/// Formats one number for `to_char`. `digits` is the text of the number's rounded absolute value.
-/// If the number is shorter than the template, `spaces` counts the leading digit placeholders that
-/// stay unfilled.
+/// Formats one number for `to_char`. `digits` is the number's absolute value, rounded and written
+/// as text. If the number is shorter than the template, `spaces` is the number of leading digit
+/// placeholders that get no digit.
 struct Writer<'a> {
     template: &'a NumberTemplate,
     digits: &'a [u8],
@@ -317,8 +317,8 @@ fn write_number(
     }
     let mut parsed = NumberTemplate::parse(template, context.formats())?;
     if parsed.roman {
-        // A float outside the range of Roman numerals prints as `#` characters, even if it would
-        // overflow an integer.
+        // A float outside the range of Roman numerals prints as `#` characters. Do not convert a
+        // float to an integer here, because a very large one would raise an overflow error instead.
         let whole = match precision {
             None => Numeric::from(i64::from(value.round(0)?.to_i32()?)),
             Some(_) if value.is_finite() => value.round(0)?,
@@ -344,8 +344,8 @@ fn write_number(
     }
     let rounded = match float {
         _ if !scaled.is_finite() => scaled,
-        // Round a float from its exact binary value. If the template scales the float with `V`, the
-        // next arm rounds its decimal approximation instead.
+        // Round a float from its exact binary value. If the template uses `V` to multiply by a
+        // power of ten, the next match arm rounds the float's decimal approximation instead.
         Some(Float { value, .. }) if parsed.shift == 0 => format!("{value:.places$}").parse()?,
         _ => scaled.round(places as i32)?,
     };

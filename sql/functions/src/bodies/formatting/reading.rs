@@ -395,8 +395,8 @@ fn read_template(value: &str, template: &str, mut mode: Mode) -> SqlResult<Read>
     let list = pieces(template);
     let mut read = Read { is_iso: calendar_of(&list)? == Some(true), ..Read::default() };
     let mut rest = value;
-    // Count the spaces skipped in the input. Each of them can later match one literal character of
-    // the template.
+    // `skipped` counts the spaces skipped in the input. Each skipped space can later stand in for
+    // one literal character of the template, which then consumes no input.
     let mut skipped =
         if matches!(list.first(), Some(Piece::Fixed)) { 0 } else { skip_spaces(&mut rest, mode) };
     for (position, piece) in list.iter().enumerate() {

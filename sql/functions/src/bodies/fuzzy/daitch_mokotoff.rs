@@ -85,9 +85,9 @@ fn is_vowel(sound: &Digits) -> bool {
 }
 
 impl Branch {
-    /// Returns this candidate soundex code extended by the digits for `sound`. The digits depend on
-    /// whether the following sound, `next`, is a vowel. Returns `None` if `sound` contradicts
-    /// `expects_vowel`, the assumption under which the previous sound was encoded.
+    /// Returns a copy of this candidate soundex code with the digits for `sound` appended. The
+    /// digits depend on whether the following sound, `next`, is a vowel. Returns `None` if
+    /// `expects_vowel` predicted wrongly whether `sound` is a vowel.
     fn continued(&self, sound: &Digits, next: &Digits) -> Option<Branch> {
         let digits = match self.expects_vowel {
             None => sound[0],

@@ -299,8 +299,8 @@ impl Automaton {
 
 impl Input<'_> {
     /// Runs the automaton of `node` over the text from `from` to `limit`. Calls `found` at each
-    /// position where a match ends, until `found` returns false. Returns a lower bound for the
-    /// start of the match: no match starts before the returned position.
+    /// position where a match ends, until `found` returns false. Returns a position before which no
+    /// match starts.
     pub fn scan(
         self,
         node: &Node,

@@ -60,8 +60,8 @@ pub(super) enum Kind {
     Set(Rc<CharacterSet>),
     Assertion(Assertion),
     Lookaround(Lookaround),
-    /// A concatenation without capture groups, so the boundaries between its parts need not be
-    /// found.
+    /// A concatenation without capture groups. The matcher need not determine where each part's
+    /// match ends.
     Sequence(Vec<Rc<Node>>),
     /// A concatenation of two parts. The greediness of the left part decides where the match is
     /// divided between them.
@@ -152,8 +152,8 @@ impl Node {
         }))
     }
 
-    /// Whether the node contains no capture groups or back references. The boundaries between its
-    /// parts then need not be determined after a match.
+    /// Whether the node contains no capture groups or back references. For such a node, the matcher
+    /// need not determine which text each child node matched.
     pub fn is_plain(&self) -> bool {
         self.groups.is_empty() && !self.has_back_reference
     }

@@ -58,8 +58,8 @@ fn exponent(text: &str) -> Option<Scanned<'_>> {
     Some((Kind::Scientific, digits(rest.strip_prefix(['+', '-']).unwrap_or(rest))?))
 }
 
-/// Scans the rest of a number token. `rest` is the text after its leading digits, and `integer` is
-/// the token kind to report if nothing follows them.
+/// Scans the rest of a number token. `rest` is the text after the number's leading digits.
+/// `integer` is the token kind to report if no fraction or exponent follows those digits.
 fn number(mut rest: &str, integer: Kind) -> Scanned<'_> {
     let mut kind = integer;
     while let Some(after) = rest.strip_prefix('.').and_then(digits) {

@@ -10,7 +10,7 @@ pub struct Enclosing {
     /// The number of enclosing INTERSECT ALL operations.
     intersect_arms: usize,
     /// The number of EXCEPT operations whose right operand contains the syntax that is being bound.
-    /// For EXCEPT ALL, the left operand counts too.
+    /// An EXCEPT ALL is also counted if its left operand contains that syntax.
     except_arms: usize,
 }
 
@@ -50,8 +50,9 @@ impl Enclosing {
         self.nullable_sides > outer.nullable_sides
     }
 
-    /// Returns the words for an error message, such as "within EXCEPT", if the binder has entered a
-    /// construct that `Enclosing` counts since it saved the state `outer`.
+    /// Checks whether the binder has entered an outer join, INTERSECT or EXCEPT that `Enclosing`
+    /// counts since the state `outer` was saved. If so, returns the words for an error message,
+    /// such as "within EXCEPT".
     pub fn construct_since(self, outer: Enclosing) -> Option<&'static str> {
         if self.is_nullable_since(outer) {
             Some("within an outer join")

@@ -11,8 +11,8 @@ use crate::walk;
 
 #[derive(Default)]
 pub struct WrittenRow {
-    /// The ranges of column ids of the written row: one range for each of its versions, old and
-    /// new.
+    /// The column ids of the row that the statement writes. There is one range for each version of
+    /// the row, old and new.
     versions: Vec<Range<ColumnId>>,
     is_read: bool,
 }

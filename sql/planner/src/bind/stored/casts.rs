@@ -140,8 +140,8 @@ pub(super) fn add_cast(
     Ok(Typed { node: Node::Cast { operand, ty: to.into(), by_function, implicit: false }, ty: to })
 }
 
-/// Casts a row constructor to a composite type. A field whose type is not known (OID 0) gets no
-/// cast of its own.
+/// Casts a row constructor to a composite type. Each field is cast to its declared type, unless the
+/// type of the field's value is not known (OID 0).
 pub(super) fn cast_to_composite(
     builder: &mut Builder<'_>,
     values: Vec<Typed>,

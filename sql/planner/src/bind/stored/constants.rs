@@ -74,8 +74,8 @@ pub(super) fn parse_constant(
     let Value::Text(text) = &literal else { return Ok(constant(ty, literal)) };
     if builder.context.input != Input::Statement {
         let (reads_settings, reads_clock) = ambiguity(ty.oid, text);
-        // This definition was stored as text, so a literal such as 'now' has been evaluated each
-        // time the definition is used. Applications may rely on that, so store a cast from text
+        // This definition was stored as text, so a literal such as 'now' was evaluated anew at each
+        // use of the definition. Applications may rely on that behaviour, so store a cast from text
         // instead of a constant.
         if reads_clock {
             return add_cast(builder, constant(SqlType::new(oid::TEXT), literal), ty);

@@ -26,8 +26,8 @@ pub(super) struct BuiltItem {
     range: usize,
     /// For each column of a join, the columns that it comes from.
     inputs: Vec<Vec<ColumnNote>>,
-    /// Some USING columns are simply a column of one join input. This maps the position of each
-    /// such column to that input column.
+    /// For a join: the USING columns whose value is just a column of one join input. Maps the
+    /// position of each such column in the join's output to that input column.
     substitutes: HashMap<usize, ColumnNote>,
     /// For a function in FROM: the composite type that it returns.
     composite: Oid,
@@ -187,8 +187,9 @@ fn build_functions(
             let width = function.map_or(0, |function| function.columns.len());
             built.fields.extend(vec![None; width.max(definitions.len()).max(1)]);
         }
-        // FROM accepts only function-call syntax. The expression may have lost that form, because a
-        // cast that has no effect is dropped. In that case, wrap the expression in a cast again.
+        // A function in FROM must be written in function-call syntax. `CAST(…)` counts as such
+        // syntax, but a cast that has no effect has been dropped from the expression. If the
+        // expression no longer looks like a call, wrap it in a cast again.
         let node = match value.node {
             node if catalog::bound::looks_like_call(&node) => node,
             node => Node::Cast {
@@ -287,8 +288,9 @@ pub(super) fn build_item_column(
         return build_reference(builder, &input.origin, &input.name, input.ty);
     }
     let inputs = built.inputs.get(position).cloned();
-    // If this join column comes from a single input column, record that column as read too. The two
-    // inputs of a USING column were already recorded when the join was built.
+    // If the referenced column belongs to a join and comes from a single column of a join input,
+    // record that input column as read too. A USING column can come from two input columns, but
+    // those were already recorded when the join was built.
     if let Some([input]) = inputs.as_deref() {
         build_reference(builder, &input.origin, &input.name, input.ty)?;
     }

@@ -76,8 +76,8 @@ pub struct Context<'a> {
 #[derive(Clone)]
 pub struct BoundDefinition {
     pub tree: Tree,
-    /// For a definition that consists of queries, the output columns of the last query. For an
-    /// expression, its single value.
+    /// The output columns. If the definition consists of queries, these are the columns of the last
+    /// query. If it is an expression, there is one column, for its value.
     pub outputs: Vec<(String, SqlType)>,
     pub properties: Properties,
 }
@@ -108,8 +108,8 @@ pub struct Properties {
     /// The columns that the definition reads from a trigger's NEW row. A `None` entry stands for
     /// the whole row.
     pub new_columns: Vec<Option<String>>,
-    /// Whether the expression lacks an assignment cast to the type that it must have. For a column
-    /// default, for example, that is the column's type.
+    /// Whether no assignment cast exists from the expression's type to the required type. For a
+    /// column default, for example, the required type is the column's type.
     pub is_unassignable: bool,
 }
 
@@ -140,14 +140,14 @@ struct Builder<'a> {
     ranges: Vec<Range>,
     /// The FROM items built so far, keyed by the number of their syntax node.
     items: HashMap<u32, from::BuiltItem>,
-    /// One entry for each column that the definition has referred to so far. The entry is the
-    /// position in `ranges` of the column's FROM item, or `None` for a column of the table that the
-    /// definition belongs to.
+    /// One entry for each column that the definition has referred to so far. For a column of a FROM
+    /// item, the entry is that item's position in `ranges`. For a column of the table that owns the
+    /// definition, the entry is `None`.
     reads: Vec<Option<usize>>,
     fields: Vec<Field>,
     references: BTreeSet<Reference>,
-    /// The kind (scalar, aggregate and so on) of each function that the query being built calls.
-    /// Calls in its subqueries and its FROM clause are not included.
+    /// The kind (scalar, aggregate and so on) of each function call in the query that is being
+    /// built. Calls in that query's subqueries and FROM clause are not included.
     called: Vec<functions::FunctionKind>,
     properties: Properties,
 }
@@ -249,9 +249,9 @@ impl<'a> Context<'a> {
     fn binder(self, variables: &'a [Variable]) -> Binder<'a> {
         let types: Vec<Oid> = variables.iter().map(|variable| variable.ty.oid).collect();
 
-        // When a trigger condition or function body is converted from stored text to bound form,
-        // treat it like a user's statement, so that schema privileges are checked. The text may
-        // have been stored without that check.
+        // A migration converts stored text to bound form. If that text is a trigger condition or a
+        // function body, it may have been stored without a check of schema privileges. So treat it
+        // like a user's statement, which makes the binder check them.
         let is_unchecked = self.usage == Usage::Trigger || matches!(self.owner, Owner::Routine(_));
         let origin = match self.input {
             Input::Statement => TextOrigin::Statement,

@@ -281,9 +281,10 @@ fn build_assignments(
             .collect::<SqlResult<Vec<_>>>()?;
         let numbers = record_written_columns(builder, table, &columns);
         match values {
-            // The first two arms handle a single assigned value. A subquery may supply several
-            // columns. A column reference must stay one value, whereas `build_column_values` would
-            // expand `t.*` into its fields.
+            // The first two arms handle a single assigned value without `build_column_values`. A
+            // subquery needs this because it may supply several columns. A column reference needs
+            // it because `build_column_values` would expand `t.*` into its fields, and here `t.*`
+            // must stay one value.
             [value @ ast::Expr::Subquery(_)] => {
                 built.push((numbers, build_expr_as(builder, value, oid::ANY)?))
             }

@@ -27,12 +27,13 @@ pub struct Notes {
     items: HashMap<u32, ItemNote>,
     stars: HashMap<u32, Vec<ColumnNote>>,
     constraints: Vec<Oid>,
-    /// For each column in scope, where it comes from. A subquery passes its input's columns on
-    /// unchanged, so one column can have several entries; the last one applies.
+    /// The origin of each column in scope. A column can have several entries, because a subquery
+    /// can pass an input column on unchanged. The last entry applies.
     origins: HashMap<Identity, Vec<(Expr, Origin)>>,
     rows: HashMap<Identity, Provider>,
     /// The rows that the current INSERT, UPDATE or DELETE puts in scope: the row of its target
-    /// table, and `excluded`. Each entry has the row's name and its node number.
+    /// table, and the `excluded` row of ON CONFLICT. Each entry has the row's name and the number
+    /// of its syntax node.
     targets: Vec<(String, u32)>,
 }
 
@@ -226,9 +227,9 @@ pub(super) fn note_statement(binder: &mut Binder<'_>, statement: &ast::Statement
     });
 }
 
-/// Records that the target table of an INSERT, UPDATE or DELETE is the source of the columns that
-/// it puts in scope. This is a separate step because the target is not a FROM item, and because the
-/// binder adds it to the scope again for each clause.
+/// Records the target table of an INSERT, UPDATE or DELETE as the origin of that table's columns in
+/// scope. The target needs its own function because it is not a FROM item, and because the binder
+/// adds it to the scope again for each clause.
 fn note_targets(binder: &mut Binder<'_>) {
     let Some(notes) = binder.notes.as_mut().filter(|notes| !notes.targets.is_empty()) else {
         return;

@@ -1,9 +1,10 @@
 //! Replaces the text location of each syntax node by a unique number. The binder uses that number
 //! to record how it resolved the node.
 //!
-//! A number survives when the binder clones a subtree. Numbers are larger than any real text
-//! location, so they cannot be confused with the locations in stored definitions that the binder
-//! expands. Syntax that is shorthand for several nodes is expanded before it is numbered.
+//! A node keeps its number when the binder clones a subtree. The binder also expands stored
+//! definitions, whose nodes still have text locations. The numbers are larger than any text
+//! location, so the two cannot be confused. Syntax that is shorthand for several nodes is expanded
+//! before it is numbered.
 
 use syntax::ast::{self, Expr, FromItem, IndirectionStep};
 
@@ -27,8 +28,8 @@ pub(super) fn statements(statements: &[ast::Statement]) -> Vec<ast::Statement> {
             ast::Statement::Delete(delete) => &mut delete.location,
             _ => continue,
         };
-        // Reserve two of the numbers that identify syntax nodes: one for the statement's target
-        // table, and one for the EXCLUDED row of ON CONFLICT.
+        // Reserve two node numbers: one for the statement's target table, and one for the EXCLUDED
+        // row of ON CONFLICT.
         *target = last + 1;
         last += 2;
     }

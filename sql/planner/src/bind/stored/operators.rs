@@ -192,8 +192,8 @@ pub(super) fn build_distinct(
         && !matches!(test.left, Expr::Row { .. })
     {
         for (value, other) in [(left, right), (right, left)] {
-            // `IS [NOT] DISTINCT FROM NULL` becomes a null test. Rows are excluded, because IS NULL
-            // on a row tests its fields.
+            // `IS [NOT] DISTINCT FROM NULL` becomes a null test, unless the other operand is a row.
+            // IS NULL on a row would test the row's fields instead of the row itself.
             if matches!(other.node, Node::Constant { value: Value::Null, .. })
                 && other.ty.oid == oid::UNKNOWN
                 && !matches!(category(builder.context.catalog, value.ty.oid), 'C' | 'P')

@@ -74,8 +74,9 @@ impl Difference<'_> {
                 || matches!(self.quorate.sqlstate(), Some("23505" | "23503")))
     }
 
-    /// Whether a server waits on a deferrable unique constraint or an exclusion constraint. Quorate
-    /// checks such a constraint by locking a range of the index and comparing only committed rows.
+    /// Whether either server may be waiting on a deferrable unique constraint or an exclusion
+    /// constraint. The servers wait in different cases, because Quorate checks these constraints by
+    /// locking a range of the index and comparing only committed rows.
     fn is_wait_for_deferrable_key_or_exclusion(&self) -> bool {
         let setup = &self.schedule.setup;
         (setup.contains("exclude using") || setup.contains("unique deferrable"))
@@ -101,8 +102,8 @@ impl Difference<'_> {
             && (0..self.history.open.len()).any(writes_twice)
     }
 
-    /// Whether PostgreSQL waits despite SKIP LOCKED or NOWAIT. Its FOR KEY SHARE always waits for
-    /// the locks on a row's newer versions.
+    /// Whether PostgreSQL waits despite SKIP LOCKED or NOWAIT. In PostgreSQL, FOR KEY SHARE waits
+    /// for the locks on a row's newer versions even with those options.
     fn is_wait_despite_skip_locked(&self) -> bool {
         self.has("key share") && self.avoids_waits() && self.postgres.is_waiting()
     }
@@ -115,9 +116,9 @@ impl Difference<'_> {
             && self.quorate.sqlstate().is_none()
     }
 
-    /// Whether a GRANT or REVOKE committed while the statement waited. Quorate reads privileges
-    /// when a client's statement starts or restarts; PostgreSQL reads them for each statement
-    /// inside a `DO` block.
+    /// Whether a GRANT or REVOKE committed while the statement waited. The servers can then see
+    /// different privileges. Quorate reads privileges when a client's statement starts or restarts.
+    /// PostgreSQL also reads them for each statement inside a `DO` block.
     fn is_privilege_changed_during_wait(&self) -> bool {
         let is_change = |sql: &String| sql.starts_with("grant ") || sql.starts_with("revoke ");
         [self.postgres, self.quorate].iter().any(|status| status.sqlstate() == Some("42501"))

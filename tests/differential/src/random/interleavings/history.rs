@@ -11,8 +11,8 @@ const ADDS: &str = "/* adds ";
 #[derive(Clone, Default)]
 pub struct Transaction {
     pub is_block: bool,
-    /// The statements that changed or locked rows, or may have, including those that were rolled
-    /// back to a savepoint.
+    /// The transaction's statements that changed or locked rows, or may have done so. Statements
+    /// that were rolled back to a savepoint are included.
     pub statements: String,
     /// The number of transactions that had committed, in any session, when this transaction last
     /// declared a cursor.
@@ -90,9 +90,9 @@ mod tests {
     use super::*;
     use crate::wire::Diagnostic;
 
-    /// Test helper that records the steps of one session, and returns the amount that its commits
-    /// added to the counters. Each step has its SQL, its command tag (`None` if it fails) and the
-    /// transaction status after it.
+    /// Records the steps of one session, and returns the amount that the session's commits added to
+    /// the counter columns. A step consists of its SQL, its command tag (`None` if the statement
+    /// fails) and the transaction status after the statement.
     fn total(steps: &[(&str, Option<&str>, u8)]) -> i64 {
         let mut history = History::new(1);
         for &(sql, tag, state) in steps {

@@ -147,8 +147,8 @@ impl Round<'_> {
         if let Some(position) = self.queue.iter().position(|step| Some(step.session) != waiting) {
             return self.queue.remove(position);
         }
-        // Commit the transactions that are still open. Their COMMIT steps may have been removed
-        // while a failing schedule was being shortened.
+        // Commit the transactions that are still open. When the tester shrinks a failing schedule,
+        // it may remove their COMMIT steps.
         let is_open = |session: &usize| self.history.open[*session].is_block;
         let mut others = (0..self.history.open.len()).filter(|session| Some(*session) != waiting);
         others.find(is_open).map(|session| Step { session, sql: "commit".to_owned() })

@@ -19,9 +19,8 @@ const EPISODES_PER_ROUND: usize = 10;
 /// The maximum number of interfering scripts: statement sequences that other sessions run during
 /// the main transaction. With more of them, the main transaction would usually fail early.
 const MOST_INTERFERENCES: usize = 4;
-/// An SQL comment that makes a generated statement run in a third session. The first two sessions
-/// are the one that runs the main transaction and the one that runs the rest of the statement's
-/// script.
+/// An SQL comment that moves a generated statement to a third session. That session runs neither
+/// the main transaction nor the script that contains the statement.
 const THIRD_SESSION: &str = "/* third session */";
 
 #[derive(Clone, Debug, PartialEq, Eq)]

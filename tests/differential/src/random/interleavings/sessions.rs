@@ -41,9 +41,9 @@ impl Status {
         }
     }
 
-    /// Whether two servers report the same status for a statement. Two waits agree if they have one
-    /// blocker in common, because PostgreSQL names only one of several sessions that share a row
-    /// lock.
+    /// Whether two servers report the same status for a statement. Two `Waiting` statuses agree if
+    /// they have a blocking session in common. They need not be equal, because PostgreSQL names
+    /// only one of several sessions that share a row lock.
     pub fn agrees_with(&self, other: &Status) -> bool {
         match (self, other) {
             (Status::Waiting(own), Status::Waiting(others)) => !own.is_disjoint(others),
@@ -147,14 +147,15 @@ impl Sessions {
     /// Creates the schedule's tables, and connects its clients and the administrator.
     pub fn open(address: &Address, schedule: &Schedule) -> Result<Sessions, String> {
         let mut all = Sessions { observer: Side::open(address, SCHEMA)?, sessions: Vec::new() };
-        // Ignore an SQL error here: except in the first round, the role still exists from the
-        // previous round.
+        // Ignore an SQL error here, because the role already exists if an earlier schedule has run
+        // on this server.
         all.observer.run(|open| open.simple(&format!("create role {ROLE}"), None))?;
         all.query(&format!("{}; grant usage on schema {SCHEMA} to {ROLE}", schedule.setup))?;
         all.grant_all()?;
-        // Make the observer prefer index scans, because its invariant checks compare their results
-        // with those of sequential scans. Also turn off JIT. In PostgreSQL, the cost penalty on the
-        // remaining sequential scans would trigger it.
+        // Make the observer connection prefer index scans, because its invariant checks compare the
+        // results of index scans with those of sequential scans. Also turn off JIT. In PostgreSQL,
+        // `enable_seqscan = off` adds a large cost to any sequential scan that remains, and that
+        // cost would trigger JIT.
         all.query("set enable_seqscan = off; set jit = off")?;
         for client in &schedule.clients {
             let settings =

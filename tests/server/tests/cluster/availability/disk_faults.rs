@@ -69,8 +69,8 @@ async fn cluster_with(first: Options, others: Options) -> (Vec<Server>, Client) 
     (servers, client)
 }
 
-/// Inserts rows until every journal has a leader that satisfies `is_wanted`, according to the
-/// second node. Then inserts one more row.
+/// Inserts rows until the second node reports, for every journal, a leader that satisfies
+/// `is_wanted`. Then inserts one more row.
 async fn write_until(servers: &[Server], client: &Client, is_wanted: impl Fn(u64) -> bool) {
     let insert = "insert into t select coalesce(max(id), 0) + 1 from t on conflict do nothing";
     let write = || async {
@@ -153,7 +153,7 @@ mod needs_setup {
         let options = Options { folder: Some(disk.path().to_owned()), ..Options::default() };
         let (servers, client) = cluster(options.with(&["--disk-reserve", "128MiB"])).await;
         let filler = disk.fill(0);
-        // The node's log file is on the same disk. Fill the rest of its last block, so that logging
+        // The node's log file is on the same disk. Fill the file's last block, so that logging
         // fails too.
         let log = servers[0].data_directory().with_file_name("log");
         let mut log = std::fs::File::options().append(true).open(log).expect("the log exists");

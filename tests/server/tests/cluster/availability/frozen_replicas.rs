@@ -25,8 +25,8 @@ async fn gateway_hedges_reads_when_the_nearest_replica_is_frozen() {
         [("select id from t where id = 7", "7"), ("select sum(id) from t", "5050")]
     {
         // Freeze the replica and check that the gateway hedges the read, that is, also sends it to
-        // another replica. Repeat the attempt if a heartbeat detects the frozen replica first,
-        // because the read then needs no hedging.
+        // another replica. The gateway does not need to hedge if a missed heartbeat has already
+        // revealed that the replica is frozen. In that case, repeat the attempt.
         let attempt = || async {
             let served = count(replica, "quorate_replica_reads_total");
             assert_eq!(rows(&client, sql).await, [expected]);

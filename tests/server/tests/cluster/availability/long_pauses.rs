@@ -184,10 +184,10 @@ async fn run_round(nodes: &mut [Server], round: u64, random: &mut StdRng) {
         interrupted.push(if is_idle { begun } else { begun + 1 });
     }
 
-    // Commit a write through the node that is about to restart. The node must then apply all
+    // Commit a write through the node that is about to restart. This forces the node to apply all
     // earlier commits, including the rows that the unfinished schema changes have committed ahead
-    // or staged. After a clean stop, the node finds these rows at startup and treats them as
-    // orphaned.
+    // or staged. If the node is then stopped cleanly, it finds these rows at startup and treats
+    // them as orphaned.
     drop(recovered(&nodes[restarted]).await);
     let is_orderly = round == 0 || random.random();
     if is_orderly {

@@ -13,8 +13,8 @@ pub enum Fault {
     None,
     /// No data is forwarded, and the connections stay open.
     Silent,
-    /// Like `Silent`, but stops only the data sent by the node with this index (0 or 1) in the
-    /// link.
+    /// Like `Silent`, but stops only the data that one of the two nodes sends. The number (0 or 1)
+    /// is that node's index in the array passed to `link`.
     SilentFrom(usize),
     /// Connections are closed.
     Reset,

@@ -101,8 +101,8 @@ async fn lagging_node_waits_for_a_peer_that_can_send_a_storage_snapshot() {
     });
     assert!(absent.stop().success());
 
-    // Replace the witness with `source`, which can supply a storage snapshot. The cluster then has
-    // no quorum until `absent` has finished its resync.
+    // Stop the witness and start `source`, which can supply a storage snapshot. The cluster then
+    // has no quorum until `absent` has copied that snapshot.
     witness.kill();
     source.spawn();
     absent.restart();

@@ -108,8 +108,8 @@ async fn open_transaction_sees_its_own_and_concurrent_privilege_changes() {
     run(&admin, "commit").await;
     assert_eq!(value(&other, holds).await, "t|t|f");
 
-    // If both sessions change the same catalog object, in either order, the open transaction must
-    // not commit.
+    // The open transaction of `admin` and the session `other` both change the role `visitor`.
+    // Whichever change comes first, the open transaction must fail to commit.
     for begin in ["begin", "set quorate.concurrency = locking; begin"] {
         for is_own_change_first in [true, false] {
             run(&other, "grant select on hr.v to visitor").await;

@@ -66,8 +66,8 @@ async fn all_revocations_apply_to_historical_reads() {
     );
 }
 
-/// Views, functions and a policy that expose staff rows through the view `listed` or the function
-/// `is_listed`.
+/// Creates the table `staff`, and views, functions and a policy that expose its rows. Each path to
+/// the rows depends on the view `listed` or on the function `is_listed`.
 pub(super) const LAYERS: &str = "
     drop schema if exists hr cascade; create schema hr; grant usage on schema hr to public;
     set search_path = hr;
@@ -121,8 +121,8 @@ pub(super) const GRANT_LAYERS: &str = "
     end $$;
     grant execute on function names, checked_names to visitor";
 
-/// A role receives its grant after a definition that the query depends on was made stricter. It
-/// must not be able to read through the earlier definition.
+/// A definition that a query depends on is made stricter, and only then is a role granted access.
+/// The role must not be able to use a historical read to see rows through the earlier definition.
 #[tokio::test(flavor = "multi_thread")]
 async fn historical_read_cannot_bypass_a_tightened_nested_definition() {
     let server = Server::start(Options::default());
@@ -140,8 +140,9 @@ async fn historical_read_cannot_bypass_a_tightened_nested_definition() {
         assert_eq!(rows(&admin, &format!("{past}; commit")).await.len(), 2, "{query}");
     }
 
-    // In a historical read, a view that does not depend on the changed function stays readable. The
-    // changed function itself stays callable, because it is SECURITY INVOKER.
+    // The next case changes the function `is_listed`. In a historical read, a view that does not
+    // depend on `is_listed` stays readable. `is_listed` itself stays callable, because it is
+    // SECURITY INVOKER.
     run(&admin, LAYERS).await;
     let then = value(&admin, "select clock_timestamp()").await;
     run(&admin, &format!("{TIGHTEN_FUNCTION}; {GRANT_LAYERS}")).await;

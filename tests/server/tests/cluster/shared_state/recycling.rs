@@ -38,9 +38,9 @@ async fn state_survives(options: Options) {
     run(&client, "set timezone = 'Asia/Tokyo'; set datestyle = 'ISO, DMY'").await;
     run(&client, "prepare opening as select timestamptz '01/03/2024 09:00'").await;
     run(&client, "set timezone = 'UTC'; reset datestyle").await;
-    // Use another anonymous record type first, so that the record type of the statement `pairs`
-    // does not get the first id. A new query processor would assign it a different id, so the test
-    // fails unless the id is preserved.
+    // Use another anonymous record type first, so that the record type of the prepared statement
+    // `pairs` gets the second id. A new query processor that assigned ids afresh would give it the
+    // first id. The test thus detects whether recycling preserves the id.
     run(&client, "select to_json(s) from (select 1 as earlier) s").await;
     run(&client, "prepare pairs as select s, array[s] from (select 1 as a, 2 as b) s").await;
     let typed = client.prepare("select id from t where id = $1").await.expect("valid");

@@ -151,8 +151,9 @@ async fn failover_with_skip_sequences_does_not_reissue_lost_values() {
     for outcome in ["done", "unchanged"] {
         assert_eq!(global::run(&new, &failover).1["outcome"], outcome);
     }
-    // The standbys know only that the old primary reserved the first 32 values of `up`. Skipping
-    // 1,000 more values gives 1,032.
+    // The standbys were down during the last 500 `nextval` calls, so they know only that the old
+    // primary reserved the first 32 values of the sequence `up`. Skipping 1,000 more values gives
+    // 1,032.
     let last = "select up.last_value, down.last_value from up, down";
     assert_eq!(converge(&new, &other, last).await, ["1032|-1999"]);
     let next = "select nextval('up'), nextval('down')";

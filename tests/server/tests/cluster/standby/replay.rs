@@ -269,8 +269,8 @@ async fn replaying_a_lost_table_rewrite_refuses_to_delete_newer_rows() {
     }
 }
 
-/// The rewrite is lost in a failover, and the old primary garbage-collects row versions before it
-/// exports the lost commits.
+/// A failover loses an ALTER TABLE that rewrites a table. The old primary garbage-collects the old
+/// row versions before it exports the lost commits.
 #[tokio::test(flavor = "multi_thread")]
 async fn replayed_table_rewrite_does_not_overwrite_newer_values() {
     let mut old = Server::start(small().with(&["--version-retention", "1s"]));

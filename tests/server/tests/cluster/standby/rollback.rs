@@ -31,10 +31,10 @@ async fn standby_skips_no_commits_after_a_primary_disk_rollback() {
         if status["error"].to_string().contains("the timelines have diverged") {
             return status["lag_seconds"].is_null().then_some(true);
         }
-        // Accept a standby that reports no divergence, provided that it has all rows. This can
-        // happen if the rolled-back primary starts slowly. The primary then appends so many ceiling
-        // entries that the standby's saved journal positions are also valid in the primary's new
-        // history.
+        // Accept a standby that reports no divergence, provided that it has all rows. Divergence
+        // can go unreported if the rolled-back primary starts slowly. The primary then appends so
+        // many ceiling entries to its journals that the standby's saved journal positions are also
+        // valid in the primary's new history.
         (try_rows(&standby, COUNT).await? == ["61"]).then_some(false)
     });
     if has_diverged.await.unwrap_or_else(|| panic!("{:#}", global::status(&standby))) {
@@ -67,8 +67,8 @@ async fn diverged_standby_keeps_its_rows_after_journal_trimming() {
     standby.kill();
 
     let rewrite = "insert into churn values (1, repeat('c', 1000000)) on conflict (id) do update set v = excluded.v";
-    // Restart the primary halfway. Each start begins a new, small WAL segment, so the test can
-    // exceed the retention limit without filling a large segment.
+    // Restart the primary halfway through the writes. Each start begins a new, small WAL segment,
+    // so the test can exceed the journal's retention limit without filling a large segment.
     for round in 0..20 {
         run(&primary, rewrite).await;
         if round == 10 {

@@ -271,9 +271,9 @@ async fn standby_rejects_reads_as_of_a_time_when_it_was_seeding() {
     tests::wait::poll(global::LIMIT, has_restarted).expect("it seeds");
     catch_up(&primary, &standby).await;
 
-    // Seeding (copying the primary's rows to the standby) takes two commits and a round trip. The
-    // loop below reads at timestamps 500 µs apart, so at least one of them falls within the
-    // seeding.
+    // Seeding (copying the primary's rows to the standby) takes two commits and a round trip, so it
+    // lasts longer than 500 µs. The loop below reads at timestamps 500 µs apart. At least one of
+    // those timestamps falls within the seeding, and the read at that timestamp must fail.
     let (client, ended) = (connect(&standby).await, now().await);
     let read = async |micros| {
         client.batch_execute(&format!("select * from t as of system time {micros}000")).await

@@ -27,8 +27,8 @@ fn commands_find_no_node_in_a_missing_empty_or_stale_data_directory() {
     let folder = tempfile::tempdir().expect("a temporary directory");
     assert_no_node(&folder.path().join("missing"));
     assert_no_node(folder.path());
-    // Imitate the files that a crashed node leaves behind. The ports named in them now belong to
-    // another node.
+    // Imitate the files that a crashed node leaves behind, after another node has taken over the
+    // ports that they name.
     let other = Server::start(Options::default());
     for file in ["lock", "running.json"] {
         std::fs::copy(other.data_directory().join(file), folder.path().join(file)).expect("copied");

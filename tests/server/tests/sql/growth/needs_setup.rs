@@ -1,6 +1,6 @@
 //! Runs the queries of `tests/growth` on both PostgreSQL 16 and Quorate, and compares the results
-//! and the times. Also checks the queries marked `[grows]`: PostgreSQL must read more rows for them
-//! as the tables grow.
+//! and the execution times. A query marked `[grows]` is allowed to read more rows as the tables
+//! grow. For each such query, the test checks that PostgreSQL does so too.
 #![expect(clippy::print_stdout, reason = "the times are a report")]
 
 use std::fs::{self, Permissions};
@@ -69,9 +69,9 @@ impl Drop for Postgres {
     }
 }
 
-/// Compares Quorate's results with PostgreSQL's. For each query marked `[grows]`, also checks that
-/// PostgreSQL reads more rows from the larger tables. The rows that Quorate reads are not measured
-/// here.
+/// Compares Quorate's results with PostgreSQL's. A query marked `[grows]` is run at two table
+/// sizes, and PostgreSQL must read more rows at the larger size. The rows that Quorate reads are
+/// not measured here.
 #[test]
 fn growth_query_results_match_postgresql() {
     let node = Server::start(Options::default());

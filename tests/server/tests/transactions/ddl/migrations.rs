@@ -1,5 +1,6 @@
-//! Tests that schema migrations finish while other sessions keep writing. A migration holds a lease
-//! that blocks other commits on its tables, and must stay correct if that lease expires.
+//! Tests that schema migrations finish while other sessions keep writing. A migration holds a DDL
+//! lease, which blocks other commits on its tables. The migration must stay correct if that lease
+//! expires.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
@@ -86,8 +87,9 @@ async fn migrations_lose_no_writes_with_query_processors_in_child_processes() {
     migrate_under_writers(&[Server::start(options)]).await;
 }
 
-/// The lease expires while the migration is idle. A migration that neither read rows nor locked a
-/// table explicitly still commits.
+/// Each migration's DDL lease expires while the migration is idle, and another session then writes.
+/// The migration's COMMIT must fail if the migration read rows or locked a table explicitly.
+/// Otherwise it must succeed.
 #[tokio::test]
 async fn migration_with_an_expired_ddl_lease_conflicts_with_writers() {
     let insert = "insert into t values (2, 2)";

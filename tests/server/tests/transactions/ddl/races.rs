@@ -168,8 +168,8 @@ async fn run_races() {
         outcomes[order.len()] += 1;
         let found = state(&two).await;
         // Run `pg_dump` only if two DDL transactions committed, because only then can the catalog
-        // be in a state that no single transaction produces. Do so for just one of the commit
-        // orders.
+        // be in a state that no single transaction produces. Each pair of transactions is tested in
+        // both commit orders, and `pg_dump` runs for only one of them.
         if order.iter().filter(|sql| DDL.contains(sql)).count() == 2 && race.order == Order::Second
         {
             assert_dump_works(&pg_dump, &servers[0]);

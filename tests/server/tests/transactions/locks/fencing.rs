@@ -10,12 +10,13 @@ use tests::{Options, forming};
 use super::outcome::final_status;
 use super::{TIMEOUT, run, value};
 
-/// This covers a transaction whose advisory lock has expired, and one that another node has already
-/// reported as aborted.
+/// The test covers two transactions on the paused node. One has an advisory lock whose lease has
+/// expired. Another node has already reported the other transaction as aborted.
 #[tokio::test(flavor = "multi_thread")]
 async fn paused_node_cannot_commit_after_its_lease_expires() {
-    // Prevent leader elections. A new leader would reject the old snapshots as too old, and the
-    // test would pass even if commits under an expired lock were not refused.
+    // Prevent leader elections. A new leader would abort the frozen node's transactions because
+    // their snapshots are too old. The test would then pass even if a transaction could commit
+    // under an expired lock.
     let options = Options::adjudicators(1).with(&["--min-election-timeout", "1min"]);
     let short_lease = options.clone().with(&["--advisory-lock-lease", "6s"]);
     let servers = forming::nodes_of(vec![options.clone(), short_lease, options], None);

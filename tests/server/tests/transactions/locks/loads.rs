@@ -143,8 +143,8 @@ async fn locking_mode_workloads_need_no_retries_on_three_nodes() {
     check(&stable_cluster(locking(Options::default())), &PATTERNS).await;
 }
 
-/// The commit must be retried several times: each shard accepts no commit until it has a new
-/// leader, and each new leader rejects the transaction's old snapshot once.
+/// The node must retry the commit several times. A shard accepts no commit until it has a new
+/// leader, and each new leader rejects the transaction once because its snapshot is too old.
 #[tokio::test(flavor = "multi_thread")]
 async fn commit_survives_leader_elections_on_all_shards() {
     let mut servers = forming::nodes(3, &locking(Options::adjudicators(8)));

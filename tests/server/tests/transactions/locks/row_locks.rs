@@ -69,8 +69,8 @@ async fn select_for_update_or_share_conflicts_only_on_the_rows_that_it_locks() {
             let mut locked = Vec::new();
             for id in 1..=3 {
                 // Run an empty transaction first. After a conflict, the server makes the session's
-                // next transaction lock the contended row. The transaction under test must not take
-                // that lock, because it would block the writer.
+                // next transaction lock the contended row. If that next transaction were the one
+                // under test, its lock would block `writer`.
                 run(&locker, "select").await;
                 run(&locker, &format!("begin; {sql}")).await;
                 run(&writer, &format!("update t set n = n + 1 where id = {id}")).await;

@@ -79,8 +79,9 @@ async fn advisory_lock_waiter_sees_commits_of_a_holder_on_another_node() {
     waiters_see_the_holders_work(&connect(&servers[1]).await, &connect(&servers[2]).await).await;
 }
 
-/// Taking the lock refreshes the snapshot. If the snapshot cannot be refreshed, reads of changed
-/// data fail with 40001. An AS OF SYSTEM TIME transaction keeps its snapshot.
+/// Taking an advisory lock refreshes the transaction's snapshot. If the snapshot cannot be
+/// refreshed, reads of changed data fail with 40001. An AS OF SYSTEM TIME transaction keeps its
+/// snapshot.
 #[tokio::test]
 async fn transaction_reads_no_stale_data_after_taking_an_advisory_lock() {
     check(&[

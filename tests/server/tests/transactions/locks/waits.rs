@@ -56,8 +56,9 @@ async fn locking_mode_changes_the_default_isolation_level() {
     assert_eq!(value(&second, "show transaction_isolation").await, "serializable");
 }
 
-/// Another transaction increments the locked counter and a third decrements it, so its final value
-/// is unchanged.
+/// A transaction locks a counter. Another session increments the counter, the lock holder reads it,
+/// and the other session decrements it again. The lock holder must abort, although the counter's
+/// final value is unchanged.
 ///
 /// Checks: I1
 #[tokio::test(flavor = "multi_thread")]

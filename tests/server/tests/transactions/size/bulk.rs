@@ -54,9 +54,9 @@ async fn unique_index_builds_that_spill_report_the_duplicate_key() {
     assert_intact(&server);
 }
 
-/// Each index build is interrupted by a writer, which starts at a different point each time. An
-/// interrupted build falls back from the sorted bulk load to a row-by-row backfill. The test checks
-/// only that the indexes are intact.
+/// A writer interrupts each index build, at a different point each time. An interrupted build falls
+/// back from a sorted bulk load to a row-by-row backfill. The test checks only that the indexes are
+/// intact.
 #[tokio::test(flavor = "multi_thread")]
 async fn index_stays_intact_when_writes_interrupt_its_build() {
     let nodes = forming::nodes(3, &forming::stall_tolerant(Options::default()));

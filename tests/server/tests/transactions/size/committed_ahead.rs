@@ -96,12 +96,13 @@ async fn exception_handler_rolls_back_bulk_loads_of_its_block() {
     assert_eq!(value(&client, "select count(*) from t").await, "0");
     run(&client, "commit").await;
     assert_eq!(value(&client, "select count(*) from t").await, "0");
-    // The rows of table `added` were committed in batches ahead of the transaction. The table was
-    // rolled back, so they must be reclaimed.
+    // The rows of table `added` were committed ahead. The creation of that table was rolled back,
+    // so garbage collection must reclaim the rows.
     wait_for_metric(&server, RECLAIMED, 1.0).await;
 }
 
-/// The rows were committed ahead, and the other node takes their transaction for abandoned.
+/// A transaction has committed rows ahead. Another node wrongly concludes that the transaction was
+/// abandoned, and deletes those rows.
 /// Checks: D2
 #[tokio::test(flavor = "multi_thread")]
 async fn commit_fails_if_another_node_cleaned_up_its_bulk_loaded_rows() {

@@ -15,8 +15,9 @@ use tests::{Options, Server, command, forming, global};
 use super::{LIMIT, run, spilling};
 
 const DEFAULT_ROWS: u64 = 1_000;
-/// The disk space that the test allows in addition to the live rows. It covers transaction
-/// outcomes, the catalog, the rows' padding, and garbage that is too small to trigger a compaction.
+/// The disk space that the test allows in addition to `BYTES_PER_ROW` for each row. It covers
+/// transaction outcomes, the catalog, the padding in the test's rows, and garbage that is too small
+/// to trigger a compaction.
 const SLACK_BYTES: u64 = 16 << 20;
 /// The disk space that the test allows per row. A compressed row and its index entry take three
 /// quarters of this. The limit is therefore exceeded if garbage collection leaves one old version
@@ -129,9 +130,10 @@ async fn campaign(mut nodes: Vec<Server>, copies: Copies<'_>, kills: u64) {
         let client = connect(&nodes[0]).await;
         run(&client, &format!("begin; update t set round = {round}")).await;
         let committing = tokio::spawn(async move { client.batch_execute("commit").await.is_ok() });
-        // Spread the kills over the duration of the commit. The duration is divided into one
-        // interval per round, and each round kills at a random point of its interval. The early
-        // intervals are shorter, because the commit becomes durable near the start.
+        // Spread the kills over the expected duration of the commit. That duration is divided into
+        // one interval per round, and each round kills the node at a random point of its interval.
+        // The early intervals are shorter, because the commit becomes durable early in that
+        // duration.
         let jitter = (seed + round).wrapping_mul(0x9E37_79B9_7F4A_7C15) as f64 / u64::MAX as f64;
         let delay = commit_time.mul_f64(1.2 * ((round as f64 - jitter) / kills as f64).powi(2));
         tokio::time::sleep(delay).await;

@@ -1,5 +1,5 @@
-//! Transactions that outlive the retention of row versions, their query processor and their
-//! adjudicator.
+//! Tests long transactions: those that stay open for longer than row versions are normally
+//! retained, or while their query processor or adjudicator is replaced.
 
 use tests::connect::{connect, failure, rows};
 use tests::server::{metric, wait_for_increase};
@@ -53,10 +53,10 @@ async fn imported_snapshot_stays_readable_after_its_exporter_commits() {
         run(&importer, "rollback").await;
     }
     run(&importer, &format!("{SNAPSHOT}; set transaction snapshot '{name}'")).await;
-    // Wait until heartbeats have told the exporter's node that the imported snapshot is in use, so
-    // that it keeps the snapshot's row versions. The gateway node restarts its query processor
-    // every two seconds, and the test uses these restarts as a timer. It waits for three, because
-    // the first could happen immediately.
+    // Wait until heartbeats have told the exporting session's node that the imported snapshot is in
+    // use. That node then keeps the snapshot's row versions. As a timer, the test counts the
+    // restarts of the gateway node's query processor, which happen every two seconds. It waits for
+    // three restarts, because the first could happen immediately.
     wait_for_increase(&nodes[1], "quorate_query_processor_starts_total", 3);
     run(&exporter, "commit").await;
     outlast_retention(&writer).await;

@@ -48,9 +48,10 @@ async fn concurrent_nextval_does_not_abort_sequence_ddl() {
     assert_eq!(value(&other, "select nextval('restarted')").await, "1000");
 }
 
-/// Before the second DROP, the server validates the first DROP by sending an internal commit
-/// request on behalf of the transaction. One adjudicator shard rejects that request because its
-/// snapshot is too old. The transaction must still commit.
+/// The transaction runs two DROP statements. Before the second one, the server validates the first
+/// by sending an internal commit request on behalf of the transaction. One adjudicator shard
+/// rejects that request, because the transaction's snapshot is too old. The transaction must still
+/// commit.
 #[tokio::test]
 async fn ddl_transaction_commits_despite_a_snapshot_too_old_refusal() {
     let (server, migration, other) = server_with_short_history().await;

@@ -34,8 +34,9 @@ async fn bulk_writes_on_a_gateway_node_spread_over_storage_shards() {
             .sum()
     };
     const WRITTEN: &str = "quorate_storage_written_bytes_total";
-    // The insert and the rewrite each store 1,200 rows of 1,000 bytes, which must be spread over
-    // the shards. If rows were placed by their key prefix, all of them would be on one shard.
+    // The INSERT and the ALTER TABLE, which rewrites the table, each store 1,200 rows of 1,000
+    // bytes. These rows must be spread over both storage shards. If rows were placed by their key
+    // prefix, all of them would be on one shard.
     for (sql, rows_per_shard) in [
         (
             "insert into t select g % 400, g, md5(g::text), repeat('x', 1000) from generate_series(1, 1200) g",
@@ -103,8 +104,8 @@ async fn joining_node_resumes_its_snapshot_after_a_crash() {
     let join = Options::default().with(&["--join", &first.node_address().to_string()]);
     let mut second = Server::prepare(join);
     second.spawn();
-    // The receiver runs for only 20 ms at a time, so that the transfer cannot finish between two
-    // checks.
+    // The joining node runs for only 20 ms at a time, so that the snapshot transfer cannot finish
+    // between two checks of its progress.
     let sent = || metric(&first, SENT).unwrap_or_default();
     let is_halfway = || {
         second.signal(Signal::CONT);

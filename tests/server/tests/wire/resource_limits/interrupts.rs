@@ -13,8 +13,8 @@ use super::list;
 /// The time within which an interrupted statement must end. If the interrupt were ignored, each
 /// tested statement would either run much longer or succeed, so the test would fail.
 const LOOP_TIMEOUT: Duration = Duration::from_secs(20);
-/// The time allowed for an interrupt to take effect. It takes under a second, and the margin is for
-/// a busy machine.
+/// The time allowed for an interrupt to take effect. An interrupt normally takes under a second,
+/// and the rest is a margin for a busy machine.
 const INTERRUPT_TIMEOUT: Duration = Duration::from_secs(3);
 const SLOW_MATCH: &str = "select repeat('a', 5000000) like '%' || repeat('a', 500000) || 'b'";
 

@@ -37,8 +37,8 @@ async fn oversized_keys_are_refused_in_writes_but_allowed_in_searches() {
         .batch_execute("set enable_seqscan = off; set enable_sort = off")
         .await
         .expect("a setting");
-    // Search for the oversized value, which is a jsonb string. The stored keys are the number 1,
-    // and jsonb sorts every number after every string.
+    // Search for the oversized value, which is a jsonb string. In the table's only row, `k` and `d`
+    // are the jsonb number 1, and jsonb sorts every number after every string.
     for (test, count) in [("k =", "0"), ("k >", "1"), ("d =", "0"), ("d <=", "0"), ("d >=", "1")] {
         let sql = format!("select count(*) from t where {test} {OVERSIZED}");
         assert_eq!(rows(&client, &sql).await, [count], "{sql}");

@@ -19,9 +19,9 @@ const LEVELS: [(Level, &str); 4] = [
 fn as_json(history: &History) -> String {
     let mut events: Vec<(u32, String)> = Vec::new();
     for (number, one) in history.transactions.iter().enumerate() {
-        // The `adya` crate needs a completion event for every transaction. A transaction that never
-        // completed therefore gets an unknown outcome at the end of the history, and its own
-        // process number.
+        // The `adya` crate needs a completion event for every transaction. So a transaction that
+        // never completed gets an event with an unknown outcome at the end of the history. It also
+        // gets a process number of its own.
         let process = if one.completed.is_some() { one.process as usize } else { 1_000 + number };
         let event = |kind: &str, shown: bool| {
             let steps: Vec<String> =

@@ -44,8 +44,8 @@ fn covers(found: &BTreeSet<String>, expected: &str) -> bool {
     let expected = expected.replace("-process", "-realtime");
     found.contains(&expected)
         || found.iter().any(|name| name.strip_suffix("-realtime") == Some(&expected))
-        // Our checker may report a shorter cycle of another class for the same anomaly, so accept
-        // these classes too.
+        // Where Elle reports `G-single-realtime`, our checker may find a shorter cycle for the same
+        // anomaly. That cycle can belong to one of the two classes below.
         || (expected == "G-single-realtime"
             && ["G-nonadjacent", "G0-realtime"].iter().any(|other| found.contains(*other)))
 }
@@ -76,8 +76,9 @@ fn isolation_checker_gives_the_expected_verdicts_on_known_histories() {
 fn isolation_checker_rejects_write_skew_only_under_serializability() {
     for case in cases().iter().filter(|case| case.valid && case.classes == ["G2-item"]) {
         if case.name == "ok-read-only-anomaly-fekete" {
-            // Skip this history: it omits the writer of the other account, so it has a serial order
-            // and is not a write skew.
+            // Skip this history. Its anomaly involves two accounts, but the history omits the
+            // transaction that writes one of them. It therefore has a serial order and is not a
+            // write skew.
             continue;
         }
         let snapshot = check(&case.history, Level::StrongSnapshot);

@@ -274,8 +274,9 @@ fn has_diverged(status: &Status) -> bool {
 }
 
 /// Whether the cluster needs the `rejoin` command to follow the primary again. A diverged standby
-/// does. In the simulator, so does a fenced former primary. A real one would first export its lost
-/// commits, but the export needs SQL, which the simulator lacks.
+/// needs it. In the simulator, a fenced former primary needs it too. In production, a former
+/// primary would first export its lost commits, but the export needs SQL, which the simulator
+/// lacks.
 fn needs_rejoin(status: &Status) -> bool {
     let is_removed = status.error == Some(Error::Removed.to_string());
     has_diverged(status) || status.role == ClusterRole::Fenced && !is_removed

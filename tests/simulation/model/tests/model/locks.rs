@@ -10,7 +10,8 @@ fn check(plans: &[Plan], faults: usize, mutation: Option<Mutation>) -> Result<u6
     Model { plans: plans.to_vec(), faults, mutation }.check()
 }
 
-/// The model also checks that the locks cause no needless abort.
+/// Row locks prevent lost updates in every interleaving. The model also checks that the locks cause
+/// no needless abort.
 ///
 /// Checks: I1
 #[test]

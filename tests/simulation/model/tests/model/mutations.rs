@@ -83,9 +83,9 @@ fn model_checker_catches_forgotten_commit_outcomes() {
     );
 }
 
-/// A new leader may refuse a retried multi-shard commit because its snapshot is too old. It must
-/// not then tell the other shards to unfence the transaction's keys, because the previous leader
-/// may have committed the transaction.
+/// A new leader may refuse a retried multi-shard commit because the transaction's snapshot is too
+/// old. In that case the new leader must not tell the other shards to unfence the transaction's
+/// keys, because the previous leader may have committed the transaction.
 #[test]
 fn model_checker_catches_a_new_leader_aborting_its_predecessors_commit() {
     caught_in("pair, retry", Mutation::AbortWithoutAuthority, &[Property::I1]);

@@ -4,8 +4,9 @@
 
 use model::read_committed::{KeyRule, check_counter, check_exclusion};
 
-/// Validation may compare row versions, or the row's values at both lock time and write time.
-/// Comparing only the value at lock time loses an update.
+/// To detect a change to a locked row, a commit may compare row versions. It may instead compare
+/// the row's current value with both its value when it was locked and its value when it was
+/// written. Comparing only with the value at lock time loses an update.
 ///
 /// Checks: I1
 #[test]
@@ -16,8 +17,9 @@ fn read_committed_validation_prevents_lost_updates() {
     assert!(check_counter(KeyRule::ValuesAtFirstClaim).is_err());
 }
 
-/// Validation must widen its key range when the adjacent row is deleted; otherwise rows can
-/// overlap.
+/// An exclusion constraint validates the key range between a new row and the nearest row below it.
+/// If that lower row is deleted, the range must extend to the next one. Otherwise overlapping rows
+/// can commit.
 ///
 /// Checks: I1
 #[test]

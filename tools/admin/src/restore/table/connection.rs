@@ -1,5 +1,5 @@
-//! The SQL sessions that a table restore uses: on the temporary node that serves the archived data,
-//! and on the running cluster.
+//! The SQL sessions of a table restore. The restore connects both to a temporary node that serves
+//! the archived data and to the running cluster.
 
 use exit::{Code, Exit};
 use shell::connection::{ConnectError, ConnectOptions, Session};
@@ -16,8 +16,8 @@ const SETTINGS: &str = "\
     SET quorate.max_staleness = 0; SET row_security = off; SET quote_all_identifiers = off;
     SET DateStyle = ISO; SET IntervalStyle = postgres; SET TimeZone = UTC; SET extra_float_digits = 3;
     SET lc_monetary = 'C'; SET array_nulls = on";
-/// This setting makes the server print every name with its schema. It also prevents this command's
-/// queries from resolving to user-defined functions.
+/// This setting makes the server print every name with its schema. It also ensures that function
+/// names in the restore's own queries never resolve to user-defined functions.
 pub const QUALIFY_NAMES: &str = "SET search_path = pg_catalog";
 
 /// The connection options for one database.

@@ -1,4 +1,5 @@
-//! Finds the table in the archive, and derives the name and the columns of its restored copy.
+//! Finds the table to restore in the archive, and derives the name and the columns of its restored
+//! copy.
 //!
 //! The copy keeps the table's columns, NOT NULL constraints and primary key. It has no defaults,
 //! generated columns, other constraints, triggers or partitions, because any of those could change
@@ -130,8 +131,8 @@ impl Definition {
         if !table.get::<_, bool>(3) {
             return Err(usage(format!("{source} was not a table at {time}")));
         }
-        // If row security has been enabled on the table since the restore time, it must protect the
-        // restored rows too.
+        // If row security was enabled on the table after the point in time that is being restored,
+        // it must protect the restored rows too.
         let mut has_row_security: bool = table.get(4);
         for oid in [present_oid, Some(oid).filter(|_| request.follows_renames)] {
             let now = present.query_opt(TABLE, &[&oid]).await.map_err(sql_error)?;
@@ -166,8 +167,8 @@ impl Definition {
         elements.join(", ")
     }
 
-    /// Switches all columns to built-in types. Their values can be loaded no matter which types the
-    /// running cluster defines. Returns whether any column's type changed.
+    /// Switches all columns to built-in types, so that the rows can be loaded no matter which
+    /// user-defined types the running cluster has. Returns whether any column's type changed.
     pub fn use_plain_types(&mut self) -> bool {
         let mut has_changed = false;
         for column in &mut self.columns {

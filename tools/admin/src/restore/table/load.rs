@@ -19,13 +19,13 @@ use super::Interrupts;
 use super::connection::{Database, QUALIFY_NAMES, quote, sql_error};
 use super::definition::Definition;
 
-/// The number of bytes after which a COPY statement is ended and a new one begun. Each COPY is kept
-/// short, because the driver reports an error only at its end.
+/// The load ends its COPY statement and begins a new one after this many bytes. Each COPY is kept
+/// short, because the driver reports an error only when the COPY ends.
 const STATEMENT_BYTES: u64 = 16 << 20;
 /// The per-row overhead in a transaction's size, in addition to the size of the row's values.
 const ROW_OVERHEAD_BYTES: u64 = 64;
-/// If a transaction of the table copy exceeds the server's size limit, the copy starts again with
-/// transactions that are smaller by this factor.
+/// If the server rejects one of the load's transactions as too large, the load starts again. It
+/// divides the size of the rejected transaction by this factor to get its new transaction size.
 const SHRINK_FACTOR: u64 = 4;
 const MAX_CONFLICTS: u32 = 5;
 const CANCEL_INTERVAL: Duration = Duration::from_millis(500);
@@ -145,8 +145,8 @@ impl Attempt<'_> {
             progress.set_message(format!("restoring: {} rows", self.rows));
         }
         if self.transaction_bytes.is_some() {
-            // Run the rename in a transaction of its own, because a transaction with DDL is more
-            // likely to conflict than one that only writes rows.
+            // Rename the staging table in a separate transaction, because a transaction with DDL is
+            // more likely to conflict than one that only writes rows.
             writer.batch_execute("COMMIT").await?;
             let name = quote(&self.definition.name);
             writer
@@ -224,8 +224,8 @@ async fn create(writer: &Client, table: &str, definition: &Definition) -> Result
         let grantee: &str = row.get(0);
         writer.batch_execute(&format!("REVOKE ALL ON {table} FROM {grantee}")).await?;
     }
-    // Revoking grants does not keep out members of `pg_read_all_data`, so also enable row security
-    // if the original table has it.
+    // Members of `pg_read_all_data` can read the new table without a grant. So also enable row
+    // security on the new table if the original table has it.
     if definition.has_row_security {
         writer.batch_execute(&format!("ALTER TABLE {table} ENABLE ROW LEVEL SECURITY")).await?;
     }

@@ -2,8 +2,8 @@
 //! reveal which commits a cluster has.
 //!
 //! Each write adds a row that names the previous write, and updates a special head row to point to
-//! the new row. On a primary, the rows therefore always form a single chain that starts at the head
-//! row, and no other row exists.
+//! the new row. On a primary, every row of the workload must therefore belong to one chain that
+//! starts at the head row.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
