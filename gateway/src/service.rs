@@ -234,8 +234,9 @@ async fn accept(shared: Arc<Shared>, listener: TcpListener, reads_only: bool) {
             }
         };
         let Some(login_slot) = shared.admission.admit_connection(address.ip()) else {
-            // Close the connection without an error message. The gateway sends no messages before
-            // TLS is established, and a flood of connections should cost as little as possible.
+            // Close the connection without an error message. The gateway avoids sending error text
+            // before TLS is established, and a flood of connections should cost as little as
+            // possible.
             metrics::counter!("quorate_connections_total", "outcome" => "refused").increment(1);
             continue;
         };

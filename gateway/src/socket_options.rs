@@ -1,5 +1,6 @@
-//! Sets the TCP keepalive options of client sockets. If the operating system rejects an option, the
-//! error is ignored, because a dead peer is then merely detected later.
+//! Sets the TCP options of client sockets: keepalive, the user timeout and `TCP_NODELAY`. If the
+//! operating system rejects an option, the error is ignored. The connection still works, although a
+//! dead peer may be detected later.
 
 use std::any::Any;
 use std::time::Duration;

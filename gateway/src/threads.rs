@@ -2,7 +2,7 @@
 //!
 //! Moving a short statement between threads costs more than executing it, and a shared
 //! work-stealing runtime wakes a second worker for most events. So each new connection is pinned to
-//! the thread that has the fewest connections. A statement that blocks first hands its thread's
+//! the thread that has the fewest connections. Before a statement blocks, it hands its thread's
 //! runtime to another thread (`block_in_place`). Long statements run on dedicated threads.
 
 use std::sync::Arc;

@@ -173,9 +173,9 @@ impl Storage {
         (self.engine.view(), writer.applied.clone())
     }
 
-    /// If the cluster was restored from a backup, returns the timestamp that it was restored to,
-    /// and otherwise zero. Commits up to this timestamp are in no journal, and their outcomes are
-    /// not known.
+    /// If the cluster was restored from a backup or is a clone, returns the timestamp at which it
+    /// began. Otherwise returns zero. Commits up to this timestamp are in no journal, and their
+    /// outcomes are not known.
     pub fn loaded_at(&self) -> Timestamp {
         self.loaded_at
     }

@@ -6,7 +6,7 @@
 //! however long the log is.
 //!
 //! The Raft state machine must not wait for the sink. The sink drains only when every journal has a
-//! leader that can append, and an append needs the state machine to complete.
+//! leader that can append, and an append completes only when the state machine has applied it.
 
 use std::io;
 use std::sync::Arc;

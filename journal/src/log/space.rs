@@ -5,10 +5,10 @@
 //! in the preallocated spare segment. The reservations must leave a margin for votes, purge
 //! positions and snapshots.
 //!
-//! If an entry fails to fit only because of other reservations, the caller waits for their entries
-//! to be written. Otherwise the WAL's background housekeeper allocates a segment. If that fails,
-//! the caller gets [`ReserveError::Full`] and nothing is appended. The next caller retries the
-//! allocation, so the WAL resumes as soon as space is freed.
+//! If an entry would fit in the spare segment without the other reservations, the caller waits for
+//! those reservations to be released. Otherwise the WAL's background housekeeper allocates a
+//! segment. If that fails, the caller gets [`ReserveError::Full`] and nothing is appended. The next
+//! caller retries the allocation, so the WAL resumes as soon as space is freed.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

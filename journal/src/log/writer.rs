@@ -403,8 +403,9 @@ impl Writer {
     }
 
     /// Switches to the next segment, and starts it with a copy of every group's metadata (a
-    /// checkpoint). Blocks while the disk is full. Only the write of a metadata record can block
-    /// here, because space for log entries is reserved in advance.
+    /// checkpoint). Blocks while the disk is full. Normally only a metadata record can be blocked
+    /// in this way, because space for log entries is reserved in advance. The exception is a set of
+    /// entries that needs more than the largest possible reservation.
     fn rotate(&mut self, record_bytes: u64) -> Result<(), LogFailure> {
         let checkpoint = self.checkpoint_records();
         let checkpoint_bytes: u64 =

@@ -50,8 +50,8 @@ pub struct TombstoneRun {
     end: Vec<u8>,
     count: usize,
     newest: Option<Timestamp>,
-    /// Set if the row cache has rejected this scan's report of tombstones, because the scanned
-    /// index was written after the scan began. The scan then sends no more reports.
+    /// Set if the row cache has rejected this scan's report of tombstones, for example because the
+    /// scanned index was written after the scan began. The scan then sends no more reports.
     is_outdated: bool,
 }
 
