@@ -136,8 +136,8 @@ impl Scrubber {
 
 fn report(archive: &Archive, layer: &Arc<Layer>, damage: &Error) -> Result<()> {
     // Report nothing if the manifest already records damage up to this layer's end. Also report
-    // nothing if the layer is no longer in the manifest. A layer is deleted on purpose once nothing
-    // pins it, so its missing files are not damage.
+    // nothing if the layer is no longer in the manifest. Such a layer was deleted on purpose, for
+    // example when the last pin that needed it was removed, so its missing files are not damage.
     if archive.manifest().damaged_until() >= Some(layer.to)
         || !archive.refresh()?.layers().contains_key(&layer.id)
     {

@@ -85,7 +85,8 @@ impl Source {
             }
         }
         // Compare the last commit of `position` with storage's record of that transaction's
-        // outcome. This detects divergence even after the journal has been trimmed.
+        // outcome. That record is found by transaction id and outlives the journal entry, so this
+        // detects divergence even after the journal has been trimmed.
         if let Some((id, tau)) = position.last_commit
             && tau <= applied
             && applied.nanos_since(tau) < self.storage.options().outcome_retention_nanos

@@ -17,7 +17,8 @@ const OFFSET_TOLERANCE_NANOS: u64 = 10_000_000;
 /// shorter than this threshold counts as slewing, and a longer one as a jump.
 const SLEW_NANOS: u64 = 1_000_000_000;
 
-/// A wall-clock date and time with the precision of `timestamptz`. Displayed and serialized as RFC 3339.
+/// A wall-clock date and time with the precision of `timestamptz`. Displayed and serialized as RFC
+/// 3339.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct WallTime(jiff::Timestamp);

@@ -85,9 +85,10 @@ impl Location {
         })
     }
 
-    /// Whether `self` and `last` are the same directory on disk. The inode must match. A reboot can
-    /// change the device number and a rename can change the path, so either of those may differ. If
-    /// both differ, the result is false, because the directory may be in a mounted disk snapshot.
+    /// Whether `self` and `last` are the same directory on disk. The inode must match, and so must
+    /// the creation time if both record one. A reboot can change the device number and a rename can
+    /// change the path, so either of those may differ. If both differ, the result is false, because
+    /// the directory may be in a mounted disk snapshot.
     fn is_same_directory(&self, last: &Location) -> bool {
         self.inode == last.inode
             && self.created.zip(last.created).is_none_or(|(own, last)| own == last)

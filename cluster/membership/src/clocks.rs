@@ -296,8 +296,9 @@ impl ClockSync {
     }
 
     /// Called at startup with `floor`, the highest timestamp in the journals. If this node's clock
-    /// is behind `floor`, for example because the wall clock was set back, advances the clock to
-    /// it.
+    /// is far behind `floor`, as it is after the wall clock was set back, advances the clock to
+    /// `floor`. A small difference is ignored, because a journal's ceiling can be ahead of a
+    /// correct clock.
     pub async fn resume_from(&self, floor: Timestamp) {
         if !self.membership.is_multi_node() {
             if floor > self.clock.now().latest.plus_nanos(CEILING_MARGIN.unsigned_abs()) {

@@ -115,9 +115,10 @@ pub struct Membership {
     /// decommissioned, whatever the membership table says.
     lost: BTreeSet<u32>,
     settings: RwLock<ClusterSettings>,
-    /// This node's state according to its peers' heartbeats. It is set only while a change of this
-    /// node's state has committed but has not been applied here, because the local disk is full,
-    /// stalled or slow.
+    /// This node's state according to its peers' heartbeats. A full, stalled or slow disk may keep
+    /// this node from applying a change of its own state. So this field is set when the disk is in
+    /// that condition and a peer has a higher watermark. It is cleared once this node has caught
+    /// up.
     reported_state: RwLock<Option<NodeState>>,
     is_multi_node: AtomicBool,
     version: ActiveVersion,

@@ -105,7 +105,7 @@ impl Directory {
     ///
     /// After a failover, `has_streamed` is cleared for all members, because some of them may no
     /// longer exist. If such members kept the flag, their replication lag would exceed the RPO
-    /// limit, and the new primary would pause commits.
+    /// limit, and that could make the new primary pause commits.
     pub fn for_new_primary(&self, timeline: TimelineId) -> Directory {
         self.changed(timeline, |next| {
             next.members.values_mut().for_each(|member| member.has_streamed &= !timeline.is_forced);

@@ -293,8 +293,8 @@ impl State {
         (!next.id.is_forced && fork.marker == Some(marker)).then_some(fork)
     }
 
-    /// Returns this cluster's new state after it has received another cluster's announcement.
-    /// Returns `None` if nothing changes.
+    /// Returns this cluster's new state after it has received another cluster's announcement. Like
+    /// the other transitions of `State`, it returns `None` if nothing changes.
     ///
     /// `check` says whether this cluster's journals contain the [position](State::switchover_fork)
     /// at which a standby took over in a switchover. A switchover cannot complete without `check`,

@@ -1,5 +1,5 @@
-//! Chooses the successor of a leader that is stopping, and prevents the stopping node from becoming
-//! leader again.
+//! Chooses the successor of a leader that is stopping, and keeps the leadership from returning to
+//! that node while it exits.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -87,8 +87,8 @@ impl Budget {
 }
 
 /// Waits until the last replica in `asked` is overdue with its answer, and returns the replica to
-/// try next. Returns `None` if no single replica can take over, so that the read must be split
-/// among several.
+/// try next. Returns `None` if the read must be split among several replicas. Never returns if the
+/// other replicas cannot serve the read at all.
 async fn overdue(read: &impl Read, budget: &Budget, asked: Vec<u32>) -> Option<u32> {
     let (begun, node) = (Instant::now(), *asked.last().expect("one was asked"));
     sleep(DELAY).await;
@@ -112,9 +112,9 @@ async fn overdue(read: &impl Read, budget: &Budget, asked: Vec<u32>) -> Option<u
 }
 
 /// Sends the read to the replica `first`, and to further replicas if `first` is late. Returns the
-/// first successful answer. Fails when all replicas that were asked have failed. Also fails when no
-/// single replica can take over from a late one, so that the caller can split the read among
-/// several.
+/// first successful answer. Fails when all replicas that were asked have failed. Also fails when a
+/// late replica fails a probe and only several replicas together can take over. The caller must
+/// then split the read among them.
 pub async fn run<R: Read>(read: &R, budget: &Budget, first: u32) -> Result<R::Answer, ReadError> {
     budget.earn();
     let send = |node: u32| read.send(node).map(move |answer| (node, answer));
