@@ -16,8 +16,8 @@ use crate::services::{Services, micros_of};
 /// How long a starting transaction waits for local storage to apply the commits of other nodes.
 pub const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// While a session waits for a timestamp to pass, it refreshes the clock calibration at this
-/// interval.
+/// While a session waits for a timestamp to pass, or for the clock to become synchronized, it
+/// refreshes the clock calibration at this interval.
 const CLOCK_RECHECK: Duration = Duration::from_millis(50);
 
 /// How recent a transaction's snapshot must be: current, at most a given time old, or at a fixed

@@ -275,7 +275,8 @@ pub async fn barrier(services: &Services, ids: &BTreeSet<TableId>) -> SqlResult<
 
 /// Aborts the concurrent writers of the tables `ids` with a commit that writes no rows, as
 /// [`barrier`] does. That commit also checks that the catalog and this transaction's reads are
-/// unchanged. Returns its timestamp, or `None` if they have changed.
+/// unchanged. Returns its timestamp, or `None` if they have changed or the check could not be
+/// committed for another reason.
 ///
 /// A commit that aborts the writers also aborts this transaction, unless this transaction advances
 /// its snapshot past that commit. Advancing is safe only if the reads are unchanged at that commit,

@@ -25,8 +25,8 @@ use crate::session::snapshot::statement_environment;
 use crate::statements::arguments::Arguments;
 use crate::statements::{UtilityResult, tag};
 
-/// When the buffer of a cursor without SCROLL exceeds this size, the cursor evicts the rows that it
-/// has already passed.
+/// When the buffer of a cursor with neither SCROLL nor WITH HOLD exceeds this size, the cursor
+/// evicts the rows that it has already passed.
 const WINDOW_BYTES: usize = 4 << 20;
 
 pub async fn declare_cursor(

@@ -74,8 +74,8 @@ const WRITE_OVERHEAD_BYTES: usize = 64;
 pub const BULK_BYTES: Threshold = Threshold::new(8 << 20, 16..=1_024);
 
 /// The maximum numbers of bytes and keys in one journal entry. For a transaction that cannot spill
-/// to disk, these limits apply to all of its writes. For any other transaction, they apply only to
-/// the system rows that it writes.
+/// to disk, both limits apply to all of its writes. For any other transaction, only the byte limit
+/// applies, and only to the system rows that it writes.
 const ENTRY_BYTES: usize = 64 << 20;
 const ENTRY_KEYS: usize = 1_000_000;
 /// The size of the largest row that nodes of cluster version 1 can send to each other, including

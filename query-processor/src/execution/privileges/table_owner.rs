@@ -15,7 +15,7 @@ use crate::transaction::Transaction;
 
 /// Runs `work` as the relation's owner. If the owner is not the current role, `work` runs as a
 /// security-restricted operation, as in PostgreSQL. Any settings that it changes are restored
-/// afterwards, and its use of temporary objects or deferred triggers raises an error.
+/// afterwards. It fails if it creates or changes temporary objects, or queues deferred triggers.
 pub fn as_owner<T>(
     environment: &Arc<StatementEnvironment>,
     relation: &Relation,

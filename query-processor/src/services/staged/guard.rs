@@ -87,7 +87,8 @@ impl StagedGuard {
         // Make the commit conflict with large transactions on the same tables. Each table has a
         // *fence*: a reserved id that a large transaction claims when it prepares. Add these ids to
         // the request's conflict checks. Skip temporary tables, which no other session can use.
-        // Also skip a table if the request checks none of its keys for conflicts.
+        // Also skip a table if the request checks none of its keys for conflicts, because no other
+        // transaction uses such a table.
         let shared =
             tables.iter().filter(|(table, checked)| *checked && table.0 < FIRST_TEMPORARY_TABLE);
         request.schema.extend(shared.map(|(table, _)| SchemaUse::Rows(fence_of(*table))));

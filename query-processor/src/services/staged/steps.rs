@@ -84,9 +84,9 @@ pub fn commit_step(
                 | Refusal::Unavailable { .. }
         );
         // After `Fenced` or `Expired`, retry the commit with the same snapshot, because neither
-        // refusal means that the snapshot is stale. A newer snapshot would also not help against a
-        // fence: a transaction may wait for a fenced key only if it is older than the transaction
-        // that holds the fence.
+        // refusal means that the snapshot is stale. Keeping the snapshot also helps against a
+        // fence: an adjudicator lets a transaction wait for a fenced key if it is older than the
+        // fence's holder, but in general refuses a younger one.
         let is_early = matches!(refusal, Refusal::Fenced { .. } | Refusal::Expired);
         if !(is_stale || is_early) || began.elapsed() >= STEP_TIMEOUT {
             return Err(errors::from_refusal(refusal, |_, _| None));
