@@ -1,6 +1,10 @@
 //! DDL: the effects of CREATE, ALTER, DROP, GRANT and COMMENT on the catalog.
 //!
-//! [`execute`] writes nothing. It returns the statement's descriptor changes, its locks, and the tables whose schema the statement changes or relies on. It also returns [`RowWork`]: operations on stored rows that must run in the same transaction, such as building an index, rewriting a table or validating a constraint. The query processor writes the changes and runs these operations.
+//! [`execute`] writes nothing. It returns the statement's descriptor changes, its locks, and the
+//! tables whose schema the statement changes or relies on. It also returns [`RowWork`]: operations
+//! on stored rows that must run in the same transaction, such as building an index, rewriting a
+//! table or validating a constraint. The query processor writes the changes and runs these
+//! operations.
 //!
 //! `dispatch` routes each statement to a function in the module of its object type. The `context`
 //! module describes the state that those functions share.

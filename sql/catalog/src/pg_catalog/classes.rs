@@ -619,8 +619,8 @@ fn pg_index_row(scope: &Scope<'_>, relation: &Relation, index: &Index) -> Row {
     ]
 }
 
-/// The initial grants of a built-in schema, including `public`. Returns `None` if a user created
-/// the schema, or if GRANT or REVOKE has changed its grants.
+/// The initial grants of `pg_catalog`, `information_schema`, `public` or `sys`. Returns `None` for
+/// any other schema, or if GRANT or REVOKE has changed the schema's grants.
 fn initial_schema_grants(schema: &Schema) -> Option<Vec<Grant>> {
     let grants = privileges::schema_grants(schema);
     let is_open = grants.iter().any(|grant| grant.grantee == 0);

@@ -112,8 +112,9 @@ pub(crate) fn create_table(ddl: &mut DdlContext<'_>, create: &CreateTable) -> Sq
     Ok(())
 }
 
-/// Adds the inherited columns to a new table, then the table's own columns. This function creates
-/// no constraints. It collects them in `copied`, and the caller creates them later.
+/// Adds the inherited columns to a new table, then the table's own columns. The constraints that
+/// the statement lists are not created yet. They are collected in `copied`, and the caller creates
+/// them later.
 fn define_columns(
     ddl: &mut DdlContext<'_>,
     table: &mut Relation,

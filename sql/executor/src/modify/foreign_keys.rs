@@ -361,8 +361,8 @@ pub fn run_deferred(env: &dyn Environment, check: &DeferredCheck) -> SqlResult<(
         return Ok(());
     };
     let rows = (check.rows, &check.row_key);
-    // In locking mode, skip the check if no child row to be checked still has these key values.
-    // Locking the parent row could then wait or deadlock needlessly.
+    // In locking mode, skip the check if a cheap search shows that no child row to be checked still
+    // has these key values. Locking the parent row could otherwise wait or deadlock needlessly.
     if locking::for_writes(env).is_some()
         && children::is_obsolete(env, &target.relation, &key.columns, &check.values, rows)?
     {

@@ -92,9 +92,10 @@ fn uses_only_keys(term: &Expr, keys: &[Expr]) -> bool {
 }
 
 /// Moves conditions into the filter of a table scan. A condition with a subquery stays above the
-/// scan, unless an index search might use it. If a condition that may raise an error follows a
-/// condition with a subquery, it also stays above the scan. It is then not evaluated for rows that
-/// the earlier condition rejects.
+/// scan, unless an index search might use it. A condition that may raise an error also stays above
+/// the scan if it follows one that uses a column and an uncorrelated subquery. It is then not
+/// evaluated for rows that the earlier condition rejects. This rule does not apply if the table has
+/// a partial, inverted or expression index (see `may_fail_without_index`).
 fn push_into_table(mut table: Box<Table>, conditions: Vec<Expr>) -> Logical {
     let mut follows_subquery = !table.guarded && table.filter.iter().any(walk::has_subplan);
     let (own, above): (Vec<Expr>, Vec<Expr>) = conditions.into_iter().partition(|term| {
