@@ -60,7 +60,8 @@ impl Renewal {
 
     /// Issues a new node certificate at startup, except during a CA rotation. During a rotation,
     /// the node keeps a certificate that the previous CA signed, provided that the certificate is
-    /// still valid, is for `names`, and is not due for renewal.
+    /// still valid, is for `names`, and is not due for renewal. A pending request from
+    /// [`request_rotation`] always causes a new certificate to be issued.
     pub fn issue_at_start(&self, names: &[String]) -> Result<(), Exit> {
         let revoked = Revoked::read([self.ca_directory.as_path()])?;
         let sorted = |names: &[String]| names.iter().cloned().collect::<BTreeSet<_>>();

@@ -19,7 +19,8 @@ pub trait Claimant {
 }
 
 /// The holders and waiters of one lock. An owner may hold the lock in several modes, but appears at
-/// most once in the lock's queue. Advisory locks also use this structure.
+/// most once in the lock's queue. This structure is also the format in which advisory locks are
+/// stored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lock<H, W> {
     pub holders: SmallVec<[H; 1]>,

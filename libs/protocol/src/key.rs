@@ -305,7 +305,7 @@ mod tests {
     }
 
     /// Keys with a common prefix are distributed evenly over the shards if their table's id comes
-    /// from `spread_table`. Any other table keeps them on one shard.
+    /// from `spread_table`. A table with an id below `FIRST_SPREAD_TABLE` keeps them on one shard.
     #[test]
     fn keys_with_a_common_prefix_span_shards_only_in_spread_tables() {
         let map = ShardMap::new(4);

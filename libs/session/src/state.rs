@@ -110,8 +110,8 @@ pub struct ResultColumn {
 pub struct TemporaryState {
     /// The objects' descriptors, in the catalog's encoding.
     pub descriptors: Vec<Vec<u8>>,
-    /// The counters of temporary sequences, keyed by the sequence's OID and generation. RESTART
-    /// increments the generation.
+    /// The counters of temporary sequences, keyed by the sequence's OID and generation. ALTER
+    /// SEQUENCE increments the generation.
     pub counters: BTreeMap<(Oid, u64), Vec<u8>>,
     /// Encoded results of ANALYZE, by table.
     pub statistics: BTreeMap<Oid, Bytes>,

@@ -70,7 +70,8 @@ struct Inner {
     may_relay: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
 }
 
-/// Why a call to the join service failed. The caller is a node that has not joined a cluster yet.
+/// Why a call to the join service failed. The caller connects without claiming to be a member of
+/// the called node's cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JoinCallError {
     pub reason: String,

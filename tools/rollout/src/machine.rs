@@ -205,8 +205,8 @@ impl Rollout {
             }
         }
         // If a node is in the middle of its upgrade, continue with that node's cluster, so that the
-        // node returns to service. Do so even if another cluster is unhealthy. Begin upgrading a
-        // new cluster only when all upgraded clusters of the ring (upgrade group) are healthy.
+        // node returns to service. Do so even if another cluster is unhealthy. Begin upgrading
+        // another node only when all upgraded clusters of the ring (upgrade group) are healthy.
         let is_busy = |at: &&usize| self.clusters[**at].progress.phase != Phase::Pending;
         let next = working.iter().find(is_busy).or(working.first().filter(|_| unhealthy.is_none()));
         if let Some(&cluster) = next {

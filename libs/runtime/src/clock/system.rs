@@ -21,9 +21,9 @@ const CATCH_UP_DIVISOR: u64 = 1_024;
 /// if the clock lags the wall clock by more than this amount. Most clock readings therefore need
 /// not write the anchor.
 const ANCHOR_STEP_NANOS: u64 = 10_000;
-/// `counter_nanos` checks whether the machine was suspended, but at most once in this interval. It
-/// cannot miss a suspension, because suspending and resuming always advances the raw hardware
-/// counter by more than this interval.
+/// `counter_nanos` checks whether the machine was suspended, but each thread does so at most once
+/// in this interval. The check cannot miss a suspension, because suspending and resuming always
+/// advances the raw hardware counter by more than this interval.
 const SUSPEND_CHECK_NANOS: i64 = 200_000;
 
 /// A clock's serialized state. Another process on this machine uses it to keep the same time.

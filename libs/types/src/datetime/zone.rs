@@ -167,7 +167,7 @@ impl Zone {
     }
 
     /// Whether the zone's offset depends on the date, so that a time of day alone is not enough to
-    /// determine it.
+    /// determine it. Always false for an abbreviation, even one whose offset has changed over time.
     pub(super) fn needs_date(&self) -> bool {
         matches!(&self.rules, Rules::Table(zone) if zone.following(instant(i64::MIN)).next().is_some())
     }
