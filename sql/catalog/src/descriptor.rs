@@ -476,7 +476,7 @@ pub struct Sequence {
     pub cycle: bool,
     /// The table and column that own the sequence.
     pub owned_by: Option<(Oid, AttributeNumber)>,
-    /// Incremented by RESTART, so that nodes drop their cached blocks of values.
+    /// Incremented by ALTER SEQUENCE, so that nodes drop their cached blocks of values.
     pub generation: u64,
 }
 

@@ -6,8 +6,9 @@
 //!  locks ‖ 2 ‖ node ‖ epoch ‖ pid    fence of one session
 //! ```
 //!
-//! A fence is a key that never has a row. The commit of a lock holder checks both of its fences, so
-//! a transaction that writes a fence is either ordered after that commit or makes it fail.
+//! Here a fence is a key that stores no row and exists only to cause conflicts. The commit of a
+//! lock holder is checked for conflicts on both of its fences. A transaction that names a fence in
+//! its write set is therefore either ordered after that commit or makes it fail.
 //!
 //! 1. A lease that has lapsed is never renewed. The node terminates the sessions that hold locks
 //!    under it, and starts a new epoch.

@@ -216,8 +216,8 @@ impl<'a> Binder<'a> {
     }
 }
 
-/// Builds an error that points to a location in the statement's text. As in PostgreSQL, no position
-/// is reported for location 0, the start of the statement.
+/// Builds an error that points to a location in the statement's text. No position is reported for
+/// location 0.
 pub(crate) fn error(state: &'static str, message: impl Into<String>, location: u32) -> SqlError {
     let failure = SqlError::new(state, message);
     if location == 0 { failure } else { failure.at(location) }

@@ -79,7 +79,7 @@ async fn dns_rotates_through_all_readers() {
 }
 
 #[tokio::test]
-async fn dns_gives_standard_answers_for_other_names_and_types() {
+async fn dns_response_code_depends_on_the_queried_name_and_type() {
     let nodes = primary_and_standbys(1).await;
     let endpoint = Endpoint::start(config(&nodes)).await.unwrap();
     wait_for_writer(&endpoint, &["127.0.1.1"]).await;
