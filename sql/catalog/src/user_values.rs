@@ -10,8 +10,7 @@ use types::{Datum, Oid, SqlError, SqlResult, sqlstate};
 use crate::descriptor::UserTypeKind;
 use crate::snapshot::Catalog;
 
-/// The maximum nesting depth of domains over domains. The text form of a composite value may also
-/// contain at most `MAX_NESTING * 64` opening parentheses.
+/// The maximum nesting depth of domains over domains.
 const MAX_NESTING: usize = 32;
 
 /// A field of a composite type: its name, type and modifier.
@@ -139,9 +138,7 @@ pub fn read_value(
         return Ok(Datum::Array(array.into()));
     }
     let fields = composite_fields(catalog, type_oid).ok_or_else(|| unknown_type(type_oid))?;
-    if text.bytes().filter(|byte| *byte == b'(').count() > MAX_NESTING * 64 {
-        return Err(SqlError::new(sqlstate::STATEMENT_TOO_COMPLEX, "stack depth limit exceeded"));
-    }
+    // Each level of nesting doubles the quotes in the text, so the recursion stays shallow.
     let texts = types::io::parse_record(text, fields.len())?;
     let mut values = Vec::with_capacity(fields.len());
     for ((_, field_type, modifier), text) in fields.iter().zip(texts) {

@@ -328,26 +328,22 @@ fn range_condition(
     let mut arms = Vec::new();
     let mut equal: Vec<String> = Vec::new();
     for (place, (key, end)) in keys.iter().zip(ends).enumerate() {
-        let End::Value(value) = end else {
-            // This column's bound is MINVALUE or MAXVALUE. With MINVALUE in a lower bound, or
-            // MAXVALUE in an upper bound, every key that equals the bound in the earlier columns is
-            // inside the range.
-            if equal.is_empty() {
-                return None;
-            }
-            arms.push(equal.clone());
-            break;
-        };
-        let is_last = place + 1 == ends.len();
-        let sign = match (lower, is_last) {
-            (true, true) => ">=",
-            (true, false) => ">",
-            (false, _) => "<",
+        let End::Value(value) = end else { break };
+        // If the next column's bound is MINVALUE in a lower bound, or MAXVALUE in an upper bound,
+        // every key that equals the bound up to this column is inside the range.
+        let sign = match (lower, ends.get(place + 1)) {
+            (true, None | Some(End::Minimum)) => ">=",
+            (true, Some(End::Value(_) | End::Maximum)) => ">",
+            (false, Some(End::Maximum)) => "<=",
+            (false, None | Some(End::Minimum | End::Value(_))) => "<",
         };
         let mut arm = equal.clone();
         arm.push(format!("({key} {sign} {})", constant(value, place)));
         arms.push(arm);
         equal.push(format!("({key} = {})", constant(value, place)));
+    }
+    if arms.is_empty() {
+        return None;
     }
     let arms: Vec<String> = arms
         .into_iter()

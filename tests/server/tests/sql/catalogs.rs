@@ -82,3 +82,27 @@ async fn pgstattuple_counts_live_rows_and_entries() {
     let granted = "grant pg_stat_scan_tables to plain; set role plain; select tuple_count from pgstattuple('t')";
     assert_eq!(rows(&client, granted).await, ["80"]);
 }
+
+#[tokio::test]
+async fn partition_constraint_respects_minvalue_and_maxvalue_in_later_columns() {
+    let server = Server::start(Options::default());
+    let client = connect(&server).await;
+    let create = "create table p (a int, b int) partition by range (a, b);
+        create table open partition of p for values from (1, maxvalue) to (5, minvalue);
+        create table closed partition of p for values from (5, minvalue) to (9, maxvalue)";
+    client.batch_execute(create).await.expect("created");
+    for (table, bounds) in [("open", "(a > 1) AND (a < 5)"), ("closed", "(a >= 5) AND (a <= 9)")] {
+        let sql = format!("select pg_get_partition_constraintdef('{table}'::regclass)");
+        let expected = format!("((a IS NOT NULL) AND (b IS NOT NULL) AND {bounds})");
+        assert_eq!(rows(&client, &sql).await, [expected]);
+    }
+}
+
+#[tokio::test]
+async fn composite_input_accepts_many_parentheses_in_a_text_field() {
+    let server = Server::start(Options::default());
+    let client = connect(&server).await;
+    client.batch_execute("create type note as (id int, body text)").await.expect("created");
+    let sql = "select length((row(1, repeat('(', 5000))::note::text::note).body)";
+    assert_eq!(rows(&client, sql).await, ["5000"]);
+}
