@@ -1,18 +1,20 @@
 //! Converts committed transactions into one engine batch.
 //!
-//! Each write moves the key's newest version to `History` and puts the new version in `Latest`.
+//! Each write moves the key's newest version to the [superseded ones](crate::undo), and puts
+//! the new version in `Latest`.
 //!
 //! | newest version | write | effect |
 //! | --- | --- | --- |
 //! | none | value | value to `Latest` |
 //! | none | deletion | nothing |
 //! | deletion | deletion | nothing |
-//! | anything else | value or deletion | newest to `History`, write to `Latest` |
-//! | value | delta | newest to `History`, sum to `Latest` |
+//! | anything else | value or deletion | newest is superseded, write to `Latest` |
+//! | value | delta | newest is superseded, sum to `Latest` |
 //!
 //! A write to the lock log ([`SystemIndex::LockLog`]) is appended under a unique key, and expires.
 //! A write to [`RANGE_DELETION_TABLE`] is a [range tombstone](crate::range_deletions).
 
+mod bulk;
 mod newest;
 
 use std::cmp::Ordering;
@@ -25,18 +27,19 @@ use protocol::key::{
 };
 use protocol::storage_shard::StorageShard;
 use protocol::threshold::Threshold;
-use protocol::transaction::{DecidedTransaction, DecidedWrite, RowDelta};
+use protocol::transaction::{DecidedTransaction, RowDelta};
 use protocol::{Timestamp, TransactionId};
 
-use self::newest::{Newest, NewestVersions};
+pub use self::bulk::is_bulk;
+use self::newest::{Newest, NewestVersions, Value};
 use crate::engine::{EngineError, KvEngine, Space, WriteBatch};
 use crate::layout::{
     APPLIED_KEY, Applied, GarbageKind, LATEST_HEADER_BYTES, encode_garbage, encode_timestamp,
     history_key, kind_of, latest_header, outcome_key, timed_key,
 };
 use crate::range_deletions::{DeletionSet, RangeDeletion};
-use crate::row_cache::RowCache;
 use crate::sorted_reads::SCAN_KEYS_MIN;
+use crate::undo::{Jumps, Superseded};
 
 /// The size at which a record of the garbage collection queue is finished and a new one begins. The
 /// limit keeps each step of garbage collection small.
@@ -48,14 +51,28 @@ const OUTCOMES_PER_RECORD: Threshold = Threshold::new(256, 1..=8);
 /// number of journals.
 const APPLIED_BYTES: usize = 128;
 
+/// A key with its new value, or with `None` if it is deleted.
+type Write<'a> = (&'a [u8], Option<&'a [u8]>);
+
+fn writes_of(
+    transaction: &DecidedTransaction,
+    share: StorageShard,
+) -> impl Iterator<Item = Write<'_>> {
+    let writes = transaction.writes.iter().map(|write| (&write.key[..], write.value.as_deref()));
+    writes.filter(move |(key, _)| share.has(key))
+}
+
 /// Accumulates transactions into one [`WriteBatch`].
 pub struct BatchBuilder<'a> {
     engine: &'a dyn KvEngine,
-    cache: &'a RowCache,
+    /// Whether superseded versions go to `Undo` instead of `History`.
+    uses_undo: bool,
     batch: WriteBatch,
     newest: NewestVersions<'a>,
     deletions: Option<Arc<DeletionSet>>,
     has_new_deletions: bool,
+    /// Whether the rows of a bulk change are already in `batch`.
+    is_bulk: bool,
     garbage: Vec<u8>,
     outcomes: Vec<u8>,
     records: u32,
@@ -72,16 +89,17 @@ pub struct BatchBuilder<'a> {
 impl<'a> BatchBuilder<'a> {
     pub fn new(
         engine: &'a dyn KvEngine,
-        cache: &'a RowCache,
+        uses_undo: bool,
         deletions: Option<Arc<DeletionSet>>,
     ) -> BatchBuilder<'a> {
         BatchBuilder {
             engine,
-            cache,
+            uses_undo,
             batch: WriteBatch::new(),
             newest: NewestVersions::default(),
             deletions,
             has_new_deletions: false,
+            is_bulk: false,
             garbage: Vec::new(),
             outcomes: Vec::new(),
             records: 0,
@@ -116,7 +134,7 @@ impl<'a> BatchBuilder<'a> {
         self.locks_logged_at
     }
 
-    /// The total size of the superseded row versions that this batch moves to `History`.
+    /// The total size of the superseded row versions of this batch.
     pub fn superseded_bytes(&self) -> u64 {
         self.superseded_bytes
     }
@@ -133,72 +151,78 @@ impl<'a> BatchBuilder<'a> {
         transaction: &'a DecidedTransaction,
         share: StorageShard,
     ) -> Result<(), EngineError> {
-        let tau = transaction.tau_commit;
-        self.last_tau = tau;
-        self.transactions += 1;
-        self.size_bytes += transaction.size_bytes();
-        let writes = || transaction.writes.iter().filter(|write| share.has(&write.key));
+        let tau = self.begin(transaction);
         if transaction.writes.len() >= SCAN_KEYS_MIN.get() {
-            self.newest.read_ahead(self.engine, writes().map(|write| &write.key[..]).collect())?;
+            let keys = writes_of(transaction, share).map(|(key, _)| key).collect();
+            self.newest.read_ahead(self.engine, keys)?;
         }
-        for write in writes() {
+        for write in writes_of(transaction, share) {
             self.write(write, transaction.id, tau)?;
         }
         for row_delta in transaction.row_deltas.iter().filter(|row_delta| share.has(&row_delta.key))
         {
             self.apply_delta(row_delta, tau)?;
         }
+        Ok(())
+    }
+
+    /// Records the transaction's outcome, and returns its commit timestamp.
+    fn begin(&mut self, transaction: &DecidedTransaction) -> Timestamp {
+        let tau = transaction.tau_commit;
+        self.last_tau = tau;
+        self.transactions += 1;
+        self.size_bytes += transaction.size_bytes();
         self.batch.put(Space::Outcomes, &outcome_key(transaction.id), &[&encode_timestamp(tau)]);
         self.outcomes.extend_from_slice(transaction.id.0.as_bytes());
         if self.outcomes.len() >= OUTCOMES_PER_RECORD.get() * 16 {
             self.close_outcomes();
         }
-        Ok(())
+        tau
     }
 
     fn write(
         &mut self,
-        write: &'a DecidedWrite,
+        (key, value): Write<'a>,
         id: TransactionId,
         tau: Timestamp,
     ) -> Result<(), EngineError> {
-        match table_of(&write.key) {
+        match table_of(key) {
             Some(DESCRIPTOR_TABLE | NAME_TABLE) => self.catalog_changed_at = Some(tau),
-            Some(STAGED_TABLE) if write.key.starts_with(&prefix(STAGED_TABLE, PRIMARY_INDEX)) => {
+            Some(STAGED_TABLE) if key.starts_with(&prefix(STAGED_TABLE, PRIMARY_INDEX)) => {
                 self.staged_changed_at = tau;
             }
-            Some(LOCK_TABLE) if write.key[..] == SystemIndex::LockLog.prefix() => {
-                self.log_locks(write, id, tau);
+            Some(LOCK_TABLE) if key == SystemIndex::LockLog.prefix() => {
+                self.log_locks((key, value), id, tau);
                 return Ok(());
             }
-            Some(RANGE_DELETION_TABLE) if deleted_range(&write.key).is_some() => {
-                self.delete_range(write, tau);
+            Some(RANGE_DELETION_TABLE) if deleted_range(key).is_some() => {
+                self.delete_range((key, value), tau);
                 return Ok(());
             }
             _ => {}
         }
-        let slot = self.newest(&write.key, tau)?;
-        match self.newest.take(slot) {
-            None if write.value.is_none() => return Ok(()),
-            None => {}
-            Some(old) if old.value.is_none() && write.value.is_none() => {
+        let slot = self.newest(key, tau)?;
+        let jumps = match self.newest.take(slot) {
+            None if value.is_none() => return Ok(()),
+            None => None,
+            Some(old) if old.value.is_none() && value.is_none() => {
                 self.newest.set(slot, old);
                 return Ok(());
             }
             // The transaction writes this key twice, and the last write wins.
-            Some(old) if old.tau == tau && old.changed => {}
+            Some(old) if old.tau == tau && old.changed => old.jumps,
             Some(old) if old.tau >= tau => return Err(out_of_order(tau, old.tau)),
-            Some(old) => self.supersede(&write.key, &old),
+            Some(old) => self.supersede(key, &old, tau)?,
+        };
+        if value.is_none() {
+            encode_garbage(GarbageKind::Tombstone, key, tau, &mut self.garbage);
         }
-        if write.value.is_none() {
-            encode_garbage(GarbageKind::Tombstone, &write.key, tau, &mut self.garbage);
-        }
-        self.replace(slot, Newest { tau, value: write.value.clone(), changed: true });
+        self.replace(slot, Newest { tau, value: value.map(Value::Written), jumps, changed: true });
         Ok(())
     }
 
-    fn delete_range(&mut self, write: &DecidedWrite, tau: Timestamp) {
-        let prefix = deleted_range(&write.key).filter(|_| write.value.is_some());
+    fn delete_range(&mut self, (key, value): Write<'_>, tau: Timestamp) {
+        let prefix = deleted_range(key).filter(|_| value.is_some());
         let Some(deletion) = prefix.and_then(|prefix| RangeDeletion::new(prefix, tau)) else {
             return;
         };
@@ -214,10 +238,10 @@ impl<'a> BatchBuilder<'a> {
         self.has_new_deletions = true;
     }
 
-    fn log_locks(&mut self, write: &DecidedWrite, id: TransactionId, tau: Timestamp) {
+    fn log_locks(&mut self, (key, value): Write<'_>, id: TransactionId, tau: Timestamp) {
         self.locks_logged_at = tau;
-        let key = [&write.key[..], &encode_timestamp(tau), id.0.as_bytes()].concat();
-        let (header, value) = (latest_header(tau, write.value.as_ref()), write.value.as_deref());
+        let key = [key, &encode_timestamp(tau), id.0.as_bytes()].concat();
+        let header = latest_header(tau, value);
         self.batch.put(Space::Latest, &key, &[&header, value.unwrap_or_default()]);
         encode_garbage(GarbageKind::Expiring, &key, tau, &mut self.garbage);
     }
@@ -234,12 +258,13 @@ impl<'a> BatchBuilder<'a> {
         // Equal timestamps are possible: deltas do not conflict, so two journals may each commit a
         // delta to this row at the same timestamp. The intermediate value need not be kept, because
         // the watermark reaches that timestamp only after both deltas are applied.
-        match old.tau.cmp(&tau) {
-            Ordering::Less => self.supersede(&row_delta.key, &old),
-            Ordering::Equal => {}
+        let jumps = match old.tau.cmp(&tau) {
+            Ordering::Less => self.supersede(&row_delta.key, &old, tau)?,
+            Ordering::Equal => old.jumps,
             Ordering::Greater => return Err(out_of_order(tau, old.tau)),
-        }
-        self.replace(slot, Newest { tau, value: Some(sum.into()), changed: true });
+        };
+        let value = Some(Value::Owned(sum.into()));
+        self.replace(slot, Newest { tau, value, jumps, changed: true });
         Ok(())
     }
 
@@ -247,7 +272,7 @@ impl<'a> BatchBuilder<'a> {
     /// position in `self.newest`. If a range tombstone has deleted that version, the version is
     /// first replaced by a tombstone for this key alone.
     fn newest(&mut self, key: &'a [u8], tau: Timestamp) -> Result<usize, EngineError> {
-        let slot = self.newest.slot_of(key, || self.cache.peek(self.engine, key))?;
+        let slot = self.newest.slot_of(key, || self.engine.get(Space::Latest, key))?;
         let Some(set) = &self.deletions else { return Ok(slot) };
         for deletion in set.over(key) {
             deletion.note_write();
@@ -257,25 +282,44 @@ impl<'a> BatchBuilder<'a> {
         let deleted =
             live.and_then(|old| Some((old.clone(), set.deleting(key, old.tau, tau)?.tau)));
         if let Some((old, tau)) = deleted {
-            self.supersede(key, &old);
+            let jumps = self.supersede(key, &old, tau)?;
             encode_garbage(GarbageKind::Tombstone, key, tau, &mut self.garbage);
-            self.replace(slot, Newest { tau, value: None, changed: true });
+            self.replace(slot, Newest { tau, value: None, jumps, changed: true });
         }
         Ok(slot)
     }
 
-    /// Moves `old`, until now the key's newest version, to `History`, the key space of superseded
-    /// versions.
-    fn supersede(&mut self, key: &[u8], old: &Newest) {
-        let kind = [kind_of(old.value.as_ref())];
-        let value = old.value.as_deref().unwrap_or_default();
-        self.superseded_bytes += (key.len() + LATEST_HEADER_BYTES + value.len()) as u64;
-        self.batch.put(Space::History, &history_key(key, old.tau), &[&kind, value]);
+    /// Stores `old`, until now the key's newest version, as superseded by the commit at `at`.
+    /// Returns the jumps of its undo record, if it has one.
+    fn supersede(
+        &mut self,
+        key: &[u8],
+        old: &Newest<'_>,
+        at: Timestamp,
+    ) -> Result<Option<Jumps>, EngineError> {
+        let value = old.value.as_deref();
+        self.note_superseded(key, value);
+        if self.uses_undo {
+            let old = Superseded { key, tau: old.tau, value, jumps: old.jumps };
+            return old.store(at, self.engine, &mut self.batch).map(Some);
+        }
+        let parts = [&[kind_of(value)], value.unwrap_or_default()];
+        self.batch.put(Space::History, &history_key(key, old.tau), &parts);
         encode_garbage(GarbageKind::Version, key, old.tau, &mut self.garbage);
+        Ok(None)
     }
 
-    fn replace(&mut self, slot: usize, version: Newest) {
+    fn note_superseded(&mut self, key: &[u8], value: Option<&[u8]>) {
+        let bytes = key.len() + LATEST_HEADER_BYTES + value.map_or(0, <[u8]>::len);
+        self.superseded_bytes += bytes as u64;
+    }
+
+    fn replace(&mut self, slot: usize, version: Newest<'a>) {
         self.newest.set(slot, version);
+        self.limit_garbage();
+    }
+
+    fn limit_garbage(&mut self) {
         if self.garbage.len() >= GARBAGE_RECORD_BYTES.get() {
             self.close_garbage();
         }
@@ -308,37 +352,44 @@ impl<'a> BatchBuilder<'a> {
         self.close_garbage();
         self.close_outcomes();
         let keys = self.newest.len();
-        self.batch.reserve(keys + 1, self.size_bytes + keys * LATEST_HEADER_BYTES + APPLIED_BYTES);
-        // Write the newest versions (`Latest`) after the superseded ones (`History`). A concurrent
+        let bytes = if self.is_bulk { 0 } else { self.size_bytes };
+        self.batch.reserve(keys + 1, bytes + keys * LATEST_HEADER_BYTES + APPLIED_BYTES);
+        // Write the newest versions (`Latest`) after the superseded ones. A concurrent
         // reader may see only a prefix of the batch (see `KvEngine`), and must still find the old
         // version. Write in key order, so that each memtable insertion follows the search path of
         // the previous one.
         for (key, Newest { tau, value, .. }) in self.newest.into_changed() {
-            let header = latest_header(tau, value.as_ref());
+            let header = latest_header(tau, value.as_deref());
             self.batch.put(Space::Latest, key, &[&header, value.as_deref().unwrap_or_default()]);
         }
         if let Some(tau) = self.catalog_changed_at {
             applied.catalog_changed_at = tau;
         }
         self.batch.put(Space::Meta, APPLIED_KEY, &[&applied.encode()]);
-        debug_assert!(is_history_first(&self.batch), "a version is replaced before it is kept");
+        debug_assert!(
+            self.is_bulk || is_history_first(&self.batch),
+            "a version is replaced before it is kept"
+        );
         (self.batch, self.deletions.filter(|_| self.has_new_deletions))
     }
 }
 
-/// Whether the batch has the required write order: for every key, the writes to `History` come
+/// Whether the batch has the required write order: for every key, the superseded versions come
 /// before the write to `Latest`.
 fn is_history_first(batch: &WriteBatch) -> bool {
     let mut replaced = std::collections::BTreeSet::new();
-    let history = batch.writes().enumerate().filter(|(_, write)| write.space == Space::History);
-    let relevant = history.last().map_or(0, |(at, _)| at + 1);
-    batch.writes().take(relevant).all(|write| {
-        if write.space == Space::Latest {
+    let is_older = |space| matches!(space, Space::History | Space::Undo);
+    let older = batch.writes().enumerate().filter(|(_, write)| is_older(write.space));
+    let relevant = older.last().map_or(0, |(at, _)| at + 1);
+    batch.writes().take(relevant).all(|write| match write.space {
+        Space::Latest => {
             replaced.insert(write.key);
+            true
         }
-        write.space != Space::History
-            || replaced.is_empty()
-            || !replaced.contains(&crate::layout::key_of_history(write.key)[..])
+        _ if replaced.is_empty() => true,
+        Space::History => !replaced.contains(&crate::layout::key_of_history(write.key)[..]),
+        Space::Undo => !replaced.contains(crate::undo::key_of_undo(write.key)),
+        Space::Meta | Space::Garbage | Space::Outcomes | Space::OutcomeTimes | Space::Pages => true,
     })
 }
 

@@ -1,10 +1,10 @@
 //! MVCC garbage collection: removes, in small steps, the versions that no read above the horizon
 //! needs.
 //!
-//! A batch that supersedes a version or deletes a key also writes a record to `Garbage`, which is
-//! ordered by timestamp. Collectable versions are therefore always at the front of that queue, need
-//! no search, and survive a restart. A version superseded at τ is needed only by reads before τ, so
-//! it can be removed once the horizon reaches τ.
+//! A version superseded at τ is needed only by reads before τ, so it can be removed once the horizon
+//! reaches τ. `Undo` is ordered by that timestamp, so its front is dropped. Tombstones and the
+//! versions in `History` are listed in `Garbage`, a queue that is ordered in the same way. Garbage
+//! therefore needs no search, and is still found after a restart.
 
 use std::ops::Bound;
 
@@ -22,7 +22,7 @@ use crate::layout::{
 
 /// The number of removals at which a garbage collection batch ends. The writer lock is released
 /// between batches.
-const REMOVALS_PER_STEP: Threshold = Threshold::new(256, 2..=16);
+pub const REMOVALS_PER_STEP: Threshold = Threshold::new(256, 2..=16);
 
 /// A garbage collection queue (`Garbage` or `OutcomeTimes`), and how far it has been collected.
 /// Removed records leave LSM tombstones, so scanning from the start each time would become ever
@@ -124,6 +124,27 @@ pub fn collect_versions(
         queue.write(engine, &batch)?;
     }
     Ok(removed)
+}
+
+/// Adds removals of the first records of `Undo` to `batch`: of at most `most` that are not needed at
+/// `horizon`. Returns their number.
+pub fn take_undo(
+    engine: &dyn KvEngine,
+    horizon: Timestamp,
+    most: usize,
+    batch: &mut WriteBatch,
+) -> Result<usize, EngineError> {
+    let end = encode_timestamp(horizon.next());
+    let (start, end) = (Bound::Unbounded, Bound::Excluded(&end[..]));
+    let mut records = engine.view().range(Space::Undo, start, end, Direction::Ascending);
+    let mut taken = 0;
+    while taken < most
+        && let Some((key, _)) = records.next()?
+    {
+        batch.remove(Space::Undo, key);
+        taken += 1;
+    }
+    Ok(taken)
 }
 
 /// Runs one step of garbage collection for the outcomes of transactions that committed at or before

@@ -5,8 +5,6 @@ use std::time::Duration;
 use protocol::storage_shard::StorageShard;
 use protocol::transaction::OUTCOME_RETENTION_NANOS;
 
-use crate::row_cache::RowCacheOptions;
-
 /// How long superseded versions are kept without a snapshot that pins them: 5.5 minutes
 /// (`docs/reference/limits.md`).
 const RETENTION_NANOS: u64 = 330 * 1_000_000_000;
@@ -22,7 +20,6 @@ pub struct StorageOptions {
     /// The interval between flushes while transactions are being applied. After a crash, the
     /// journals redeliver the unflushed ones.
     pub persist_every: Duration,
-    pub row_cache: RowCacheOptions,
     /// The storage shard whose rows this replica stores. It must not change for an existing engine.
     pub share: StorageShard,
 }
@@ -33,7 +30,6 @@ impl Default for StorageOptions {
             retention_nanos: RETENTION_NANOS,
             outcome_retention_nanos: OUTCOME_RETENTION_NANOS,
             persist_every: Duration::from_secs(1),
-            row_cache: RowCacheOptions::default(),
             share: StorageShard::ALL,
         }
     }

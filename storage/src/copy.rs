@@ -22,6 +22,7 @@ use serde::{Deserialize, Serialize};
 use crate::engine::{EngineError, KvEngine, KvView, Pairs, Space, WriteBatch};
 use crate::layout::{APPLIED_KEY, Applied, SNAPSHOT_POSITION_KEY, key_of_history};
 use crate::storage::Storage;
+use crate::undo::key_of_undo;
 
 const PAIR_HEADER_BYTES: usize = 9;
 
@@ -158,6 +159,7 @@ impl CopyOut {
                 Some((key, _)) if *space == Space::Latest && !self.share.has(key) => {}
                 Some((key, _))
                     if *space == Space::History && !self.share.has(&key_of_history(key)) => {}
+                Some((key, _)) if *space == Space::Undo && !self.share.has(key_of_undo(key)) => {}
                 Some((key, value)) => {
                     put(&mut chunk, *space, key, value)?;
                     if let Some(last) = &mut self.position {
@@ -185,7 +187,7 @@ pub fn copy_in(engine: &dyn KvEngine, mut chunk: &[u8]) -> Result<(), EngineErro
     let mut batch = WriteBatch::new();
     while !chunk.is_empty() {
         let (header, rest) = chunk.split_at_checked(PAIR_HEADER_BYTES).ok_or_else(broken)?;
-        let space = Space::ALL.into_iter().find(|space| *space as u8 == header[0]);
+        let space = Space::from_byte(header[0]);
         let length = |at: usize| {
             let four = header[at..at + 4].try_into().expect("four bytes");
             u32::from_le_bytes(four) as usize

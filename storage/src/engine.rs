@@ -1,8 +1,8 @@
-//! The ordered key-value engine below MVCC: a small trait with three implementations.
+//! The ordered key-value engine below MVCC: a small trait with four implementations.
 //!
-//! [`disk::DiskEngine`] is an LSM tree and [`memory::MemoryEngine`] a map; both pass the suite in
-//! `conformance`. Neither interprets timestamps. [`overlay::OverlayEngine`] layers one of them over
-//! the base of a clone.
+//! [`disk::DiskEngine`] is an LSM tree and [`memory::MemoryEngine`] a map. [`paged::PagedEngine`]
+//! packs the pairs into pages, which it stores in one of those two. All three pass the suite in
+//! `conformance`. [`overlay::OverlayEngine`] layers an engine over the base of a clone.
 
 #[cfg(test)]
 pub mod conformance;
@@ -11,10 +11,12 @@ pub mod disk;
 pub mod long_keys;
 pub mod memory;
 pub mod overlay;
+pub mod paged;
 
 use std::ops::Bound;
 
 use bytes::Bytes;
+use protocol::Timestamp;
 use protocol::storage::Direction;
 
 /// A separate ordered key space, like a column family.
@@ -25,7 +27,7 @@ pub enum Space {
     Meta = 1,
     /// The newest version of each key.
     Latest = 2,
-    /// Superseded versions.
+    /// Superseded versions, ordered by row. Only cluster versions 1 and 2 add any.
     History = 3,
     /// The garbage collection queue, ordered by timestamp.
     Garbage = 4,
@@ -34,17 +36,49 @@ pub enum Space {
     /// The ids of committed transactions, ordered by commit timestamp. Garbage collection uses this
     /// order to find the entries of `Outcomes` that have expired.
     OutcomeTimes = 6,
+    /// Superseded versions, ordered by the commit that superseded them.
+    Undo = 7,
+    /// The records of a [`paged::PagedEngine`]. This space exists only in its base engine.
+    Pages = 8,
 }
 
 impl Space {
-    pub const ALL: [Space; 6] = [
+    /// The key spaces of MVCC storage.
+    pub const ALL: [Space; 7] = [
         Space::Meta,
         Space::Latest,
         Space::History,
         Space::Garbage,
         Space::Outcomes,
         Space::OutcomeTimes,
+        Space::Undo,
     ];
+    /// The number of key spaces in a base engine.
+    const COUNT: usize = Space::Pages.index() + 1;
+
+    /// The member of [`Space::ALL`] that is stored as `byte`.
+    pub(crate) fn from_byte(byte: u8) -> Option<Space> {
+        Space::ALL.into_iter().find(|space| *space as u8 == byte)
+    }
+
+    const fn index(self) -> usize {
+        self as usize - 1
+    }
+}
+
+/// Converts bounds to an inclusive start and an exclusive end, which is `None` if there is no end.
+fn half_open((start, end): (Bound<&[u8]>, Bound<&[u8]>)) -> (Vec<u8>, Option<Vec<u8>>) {
+    let start = match start {
+        Bound::Included(key) => key.to_vec(),
+        Bound::Excluded(key) => [key, &[0]].concat(),
+        Bound::Unbounded => Vec::new(),
+    };
+    let end = match end {
+        Bound::Included(key) => Some([key, &[0]].concat()),
+        Bound::Excluded(key) => Some(key.to_vec()),
+        Bound::Unbounded => None,
+    };
+    (start, end)
 }
 
 /// A failed engine operation.
@@ -110,7 +144,12 @@ impl WriteBatch {
 
     /// Adds a write of `key` to the batch. The value is the concatenation of `parts`.
     pub fn put(&mut self, space: Space, key: &[u8], parts: &[&[u8]]) {
-        let (start, key_end) = self.place_key(space, key);
+        self.put_prefixed(space, &[], key, parts);
+    }
+
+    /// Like [`WriteBatch::put`], for the key that consists of `prefix` and `key`.
+    pub fn put_prefixed(&mut self, space: Space, prefix: &[u8], key: &[u8], parts: &[&[u8]]) {
+        let (start, key_end) = self.place_key(space, prefix, key);
         for part in parts {
             self.bytes.extend_from_slice(part);
         }
@@ -119,13 +158,14 @@ impl WriteBatch {
     }
 
     pub fn remove(&mut self, space: Space, key: &[u8]) {
-        let (start, key_end) = self.place_key(space, key);
+        let (start, key_end) = self.place_key(space, &[], key);
         self.writes.push(PlacedWrite { space, start, key_end, value_end: None });
     }
 
-    fn place_key(&mut self, space: Space, key: &[u8]) -> (u32, u32) {
+    fn place_key(&mut self, space: Space, prefix: &[u8], key: &[u8]) -> (u32, u32) {
         self.bytes.push(space as u8);
         let start = self.offset();
+        self.bytes.extend_from_slice(prefix);
         self.bytes.extend_from_slice(key);
         (start, self.offset())
     }
@@ -159,6 +199,13 @@ impl WriteBatch {
     }
 }
 
+/// An estimate of the pages that [`KvEngine::drop_files`] has dropped. Dropped files do not count.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Dropped {
+    pub pairs: u64,
+    pub bytes: u64,
+}
+
 /// A key and its value, valid until the stream's next call.
 pub type Pair<'a> = (&'a [u8], &'a [u8]);
 
@@ -185,6 +232,12 @@ pub trait KvView: Send + Sync {
         direction: Direction,
     ) -> Pairs;
 
+    /// The pairs of `Latest` in `start..end`, for a read at `tau`. The stream may omit the rows that
+    /// were deleted at or before `tau`.
+    fn live_range(&self, start: &[u8], end: &[u8], direction: Direction, _tau: Timestamp) -> Pairs {
+        self.range(Space::Latest, Bound::Included(start), Bound::Excluded(end), direction)
+    }
+
     /// Declares that the view may be long-lived. After this call, the view no longer keeps the
     /// memtables of later writes in memory, but its `get` may be slower.
     fn detach(&self) {}
@@ -200,9 +253,8 @@ pub trait KvView: Send + Sync {
 /// appear one by one, in their order: a flush or compaction that ends meanwhile makes fjall publish
 /// the batch early. Two rules follow:
 ///
-/// - A batch puts a superseded version into `History` before it replaces that version in `Latest`,
-///   and readers look in `Latest` first. A read at a timestamp below the batch then finds its
-///   version in one of the two.
+/// - A batch stores a superseded version before it replaces that version in `Latest`, and readers
+///   look in `Latest` first. A read at a timestamp below the batch then finds its version.
 /// - A reader that needs whole batches, such as a copy, opens its view while no batch is being
 ///   written.
 pub trait KvEngine: Send + Sync + 'static {
@@ -224,11 +276,40 @@ pub trait KvEngine: Send + Sync + 'static {
     /// Returns when all batches written before the call survive a loss of power.
     fn persist(&self) -> Result<(), EngineError>;
 
-    /// Durably drops the key-value pairs in `start..end` that can be dropped cheaply, such as whole
-    /// files. Older values of the dropped keys may reappear. The call may be slow, and may run
-    /// concurrently with the writer.
-    fn drop_files(&self, _space: Space, _start: &[u8], _end: &[u8]) -> Result<(), EngineError> {
+    /// Fails with [`EngineError::Full`] if the engine would now refuse a batch of `bytes`.
+    fn check_space(&self, _bytes: u64) -> Result<(), EngineError> {
         Ok(())
+    }
+
+    /// Whether so many writes are buffered in memory that `persist` should be called without delay.
+    fn should_persist(&self) -> bool {
+        false
+    }
+
+    /// Starts to store the pairs in pages, if the engine can. This needs cluster version 3, and
+    /// cannot be undone. `compact` converts the existing pairs.
+    fn enable_pages(&self) -> Result<(), EngineError> {
+        Ok(())
+    }
+
+    /// Whether [`KvEngine::enable_pages`] has taken effect.
+    fn has_pages(&self) -> bool {
+        false
+    }
+
+    /// Drops the pairs in `start..end` that can be dropped cheaply, such as whole files or pages.
+    /// The call may be slow, and may run
+    /// concurrently with the writer.
+    ///
+    /// With pages, the drop becomes durable like a batch. Otherwise it is durable at once, and older
+    /// values of the dropped keys may reappear.
+    fn drop_files(
+        &self,
+        _space: Space,
+        _start: &[u8],
+        _end: &[u8],
+    ) -> Result<Dropped, EngineError> {
+        Ok(Dropped::default())
     }
 
     /// Whether flushes or compactions are so far behind that further large batches would stall all
@@ -237,7 +318,7 @@ pub trait KvEngine: Send + Sync + 'static {
         false
     }
 
-    /// Starts deferred compactions. Returns whether it should be called again soon. It may run
+    /// Starts deferred compactions and conversions. Returns whether it should be called again soon. It may run
     /// concurrently with the writer.
     fn compact(&self) -> Result<bool, EngineError> {
         Ok(false)

@@ -9,11 +9,15 @@
 //! | `Meta` | `base` | in a clone, the name of its base (the archived data from which it reads unchanged rows) |
 //! | `Meta` | `range deletion`, timestamp (8), prefix | a range tombstone, with a flag (1): whether the range was written after the deletion |
 //! | `Meta` | `snapshot position` | how much of a snapshot from another node is stored |
+//! | `Meta` | `undo` | empty; present once superseded versions are stored in `Undo` |
 //! | `Latest` | the key | `tau_commit` (8 bytes), kind (1), value |
 //! | `History` | escaped key, inverted `tau_commit` (8) | kind (1), value |
+//! | `Undo` | timestamp of the superseding commit (8), the key | flags (1), `tau_commit` (8), [jumps](crate::undo) (0 or 24), value |
 //! | `Garbage` | timestamp (8), number (4) | the versions to remove once the horizon reaches that timestamp |
 //! | `Outcomes` | outcome table's prefix, transaction id (16) | `tau_commit` (8) |
 //! | `OutcomeTimes` | timestamp (8), number (4) | the ids of transactions that committed at or before that timestamp |
+//!
+//! From cluster version 3 on, the engine packs these pairs into [pages](crate::engine::paged).
 //!
 //! All integers are big endian. Keys are arbitrary bytes and one may be a prefix of another, so
 //! `History` escapes them: a zero byte is written as `00 FF`, and `00 00` terminates the key. This
@@ -34,6 +38,7 @@ pub const LOADED_KEY: &[u8] = b"loaded";
 pub const HORIZON_KEY: &[u8] = b"horizon";
 pub const RANGE_DELETION_KEY: &[u8] = b"range deletion";
 pub const BULK_GARBAGE_KEY: &[u8] = b"garbage";
+pub const UNDO_KEY: &[u8] = b"undo";
 pub const SNAPSHOT_POSITION_KEY: &[u8] = b"snapshot position";
 
 /// The version of these formats. Storage refuses to open data that has another version.
@@ -49,13 +54,13 @@ fn corrupt(what: &str) -> EngineError {
     EngineError::Corrupt(what.to_owned())
 }
 
-pub fn kind_of(value: Option<&Bytes>) -> u8 {
+pub fn kind_of(value: Option<&[u8]>) -> u8 {
     if value.is_some() { KIND_VALUE } else { KIND_TOMBSTONE }
 }
 
 /// Encodes the header of a row version in the `Latest` key space: its commit timestamp, and whether
 /// it is a value or a deletion.
-pub fn latest_header(tau: Timestamp, value: Option<&Bytes>) -> [u8; LATEST_HEADER_BYTES] {
+pub fn latest_header(tau: Timestamp, value: Option<&[u8]>) -> [u8; LATEST_HEADER_BYTES] {
     let mut header = [0; LATEST_HEADER_BYTES];
     header[..TAU_BYTES].copy_from_slice(&tau.0.to_be_bytes());
     header[TAU_BYTES] = kind_of(value);
@@ -73,9 +78,19 @@ pub fn encode_latest(tau: Timestamp, value: &[u8], version: &mut Vec<u8>) {
 
 /// Decodes a row version from the `Latest` space into its timestamp and its value. The value is
 /// `None` for a deletion.
+#[inline]
 pub fn split_latest(stored: &[u8]) -> Result<(Timestamp, Option<&[u8]>), EngineError> {
     let tau = timestamp_at(stored, 0).ok_or_else(|| corrupt("a version without a timestamp"))?;
     Ok((tau, split_kind(stored, TAU_BYTES)?))
+}
+
+/// If `stored` is a deletion in the format of `Latest`, returns its timestamp.
+#[inline]
+pub fn deleted_at(stored: &[u8]) -> Option<Timestamp> {
+    match stored {
+        [tau @ .., KIND_TOMBSTONE] if tau.len() == TAU_BYTES => timestamp_at(tau, 0),
+        _ => None,
+    }
 }
 
 /// Decodes a row version from the `History` space into its value, or `None` for a deletion.
@@ -83,6 +98,7 @@ pub fn split_history(stored: &[u8]) -> Result<Option<&[u8]>, EngineError> {
     split_kind(stored, 0)
 }
 
+#[inline]
 fn split_kind(stored: &[u8], at: usize) -> Result<Option<&[u8]>, EngineError> {
     match stored.get(at) {
         Some(&KIND_VALUE) => Ok(stored.get(at + 1..)),
@@ -91,6 +107,7 @@ fn split_kind(stored: &[u8], at: usize) -> Result<Option<&[u8]>, EngineError> {
     }
 }
 
+#[inline]
 fn timestamp_at(bytes: &[u8], at: usize) -> Option<Timestamp> {
     let eight = bytes.get(at..at + TAU_BYTES)?.try_into().ok()?;
     Some(Timestamp(u64::from_be_bytes(eight)))
@@ -126,14 +143,10 @@ pub fn key_of_history(placed: &[u8]) -> Vec<u8> {
     key
 }
 
-/// The inclusive range of keys in the `History` space that holds the superseded versions of `key`
-/// at or before `tau`, newest first.
-pub fn history_range(key: &[u8], tau: Timestamp) -> (Vec<u8>, Vec<u8>) {
-    let start = history_key(key, tau);
-    let mut end = start.clone();
-    let tau_at = end.len() - TAU_BYTES;
-    end[tau_at..].fill(0xFF);
-    (start, end)
+/// Extracts the timestamp from a key that [`history_key`] built.
+pub fn history_tau(placed: &[u8]) -> Result<Timestamp, EngineError> {
+    let inverted = placed.last_chunk().ok_or_else(|| corrupt("a version without a timestamp"))?;
+    Ok(Timestamp(!u64::from_be_bytes(*inverted)))
 }
 
 /// Builds the key of a record in one of the two garbage collection queues, `Garbage` and
@@ -180,7 +193,7 @@ pub struct Garbage {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum GarbageKind {
-    /// The version of `key` at `tau`, which has been superseded.
+    /// The version of `key` at `tau`, which has been superseded and is in `History`.
     Version = 0,
     /// The tombstone that deleted `key` at `tau`. It is removed only if it is still the key's
     /// newest version.
@@ -287,7 +300,7 @@ mod tests {
             .collect();
         assert!(placed.is_sorted());
         for key in &keys {
-            let (start, end) = history_range(key, Timestamp(6));
+            let (start, end) = (history_key(key, Timestamp(6)), history_key(key, Timestamp::ZERO));
             let inside = placed.iter().filter(|one| (&start..=&end).contains(one)).count();
             assert_eq!(inside, 2, "the versions at 5 and 0 of this key and of no other");
         }

@@ -2,16 +2,18 @@
 //!
 //! ```text
 //!  crossbar ──Delivery──▶ apply ──one batch──▶ engine: Latest   key → τ, value
-//!                                                      History  key, !τ → value
-//!                                                      Garbage  τ → what is superseded by τ
+//!                                                      Undo     τ, key → the version that τ superseded
+//!                                                      Garbage  τ → the tombstones to remove
 //!                                                      Meta     watermark, journal positions
-//!  readers ──get(key, τ)──▶ row cache, or else Latest, and only if that is too new: History
+//!  readers ──get(key, τ)──▶ Latest, and only if that is too new: Undo
 //! ```
+//!
+//! The engine keeps these pairs in [packed pages](engine::paged).
 //!
 //! # Rules
 //!
 //! 1. The newest version of a key is in `Latest`, and the older ones that a read may still need are
-//!    in `History`. The common read, of the newest version, is one point lookup.
+//!    in `Undo`. The common read, of the newest version, is one point lookup.
 //! 2. Rows, watermark and journal positions are written in one batch. After a crash, storage is
 //!    exactly at one watermark, and the journals redeliver from there. Applying is idempotent:
 //!    transactions at or below the watermark are skipped.
@@ -20,8 +22,8 @@
 //! 4. A read below the *horizon* is rejected. The horizon trails the watermark by the retention
 //!    period and never passes a snapshot pin. It advances before any version is removed.
 //! 5. A scan reads one snapshot of the engine, unaffected by concurrent applies.
-//! 6. Key ranges of `Latest` that are read but not written are cached (module `row_cache`). A batch
-//!    invalidates its keys in the cache before it is written.
+//! 6. Before cluster version 3, the engine stores each pair as a row of its own, and superseded
+//!    versions are in `History`. See [`Storage::follow_version`].
 //!
 //! # A worked example, with a crash
 //!
@@ -30,21 +32,20 @@
 //! | space | after 20 | after 30 |
 //! | --- | --- | --- |
 //! | Latest | `a → (20, "y")` | `a → (30, deleted)` |
-//! | History | `a, 10 → "x"` | `a, 20 → "y"`; `a, 10 → "x"` |
-//! | Garbage | `20 → version (a, 10)` | `30 → version (a, 20), deletion (a, 30)`; `20 → …` |
+//! | Undo | `20, a → (10, "x")` | `20, a → (10, "x")`; `30, a → (20, "y")` |
+//! | Garbage | | `30 → tombstone (a, 30)` |
 //! | Meta | watermark 20, journal 0 at 2 | watermark 30, journal 0 at 3 |
 //!
-//! A read at 25 finds 30 in `Latest`, which is too new, and then the first entry of `a` at or after
-//! `!25` in `History`: "y". Now the power fails, with the batch of 20 durable and that of 30 not.
-//! Storage reopens in the state "after 20" and reports "watermark 20, journal 0 at 2". The journal
-//! redelivers position 3, which restores the state "after 30". Had the batch of 30 survived,
-//! position 3 would not be redelivered, and a duplicate would be skipped because 30 is not above
-//! the watermark.
+//! A read at 25 finds 30 in `Latest`, which is too new, and then looks up `30, a` in `Undo`: "y".
+//! Now the power fails, with the batch of 20 durable and that of 30 not. Storage reopens in the
+//! state "after 20" and reports "watermark 20, journal 0 at 2". The journal redelivers position 3,
+//! which restores the state "after 30". Had the batch of 30 survived, position 3 would not be
+//! redelivered, and a duplicate would be skipped because 30 is not above the watermark.
 //!
-//! Five and a half minutes later the horizon reaches 30. Garbage collection reads `Garbage` from
-//! its front and removes `(a, 10)` and `(a, 20)` from `History`. The tombstone is still the newest
-//! version of `a`, so it is removed from `Latest`. If a long read pins snapshot 15, the horizon
-//! stays there and nothing is removed until that read ends.
+//! Five and a half minutes later the horizon reaches 30. The tombstone is still the newest version
+//! of `a`, so garbage collection removes it from `Latest`. It also drops the front of `Undo`, up to
+//! timestamp 30. If a long read pins snapshot 15, the horizon stays there and nothing is removed
+//! until that read ends.
 //!
 //! # Scope
 //!
@@ -66,21 +67,21 @@ pub mod load;
 mod maintenance;
 mod progress;
 mod range_deletions;
-mod row_cache;
 mod scan_snapshot;
 pub mod scattered;
 mod sorted_reads;
 mod storage;
 mod storage_metrics;
+mod undo;
 mod watches;
 
 pub use crate::config::StorageOptions;
 pub use crate::engine::corruption::recorded_corruption;
 pub use crate::engine::disk::{DiskEngine, DiskOptions};
 pub use crate::engine::memory::MemoryEngine;
+pub use crate::engine::paged::{PageOptions, PagedEngine};
 pub use crate::engine::{EngineError, KvEngine};
 pub use crate::layout::Applied;
 pub use crate::maintenance::{Maintenance, MaintenanceEvents};
 pub use crate::progress::StorageProgress;
-pub use crate::row_cache::RowCacheOptions;
 pub use crate::storage::{Condition, Storage};

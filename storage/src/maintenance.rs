@@ -24,6 +24,7 @@ pub(crate) struct DirtyFlag {
 #[derive(Default)]
 struct State {
     dirty: bool,
+    is_urgent: bool,
     stopping: bool,
 }
 
@@ -32,6 +33,15 @@ impl DirtyFlag {
         let mut state = self.state.lock();
         if !state.dirty {
             state.dirty = true;
+            self.changed.notify_all();
+        }
+    }
+
+    /// Like [`DirtyFlag::mark`], but also ends the pause before the next flush.
+    pub fn hurry(&self) {
+        let mut state = self.state.lock();
+        if !state.is_urgent {
+            (state.dirty, state.is_urgent) = (true, true);
             self.changed.notify_all();
         }
     }
@@ -46,8 +56,8 @@ impl DirtyFlag {
     fn wait(&self, pause: std::time::Duration) -> bool {
         let mut state = self.state.lock();
         self.changed.wait_while(&mut state, |state| !state.dirty && !state.stopping);
-        self.changed.wait_while_for(&mut state, |state| !state.stopping, pause);
-        state.dirty = false;
+        self.changed.wait_while_for(&mut state, |state| !state.stopping && !state.is_urgent, pause);
+        (state.dirty, state.is_urgent) = (false, false);
         !state.stopping
     }
 }
@@ -106,7 +116,14 @@ fn run(storage: &Storage, events: &impl MaintenanceEvents) {
 }
 
 fn round(storage: &Storage, events: &impl MaintenanceEvents) -> Result<(), EngineError> {
-    let applied = storage.persist()?;
+    let applied = match storage.persist() {
+        // The journals keep the transactions until there is space for a checkpoint.
+        Err(EngineError::Full { .. }) => {
+            storage.dirty.mark();
+            return Ok(());
+        }
+        other => other?,
+    };
     events.durable(&applied);
     let collected = match storage.collect(COLLECT_PER_ROUND) {
         // A full disk is not fatal here. Garbage collection needs disk space to write its removals,
@@ -119,7 +136,8 @@ fn round(storage: &Storage, events: &impl MaintenanceEvents) -> Result<(), Engin
             Err(EngineError::Full { .. }) => false,
             other => other?,
         };
-    if has_more {
+    // The removals of garbage collection stay in memory until the next pass makes them durable.
+    if has_more || collected > 0 {
         storage.dirty.mark();
     }
     storage.report();

@@ -3,13 +3,13 @@
 //! A write to [`protocol::key::range_deletion_key`] at τ deletes all versions under a key prefix
 //! that are older than τ. Reads at τ and later no longer see those versions.
 //!
-//! A read checks range tombstones only for a key's newest version, which is in `Latest`. Older
-//! versions, in `History`, need no check: when a deleted key is written again, storage first adds a
-//! tombstone at τ for that key to `History`.
+//! A read checks range tombstones only for a key's newest version, which is in `Latest`. Superseded
+//! versions need no check: when a deleted key is written again, storage first adds a tombstone at τ
+//! for that key to its superseded versions.
 //!
-//! Once the horizon has reached τ, the range is *purged*. The engine drops the files that lie
-//! entirely within the range. The remaining key-value pairs are removed in steps, and the last step
-//! removes the range tombstone.
+//! Once the horizon has reached τ, the range is *purged*. The engine drops the pages or files that
+//! lie entirely within the range. The remaining key-value pairs are removed in steps, and the last
+//! step removes the range tombstone.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -23,7 +23,7 @@ use protocol::storage::Direction;
 use protocol::threshold::Threshold;
 use protocol::{TableId, Timestamp};
 
-use crate::engine::{EngineError, KvEngine, Space, WriteBatch};
+use crate::engine::{Dropped, EngineError, KvEngine, Space, WriteBatch};
 use crate::layout::{RANGE_DELETION_KEY, decode_timestamp, encode_timestamp, split_latest};
 
 /// The maximum number of key-value pairs that one step of a purge examines. The limit is high
@@ -78,10 +78,10 @@ impl RangeDeletion {
     }
 
     /// Drops the engine's files that lie within the range, unless they may contain newer versions.
-    pub fn drop_files(&self, engine: &dyn KvEngine) -> Result<(), EngineError> {
+    pub fn drop_files(&self, engine: &dyn KvEngine) -> Result<Dropped, EngineError> {
         let has_later_writes = self.has_later_writes.lock();
         match *has_later_writes {
-            true => Ok(()),
+            true => Ok(Dropped::default()),
             false => engine.drop_files(Space::Latest, &self.start, &self.end),
         }
     }

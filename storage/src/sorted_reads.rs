@@ -1,10 +1,9 @@
 //! Looks up the newest versions of many keys at once, using a scan where the keys are close
 //! together.
 //!
-//! Applying a write needs the key's previous version. A point read searches every level of the
-//! engine, while an open scan fetches its next key-value pair for a fraction of that cost. A scan
-//! suits a bulk load or a large UPDATE, because few other stored keys lie between the keys that
-//! they write.
+//! Applying a write needs the key's previous version. A point read searches from the root, while an
+//! open scan fetches its next key-value pair for a fraction of that cost. A scan suits a bulk load
+//! or a large UPDATE, because few other stored keys lie between the keys that they write.
 
 use std::ops::Bound;
 
@@ -21,56 +20,54 @@ pub const SCAN_KEYS_MIN: Threshold = Threshold::new(64, 2..=8);
 /// Limits a scan that replaces point lookups. The scan may read [`SCAN_KEYS_MIN`] key-value pairs,
 /// plus this many for each requested key that it has looked up so far. If it reads more, it is
 /// abandoned.
-const PAIRS_PER_KEY: usize = 4;
+const PAIRS_PER_KEY: usize = 8;
 
 /// Reads the newest stored version of each key. The keys may be in any order, but only ascending
 /// keys can be read with a scan instead of point lookups.
 pub fn read(engine: &dyn KvEngine, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, EngineError> {
-    read_with(engine, keys, |key| engine.get(Space::Latest, key))
-}
-
-/// Like [`read`], but calls `get` for each key that is looked up individually instead of by a scan.
-pub fn read_with(
-    engine: &dyn KvEngine,
-    keys: &[&[u8]],
-    get: impl Fn(&[u8]) -> Result<Option<Bytes>, EngineError>,
-) -> Result<Vec<Option<Bytes>>, EngineError> {
     let mut values = Vec::with_capacity(keys.len());
-    for run in keys.chunk_by(|a, b| a < b && a.get(..PREFIX_BYTES) == b.get(..PREFIX_BYTES)) {
-        let before = values.len();
-        if run.len() >= SCAN_KEYS_MIN.get() {
-            scan(engine, run, &mut values)?;
-        }
-        for key in &run[values.len() - before..] {
-            values.push(get(key)?);
-        }
-    }
+    visit(engine, keys, |stored| {
+        values.push(stored.map(Bytes::copy_from_slice));
+        Ok(())
+    })?;
     Ok(values)
 }
 
-/// Looks up `keys` in order with one scan, and appends their values to `values`. If the scan passes
-/// too many unrequested rows, it stops early and leaves the remaining keys unread.
-fn scan(
+/// Like [`read`], but passes the versions to `found`, in the order of the keys.
+pub fn visit(
     engine: &dyn KvEngine,
     keys: &[&[u8]],
-    values: &mut Vec<Option<Bytes>>,
+    mut found: impl FnMut(Option<&[u8]>) -> Result<(), EngineError>,
 ) -> Result<(), EngineError> {
-    let (first, last) = (Bound::Included(keys[0]), Bound::Included(keys[keys.len() - 1]));
-    let mut pairs = engine.view().range(Space::Latest, first, last, Direction::Ascending);
-    let (mut done, mut passed) = (0, 0);
-    while passed <= SCAN_KEYS_MIN.get() + PAIRS_PER_KEY * done {
-        let pair = pairs.next()?;
-        passed += 1;
-        while done < keys.len() && pair.is_none_or(|(stored, _)| keys[done] <= stored) {
-            let found = pair.filter(|(stored, _)| keys[done] == *stored);
-            values.push(found.map(|(_, value)| Bytes::copy_from_slice(value)));
-            done += 1;
-        }
-        if done == keys.len() {
-            break;
+    for run in keys.chunk_by(|a, b| a < b && a.get(..PREFIX_BYTES) == b.get(..PREFIX_BYTES)) {
+        let done =
+            if run.len() >= SCAN_KEYS_MIN.get() { scan(engine, run, &mut found)? } else { 0 };
+        for key in &run[done..] {
+            found(engine.get(Space::Latest, key)?.as_deref())?;
         }
     }
     Ok(())
+}
+
+/// Looks up `keys` in order with one scan, and returns how many it has looked up. The scan stops
+/// early if it passes too many unrequested rows.
+fn scan(
+    engine: &dyn KvEngine,
+    keys: &[&[u8]],
+    found: &mut impl FnMut(Option<&[u8]>) -> Result<(), EngineError>,
+) -> Result<usize, EngineError> {
+    let (first, last) = (Bound::Included(keys[0]), Bound::Included(keys[keys.len() - 1]));
+    let mut pairs = engine.view().range(Space::Latest, first, last, Direction::Ascending);
+    let (mut done, mut passed) = (0, 0);
+    while done < keys.len() && passed <= SCAN_KEYS_MIN.get() + PAIRS_PER_KEY * done {
+        let pair = pairs.next()?;
+        passed += 1;
+        while done < keys.len() && pair.is_none_or(|(stored, _)| keys[done] <= stored) {
+            found(pair.filter(|(stored, _)| keys[done] == *stored).map(|(_, value)| value))?;
+            done += 1;
+        }
+    }
+    Ok(done)
 }
 
 #[cfg(test)]

@@ -3,11 +3,12 @@
 mod bulk_garbage;
 mod changes;
 mod collection;
+mod upgrade;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use parking_lot::{Mutex, RwLock};
 use protocol::delivery::{ApplyError, Delivery, DeliverySink, WatermarkWait};
 use protocol::journal::BoxFuture;
@@ -15,23 +16,23 @@ use protocol::storage::{
     ChangeWatch, Changed, ReadError, ReadStorage, ScanCursor, ScanRequest, SnapshotPin,
 };
 use protocol::threshold::Threshold;
-use protocol::{Timestamp, TransactionId};
+use protocol::{ActiveVersion, Timestamp, TransactionId};
 use runtime::fault_injection::{Mark, Site, fires, reached};
 
 use self::bulk_garbage::BulkGarbage;
-use crate::apply::BatchBuilder;
+use crate::apply::{BatchBuilder, is_bulk};
 use crate::collect::Queue;
 use crate::config::StorageOptions;
-use crate::cursor::{Cursor, as_of, as_of_under};
+use crate::cursor::{Cursor, as_of};
 use crate::engine::{EngineError, KvEngine, KvView, Space};
 use crate::horizon::{Horizon, PinOwner};
 use crate::layout::{
-    APPLIED_KEY, Applied, HORIZON_KEY, LOADED_KEY, decode_timestamp, outcome_key, split_latest,
+    APPLIED_KEY, Applied, HORIZON_KEY, LATEST_HEADER_BYTES, LOADED_KEY, UNDO_KEY, decode_timestamp,
+    outcome_key, split_latest,
 };
 use crate::maintenance::DirtyFlag;
 use crate::progress::{Operations, StorageProgress};
-use crate::range_deletions::{DeletionSet, RangeDeletion, RangeDeletions};
-use crate::row_cache::RowCache;
+use crate::range_deletions::{RangeDeletion, RangeDeletions};
 use crate::scan_snapshot::ScanSnapshot;
 use crate::sorted_reads::{self, SCAN_KEYS_MIN};
 use crate::storage_metrics::StorageMetrics;
@@ -50,6 +51,12 @@ struct Writer {
     /// `applied`. If the watermark advances without any transaction, it is stored only with the
     /// next batch of transactions, so that a read-only workload causes no disk writes.
     stored: Applied,
+    /// Whether superseded versions are stored in `Undo` instead of `History`.
+    uses_undo: bool,
+    /// Whether [`Storage::upgrade`] has nothing left to do.
+    is_upgraded: bool,
+    /// The horizon at which `Undo` was last found to have no garbage.
+    undo_collected_to: Timestamp,
     versions: Queue,
     outcomes: Queue,
     /// The purge in progress, if any: the range tombstone whose rows are being removed, and the key
@@ -76,7 +83,6 @@ pub enum Condition {
 /// One node's MVCC replica.
 pub struct Storage {
     engine: Arc<dyn KvEngine>,
-    row_cache: Arc<RowCache>,
     options: StorageOptions,
     writer: Mutex<Writer>,
     watermark: AtomicU64,
@@ -90,6 +96,7 @@ pub struct Storage {
     watches: Watches,
     condition: RwLock<Condition>,
     crossbar: OnceLock<Arc<dyn WatermarkWait>>,
+    version: OnceLock<ActiveVersion>,
     pub(crate) dirty: DirtyFlag,
     batches: Operations,
     flushes: Operations,
@@ -123,10 +130,10 @@ impl Storage {
             "storage opened"
         );
         let bulk_garbage = BulkGarbage::load(engine.as_ref())?;
+        let uses_undo = engine.get(Space::Meta, UNDO_KEY)?.is_some();
         Ok(Arc::new(Storage {
             deletions: RangeDeletions::load(engine.as_ref())?,
             engine,
-            row_cache: Arc::new(RowCache::new(options.row_cache.clone())),
             options,
             watermark: AtomicU64::new(applied.watermark.0),
             catalog_changed_at: AtomicU64::new(applied.catalog_changed_at.0),
@@ -140,12 +147,16 @@ impl Storage {
             writer: Mutex::new(Writer {
                 stored: applied.clone(),
                 applied,
+                uses_undo,
+                is_upgraded: false,
+                undo_collected_to: Timestamp::ZERO,
                 versions: Queue::new(Space::Garbage),
                 outcomes: Queue::new(Space::OutcomeTimes),
                 purging: None,
                 bulk_garbage,
             }),
             crossbar: OnceLock::new(),
+            version: OnceLock::new(),
             dirty: DirtyFlag::default(),
             batches: Operations::default(),
             flushes: Operations::default(),
@@ -235,7 +246,7 @@ impl Storage {
         let mut writer = self.writer.lock();
         if writer.stored.positions != writer.applied.positions {
             let mut applied = writer.applied.clone();
-            let batch = self.builder().finish(&mut applied).0;
+            let batch = self.builder(&writer).finish(&mut applied).0;
             self.engine.write(&batch).inspect_err(|error| self.note(error))?;
             writer.stored = applied;
             self.dirty.mark();
@@ -279,20 +290,6 @@ impl Storage {
         if tau > watermark { Err(ReadError::NotYet { watermark }) } else { Ok(()) }
     }
 
-    fn snapshot_at(&self, tau: Timestamp, deletions: Option<Arc<DeletionSet>>) -> ScanSnapshot {
-        let (engine, cache) = (self.engine.clone(), self.row_cache.clone());
-        ScanSnapshot::new(engine, cache, self.horizon.clone(), tau, deletions)
-    }
-
-    /// Reads the stored version of `key` from the `Latest` space after a miss in the row cache.
-    /// After enough misses, it also loads the surrounding rows into the cache.
-    fn get_uncached(&self, key: &[u8], tau: Timestamp) -> Result<Option<Bytes>, EngineError> {
-        if self.row_cache.missed(key) {
-            self.row_cache.load(&self.snapshot_at(tau, None), key)?;
-        }
-        self.row_cache.read(self.engine.as_ref(), key)
-    }
-
     /// Returns the value of `key` that a read at `tau` sees. `stored` is the key's entry in
     /// `Latest`, that is, its newest version.
     fn visible(
@@ -301,12 +298,16 @@ impl Storage {
         stored: Option<Bytes>,
         tau: Timestamp,
     ) -> Result<Option<Bytes>, EngineError> {
-        let Some(stored) = stored else { return Ok(None) };
+        let Some(mut stored) = stored else { return Ok(None) };
         match split_latest(&stored)? {
-            (written_at, value) if written_at <= tau => {
-                Ok(value.map(|value| stored.slice_ref(value)))
+            (written_at, _) if written_at > tau => {
+                as_of(self.engine.view().as_ref(), None, key, tau)
             }
-            _ => as_of(self.engine.view().as_ref(), key, tau),
+            (_, None) => Ok(None),
+            (_, Some(_)) => {
+                stored.advance(LATEST_HEADER_BYTES);
+                Ok(Some(stored))
+            }
         }
     }
 
@@ -325,8 +326,8 @@ impl Storage {
         }
     }
 
-    fn builder(&self) -> BatchBuilder<'_> {
-        BatchBuilder::new(self.engine.as_ref(), &self.row_cache, self.deletions.current())
+    fn builder(&self, writer: &Writer) -> BatchBuilder<'_> {
+        BatchBuilder::new(self.engine.as_ref(), writer.uses_undo, self.deletions.current())
     }
 
     fn write_batch(
@@ -342,11 +343,13 @@ impl Storage {
             let superseded_bytes = builder.superseded_bytes();
             let (mut batch, deletions) = builder.finish(&mut applied);
             writer.bulk_garbage.note_batch(superseded_bytes, last, &mut batch);
-            let writing = self.row_cache.write(&batch);
             self.engine.write(&batch)?;
-            writing.finish();
             deletions.into_iter().for_each(|set| self.deletions.replace(set));
-            self.dirty.mark();
+            if self.engine.should_persist() {
+                self.dirty.hurry();
+            } else {
+                self.dirty.mark();
+            }
             writer.stored = applied.clone();
             self.metrics.applied_transactions.increment(transactions as u64);
             self.metrics.written_bytes.increment(batch.size_bytes() as u64);
@@ -369,28 +372,41 @@ impl Storage {
         if delivery.watermark <= done {
             return Ok(());
         }
-        let mut builder = self.builder();
-        let mut last = done;
-        for transaction in &delivery.transactions {
-            if transaction.tau_commit <= done {
+        if !delivery.transactions.is_empty() {
+            self.upgrade(&mut writer)?;
+        }
+        let mut builder = self.builder(&writer);
+        let (mut last, mut was_bulk) = (done, false);
+        let mut transactions = delivery.transactions.iter().peekable();
+        while let Some(transaction) = transactions.next() {
+            let tau = transaction.tau_commit;
+            if tau <= done {
                 continue;
             }
+            let is_alone =
+                tau > last && transactions.peek().is_none_or(|next| next.tau_commit > tau);
+            let is_bulk = writer.uses_undo && is_alone && is_bulk(transaction);
             // A full batch ends only where the commit timestamp changes. Two journals may commit at
             // the same timestamp. Such commits must be in the same batch, because the batch
             // advances the watermark to the timestamp of its last commit.
             let is_full = builder.size_bytes() >= BATCH_BYTES.get()
                 || builder.transactions() >= BATCH_TRANSACTIONS.get()
+                || was_bulk
+                || is_bulk && builder.transactions() > 0
                 || fires(Site::DeliverySplit);
-            if is_full && transaction.tau_commit > last {
+            if is_full && tau > last {
                 reached(Mark::DeliveryInParts);
                 let applied = Applied { watermark: last, ..writer.applied.clone() };
                 self.write_batch(&mut writer, builder, applied)?;
                 self.batches.step();
-                builder = self.builder();
+                builder = self.builder(&writer);
             }
-            builder.add(transaction, self.options.share)?;
+            match is_bulk {
+                true => builder.add_bulk(transaction, self.options.share)?,
+                false => builder.add(transaction, self.options.share)?,
+            }
             self.watches.note(transaction);
-            last = transaction.tau_commit;
+            (last, was_bulk) = (tau, is_bulk);
         }
         let mut applied = Applied { watermark: delivery.watermark, ..writer.applied.clone() };
         applied.positions.extend(delivery.positions.iter().copied());
@@ -447,39 +463,28 @@ impl ReadStorage for Storage {
     fn get(&self, key: &[u8], tau: Timestamp) -> Result<Option<Bytes>, ReadError> {
         self.check_watermark(tau)?;
         let deletions = self.deletions.current().filter(|set| set.over(key).next().is_some());
-        if let Some(deletions) = deletions {
-            let value = as_of_under(&deletions, self.engine.view().as_ref(), key, tau)?;
-            return self.check_horizon(tau).map(|()| value);
-        }
-        let value = match self.row_cache.find(key) {
-            Some(span) => match span.get(key).map(split_latest).transpose()? {
-                None => None,
-                Some((written_at, value)) if written_at <= tau => value.map(Bytes::copy_from_slice),
-                Some(_) => as_of(self.engine.view().as_ref(), key, tau)?,
-            },
-            None => self.visible(key, self.get_uncached(key, tau)?, tau)?,
+        let value = match deletions {
+            Some(deletions) => as_of(self.engine.view().as_ref(), Some(&deletions), key, tau)?,
+            None => self.visible(key, self.engine.get(Space::Latest, key)?, tau)?,
         };
         self.check_horizon(tau)?;
         self.metrics.read_bytes.increment(value.as_ref().map_or(0, |value| value.len() as u64));
         Ok(value)
     }
 
-    /// Reads the uncached keys in key order. One scan reads keys that are close together.
+    /// Reads many keys in key order. One scan reads keys that are close together.
     fn multi_get(&self, keys: &[Bytes], tau: Timestamp) -> Result<Vec<Option<Bytes>>, ReadError> {
         self.check_watermark(tau)?;
-        let is_batched = keys.len() >= SCAN_KEYS_MIN.get() && self.deletions.current().is_none();
-        let (mut values, mut uncached) = (vec![None; keys.len()], Vec::new());
-        for (position, key) in keys.iter().enumerate() {
-            match is_batched && self.row_cache.find(key).is_none() {
-                true => uncached.push((&key[..], position)),
-                false => values[position] = self.get(key, tau)?,
-            }
+        if keys.len() < SCAN_KEYS_MIN.get() || self.deletions.current().is_some() {
+            self.check_horizon(tau)?;
+            return keys.iter().map(|key| self.get(key, tau)).collect();
         }
-        uncached.sort_unstable();
-        let sorted: Vec<&[u8]> = uncached.iter().map(|(key, _)| *key).collect();
-        let get = |key: &[u8]| self.get_uncached(key, tau);
-        let stored = sorted_reads::read_with(self.engine.as_ref(), &sorted, get)?;
-        for ((key, position), stored) in uncached.into_iter().zip(stored) {
+        let mut values = vec![None; keys.len()];
+        let mut placed: Vec<(&[u8], usize)> = keys.iter().map(|key| &key[..]).zip(0..).collect();
+        placed.sort_unstable();
+        let sorted: Vec<&[u8]> = placed.iter().map(|(key, _)| *key).collect();
+        let stored = sorted_reads::read(self.engine.as_ref(), &sorted)?;
+        for ((key, position), stored) in placed.into_iter().zip(stored) {
             values[position] = self.visible(key, stored, tau)?;
             self.metrics
                 .read_bytes
@@ -493,7 +498,8 @@ impl ReadStorage for Storage {
         self.check_horizon(request.tau)?;
         let deletions = self.deletions.current();
         let deletions = deletions.filter(|set| set.overlaps(&request.start, &request.end));
-        let snapshot = Arc::new(self.snapshot_at(request.tau, deletions));
+        let (engine, horizon) = (Arc::clone(&self.engine), self.horizon.clone());
+        let snapshot = Arc::new(ScanSnapshot::new(engine, horizon, request.tau, deletions));
         Ok(Box::new(Cursor::new(snapshot, request, self.metrics.clone())))
     }
 
@@ -527,8 +533,9 @@ impl ReadStorage for Storage {
         let stored = sorted_reads::read(self.engine.as_ref(), &borrowed)?;
         for (position, (key, newest)) in keys.iter().zip(stored).enumerate() {
             let Some(newest) = newest else { continue };
-            if split_latest(&newest)?.0 > before && before < after {
-                changed.extend(self.change_of(position, key, (before, after))?);
+            let written_at = split_latest(&newest)?.0;
+            if written_at > before && before < after {
+                changed.extend(self.change_of(position, (key, written_at), (before, after))?);
             }
         }
         self.check_horizon(before)?;

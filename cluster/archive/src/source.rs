@@ -134,9 +134,7 @@ pub fn scan(
         tau: at,
         direction: Direction::Ascending,
         filter: None,
-        // The scan never reaches this limit. The limit is set only to keep the scanned rows out of
-        // the row cache, which scans with a limit do not fill.
-        limit: Some(u64::MAX),
+        limit: None,
     };
     loop {
         let page = Page::read(rows, request.clone(), usize::MAX)?.unpack()?;

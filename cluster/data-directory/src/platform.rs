@@ -12,7 +12,9 @@ use membership::trimming::StorageEvents;
 use membership::{FailureSignal, Identity, NodeError, Platform};
 use parking_lot::Mutex;
 use runtime::files::{Files, SystemFiles};
-use storage::{DiskEngine, DiskOptions, EngineError, KvEngine, Maintenance, Storage};
+use storage::{
+    DiskEngine, DiskOptions, EngineError, KvEngine, Maintenance, PageOptions, PagedEngine, Storage,
+};
 
 use crate::ADDRESS_CACHE;
 use crate::disk_space::SpaceGuard;
@@ -20,6 +22,7 @@ use crate::disk_space::SpaceGuard;
 pub struct SystemPlatform {
     directory: PathBuf,
     disk: DiskOptions,
+    pages: PageOptions,
     space: Arc<SpaceGuard>,
     /// A channel that disconnects when the crossbar's thread ends, so that shutdown can wait for
     /// the thread.
@@ -28,9 +31,14 @@ pub struct SystemPlatform {
 }
 
 impl SystemPlatform {
-    pub fn new(directory: PathBuf, disk: DiskOptions, space: Arc<SpaceGuard>) -> SystemPlatform {
+    pub fn new(
+        directory: PathBuf,
+        disk: DiskOptions,
+        pages: PageOptions,
+        space: Arc<SpaceGuard>,
+    ) -> SystemPlatform {
         let (crossbar_ended, maintenance) = Default::default();
-        SystemPlatform { directory, disk, space, crossbar_ended, maintenance }
+        SystemPlatform { directory, disk, pages, space, crossbar_ended, maintenance }
     }
 
     fn path(&self, folder: Folder) -> PathBuf {
@@ -66,7 +74,9 @@ impl Platform for SystemPlatform {
 
     fn open_engine(&self, folder: Folder) -> Result<Arc<dyn KvEngine>, NodeError> {
         let path = self.path(folder);
-        let engine = DiskEngine::open(&path, &self.disk).map_err(|error| {
+        let disk = DiskEngine::open(&path, &self.disk);
+        let engine = disk.and_then(|disk| PagedEngine::open(Arc::new(disk), &self.pages));
+        let engine = engine.map_err(|error| {
             let message = format!("storage in {} could not be opened: {error}", path.display());
             match error {
                 EngineError::Corrupt(_) => NodeError::Corrupt(message),

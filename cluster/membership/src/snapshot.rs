@@ -144,6 +144,10 @@ impl Fetcher<'_> {
             self.on_disk(move || platform.remove(folder)).await?;
         }
         let engine = self.open().await?;
+        if self.identity.cluster_version >= ClusterVersion::V3 {
+            let engine = engine.clone();
+            self.on_disk(move || engine.enable_pages()).await?;
+        }
         let received = loop {
             let chunk = match stream.receiver.next().await {
                 Ok(Some(chunk)) => chunk,

@@ -200,10 +200,10 @@ pub struct StartOptions {
     /// limit [default: 60% of RAM or of the container's limit].
     #[arg(long, env = "QUORATE_MAX_MEMORY", value_parser = parse_size, value_name = "SIZE", help_heading = "Tuning")]
     pub max_memory: Option<u64>,
-    /// Size of the block cache.
+    /// Size of the cache for storage's pages and files.
     #[arg(long, env = "QUORATE_CACHE", default_value = "256MiB", value_parser = parse_size, value_name = "SIZE", help_heading = "Tuning")]
     pub cache: u64,
-    /// Size of the row cache; 0 disables it.
+    /// Further memory for cached pages, in addition to --cache.
     #[arg(long, env = "QUORATE_ROW_CACHE", default_value = "256MiB", value_parser = parse_size, value_name = "SIZE", help_heading = "Tuning")]
     pub row_cache: u64,
     /// Refuse commits (53100) when free disk space falls below this; reads continue.

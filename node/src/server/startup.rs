@@ -14,7 +14,7 @@ use exit::Exit;
 use membership::join::{Admission, JoinRequest};
 use membership::member::{ClockSource, MemberConfig, Opened};
 use membership::{Member, NodeError, Platform};
-use storage::{DiskOptions, RowCacheOptions, StorageOptions};
+use storage::{DiskOptions, PageOptions, StorageOptions};
 use tokio::signal::unix::SignalKind;
 use transport::{Network, TransportConfig};
 
@@ -224,8 +224,13 @@ fn system_platform(
     files: FileBudget,
     space: Arc<SpaceGuard>,
 ) -> Arc<dyn Platform> {
+    // The block cache needs room mainly for indexes and filters, so pages get the rest.
+    let block_cache_bytes = (options.cache / 4).max(options.cache.min(32 << 20));
+    let page_cache_bytes = (options.cache - block_cache_bytes).saturating_add(options.row_cache);
+    let cache_bytes = usize::try_from(page_cache_bytes).unwrap_or(usize::MAX);
+    let pages = thresholds::pages(PageOptions { cache_bytes, ..PageOptions::default() });
     let disk = DiskOptions {
-        cache_bytes: options.cache,
+        cache_bytes: block_cache_bytes,
         // Give each memtable an eighth of the cache size, within bounds. Several are in memory at
         // once: three under steady writes, and more during a long compaction.
         memtable_bytes: (options.cache / 8).clamp(32 << 20, 64 << 20),
@@ -233,13 +238,11 @@ fn system_platform(
         open_files: files.storage_files,
         ..DiskOptions::default()
     };
-    Arc::new(SystemPlatform::new(directory.path.clone(), thresholds::disk(disk), space))
+    Arc::new(SystemPlatform::new(directory.path.clone(), thresholds::disk(disk), pages, space))
 }
 
 fn storage_options(options: &StartOptions) -> StorageOptions {
-    let bytes = usize::try_from(options.row_cache).unwrap_or(usize::MAX);
-    let row_cache = thresholds::row_cache(RowCacheOptions { bytes, ..RowCacheOptions::default() });
     let retention = options.transactions.version_retention.as_nanos();
     let retention_nanos = u64::try_from(retention).unwrap_or(u64::MAX);
-    StorageOptions { row_cache, retention_nanos, ..StorageOptions::default() }
+    StorageOptions { retention_nanos, ..StorageOptions::default() }
 }

@@ -3,7 +3,7 @@
 
 use membership::hooks::Hooks;
 use protocol::threshold::Threshold;
-use storage::{DiskOptions, RowCacheOptions};
+use storage::{DiskOptions, PageOptions};
 
 pub const TRANSACTION_MEMORY: Threshold = Threshold::unlimited(1 << 10..=32 << 10);
 
@@ -11,11 +11,11 @@ const BLOCK_CACHE_BYTES: Threshold = Threshold::unlimited(64 << 10..=2 << 20);
 const MEMTABLE_BYTES: Threshold = Threshold::unlimited(256 << 10..=4 << 20);
 const INGEST_WRITES: Threshold = Threshold::unlimited(16..=256);
 
-const ROW_CACHE_BYTES: Threshold = Threshold::unlimited(32 << 10..=1 << 20);
-const SPAN_ROWS: Threshold = Threshold::unlimited(4..=32);
-const SPAN_BYTES: Threshold = Threshold::unlimited(512..=8 << 10);
-const COPY_AFTER_ROWS: Threshold = Threshold::unlimited(1..=8);
-const TOMBSTONES_PER_STEP: Threshold = Threshold::unlimited(1..=4);
+const PAGE_CACHE_BYTES: Threshold = Threshold::unlimited(64 << 10..=2 << 20);
+const PAGE_BYTES: Threshold = Threshold::unlimited(256..=4 << 10);
+const DELTA_BYTES: Threshold = Threshold::unlimited(64..=1 << 10);
+const FANOUT: Threshold = Threshold::unlimited(4..=16);
+const CHECKPOINT_BYTES: Threshold = Threshold::unlimited(64 << 10..=1 << 20);
 
 const CONFLICT_KEYS: Threshold = Threshold::unlimited(64..=512);
 const CONFLICT_TABLES: Threshold = Threshold::unlimited(16..=64);
@@ -32,14 +32,13 @@ pub fn disk(normal: DiskOptions) -> DiskOptions {
     }
 }
 
-pub fn row_cache(normal: RowCacheOptions) -> RowCacheOptions {
-    RowCacheOptions {
-        bytes: ROW_CACHE_BYTES.get().min(normal.bytes),
-        span_rows: SPAN_ROWS.get().min(normal.span_rows),
-        span_bytes: SPAN_BYTES.get().min(normal.span_bytes),
-        copy_after_rows: COPY_AFTER_ROWS.get().min(normal.copy_after_rows),
-        tombstones_per_step: TOMBSTONES_PER_STEP.get().min(normal.tombstones_per_step),
-        ..normal
+pub fn pages(normal: PageOptions) -> PageOptions {
+    PageOptions {
+        cache_bytes: PAGE_CACHE_BYTES.get().min(normal.cache_bytes),
+        page_bytes: PAGE_BYTES.get().min(normal.page_bytes),
+        delta_bytes: DELTA_BYTES.get().min(normal.delta_bytes),
+        fanout: FANOUT.get().min(normal.fanout),
+        checkpoint_bytes: CHECKPOINT_BYTES.get().min(normal.checkpoint_bytes),
     }
 }
 

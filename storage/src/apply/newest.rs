@@ -1,16 +1,18 @@
 //! The newest versions of the keys that one batch writes.
 
 use std::hash::{BuildHasher, RandomState};
+use std::ops::Deref;
 use std::sync::LazyLock;
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use hashbrown::HashTable;
 use protocol::Timestamp;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::engine::{EngineError, KvEngine};
-use crate::layout::split_latest;
+use crate::layout::{LATEST_HEADER_BYTES, split_latest};
 use crate::sorted_reads;
+use crate::undo::Jumps;
 
 static SEED: LazyLock<u64> = LazyLock::new(|| RandomState::new().hash_one(0));
 
@@ -18,10 +20,31 @@ fn hash(key: &[u8]) -> u64 {
     xxh3_64_with_seed(key, *SEED)
 }
 
+/// The value of a row version.
 #[derive(Clone)]
-pub struct Newest {
+pub enum Value<'a> {
+    /// A value within a transaction.
+    Written(&'a [u8]),
+    Owned(Bytes),
+}
+
+impl Deref for Value<'_> {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        match self {
+            Value::Written(value) => value,
+            Value::Owned(value) => value,
+        }
+    }
+}
+
+#[derive(Clone)]
+pub struct Newest<'a> {
     pub tau: Timestamp,
-    pub value: Option<Bytes>,
+    pub value: Option<Value<'a>>,
+    /// The jumps of the undo record that this version's commit wrote, if that is in this batch.
+    pub jumps: Option<Jumps>,
     /// Whether the current batch wrote this version.
     pub changed: bool,
 }
@@ -32,7 +55,7 @@ pub struct Newest {
 pub struct NewestVersions<'a> {
     /// Each key with its newest version, in the order in which the keys were first used. A large
     /// transaction uses its keys in sorted order.
-    versions: Vec<(&'a [u8], Option<Newest>)>,
+    versions: Vec<(&'a [u8], Option<Newest<'a>>)>,
     slots: HashTable<usize>,
     /// The position in `versions` just after the key that was looked up last. The next lookup tries
     /// this position first, which avoids hashing when keys arrive in sorted order.
@@ -45,9 +68,12 @@ impl<'a> NewestVersions<'a> {
     }
 
     fn push(&mut self, key: &'a [u8], stored: Option<Bytes>) -> Result<usize, EngineError> {
-        let version = stored.map(|stored| {
-            let (tau, value) = split_latest(&stored)?;
-            Ok(Newest { tau, value: value.map(|value| stored.slice_ref(value)), changed: false })
+        let version = stored.map(|mut stored| {
+            let (tau, is_value) =
+                split_latest(&stored).map(|(tau, value)| (tau, value.is_some()))?;
+            stored.advance(LATEST_HEADER_BYTES);
+            let value = is_value.then_some(Value::Owned(stored));
+            Ok(Newest { tau, value, jumps: None, changed: false })
         });
         let slot = self.versions.len();
         self.versions.push((key, version.transpose()?));
@@ -94,15 +120,15 @@ impl<'a> NewestVersions<'a> {
         self.versions.len()
     }
 
-    pub fn get(&self, slot: usize) -> Option<&Newest> {
+    pub fn get(&self, slot: usize) -> Option<&Newest<'a>> {
         self.versions[slot].1.as_ref()
     }
 
-    pub fn take(&mut self, slot: usize) -> Option<Newest> {
+    pub fn take(&mut self, slot: usize) -> Option<Newest<'a>> {
         self.versions[slot].1.take()
     }
 
-    pub fn set(&mut self, slot: usize, version: Newest) {
+    pub fn set(&mut self, slot: usize, version: Newest<'a>) {
         self.versions[slot].1 = Some(version);
     }
 
@@ -113,10 +139,11 @@ impl<'a> NewestVersions<'a> {
     }
 
     /// The versions written in this batch, in key order.
-    pub fn into_changed(mut self) -> impl Iterator<Item = (&'a [u8], Newest)> {
+    pub fn into_changed(mut self) -> impl Iterator<Item = (&'a [u8], Newest<'a>)> {
         self.versions.sort_by_key(|(key, _)| *key);
-        let changed =
-            |(key, version): (_, Option<Newest>)| Some((key, version.filter(|one| one.changed)?));
+        let changed = |(key, version): (_, Option<Newest<'a>>)| {
+            Some((key, version.filter(|one| one.changed)?))
+        };
         self.versions.into_iter().filter_map(changed)
     }
 }

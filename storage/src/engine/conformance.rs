@@ -11,6 +11,7 @@ use rand::{Rng, SeedableRng};
 
 use super::disk::{DiskEngine, DiskOptions};
 use super::memory::MemoryEngine;
+use super::paged::{PageOptions, PagedEngine};
 use super::{EngineError, KvEngine, KvView, Pairs, Space, WriteBatch};
 
 const BOTH: [Direction; 2] = [Direction::Ascending, Direction::Descending];
@@ -25,10 +26,14 @@ fn disk(folder: &tempfile::TempDir) -> Arc<dyn KvEngine> {
     Arc::new(DiskEngine::open(folder.path(), &options).expect("opens"))
 }
 
-fn on_both(test: impl Fn(Arc<dyn KvEngine>)) {
+fn on_all(test: impl Fn(Arc<dyn KvEngine>)) {
     test(Arc::new(MemoryEngine::new()));
     let folder = tempfile::tempdir().expect("a folder");
     test(disk(&folder));
+    let folder = tempfile::tempdir().expect("a folder");
+    let paged = PagedEngine::open(disk(&folder), &PageOptions::tiny()).expect("opens");
+    paged.enable_pages().expect("converts");
+    test(Arc::new(paged));
 }
 
 fn put(engine: &dyn KvEngine, space: Space, key: &[u8], value: &[u8]) {
@@ -67,7 +72,7 @@ fn range(
 
 #[test]
 fn write_batch_keeps_the_last_write_per_key_and_key_space() {
-    on_both(|engine| {
+    on_all(|engine| {
         let mut batch = WriteBatch::new();
         batch.put(Space::Latest, b"k", &[b"1", b"2"]);
         batch.put(Space::History, b"k", &[b"other"]);
@@ -88,7 +93,7 @@ fn write_batch_keeps_the_last_write_per_key_and_key_space() {
 
 #[test]
 fn engine_range_scans_obey_their_bounds_in_both_directions() {
-    on_both(|engine| {
+    on_all(|engine| {
         for space in Space::ALL {
             for key in [b"".as_slice(), b"\0", b"a", b"a\0", b"ab", b"b", b"\xff", b"\xff\xff"] {
                 put(&*engine, space, key, key);
@@ -117,7 +122,7 @@ fn engine_range_scans_obey_their_bounds_in_both_directions() {
 
 #[test]
 fn engine_snapshots_and_open_scans_ignore_later_writes() {
-    on_both(|engine| {
+    on_all(|engine| {
         for number in 0..500u32 {
             put(&*engine, Space::Latest, &number.to_be_bytes(), b"old");
         }

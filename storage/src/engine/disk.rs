@@ -34,7 +34,7 @@ use self::load_compaction::LoadCompaction;
 use self::view::DiskView;
 use super::corruption::{CorruptionLatch, verify_files};
 use super::long_keys;
-use super::{EngineError, KvEngine, KvView, Space, WriteBatch};
+use super::{Dropped, EngineError, KvEngine, KvView, Space, WriteBatch};
 
 /// Free space is checked after this many bytes are written, and on every write while the disk is
 /// full.
@@ -265,26 +265,6 @@ impl DiskEngine {
         }
         Ok(())
     }
-
-    /// Fails if writing `batch_bytes` would leave less free disk space than `reserve_bytes`.
-    fn check_space(&self, batch_bytes: u64) -> Result<(), EngineError> {
-        let written = self.written_since_check.fetch_add(batch_bytes, Ordering::Relaxed);
-        if written + batch_bytes < CHECK_SPACE_EVERY_BYTES && !self.full.load(Ordering::Relaxed) {
-            return Ok(());
-        }
-        let Some(free_bytes) = self.free_bytes() else {
-            return Ok(());
-        };
-        let needed_bytes = self.reserve_bytes + batch_bytes;
-        let full = free_bytes < needed_bytes;
-        self.full.store(full, Ordering::Relaxed);
-        if full {
-            return Err(EngineError::Full { free_bytes, needed_bytes });
-        }
-        self.written_since_check.store(0, Ordering::Relaxed);
-        self.preallocate_journals();
-        Ok(())
-    }
 }
 
 /// Extra references to fjall's memtables, so that fjall never drops a memtable's last reference.
@@ -421,6 +401,26 @@ impl KvEngine for DiskEngine {
         .map_err(|error| self.diagnose(error))
     }
 
+    /// Fails if writing `batch_bytes` would leave less free disk space than `reserve_bytes`.
+    fn check_space(&self, batch_bytes: u64) -> Result<(), EngineError> {
+        let written = self.written_since_check.fetch_add(batch_bytes, Ordering::Relaxed);
+        if written + batch_bytes < CHECK_SPACE_EVERY_BYTES && !self.full.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        let Some(free_bytes) = self.free_bytes() else {
+            return Ok(());
+        };
+        let needed_bytes = self.reserve_bytes + batch_bytes;
+        let full = free_bytes < needed_bytes;
+        self.full.store(full, Ordering::Relaxed);
+        if full {
+            return Err(EngineError::Full { free_bytes, needed_bytes });
+        }
+        self.written_since_check.store(0, Ordering::Relaxed);
+        self.preallocate_journals();
+        Ok(())
+    }
+
     fn persist(&self) -> Result<(), EngineError> {
         guarded(|| {
             // fjall's own sync blocks writers while it runs. So sync most of the data first,
@@ -439,9 +439,10 @@ impl KvEngine for DiskEngine {
         .map_err(|error| self.diagnose(error))
     }
 
-    fn drop_files(&self, space: Space, start: &[u8], end: &[u8]) -> Result<(), EngineError> {
+    fn drop_files(&self, space: Space, start: &[u8], end: &[u8]) -> Result<Dropped, EngineError> {
         let range = spaced(space, start)..spaced(space, end);
-        guarded(|| self.tree.tree.drop_range(range).map_err(|error| translate(error.into())))
+        guarded(|| self.tree.tree.drop_range(range).map_err(|error| translate(error.into())))?;
+        Ok(Dropped::default())
     }
 
     fn is_congested(&self) -> bool {

@@ -27,7 +27,7 @@ type Values = Vec<(u64, Option<Bytes>)>;
 
 #[derive(Default)]
 struct Tables {
-    spaces: [BTreeMap<Bytes, Values>; Space::ALL.len()],
+    spaces: [BTreeMap<Bytes, Values>; Space::COUNT],
     /// The sequence number of the most recently written batch.
     last_batch: u64,
     /// The keys for which older values are still retained. Each entry includes the number of the
@@ -62,11 +62,11 @@ fn visible(values: &Values, at: u64) -> Option<&Bytes> {
 
 impl Tables {
     fn space(&self, space: Space) -> &BTreeMap<Bytes, Values> {
-        &self.spaces[space as usize - 1]
+        &self.spaces[space.index()]
     }
 
     fn space_mut(&mut self, space: Space) -> &mut BTreeMap<Bytes, Values> {
-        &mut self.spaces[space as usize - 1]
+        &mut self.spaces[space.index()]
     }
 
     /// Sets `key` to `value`, or removes it, as part of batch number `batch`. `newest_view` is the

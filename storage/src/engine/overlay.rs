@@ -11,7 +11,7 @@
 //! reference to the base.
 
 use std::cmp::Ordering;
-use std::ops::Bound;
+use std::ops::Bound::{self, Excluded, Included};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -19,7 +19,9 @@ use protocol::Timestamp;
 use protocol::key::FIRST_USER_TABLE;
 use protocol::storage::Direction;
 
-use super::{EngineError, KvEngine, KvView, Pair, PairStream, Pairs, Space, WriteBatch};
+use super::{
+    Dropped, EngineError, KvEngine, KvView, Pair, PairStream, Pairs, Space, WriteBatch, half_open,
+};
 use crate::layout::encode_latest;
 
 const BASE_KEY: &[u8] = b"base";
@@ -121,7 +123,19 @@ impl KvEngine for OverlayEngine {
         self.local.persist()
     }
 
-    fn drop_files(&self, space: Space, start: &[u8], end: &[u8]) -> Result<(), EngineError> {
+    fn should_persist(&self) -> bool {
+        self.local.should_persist()
+    }
+
+    fn enable_pages(&self) -> Result<(), EngineError> {
+        self.local.enable_pages()
+    }
+
+    fn has_pages(&self) -> bool {
+        self.local.has_pages()
+    }
+
+    fn drop_files(&self, space: Space, start: &[u8], end: &[u8]) -> Result<Dropped, EngineError> {
         self.local.drop_files(space, start, end)
     }
 
@@ -164,24 +178,25 @@ struct OverlayView {
 }
 
 impl OverlayView {
-    fn base_range(
-        &self,
-        start: Bound<&[u8]>,
-        end: Bound<&[u8]>,
-        direction: Direction,
-    ) -> Option<Pairs> {
-        let start = match start {
-            Bound::Included(key) => key.to_vec(),
-            Bound::Excluded(key) => [key, &[0]].concat(),
-            Bound::Unbounded => Vec::new(),
-        };
-        let end = match end {
-            Bound::Included(key) => Some([key, &[0]].concat()),
-            Bound::Excluded(key) => Some(key.to_vec()),
-            Bound::Unbounded => None,
-        };
+    fn base_head(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, direction: Direction) -> Head {
+        let (start, end) = half_open((start, end));
         let start = start.max(BASE_START.to_vec());
-        end.as_ref().is_none_or(|end| start < *end).then(|| self.base.range(start, end, direction))
+        let is_empty = end.as_ref().is_some_and(|end| start >= *end);
+        let pairs = (!is_empty).then(|| self.base.range(start, end, direction));
+        Head { pairs, tau: Some(self.base.timestamp()), ..Head::default() }
+    }
+}
+
+fn is_whiteout(pair: Pair<'_>) -> bool {
+    pair.1.is_empty()
+}
+
+/// A stream that has nothing but an error.
+struct Failed(Option<EngineError>);
+
+impl PairStream for Failed {
+    fn next(&mut self) -> Result<Option<Pair<'_>>, EngineError> {
+        self.0.take().map_or(Ok(None), Err)
     }
 }
 
@@ -194,6 +209,18 @@ impl KvView for OverlayView {
         self.local.detach();
     }
 
+    /// The local engine may skip deleted rows only where the base has no row that they could hide.
+    fn live_range(&self, start: &[u8], end: &[u8], direction: Direction, tau: Timestamp) -> Pairs {
+        let mut base = self.base_head(Included(start), Excluded(end), direction);
+        let local = match base.fill() {
+            Ok(false) => self.local.live_range(start, end, direction, tau),
+            Ok(true) => self.local.range(Space::Latest, Included(start), Excluded(end), direction),
+            Err(error) => return Box::new(Failed(Some(error))),
+        };
+        let local = Head { pairs: Some(local), ..Head::default() };
+        Box::new(OverlayPairs { local, base, direction, is_hidden: is_whiteout })
+    }
+
     fn range(
         &self,
         space: Space,
@@ -203,15 +230,18 @@ impl KvView for OverlayView {
     ) -> Pairs {
         let local = self.local.range(space, start, end, direction);
         let (base, is_hidden): (_, fn(Pair<'_>) -> bool) = match space {
-            Space::Latest => (self.base_range(start, end, direction), |pair| pair.1.is_empty()),
-            Space::Meta => (None, |pair| pair.0 == BASE_KEY),
-            Space::History | Space::Garbage | Space::Outcomes | Space::OutcomeTimes => {
-                return local;
-            }
+            Space::Latest => (self.base_head(start, end, direction), is_whiteout),
+            Space::Meta => (Head::default(), |pair| pair.0 == BASE_KEY),
+            Space::History
+            | Space::Garbage
+            | Space::Outcomes
+            | Space::OutcomeTimes
+            | Space::Undo
+            | Space::Pages => return local,
         };
         Box::new(OverlayPairs {
             local: Head { pairs: Some(local), ..Head::default() },
-            base: Head { pairs: base, tau: Some(self.base.timestamp()), ..Head::default() },
+            base,
             direction,
             is_hidden,
         })

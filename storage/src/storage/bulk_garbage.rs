@@ -52,6 +52,11 @@ impl BulkGarbage {
         }
     }
 
+    /// Counts dropped pages, whose files may remain. The purge's next step stores the count.
+    pub(super) fn note_dropped(&mut self, bytes: u64) {
+        self.bytes += bytes;
+    }
+
     pub(super) fn note_purge(&mut self, bytes: u64, batch: &mut WriteBatch) {
         self.bytes += bytes;
         self.store(batch);

@@ -4,10 +4,11 @@
 use std::sync::Arc;
 
 use parking_lot::MutexGuard;
+use protocol::Timestamp;
 use runtime::fault_injection::{Mark, reached};
 
-use super::Storage;
-use crate::collect::{collect_outcomes, collect_versions};
+use super::{Storage, Writer};
+use crate::collect::{REMOVALS_PER_STEP, collect_outcomes, collect_versions, take_undo};
 use crate::engine::{EngineError, Space, WriteBatch};
 use crate::layout::{HORIZON_KEY, encode_timestamp};
 use crate::range_deletions::RangeDeletion;
@@ -39,6 +40,8 @@ impl Storage {
         let engine = self.engine.as_ref();
         let step = if writer.versions.is_due(horizon) {
             collect_versions(engine, &mut writer.versions, horizon)?
+        } else if writer.uses_undo && writer.undo_collected_to < horizon {
+            self.collect_undo(&mut writer, horizon)?
         } else if writer.outcomes.is_due(until) {
             collect_outcomes(engine, &mut writer.outcomes, until)?
         } else if let Some((deletion, from)) = writer.purging.clone() {
@@ -51,7 +54,6 @@ impl Storage {
             writer.bulk_garbage.note_purge(bytes.max(1) as u64, &mut batch);
             engine.write(&batch)?;
             if next.is_none() {
-                self.row_cache.forget(&deletion.start, &deletion.end);
                 self.deletions.remove(&deletion);
             }
             writer.purging = next.map(|next| (deletion, next));
@@ -69,12 +71,42 @@ impl Storage {
         Ok(Some(step))
     }
 
-    /// Starts to remove the rows that the range tombstone `deletion` covers, by dropping the
-    /// SSTables that lie entirely within its range. Dropping files is durable at once, so the range
+    /// Drops the pages of `Undo` that no read at `horizon` needs, and removes some of the remaining
+    /// records. Returns about how many records are gone.
+    fn collect_undo(
+        &self,
+        writer: &mut MutexGuard<'_, Writer>,
+        horizon: Timestamp,
+    ) -> Result<u64, EngineError> {
+        let (engine, most) = (self.engine.as_ref(), REMOVALS_PER_STEP.get());
+        let mut batch = WriteBatch::new();
+        batch.put(Space::Meta, HORIZON_KEY, &[&encode_timestamp(horizon)]);
+        let taken = take_undo(engine, horizon, most, &mut batch)?;
+        if taken > 0 {
+            engine.write(&batch)?;
+        }
+        if taken < most {
+            writer.undo_collected_to = horizon;
+            return Ok(taken as u64);
+        }
+        // The batch has stored the horizon, which must reach the disk no later than the drop.
+        let end = encode_timestamp(horizon.next());
+        let dropped = match engine.has_pages() {
+            true => {
+                MutexGuard::unlocked(writer, || engine.drop_files(Space::Undo, &[], &end))?.pairs
+            }
+            false => 0,
+        };
+        Ok(taken as u64 + dropped)
+    }
+
+    /// Starts to remove the rows that the range tombstone `deletion` covers, by dropping the pages
+    /// or SSTables that lie entirely within its range. Dropping files is durable at once, so the range
     /// tombstone and the horizon are made durable first.
     fn begin_purge(&self, deletion: Arc<RangeDeletion>) -> Result<(), EngineError> {
         self.engine.persist()?;
-        deletion.drop_files(self.engine.as_ref())?;
+        let dropped = deletion.drop_files(self.engine.as_ref())?;
+        self.writer.lock().bulk_garbage.note_dropped(dropped.bytes);
         let start = deletion.start.clone();
         self.writer.lock().purging = Some((deletion, start));
         Ok(())
@@ -84,7 +116,9 @@ impl Storage {
     /// removed all garbage that is due. Returns whether the caller should call this function again
     /// soon.
     pub fn compact(&self) -> Result<bool, EngineError> {
-        self.reclaim().and_then(|()| self.engine.compact()).inspect_err(|error| self.note(error))
+        let upgraded = self.upgrade(&mut self.writer.lock());
+        let reclaimed = upgraded.and_then(|()| self.reclaim());
+        reclaimed.and_then(|()| self.engine.compact()).inspect_err(|error| self.note(error))
     }
 
     fn reclaim(&self) -> Result<(), EngineError> {

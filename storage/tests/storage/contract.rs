@@ -11,22 +11,35 @@ use protocol::delivery::{ApplyError, DeliverySink};
 use protocol::key::{DESCRIPTOR_TABLE, NAME_TABLE, PRIMARY_INDEX, prefix};
 use protocol::storage::{Direction, Filtered, ReadError, ReadStorage, RowFilter, ScanRequest};
 use protocol::transaction::{DecidedTransaction, DecidedWrite, Delta, RowDelta};
-use protocol::{JournalId, TableId, Timestamp};
+use protocol::{ActiveVersion, ClusterVersion, JournalId, TableId, Timestamp};
 use storage::engine::{KvView, Space, WriteBatch};
 use storage::{
     Applied, Condition, DiskEngine, DiskOptions, EngineError, KvEngine, Maintenance,
-    MaintenanceEvents, MemoryEngine, Storage, StorageOptions,
+    MaintenanceEvents, MemoryEngine, PageOptions, PagedEngine, Storage, StorageOptions,
 };
 
-fn on_both(test: impl Fn(Arc<dyn KvEngine>)) {
-    test(Arc::new(MemoryEngine::new()));
-    let folder = tempfile::tempdir().expect("a folder");
-    let options = DiskOptions { reserve_bytes: 0, ..Default::default() };
-    test(Arc::new(DiskEngine::open(folder.path(), &options).expect("opens")));
+/// Runs `test` on both base engines, each with the row layout and with pages.
+fn on_all(test: impl Fn(Arc<dyn KvEngine>)) {
+    for has_pages in [false, true] {
+        let folder = tempfile::tempdir().expect("a folder");
+        let options = DiskOptions { reserve_bytes: 0, ..Default::default() };
+        let disk = Arc::new(DiskEngine::open(folder.path(), &options).expect("opens"));
+        for base in [Arc::new(MemoryEngine::new()) as Arc<dyn KvEngine>, disk] {
+            let engine = tiny_pages(base);
+            if has_pages {
+                engine.enable_pages().expect("converts");
+            }
+            test(engine);
+        }
+    }
 }
 
+/// Opens storage at the cluster version that matches the engine's layout.
 fn open(engine: Arc<dyn KvEngine>) -> Arc<Storage> {
-    Storage::open(engine, short_retention(1_000)).expect("opens")
+    match engine.has_pages() {
+        true => open_upgraded(engine, short_retention(1_000)),
+        false => Storage::open(engine, short_retention(1_000)).expect("opens"),
+    }
 }
 
 fn put(storage: &Storage, tau: u64, writes: Vec<DecidedWrite>) {
@@ -39,7 +52,7 @@ fn value(storage: &Storage, key: &[u8], tau: u64) -> Option<Bytes> {
 
 #[test]
 fn read_sees_the_version_at_its_timestamp() {
-    on_both(|engine| {
+    on_all(|engine| {
         let storage = open(engine);
         put(&storage, 10, vec![write(b"a", Some(b"x"))]);
         put(&storage, 20, vec![write(b"a", Some(b"y")), write(b"a\0", Some(b"other"))]);
@@ -64,7 +77,7 @@ fn storage_reports_a_key_as_changed_even_if_the_change_was_reverted() {
     // `values[i]` is written to key `a` at timestamp `i + 1`.
     let (x, y) = (Some(&b"x"[..]), Some(&b"y"[..]));
     let values = [None, x, x, y, x, None, None, x, y, y];
-    on_both(|engine| {
+    on_all(|engine| {
         let storage = open(engine);
         for (tau, value) in (1..).zip(values) {
             put(&storage, tau, vec![write(b"a", value), write(b"a\0", x)]);
@@ -86,7 +99,7 @@ fn storage_reports_a_key_as_changed_even_if_the_change_was_reverted() {
 
 #[test]
 fn idle_storage_stays_readable_after_gc_and_restart() {
-    on_both(|engine| {
+    on_all(|engine| {
         let storage = open(engine.clone());
         put(&storage, 10, vec![write(b"a", Some(b"old"))]);
         put(&storage, 20, vec![write(b"a", Some(b"new"))]);
@@ -99,7 +112,7 @@ fn idle_storage_stays_readable_after_gc_and_restart() {
 
 #[test]
 fn applying_several_commits_at_once_keeps_every_version_of_a_key() {
-    on_both(|engine| {
+    on_all(|engine| {
         let storage = open(engine);
         let all = (1..=5)
             .map(|tau| transaction(tau, vec![write(b"k", (tau != 3).then_some(&[tau as u8]))]));
@@ -114,7 +127,7 @@ fn applying_several_commits_at_once_keeps_every_version_of_a_key() {
 
 #[test]
 fn redelivered_transactions_are_skipped() {
-    on_both(|engine| {
+    on_all(|engine| {
         let storage = open(engine.clone());
         let first = delivery(vec![transaction(10, vec![write(b"k", Some(b"1"))])], 10, 1);
         storage.apply(&first).expect("applies");
@@ -150,7 +163,7 @@ fn delta_transaction(tau: u64, key: &'static [u8], amount: i64) -> DecidedTransa
 
 #[test]
 fn deltas_apply_in_order_and_keep_each_version() {
-    on_both(|engine| {
+    on_all(|engine| {
         let storage = open(engine.clone());
         put(&storage, 10, vec![write(b"k", Some(&row(100)))]);
         // Two journals each commit a delta at timestamp 12. No read can see one without the other.
@@ -178,7 +191,7 @@ fn deltas_apply_in_order_and_keep_each_version() {
 
 #[test]
 fn large_delivery_is_applied_in_several_batches() {
-    on_both(|engine| {
+    on_all(|engine| {
         let storage = open(engine);
         let all: Vec<_> = (1..=20_000u64)
             .map(|tau| transaction(tau, vec![write(&(tau % 7_000).to_be_bytes(), Some(b"v"))]))
@@ -210,7 +223,7 @@ impl RowFilter for Even {
 
 #[test]
 fn scan_applies_filter_and_limit() {
-    on_both(|engine| {
+    on_all(|engine| {
         let storage = open(engine);
         put(&storage, 10, (0..=200).map(|byte| write(&[byte], Some(b"row"))).collect());
         let request = |start: u8, limit, direction| ScanRequest {
@@ -237,7 +250,7 @@ fn scan_applies_filter_and_limit() {
 
 #[test]
 fn parts_of_a_split_scan_return_the_unread_rows_in_order() {
-    on_both(|engine| {
+    on_all(|engine| {
         let storage = open(engine);
         let key = |number: u32| (number * 7).to_be_bytes();
         put(&storage, 10, (0..1_000).map(|number| write(&key(number), Some(b"old"))).collect());
@@ -274,7 +287,7 @@ fn parts_of_a_split_scan_return_the_unread_rows_in_order() {
 
 #[test]
 fn scan_is_unaffected_by_concurrent_writes_and_gc() {
-    on_both(|engine| {
+    on_all(|engine| {
         let storage = open(engine);
         let write_all = |tau: u64| {
             let writes = (0..500u32).map(|key| write(&key.to_be_bytes(), Some(&tau.to_be_bytes())));
@@ -317,7 +330,7 @@ fn scan_is_unaffected_by_concurrent_writes_and_gc() {
 
 #[test]
 fn gc_keeps_old_versions_only_while_a_pinned_snapshot_needs_them() {
-    on_both(|engine| {
+    on_all(|engine| {
         let storage = open(engine.clone());
         for tau in (100..=1_000).step_by(100) {
             put(&storage, tau, vec![write(b"k", Some(&tau.to_be_bytes()))]);
@@ -336,7 +349,7 @@ fn gc_keeps_old_versions_only_while_a_pinned_snapshot_needs_them() {
         assert_eq!(storage.collect(u64::MAX).expect("collects"), 8, "the rest and the deletion");
         assert_eq!(storage.collect(u64::MAX).expect("collects"), 0);
         assert_eq!(value(&storage, b"k", 3_000), None);
-        for space in [Space::History, Space::Garbage] {
+        for space in [Space::History, Space::Undo, Space::Garbage] {
             use std::ops::Bound::Unbounded;
             let mut left = engine.view().range(space, Unbounded, Unbounded, Direction::Ascending);
             assert!(left.next().expect("reads").is_none());
@@ -350,7 +363,7 @@ fn gc_keeps_old_versions_only_while_a_pinned_snapshot_needs_them() {
 
 #[test]
 fn hot_row_read_is_never_stale() {
-    on_both(|engine| {
+    on_all(|engine| {
         let storage = open(engine);
         let write_at = |tau: u64| put(&storage, tau, vec![write(b"hot", Some(&tau.to_be_bytes()))]);
         write_at(1);
@@ -366,10 +379,19 @@ fn hot_row_read_is_never_stale() {
 
 #[test]
 fn storage_reclaims_space_of_deleted_rows_after_restart() {
+    [false, true].into_iter().for_each(reclaims_space_after_restart);
+}
+
+fn reclaims_space_after_restart(has_pages: bool) {
     let folder = tempfile::tempdir().expect("a temporary directory");
     let open_disk = || {
         let options = DiskOptions { reserve_bytes: 0, ..Default::default() };
-        open(Arc::new(DiskEngine::open(folder.path(), &options).expect("opens")))
+        let disk = Arc::new(DiskEngine::open(folder.path(), &options).expect("opens"));
+        let engine = PagedEngine::open(disk, &PageOptions::default()).expect("opens");
+        if has_pages {
+            engine.enable_pages().expect("converts");
+        }
+        open(Arc::new(engine))
     };
     let table_bytes = || -> u64 {
         let files = folder.path().join("keyspaces/1/tables").read_dir().expect("exists");
@@ -396,9 +418,39 @@ fn storage_reclaims_space_of_deleted_rows_after_restart() {
     }
 }
 
+/// A release that knows only the row layout reads the base engine in the same way.
+#[test]
+fn row_layout_is_kept_until_cluster_version_3_and_refused_afterwards() {
+    let (base, version) = (Arc::new(MemoryEngine::new()), ActiveVersion::new(ClusterVersion::V2));
+    let storage = open(tiny_pages(base.clone()));
+    storage.follow_version(version.clone());
+    put(&storage, 10, vec![write(b"k", Some(b"1"))]);
+    put(&storage, 20, vec![write(b"k", Some(b"2"))]);
+    storage.compact().expect("compacts");
+    assert_eq!(value(&open(base.clone()), b"k", 10).as_deref(), Some(&b"1"[..]));
+    version.advance(ClusterVersion::V3);
+    put(&storage, 30, vec![write(b"k", Some(b"3"))]);
+    storage.persist().expect("persists");
+    let refused = Storage::open(base.clone(), StorageOptions::default());
+    assert!(matches!(refused.err(), Some(EngineError::Corrupt(_))));
+
+    // A copy has versions in both forms, and its receiver may not know the cluster version yet.
+    let (copied, mut copy) = (Arc::new(MemoryEngine::new()), open(tiny_pages(base)).copy_out());
+    while let Some(chunk) = copy.next_chunk(64).expect("reads") {
+        storage::copy::copy_in(copied.as_ref(), &chunk).expect("writes");
+    }
+    let copied = open(copied);
+    put(&copied, 40, vec![write(b"k", Some(b"4"))]);
+    for (tau, expected) in [(19, b"1"), (20, b"2"), (39, b"3"), (40, b"4")] {
+        assert_eq!(value(&copied, b"k", tau).as_deref(), Some(&expected[..]));
+    }
+    let changed = copied.changed_keys(&[Bytes::from_static(b"k")], Timestamp(10), Timestamp(30));
+    assert!(changed.expect("reads")[0].is_repeated);
+}
+
 #[test]
 fn catalog_change_timestamp_survives_restart() {
-    on_both(|engine| {
+    on_all(|engine| {
         let storage = open(engine.clone());
         assert_eq!(storage.catalog_changed_at(), Timestamp::ZERO);
         let key = |table: TableId| [prefix(table, PRIMARY_INDEX).as_slice(), b"x"].concat();
@@ -503,7 +555,7 @@ impl MaintenanceEvents for RecordedEvents {
 /// Storage reports the positions only after writes and at shutdown.
 #[test]
 fn idle_storage_does_not_keep_reporting_durable_journal_positions() {
-    on_both(|engine| {
+    on_all(|engine| {
         let options =
             StorageOptions { persist_every: Duration::from_millis(1), ..short_retention(1_000) };
         let storage = Storage::open(engine, options).expect("opens");

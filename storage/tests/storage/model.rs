@@ -11,14 +11,14 @@ use std::sync::Arc;
 use crate::support::*;
 use bytes::Bytes;
 use protocol::delivery::DeliverySink;
-use protocol::key::range_deletion_key;
+use protocol::key::{deleted_range, range_deletion_key};
 use protocol::storage::{Direction, ReadError, ReadStorage, ScanRequest, SnapshotPin};
-use protocol::transaction::DecidedTransaction;
-use protocol::{JournalId, Timestamp};
+use protocol::transaction::{DecidedTransaction, DecidedWrite};
+use protocol::{ActiveVersion, ClusterVersion, JournalId, Timestamp};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use storage::engine::{Space, WriteBatch};
-use storage::{DiskEngine, DiskOptions, KvEngine, MemoryEngine, Storage};
+use storage::{DiskEngine, DiskOptions, KvEngine, MemoryEngine, PageOptions, PagedEngine, Storage};
 
 const OPERATIONS: usize = 100_000;
 const RETENTION: u64 = 2_000;
@@ -36,6 +36,8 @@ enum Broken {
 /// committed so far.
 struct World {
     engine: Arc<dyn KvEngine>,
+    /// The cluster version, which decides whether storage uses pages and undo records.
+    version: ActiveVersion,
     broken: Option<Broken>,
     storage: Arc<Storage>,
     model: Model,
@@ -50,11 +52,15 @@ struct World {
 }
 
 impl World {
-    fn new(engine: Arc<dyn KvEngine>) -> World {
+    fn new(base: Arc<dyn KvEngine>, version: ClusterVersion) -> World {
+        let (engine, version) = (tiny_pages(base), ActiveVersion::new(version));
+        let storage = Storage::open(engine.clone(), short_retention(RETENTION)).expect("opens");
+        storage.follow_version(version.clone());
         World {
-            engine: engine.clone(),
+            engine,
+            version,
             broken: None,
-            storage: Storage::open(engine, short_retention(RETENTION)).expect("opens"),
+            storage,
             model: Model::default(),
             journal: Vec::new(),
             tau: 100,
@@ -80,6 +86,9 @@ impl World {
         for _ in 0..random.random_range(1..12) {
             self.tau += random.random_range(1..20);
             let mut writes = random_writes(random);
+            if random.random_bool(0.000_5) {
+                writes = bulk_writes(random);
+            }
             if random.random_bool(0.002) {
                 let key = range_deletion_key(if random.random() { b"inde" } else { b"index1" });
                 // Keep few or no other writes in this transaction, so that the deleted range
@@ -99,13 +108,16 @@ impl World {
 
     fn collect(&mut self) {
         self.storage.collect(u64::MAX).expect("collects");
+        if self.engine.has_pages() && self.engine.name() != "disk" {
+            self.storage.compact().expect("compacts");
+        }
         if self.broken == Some(Broken::Collector) {
             let (first, last) = (Bound::Unbounded, Bound::Unbounded);
             let mut versions =
-                self.engine.view().range(Space::History, first, last, Direction::Ascending);
+                self.engine.view().range(Space::Undo, first, last, Direction::Ascending);
             if let Some((key, _)) = versions.next().expect("reads") {
                 let mut batch = WriteBatch::new();
-                batch.remove(Space::History, key);
+                batch.remove(Space::Undo, key);
                 self.engine.write(&batch).expect("writes");
             }
         }
@@ -225,17 +237,25 @@ impl World {
         }
     }
 
-    /// Reopens storage on `engine` and redelivers the lost transactions.
-    fn reopen(&mut self, engine: Arc<dyn KvEngine>, random: &mut StdRng) {
+    /// Reopens storage on `base` and redelivers the lost transactions.
+    fn reopen(&mut self, base: Arc<dyn KvEngine>, random: &mut StdRng) {
         self.pins.clear();
-        self.engine = engine.clone();
-        self.storage = Storage::open(engine, short_retention(RETENTION)).expect("opens");
+        self.engine = tiny_pages(base);
+        self.storage =
+            Storage::open(self.engine.clone(), short_retention(RETENTION)).expect("opens");
+        self.storage.follow_version(self.version.clone());
         let applied = self.storage.applied();
         let position = applied.positions.get(&JournalId(0)).map_or(0, |position| position.0);
         let exact = self.journal.partition_point(|one| one.tau_commit <= applied.watermark);
-        assert_eq!(position as usize, exact, "positions and watermark are of one batch");
+        // A bulk change splits its delivery, and only the last part stores the new position.
+        let split = self.journal.get(position as usize..(exact + 1).min(self.journal.len()));
+        let is_split = split.is_some_and(|all| all.iter().any(|one| one.writes.len() > 500));
+        assert!(
+            position as usize == exact || is_split && (position as usize) < exact,
+            "positions and watermark are of one batch"
+        );
         // Redelivering transactions that are already applied has no effect.
-        let from = exact.saturating_sub(random.random_range(0..20));
+        let from = (position as usize).saturating_sub(random.random_range(0..20));
         self.deliver_from(from, random);
         assert_eq!(ReadStorage::watermark(&*self.storage), self.last());
     }
@@ -245,10 +265,26 @@ impl World {
     }
 }
 
+/// The writes of a transaction that is large enough to be applied as a bulk change. It may have a
+/// range tombstone, which sorts first.
+fn bulk_writes(random: &mut StdRng) -> Vec<DecidedWrite> {
+    let mut keys: BTreeSet<Vec<u8>> = (0..200).map(|_| random_key(random)).collect();
+    keys.extend((0..520_u16).map(|number| [&b"bulk.1"[..], &number.to_be_bytes()].concat()));
+    keys.extend(random.random_bool(0.1).then(|| range_deletion_key(b"index1").to_vec()));
+    let value = [random.random(); 3];
+    let is_put =
+        |key: &[u8], random: &mut StdRng| deleted_range(key).is_some() || random.random_bool(0.7);
+    keys.iter().map(|key| write(key, is_put(key, random).then_some(&value))).collect()
+}
+
+/// Runs the first third of the operations at cluster version 2, and the others after an upgrade.
 fn run(engine: Arc<dyn KvEngine>, operations: usize) {
     let mut random = StdRng::seed_from_u64(seed());
-    let mut world = World::new(engine);
-    for _ in 0..operations {
+    let mut world = World::new(engine, ClusterVersion::V2);
+    for operation in 0..operations {
+        if operation == operations / 3 {
+            world.version.advance(ClusterVersion::V3);
+        }
         world.operation(&mut random);
     }
     world.pins.clear();
@@ -268,7 +304,7 @@ fn run(engine: Arc<dyn KvEngine>, operations: usize) {
 fn storage_model_test_detects_injected_bugs() {
     for broken in [Broken::Collector, Broken::Pages] {
         let mut random = StdRng::seed_from_u64(seed());
-        let mut world = World::new(Arc::new(MemoryEngine::new()));
+        let mut world = World::new(Arc::new(MemoryEngine::new()), ClusterVersion::V3);
         world.broken = Some(broken);
         let compared = catch_unwind(AssertUnwindSafe(|| {
             (0..OPERATIONS).for_each(|_| world.operation(&mut random));
@@ -306,8 +342,11 @@ fn sstable_ingestion_matches_the_model_at_every_timestamp() {
 fn journal_replay_recovers_from_random_crashes() {
     let mut random = StdRng::seed_from_u64(seed());
     let mut engine = Arc::new(CrashEngine::new());
-    let mut world = World::new(engine.clone());
+    let mut world = World::new(engine.clone(), ClusterVersion::V2);
     for operation in 0..20_000 {
+        if operation == 5_190 {
+            world.version.advance(ClusterVersion::V3);
+        }
         world.operation(&mut random);
         if random.random_bool(0.01) {
             world.storage.persist().expect("persists");
@@ -363,8 +402,11 @@ fn journal_replay_recovers_from_torn_writes() {
     let open = |folder: &tempfile::TempDir| {
         Arc::new(DiskEngine::open(folder.path(), &options).expect("opens"))
     };
-    let mut world = World::new(open(&folder));
-    for _ in 0..12 {
+    let mut world = World::new(open(&folder), ClusterVersion::V2);
+    for round in 0..16 {
+        if round == 6 {
+            world.version.advance(ClusterVersion::V3);
+        }
         let mut durable_bytes = 0;
         for operation in 0..300 {
             world.operation(&mut random);
@@ -383,10 +425,16 @@ fn journal_replay_recovers_from_torn_writes() {
 
 #[test]
 fn range_deletion_reclaims_disk_space() {
+    [ClusterVersion::V2, ClusterVersion::V3].into_iter().for_each(reclaims_deleted_range);
+}
+
+fn reclaims_deleted_range(version: ClusterVersion) {
     let folder = tempfile::tempdir().expect("a folder");
     let options = DiskOptions { ingest_writes: 1_000, reserve_bytes: 0, ..Default::default() };
     let engine = Arc::new(DiskEngine::open(folder.path(), &options).expect("opens"));
+    let engine = Arc::new(PagedEngine::open(engine, &PageOptions::default()).expect("opens"));
     let storage = Storage::open(engine, short_retention(RETENTION)).expect("opens");
+    storage.follow_version(ActiveVersion::new(version));
     let apply = |tau, writes| {
         storage.apply(&delivery(vec![transaction(tau, writes)], tau, tau)).expect("applies")
     };
@@ -406,6 +454,7 @@ fn range_deletion_reclaims_disk_space() {
     };
     storage.collect(u64::MAX).expect("collects");
     assert_eq!([count(29), count(30)], [51_000, 1_000]);
+    storage.persist().expect("persists");
     assert!(file_bytes() > 10_000_000);
     apply(30 + RETENTION, Vec::new());
     storage.collect(u64::MAX).expect("collects");
@@ -420,7 +469,7 @@ fn range_deletion_reclaims_disk_space() {
 fn ascending_scan_skips_tombstones_of_a_table_used_as_a_queue() {
     let key = |number: u32| [&b"index1"[..], &number.to_be_bytes()].concat();
     let mut random = StdRng::seed_from_u64(1);
-    let mut world = World::new(Arc::new(MemoryEngine::new()));
+    let mut world = World::new(Arc::new(MemoryEngine::new()), ClusterVersion::V3);
     let (start, end) = (b"index1".as_slice(), b"index2".as_slice());
     let mut next = 0_u32;
     for step in 0..3_000 {
@@ -467,7 +516,7 @@ fn ascending_scan_skips_tombstones_of_a_table_used_as_a_queue() {
 fn descending_scan_skips_tombstones_of_a_table_used_as_a_stack() {
     let key = |number: u32| [&b"index1"[..], &number.to_be_bytes()].concat();
     let mut random = StdRng::seed_from_u64(1);
-    let mut world = World::new(Arc::new(MemoryEngine::new()));
+    let mut world = World::new(Arc::new(MemoryEngine::new()), ClusterVersion::V3);
     let (start, end) = (b"index1".as_slice(), b"index2".as_slice());
     let mut next = 0_u32;
     for step in 0..1_000 {

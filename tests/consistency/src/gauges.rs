@@ -11,7 +11,7 @@ pub const TICK: Duration = Duration::from_secs(5);
 
 const MIB: f64 = 1_048_576.0;
 
-/// A resource of a node, and the limit for its use. The limits leave room for a row cache and a
+/// A resource of a node, and the limit for its use. The limits leave room for a page cache and a
 /// block cache of 256 MiB each. For each client, they allow one connection, a few file handles and
 /// an occasional thread.
 struct Kind {

@@ -16,7 +16,7 @@ use membership::identity::JoinProgress;
 use membership::{Identity, NodeState, Role};
 use protocol::storage_shard::StorageShard;
 use serde::Deserialize;
-use storage::{Storage, StorageOptions};
+use storage::{PageOptions, PagedEngine, Storage, StorageOptions};
 
 use crate::backup::print_line;
 use crate::restore::open_engine;
@@ -120,8 +120,9 @@ impl DetachOptions {
         identity: &Identity,
         peers: BTreeSet<u32>,
     ) -> Result<Option<DetachRecovery>, Exit> {
-        let engine = Arc::new(open_engine(&self.data_dir.join("storage"))?);
-        let storage = Storage::open(engine, StorageOptions::default())
+        let disk = Arc::new(open_engine(&self.data_dir.join("storage"))?);
+        let storage = PagedEngine::open(disk, &PageOptions::default())
+            .and_then(|engine| Storage::open(Arc::new(engine), StorageOptions::default()))
             .map_err(|error| Exit::failure(format!("could not open storage: {error}")))?;
         DetachRecovery::prepare(&self.data_dir, identity, &storage, peers, self.keep_later_commits)
     }

@@ -109,6 +109,7 @@ impl Startup {
                 (sync.clock() as Arc<dyn Clock>, Some(sync))
             }
         };
+        storage.follow_version(membership.version().clone());
         let version = membership.version().clone();
         network.relay_when(move || version.allows(ClusterVersion::V2));
         let heartbeats = Heartbeats::new(

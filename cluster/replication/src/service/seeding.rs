@@ -74,9 +74,7 @@ impl Pages {
             tau: self.tau,
             direction: Direction::Ascending,
             filter: None,
-            // A scan with a limit does not fill the row cache, so set a limit that is never
-            // reached.
-            limit: Some(u64::MAX),
+            limit: None,
         };
         let (rows, rest) = blocking(move || {
             loop {

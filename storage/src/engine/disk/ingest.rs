@@ -70,8 +70,8 @@ impl DiskEngine {
     /// Writes `batch` directly as an SSTable. The caller must hold the write lock, because an
     /// ingestion flushes the memtable, which must not contain half of another batch at that moment.
     pub(super) fn ingest_batch(&self, batch: &WriteBatch) -> Result<(), fjall::Error> {
-        let mut spaces: [Vec<BatchWrite<'_>>; Space::ALL.len()] = Default::default();
-        batch.writes().for_each(|write| spaces[write.space as usize - 1].push(write));
+        let mut spaces: [Vec<BatchWrite<'_>>; Space::COUNT] = Default::default();
+        batch.writes().for_each(|write| spaces[write.space.index()].push(write));
         let mut ingestion = self.tree.tree.ingestion()?;
         for writes in &mut spaces {
             // The sort must be stable, because the last write to a key wins.

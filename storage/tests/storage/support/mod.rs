@@ -12,11 +12,13 @@ use protocol::journal::{JournalEntry, Position};
 use protocol::key::deleted_range;
 use protocol::storage::{Direction, ReadError, ReadStorage, ScanRequest, StoredRow};
 use protocol::transaction::{DecidedTransaction, DecidedWrite};
-use protocol::{JournalId, Timestamp, TransactionId};
+use protocol::{ActiveVersion, JournalId, Timestamp, TransactionId};
 use rand::Rng;
 use rand::rngs::StdRng;
 use storage::engine::{KvView, Space, WriteBatch};
-use storage::{EngineError, KvEngine, MemoryEngine, RowCacheOptions, StorageOptions};
+use storage::{
+    EngineError, KvEngine, MemoryEngine, PageOptions, PagedEngine, Storage, StorageOptions,
+};
 use uuid::Uuid;
 
 pub fn seed() -> u64 {
@@ -32,18 +34,20 @@ pub fn short_retention(nanos: u64) -> StorageOptions {
     StorageOptions {
         retention_nanos: nanos,
         outcome_retention_nanos: 4 * nanos,
-        // Use a tiny row cache, so that key ranges are constantly loaded, invalidated and evicted.
-        row_cache: RowCacheOptions {
-            bytes: 8 << 10,
-            span_rows: 7,
-            span_bytes: 1 << 10,
-            copy_after_rows: 5,
-            tombstones_per_step: 1,
-            misses_per_load: 2,
-            misses_per_drop: 1,
-        },
         ..Default::default()
     }
+}
+
+/// A paged engine on `base`, with tiny pages and a tiny cache. Storage enables the pages.
+pub fn tiny_pages(base: Arc<dyn KvEngine>) -> Arc<dyn KvEngine> {
+    Arc::new(PagedEngine::open(base, &PageOptions::tiny()).expect("opens"))
+}
+
+/// Opens storage at the newest cluster version.
+pub fn open_upgraded(engine: Arc<dyn KvEngine>, options: StorageOptions) -> Arc<Storage> {
+    let storage = Storage::open(engine, options).expect("opens");
+    storage.follow_version(ActiveVersion::latest());
+    storage
 }
 
 pub fn write(key: &[u8], value: Option<&[u8]>) -> DecidedWrite {

@@ -5,12 +5,14 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::Bound;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use protocol::storage::Direction;
 use runtime::files::{File, Files, SimulatedFiles};
 use storage::engine::memory::MemoryEngine;
+use storage::engine::paged::{PageOptions, PagedEngine};
 use storage::engine::{EngineError, KvEngine, KvView, Space, WriteBatch};
 
 /// An in-memory engine that can crash. A crash keeps all persisted batches and a prefix of the
@@ -25,6 +27,8 @@ pub struct SimulatedEngine {
 struct Saved {
     rows: BTreeMap<(Space, Vec<u8>), Bytes>,
     pending: Vec<WriteBatch>,
+    /// The paged engine that the running process has opened on this engine.
+    opened: Weak<PagedEngine>,
 }
 
 impl Saved {
@@ -59,33 +63,36 @@ impl SimulatedEngine {
         }
         let memory = MemoryEngine::new();
         memory.write(&batch).expect("memory takes every batch");
-        SimulatedEngine { memory, saved: Arc::new(Mutex::new(Saved { rows, pending: Vec::new() })) }
+        SimulatedEngine { memory, saved: Arc::new(Mutex::new(Saved { rows, ..Saved::default() })) }
     }
 
-    /// Injects a deliberate bug: removes the first key-value pair of `space`.
+    /// Opens this engine as a node does. Pages and cache are tiny, so that every simulation splits,
+    /// evicts and loads pages.
+    pub fn open(&self) -> Result<Arc<PagedEngine>, EngineError> {
+        let engine = Arc::new(PagedEngine::open(Arc::new(self.clone()), &PageOptions::tiny())?);
+        self.saved.lock().opened = Arc::downgrade(&engine);
+        Ok(engine)
+    }
+
+    /// Injects a deliberate bug: removes the first key-value pair of `space` from the open engine.
     pub fn remove_first(&self, space: Space) {
-        if let Some((key, _)) = self.pairs(space).first() {
+        let Some(engine) = self.saved.lock().opened.upgrade() else { return };
+        if let Some(key) = keys(engine.as_ref(), space).first() {
             let mut batch = WriteBatch::new();
             batch.remove(space, key);
-            self.write(&batch).expect("memory takes every batch");
+            engine.write(&batch).expect("memory takes every batch");
         }
     }
+}
 
-    /// All key-value pairs in `space`.
-    pub fn pairs(&self, space: Space) -> Vec<(Bytes, Bytes)> {
-        let view = self.memory.view();
-        let mut all = view.range(
-            space,
-            Bound::Unbounded,
-            Bound::Unbounded,
-            protocol::storage::Direction::Ascending,
-        );
-        let mut pairs = Vec::new();
-        while let Ok(Some((key, value))) = all.next() {
-            pairs.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
-        }
-        pairs
+fn keys(engine: &dyn KvEngine, space: Space) -> Vec<Bytes> {
+    let mut all =
+        engine.view().range(space, Bound::Unbounded, Bound::Unbounded, Direction::Ascending);
+    let mut keys = Vec::new();
+    while let Ok(Some((key, _))) = all.next() {
+        keys.push(Bytes::copy_from_slice(key));
     }
+    keys
 }
 
 impl KvEngine for SimulatedEngine {
@@ -209,7 +216,7 @@ mod tests {
         put(3);
         assert_eq!(engine.unsaved(), 2);
         let keys = |engine: &SimulatedEngine| {
-            engine.pairs(Space::Latest).iter().map(|(key, _)| key[0]).collect::<Vec<_>>()
+            super::keys(engine, Space::Latest).iter().map(|key| key[0]).collect::<Vec<_>>()
         };
         assert_eq!(keys(&engine.after_crash(1)), [1, 2]);
         let again = engine.after_crash(0);

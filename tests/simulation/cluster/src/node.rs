@@ -17,7 +17,7 @@ use membership::{Locality, Member, NodeError, NodeState, Platform, Role};
 use parking_lot::Mutex;
 use protocol::ClusterVersion;
 use runtime::files::SimulatedFiles;
-use storage::{RowCacheOptions, StorageOptions};
+use storage::StorageOptions;
 use transport::{Network, Security, Services, Sockets, TransportConfig};
 
 use crate::clock::{SimulatedClock, Skew};
@@ -73,20 +73,6 @@ pub enum Exit {
 impl From<NodeError> for Exit {
     fn from(error: NodeError) -> Exit {
         Exit::Error(error)
-    }
-}
-
-/// Options for a tiny row cache, so that every simulation loads, invalidates and evicts cached key
-/// ranges.
-fn small_row_cache() -> RowCacheOptions {
-    RowCacheOptions {
-        bytes: 8 << 10,
-        span_rows: 8,
-        span_bytes: 1 << 10,
-        copy_after_rows: 4,
-        tombstones_per_step: 1,
-        misses_per_load: 2,
-        misses_per_drop: 1,
     }
 }
 
@@ -180,11 +166,8 @@ async fn open(setup: &Arc<Setup>, services: Services) -> Result<Opened, Exit> {
             .await
             .map_err(|_| Exit::JoinInterrupted)?;
     }
-    let storage = StorageOptions {
-        retention_nanos: setup.plan.retention,
-        row_cache: small_row_cache(),
-        ..StorageOptions::default()
-    };
+    let storage =
+        StorageOptions { retention_nanos: setup.plan.retention, ..StorageOptions::default() };
     let config = MemberConfig {
         identity,
         platform,

@@ -54,7 +54,8 @@ impl Platform for Setup {
     }
 
     fn open_engine(&self, folder: Folder) -> Result<Arc<dyn KvEngine>, NodeError> {
-        Ok(Arc::new(self.directory.lock().engines.entry(folder).or_default().clone()))
+        let engine = self.directory.lock().engines.entry(folder).or_default().open();
+        Ok(engine.map_err(|error| NodeError::Corrupt(error.to_string()))?)
     }
 
     fn exists(&self, folder: Folder) -> bool {
@@ -128,11 +129,15 @@ impl Platform for Setup {
             loop {
                 tokio::time::sleep(storage.options().persist_every).await;
                 let flushed = storage.persist().map(|applied| events.durable(&applied));
-                if let Err(error) = flushed.and_then(|()| storage.collect(u64::MAX)) {
+                let collected = flushed.and_then(|()| storage.collect(u64::MAX));
+                if let Err(error) = collected.and_then(|_| storage.compact()) {
                     return events.failed(&error);
                 }
                 if setup.plan.is(Mutant::CollectTooMuch) {
-                    setup.directory.lock().engines[&Folder::Storage].remove_first(Space::History);
+                    let engine = &setup.directory.lock().engines[&Folder::Storage];
+                    [Space::History, Space::Undo]
+                        .into_iter()
+                        .for_each(|old| engine.remove_first(old));
                 }
             }
         });

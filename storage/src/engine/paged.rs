@@ -1,0 +1,389 @@
+//! The paged engine: keeps each key space as a tree of packed pages, stored in a base engine.
+//!
+//! ```text
+//!  write ──▶ leaf: page + delta (dirty, in memory) ──checkpoint──▶ base engine: one record per page
+//!  read  ──▶ root ▶ inner nodes ▶ leaf             ◀──page cache──              and per delta
+//! ```
+//!
+//! A leaf is an immutable page of sorted pairs and a small *delta* of later changes. A write changes
+//! only the delta, until the delta is large enough to be merged into new pages. A checkpoint stores
+//! a changed delta without its page. The journals are the write-ahead log, so the engine has none.
+//!
+//! # Rules
+//!
+//! 1. A dirty node is entirely in memory. A clean node equals its records in the base engine, and no
+//!    checkpoint changes those while the node is part of the current trees.
+//! 2. A checkpoint is one atomic batch of the base engine, and holds whole batches of this engine.
+//!    After a crash, the trees are those of one checkpoint.
+//! 3. A view holds the roots and a view of the base engine, taken together. The writer copies the
+//!    nodes that a view refers to before it changes them.
+//! 4. Until [`KvEngine::enable_pages`] is called, all calls pass through to the base engine, which
+//!    then has the *row layout* of cluster versions 1 and 2.
+//!
+//! Locks are taken in the order `checkpointing`, `writer`, `current`.
+
+mod cache;
+mod checkpoint;
+mod conversion;
+mod node;
+mod page;
+mod records;
+mod release;
+mod scan;
+#[cfg(test)]
+mod tests;
+mod update;
+mod view;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bytes::Bytes;
+use parking_lot::{Mutex, RwLock};
+use protocol::threshold::Threshold;
+
+use self::cache::Cache;
+use self::node::{Child, Epoch, Node, Tree};
+use self::records::Loader;
+use self::release::Released;
+use self::update::{Changes, Updater};
+use self::view::{PagedView, Snapshot};
+use super::{Dropped, EngineError, KvEngine, KvView, Space, WriteBatch};
+
+/// A batch with at most this many writes is applied in place while readers wait. A larger one is
+/// applied to a copy of the affected nodes.
+const IN_PLACE_WRITES: Threshold = Threshold::new(96, 1..=16);
+/// The writer itself runs a checkpoint at this multiple of the size at which one is requested.
+const DIRTY_LIMIT: usize = 3;
+
+/// The sizes of the paged engine. They may change between starts.
+#[derive(Clone, Debug)]
+pub struct PageOptions {
+    /// The capacity of the page cache, which includes the dirty nodes.
+    pub cache_bytes: usize,
+    /// The largest page that holds more than one pair.
+    pub page_bytes: usize,
+    /// A larger delta is merged into its page.
+    pub delta_bytes: usize,
+    /// The most children of an inner node; at least 2.
+    pub fanout: usize,
+    /// A checkpoint is requested after writes of this size. It is also requested when dirty nodes
+    /// take more than this size and more than a fifth of the cache.
+    pub checkpoint_bytes: usize,
+}
+
+impl Default for PageOptions {
+    fn default() -> PageOptions {
+        PageOptions {
+            cache_bytes: 64 << 20,
+            page_bytes: 16 << 10,
+            delta_bytes: 2 << 10,
+            fanout: 64,
+            checkpoint_bytes: 16 << 20,
+        }
+    }
+}
+
+impl PageOptions {
+    /// Sizes for tests and simulations, with which a few rows already cause splits, evictions and
+    /// checkpoints.
+    pub fn tiny() -> PageOptions {
+        PageOptions {
+            cache_bytes: 16 << 10,
+            page_bytes: 384,
+            delta_bytes: 160,
+            fanout: 4,
+            checkpoint_bytes: 16 << 10,
+        }
+    }
+}
+
+/// How much of the data is in pages.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+enum Stage {
+    #[default]
+    Rows,
+    /// The pairs below `key` of `space`, and those of all earlier spaces, are in pages.
+    Converting {
+        space: Space,
+        key: Bytes,
+    },
+    /// All pairs are in pages, but the base engine may still hold converted rows.
+    Cleaning,
+    Pages,
+}
+
+impl Stage {
+    fn is_paged(&self, space: Space, key: &[u8]) -> bool {
+        match self {
+            Stage::Rows => false,
+            Stage::Converting { space: next, key: first } => (space, key) < (*next, &first[..]),
+            Stage::Cleaning | Stage::Pages => true,
+        }
+    }
+
+    fn has_rows(&self) -> bool {
+        matches!(self, Stage::Rows | Stage::Converting { .. })
+    }
+}
+
+/// One state of the engine.
+#[derive(Clone, Default)]
+struct Roots {
+    trees: [Option<Tree>; Space::ALL.len()],
+    stage: Stage,
+    /// The last checkpoint that the state includes.
+    stored: Epoch,
+}
+
+impl Roots {
+    fn is_dirty(&self) -> bool {
+        self.trees.iter().flatten().any(|tree| matches!(tree.root, Child::Dirty(_)))
+    }
+}
+
+/// The part of the engine that its views need too.
+struct Shared {
+    base: Arc<dyn KvEngine>,
+    cache: Cache,
+}
+
+impl Shared {
+    fn loader(&self, roots: &Roots) -> Loader<'_> {
+        Loader { base: self.base.as_ref(), cache: &self.cache, stored: roots.stored, view: None }
+    }
+}
+
+struct Writer {
+    epoch: Epoch,
+    /// The changes that no checkpoint has stored yet.
+    changes: Changes,
+    /// Whether a batch was applied only in part. No checkpoint may store that state.
+    is_torn: bool,
+}
+
+impl Writer {
+    fn check(&self) -> Result<(), EngineError> {
+        match self.is_torn {
+            true => Err(EngineError::Fatal("an earlier write has failed".to_owned())),
+            false => Ok(()),
+        }
+    }
+}
+
+/// The engine that stores packed pages in a base engine.
+pub struct PagedEngine {
+    shared: Arc<Shared>,
+    options: PageOptions,
+    /// Held while the base engine is written.
+    checkpointing: Mutex<()>,
+    writer: Mutex<Writer>,
+    current: RwLock<Arc<Roots>>,
+    wants_checkpoint: AtomicBool,
+    needs_checkpoint: AtomicBool,
+    released: Mutex<Vec<Released>>,
+}
+
+impl PagedEngine {
+    /// Opens the data in `base`, which may have either layout.
+    pub fn open(
+        base: Arc<dyn KvEngine>,
+        options: &PageOptions,
+    ) -> Result<PagedEngine, EngineError> {
+        let roots = records::read_root(base.as_ref())?;
+        let writer =
+            Writer { epoch: roots.stored + 1, changes: Changes::default(), is_torn: false };
+        Ok(PagedEngine {
+            shared: Arc::new(Shared { base, cache: Cache::new(options.cache_bytes) }),
+            options: options.clone(),
+            checkpointing: Mutex::default(),
+            writer: Mutex::new(writer),
+            current: RwLock::new(Arc::new(roots)),
+            wants_checkpoint: AtomicBool::new(false),
+            needs_checkpoint: AtomicBool::new(false),
+            released: Mutex::default(),
+        })
+    }
+
+    fn roots(&self) -> Arc<Roots> {
+        Arc::clone(&self.current.read())
+    }
+
+    /// Makes `roots` the current state. The caller must hold the writer lock.
+    fn publish(&self, roots: Roots) {
+        let replaced = std::mem::replace(&mut *self.current.write(), Arc::new(roots));
+        drop(replaced);
+    }
+
+    fn snapshot(&self) -> Snapshot {
+        let current = self.current.read();
+        let (shared, roots) = (Arc::clone(&self.shared), Arc::clone(&current));
+        Snapshot { shared, roots, base: self.shared.base.view() }
+    }
+
+    fn updater(&self, roots: &Roots, writer: &Writer) -> Updater<'_> {
+        let (loader, changes) = (self.shared.loader(roots), Changes::default());
+        Updater { loader, options: &self.options, epoch: writer.epoch, changes }
+    }
+
+    fn record(&self, writer: &mut Writer, changes: Changes) {
+        writer.changes.freed.extend(changes.freed);
+        writer.changes.pinned_bytes += changes.pinned_bytes;
+        writer.changes.written_bytes += changes.written_bytes;
+        self.note_dirty_bytes(writer);
+    }
+
+    fn note_dirty_bytes(&self, writer: &Writer) {
+        let Changes { pinned_bytes, written_bytes, .. } = writer.changes;
+        let PageOptions { cache_bytes, checkpoint_bytes, .. } = self.options;
+        let fill = (written_bytes / checkpoint_bytes)
+            .max(pinned_bytes / checkpoint_bytes.max(cache_bytes / 5));
+        self.wants_checkpoint.store(fill >= 1, Ordering::Relaxed);
+        self.needs_checkpoint.store(fill >= DIRTY_LIMIT, Ordering::Relaxed);
+        self.shared.cache.set_dirty_bytes(pinned_bytes + written_bytes);
+    }
+
+    /// Bounds the memory of dirty nodes: waits for the running checkpoint, or runs one.
+    fn limit_dirty_bytes(&self) -> Result<(), EngineError> {
+        if self.needs_checkpoint.load(Ordering::Relaxed) {
+            let checkpointing = self.checkpointing.lock();
+            if self.needs_checkpoint.load(Ordering::Relaxed) {
+                self.checkpoint(&checkpointing)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn write_pages(&self, batch: &WriteBatch) -> Result<(), EngineError> {
+        self.shared.base.check_space(batch.size_bytes() as u64)?;
+        self.limit_dirty_bytes()?;
+        let mut writer = self.writer.lock();
+        writer.check()?;
+        let mut updater = self.updater(&self.current.read(), &writer);
+        if batch.len() <= IN_PLACE_WRITES.get() {
+            writer.is_torn = true;
+            updater.write(Arc::make_mut(&mut self.current.write()), batch.writes())?;
+            writer.is_torn = false;
+        } else {
+            let mut roots = Roots::clone(&self.roots());
+            updater.write(&mut roots, batch.writes())?;
+            self.publish(roots);
+        }
+        self.record(&mut writer, updater.changes);
+        Ok(())
+    }
+}
+
+/// Looks `key` up below `child`. Returns `None` if a node would have to be loaded.
+fn get_in_memory(child: &Child, key: &[u8]) -> Option<Option<Bytes>> {
+    let below = |node: &Arc<Node>| match node.children.is_empty() {
+        true => Some(node.get(key)),
+        false => get_in_memory(&node.children[node.child_at(key)], key),
+    };
+    match child {
+        Child::Clean(slot) => slot.with_node(below)?,
+        Child::Dirty(node) => below(node),
+    }
+}
+
+impl KvEngine for PagedEngine {
+    fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        let current = self.current.read();
+        if current.stage == Stage::Rows {
+            return self.shared.base.get(space, key);
+        }
+        if current.stage.is_paged(space, key) {
+            let Some(tree) = &current.trees[space.index()] else { return Ok(None) };
+            if let Some(value) = get_in_memory(&tree.root, key) {
+                return Ok(value);
+            }
+        }
+        drop(current);
+        self.snapshot().get(space, key)
+    }
+
+    fn view(&self) -> Box<dyn KvView> {
+        Box::new(PagedView(Arc::new(self.snapshot())))
+    }
+
+    fn write(&self, batch: &WriteBatch) -> Result<(), EngineError> {
+        if self.current.read().stage.has_rows() {
+            let checkpointing = self.checkpointing.lock();
+            let stage = self.current.read().stage.clone();
+            match stage {
+                Stage::Rows => return self.shared.base.write(batch),
+                Stage::Converting { .. } => {
+                    return self.write_through(batch, stage, &checkpointing);
+                }
+                Stage::Cleaning | Stage::Pages => {}
+            }
+        }
+        self.write_pages(batch)
+    }
+
+    fn check_space(&self, bytes: u64) -> Result<(), EngineError> {
+        self.shared.base.check_space(bytes)
+    }
+
+    fn persist(&self) -> Result<(), EngineError> {
+        let checkpointing = self.checkpointing.lock();
+        self.checkpoint(&checkpointing)?;
+        drop(checkpointing);
+        self.shared.base.persist()
+    }
+
+    fn should_persist(&self) -> bool {
+        self.wants_checkpoint.load(Ordering::Relaxed)
+    }
+
+    fn enable_pages(&self) -> Result<(), EngineError> {
+        self.begin_conversion()
+    }
+
+    fn has_pages(&self) -> bool {
+        self.current.read().stage != Stage::Rows
+    }
+
+    fn drop_files(&self, space: Space, start: &[u8], end: &[u8]) -> Result<Dropped, EngineError> {
+        match self.has_pages() {
+            true => self.drop_leaves(space, start, end),
+            false => self.shared.base.drop_files(space, start, end),
+        }
+    }
+
+    fn is_congested(&self) -> bool {
+        self.shared.base.is_congested()
+    }
+
+    fn compact(&self) -> Result<bool, EngineError> {
+        let is_converting = self.convert()?;
+        self.release_files()?;
+        Ok(self.shared.base.compact()? || is_converting)
+    }
+
+    fn reclaim(&self, garbage_bytes: u64) -> Result<bool, EngineError> {
+        self.checkpoint(&self.checkpointing.lock())?;
+        self.release_files()?;
+        self.shared.base.reclaim(garbage_bytes)
+    }
+
+    fn approximate_bytes(&self) -> u64 {
+        self.shared.base.approximate_bytes()
+    }
+
+    fn free_bytes(&self) -> Option<u64> {
+        self.shared.base.free_bytes()
+    }
+
+    fn corruption(&self) -> Option<String> {
+        self.shared.base.corruption()
+    }
+
+    fn verify(&self, proceed: &mut dyn FnMut(u64) -> bool) -> Result<(), EngineError> {
+        self.shared.base.verify(proceed)
+    }
+
+    fn name(&self) -> &'static str {
+        self.shared.base.name()
+    }
+}

@@ -1,0 +1,164 @@
+//! The page cache: the clean nodes that are in memory, evicted with the CLOCK policy.
+//!
+//! The cache has no index, because a node is found through its parent. An inner node is therefore
+//! evicted only after its children.
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
+
+use metrics::{Counter, Gauge, counter, describe_counter, describe_gauge, gauge};
+use parking_lot::{Mutex, RwLock};
+
+use super::node::{Child, Deleted, Node};
+
+/// The queue may have this many entries of freed slots before it is first searched for them.
+const FREED_SLOTS: usize = 1 << 10;
+
+/// The place of one clean node in memory. The node's contents never change.
+#[derive(Default)]
+pub(super) struct Slot {
+    cached: RwLock<Option<Cached>>,
+    is_used: AtomicBool,
+    pub deleted: Deleted,
+}
+
+impl Slot {
+    pub fn node(&self) -> Option<Arc<Node>> {
+        self.with_node(Arc::clone)
+    }
+
+    /// Calls `read` if the node is in memory.
+    #[inline]
+    pub fn with_node<T>(&self, read: impl FnOnce(&Arc<Node>) -> T) -> Option<T> {
+        let cached = self.cached.read();
+        let node = &cached.as_ref()?.node;
+        if !self.is_used.load(Ordering::Relaxed) {
+            self.is_used.store(true, Ordering::Relaxed);
+        }
+        Some(read(node))
+    }
+
+    /// Whether the node is an inner node that a reader is passing, or that has a child in memory.
+    fn is_needed_as_parent(&self) -> bool {
+        let is_in_memory = |child: &Child| match child {
+            Child::Clean(slot) => slot.cached.read().is_some(),
+            Child::Dirty(_) => true,
+        };
+        self.cached.read().as_ref().is_some_and(|Cached { node, .. }| {
+            !node.children.is_empty()
+                && (Arc::strong_count(node) > 1 || node.children.iter().any(is_in_memory))
+        })
+    }
+}
+
+/// A node that counts towards the cache's size until it is dropped.
+struct Cached {
+    node: Arc<Node>,
+    usage: Arc<Usage>,
+}
+
+impl Drop for Cached {
+    fn drop(&mut self) {
+        self.usage.bytes.fetch_sub(self.node.memory_bytes(), Ordering::Relaxed);
+        self.usage.nodes.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+#[derive(Default)]
+struct Usage {
+    bytes: AtomicUsize,
+    nodes: AtomicUsize,
+}
+
+pub(super) struct Cache {
+    capacity: usize,
+    usage: Arc<Usage>,
+    /// The memory of dirty nodes, which also counts towards the capacity.
+    dirty_bytes: AtomicUsize,
+    /// The slots that hold a node, with the next candidate for eviction first.
+    queue: Mutex<VecDeque<Weak<Slot>>>,
+    bytes: Gauge,
+    loaded: Counter,
+    evicted: Counter,
+}
+
+impl Cache {
+    pub fn new(capacity: usize) -> Cache {
+        describe_gauge!("quorate_storage_row_cache_bytes", "Bytes in the page cache");
+        describe_counter!("quorate_storage_row_cache_spans_total", "Pages loaded into the cache");
+        describe_counter!(
+            "quorate_storage_row_cache_dropped_total",
+            "Pages evicted from the cache"
+        );
+        Cache {
+            capacity,
+            usage: Arc::default(),
+            dirty_bytes: AtomicUsize::new(0),
+            queue: Mutex::default(),
+            bytes: gauge!("quorate_storage_row_cache_bytes"),
+            loaded: counter!("quorate_storage_row_cache_spans_total"),
+            evicted: counter!("quorate_storage_row_cache_dropped_total"),
+        }
+    }
+
+    fn cached(&self, node: Arc<Node>) -> Cached {
+        self.usage.bytes.fetch_add(node.memory_bytes(), Ordering::Relaxed);
+        self.usage.nodes.fetch_add(1, Ordering::Relaxed);
+        Cached { node, usage: Arc::clone(&self.usage) }
+    }
+
+    /// Puts a node that was just loaded into `slot`. If another thread has filled the slot
+    /// meanwhile, returns that thread's node instead.
+    pub fn fill(&self, slot: &Arc<Slot>, node: Node) -> Arc<Node> {
+        let mut cached = slot.cached.write();
+        if let Some(cached) = &*cached {
+            return Arc::clone(&cached.node);
+        }
+        let node = Arc::new(node);
+        *cached = Some(self.cached(Arc::clone(&node)));
+        drop(cached);
+        self.loaded.increment(1);
+        self.admit([Arc::downgrade(slot)]);
+        node
+    }
+
+    /// Makes a slot for a node that a checkpoint has stored. The caller must [`Cache::admit`] it.
+    pub fn slot_of(&self, node: Arc<Node>) -> Arc<Slot> {
+        let deleted = node.deleted.clone();
+        let cached = RwLock::new(Some(self.cached(node)));
+        Arc::new(Slot { cached, is_used: AtomicBool::new(false), deleted })
+    }
+
+    pub fn set_dirty_bytes(&self, bytes: usize) {
+        self.dirty_bytes.store(bytes, Ordering::Relaxed);
+    }
+
+    pub fn used_bytes(&self) -> usize {
+        self.usage.bytes.load(Ordering::Relaxed) + self.dirty_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Makes `slots` candidates for eviction, and evicts nodes until the cache fits its capacity.
+    pub fn admit(&self, slots: impl IntoIterator<Item = Weak<Slot>>) {
+        let mut queue = self.queue.lock();
+        queue.extend(slots);
+        if queue.len() > 2 * self.usage.nodes.load(Ordering::Relaxed) + FREED_SLOTS {
+            queue.retain(|slot| slot.strong_count() > 0);
+        }
+        for _ in 0..2 * queue.len() {
+            if self.used_bytes() <= self.capacity {
+                break;
+            }
+            let Some(first) = queue.pop_front() else { break };
+            let Some(slot) = first.upgrade() else { continue };
+            if slot.is_used.swap(false, Ordering::Relaxed) || slot.is_needed_as_parent() {
+                queue.push_back(first);
+            } else {
+                let evicted = slot.cached.write().take();
+                drop(evicted);
+                self.evicted.increment(1);
+            }
+        }
+        self.bytes.set(self.used_bytes() as f64);
+    }
+}

@@ -1,0 +1,146 @@
+//! The nodes of a page tree in memory.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use bytes::Bytes;
+use protocol::Timestamp;
+
+use super::cache::Slot;
+use super::page::{Entry, Page, merge};
+use crate::engine::Space;
+
+/// The number of a checkpoint. A change belongs to the epoch of the checkpoint that will store it.
+pub(super) type Epoch = u64;
+
+/// The memory that a node takes in addition to its pages, and that each of its children takes while
+/// the child is not loaded.
+const NODE_BYTES: usize = 256;
+const CHILD_BYTES: usize = 96;
+
+/// A leaf or an inner node.
+#[derive(Clone, Default)]
+pub(super) struct Node {
+    /// In a leaf, the pairs. In an inner node, the name of each child; the value is the number of
+    /// entries that the child's page had when the child was created or split.
+    pub page: Page,
+    /// In a leaf, the changes since `page` was packed.
+    pub delta: Page,
+    pub children: Vec<Child>,
+    /// The epoch of the last change in this node or below it.
+    pub changed: Epoch,
+    /// The epoch in which `page` was packed; zero if it was loaded.
+    pub packed: Epoch,
+    /// Whether the base engine may hold a delta under this leaf's name.
+    pub may_have_stored_delta: bool,
+    pub deleted: Deleted,
+}
+
+impl Node {
+    pub fn memory_bytes(&self) -> usize {
+        let pages = self.page.bytes().len() + self.delta.bytes().len();
+        NODE_BYTES + pages + self.children.len() * CHILD_BYTES
+    }
+
+    /// The index of the child whose range contains `key`. The first child also covers the keys below
+    /// its name.
+    pub fn child_at(&self, key: &[u8]) -> usize {
+        self.page.search(key).unwrap_or_else(|after| after.saturating_sub(1))
+    }
+
+    /// The value of `key` in a leaf.
+    pub fn get(&self, key: &[u8]) -> Option<Bytes> {
+        self.delta.get(key).or_else(|| self.page.get(key)).flatten()
+    }
+
+    /// The pairs of a leaf, with its delta applied.
+    pub fn pairs(&self) -> impl Iterator<Item = Entry<'_>> {
+        merge(self.page.entries(), self.delta.entries()).filter(|(_, value)| value.is_some())
+    }
+}
+
+/// A reference to a node.
+#[derive(Clone)]
+pub(super) enum Child {
+    /// The node equals its records in the base engine, so the cache may evict it.
+    Clean(Arc<Slot>),
+    /// The node, or one below it, has changes that no checkpoint has stored.
+    Dirty(Arc<Node>),
+}
+
+impl Child {
+    /// The node, unless it must be loaded.
+    pub fn in_memory(&self) -> Option<Arc<Node>> {
+        match self {
+            Child::Clean(slot) => slot.node(),
+            Child::Dirty(node) => Some(Arc::clone(node)),
+        }
+    }
+
+    pub fn deleted(&self) -> &Deleted {
+        match self {
+            Child::Clean(slot) => &slot.deleted,
+            Child::Dirty(node) => &node.deleted,
+        }
+    }
+}
+
+/// Identifies a node, and so its records in the base engine.
+#[derive(Clone, Copy)]
+pub(super) struct Place<'a> {
+    pub space: Space,
+    /// Zero for a leaf.
+    pub height: u8,
+    /// A key within the node's range, so no two nodes of one height have the same name. The name of
+    /// a root is empty.
+    pub name: &'a [u8],
+}
+
+impl Place<'_> {
+    pub fn child<'b>(&self, name: &'b [u8]) -> Place<'b> {
+        Place { space: self.space, height: self.height - 1, name }
+    }
+}
+
+/// The tree of one key space that has at least one pair.
+#[derive(Clone)]
+pub(super) struct Tree {
+    pub height: u8,
+    pub root: Child,
+}
+
+impl Tree {
+    pub fn place(&self, space: Space) -> Place<'static> {
+        Place { space, height: self.height, name: &[] }
+    }
+}
+
+/// Whether all rows below a node of `Latest` are deleted, and since when. Scans compute this, and
+/// later scans then skip the node without loading it.
+#[derive(Default)]
+pub(super) struct Deleted(AtomicU64);
+
+impl Deleted {
+    const UNKNOWN: u64 = 0;
+
+    pub fn is_known(&self) -> bool {
+        self.0.load(Ordering::Relaxed) != Deleted::UNKNOWN
+    }
+
+    /// The timestamp of the last deletion, if all rows are known to be deleted.
+    pub fn since(&self) -> Option<Timestamp> {
+        Some(Timestamp(self.0.load(Ordering::Relaxed)))
+            .filter(|since| since.0 != Deleted::UNKNOWN && *since != Timestamp::MAX)
+    }
+
+    /// Records the timestamp of the last deletion, or with `None` that a row exists.
+    pub fn set(&self, since: Option<Timestamp>) {
+        self.0.store(since.unwrap_or(Timestamp::MAX).0, Ordering::Relaxed);
+    }
+}
+
+impl Clone for Deleted {
+    fn clone(&self) -> Deleted {
+        Deleted(AtomicU64::new(self.0.load(Ordering::Relaxed)))
+    }
+}

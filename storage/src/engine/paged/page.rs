@@ -1,0 +1,191 @@
+//! A page: sorted entries that are packed into one immutable buffer.
+//!
+//! ```text
+//! page    key value key value … │ (u32 end of key, u32 end of value) per entry │ u32 count
+//! ```
+//!
+//! Integers are little endian. The top bit of a value's end marks an entry that removes its key.
+//! Only a delta has such entries.
+
+use std::cmp::Ordering;
+use std::ops::Range;
+
+use bytes::Bytes;
+
+use crate::engine::EngineError;
+
+/// A key with its value, or with `None` if the entry removes the key.
+pub(super) type Entry<'a> = (&'a [u8], Option<&'a [u8]>);
+
+const ENDS_BYTES: usize = 8;
+const COUNT_BYTES: usize = 4;
+const REMOVED: u32 = 1 << 31;
+/// A value of at least this size is returned as a reference into its page. A smaller one is copied,
+/// so that it does not keep the page in memory.
+const SHARED_VALUE_BYTES: usize = 4 << 10;
+
+#[derive(Clone, Default)]
+pub(super) struct Page {
+    bytes: Bytes,
+    /// The offset of the table of ends, which is also the size of all keys and values.
+    table: usize,
+    len: usize,
+}
+
+/// The bytes that `entry` takes in a page.
+pub(super) fn entry_bytes((key, value): &Entry<'_>) -> usize {
+    key.len() + value.map_or(0, <[u8]>::len) + ENDS_BYTES
+}
+
+impl Page {
+    /// Packs `entries`, whose keys must ascend.
+    pub fn pack(entries: &[Entry<'_>]) -> Page {
+        let size: usize = entries.iter().map(entry_bytes).sum();
+        assert!(size < REMOVED as usize, "a page holds at most one oversized row");
+        let mut bytes = Vec::with_capacity(size + COUNT_BYTES);
+        for (key, value) in entries {
+            bytes.extend_from_slice(key);
+            bytes.extend_from_slice(value.unwrap_or_default());
+        }
+        let (table, mut end) = (bytes.len(), 0);
+        for (key, value) in entries {
+            let key_end = end + key.len() as u32;
+            end = key_end + value.map_or(0, <[u8]>::len) as u32;
+            let flagged = if value.is_some() { end } else { end | REMOVED };
+            let ends = u64::from(key_end) | u64::from(flagged) << 32;
+            bytes.extend_from_slice(&ends.to_le_bytes());
+        }
+        bytes.extend_from_slice(&(entries.len() as u32).to_le_bytes());
+        Page { bytes: bytes.into(), table, len: entries.len() }
+    }
+
+    /// Checks the offsets of a stored page, so that no later access can be out of bounds.
+    pub fn decode(bytes: Bytes) -> Result<Page, EngineError> {
+        let invalid = || EngineError::Corrupt("invalid page".to_owned());
+        let (rest, count) = bytes.split_last_chunk().ok_or_else(invalid)?;
+        let len = u32::from_le_bytes(*count) as usize;
+        let table = rest.len().checked_sub(len * ENDS_BYTES).ok_or_else(invalid)?;
+        let page = Page { bytes, table, len };
+        let last = (0..len).try_fold(0, |start, index| {
+            let (key_end, flagged) = page.ends(index);
+            let end = flagged & !REMOVED;
+            (start <= key_end && key_end <= end).then_some(end)
+        });
+        if last.map(|end| end as usize) == Some(table) { Ok(page) } else { Err(invalid()) }
+    }
+
+    pub fn bytes(&self) -> &[u8] {
+        &self.bytes
+    }
+
+    pub fn len(&self) -> usize {
+        self.len
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.len == 0
+    }
+
+    #[inline]
+    fn ends(&self, index: usize) -> (u32, u32) {
+        let at = self.table + index * ENDS_BYTES;
+        let ends = self.bytes[at..at + ENDS_BYTES].try_into().expect("eight bytes");
+        let ends = u64::from_le_bytes(ends);
+        (ends as u32, (ends >> 32) as u32)
+    }
+
+    #[inline]
+    fn start(&self, index: usize) -> usize {
+        index.checked_sub(1).map_or(0, |before| (self.ends(before).1 & !REMOVED) as usize)
+    }
+
+    #[inline]
+    pub fn key(&self, index: usize) -> &[u8] {
+        &self.bytes[self.start(index)..self.ends(index).0 as usize]
+    }
+
+    #[inline]
+    pub fn entry(&self, index: usize) -> Entry<'_> {
+        let (key_end, end) = self.ends(index);
+        let value = (end & REMOVED == 0).then(|| &self.bytes[key_end as usize..end as usize]);
+        (&self.bytes[self.start(index)..key_end as usize], value)
+    }
+
+    pub fn entries(&self) -> impl Iterator<Item = Entry<'_>> {
+        (0..self.len).map(|index| self.entry(index))
+    }
+
+    /// The index of `key`, or as the error the index of the first key above it.
+    pub fn search(&self, key: &[u8]) -> Result<usize, usize> {
+        let (mut low, mut high) = (0, self.len);
+        while low < high {
+            let middle = low.midpoint(high);
+            match self.key(middle).cmp(key) {
+                Ordering::Less => low = middle + 1,
+                Ordering::Equal => return Ok(middle),
+                Ordering::Greater => high = middle,
+            }
+        }
+        Err(low)
+    }
+
+    /// Returns `None` if the page has no entry for `key`, and `Some(None)` if its entry removes it.
+    pub fn get(&self, key: &[u8]) -> Option<Option<Bytes>> {
+        let (_, value) = self.entry(self.search(key).ok()?);
+        Some(value.map(|value| match value.len() {
+            ..SHARED_VALUE_BYTES => Bytes::copy_from_slice(value),
+            _ => self.bytes.slice_ref(value),
+        }))
+    }
+
+    /// The indexes of the keys from `start` (inclusive) to `end` (exclusive).
+    pub fn between(&self, start: &[u8], end: Option<&[u8]>) -> Range<usize> {
+        if self.is_empty() {
+            return 0..0;
+        }
+        let position = |key| self.search(key).unwrap_or_else(|after| after);
+        let first = if start <= self.key(0) { 0 } else { position(start) };
+        first..end.filter(|end| *end <= self.key(self.len - 1)).map_or(self.len, position)
+    }
+}
+
+/// Merges two sequences of entries with ascending keys. An entry of `newer` replaces the entry of
+/// `older` that has the same key.
+pub(super) fn merge<'a>(
+    older: impl Iterator<Item = Entry<'a>>,
+    newer: impl Iterator<Item = Entry<'a>>,
+) -> impl Iterator<Item = Entry<'a>> {
+    let (mut older, mut newer) = (older.peekable(), newer.peekable());
+    std::iter::from_fn(move || match (older.peek(), newer.peek()) {
+        (None, _) => newer.next(),
+        (_, None) => older.next(),
+        (Some(old), Some(new)) => match old.0.cmp(new.0) {
+            Ordering::Less => older.next(),
+            Ordering::Equal => older.next().and(newer.next()),
+            Ordering::Greater => newer.next(),
+        },
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn page_round_trips_and_no_damage_causes_a_panic() {
+        let entries: [Entry<'_>; 3] = [(b"", Some(b"")), (b"a", None), (b"ab", Some(b"value"))];
+        let stored = Page::pack(&entries).bytes().to_vec();
+        let page = Page::decode(stored.clone().into()).expect("valid");
+        assert_eq!(page.entries().collect::<Vec<_>>(), entries);
+        assert_eq!((page.get(b"a"), page.get(b"aa")), (Some(None), None));
+        assert_eq!((page.between(b"\0", Some(b"ab")), page.between(b"b", None)), (1..2, 3..3));
+        for bit in 0..stored.len() * 8 {
+            let mut damaged = stored.clone();
+            damaged[bit / 8] ^= 1 << (bit % 8);
+            if let Ok(page) = Page::decode(damaged.into()) {
+                assert_eq!(page.entries().count(), page.len());
+            }
+        }
+        assert!(Page::decode(stored[1..].to_vec().into()).is_err());
+    }
+}

@@ -1,0 +1,133 @@
+//! The records in which the base engine stores the page trees.
+//!
+//! | space | key | value |
+//! | --- | --- | --- |
+//! | `Meta` | `applied` | format 2, epoch (8), each tree's height, stage (1), boundary space (1) and key |
+//! | `Pages` | space (1), 0, name | a leaf's delta, epoch (8) |
+//! | `Pages` | space (1), 1 + height, name | a node's page, epoch (8) |
+//!
+//! The first record is the *root record*. It takes the key of the row layout's first record, so code
+//! that knows only that layout refuses the engine instead of finding it empty. The epoch in a
+//! record is that of the checkpoint that wrote it.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::cache::Cache;
+use super::node::{Child, Epoch, Node, Place, Tree};
+use super::page::Page;
+use super::{Roots, Stage};
+use crate::engine::{EngineError, KvEngine, KvView, Space, WriteBatch};
+use crate::layout::APPLIED_KEY;
+
+const FORMAT: u8 = 2;
+const NO_TREE: u8 = u8::MAX;
+const STAGE_CONVERTING: u8 = 0;
+const STAGE_CLEANING: u8 = 1;
+const STAGE_PAGES: u8 = 2;
+
+pub(super) fn page_key(place: Place<'_>) -> Vec<u8> {
+    [&[place.space as u8, 1 + place.height], place.name].concat()
+}
+
+pub(super) fn delta_key(place: Place<'_>) -> Vec<u8> {
+    [&[place.space as u8, 0], place.name].concat()
+}
+
+pub(super) fn put_root(roots: &Roots, epoch: Epoch, batch: &mut WriteBatch) {
+    let heights = roots.trees.each_ref().map(|tree| tree.as_ref().map_or(NO_TREE, |it| it.height));
+    let stage = match &roots.stage {
+        Stage::Rows => unreachable!("the row layout has no checkpoints"),
+        Stage::Converting { space, key } => [&[STAGE_CONVERTING, *space as u8], &key[..]].concat(),
+        Stage::Cleaning => vec![STAGE_CLEANING],
+        Stage::Pages => vec![STAGE_PAGES],
+    };
+    batch.put(Space::Meta, APPLIED_KEY, &[&[FORMAT], &epoch.to_le_bytes(), &heights, &stage]);
+}
+
+/// Reads the root record. An engine without one has the row layout.
+pub(super) fn read_root(base: &dyn KvEngine) -> Result<Roots, EngineError> {
+    let stored = base.get(Space::Meta, APPLIED_KEY)?.unwrap_or_default();
+    let Some(rest) = stored.strip_prefix(&[FORMAT]) else { return Ok(Roots::default()) };
+    let invalid = || EngineError::Corrupt("invalid root record".to_owned());
+    let (epoch, rest) = rest.split_first_chunk().ok_or_else(invalid)?;
+    let (heights, rest) = rest.split_first_chunk().ok_or_else(invalid)?;
+    let stage = match rest {
+        [STAGE_CONVERTING, space, key @ ..] => Stage::Converting {
+            space: Space::from_byte(*space).ok_or_else(invalid)?,
+            key: Bytes::copy_from_slice(key),
+        },
+        [STAGE_CLEANING] => Stage::Cleaning,
+        [STAGE_PAGES] => Stage::Pages,
+        _ => return Err(invalid()),
+    };
+    let tree =
+        |height| (height != NO_TREE).then(|| Tree { height, root: Child::Clean(Arc::default()) });
+    Ok(Roots { trees: heights.map(tree), stage, stored: Epoch::from_le_bytes(*epoch) })
+}
+
+/// Loads the clean nodes of one state of the trees.
+#[derive(Clone, Copy)]
+pub(super) struct Loader<'a> {
+    pub base: &'a dyn KvEngine,
+    pub cache: &'a Cache,
+    /// The last checkpoint that the state includes.
+    pub stored: Epoch,
+    /// A view of the base engine that was opened with the state. The writer needs none, because no
+    /// checkpoint changes the records of a clean node in the current state.
+    pub view: Option<&'a dyn KvView>,
+}
+
+impl Loader<'_> {
+    pub fn node(&self, child: &Child, place: Place<'_>) -> Result<Arc<Node>, EngineError> {
+        match child {
+            Child::Dirty(node) => Ok(Arc::clone(node)),
+            Child::Clean(slot) => match slot.node() {
+                Some(node) => Ok(node),
+                None => limits::uncharged(|| Ok(self.cache.fill(slot, self.load(place)?))),
+            },
+        }
+    }
+
+    /// Tries the current records first, because point reads in a long-lived view are slow.
+    fn load(&self, place: Place<'_>) -> Result<Node, EngineError> {
+        let mut node = self.read(place, |key| self.base.get(Space::Pages, key))?;
+        if let (None, Some(view)) = (&node, self.view) {
+            node = self.read(place, |key| view.get(Space::Pages, key))?;
+        }
+        node.ok_or_else(|| EngineError::Corrupt(format!("a page of {:?} is missing", place.space)))
+    }
+
+    /// Returns `None` if a later checkpoint has replaced or removed a record of the node.
+    ///
+    /// A checkpoint removes a delta only after it has replaced or removed the page. The delta is
+    /// therefore read first: if it is missing for that reason, the page shows it.
+    fn read(
+        &self,
+        place: Place<'_>,
+        get: impl Fn(&[u8]) -> Result<Option<Bytes>, EngineError>,
+    ) -> Result<Option<Node>, EngineError> {
+        let stored_delta = if place.height == 0 { get(&delta_key(place))? } else { None };
+        let delta = match stored_delta {
+            Some(record) => self.page_of(record)?,
+            None => Some(Page::default()),
+        };
+        let page = get(&page_key(place))?.map(|record| self.page_of(record)).transpose()?;
+        let Some((page, delta)) = page.flatten().zip(delta) else { return Ok(None) };
+        let count = if place.height == 0 { 0 } else { page.len() };
+        let children = (0..count).map(|_| Child::Clean(Arc::default())).collect();
+        Ok(Some(Node { page, delta, children, ..Node::default() }))
+    }
+
+    fn page_of(&self, mut record: Bytes) -> Result<Option<Page>, EngineError> {
+        let invalid = || EngineError::Corrupt("invalid page".to_owned());
+        let (page, epoch) = record.split_last_chunk().ok_or_else(invalid)?;
+        if Epoch::from_le_bytes(*epoch) > self.stored {
+            return Ok(None);
+        }
+        record.truncate(page.len());
+        let page = Page::decode(record)?;
+        if page.is_empty() { Err(invalid()) } else { Ok(Some(page)) }
+    }
+}

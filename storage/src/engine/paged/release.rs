@@ -1,0 +1,113 @@
+//! Drops whole pages of a key range, and later the base engine's files that held them.
+
+use bytes::Bytes;
+use parking_lot::MutexGuard;
+use protocol::threshold::Threshold;
+
+use super::node::{Child, Place};
+use super::records::{Loader, page_key};
+use super::update::Pruning;
+use super::{PagedEngine, Roots};
+use crate::engine::{Dropped, EngineError, Space};
+
+/// The most leaves that are dropped while writes wait.
+const STEP_LEAVES: Threshold = Threshold::new(4 << 10, 1..=16);
+/// The base engine's files are dropped for a range once it has lost this many leaves.
+const RELEASED_LEAVES: Threshold = Threshold::new(256, 4..=64);
+
+/// A key range from which leaves were dropped.
+pub(super) struct Released {
+    space: Space,
+    start: Bytes,
+    end: Bytes,
+    leaves: usize,
+}
+
+impl PagedEngine {
+    /// Drops the leaves within `start..end`.
+    pub(super) fn drop_leaves(
+        &self,
+        space: Space,
+        start: &[u8],
+        end: &[u8],
+    ) -> Result<Dropped, EngineError> {
+        let mut pruning = Pruning { start, end, leaves_left: 0, pairs: 0 };
+        let mut leaves = 0;
+        while pruning.leaves_left == 0 {
+            self.limit_dirty_bytes()?;
+            pruning.leaves_left = STEP_LEAVES.get();
+            let mut writer = self.writer.lock();
+            writer.check()?;
+            let mut roots = Roots::clone(&self.roots());
+            let mut updater = self.updater(&roots, &writer);
+            updater.prune(&mut roots, space, &mut pruning)?;
+            if pruning.leaves_left < STEP_LEAVES.get() {
+                leaves += STEP_LEAVES.get() - pruning.leaves_left;
+                self.publish(roots);
+                self.record(&mut writer, updater.changes);
+            }
+            MutexGuard::unlock_fair(writer);
+        }
+        let bytes = (leaves * self.options.page_bytes / 2) as u64;
+        // A range with the start of an earlier one continues it, as the ranges of `Undo` do.
+        let mut released = self.released.lock();
+        let is_continued = |one: &mut Released| one.space == space && one.start == start;
+        leaves += released.extract_if(.., is_continued).map(|one| one.leaves).sum::<usize>();
+        if leaves >= RELEASED_LEAVES.get() || start.is_empty() {
+            let (start, end) = (Bytes::copy_from_slice(start), Bytes::copy_from_slice(end));
+            released.push(Released { space, start, end, leaves });
+        }
+        Ok(Dropped { pairs: pruning.pairs, bytes })
+    }
+
+    /// Drops the base engine's files that hold only dropped pages. The removal of a page is tiny, so
+    /// compaction alone may take very long to free its space.
+    pub(super) fn release_files(&self) -> Result<(), EngineError> {
+        let is_due = |one: &mut Released| one.leaves >= RELEASED_LEAVES.get();
+        let due: Vec<Released> = self.released.lock().extract_if(.., is_due).collect();
+        if due.is_empty() {
+            return Ok(());
+        }
+        // No further checkpoint may store a page in these ranges before the files are dropped.
+        let checkpointing = self.checkpointing.lock();
+        let stored = self.checkpoint(&checkpointing)?;
+        let view = self.shared.base.view();
+        let mut unused = Vec::new();
+        for Released { space, start, end, .. } in due {
+            let loader = Loader { view: Some(view.as_ref()), ..self.shared.loader(&stored) };
+            let first = match &stored.trees[space.index()] {
+                Some(tree) => first_leaf_from(loader, &tree.root, tree.place(space), &start)?,
+                None => None,
+            };
+            let end = first.as_deref().map_or(&end[..], |first| first.min(&end));
+            let key = |name| page_key(Place { space, height: 0, name });
+            unused.extend((start[..] < *end).then(|| (key(&start), key(end))));
+        }
+        drop(view);
+        self.shared.base.persist()?;
+        let mut ranges = unused.iter();
+        ranges.try_for_each(|(start, end)| {
+            self.shared.base.drop_files(Space::Pages, start, end).map(drop)
+        })
+    }
+}
+
+/// The lowest name at or above `start` among the leaves below `child`.
+fn first_leaf_from(
+    loader: Loader<'_>,
+    child: &Child,
+    place: Place<'_>,
+    start: &[u8],
+) -> Result<Option<Vec<u8>>, EngineError> {
+    if place.height == 0 {
+        return Ok((place.name >= start).then(|| place.name.to_vec()));
+    }
+    let node = loader.node(child, place)?;
+    for index in node.child_at(start)..node.children.len() {
+        let below = place.child(node.page.key(index));
+        if let Some(name) = first_leaf_from(loader, &node.children[index], below, start)? {
+            return Ok(Some(name));
+        }
+    }
+    Ok(None)
+}

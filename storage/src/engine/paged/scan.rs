@@ -1,0 +1,196 @@
+//! Scans a key range of one page tree, in either direction.
+
+use std::cmp::Ordering;
+use std::ops::Range;
+use std::sync::Arc;
+
+use protocol::Timestamp;
+use protocol::storage::Direction;
+
+use super::node::{Child, Node, Place};
+use super::view::Snapshot;
+use crate::engine::{EngineError, Pair, PairStream, Space};
+use crate::layout::deleted_at;
+
+/// An inner node on the path to the current leaf.
+struct Frame {
+    child: Child,
+    node: Arc<Node>,
+    height: u8,
+    /// The children that remain to be scanned.
+    rest: Range<usize>,
+}
+
+/// An entry of the current leaf.
+#[derive(Clone, Copy)]
+enum At {
+    Page(usize),
+    Delta(usize),
+}
+
+pub(super) struct TreeScan {
+    snapshot: Arc<Snapshot>,
+    space: Space,
+    start: Vec<u8>,
+    end: Option<Vec<u8>>,
+    direction: Direction,
+    /// If set, the scan omits the rows that were deleted at or before this timestamp.
+    live_at: Option<Timestamp>,
+    has_begun: bool,
+    path: Vec<Frame>,
+    leaf: Option<Arc<Node>>,
+    /// The entries of the leaf's page and of its delta that remain to be scanned.
+    page: Range<usize>,
+    delta: Range<usize>,
+}
+
+#[inline]
+fn take(range: &mut Range<usize>, direction: Direction) -> Option<usize> {
+    match direction {
+        Direction::Ascending => range.next(),
+        Direction::Descending => range.next_back(),
+    }
+}
+
+/// The latest of some deletion timestamps; `None` if one is missing.
+fn last_deletion(mut all: impl Iterator<Item = Option<Timestamp>>) -> Option<Timestamp> {
+    all.try_fold(Timestamp::ZERO, |last, one| Some(last.max(one?)))
+}
+
+impl TreeScan {
+    pub fn new(
+        snapshot: Arc<Snapshot>,
+        space: Space,
+        (start, end): (Vec<u8>, Option<Vec<u8>>),
+        direction: Direction,
+        live_at: Option<Timestamp>,
+    ) -> TreeScan {
+        let has_begun = end.as_ref().is_some_and(|end| start >= *end);
+        let (path, leaf, page, delta) = (Vec::new(), None, 0..0, 0..0);
+        TreeScan {
+            snapshot,
+            space,
+            start,
+            end,
+            direction,
+            live_at,
+            has_begun,
+            path,
+            leaf,
+            page,
+            delta,
+        }
+    }
+
+    fn is_skipped(&self, child: &Child) -> bool {
+        self.live_at.is_some_and(|tau| child.deleted().since().is_some_and(|since| since <= tau))
+    }
+
+    /// Makes `node` the current leaf, or adds it to the path. Returns whether it is a leaf.
+    fn enter(&mut self, child: Child, node: Arc<Node>, height: u8) -> bool {
+        let (start, end) = (&self.start[..], self.end.as_deref());
+        if height > 0 {
+            let rest = node.child_at(start)..node.page.between(&[], end).end.max(1);
+            self.path.push(Frame { child, node, height, rest });
+            return false;
+        }
+        if self.live_at.is_some() && !child.deleted().is_known() {
+            let deletions = node.pairs().map(|(_, value)| value.and_then(deleted_at));
+            child.deleted().set(last_deletion(deletions));
+        }
+        (self.page, self.delta) = (node.page.between(start, end), node.delta.between(start, end));
+        self.leaf = Some(node);
+        true
+    }
+
+    /// Moves to the next leaf. Returns `false` at the end of the range.
+    fn next_leaf(&mut self) -> Result<bool, EngineError> {
+        if !std::mem::replace(&mut self.has_begun, true)
+            && let Some(tree) = &self.snapshot.roots.trees[self.space.index()]
+        {
+            let node = self.snapshot.loader().node(&tree.root, tree.place(self.space))?;
+            if self.enter(tree.root.clone(), node, tree.height) {
+                return Ok(true);
+            }
+        }
+        while let Some(frame) = self.path.last_mut() {
+            let next = take(&mut frame.rest, self.direction);
+            let frame = &self.path[self.path.len() - 1];
+            let Some(index) = next else {
+                if self.live_at.is_some() && !frame.child.deleted().is_known() {
+                    let deletions = frame.node.children.iter().map(|child| child.deleted().since());
+                    // A child that no scan has visited leaves the result unknown.
+                    if let Some(since) = last_deletion(deletions) {
+                        frame.child.deleted().set(Some(since));
+                    }
+                }
+                self.path.pop();
+                continue;
+            };
+            let child = &frame.node.children[index];
+            if self.is_skipped(child) {
+                continue;
+            }
+            let (height, name) = (frame.height - 1, frame.node.page.key(index));
+            let place = Place { space: self.space, height, name };
+            let node = self.snapshot.loader().node(child, place)?;
+            if self.enter(child.clone(), node, height) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Takes the next entry of the current leaf that the scan returns.
+    #[inline]
+    fn next_entry(&mut self) -> Option<At> {
+        let (leaf, direction) = (self.leaf.as_deref()?, self.direction);
+        loop {
+            let at = match take(&mut self.delta.clone(), direction) {
+                None => At::Page(take(&mut self.page, direction)?),
+                Some(changed) => {
+                    let order = take(&mut self.page.clone(), direction).map(|index| {
+                        let order = leaf.page.key(index).cmp(leaf.delta.key(changed));
+                        if direction == Direction::Ascending { order } else { order.reverse() }
+                    });
+                    match order {
+                        Some(Ordering::Less) => At::Page(take(&mut self.page, direction)?),
+                        Some(Ordering::Equal) => {
+                            take(&mut self.page, direction);
+                            At::Delta(take(&mut self.delta, direction)?)
+                        }
+                        Some(Ordering::Greater) | None => {
+                            At::Delta(take(&mut self.delta, direction)?)
+                        }
+                    }
+                }
+            };
+            let Some((_, value)) = pair_at(leaf, at) else { continue };
+            if deleted_at(value).zip(self.live_at).is_none_or(|(deleted, tau)| deleted > tau) {
+                return Some(at);
+            }
+        }
+    }
+}
+
+#[inline]
+fn pair_at(leaf: &Node, at: At) -> Option<Pair<'_>> {
+    let (key, value) = match at {
+        At::Page(index) => leaf.page.entry(index),
+        At::Delta(index) => leaf.delta.entry(index),
+    };
+    Some((key, value?))
+}
+
+impl PairStream for TreeScan {
+    fn next(&mut self) -> Result<Option<Pair<'_>>, EngineError> {
+        loop {
+            if let Some(at) = self.next_entry() {
+                return Ok(self.leaf.as_deref().and_then(|leaf| pair_at(leaf, at)));
+            }
+            if !self.next_leaf().inspect_err(|_| self.path.clear())? {
+                return Ok(None);
+            }
+        }
+    }
+}

@@ -1,0 +1,327 @@
+//! Changes the page trees in memory. A node that a view still refers to is copied first.
+
+use std::sync::Arc;
+
+use super::node::{Child, Deleted, Epoch, Node, Place, Tree};
+use super::page::{Entry, Page, entry_bytes, merge};
+use super::records::{Loader, delta_key, page_key};
+use super::{PageOptions, Roots};
+use crate::engine::{BatchWrite, EngineError, Space};
+
+/// A child of an inner node.
+struct Named {
+    name: Vec<u8>,
+    /// The number of entries in the child's page.
+    entries: [u8; 4],
+    child: Child,
+}
+
+/// The nodes that take the place of a child; `None` if the child keeps its place.
+type Replacement = Option<Vec<Named>>;
+
+/// What the next checkpoint must know about a series of changes.
+#[derive(Default)]
+pub(super) struct Changes {
+    /// The keys of the records that no node uses any more.
+    pub freed: Vec<Vec<u8>>,
+    /// The memory of the nodes that became dirty.
+    pub pinned_bytes: usize,
+    /// The size of the writes and of the keys in `freed`.
+    pub written_bytes: usize,
+}
+
+/// The progress of [`Updater::prune`].
+pub(super) struct Pruning<'a> {
+    pub start: &'a [u8],
+    pub end: &'a [u8],
+    /// How many more leaves may be removed.
+    pub leaves_left: usize,
+    /// About how many pairs the removed leaves had.
+    pub pairs: u64,
+}
+
+pub(super) struct Updater<'a> {
+    pub loader: Loader<'a>,
+    pub options: &'a PageOptions,
+    pub epoch: Epoch,
+    pub changes: Changes,
+}
+
+impl Updater<'_> {
+    /// Applies `writes`, of which the last one to a key wins. `Latest` and `Meta` are changed last,
+    /// so that every older version stays readable if a node cannot be loaded.
+    pub fn write<'a>(
+        &mut self,
+        roots: &mut Roots,
+        writes: impl Iterator<Item = BatchWrite<'a>>,
+    ) -> Result<(), EngineError> {
+        let mut spaces: [Vec<Entry<'a>>; Space::ALL.len()] = Default::default();
+        writes.for_each(|write| spaces[write.space.index()].push((write.key, write.value)));
+        for (space, mut entries) in Space::ALL.into_iter().zip(spaces).rev() {
+            if !entries.is_sorted_by(|left, right| left.0 < right.0) {
+                entries.reverse();
+                entries.sort_by_key(|(key, _)| *key);
+                entries.dedup_by_key(|(key, _)| *key);
+            }
+            if entries.is_empty() {
+                continue;
+            }
+            self.changes.written_bytes += entries.iter().map(entry_bytes).sum::<usize>();
+            let stored = &mut roots.trees[space.index()];
+            let tree = stored
+                .get_or_insert_with(|| Tree { height: 0, root: Child::Dirty(Arc::default()) });
+            let place = tree.place(space);
+            if let Some(nodes) = self.apply(&mut tree.root, place, &entries)? {
+                *stored = self.tree_of(nodes, place);
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes leaves whose whole range lies within that of `pruning`, without loading them.
+    pub fn prune(
+        &mut self,
+        roots: &mut Roots,
+        space: Space,
+        pruning: &mut Pruning<'_>,
+    ) -> Result<(), EngineError> {
+        let stored = &mut roots.trees[space.index()];
+        let Some(tree) = stored.as_mut().filter(|tree| tree.height > 0) else { return Ok(()) };
+        let place = tree.place(space);
+        if let Some(nodes) = self.prune_node(&mut tree.root, place, (&[], None), pruning)? {
+            *stored = self.tree_of(nodes, place);
+        }
+        Ok(())
+    }
+
+    /// Builds the levels above `nodes`, which replace the root at `place`.
+    fn tree_of(&mut self, mut nodes: Vec<Named>, mut place: Place<'_>) -> Option<Tree> {
+        while nodes.len() > 1 {
+            place.height += 1;
+            let pieces = self.inner_nodes(nodes, place);
+            nodes = pieces.into_iter().map(named).collect();
+        }
+        nodes.pop().map(|only| Tree { height: place.height, root: only.child })
+    }
+
+    fn make_dirty<'n>(
+        &mut self,
+        child: &'n mut Child,
+        place: Place<'_>,
+    ) -> Result<&'n mut Node, EngineError> {
+        let was_clean = matches!(child, Child::Clean(_));
+        if was_clean {
+            *child = Child::Dirty(self.loader.node(child, place)?);
+        }
+        let Child::Dirty(node) = child else { unreachable!("the child was made dirty") };
+        let node = Arc::make_mut(node);
+        if was_clean {
+            node.may_have_stored_delta = !node.delta.is_empty();
+        }
+        if node.changed != self.epoch {
+            self.changes.pinned_bytes += node.memory_bytes();
+        }
+        (node.changed, node.deleted) = (self.epoch, Deleted::default());
+        Ok(node)
+    }
+
+    fn apply(
+        &mut self,
+        child: &mut Child,
+        place: Place<'_>,
+        mut writes: &[Entry<'_>],
+    ) -> Result<Replacement, EngineError> {
+        let node = self.make_dirty(child, place)?;
+        if place.height == 0 {
+            return Ok(self.apply_to_leaf(node, place, writes));
+        }
+        let mut replaced = Vec::new();
+        while let Some((first, _)) = writes.first() {
+            let index = node.child_at(first);
+            let count = match index + 1 < node.page.len() {
+                true => writes.partition_point(|(key, _)| *key < node.page.key(index + 1)),
+                false => writes.len(),
+            };
+            let (own, rest) = writes.split_at(count);
+            let below = place.child(node.page.key(index));
+            let nodes = self.apply(&mut node.children[index], below, own)?;
+            replaced.extend(nodes.map(|nodes| (index, nodes)));
+            writes = rest;
+        }
+        Ok(self.replace_children(node, place, replaced))
+    }
+
+    /// Adds the writes to the leaf's delta, or packs new pages if the delta would be too large. A
+    /// delta has fewer than half as many entries as its page, so a leaf is never empty.
+    fn apply_to_leaf(
+        &mut self,
+        node: &mut Node,
+        place: Place<'_>,
+        writes: &[Entry<'_>],
+    ) -> Replacement {
+        let mut delta = Vec::with_capacity(node.delta.len() + writes.len());
+        delta.extend(merge(node.delta.entries(), writes.iter().copied()));
+        if 2 * delta.len() < node.page.len()
+            && delta.iter().map(entry_bytes).sum::<usize>() <= self.options.delta_bytes
+        {
+            (node.delta, node.may_have_stored_delta) = (Page::pack(&delta), true);
+            return None;
+        }
+        let mut pairs = Vec::with_capacity(node.page.len() + delta.len());
+        let merged = merge(node.page.entries(), delta.into_iter());
+        pairs.extend(merged.filter(|(_, value)| value.is_some()));
+        let pieces = self.leaves(&pairs, place);
+        self.replace(node, place, pieces)
+    }
+
+    /// Packs `pairs` into leaves of about equal size. An oversized pair gets a leaf of its own.
+    fn leaves(&self, pairs: &[Entry<'_>], place: Place<'_>) -> Vec<(Vec<u8>, Node)> {
+        let total: usize = pairs.iter().map(entry_bytes).sum();
+        let wanted = total.div_ceil(total.div_ceil(self.options.page_bytes).max(1));
+        let (mut pieces, mut start) = (Vec::new(), 0);
+        while start < pairs.len() {
+            let (mut end, mut bytes) = (start + 1, entry_bytes(&pairs[start]));
+            while let Some(next) = pairs.get(end).map(entry_bytes)
+                && bytes < wanted
+                && bytes + next <= self.options.page_bytes
+            {
+                (end, bytes) = (end + 1, bytes + next);
+            }
+            let name = match start {
+                0 if end == pairs.len() => place.name,
+                0 => place.name.min(pairs[0].0),
+                _ => separator(pairs[start - 1].0, pairs[start].0),
+            };
+            pieces.push((name.to_vec(), self.new_node(Page::pack(&pairs[start..end]), Vec::new())));
+            start = end;
+        }
+        pieces
+    }
+
+    /// Groups `children` into inner nodes of about equal size.
+    fn inner_nodes(&self, children: Vec<Named>, place: Place<'_>) -> Vec<(Vec<u8>, Node)> {
+        let count = children.len().div_ceil(self.options.fanout);
+        let size = children.len().div_ceil(count.max(1));
+        let (mut pieces, mut rest) = (Vec::with_capacity(count), children.into_iter());
+        while rest.len() > 0 {
+            let group: Vec<Named> = rest.by_ref().take(size).collect();
+            let name = match pieces.len() {
+                0 if count == 1 => place.name,
+                0 => place.name.min(&group[0].name),
+                _ => &group[0].name,
+            };
+            let names: Vec<Entry<'_>> =
+                group.iter().map(|one| (&one.name[..], Some(&one.entries[..]))).collect();
+            let (name, page) = (name.to_vec(), Page::pack(&names));
+            pieces.push((
+                name,
+                self.new_node(page, group.into_iter().map(|one| one.child).collect()),
+            ));
+        }
+        pieces
+    }
+
+    fn new_node(&self, page: Page, children: Vec<Child>) -> Node {
+        Node { page, children, changed: self.epoch, packed: self.epoch, ..Node::default() }
+    }
+
+    /// Replaces `node` with `pieces`. A single piece always has the node's name.
+    fn replace(
+        &mut self,
+        node: &mut Node,
+        place: Place<'_>,
+        mut pieces: Vec<(Vec<u8>, Node)>,
+    ) -> Replacement {
+        match pieces.first_mut().filter(|(name, _)| name == place.name) {
+            Some((_, first)) => first.may_have_stored_delta = node.may_have_stored_delta,
+            None => self.free(place),
+        }
+        if let [(_, only)] = &mut pieces[..] {
+            std::mem::swap(node, only);
+            return None;
+        }
+        Some(pieces.into_iter().map(named).collect())
+    }
+
+    /// Replaces some children of an inner node. `replaced` has their indexes in ascending order.
+    fn replace_children(
+        &mut self,
+        node: &mut Node,
+        place: Place<'_>,
+        replaced: Vec<(usize, Vec<Named>)>,
+    ) -> Replacement {
+        if replaced.is_empty() {
+            return None;
+        }
+        let (mut replaced, mut children) = (replaced.into_iter().peekable(), Vec::new());
+        for (index, child) in node.children.iter().enumerate() {
+            match replaced.next_if(|(at, _)| *at == index) {
+                Some((_, nodes)) => children.extend(nodes),
+                None => children.push(Named {
+                    name: node.page.key(index).to_vec(),
+                    entries: entries_of(node, index),
+                    child: child.clone(),
+                }),
+            }
+        }
+        let pieces = self.inner_nodes(children, place);
+        self.replace(node, place, pieces)
+    }
+
+    /// Queues the removal of a node's records. The page goes first; see `Loader::read`.
+    fn free(&mut self, place: Place<'_>) {
+        self.changes.freed.push(page_key(place));
+        if place.height == 0 {
+            self.changes.freed.push(delta_key(place));
+        }
+        self.changes.written_bytes += 2 * (place.name.len() + size_of::<Vec<u8>>());
+    }
+
+    /// Prunes below an inner node whose range is `lower..upper`.
+    fn prune_node(
+        &mut self,
+        child: &mut Child,
+        place: Place<'_>,
+        (lower, upper): (&[u8], Option<&[u8]>),
+        pruning: &mut Pruning<'_>,
+    ) -> Result<Replacement, EngineError> {
+        let node = self.make_dirty(child, place)?;
+        let mut replaced = Vec::new();
+        for index in node.child_at(pruning.start)..=node.child_at(pruning.end) {
+            if pruning.leaves_left == 0 {
+                break;
+            }
+            let below = place.child(node.page.key(index));
+            let lower = if index == 0 { lower } else { below.name };
+            let upper = (index + 1 < node.page.len()).then(|| node.page.key(index + 1)).or(upper);
+            if below.height > 0 {
+                let nodes =
+                    self.prune_node(&mut node.children[index], below, (lower, upper), pruning)?;
+                replaced.extend(nodes.map(|nodes| (index, nodes)));
+            } else if lower >= pruning.start && upper.is_some_and(|upper| upper <= pruning.end) {
+                pruning.pairs += match node.children[index].in_memory() {
+                    Some(leaf) => leaf.pairs().count() as u64,
+                    None => u32::from_le_bytes(entries_of(node, index)).into(),
+                };
+                pruning.leaves_left -= 1;
+                self.free(below);
+                replaced.push((index, Vec::new()));
+            }
+        }
+        Ok(self.replace_children(node, place, replaced))
+    }
+}
+
+fn named((name, node): (Vec<u8>, Node)) -> Named {
+    let entries = (node.page.len() as u32).to_le_bytes();
+    Named { name, entries, child: Child::Dirty(Arc::new(node)) }
+}
+
+fn entries_of(parent: &Node, index: usize) -> [u8; 4] {
+    parent.page.entry(index).1.and_then(|value| value.try_into().ok()).unwrap_or_default()
+}
+
+/// The shortest prefix of `right` that is above `left`, which must be below `right`.
+fn separator<'a>(left: &[u8], right: &'a [u8]) -> &'a [u8] {
+    &right[..=left.iter().zip(right).take_while(|(left, right)| left == right).count()]
+}

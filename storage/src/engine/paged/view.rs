@@ -1,0 +1,127 @@
+//! Snapshot reads of the page trees.
+
+use std::ops::Bound;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use protocol::Timestamp;
+use protocol::storage::Direction;
+
+use super::node::Place;
+use super::records::Loader;
+use super::scan::TreeScan;
+use super::{Roots, Shared, Stage};
+use crate::engine::{EngineError, KvView, Pair, PairStream, Pairs, Space, half_open};
+
+/// One state of the trees, with a view of the base engine that holds their clean nodes.
+pub(super) struct Snapshot {
+    pub shared: Arc<Shared>,
+    pub roots: Arc<Roots>,
+    pub base: Box<dyn KvView>,
+}
+
+impl Snapshot {
+    pub fn loader(&self) -> Loader<'_> {
+        Loader { view: Some(self.base.as_ref()), ..self.shared.loader(&self.roots) }
+    }
+
+    pub fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        if !self.roots.stage.is_paged(space, key) {
+            return self.base.get(space, key);
+        }
+        let Some(tree) = &self.roots.trees[space.index()] else { return Ok(None) };
+        let (loader, root) = (self.loader(), tree.place(space));
+        let mut node = loader.node(&tree.root, root)?;
+        for height in (0..tree.height).rev() {
+            let index = node.child_at(key);
+            let place = Place { space, height, name: node.page.key(index) };
+            node = loader.node(&node.children[index], place)?;
+        }
+        Ok(node.get(key))
+    }
+}
+
+pub(super) struct PagedView(pub Arc<Snapshot>);
+
+impl PagedView {
+    fn pairs(
+        &self,
+        space: Space,
+        bounds: (Bound<&[u8]>, Bound<&[u8]>),
+        direction: Direction,
+        live_at: Option<Timestamp>,
+    ) -> Pairs {
+        let rows = |start| self.0.base.range(space, start, bounds.1, direction);
+        let pages = || -> Pairs {
+            Box::new(TreeScan::new(
+                Arc::clone(&self.0),
+                space,
+                half_open(bounds),
+                direction,
+                live_at,
+            ))
+        };
+        match &self.0.roots.stage {
+            Stage::Rows => rows(bounds.0),
+            Stage::Converting { space: next, .. } if space > *next => rows(bounds.0),
+            Stage::Converting { space: next, key } if space == *next => {
+                let start = half_open(bounds).0.max(key.to_vec());
+                let (pages, rows) = (pages(), rows(Bound::Included(&start)));
+                let (first, second) = match direction {
+                    Direction::Ascending => (pages, rows),
+                    Direction::Descending => (rows, pages),
+                };
+                Box::new(Chain { first, second, is_second: false, has_failed: false })
+            }
+            Stage::Converting { .. } | Stage::Cleaning | Stage::Pages => pages(),
+        }
+    }
+}
+
+impl KvView for PagedView {
+    fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        self.0.get(space, key)
+    }
+
+    fn range(
+        &self,
+        space: Space,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+        direction: Direction,
+    ) -> Pairs {
+        self.pairs(space, (start, end), direction, None)
+    }
+
+    fn live_range(&self, start: &[u8], end: &[u8], direction: Direction, tau: Timestamp) -> Pairs {
+        let bounds = (Bound::Included(start), Bound::Excluded(end));
+        self.pairs(Space::Latest, bounds, direction, Some(tau))
+    }
+
+    fn detach(&self) {
+        self.0.base.detach();
+    }
+}
+
+/// The pairs of one stream and then those of another. An error ends both.
+struct Chain {
+    first: Pairs,
+    second: Pairs,
+    is_second: bool,
+    has_failed: bool,
+}
+
+impl PairStream for Chain {
+    fn next(&mut self) -> Result<Option<Pair<'_>>, EngineError> {
+        if self.has_failed {
+            return Ok(None);
+        }
+        if !self.is_second {
+            match self.first.next().inspect_err(|_| self.has_failed = true)? {
+                Some(pair) => return Ok(Some(pair)),
+                None => self.is_second = true,
+            }
+        }
+        self.second.next()
+    }
+}
