@@ -1,5 +1,5 @@
-//! The benchmark report: the results of Quorate, PostgreSQL and Galera side by side, and the ratio
-//! of Quorate's result to the better of the other two.
+//! The benchmark report: the results of Quorate, PostgreSQL and Galera side by side, and Quorate's
+//! speed divided by that of the better of the other two.
 
 use serde_json::{Value, json};
 
@@ -33,6 +33,7 @@ struct Row {
     what: &'static str,
     medians: [Option<f64>; 3],
     better: Better,
+    /// The ratio of speeds, also for a row of times: above 1, Quorate is faster.
     ratio: Option<f64>,
     goal: Option<f64>,
     reached: Option<bool>,
@@ -50,8 +51,11 @@ impl Row {
             Better::Less => f64::min,
         };
         let peer = medians[1..].iter().flatten().copied().reduce(best);
-        let ratio = medians[0].zip(peer).map(|(own, peer)| own / peer);
-        let reached = ratio.zip(goal).map(|(ratio, goal)| best(ratio, goal) == ratio);
+        let ratio = medians[0].zip(peer).map(|(own, peer)| match better {
+            Better::More => own / peer,
+            Better::Less => peer / own,
+        });
+        let reached = ratio.zip(goal).map(|(ratio, goal)| ratio >= goal);
         Row { what, medians, better, ratio, goal, reached }
     }
 
@@ -73,7 +77,7 @@ impl Report {
         [
             Row::new("commits a second", runs(|run| run.per_second), Better::More, Some(1.0)),
             Row::new("µs of processor time a commit, three servers", processor, Better::Less, None),
-            Row::new("ms from kill -9 to a write", failover, Better::Less, Some(0.5)),
+            Row::new("ms from kill -9 to a write", failover, Better::Less, Some(2.0)),
         ]
     }
 
@@ -103,8 +107,11 @@ mod tests {
         let row = Row::new("rate", [Some(6.0), Some(8.0), Some(3.0)], Better::More, Some(1.0));
         assert_eq!(row.to_line(), "| rate | 6 | 8 | 3 | 0.75 |");
         assert_eq!(row.reached, Some(false));
-        let row = Row::new("time", [Some(1.0), None, Some(4.0)], Better::Less, Some(0.5));
-        assert_eq!(row.to_line(), "| time | 1 | none | 4 | 0.25 |");
+        let row = Row::new("time", [Some(1.0), None, Some(4.0)], Better::Less, Some(2.0));
+        assert_eq!(row.to_line(), "| time | 1 | none | 4 | 4.00 |");
         assert_eq!(row.reached, Some(true));
+        let row = Row::new("time", [Some(4.0), Some(6.0), Some(8.0)], Better::Less, Some(2.0));
+        assert_eq!(row.to_line(), "| time | 4 | 6 | 8 | 1.50 |");
+        assert_eq!(row.reached, Some(false));
     }
 }
