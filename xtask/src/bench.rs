@@ -14,10 +14,17 @@ const OPTIMIZED: &[&str] = &["--config", "profile.dev.package.benchmarks.opt-lev
 
 #[derive(clap::Subcommand)]
 pub enum Benchmark {
+    /// Run the benchmarks on one build, and regenerate the tables of docs/reference/benchmarks.md.
+    Page(Forwarded),
     /// Run the same pgbench workload on PostgreSQL and on Quorate, alternately, on this machine.
     VsPostgres(Forwarded),
     /// Count the CPU time, allocations, system calls and writes per operation, beside PostgreSQL.
     Counts(Forwarded),
+    /// Run TPC-C on PostgreSQL and on Quorate, alternately, on this machine.
+    Tpcc(Forwarded),
+    /// Sample throughput, memory and disk space during an hour of TPC-C on data larger than the
+    /// caches.
+    Steadiness(Forwarded),
     /// Measure the lag, overhead and memory use of backup, and the time to restore and to clone.
     Backup(Forwarded),
     /// Run a benchmark of clusters on this machine: latency, failover, shards, standby or peers.
@@ -55,8 +62,11 @@ pub struct Options {
 pub fn run(benchmark: &Benchmark) -> Result<(), String> {
     let mut program = Command::new(test_program("benchmarks", OPTIMIZED)?);
     match benchmark {
+        Benchmark::Page(forwarded) => forwarded.exec(program.arg("page")),
         Benchmark::VsPostgres(forwarded) => forwarded.exec(program.arg("vs-postgres")),
         Benchmark::Counts(forwarded) => forwarded.exec(program.arg("counts")),
+        Benchmark::Tpcc(forwarded) => forwarded.exec(program.arg("tpcc")),
+        Benchmark::Steadiness(forwarded) => forwarded.exec(program.arg("steadiness")),
         Benchmark::Backup(forwarded) => forwarded.exec(program.arg("backup")),
         Benchmark::Cluster(measurement) => measure_cluster(measurement, program.arg("cluster")),
     }

@@ -15,7 +15,7 @@ use clap::Args;
 use launch::process::output;
 use launch::workspace;
 
-use crate::servers::{Binaries, PostgresServer, QuorateServer, Target};
+use crate::servers::{Binaries, PostgresServer, QuorateServer, Target, peak_mib, postgres_16};
 use crate::versus_postgres::report::median;
 
 const LAG_SAMPLING: Duration = Duration::from_millis(450);
@@ -59,12 +59,6 @@ struct Bench<'a> {
     program: PathBuf,
     binaries: Binaries,
     folder: &'a Path,
-}
-
-/// The peak resident memory of a running process.
-fn peak_mib(process: u32) -> Option<f64> {
-    let status = std::fs::read_to_string(format!("/proc/{process}/status")).ok()?;
-    Some(number_after(&status, "VmHWM:")? / 1024.0)
 }
 
 fn number_after(text: &str, label: &str) -> Option<f64> {
@@ -226,13 +220,7 @@ impl Bench<'_> {
 
 pub fn run(options: &Options) -> Result<(), String> {
     let failed = |error: std::io::Error| error.to_string();
-    let install = || {
-        output(
-            Command::new(workspace::root().join("tests/setup")).args(["--path", "postgres-16"]),
-            "tests/setup",
-        )
-    };
-    let postgres = options.pg_bin.clone().map_or_else(|| install().map(PathBuf::from), Ok)?;
+    let postgres = options.pg_bin.clone().map_or_else(postgres_16, Ok)?;
     let program = options.quorate.clone().map_or_else(workspace::release_program, Ok)?;
     let folder = tempfile::tempdir_in(options.folder.clone().unwrap_or_else(std::env::temp_dir))
         .map_err(failed)?;

@@ -82,8 +82,9 @@ impl System {
 pub fn run(options: &Options) -> Result<(), String> {
     let binaries = Binaries::find(options.pg_bin.as_deref())?;
     let program = options.quorate.clone().map_or_else(workspace::release_program, Ok)?;
-    let launcher = Launcher { options, binaries, program };
     let mut report = Report::new(options.size);
+    report.note(format!("The rows named postgres are those of {}.", binaries.version()?));
+    let launcher = Launcher { options, binaries, program };
     let untraced = match options.no_strace {
         true => Some("--no-strace is set".to_owned()),
         false => strace::check_installed().err(),

@@ -1,17 +1,21 @@
 //! The benchmarks behind `docs/reference/benchmarks.md`. `cargo xtask bench` builds and runs this
 //! program.
 //!
-//! [`versus_postgres`], [`counts`], [`backup`], [`cluster`] and [`peers`] each describe their
-//! method. Progress goes to stderr, so that stdout holds only the report.
+//! [`versus_postgres`], [`counts`], [`tpcc`], [`steadiness`], [`backup`], [`cluster`] and [`peers`]
+//! each describe their method. Progress goes to stderr, so that stdout holds only the report.
+//! [`page`] copies the reports into the page.
 #![expect(clippy::print_stdout, reason = "the figures are the program's output")]
 
 mod backup;
 mod cluster;
 mod counts;
 mod disk;
+mod page;
 mod peers;
 mod replicas;
 mod servers;
+mod steadiness;
+mod tpcc;
 mod versus_postgres;
 
 use std::process::ExitCode;
@@ -22,10 +26,16 @@ use versus_postgres::exchange;
 #[derive(Parser)]
 #[command(bin_name = "cargo xtask bench")]
 enum Benchmark {
+    /// Regenerate the tables of docs/reference/benchmarks.md from one build.
+    Page(page::Options),
     /// The same pgbench on PostgreSQL and on Quorate, in alternating runs on this machine.
     VsPostgres(versus_postgres::Options),
     /// Count the CPU time, allocations, system calls and writes per operation, beside PostgreSQL.
     Counts(counts::Options),
+    /// TPC-C on PostgreSQL and on Quorate, in alternating runs on this machine.
+    Tpcc(tpcc::Options),
+    /// Throughput, memory and disk space during a long run of TPC-C on data larger than the caches.
+    Steadiness(steadiness::Options),
     /// Backup lag, overhead and memory, and the time to restore and to clone.
     Backup(backup::Options),
     /// Clusters on this machine: latency, failover, shards, standby, peers.
@@ -38,8 +48,11 @@ enum Benchmark {
 
 fn main() -> ExitCode {
     let result = match Benchmark::parse() {
+        Benchmark::Page(options) => page::run(&options),
         Benchmark::VsPostgres(options) => versus_postgres::run(&options),
         Benchmark::Counts(options) => counts::run(&options),
+        Benchmark::Tpcc(options) => tpcc::run(&options),
+        Benchmark::Steadiness(options) => steadiness::run(&options),
         Benchmark::Backup(options) => backup::run(&options),
         Benchmark::Cluster(measurement) => cluster::run(&measurement),
         Benchmark::Exchange(options) => exchange::serve(&options),

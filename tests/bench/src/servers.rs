@@ -9,6 +9,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use launch::process::{Server, free_port, output, server_user};
+use launch::workspace;
 use rustix::process::Signal;
 
 /// How long a server may take to answer its first query.
@@ -48,6 +49,13 @@ impl Binaries {
         Command::new(self.folder.join(name))
     }
 
+    /// The server's name and version, such as "PostgreSQL 16.14".
+    pub fn version(&self) -> Result<String, String> {
+        let text = output(self.command("postgres").arg("--version"), "postgres --version")?;
+        // The text is "postgres (PostgreSQL) 16.14", and may continue with the distribution's name.
+        Ok(format!("PostgreSQL {}", text.split_whitespace().nth(2).unwrap_or_default()))
+    }
+
     /// Builds a command for a program that works on a server's files. The command runs as the OS
     /// user that owns those files.
     pub fn server_command(&self, name: &str) -> Command {
@@ -57,6 +65,12 @@ impl Binaries {
         }
         command
     }
+}
+
+/// The folder with PostgreSQL 16's programs, as installed by `tests/setup`.
+pub fn postgres_16() -> Result<PathBuf, String> {
+    let mut setup = Command::new(workspace::root().join("tests/setup"));
+    output(setup.args(["--path", "postgres-16"]), "tests/setup").map(PathBuf::from)
 }
 
 /// The `bin` folders of the PostgreSQL versions that are installed in Debian's layout, newest
@@ -107,6 +121,22 @@ pub fn processor_time(processes: &[u32]) -> Result<Duration, String> {
         }
     }
     Ok(Duration::from_millis(ticks * 1_000 / TICKS_PER_SECOND))
+}
+
+/// The resident memory of a running process.
+pub fn resident_mib(process: u32) -> Option<f64> {
+    status_mib(process, "VmRSS:")
+}
+
+/// The peak resident memory of a running process.
+pub fn peak_mib(process: u32) -> Option<f64> {
+    status_mib(process, "VmHWM:")
+}
+
+fn status_mib(process: u32, label: &str) -> Option<f64> {
+    let status = fs::read_to_string(format!("/proc/{process}/status")).ok()?;
+    let kib: f64 = status.split_once(label)?.1.split_whitespace().next()?.parse().ok()?;
+    Some(kib / 1024.0)
 }
 
 impl Target {

@@ -7,6 +7,9 @@
 //! durability settings (fsync, synchronous_commit and full_page_writes on); Quorate is always
 //! durable. Both keep their data below one temporary folder, which must be on a real disk: use
 //! `--folder` if the default is in memory.
+//!
+//! The rounds of the bulk workloads come after those of all others, because they leave compactions
+//! behind that would slow the others down.
 
 pub mod exchange;
 mod pgbench;
@@ -24,7 +27,7 @@ use workloads::{Kind, WORKLOADS, Workload};
 
 use crate::disk::{median_fsync_millis, temporary_folder};
 use crate::replicas;
-use crate::servers::{Binaries, PostgresServer, QuorateServer, Target};
+use crate::servers::{Binaries, PostgresServer, QuorateServer, Target, peak_mib};
 
 #[derive(Args)]
 pub struct Options {
@@ -98,8 +101,9 @@ pub fn run(options: &Options) -> Result<(), String> {
     let exchange = ExchangeServer::start(&binaries, folder.path())?;
 
     let mut comparisons: Vec<Comparison<'_>> = chosen.iter().map(|w| Comparison::new(w)).collect();
-    for round in 0..options.rounds {
-        for comparison in &mut comparisons {
+    let rounds_of = |is_bulk: bool| (0..options.rounds).map(move |round| (is_bulk, round));
+    for (is_bulk, round) in rounds_of(false).chain(rounds_of(true)) {
+        for comparison in comparisons.iter_mut().filter(|one| one.workload.is_bulk() == is_bulk) {
             let (workload, seconds) = (comparison.workload, options.seconds);
             // Alternate the order of the two databases between rounds, because the one measured
             // second finds the disk busy with the first one's background writes.
@@ -134,6 +138,7 @@ pub fn run(options: &Options) -> Result<(), String> {
         seconds: options.seconds,
         fsync_millis,
         postgres_settings: postgres.settings(&binaries)?,
+        peak_mib: peak_mib(quorate.target().process),
         comparisons,
     };
     if options.json {

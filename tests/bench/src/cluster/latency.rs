@@ -118,6 +118,8 @@ async fn regions(report: &mut Report, length: Duration, folder: &Path) -> Result
         let goal = Goal::AtMost(if region == home { trip } else { 1.6 * trip });
         let millis = sample(region, home, Operation::Commit).await?;
         report.add_median(&format!("{what}: COMMIT"), &millis, "ms", goal);
+        let trips = median(&millis) / trip;
+        report.add(&format!("{what}: COMMIT in round trips"), trips, "", Goal::None);
         let millis = sample(region, home, Operation::Update).await?;
         report.add_median(&format!("{what}: autocommit UPDATE"), &millis, "ms", Goal::None);
     }

@@ -15,6 +15,10 @@ const COLUMNS: [(&str, &str); 6] = [
     ("bytes written", "written_bytes"),
 ];
 
+/// The note on the deferred work that a node does not do within a run.
+const UNCOUNTED: &str = "Quorate's figures lack the removal of transaction outcomes after a day, \
+    and the flush of memtables that are not yet full.";
+
 /// The totals of one workload on one system. A total is `None` if it is not available.
 pub struct Counts {
     pub cpu_micros: f64,
@@ -90,6 +94,9 @@ impl Report {
                 System::Quorate => "This quorate binary does not count allocations or engine keys.",
             };
             self.note(note.to_owned());
+        }
+        if matches!(system, System::Quorate) && workload.writes() {
+            self.note(UNCOUNTED.to_owned());
         }
         if counts.written_bytes.is_none() {
             let name = system.name();

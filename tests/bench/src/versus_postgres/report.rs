@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 use super::Workload;
 use super::pgbench::Measurement;
+use super::workloads::EVERYDAY;
 
 /// The measurements of one workload over all rounds. `runs[0]` holds PostgreSQL's, and `runs[1]`
 /// Quorate's.
@@ -79,28 +80,41 @@ pub struct Report<'a> {
     /// The median latency of a 512-byte write and fdatasync on the disk that both servers used.
     pub fsync_millis: f64,
     pub postgres_settings: Vec<(String, String)>,
+    /// The peak resident memory of the Quorate node that the clients connect to.
+    pub peak_mib: Option<f64>,
     pub comparisons: Vec<Comparison<'a>>,
 }
 
 impl Report<'_> {
+    /// The geometric mean of the ratios of everyday work, and the lowest of those ratios. Returns
+    /// `None` unless all of those workloads were measured.
+    fn everyday(&self) -> Option<(f64, f64)> {
+        let ratio =
+            |name: &str| self.comparisons.iter().find(|one| one.workload.name == name)?.ratio();
+        let ratios: Vec<f64> = EVERYDAY.into_iter().map(ratio).collect::<Option<_>>()?;
+        let mean = ratios.iter().map(|ratio| ratio.ln()).sum::<f64>() / ratios.len() as f64;
+        Some((mean.exp(), ratios.into_iter().fold(f64::INFINITY, f64::min)))
+    }
+
     /// A Markdown table, to be put into `docs/reference/benchmarks.md` as it is.
     pub fn to_table(&self) -> String {
         let mut text = format!(
-            "scale {}, {} rounds of {} s, write + fdatasync {:.2} ms (median)\n",
+            "Scale {}, {} rounds of {} s, write + fdatasync {:.2} ms (median).\n",
             self.scale, self.rounds, self.seconds, self.fsync_millis
         );
         let settings: Vec<String> =
             self.postgres_settings.iter().map(|(name, value)| format!("{name} {value}")).collect();
-        text += &format!("PostgreSQL: {}\n\n", settings.join(", "));
-        text += "| workload | clients | PostgreSQL/s | Quorate/s | ratio | PostgreSQL µs | Quorate µs \
-             | exchange µs | failed | retried |\n";
-        text += "| --- | --- | --- | --- | --- | --- | --- | --- | --- | --- |\n";
+        text += &format!("PostgreSQL: {}.\n\n", settings.join(", "));
+        text += "| name | workload | clients | PostgreSQL/s | Quorate/s | ratio | PostgreSQL µs | Quorate µs \
+             | baseline µs | failed | retried |\n";
+        text += "| --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- |\n";
         for comparison in &self.comparisons {
             let [postgres, quorate] = comparison.medians(|run| Some(run.per_second));
             let micros = comparison.medians(|run| Some(run.processor_micros));
             writeln!(
                 text,
-                "| {} | {} | {} | {} | {} | {} | {} | {} | {} | {} |",
+                "| `{}` | {} | {} | {} | {} | {} | {} | {} | {} | {} | {} |",
+                comparison.workload.name,
                 comparison.workload.what,
                 comparison.workload.clients,
                 shown_rate(postgres),
@@ -114,14 +128,24 @@ impl Report<'_> {
             )
             .expect("writing to a string does not fail");
         }
+        if let Some((mean, lowest)) = self.everyday() {
+            text += &format!(
+                "\n- The geometric mean of the {} everyday ratios is **{mean:.2}**, and the lowest \
+                 is {lowest:.2}.",
+                EVERYDAY.len()
+            );
+        }
+        if let Some(peak) = self.peak_mib {
+            text += &format!("\n- Quorate's resident memory peaks at {peak:.0} MiB.");
+        }
         for comparison in &self.comparisons {
             if let Some(Quiet { rounds, exchange, micros: [postgres, quorate] }) =
                 comparison.quiet()
             {
                 text += &format!(
-                    "\n{}, in the {rounds} quietest of {} rounds: PostgreSQL {postgres:.1} µs, Quorate {quorate:.1} µs, \
-                     exchange {exchange:.1} µs",
-                    comparison.workload.what, self.rounds
+                    "\n- `{}`, in the {rounds} quietest of {} rounds: PostgreSQL {postgres:.1} µs, Quorate {quorate:.1} µs, \
+                     baseline {exchange:.1} µs.",
+                    comparison.workload.name, self.rounds
                 );
             }
             for (what, [postgres, quorate]) in [
@@ -129,10 +153,10 @@ impl Report<'_> {
                 ("COMMIT", comparison.medians(|run| run.commit_millis)),
             ] {
                 if postgres.is_some() || quorate.is_some() {
-                    let name = comparison.workload.what;
+                    let name = comparison.workload.name;
                     let (postgres, quorate) = (shown(postgres, 2), shown(quorate, 2));
                     text += &format!(
-                        "\n{name}, {what}: PostgreSQL {postgres} ms, Quorate {quorate} ms"
+                        "\n- `{name}`, {what}: PostgreSQL {postgres} ms, Quorate {quorate} ms."
                     );
                 }
             }
@@ -186,13 +210,21 @@ impl Report<'_> {
             "seconds": self.seconds,
             "fsync_millis": self.fsync_millis,
             "postgres_settings": settings,
+            "peak_mib": self.peak_mib,
+            "everyday_mean": self.everyday().map(|(mean, _)| mean),
             "workloads": workloads,
         })
     }
 }
 
 fn shown_rate(rate: Option<f64>) -> String {
-    shown(rate, if rate.is_some_and(|rate| rate < 100.0) { 2 } else { 0 })
+    let decimals = match rate {
+        // A load that takes minutes has a rate far below 1.
+        Some(..1.0) => 4,
+        Some(..100.0) => 2,
+        _ => 0,
+    };
+    shown(rate, decimals)
 }
 
 fn shown(number: Option<f64>, decimals: usize) -> String {
@@ -265,10 +297,45 @@ mod tests {
             seconds: 10,
             fsync_millis: 0.4,
             postgres_settings: vec![("fsync".to_owned(), "on".to_owned())],
+            peak_mib: None,
             comparisons: vec![comparison],
         };
         assert_eq!(report.to_json()["workloads"][0]["ratio"], 0.8);
         let row = "| one account by key (-S) | 8 | 200 | 160 | 0.80 | 20.0 | 16.0 | – | 3 | 6 |";
         assert!(report.to_table().contains(row), "{}", report.to_table());
+        assert_eq!(report.everyday(), None);
+    }
+
+    #[test]
+    fn geometric_mean_covers_only_the_everyday_workloads() {
+        let compare = |workload: &'static Workload| {
+            let mut comparison = Comparison::new(workload);
+            comparison.add(0, run(100.0));
+            comparison.add(
+                1,
+                run(match workload.name {
+                    "load" => 25.0,
+                    "count" => 400.0,
+                    name if EVERYDAY.contains(&name) => 100.0,
+                    _ => 1.0,
+                }),
+            );
+            comparison
+        };
+        let report = Report {
+            scale: 1,
+            rounds: 1,
+            seconds: 1,
+            fsync_millis: 0.4,
+            postgres_settings: Vec::new(),
+            peak_mib: Some(512.0),
+            comparisons: WORKLOADS.iter().map(compare).collect(),
+        };
+        let table = report.to_table();
+        assert!(
+            table.contains("17 everyday ratios is **1.00**, and the lowest is 0.25."),
+            "{table}"
+        );
+        assert!(table.contains("peaks at 512 MiB"), "{table}");
     }
 }

@@ -122,6 +122,27 @@ pub const WORKLOADS: &[Workload] = &[
     new("load", "pgbench -i", 1, Kind::Load).goal(0.5),
 ];
 
+/// The workloads whose ratios make up the geometric mean of everyday work.
+pub const EVERYDAY: [&str; 17] = [
+    "select",
+    "update",
+    "latency",
+    "tpcb",
+    "events",
+    "newest",
+    "range",
+    "count",
+    "join",
+    "top",
+    "loop",
+    "queue",
+    "index",
+    "bulk-insert",
+    "bulk-update",
+    "bulk-delete",
+    "load",
+];
+
 const fn new(name: &'static str, what: &'static str, clients: u32, kind: Kind) -> Workload {
     Workload {
         name,
@@ -164,6 +185,11 @@ impl Workload {
 
     const fn on_bulk(self, table: &'static str) -> Workload {
         self.around(table, "drop table bulk")
+    }
+
+    /// Whether the workload is one large change, which runs once in each round.
+    pub fn is_bulk(&self) -> bool {
+        matches!(self.kind, Kind::Once(_) | Kind::Load)
     }
 
     /// Whether the workload only selects by key.
