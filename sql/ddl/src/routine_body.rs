@@ -118,6 +118,7 @@ fn check_sql(scope: &Scope<'_>, routine: &mut Routine) -> SqlResult<()> {
             bare: !argument.name.is_empty(),
             name: argument.name.clone(),
             parameter,
+            positional: true,
             ty: SqlType::new(argument.type_oid),
             conflicts: false,
         })

@@ -17,6 +17,9 @@ pub struct Binding {
     /// The position of the variable's value among the statement's parameters. In a list of `n`
     /// bindings, each position from 0 to `n - 1` occurs exactly once.
     pub parameter: usize,
+    /// Whether the variable can be referred to by its position, such as `$1`. These variables have
+    /// the lowest positions.
+    pub positional: bool,
 }
 
 /// Identifies a statement in a function's body, together with the names and types of its variables.

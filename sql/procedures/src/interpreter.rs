@@ -75,8 +75,10 @@ pub struct Interpreter<'a> {
     /// The value of each of `variables`. A simple expression reads this list as its parameters.
     pub(crate) values: Vec<Datum>,
     pub(crate) outputs: Vec<usize>,
-    /// The number of leading `variables` that are arguments (`$1`, `$2`, …).
+    /// The number of leading `variables` that are arguments.
     pub(crate) arguments: usize,
+    /// The number of leading `variables` that are also called `$1`, `$2` and so on.
+    pub(crate) positional: usize,
     pub(crate) returned: Vec<Datum>,
     pub(crate) found: bool,
     pub(crate) row_count: u64,
@@ -124,6 +126,7 @@ impl<'a> Interpreter<'a> {
         }
         Interpreter {
             arguments: variables.len(),
+            positional: variables.len(),
             host,
             signature,
             scopes,
@@ -137,6 +140,19 @@ impl<'a> Interpreter<'a> {
             sites: Vec::new(),
             steps: 0,
         }
+    }
+
+    /// The interpreter of a trigger function. `variables` are `NEW`, `OLD` and the `TG_` variables,
+    /// which unlike arguments have no numbers.
+    pub fn for_trigger(
+        host: &'a dyn Host,
+        signature: &'a Signature,
+        scopes: &'a Scopes,
+        variables: Vec<Argument>,
+    ) -> Interpreter<'a> {
+        let mut interpreter = Interpreter::new(host, signature, scopes, variables);
+        interpreter.positional = 0;
+        interpreter
     }
 
     /// Declares the variable `$0`, which has the function's result type. A polymorphic function
@@ -601,7 +617,14 @@ impl<'a> Interpreter<'a> {
         for (parameter, expression) in dynamic.using.iter().enumerate() {
             let (value, ty) = self.evaluate(expression)?;
             let name = format!("${}", parameter + 1);
-            bindings.push(Binding { qualifiers: Vec::new(), bare: false, name, ty, parameter });
+            bindings.push(Binding {
+                qualifiers: Vec::new(),
+                bare: false,
+                name,
+                ty,
+                parameter,
+                positional: true,
+            });
             values.push(value);
         }
         let result = self.host.query(&text, &bindings, values, limit);

@@ -171,6 +171,7 @@ impl Interpreter<'_> {
             name: name.to_owned(),
             ty,
             parameter,
+            positional: parameter < self.positional,
         }
     }
 

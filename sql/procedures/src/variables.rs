@@ -149,7 +149,7 @@ impl Interpreter<'_> {
         if let Some(number @ 1..) =
             first.strip_prefix('$').and_then(|number| number.parse::<usize>().ok())
         {
-            return (number <= self.arguments).then_some((number - 1, rest));
+            return (number <= self.positional).then_some((number - 1, rest));
         }
         self.variables.iter().enumerate().rev().find_map(|(index, named)| {
             let index = named.alias_of.unwrap_or(index);

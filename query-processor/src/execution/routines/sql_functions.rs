@@ -29,6 +29,7 @@ pub fn run<'t>(
             name: argument.name.clone(),
             ty: SqlType::new(argument.type_oid),
             parameter,
+            positional: true,
         })
         .collect();
     let (mut last, count) = (Rows::default(), statements.len());

@@ -297,6 +297,7 @@ impl Call {
                 bare: variable.bare,
                 name: variable.name.clone(),
                 parameter: variable.parameter,
+                positional: variable.positional,
                 ty: SqlType::with_modifier(variable.ty.oid, variable.ty.modifier),
                 conflicts: self.conflicts == VariableConflict::Error,
             })

@@ -129,6 +129,7 @@ fn condition_holds(call: &Call, firing: &Firing<'_>, condition: &str) -> SqlResu
                 name: field,
                 ty,
                 parameter: parameters.len(),
+                positional: false,
             });
             parameters.push(value.1.clone());
         }
@@ -138,6 +139,7 @@ fn condition_holds(call: &Call, firing: &Firing<'_>, condition: &str) -> SqlResu
             name: name.to_owned(),
             ty: SqlType::new(firing.relation.type_oid),
             parameter: parameters.len(),
+            positional: false,
         });
         parameters.push(record(firing.relation, row));
     }
@@ -241,7 +243,8 @@ fn run(
         return Err(refused("SQL functions cannot be called as triggers"));
     };
     let call = Call::for_block(inner, routine.volatility == 'v', block).sharing(&compiled.plans);
-    let mut result = Interpreter::new(&call, &signature, &compiled.scopes, declared).run(block)?;
+    let mut result =
+        Interpreter::for_trigger(&call, &signature, &compiled.scopes, declared).run(block)?;
 
     Ok(match result.pop() {
         Some(Datum::Record(_)) if firing.event == Event::Delete => firing.old.cloned(),

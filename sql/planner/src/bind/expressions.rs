@@ -99,7 +99,7 @@ fn bind_expr_node(binder: &mut Binder<'_>, expr: &ast::Expr) -> SqlResult<Expr> 
     match expr {
         ast::Expr::ColumnRef(reference) => bind_column_ref(binder, reference),
         ast::Expr::Parameter { number, location } => {
-            binder.parameters.reference(*number, binder.variables.any_declared(), *location)
+            binder.parameters.reference(*number, binder.variables.last_positional(), *location)
         }
         ast::Expr::Literal(literal) => bind_literal(binder.catalog, literal),
         ast::Expr::TypeCast(cast) => bind_type_cast(binder, cast),

@@ -585,3 +585,32 @@ async fn function_replaced_during_a_statement_runs_its_new_body() {
     .await;
     assert_eq!(rows(&client, "select afterwards()").await, ["2"]);
 }
+
+#[tokio::test]
+async fn plpgsql_parameter_numbers_refer_only_to_arguments() {
+    let (_server, client) = start(
+        "create function simple(a int) returns int language plpgsql
+             as $$ declare b int = 7; begin return $2; end $$;
+         create function queried(a int) returns int language plpgsql
+             as $$ declare b int = 7; begin return (select $2 from generate_series(1, 1)); end $$;
+         create function with_output(a int, out o int) language plpgsql
+             as $$ declare b int = 7; begin $2 = $1 + b; o = $2 + 1; end $$;
+         create function dynamic(a int) returns int language plpgsql
+             as $$ declare b int; begin execute 'select $2' into b using 5, 6; return b; end $$;
+         create table t (id int);
+         create function fired() returns trigger language plpgsql
+             as $$ begin perform $1; return new; end $$;
+         create trigger fired before insert on t for each row execute function fired()",
+    )
+    .await;
+    for sql in [
+        "select simple(1)",
+        "select queried(1)",
+        "do $$ declare b int = 7; begin perform $1; end $$",
+        "do $$ begin perform $1; end $$",
+        "insert into t values (1)",
+    ] {
+        assert_eq!(failure(&client, sql).await, "42P02", "{sql}");
+    }
+    assert_eq!(rows(&client, "select with_output(1), dynamic(1)").await, ["9|6"]);
+}

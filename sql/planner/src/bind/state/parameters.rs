@@ -23,15 +23,15 @@ impl Parameters {
         Parameters { types: declared.iter().map(known).collect(), are_forbidden }
     }
 
-    /// Binds a reference to the parameter `$number`. A parameter that was not declared is added to
-    /// the statement, or is an error if `declared_only` is set.
+    /// Binds a reference to the parameter `$number`. A number above `last` is an error. Without
+    /// that limit, a parameter that was not declared is added to the statement.
     pub fn reference(
         &mut self,
         number: u32,
-        declared_only: bool,
+        last: Option<usize>,
         location: u32,
     ) -> SqlResult<Expr> {
-        let last = if declared_only { self.types.len() } else { MAXIMUM_PARAMETERS };
+        let last = last.unwrap_or(MAXIMUM_PARAMETERS);
         if number == 0 || number as usize > last || self.are_forbidden {
             let message = format!("there is no parameter ${number}");
             return Err(error(sqlstate::UNDEFINED_PARAMETER, message, location));

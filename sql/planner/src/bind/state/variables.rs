@@ -16,6 +16,9 @@ pub struct Variable {
     pub name: String,
     /// The 0-based number of the statement parameter that holds the variable's value.
     pub parameter: usize,
+    /// The variable may be referenced by its number, such as `$1`. These variables have the lowest
+    /// parameter numbers.
+    pub positional: bool,
     pub ty: SqlType,
     /// If set, a name that matches both this variable and a column is an ambiguity error, as in
     /// PL/pgSQL.
@@ -39,6 +42,11 @@ impl<'a> Variables<'a> {
 
     pub fn any_declared(&self) -> bool {
         !self.declared.is_empty()
+    }
+
+    /// The highest `n` for which `$n` is a variable, or `None` if there are no variables.
+    pub fn last_positional(&self) -> Option<usize> {
+        self.any_declared().then(|| self.declared.iter().filter(|one| one.positional).count())
     }
 
     pub fn hide_columns(&self) -> bool {

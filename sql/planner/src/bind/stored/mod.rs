@@ -240,6 +240,7 @@ impl<'a> Context<'a> {
             bare: !argument.name.is_empty(),
             name: argument.name.clone(),
             parameter,
+            positional: true,
             ty: SqlType::new(argument.type_oid),
             conflicts: false,
         });
