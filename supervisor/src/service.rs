@@ -7,7 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use protocol::journal::BoxFuture;
 use session::{ManagedProcessor, ProcessorFault, ProcessorView, QueryProcessor, Route};
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
@@ -24,7 +24,7 @@ pub type Factory =
 const FIRST_POLL_INTERVAL: Duration = Duration::from_millis(20);
 const MAXIMUM_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The capacity of the event loop's inbox. It can be small, because a burst of messages consists
-/// mostly of repeated recycle requests or crash reports.
+/// mostly of repeated crash reports.
 const MAXIMUM_REQUESTS: usize = 16;
 
 /// A message to the event loop.
@@ -60,6 +60,9 @@ pub struct Supervisor {
     /// session reads it.
     current: arc_swap::ArcSwap<Arc<dyn ManagedProcessor>>,
     requests: mpsc::Sender<Message>,
+    /// Holds a request of [`Supervisor::recycle`] until the event loop takes it. It is separate
+    /// from the inbox, which may be full.
+    recycle_request: Arc<Notify>,
     task: Mutex<Option<AbortHandle>>,
 }
 
@@ -90,19 +93,19 @@ impl Supervisor {
             shared: Arc::new(Mutex::new(shared)),
             current: arc_swap::ArcSwap::from_pointee(first),
             requests,
+            recycle_request: Arc::default(),
             task: Mutex::new(None),
         });
         metrics::counter!("quorate_query_processor_starts_total").increment(1);
-        let task = tokio::spawn(run(Arc::downgrade(&supervisor), inbox));
+        let recycle_request = Arc::clone(&supervisor.recycle_request);
+        let task = tokio::spawn(run(Arc::downgrade(&supervisor), inbox, recycle_request));
         *supervisor.task.lock() = Some(task.abort_handle());
         Ok(supervisor)
     }
 
     /// Replaces the serving query processor now, regardless of its age.
     pub fn recycle(&self) {
-        // The request is dropped if the inbox is full. A full inbox normally holds earlier recycle
-        // requests or crash reports, which also cause a query processor to be replaced.
-        let _ = self.requests.try_send(Message::Input(Input::Recycle));
+        self.recycle_request.notify_one();
     }
 
     /// The serving query processor, followed by the draining ones.
@@ -310,7 +313,11 @@ async fn watch(
 
 /// The event loop. It sleeps until the state machine's next deadline or the next message. While a
 /// query processor is draining, it also wakes up to poll the session counts.
-async fn run(supervisor: Weak<Supervisor>, mut inbox: mpsc::Receiver<Message>) {
+async fn run(
+    supervisor: Weak<Supervisor>,
+    mut inbox: mpsc::Receiver<Message>,
+    recycle_request: Arc<Notify>,
+) {
     let mut poll_interval = FIRST_POLL_INTERVAL;
     loop {
         let (deadline, draining) = {
@@ -332,6 +339,7 @@ async fn run(supervisor: Weak<Supervisor>, mut inbox: mpsc::Receiver<Message>) {
                 Some(message) => message,
                 None => return,
             },
+            () = recycle_request.notified() => Message::Input(Input::Recycle),
             () = sleep => Message::Input(Input::Tick),
         };
         let Some(supervisor) = supervisor.upgrade() else { return };

@@ -107,3 +107,12 @@ async fn crashed_processor_is_replaced_immediately() {
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert_eq!(created.lock().len(), 2, "the broken one is out of service already");
 }
+
+#[tokio::test(start_paused = true)]
+async fn recycle_request_is_kept_while_the_inbox_is_full() {
+    let (supervisor, created) = start(SupervisorConfig::default()).await;
+    while supervisor.requests.try_send(Message::Input(Input::Tick)).is_ok() {}
+    supervisor.recycle();
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert_eq!(created.lock().len(), 2);
+}
