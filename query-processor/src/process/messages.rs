@@ -6,6 +6,7 @@
 //! detects changes to imported types.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use catalog::{AdvisoryKey, Sequence, SessionActivity};
@@ -28,7 +29,7 @@ use crate::session::handover::MAXIMUM_MOVED_CURSOR_BYTES;
 use crate::statistics::usage::Counted;
 
 /// The version of the messages in this file.
-const NUMBER: u32 = 10;
+const NUMBER: u32 = 11;
 /// The maximum size of a message. It leaves room to commit a row of the maximum size, or to read
 /// several such rows.
 pub const MAXIMUM_MESSAGE_BYTES: usize = 1 << 30;
@@ -94,12 +95,42 @@ pub struct NodeProgress {
     pub statistics: u64,
     pub clock: runtime::clock::ClockState,
     pub cluster_version: ClusterVersion,
-    pub others_commit: bool,
-    pub is_standby: bool,
-    pub commits_are_paused: bool,
+    pub flags: NodeFlags,
 }
 
-pub const PROGRESS_BYTES: usize = 105;
+pub const PROGRESS_BYTES: usize = 112;
+
+/// The node's flags in the low bits, and above them a sequence number that rises with each reading
+/// of the flags. Of two values, the greater one is therefore the later reading.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeFlags(pub u64);
+
+impl NodeFlags {
+    pub const OTHERS_COMMIT: u64 = 1;
+    pub const IS_STANDBY: u64 = 2;
+    pub const COMMITS_ARE_PAUSED: u64 = 4;
+    const FLAG_BITS: u32 = 3;
+
+    pub fn new(sequence: u64, flags: u64) -> NodeFlags {
+        NodeFlags((sequence << NodeFlags::FLAG_BITS) | flags)
+    }
+
+    fn now(services: &Services) -> NodeFlags {
+        static READINGS: AtomicU64 = AtomicU64::new(1);
+        // Take the number before reading the flags. If a flag changed before a number was taken,
+        // every reading with that number or a higher one then sees the change.
+        let sequence = READINGS.fetch_add(1, Ordering::AcqRel);
+        let flag = |is_set: bool, flag: u64| if is_set { flag } else { 0 };
+        let flags = flag(services.node.others_commit(), NodeFlags::OTHERS_COMMIT)
+            | flag(services.node.is_standby(), NodeFlags::IS_STANDBY)
+            | flag(services.node.commits_are_paused(), NodeFlags::COMMITS_ARE_PAUSED);
+        NodeFlags::new(sequence, flags)
+    }
+
+    pub fn has(self, flag: u64) -> bool {
+        self.0 & flag != 0
+    }
+}
 
 impl NodeProgress {
     pub fn now(services: &Services) -> NodeProgress {
@@ -112,9 +143,7 @@ impl NodeProgress {
             statistics: services.statistics.epoch(),
             clock: services.clock.export(),
             cluster_version: services.node.cluster_version(),
-            others_commit: services.node.others_commit(),
-            is_standby: services.node.is_standby(),
-            commits_are_paused: services.node.commits_are_paused(),
+            flags: NodeFlags::now(services),
         }
     }
 
@@ -126,14 +155,12 @@ impl NodeProgress {
             self.catalog_changed_at.0,
             self.statistics,
             u64::from(self.cluster_version.0),
+            self.flags.0,
         ];
         for (place, number) in bytes.chunks_exact_mut(8).zip(numbers.into_iter().chain(self.clock))
         {
             place.copy_from_slice(&number.to_le_bytes());
         }
-        bytes[PROGRESS_BYTES - 1] = u8::from(self.others_commit)
-            | u8::from(self.is_standby) << 1
-            | u8::from(self.commits_are_paused) << 2;
         bytes
     }
 
@@ -147,11 +174,9 @@ impl NodeProgress {
             changed_at: Timestamp(number(1)),
             catalog_changed_at: Timestamp(number(2)),
             statistics: number(3),
-            clock: std::array::from_fn(|word| number(5 + word)),
+            clock: std::array::from_fn(|word| number(6 + word)),
             cluster_version: ClusterVersion(u32::try_from(number(4)).unwrap_or_default()),
-            others_commit: bytes[PROGRESS_BYTES - 1] & 1 != 0,
-            is_standby: bytes[PROGRESS_BYTES - 1] & 2 != 0,
-            commits_are_paused: bytes[PROGRESS_BYTES - 1] & 4 != 0,
+            flags: NodeFlags(number(5)),
         }
     }
 }

@@ -13,7 +13,7 @@ use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use protocol::storage::ReadError;
@@ -26,7 +26,7 @@ use types::{SqlError, sqlstate};
 
 use crate::process::control_socket::ControlSocket;
 use crate::process::messages::{
-    AsyncRequest, MAXIMUM_MESSAGE_BYTES, NodeProgress, PROGRESS_BYTES, Report, Request,
+    AsyncRequest, MAXIMUM_MESSAGE_BYTES, NodeFlags, NodeProgress, PROGRESS_BYTES, Report, Request,
 };
 
 /// The most idle sockets in each of the two pools.
@@ -144,9 +144,8 @@ pub struct KnownProgress {
     changed_at: AtomicU64,
     catalog_changed_at: AtomicU64,
     statistics: AtomicU64,
-    others_commit: AtomicBool,
-    is_standby: AtomicBool,
-    commits_are_paused: AtomicBool,
+    /// The latest [`NodeFlags`].
+    flags: AtomicU64,
     cluster_version: ActiveVersion,
     /// The oldest snapshot that the adjudicators still accept, as learned from `Refusal::TooOld`.
     floor: AtomicU64,
@@ -160,9 +159,7 @@ impl KnownProgress {
             changed_at: AtomicU64::new(0),
             catalog_changed_at: AtomicU64::new(0),
             statistics: AtomicU64::new(0),
-            others_commit: AtomicBool::new(false),
-            is_standby: AtomicBool::new(false),
-            commits_are_paused: AtomicBool::new(false),
+            flags: AtomicU64::new(0),
             cluster_version: ActiveVersion::new(progress.cluster_version),
             floor: AtomicU64::new(0),
             clock: Arc::new(SystemClock::new(0)),
@@ -183,9 +180,7 @@ impl KnownProgress {
     /// order.
     pub fn note(&self, progress: NodeProgress) {
         self.clock.import(progress.clock);
-        self.others_commit.store(progress.others_commit, Ordering::Relaxed);
-        self.is_standby.store(progress.is_standby, Ordering::Relaxed);
-        self.commits_are_paused.store(progress.commits_are_paused, Ordering::Relaxed);
+        self.flags.fetch_max(progress.flags.0, Ordering::Relaxed);
         self.cluster_version.advance(progress.cluster_version);
         self.statistics.fetch_max(progress.statistics, Ordering::Relaxed);
         // Store `catalog_changed_at` and `changed_at` before the watermark, so that a thread that
@@ -215,16 +210,20 @@ impl KnownProgress {
         self.cluster_version.get()
     }
 
+    fn flags(&self) -> NodeFlags {
+        NodeFlags(self.flags.load(Ordering::Relaxed))
+    }
+
     pub fn is_standby(&self) -> bool {
-        self.is_standby.load(Ordering::Relaxed)
+        self.flags().has(NodeFlags::IS_STANDBY)
     }
 
     pub fn commits_are_paused(&self) -> bool {
-        self.commits_are_paused.load(Ordering::Relaxed)
+        self.flags().has(NodeFlags::COMMITS_ARE_PAUSED)
     }
 
     pub fn others_commit(&self) -> bool {
-        self.others_commit.load(Ordering::Relaxed)
+        self.flags().has(NodeFlags::OTHERS_COMMIT)
     }
 }
 
@@ -355,5 +354,40 @@ impl RpcClient {
             free.push(stream);
         }
         Ok(answer)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn delayed_message_does_not_restore_older_node_flags() {
+        let received = |sequence, flags| {
+            let flags = NodeFlags::new(sequence, flags);
+            NodeProgress::from_bytes(&NodeProgress { flags, ..NodeProgress::default() }.to_bytes())
+        };
+        let known = KnownProgress::new(received(1, NodeFlags::COMMITS_ARE_PAUSED));
+        let flags = || (known.others_commit(), known.is_standby(), known.commits_are_paused());
+        assert_eq!(flags(), (false, false, true));
+        known.note(received(3, NodeFlags::OTHERS_COMMIT));
+        known.note(received(2, NodeFlags::IS_STANDBY | NodeFlags::COMMITS_ARE_PAUSED));
+        assert_eq!(flags(), (true, false, false));
+        known.note(received(4, NodeFlags::IS_STANDBY));
+        assert_eq!(flags(), (false, true, false));
+    }
+
+    #[test]
+    fn node_progress_survives_its_encoding() {
+        let progress = NodeProgress {
+            watermark: Timestamp(1),
+            changed_at: Timestamp(2),
+            catalog_changed_at: Timestamp(3),
+            statistics: 4,
+            clock: [5, 6, 7, 8, 9, 10, 11, 12],
+            cluster_version: ClusterVersion(13),
+            flags: NodeFlags::new(14, NodeFlags::IS_STANDBY),
+        };
+        assert_eq!(NodeProgress::from_bytes(&progress.to_bytes()), progress);
     }
 }
