@@ -63,8 +63,7 @@ pub fn with_keys(
             continue;
         };
         let location = select.location;
-        let fields = vec![alias, "ctid".to_owned()];
-        let expr = Expr::ColumnRef(ColumnRef { fields, star: false, location });
+        let expr = Expr::ColumnRef(ColumnRef::row_key(alias, location));
         select.items.push(SelectItem { expr, alias: None, location });
         tables.push(relation.oid);
     }

@@ -292,6 +292,10 @@ pub fn kind_word(kind: RelationKind) -> &'static str {
     }
 }
 
+/// Stands for any system column among the `columns` of [`check_relation`]. A system column has no
+/// grants of its own, so it needs the privilege on the relation.
+pub const SYSTEM_COLUMN: AttributeNumber = -1;
+
 /// Fails with 42501 unless the role has the privilege (`r` SELECT, `a` INSERT, `w` UPDATE, `d`
 /// DELETE, `D` TRUNCATE, `x` REFERENCES …). A grant on each of `columns` is enough. If the
 /// statement names no column, as in `SELECT count(*)`, a grant on any column is enough.
@@ -311,9 +315,8 @@ pub fn check_relation(
     if has_relation_privilege(catalog, role, relation, privilege, false) {
         return Ok(());
     }
-    let by_column = matches!(privilege, 'r' | 'a' | 'w' | 'x');
-    // Check only the user columns. A system column has a number below 1 and no grants of its own. A
-    // grant on any user column gives access to the system columns.
+    let by_column = matches!(privilege, 'r' | 'a' | 'w' | 'x') && !columns.contains(&SYSTEM_COLUMN);
+    // The number 0 stands for a read of rows that names no column.
     let mut named = columns.iter().filter(|number| **number > 0).peekable();
     let allowed = by_column
         && if named.peek().is_none() {

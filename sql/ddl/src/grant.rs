@@ -289,11 +289,14 @@ fn grant_relation(
         let mut letters = String::new();
         push_privilege(&mut letters, privilege, "column")?;
         for name in &privilege.columns {
-            // Ignore a grant on a system column. System columns have no ACL of their own: a
-            // privilege on any ordinary column also applies to them.
+            // A system column has no ACL of its own, so a grant on it has no effect.
             if relation.column(name).is_none()
                 && planner::logical::SYSTEM_COLUMNS.iter().any(|column| column.0 == name)
             {
+                if grant.is_grant {
+                    let described = format!("column \"{name}\" of relation \"{}\"", relation.name);
+                    acl::warn_if_partial(ddl.effects_mut(), grant, &described, 0, letters.len());
+                }
                 continue;
             }
             let relation_name = relation.name.clone();

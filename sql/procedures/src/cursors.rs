@@ -132,12 +132,8 @@ impl Interpreter<'_> {
     /// needs. Also returns the tables that those keys belong to.
     fn keyed(&self, text: &str) -> SqlResult<(Rows, Vec<Oid>)> {
         let scope = self.scope();
-        let keyed = self.host.with_row_keys(text, &scope.bindings);
-        let text = keyed.as_ref().map_or(text, |(keyed, _)| keyed.as_str());
-        let rows = self.host.query(text, &scope.bindings, self.parameters(&scope), usize::MAX);
-        let rows =
-            rows.map_err(|failure| in_statement(self.explain_missing_field(failure, text), text))?;
-        Ok((rows, keyed.map(|(_, tables)| tables).unwrap_or_default()))
+        let keyed = self.host.query_with_row_keys(text, &scope.bindings, self.parameters(&scope));
+        keyed.map_err(|failure| in_statement(self.explain_missing_field(failure, text), text))
     }
 
     pub(crate) fn fetch(

@@ -70,7 +70,7 @@ pub struct NewCursor {
     pub scrolls: bool,
     pub rows: Rows,
     /// The tables whose row keys are appended to each row of the cursor, after its columns; see
-    /// [`Host::with_row_keys`].
+    /// [`Host::query_with_row_keys`].
     pub tables: Vec<Oid>,
 }
 
@@ -134,10 +134,15 @@ pub trait Host {
 
     fn setting(&self, name: &str) -> Option<String>;
 
-    /// Rewrites a cursor's query so that each result row ends with the row keys of the tables that
-    /// the query reads. Returns the new query and those tables. Returns `None` if the keys cannot
+    /// Runs a cursor's query so that each result row ends with the row keys of the tables that the
+    /// query reads, and also returns those tables. There are no keys or tables if the keys cannot
     /// be determined, or if adding them would change the result.
-    fn with_row_keys(&self, sql: &str, variables: &[Binding]) -> Option<(String, Vec<Oid>)>;
+    fn query_with_row_keys(
+        &self,
+        sql: &str,
+        variables: &[Binding],
+        values: Vec<Datum>,
+    ) -> SqlResult<(Rows, Vec<Oid>)>;
 
     /// Converts a value as an assignment to a variable of type `to` does.
     fn coerce(&self, value: Datum, from: Oid, to: SqlType) -> SqlResult<Datum>;

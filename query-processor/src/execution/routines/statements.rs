@@ -52,6 +52,11 @@ pub enum Source<'a> {
         position: usize,
         syntax: &'a Statement,
     },
+    /// The query `sql` of a cursor, with the row keys that `WHERE CURRENT OF` needs.
+    Keyed {
+        sql: &'a str,
+        syntax: &'a Statement,
+    },
 }
 
 impl<'a> Source<'a> {
@@ -64,6 +69,8 @@ impl<'a> Source<'a> {
             Source::Numbered(id, _) => return PlanKey::Numbered(id),
             Source::Text(sql) => sql.to_owned(),
             Source::Bound { position, .. } => position.to_string(),
+            // The prefix distinguishes this plan from that of the query without row keys.
+            Source::Keyed { sql, .. } => format!("\0{sql}"),
         };
         for variable in variables {
             key.push('\0');
@@ -227,7 +234,7 @@ impl Call {
             return self.choose_plan(&known, variables, values).map(Planned::Rows);
         }
         let statement = match source {
-            Source::Bound { syntax, .. } => syntax.clone(),
+            Source::Bound { syntax, .. } | Source::Keyed { syntax, .. } => syntax.clone(),
             Source::Text(sql) | Source::Numbered(_, sql) => {
                 match <[syntax::ParsedStatement; 1]>::try_from(parse(sql)?) {
                     Ok([one]) => one.statement,
@@ -345,6 +352,7 @@ impl Call {
             // FUNCTION. It needs no SQL text, because the code below uses the text only for utility
             // statements and for strings of several statements. A resolved body contains neither.
             Source::Bound { .. } => (source, ""),
+            Source::Keyed { sql, .. } => (source, sql),
         };
         let plan = match self.plan(source, variables, &parameters)? {
             Planned::Rows(plan) => plan,
@@ -535,15 +543,28 @@ impl Host for Call {
         self.environment().session.with_settings(|settings| settings.get(name).map(str::to_owned))
     }
 
-    fn with_row_keys(&self, sql: &str, variables: &[Binding]) -> Option<(String, Vec<Oid>)> {
-        let parsed = syntax::parse(sql).ok()?;
-        let [one] = <[syntax::ParsedStatement; 1]>::try_from(parsed).ok()?;
-        let Statement::Query(query) = one.statement else { return None };
-        let environment = self.environment();
-        let can_be_planned = |statement: &Statement| self.plan_parsed(statement, variables).is_ok();
-        let (query, tables) = with_keys(&query, &environment, can_be_planned)?;
-        let text = syntax::deparse(&Statement::Query(Box::new(query)))?;
-        Some((text, tables))
+    fn query_with_row_keys(
+        &self,
+        sql: &str,
+        variables: &[Binding],
+        values: Vec<Datum>,
+    ) -> SqlResult<(Rows, Vec<Oid>)> {
+        let keyed = || {
+            let environment = self.environment();
+            let parsed = syntax::parse(&with_escapes(&environment.session, sql)).ok()?;
+            let [one] = <[syntax::ParsedStatement; 1]>::try_from(parsed).ok()?;
+            let Statement::Query(query) = one.statement else { return None };
+            let can_be_planned =
+                |statement: &Statement| self.plan_parsed(statement, variables).is_ok();
+            with_keys(&query, &environment, can_be_planned)
+        };
+        let Some((query, tables)) = keyed() else {
+            return Ok((self.query(sql, variables, values, usize::MAX)?, Vec::new()));
+        };
+        let statement = Statement::Query(Box::new(query));
+        let source = Source::Keyed { sql, syntax: &statement };
+        let (_, rows) = self.execute_source(source, variables, values, usize::MAX)?;
+        Ok((rows, tables))
     }
 
     fn coerce(&self, value: Datum, from: Oid, to: SqlType) -> SqlResult<Datum> {

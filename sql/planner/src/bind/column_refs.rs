@@ -17,7 +17,10 @@ pub(super) fn bind_column_ref(
     binder: &mut Binder<'_>,
     reference: &ast::ColumnRef,
 ) -> SqlResult<Expr> {
-    if !binder.variables.any_declared() || binder.origin == TextOrigin::TableExpression {
+    if !binder.variables.any_declared()
+        || binder.origin == TextOrigin::TableExpression
+        || reference.is_row_key()
+    {
         return resolve_table_column(binder, reference);
     }
     let mut variable = binder.variables.find(&reference.fields);
@@ -217,6 +220,8 @@ fn resolve_system_column(
     item: Option<usize>,
     location: u32,
 ) -> SqlResult<Option<Expr>> {
+    let is_row_key = name == ast::ColumnRef::ROW_KEY;
+    let name = if is_row_key { "ctid" } else { name };
     let Some(offset) = SYSTEM_COLUMNS.iter().position(|column| column.0 == name) else {
         return Ok(None);
     };
@@ -256,7 +261,14 @@ fn resolve_system_column(
     if name == "ctid" && !binder.columns.addressed_tables.contains(&relation) {
         binder.columns.addressed_tables.push(relation);
     }
-    let expr = binder.columns.column(first + attributes + offset);
+    let id = first + attributes + offset;
+    if !is_row_key
+        && binder.origin != TextOrigin::TableExpression
+        && !binder.policies.is_tested_column(id)
+    {
+        binder.privileges.require_column(relation, catalog::privileges::SYSTEM_COLUMN);
+    }
+    let expr = binder.columns.column(id);
     Ok(Some(reference_at_level(binder, level, expr, location)))
 }
 

@@ -195,8 +195,8 @@ fn bind_current_of(
         let message = "WHERE CURRENT OF on a view is not implemented";
         return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
     }
-    let fields = vec![alias.unwrap_or(&relation.name).clone(), "ctid".to_owned()];
-    let key = bind_column_ref(binder, &ast::ColumnRef { fields, star: false, location: 0 })?;
+    let table = alias.unwrap_or(&relation.name).clone();
+    let key = bind_column_ref(binder, &ast::ColumnRef::row_key(table, 0))?;
     // In a function, the name may be a `refcursor` variable that holds the cursor's name.
     let name = match binder.variables.find(&[cursor.to_owned()]) {
         Some((variable, _)) if type_of(&variable).oid == oid::REFCURSOR => {

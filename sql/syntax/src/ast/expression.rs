@@ -104,6 +104,21 @@ pub struct ColumnRef {
     pub location: Location,
 }
 
+impl ColumnRef {
+    /// The column name in a [`ColumnRef::row_key`]. SQL text cannot contain an empty name.
+    pub const ROW_KEY: &str = "";
+
+    /// A reference to the `ctid` of `table` that the server adds to a statement for its own use. It
+    /// needs no privilege on `ctid`, and has no form as SQL text.
+    pub fn row_key(table: String, location: Location) -> ColumnRef {
+        ColumnRef { fields: vec![table, ColumnRef::ROW_KEY.to_owned()], star: false, location }
+    }
+
+    pub fn is_row_key(&self) -> bool {
+        matches!(self.fields.as_slice(), [_, name] if name == ColumnRef::ROW_KEY)
+    }
+}
+
 /// A constant.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Literal {

@@ -29,11 +29,22 @@ const ALLOWED: &[&str] = &[
     "select leak()",
     "with w as (select id from t) select * from w",
     "select (select max(shown) from t)",
+    "select shown from t for update",
+    "declare c cursor for select shown from t for update; fetch c;
+     update t set shown = 'x' where current of c",
+    "do $$ declare c cursor for select shown from t; s text; begin
+     open c; fetch c into s; update t set shown = 'x' where current of c; end $$",
 ];
 
 const REFUSED: &[&str] = &[
     "select * from t",
     "select t from t",
+    "select ctid from t",
+    "select xmin from t",
+    "select tableoid from t",
+    "select id from t where t.xmax = 0",
+    "update t set shown = 'x' returning ctid",
+    "declare c cursor for select ctid from t",
     "select hidden from t",
     "select id from t where hidden = 'secret'",
     "select id from t order by hidden",
