@@ -37,6 +37,7 @@ pub mod triggers;
 pub mod user_values;
 
 pub use descriptor::*;
+pub use information_schema::domains::information_schema_type;
 pub use names::{qualified, quote_identifier, quote_literal};
 pub use snapshot::*;
 pub use system::{

@@ -149,6 +149,11 @@ pub fn type_in(catalog: &Catalog, schema: Oid, name: &str) -> Option<Oid> {
             return Some(info.oid);
         }
     }
+    if schema == crate::INFORMATION_SCHEMA
+        && let Some(base) = crate::information_schema::domains::base_type(name)
+    {
+        return Some(base.oid);
+    }
     if let Some(user_type) = catalog.user_type_by_name(schema, name) {
         return Some(user_type.oid);
     }

@@ -36,8 +36,10 @@ fn resolve_without_position(scope: &Scope<'_>, name: &mut TypeName) -> SqlResult
         Some(schema) => functions::extensions::of_type(*found)
             .is_some_and(|extension| scope.catalog().has_extension(schema, extension)),
     });
-    let mut ty = match builtin {
-        Some(builtin) => {
+    let alias = catalog::information_schema_type(&name.names).filter(|_| name.modifiers.is_empty());
+    let mut ty = match (builtin, alias) {
+        (_, Some(alias)) => alias,
+        (Some(builtin), None) => {
             // If the type belongs to an extension, store its name without a schema, because the
             // extension's schema may be renamed.
             if functions::extensions::of_type(builtin).is_some() {
@@ -45,7 +47,7 @@ fn resolve_without_position(scope: &Scope<'_>, name: &mut TypeName) -> SqlResult
             }
             SqlType::with_modifier(builtin, encode_modifier(builtin, name)?)
         }
-        None => {
+        (None, None) => {
             let found = find_named_type(scope, schema.as_deref(), &last)?;
             let Some((oid, schema)) = found else {
                 return Err(undefined_type(&name.names.join(".")));

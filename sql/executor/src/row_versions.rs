@@ -3,13 +3,16 @@
 //! A transaction stores a 32-bit stamp in each row that it writes, and `xmin` reports that stamp.
 //! The stamp is not a transaction id, and stamps are not ordered. For rows without a stamp, and for
 //! rows with delta columns, which storage changes in place, `xmin` is a hash of the row's bytes.
+//! For the computed rows of a system catalog, it is a hash of the row's values.
 
 use bytes::Bytes;
+use catalog::Relation;
 use encoding::RowView;
 use planner::intrinsics::{stamp_of, transaction_stamp};
-use types::{Datum, SqlResult};
+use types::{Datum, Row, SqlResult};
 
 use crate::environment::Environment;
+use crate::keys::hash_values;
 use crate::rows::RowCodec;
 
 /// The version stamp that the current transaction stores in the rows it writes, and that `xmin`
@@ -35,4 +38,12 @@ pub fn xmin(codec: &RowCodec, row: &RowView<'_>) -> Datum {
 pub fn system_values(codec: &RowCodec, key: &Bytes, value: &[u8]) -> SqlResult<[Datum; 4]> {
     let xmin = xmin(codec, &RowView::new(value)?);
     Ok([Datum::Bytea(key[..].into()), Datum::Oid(codec.relation().oid), xmin, Datum::Oid(0)])
+}
+
+/// Appends the system columns to a row of a virtual relation, in the order of
+/// [`planner::logical::SYSTEM_COLUMNS`]. Such a row has no key, so its `ctid` is NULL.
+pub fn append_computed_system_values(relation: &Relation, row: &mut Row) {
+    row.resize(relation.columns.len(), Datum::Null);
+    let xmin = stamp_of(&hash_values(row).to_le_bytes());
+    row.extend([Datum::Null, Datum::Oid(relation.oid), Datum::Oid(xmin), Datum::Oid(0)]);
 }

@@ -47,6 +47,7 @@ pub enum Operator {
     Scan(Box<Scan>),
     /// A relation of pg_catalog or information_schema. `equals` are conditions `column =
     /// expression` that the catalog may use to generate fewer rows; `filter` checks them again.
+    /// `columns` are positions in the relation's columns, which the system columns follow.
     VirtualScan {
         relation: Arc<Relation>,
         columns: Vec<usize>,

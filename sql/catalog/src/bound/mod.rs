@@ -20,6 +20,7 @@ mod constants;
 mod definition_syntax;
 mod index_builds;
 mod lower;
+mod origins;
 mod print;
 mod sites;
 #[cfg(test)]

@@ -11,6 +11,12 @@ use crate::facts::{self, text};
 use crate::objects;
 use crate::scope::{Scope, array};
 use crate::snapshot::TEMPORARY_SCHEMA;
+use crate::triggers;
+
+/// The bits of the result of `pg_relation_is_updatable`.
+const UPDATE_COMMAND: i32 = 4;
+const INSERT_COMMAND: i32 = 8;
+const DELETE_COMMAND: i32 = 16;
 
 fn nullable_bool(answer: Option<bool>) -> Datum {
     answer.map_or(Datum::Null, Datum::Bool)
@@ -51,15 +57,15 @@ pub(super) fn call(
         "pg_relation_is_publishable" => nullable_bool(
             catalog.relation(object).map(|relation| relation.kind == RelationKind::Table),
         ),
-        "pg_relation_is_updatable" => match catalog.relation(object) {
-            // 28 is PostgreSQL's bit mask for a relation that supports INSERT, UPDATE and DELETE.
-            Some(relation) if is_updatable(relation) => Datum::Int4(28),
-            _ => Datum::Int4(0),
-        },
+        "pg_relation_is_updatable" => Datum::Int4(catalog.relation(object).map_or(0, |relation| {
+            supported_commands(relation, is_updatable(relation), arguments.boolean(1))
+        })),
         "pg_column_is_updatable" => Datum::Bool(catalog.relation(object).is_some_and(|relation| {
             let column = i16::try_from(arguments.integer(1)).unwrap_or(0);
-            is_updatable(relation)
-                && crate::information_schema::columns::column_is_updatable(relation, column)
+            let is_direct = is_updatable(relation)
+                && crate::information_schema::columns::column_is_updatable(relation, column);
+            let wanted = UPDATE_COMMAND | DELETE_COMMAND;
+            supported_commands(relation, is_direct, arguments.boolean(2)) & wanted == wanted
         })),
         "pg_my_temp_schema" => match catalog.has_temporary_objects() {
             true => Datum::Oid(TEMPORARY_SCHEMA),
@@ -190,6 +196,21 @@ fn is_updatable(relation: &crate::Relation) -> bool {
         RelationKind::View => relation.view.as_ref().is_some_and(|view| !view.updatable.is_empty()),
         _ => false,
     }
+}
+
+/// The bits of the commands that can write to a relation: all of them if `is_direct`, and otherwise
+/// those that have an INSTEAD OF trigger, if `with_triggers`.
+fn supported_commands(relation: &crate::Relation, is_direct: bool, with_triggers: bool) -> i32 {
+    let has_trigger = |event| relation.triggers.iter().any(|one| one.is_instead_of(event));
+    [
+        (triggers::UPDATE, UPDATE_COMMAND),
+        (triggers::INSERT, INSERT_COMMAND),
+        (triggers::DELETE, DELETE_COMMAND),
+    ]
+    .into_iter()
+    .filter(|(event, _)| is_direct || with_triggers && has_trigger(*event))
+    .map(|(_, command)| command)
+    .sum()
 }
 
 /// `to_regclass` and related functions, which return NULL if the name does not resolve.

@@ -3,6 +3,7 @@
 mod definitions;
 mod describe;
 mod identify;
+mod information_schema;
 mod inquiry;
 mod privileges;
 pub(crate) mod routines;
@@ -90,6 +91,7 @@ pub fn call(
         sessions::call,
         sizes::call,
         tuples::call,
+        information_schema::call,
     ];
     for group in groups {
         if let Some(answer) = group(&scope, name, &arguments) {

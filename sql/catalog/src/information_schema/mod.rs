@@ -2,6 +2,7 @@
 
 pub(crate) mod columns;
 mod constraints;
+pub(crate) mod domains;
 mod grants;
 mod routines;
 mod triggers;

@@ -1,4 +1,4 @@
-//! `pg_constraint`, `pg_rewrite`, `pg_sequence`, `pg_description`.
+//! `pg_constraint`, `pg_sequence`, `pg_description`.
 
 use types::{Datum, Oid, Row, oid};
 
@@ -229,27 +229,6 @@ pub fn pg_constraint(scope: &Scope<'_>) -> Vec<Row> {
         }
     }
     rows
-}
-
-/// The rows of `pg_rewrite`. Each view has one rule, `_RETURN`.
-pub fn pg_rewrite(scope: &Scope<'_>) -> Vec<Row> {
-    scope
-        .relations("ev_class")
-        .into_iter()
-        .filter_map(|relation| {
-            let view = relation.view.as_ref()?;
-            Some(vec![
-                Datum::Oid(part_oid(relation.oid, 0)),
-                text("_RETURN"),
-                Datum::Oid(relation.oid),
-                letter('1'),
-                letter('O'),
-                Datum::Bool(true),
-                text("<>"),
-                text(&view.query),
-            ])
-        })
-        .collect()
 }
 
 pub fn pg_sequence(scope: &Scope<'_>) -> Vec<Row> {

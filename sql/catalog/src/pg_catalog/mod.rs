@@ -12,6 +12,7 @@ mod roles;
 pub mod routines;
 pub mod text_search;
 mod user_types;
+mod view_rules;
 mod views;
 
 use types::{Oid, Row, SqlResult};
@@ -51,7 +52,7 @@ fn base_rows(scope: &Scope<'_>) -> SqlResult<Vec<Row>> {
         "pg_range" => user_types::pg_range(scope),
         "pg_constraint" => constraints::pg_constraint(scope),
         "pg_depend" => dependencies::pg_depend(scope),
-        "pg_rewrite" => constraints::pg_rewrite(scope),
+        "pg_rewrite" => view_rules::pg_rewrite(scope),
         "pg_sequence" => constraints::pg_sequence(scope),
         "pg_description" => constraints::pg_description(scope),
         "pg_shdescription" => constraints::pg_shdescription(scope),

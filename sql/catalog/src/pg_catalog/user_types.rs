@@ -40,7 +40,9 @@ fn type_row(scope: &Scope<'_>, parts: &Parts<'_>) -> Row {
         'c' => (-1, false, 'd', 'x'),
         _ => (-1, false, double_or_int(type_layout(scope.catalog, parts.element).2), 'x'),
     };
-    let collation = if parts.base != 0 { type_collation(scope.catalog, parts.number) } else { 0 };
+    // An array has the collation of its element type.
+    let collatable = if parts.element == 0 { parts.number } else { parts.element };
+    let collation = type_collation(scope.catalog, collatable);
     let [read, write, receive, send] = parts.functions;
     let is_array = parts.category == 'A';
     vec![
@@ -277,7 +279,7 @@ pub fn composite_classes(scope: &Scope<'_>) -> Vec<Row> {
             Datum::Oid(0),
             Datum::Oid(0),
             Datum::Int4(0),
-            Datum::Float4(0.0),
+            Datum::Float4(-1.0),
             Datum::Int4(0),
             Datum::Oid(0),
             no(),

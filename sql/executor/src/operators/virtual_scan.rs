@@ -16,13 +16,14 @@ use crate::context::Context;
 use crate::evaluate::{evaluate, holds};
 use crate::keys::{FastMap, hash_all};
 use crate::node::{BATCH_ROWS, Batch};
+use crate::row_versions::append_computed_system_values;
 
 /// A system catalog is cached for the rest of the statement only after a scan of it has produced
 /// more than this many rows. A smaller scan is assumed to be a cheap key lookup.
 const FEW_ROWS: Threshold = Threshold::new(32, 1..=8);
 /// The system catalogs whose rows depend only on the statement's catalog snapshot, and so cannot
 /// change during the statement.
-const STABLE_CATALOGS: [&str; 17] = [
+const STABLE_CATALOGS: [&str; 18] = [
     "pg_attrdef",
     "pg_attribute",
     "pg_cast",
@@ -38,6 +39,7 @@ const STABLE_CATALOGS: [&str; 17] = [
     "pg_operator",
     "pg_proc",
     "pg_range",
+    "pg_rewrite",
     "pg_trigger",
     "pg_type",
 ];
@@ -142,7 +144,11 @@ impl VirtualScanState {
                 if is_stable && rows.len() > FEW_ROWS.get() {
                     context.cached_catalogs.borrow_mut().0.insert(relation.oid, None);
                 }
+                let reads_system = columns.iter().any(|column| *column >= relation.columns.len());
                 let pick = |mut row: Row| {
+                    if reads_system {
+                        append_computed_system_values(relation, &mut row);
+                    }
                     columns
                         .iter()
                         .map(|column| row.get_mut(*column).map(std::mem::take).unwrap_or_default())
@@ -151,10 +157,9 @@ impl VirtualScanState {
                 return Ok(rows.into_iter().map(pick).collect());
             }
             Some(false) => {
-                let cached = CachedCatalog {
-                    rows: context.env().virtual_rows(relation, &[])?,
-                    indexes: Vec::new(),
-                };
+                let mut rows = context.env().virtual_rows(relation, &[])?;
+                rows.iter_mut().for_each(|row| append_computed_system_values(relation, row));
+                let cached = CachedCatalog { rows, indexes: Vec::new() };
                 context.cached_catalogs.borrow_mut().0.insert(relation.oid, Some(cached));
             }
             Some(true) => {}

@@ -11,6 +11,18 @@ use crate::context::EvalContext;
 /// The start of the result of `version()`.
 pub const VERSION: &str = concat!("PostgreSQL 16.14 (Quorate ", env!("CARGO_PKG_VERSION"), ")");
 
+fn is_standby(context: &dyn EvalContext) -> SqlResult<bool> {
+    Ok(context.setting("in_hot_standby")?.as_deref() == Some("on"))
+}
+
+fn require_standby(context: &dyn EvalContext) -> SqlResult<()> {
+    if is_standby(context)? {
+        return Ok(());
+    }
+    Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, "recovery is not in progress")
+        .hint("Recovery control functions can only be executed during recovery."))
+}
+
 macro_rules! system_functions {
     ($($name:ident($context:ident, $arguments:ident) => $result:expr;)*) => {$(
         pub(crate) fn $name($context: &dyn EvalContext, $arguments: &[Datum]) -> SqlResult<Datum> {
@@ -35,9 +47,10 @@ system_functions! {
         Ok(Datum::Array(Array::from_elements(oid::NAME, schemas).into()))
     };
     pg_backend_pid(c, a) => Ok(Datum::Int4(c.backend_pid()));
-    pg_is_in_recovery(c, a) => {
-        Ok(Datum::Bool(c.setting("in_hot_standby")?.as_deref() == Some("on")))
-    };
+    pg_is_in_recovery(c, a) => is_standby(c).map(Datum::Bool);
+    // A standby cannot be told to pause applying the primary's commits.
+    pg_is_wal_replay_paused(c, a) => require_standby(c).map(|()| Datum::Bool(false));
+    pg_get_wal_replay_pause_state(c, a) => require_standby(c).map(|()| Datum::text("not paused"));
     // This function always fails. It is defined so that monitoring queries can be planned. They
     // call it only for rows of PostgreSQL's replication views, which are empty in Quorate.
     pg_current_wal_lsn(c, a) => {

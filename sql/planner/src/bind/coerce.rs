@@ -256,12 +256,13 @@ fn coerce_to_domain(
     }))))
 }
 
-/// Names and types of a composite type's fields.
+/// Names and types of a composite type's fields. The row types of system relations are composite
+/// types too.
 pub(super) fn composite_fields(
     catalog: &dyn CatalogView,
     ty: Oid,
 ) -> Option<Vec<(String, SqlType)>> {
-    if ty < types::oid::FIRST_USER_OID {
+    if types::builtin::type_info(ty).is_some() {
         return None;
     }
     match &catalog.user_type_by_oid(ty)?.kind {

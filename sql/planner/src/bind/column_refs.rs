@@ -241,18 +241,23 @@ fn resolve_system_column(
             location,
         ));
     }
-    // Views have no system columns, and virtual relations have only a constant `tableoid`.
+    // Views have no system columns. Virtual relations have a constant `tableoid`, and the system
+    // catalogs also have `xmin` and `xmax`.
     let relation = binder.columns.facts[first + attributes + offset].table;
     let described = binder.catalog.relation_by_oid(relation);
     if described.as_ref().is_some_and(|relation| relation.kind == catalog::RelationKind::View) {
         return Ok(None);
     }
-    if described.is_some_and(|relation| relation.is_virtual()) {
-        if name != "tableoid" {
+    if let Some(described) = described.filter(|relation| relation.is_virtual()) {
+        if name == "tableoid" {
+            let value = types::Datum::Oid(relation);
+            return Ok(Some(Expr::Constant { value, ty: SqlType::new(types::oid::OID) }));
+        }
+        let is_catalog = described.kind == catalog::RelationKind::Virtual
+            && described.schema == catalog::PG_CATALOG;
+        if !is_catalog || name == "ctid" {
             return Ok(None);
         }
-        let value = types::Datum::Oid(relation);
-        return Ok(Some(Expr::Constant { value, ty: SqlType::new(types::oid::OID) }));
     }
     if matches!(name, "xmin" | "xmax") && binder.scopes.current().clause == Clause::MergeWhen {
         let message = format!("cannot use system column \"{name}\" in MERGE WHEN condition");

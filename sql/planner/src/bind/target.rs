@@ -480,7 +480,15 @@ pub(super) fn lookup_writable(
             sqlstate::INSUFFICIENT_PRIVILEGE,
             format!("permission denied: \"{}\" is a system catalog", relation.name),
             name.location,
-        )),
+        )
+        .detail("System catalogs are computed, so not even a superuser can write to them.")
+        .hint(match relation.name.as_str() {
+            "pg_index" => {
+                "An index cannot be paused. Leave out this statement, or drop the index and \
+                 create it again."
+            }
+            _ => "Use CREATE, ALTER or DROP to change an object.",
+        })),
     }
 }
 

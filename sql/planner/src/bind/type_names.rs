@@ -27,8 +27,10 @@ pub fn resolve_type(name: &ast::TypeName, catalog: &dyn CatalogView) -> SqlResul
         extension.is_some_and(|extension| catalog.has_extension(schema, extension))
     };
     let schema = schema.filter(|schema| !of_extension(schema));
-    let mut ty = match (schema, builtin) {
-        (None | Some("pg_catalog"), Some(builtin)) => {
+    let alias = catalog::information_schema_type(&name.names).filter(|_| name.modifiers.is_empty());
+    let mut ty = match (schema, builtin, alias) {
+        (_, _, Some(alias)) => alias,
+        (None | Some("pg_catalog"), Some(builtin), None) => {
             SqlType::with_modifier(builtin, modifier(builtin, name)?)
         }
         _ => {

@@ -280,10 +280,12 @@ impl Writer {
     ) -> Node<'p> {
         let mut node = leaf("Seq Scan", format!(" on {}", relation.name), estimate);
         node.facts.push(("Relation Name", relation.name.clone()));
-        node.outputs = columns
-            .iter()
-            .map(|index| self.qualified(&relation.name, &relation.columns[*index].name))
-            .collect();
+        let name = |index: usize| match relation.columns.get(index) {
+            Some(column) => column.name.as_str(),
+            None => crate::logical::SYSTEM_COLUMNS[index - relation.columns.len()].0,
+        };
+        node.outputs =
+            columns.iter().map(|index| self.qualified(&relation.name, name(*index))).collect();
         if let Some(filter) = filter {
             node.properties.push(("Filter", expression(filter, &node.outputs)));
         }

@@ -478,7 +478,7 @@ impl<'a> Planner<'a> {
 
     fn virtual_table(&mut self, table: Table, wanted: &Need) -> SqlResult<Physical> {
         let layout: Vec<ColumnId> =
-            (table.first..table.row_key()).filter(|id| wanted.has(*id)).collect();
+            (table.first..table.end()).filter(|id| wanted.has(*id)).collect();
         let mut equals = Vec::new();
         for term in &table.filter {
             if let Some((left, super::selectivity::Comparison::Equal, right)) =
