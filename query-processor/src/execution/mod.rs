@@ -3,6 +3,7 @@
 
 pub(crate) mod bulk_load;
 pub(crate) mod current_of;
+mod current_snapshot;
 mod custom_plans;
 pub(crate) mod ddl;
 pub(crate) mod environment;

@@ -14,6 +14,7 @@ use session::state::ServerInfo;
 use types::{Oid, SqlError, SqlResult};
 
 use crate::execution::current_of::CursorPosition;
+use crate::execution::current_snapshot::ReportedSnapshot;
 use crate::execution::routines::session_requests::{FunctionChange, Requester};
 use crate::execution::temporary::TemporaryObjects;
 use crate::services::notifications::Mailbox;
@@ -135,6 +136,7 @@ pub struct SessionCell {
     may_retry: AtomicBool,
     /// The id of the open transaction, assigned on first use.
     xid: Mutex<Option<Xid>>,
+    pub(super) reported_snapshot: Mutex<Option<ReportedSnapshot>>,
     /// Whether a call of `set_config` has made the transaction read-only.
     read_only_requested: AtomicBool,
     locks: OnceLock<Arc<locks::Handle>>,
@@ -178,6 +180,7 @@ impl SessionCell {
             fetched_values: FetchedValues::default(),
             may_retry: AtomicBool::new(false),
             xid: Mutex::new(None),
+            reported_snapshot: Mutex::new(None),
             read_only_requested: AtomicBool::new(false),
             locks: OnceLock::new(),
         }

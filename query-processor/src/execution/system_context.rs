@@ -298,6 +298,10 @@ impl SystemContext for StatementEnvironment {
         Ok(current_xid(self)?.0)
     }
 
+    fn current_snapshot(&self) -> SqlResult<Datum> {
+        crate::execution::current_snapshot::current_snapshot(self)
+    }
+
     fn has_transaction_number(&self) -> bool {
         self.session.xid().is_some() || !self.transaction.has_only_read()
     }

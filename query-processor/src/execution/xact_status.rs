@@ -21,11 +21,19 @@ pub fn current_xid(environment: &StatementEnvironment) -> SqlResult<Xid> {
             let message = "cannot execute pg_current_xact_id() during recovery";
             return Err(SqlError::new(sqlstate::READ_ONLY_SQL_TRANSACTION, message));
         }
-        let xid = environment.services.shared.ids.xid(&environment.services)?;
-        if let Some(live) = environment.services.activity.get(environment.interrupts.process_id()) {
-            live.set_transaction_number(Some(xid.0));
-        }
-        Ok(xid)
+        let services = &environment.services;
+        let live = services.activity.get(environment.interrupts.process_id());
+        let publish = |number| {
+            if let Some(live) = &live {
+                live.set_transaction_number(number);
+            }
+        };
+        // Publish a lower bound first, so that `pg_current_snapshot()` in another session cannot
+        // miss an id that is allocated but not yet published.
+        publish(Some(-Xid::first_at(services.clock.now().earliest).0));
+        let xid = services.shared.ids.xid(services);
+        publish(xid.as_ref().ok().map(|xid| xid.0));
+        xid
     })
 }
 

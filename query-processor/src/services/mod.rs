@@ -48,7 +48,7 @@ use crate::services::identifiers::{IdAllocator, LocalIds, ObjectIdentifiers, Row
 use crate::services::monitor::{LocalMonitor, Monitor};
 use crate::services::node::{NodeView, ProcessorConfig};
 use crate::services::notifications::{NotificationService, Notifications};
-use crate::services::outcome::OutcomeExpiry;
+use crate::services::outcome::{FinishedIds, OutcomeExpiry};
 use crate::services::peers::{Broadcast, LocalBroadcast, Peers};
 use crate::services::sequences::{Blocks, SequenceAllocator};
 use crate::services::staged::guard::StagedGuard;
@@ -83,6 +83,7 @@ pub struct Services {
     catalogs: CatalogCache,
     row_ids: RowIds,
     outcome_expiry: OutcomeExpiry,
+    pub(crate) finished_ids: FinishedIds,
     tasks: Tasks,
 }
 
@@ -160,6 +161,7 @@ impl Services {
             catalogs: CatalogCache::default(),
             row_ids: RowIds::default(),
             outcome_expiry: OutcomeExpiry::default(),
+            finished_ids: FinishedIds::default(),
             tasks: Tasks::on_current_runtime(),
         })
     }

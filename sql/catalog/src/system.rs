@@ -3,7 +3,7 @@
 use functions::EvalContext;
 use protocol::TableId;
 use serde::{Deserialize, Serialize};
-use types::{Datum, Oid, SqlResult};
+use types::{Datum, Oid, SqlError, SqlResult, sqlstate};
 
 /// A session as `pg_stat_activity` shows it; sent between nodes. Times are microseconds since
 /// 2000-01-01 UTC.
@@ -28,7 +28,8 @@ pub struct SessionActivity {
     pub tls_cipher: Option<String>,
     /// The role that logged in, which may have been renamed since.
     pub user_oid: Oid,
-    /// `pg_current_xact_id()` of the open transaction, once it has one.
+    /// `pg_current_xact_id()` of the open transaction, once it has one. While the id is being
+    /// assigned, this is a negated lower bound of the id.
     pub transaction_number: Option<i64>,
     /// The kind of row or table lock that the session waits for.
     pub awaited_lock: Option<String>,
@@ -307,6 +308,12 @@ pub trait SystemContext: EvalContext {
 
     /// `pg_current_xact_id()`: this transaction's id, assigned on first use.
     fn transaction_number(&self) -> SqlResult<i64>;
+
+    /// `pg_current_snapshot()`: the transaction ids whose commits this statement cannot see.
+    fn current_snapshot(&self) -> SqlResult<Datum> {
+        let message = "there is no current snapshot outside a session";
+        Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message))
+    }
 
     /// `sys.transaction_id()`: the id that `pg_current_xact_id()` returns, as a UUID.
     fn transaction_id(&self) -> SqlResult<uuid::Uuid>;

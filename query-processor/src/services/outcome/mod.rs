@@ -13,6 +13,7 @@
 //! node 2 and records `aborted`. When node 2 resumes, its commit conflicts on the record and is
 //! refused.
 
+mod finished_ids;
 pub mod records;
 mod xid;
 
@@ -25,6 +26,7 @@ use types::{SqlError, SqlResult, sqlstate};
 
 use crate::services::Services;
 
+pub use finished_ids::FinishedIds;
 pub use xid::{Xid, XidAllocator};
 
 /// The assumed upper bound on how far another node's clock can be ahead of this node's clock.

@@ -6,10 +6,13 @@
 //!  outcomes ‖ 2 ‖ 1 ‖ xid    1 committed, 0 aborted
 //! ```
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use protocol::Timestamp;
 use protocol::key::SystemIndex;
 use protocol::storage::{Direction, ScanRequest};
+use protocol::threshold::Threshold;
 use protocol::transaction::{ConflictClass, Write};
 use types::{SqlError, SqlResult, sqlstate};
 
@@ -19,6 +22,8 @@ use crate::services::outcome::{Status, Xid};
 
 /// The maximum number of expired outcome records that one transaction deletes.
 const EXPIRY_BATCH: usize = 1_000;
+/// How many outcome records [`committed_between`] compares at a time.
+const COMPARED_BATCH: Threshold = Threshold::new(1_000, 1..=4);
 
 pub fn key(xid: Xid) -> Bytes {
     [&SystemIndex::OutcomeRecords.prefix()[..], &[1], &xid.0.to_be_bytes()].concat().into()
@@ -64,6 +69,45 @@ pub fn read(services: &Services, xid: Xid, tau: Timestamp) -> SqlResult<Option<S
     }
 }
 
+/// The first `limit` outcome records of `ids` as of `tau`, in ascending order. Each is an id and
+/// whether it committed.
+fn scan(
+    services: &Services,
+    ids: Range<Xid>,
+    tau: Timestamp,
+    limit: Option<usize>,
+) -> SqlResult<Vec<(Xid, bool)>> {
+    let (start, end, direction) = (key(ids.start), key(ids.end), Direction::Ascending);
+    let limit = limit.map(|limit| limit as u64);
+    let request = ScanRequest { start, end, tau, direction, filter: None, limit };
+    let mut cursor = services.storage.scan(request).map_err(errors::from_read)?;
+    let mut rows = Vec::new();
+    while cursor.next_batch(&mut rows, EXPIRY_BATCH).map_err(errors::from_read)? {}
+    rows.iter().map(|row| Ok((trailing_xid(&row.key)?, row.value[..] == [1]))).collect()
+}
+
+/// The members of `ids` that committed after `earlier` and no later than `later`. `check` is called
+/// before each batch of records, and stops the search with its error.
+pub fn committed_between(
+    services: &Services,
+    mut ids: Range<Xid>,
+    earlier: Timestamp,
+    later: Timestamp,
+    check: impl Fn() -> SqlResult<()>,
+) -> SqlResult<Vec<Xid>> {
+    let mut found = Vec::new();
+    while earlier < later && !ids.is_empty() {
+        check()?;
+        let after = scan(services, ids.clone(), later, Some(COMPARED_BATCH.get()))?;
+        let Some(end) = after.last().map(|(last, _)| Xid(last.0 + 1)) else { break };
+        let before = scan(services, ids.start..end, earlier, None)?;
+        let new = after.into_iter().filter(|record| before.binary_search(record).is_err());
+        found.extend(new.filter_map(|(xid, is_committed)| is_committed.then_some(xid)));
+        ids.start = end;
+    }
+    Ok(found)
+}
+
 /// Returns the writes that delete the next batch of outcome records with ids below `oldest`. The
 /// result is empty if there are no such records.
 fn expiry_batch(services: &Services, oldest: Xid, tau: Timestamp) -> SqlResult<Vec<Write>> {
@@ -71,18 +115,14 @@ fn expiry_batch(services: &Services, oldest: Xid, tau: Timestamp) -> SqlResult<V
     if from >= oldest {
         return Ok(Vec::new());
     }
-    let (direction, limit) = (Direction::Ascending, Some(EXPIRY_BATCH as u64));
-    let request =
-        ScanRequest { start: key(from), end: key(oldest), tau, direction, filter: None, limit };
-    let mut cursor = services.storage.scan(request).map_err(errors::from_read)?;
-    let mut rows = Vec::new();
-    while cursor.next_batch(&mut rows, EXPIRY_BATCH).map_err(errors::from_read)? {}
-    let Some(last) = rows.last() else { return Ok(Vec::new()) };
-    let horizon = put(horizon_key(), &(trailing_xid(&last.key)?.0 + 1).to_be_bytes());
+    let records = scan(services, from..oldest, tau, Some(EXPIRY_BATCH))?;
+    let Some((last, _)) = records.last() else { return Ok(Vec::new()) };
+    let horizon = put(horizon_key(), &(last.0 + 1).to_be_bytes());
     // The deletions need no conflict check. If two nodes delete expired records at the same time,
     // they conflict on the `horizon` row, which stores the transaction id below which records have
     // been deleted.
-    let deletions = rows.into_iter().map(|row| Write { key: row.key, value: None, class: None });
+    let deletions =
+        records.iter().map(|(xid, _)| Write { key: key(*xid), value: None, class: None });
     Ok(deletions.chain([horizon]).collect())
 }
 

@@ -80,6 +80,7 @@ pub(super) fn call(
         "pg_current_xact_id" | "pg_current_xact_id_if_assigned" => {
             context.transaction_number().map(|number| Datum::Unsigned(number.cast_unsigned()))
         }
+        "txid_current_snapshot" | "pg_current_snapshot" => context.current_snapshot(),
         "txid_status" | "pg_xact_status" => {
             let number = match arguments.0.first() {
                 Some(Datum::Unsigned(xid8)) => i64::try_from(*xid8).unwrap_or(i64::MAX),

@@ -1,9 +1,11 @@
 //! SQL features, through a client connection.
 
+mod catalog_tools;
 mod catalogs;
 mod citext;
 mod collations;
 mod computed_columns;
+mod current_snapshot;
 mod databases;
 mod dumps;
 mod estimates;

@@ -1,0 +1,87 @@
+//! `pg_current_snapshot`: a snapshot timestamp expressed in transaction ids.
+//!
+//! Ids follow the clock, so a time that has passed on every node gives an `xmax` below which no id
+//! is assigned any more. A smaller id is unfinished at the snapshot if a session still holds it, or
+//! if it committed after the snapshot. The sessions are listed first and the outcome records are
+//! read afterwards, so a transaction that commits in between is found at least once.
+
+use std::collections::BTreeSet;
+
+use functions::EvalContext;
+use protocol::{ClusterVersion, Timestamp};
+use types::snapshot::Snapshot;
+use types::{Datum, SqlError, SqlResult, sqlstate};
+
+use crate::execution::environment::StatementEnvironment;
+use crate::execution::peers::ask_cluster;
+use crate::services::interruptible;
+use crate::services::outcome::{Xid, records};
+use crate::services::peers::{Request, SessionFilter};
+
+/// A session's last result of `pg_current_snapshot()`.
+pub struct ReportedSnapshot {
+    tau: Timestamp,
+    /// The start of the transaction or, under READ COMMITTED, of the statement. A later one may
+    /// have the same `tau`, but must not count the transactions that have rolled back since.
+    started_at: i64,
+    value: Datum,
+}
+
+pub fn current_snapshot(environment: &StatementEnvironment) -> SqlResult<Datum> {
+    let tau = environment.transaction.tau_start();
+    let started_at = match environment.transaction.is_read_committed() {
+        true => environment.statement_time(),
+        false => environment.transaction_time(),
+    };
+    let reported = &environment.session.reported_snapshot;
+    if let Some(last) = &*reported.lock()
+        && (last.tau, last.started_at) == (tau, started_at)
+    {
+        return Ok(last.value.clone());
+    }
+    let value = Datum::text(snapshot_at(environment, tau)?.to_string());
+    *reported.lock() = Some(ReportedSnapshot { tau, started_at, value: value.clone() });
+    Ok(value)
+}
+
+fn snapshot_at(environment: &StatementEnvironment, tau: Timestamp) -> SqlResult<Snapshot> {
+    let services = &environment.services;
+    if services.node.is_standby() {
+        let message = "cannot execute pg_current_snapshot() during recovery";
+        return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message)
+            .detail("A standby does not know the running transactions of the primary."));
+    }
+    // Nodes of earlier releases publish no lower bound while they assign an id.
+    services.require_version(ClusterVersion::V3, "pg_current_snapshot()")?;
+    let mut xmax = Xid::first_at(tau.min(services.clock.now().earliest));
+    let mut running = BTreeSet::new();
+    for number in held_ids(environment)? {
+        if number > 0 {
+            running.insert(Xid(number));
+        } else {
+            xmax = xmax.min(Xid(-number));
+        }
+    }
+    let xmax = xmax.max(Xid(1));
+    let latest = interruptible::block_on(services, services.fresh_snapshot(tau))?;
+    let ids = services.finished_ids.bound_at(tau)..xmax;
+    let check = || environment.check_interrupts_now();
+    running.extend(records::committed_between(services, ids, tau, latest, check)?);
+    running.retain(|xid| *xid < xmax);
+    let xmin = running.first().copied().unwrap_or(xmax);
+    services.finished_ids.record(tau, xmin);
+    let number = |xid: Xid| xid.0.cast_unsigned();
+    let running = running.into_iter().map(number).collect();
+    Ok(Snapshot { xmin: number(xmin), xmax: number(xmax), running })
+}
+
+/// The `transaction_number` of every session of the cluster that has one.
+fn held_ids(environment: &StatementEnvironment) -> SqlResult<Vec<i64>> {
+    let replies = ask_cluster(environment, Request::Sessions(SessionFilter::All))?;
+    if let Some(node) = replies.unreachable.first() {
+        let message = format!("could not list the running transactions of node {node}");
+        return Err(SqlError::new(sqlstate::CANNOT_CONNECT_NOW, message)
+            .hint("Try again when the node is reachable or has been removed from the cluster."));
+    }
+    Ok(replies.into_sessions().iter().filter_map(|session| session.transaction_number).collect())
+}
