@@ -137,7 +137,7 @@ pub fn run(
     let context = Arc::clone(environment) as Arc<dyn executor::Environment>;
     let mut execution =
         executor::Execution::with_instrumentation(Arc::clone(&plan), parameters, context)?;
-    while execution.next_batch(crate::execution::prepared::BATCH_ROWS.get())?.is_some() {}
+    while execution.fetch(crate::execution::prepared::BATCH_ROWS.get())?.is_some() {}
     execution.finish()?;
     inner.execution_ms = Some(milliseconds(begun));
     inner.rows_read = inner.summary.then(|| execution.rows_read() + constraint_reads.rows());

@@ -287,14 +287,15 @@ async fn execute_cursor(
         session.portals.get(&cursor).map(|portal| portal.formats.clone()).unwrap_or_default();
     let direction = ast::FetchDirection::Forward(limit.map_or(i64::MAX, |limit| limit as i64));
     let fetch = ast::Fetch { is_move: false, cursor, direction, location: 0 };
-    let UtilityResult::Rows { columns, mut rows, .. } = fetch_cursor(session, &fetch).await? else {
+    let UtilityResult::Rows { columns, rows, .. } = fetch_cursor(session, &fetch).await? else {
         return Ok(());
     };
     let environment = statement_environment(session).await?;
     let formats = wire::expand_formats(&formats, columns.len(), "result")?;
     let source = Source::Rows { rows: VecDeque::new(), tag: String::new(), counts: false };
     let running = Running { columns, formats, environment, source };
-    session.client.send_rows(&running, rows.make_contiguous()).await?;
+    let rows = executor::Batch::from_iter(rows);
+    session.client.send_rows(&running, &rows).await?;
     session.statement_succeeded();
     match Some(rows.len()) == limit {
         true => wire::put(session.client.output(), &PortalSuspended::new()),

@@ -170,7 +170,7 @@ impl Client {
         wire::row_description(&mut self.connection.output, columns, formats, self.settings.charset)
     }
 
-    pub async fn send_rows(&mut self, running: &Running, rows: &[types::Row]) -> SqlResult<()> {
+    pub async fn send_rows(&mut self, running: &Running, rows: &executor::Batch) -> SqlResult<()> {
         let mut codec = running.environment.codec(self.charset());
         for row in rows {
             wire::data_row(

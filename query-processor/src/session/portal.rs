@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Instant;
 
-use executor::Execution;
+use executor::{Batch, Execution};
 use parking_lot::Mutex;
 use planner::plan::{OutputColumn, StatementKind};
 use protocol::Timestamp;
@@ -240,7 +240,7 @@ pub enum Source {
 
 /// One batch of a statement's result.
 pub struct Step {
-    pub rows: Vec<Row>,
+    pub rows: Batch,
     /// The command tag, set in the last batch.
     pub tag: Option<String>,
 }
@@ -263,7 +263,7 @@ impl Source {
         match self {
             Source::Plan { execution, kind, placement } => {
                 let (execution, began) = (execution.get_mut(), Instant::now());
-                let batch = execution.next_batch(limit);
+                let batch = execution.fetch(limit);
                 placement.record_batch(began.elapsed(), matches!(batch, Ok(None)));
                 if let Some(rows) = batch? {
                     return Ok(Step { rows, tag: None });
@@ -273,13 +273,13 @@ impl Source {
                     StatementKind::Select => sent,
                     _ => execution.affected_rows(),
                 };
-                Ok(Step { rows: Vec::new(), tag: Some(prepared::tag(*kind, rows)) })
+                Ok(Step { rows: Batch::new(), tag: Some(prepared::tag(*kind, rows)) })
             }
             Source::Rows { rows, tag, counts } => {
                 if rows.len() >= limit {
                     return Ok(Step { rows: rows.drain(..limit).collect(), tag: None });
                 }
-                let rows = Vec::from(std::mem::take(rows));
+                let rows = Batch::from_iter(std::mem::take(rows));
                 let tag = std::mem::take(tag);
                 let tag = if *counts { format!("{tag} {}", sent + rows.len() as u64) } else { tag };
                 Ok(Step { rows, tag: Some(tag) })

@@ -185,7 +185,7 @@ async fn read_rows(
         };
         let limit = (last - buffer.count()).min(BATCH_ROWS.get() as i64) as usize;
         let (running, step) = next_batch(session, running, limit, buffer.count() as u64).await?;
-        buffer.bytes += step.rows.iter().map(row_bytes).sum::<usize>();
+        buffer.bytes += step.rows.size_bytes();
         buffer.rows.extend(step.rows);
         if buffer.is_window && buffer.bytes > WINDOW_BYTES {
             buffer.evict_before(first);

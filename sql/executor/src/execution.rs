@@ -9,6 +9,7 @@ use std::sync::Arc;
 use planner::plan::{Plan, Statement, StatementKind};
 use types::{Datum, Row, SqlResult};
 
+use crate::batch::{Batch, BatchReader};
 use crate::context::{Context, NodeActuals};
 use crate::environment::Environment;
 use crate::modify::foreign_keys::run_events;
@@ -20,7 +21,7 @@ pub struct Execution {
     context: Context,
     statement: Arc<Statement>,
     source: Source,
-    pending: std::vec::IntoIter<Row>,
+    pending: BatchReader,
     has_begun: bool,
     finished: bool,
 }
@@ -70,14 +71,19 @@ impl Execution {
             context: Context::new(env, Arc::clone(&statement), parameters, instrumented),
             statement,
             source,
-            pending: Vec::new().into_iter(),
+            pending: BatchReader::default(),
             has_begun: false,
             finished: false,
         })
     }
 
-    /// Up to `max_rows` rows (at least one), in the statement's order; `None` at the end.
+    /// As [`Execution::fetch`], with each row in its own vector, for a caller that keeps the rows.
     pub fn next_batch(&mut self, max_rows: usize) -> SqlResult<Option<Vec<Row>>> {
+        Ok(self.fetch(max_rows)?.map(Vec::from_iter))
+    }
+
+    /// Up to `max_rows` rows (at least one), in the statement's order; `None` at the end.
+    pub fn fetch(&mut self, max_rows: usize) -> SqlResult<Option<Batch>> {
         let max_rows = max_rows.max(1);
         if let (false, Source::Live(node)) = (self.has_begun, &mut self.source)
             && max_rows < BATCH_ROWS.get()
@@ -88,17 +94,17 @@ impl Execution {
             })?;
         }
         self.has_begun = true;
-        if self.pending.len() == 0 {
+        if self.pending.is_exhausted() {
             match limits::catch(|| self.pull())? {
                 Some(batch) if batch.len() <= max_rows => return Ok(Some(batch)),
                 Some(batch) => self.pending = batch.into_iter(),
                 None => return Ok(None),
             }
         }
-        Ok(Some(self.pending.by_ref().take(max_rows).collect()))
+        Ok(self.pending.next_batch(max_rows))
     }
 
-    fn pull(&mut self) -> SqlResult<Option<Vec<Row>>> {
+    fn pull(&mut self) -> SqlResult<Option<Batch>> {
         if matches!(self.source, Source::Unrun) {
             self.run_modification()?;
         }
@@ -194,7 +200,7 @@ pub fn execute_trivial(
     let mut execution =
         Execution::start(Arc::clone(statement), parameters.to_vec(), Arc::clone(env))?;
     let mut rows = Vec::new();
-    while let Some(batch) = execution.next_batch(BATCH_ROWS.get())? {
+    while let Some(batch) = execution.fetch(BATCH_ROWS.get())? {
         rows.extend(batch);
     }
     execution.finish()?;

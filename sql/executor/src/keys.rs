@@ -305,7 +305,11 @@ impl SortOrder {
 
     /// Compares two rows. Each argument is a pair of the sort keys from [`SortOrder::keys`] and the
     /// row itself.
-    pub fn compare_keyed(&self, left: (&Row, &Row), right: (&Row, &Row)) -> Ordering {
+    pub fn compare_keyed(
+        &self,
+        left: (&[Datum], &[Datum]),
+        right: (&[Datum], &[Datum]),
+    ) -> Ordering {
         if self.plain { self.compare(left.1, right.1) } else { self.compare(left.0, right.0) }
     }
 

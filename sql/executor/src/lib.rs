@@ -13,6 +13,7 @@
 //! [`memory::MemoryAccount`] tracks the memory of a statement. Above the budget, operators spill to
 //! disk if they can, and otherwise fail with 53200.
 
+pub mod batch;
 pub mod bulk;
 pub mod context;
 mod counted;
@@ -35,6 +36,7 @@ mod tids;
 mod trivial;
 pub mod vector_lists;
 
+pub use batch::Batch;
 pub use bulk::{InsertPipeline, build_index_entries, sample_vectors};
 pub use context::NodeActuals;
 pub use counted::Reads;

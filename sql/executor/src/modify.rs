@@ -24,10 +24,11 @@ use planner::plan::{
 };
 use types::{Datum, Row, SqlError, SqlResult, sqlstate};
 
+use crate::batch::Batch;
 use crate::context::{Context, internal};
 use crate::evaluate::{evaluate, holds};
 use crate::locking::{self, Locked, Mode};
-use crate::node::{BATCH_ROWS, Batch, Input};
+use crate::node::{BATCH_ROWS, Input};
 use crate::row_versions::system_values;
 use crate::spill::{BufferCursor, RowBuffer};
 use partitions::{Destination, Writers};
@@ -233,8 +234,8 @@ impl<'a> Modification<'a> {
         }
         let (mut input, mut begins_batch) = (Input::new(&insert.input), true);
         while let Some(row) = input.next_row(&insert.input, self.context)? {
-            if std::mem::replace(&mut begins_batch, input.buffered().is_empty()) {
-                let batch = std::iter::once(&row).chain(input.buffered());
+            if std::mem::replace(&mut begins_batch, input.buffered().len() == 0) {
+                let batch = std::iter::once(row.as_slice()).chain(input.buffered());
                 prefetch::unique_keys(self.context.env(), writer.codec(), batch.clone())?;
                 if insert.on_conflict.is_none() {
                     prefetch::lock_new_keys(self.context.env(), writer.codec(), batch)?;

@@ -6,8 +6,9 @@
 use planner::expression::Expr;
 use planner::plan::{Operator, Plan};
 use protocol::threshold::Threshold;
-use types::{Row, SqlResult};
+use types::{Datum, Row, SqlResult};
 
+use crate::batch::{Batch, BatchReader, RowSlices};
 use crate::context::{Context, internal};
 use crate::memory::Reservation;
 use crate::operators::aggregate::AggregateState;
@@ -31,8 +32,6 @@ use crate::operators::sort::SortState;
 use crate::operators::top_n::TopNState;
 use crate::operators::virtual_scan::VirtualScanState;
 use crate::operators::window::WindowState;
-
-pub type Batch = Vec<Row>;
 
 /// The number of rows in a full batch, the unit in which operators pass rows to each other.
 pub const BATCH_ROWS: Threshold = Threshold::new(256, 1..=16);
@@ -452,12 +451,12 @@ impl Node {
 /// Wraps a node so that its batches can be read one row at a time.
 pub(crate) struct Input {
     pub node: Node,
-    rows: std::vec::IntoIter<Row>,
+    rows: BatchReader,
 }
 
 impl Input {
     pub fn new(plan: &Plan) -> Input {
-        Input { node: Node::new(plan), rows: Vec::new().into_iter() }
+        Input { node: Node::new(plan), rows: BatchReader::default() }
     }
 
     /// Returns the next rows to evaluate `expressions` over. If those are volatile or run a
@@ -469,7 +468,7 @@ impl Input {
         plan: &Plan,
         context: &Context,
     ) -> SqlResult<Option<Batch>> {
-        if self.rows.len() == 0 {
+        if self.rows.is_exhausted() {
             let is_lazy = |expr: &Expr| {
                 planner::walk::is_volatile(expr) || planner::walk::has_correlated_subplan(expr)
             };
@@ -480,28 +479,51 @@ impl Input {
                 batch => return Ok(batch),
             }
         }
-        Ok(self.rows.next().map(|row| vec![row]))
+        Ok(self.rows.next_batch(1))
     }
 
     /// The rows of the current batch that [`Input::next_row`] has yet to return.
-    pub fn buffered(&self) -> &[Row] {
-        self.rows.as_slice()
+    pub fn buffered(&self) -> RowSlices<'_> {
+        self.rows.unread()
     }
 
-    pub fn next_row(&mut self, plan: &Plan, context: &Context) -> SqlResult<Option<Row>> {
-        loop {
-            if let Some(row) = self.rows.next() {
-                return Ok(Some(row));
-            }
-            match self.node.next(plan, context)? {
-                Some(batch) => self.rows = batch.into_iter(),
-                None => return Ok(None),
-            }
+    /// Pulls the next batch if the current one has been read. At the end, no row is buffered.
+    #[inline]
+    fn refill(&mut self, plan: &Plan, context: &Context) -> SqlResult<()> {
+        while self.rows.is_exhausted() {
+            // Free the old batch first, so that its memory can serve the next one.
+            self.rows = BatchReader::default();
+            let Some(batch) = self.node.next(plan, context)? else { break };
+            self.rows = batch.into_iter();
         }
+        Ok(())
+    }
+
+    /// Returns the next row in a new vector, for a caller that keeps it.
+    pub fn next_row(&mut self, plan: &Plan, context: &Context) -> SqlResult<Option<Row>> {
+        self.refill(plan, context)?;
+        Ok(self.rows.next())
+    }
+
+    /// Lends the next row until the following call.
+    #[inline]
+    pub fn next_slice(&mut self, plan: &Plan, context: &Context) -> SqlResult<Option<&[Datum]>> {
+        self.refill(plan, context)?;
+        Ok(self.rows.next_slice().map(|row| &*row))
+    }
+
+    /// Replaces the values of `row` with those of the next row. Returns `false` at the end.
+    #[inline]
+    pub fn read_into(&mut self, row: &mut Row, plan: &Plan, context: &Context) -> SqlResult<bool> {
+        self.refill(plan, context)?;
+        let Some(values) = self.rows.next_slice() else { return Ok(false) };
+        row.clear();
+        row.extend(values.iter_mut().map(std::mem::take));
+        Ok(true)
     }
 
     pub fn rescan(&mut self, plan: &Plan, changed: bool) {
-        self.rows = Vec::new().into_iter();
+        self.rows = BatchReader::default();
         self.node.rescan(plan, changed);
     }
 }

@@ -10,8 +10,9 @@ use encoding::{read_datum, write_datum};
 use protocol::threshold::Threshold;
 pub use spill::SpillQuota;
 use spill::{Cursor, FileOwner, Run, RunReader, RunWriter, TemporaryFile, truncated};
-use types::{Row, SqlError, SqlResult, sqlstate};
+use types::{Datum, Row, SqlError, SqlResult, sqlstate};
 
+use crate::batch::Batch;
 use crate::context::Context;
 use crate::counted::Reads;
 use crate::memory::{Reservation, row_bytes};
@@ -38,7 +39,7 @@ impl SpillWriter {
         Ok(SpillWriter { writer, reads: context.reads() })
     }
 
-    pub fn append(&mut self, row: &Row) -> SqlResult<()> {
+    pub fn append(&mut self, row: &[Datum]) -> SqlResult<()> {
         let columns = u16::try_from(row.len())
             .map_err(|_| SqlError::new(sqlstate::TOO_MANY_COLUMNS, "too many columns"))?;
         let flushed = self.writer.flushed_bytes();
@@ -123,7 +124,7 @@ impl Partitions {
         self.depth
     }
 
-    pub fn append(&mut self, context: &Context, hash: u64, row: &Row) -> SqlResult<()> {
+    pub fn append(&mut self, context: &Context, hash: u64, row: &[Datum]) -> SqlResult<()> {
         let number = ((hash >> (60 - 4 * self.depth)) & 15) as usize;
         if self.writers[number].is_none() {
             self.writers[number] = Some(SpillWriter::create(context)?);
@@ -204,10 +205,12 @@ impl RowBuffer {
 
     /// Reads up to `limit` rows at `cursor` and advances it. Returns `None` at the end of the
     /// buffer.
-    pub fn read(&self, cursor: &mut BufferCursor, limit: usize) -> SqlResult<Option<Vec<Row>>> {
+    pub fn read(&self, cursor: &mut BufferCursor, limit: usize) -> SqlResult<Option<Batch>> {
         if cursor.index < self.memory.len() {
             let end = (cursor.index + limit).min(self.memory.len());
-            let rows = self.memory[cursor.index..end].to_vec();
+            let mut rows =
+                Batch::with_capacity(end - cursor.index, self.memory[cursor.index].len());
+            self.memory[cursor.index..end].iter().for_each(|row| rows.push_slice(row));
             cursor.index = end;
             return Ok(Some(rows));
         }
@@ -215,7 +218,7 @@ impl RowBuffer {
             return Ok(None);
         };
         let reader = cursor.reader.get_or_insert_with(|| file.reader());
-        let mut rows = Vec::new();
+        let mut rows = Batch::new();
         while rows.len() < limit {
             match reader.next_row()? {
                 Some(row) => rows.push(row),

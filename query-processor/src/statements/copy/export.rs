@@ -50,20 +50,20 @@ pub async fn copy_out(session: &mut Session, copy: &ast::Copy, text: &Arc<str>) 
         let step;
         (running, step) = next_batch(session, running, BATCH_ROWS.get(), sent).await?;
         sent += step.rows.len() as u64;
-        for row in step.rows {
+        for row in &step.rows {
             wire::message(session.client.output(), b'd', |output| {
                 if !is_binary {
                     return limits::catch(|| {
                         write_line(
                             output,
-                            &text_fields(&row, &columns, &environment)?,
+                            &text_fields(row, &columns, &environment)?,
                             &options,
                             &names,
                         )
                     });
                 }
                 output.extend_from_slice(&std::mem::take(&mut header));
-                wire::tuple(output, &row, &columns, &formats, &mut codec)
+                wire::tuple(output, row, &columns, &formats, &mut codec)
             })?;
             if session.client.is_output_full() {
                 session.client.flush_rows(&running).await?;

@@ -17,12 +17,13 @@ use types::{Datum, Row, SqlError, SqlResult};
 use super::aggregate_call::AggregateCall;
 use super::partial_aggregate::{PartialGroup, PartialProgram};
 use super::pipeline::Pipeline;
+use crate::batch::Batch;
 use crate::context::{Context, internal};
 use crate::evaluate::Scope;
 use crate::inspect::expression_type;
 use crate::keys::{BorrowedKeys, borrowed_keys, denormalize, hash_all, same};
 use crate::memory::{Reservation, out_of_memory, row_bytes};
-use crate::node::{BATCH_ROWS, Batch, BatchSize, Input};
+use crate::node::{BATCH_ROWS, BatchSize, Input};
 use crate::spill::{MAXIMUM_PARTITION_DEPTH, Partitions, SpillFile, SpillWriter};
 
 pub struct AggregateState {
@@ -430,7 +431,7 @@ impl AggregateState {
             return self.next_sorted(node, context);
         }
         loop {
-            let mut batch = Vec::new();
+            let mut batch = Batch::new();
             for group in self.groups.by_ref().take(BATCH_ROWS.get()) {
                 batch.push(group.finish(node, context)?);
             }
@@ -467,8 +468,8 @@ impl AggregateState {
             self.hash_pipeline(&mut table, pipeline, node, context)?;
         } else {
             while let Some(rows) = self.input.node.next(&node.input, context)? {
-                for row in rows {
-                    table.add_row(&grouping, &row, context)?;
+                for row in &rows {
+                    table.add_row(&grouping, row, context)?;
                 }
             }
         }
@@ -501,8 +502,8 @@ impl AggregateState {
                 table.merge(&grouping, partial, context)?;
             }
             let Some(rows) = rows else { break };
-            for row in rows {
-                run.push(&row, &mut |row| table.add_row(&grouping, row, context).map(|()| true))?;
+            for row in &rows {
+                run.push(row, &mut |row| table.add_row(&grouping, row, context).map(|()| true))?;
             }
         }
         run.finish();
@@ -560,13 +561,13 @@ impl AggregateState {
     }
 
     fn next_sorted(&mut self, node: &AggregateNode, context: &Context) -> SqlResult<Option<Batch>> {
-        let mut batch = Vec::new();
+        let mut batch = Batch::new();
         let plain = node.sets[0].is_empty();
         let grouping = Grouping::of(node);
         let scope = context.scope();
         let size = self.size.take();
         while batch.len() < size && !self.done {
-            let Some(row) = self.input.next_row(&node.input, context)? else {
+            let Some(row) = self.input.next_slice(&node.input, context)? else {
                 self.done = true;
                 if plain && !self.any_row {
                     self.open = Some(Group::empty(&grouping, 0));
@@ -578,7 +579,7 @@ impl AggregateState {
                 break;
             };
             self.any_row = true;
-            let keys = borrowed_keys(&node.keys, &row, &scope)?;
+            let keys = borrowed_keys(&node.keys, row, &scope)?;
             let continues_group = self.open.as_ref().is_some_and(|group| {
                 node.sets[0].iter().all(|&key| same(&group.keys[key], &keys[key]))
             });
@@ -591,7 +592,7 @@ impl AggregateState {
                 self.reservation = Some(Reservation::new(context.memory()));
             }
             if let Some(group) = &mut self.open {
-                let grown = group.add(&grouping, &row, &scope)?;
+                let grown = group.add(&grouping, row, &scope)?;
                 if let Some(reservation) = &mut self.reservation {
                     grow(std::slice::from_mut(group), reservation, grown, &grouping, context)?;
                 }

@@ -2,12 +2,13 @@
 
 use planner::expression::Expr;
 use planner::plan::Plan;
-use types::{Row, SqlResult};
+use types::{Datum, Row, SqlResult};
 
+use crate::batch::Batch;
 use crate::context::Context;
 use crate::keys::{HashKey, KeySet, hash_values, key_of, normalize};
 use crate::memory::{Reservation, row_bytes};
-use crate::node::{Batch, BatchSize, Input, Node};
+use crate::node::{BatchSize, Input, Node};
 use crate::spill::{MAXIMUM_PARTITION_DEPTH, Partitions, SpillFile, SpillReader};
 
 /// Returns each row when it is first seen. Once the hash table is full, unseen rows are partitioned
@@ -41,21 +42,16 @@ impl DistinctState {
 
     pub fn next(&mut self, input: &Plan, context: &Context) -> SqlResult<Option<Batch>> {
         loop {
-            let Some((batch, depth)) = self.read(input, context)? else {
+            let Some((mut batch, depth)) = self.read(input, context)? else {
                 self.finish_pass()?;
                 if self.work.is_empty() && self.reader.is_none() {
                     return Ok(None);
                 }
                 continue;
             };
-            let mut output = Vec::new();
-            for row in batch {
-                if self.is_new(input, &row, depth, context)? {
-                    output.push(row);
-                }
-            }
-            if !output.is_empty() {
-                return Ok(Some(output));
+            batch.retain(|row| self.is_new(input, row, depth, context))?;
+            if !batch.is_empty() {
+                return Ok(Some(batch));
             }
         }
     }
@@ -73,7 +69,7 @@ impl DistinctState {
             return Ok(None);
         };
         context.check_interrupts()?;
-        let mut batch = Vec::new();
+        let mut batch = Batch::new();
         while batch.len() < 256
             && let Some(row) = reader.next_row()?
         {
@@ -99,7 +95,7 @@ impl DistinctState {
     fn is_new(
         &mut self,
         input: &Plan,
-        row: &Row,
+        row: &[Datum],
         depth: u32,
         context: &Context,
     ) -> SqlResult<bool> {
@@ -158,14 +154,14 @@ impl DistinctOnState {
         context: &Context,
     ) -> SqlResult<Option<Batch>> {
         let scope = context.scope();
-        let (mut output, size) = (Vec::new(), self.size.take());
+        let (mut output, size) = (Batch::new(), self.size.take());
         while output.len() < size
-            && let Some(row) = self.input.next_row(input, context)?
+            && let Some(row) = self.input.next_slice(input, context)?
         {
-            let key = key_of(keys, &row, &scope)?;
+            let key = key_of(keys, row, &scope)?;
             if self.last.as_ref() != Some(&key) {
                 self.last = Some(key);
-                output.push(row);
+                output.push_slice(row);
             }
         }
         Ok(if output.is_empty() { None } else { Some(output) })

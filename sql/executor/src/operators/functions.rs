@@ -4,10 +4,11 @@ use functions::{FunctionBody, invoke};
 use planner::plan::{Plan, ProjectSetItem, SetCall};
 use types::{Datum, Row, SqlResult, oid};
 
+use crate::batch::Batch;
 use crate::context::Context;
 use crate::evaluate::evaluate;
 use crate::memory::{Reservation, row_bytes};
-use crate::node::{BATCH_ROWS, Batch, Input};
+use crate::node::{BATCH_ROWS, Input};
 use crate::spill::{BufferCursor, RowBuffer};
 
 /// Calls the function and passes each result row to `take`, until `take` returns `false`.
@@ -106,14 +107,11 @@ impl FunctionScanState {
         }
         if let Some(series) = &mut self.series {
             context.check_interrupts()?;
-            let mut batch = Vec::new();
+            let mut batch = Batch::new();
             for value in series.take(BATCH_ROWS.get()) {
                 self.ordinal += 1;
-                let mut row = vec![value];
-                if ordinality {
-                    row.push(Datum::Int8(self.ordinal));
-                }
-                batch.push(row);
+                let ordinal = ordinality.then_some(Datum::Int8(self.ordinal));
+                batch.push_pair(&[value], ordinal.as_slice());
             }
             return Ok(if batch.is_empty() { None } else { Some(batch) });
         }
@@ -149,9 +147,8 @@ impl FunctionScanState {
             parts.push(rows.into_iter());
         }
         let count = parts.iter().map(std::vec::IntoIter::len).max().unwrap_or(0);
-        let mut batch = Vec::with_capacity(count);
+        let (mut batch, mut row) = (Batch::new(), Row::new());
         for _ in 0..count {
-            let mut row = Vec::new();
             for (part, function) in parts.iter_mut().zip(functions) {
                 match part.next() {
                     Some(values) => row.extend(values),
@@ -162,7 +159,7 @@ impl FunctionScanState {
                 self.ordinal += 1;
                 row.push(Datum::Int8(self.ordinal));
             }
-            batch.push(row);
+            batch.push_drained(&mut row);
         }
         Ok(if batch.is_empty() { None } else { Some(batch) })
     }
@@ -282,7 +279,7 @@ impl ProjectSetState {
         items: &[ProjectSetItem],
         context: &Context,
     ) -> SqlResult<Option<Batch>> {
-        let mut output = Vec::new();
+        let mut output = Batch::new();
         while output.len() < BATCH_ROWS.get() {
             let Some(current) = &mut self.current else {
                 if !output.is_empty() && items.iter().any(has_effects) {

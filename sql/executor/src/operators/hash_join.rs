@@ -12,12 +12,13 @@ use planner::plan::{HashJoin, JoinKind};
 use protocol::threshold::Threshold;
 use types::{Datum, Row, SqlResult};
 
+use crate::batch::{Batch, BatchReader};
 use crate::context::{Context, internal};
 use crate::evaluate::{Scope, evaluate_borrowed, is_true};
 use crate::inspect::mark_columns;
 use crate::keys::{BorrowedKeys, borrowed_keys, hash_all, plain_columns, same};
 use crate::memory::{Reservation, out_of_memory, row_bytes};
-use crate::node::{BATCH_ROWS, Batch, Input, Node};
+use crate::node::{BATCH_ROWS, Input, Node};
 use crate::operators::key_filter::{KEYS_MAX, KeyBloomFilter, KeyFilter};
 use crate::operators::pipeline::{self, Pipeline, ProbeOutput, Step};
 use crate::spill::{MAXIMUM_PARTITION_DEPTH, Partitions, SpillFile, SpillReader};
@@ -43,7 +44,7 @@ pub struct HashJoinState {
     /// result depends on the entire right side.
     right_has_null: bool,
     right_is_empty: bool,
-    pending: std::vec::IntoIter<Row>,
+    pending: BatchReader,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -216,7 +217,7 @@ impl HashJoinState {
             work: Vec::new(),
             right_has_null: false,
             right_is_empty: true,
-            pending: Vec::new().into_iter(),
+            pending: BatchReader::default(),
         }
     }
 
@@ -271,14 +272,9 @@ impl HashJoinState {
     }
 
     pub fn next(&mut self, join: &HashJoin, context: &Context) -> SqlResult<Option<Batch>> {
-        let mut output = Vec::new();
+        let mut output = Batch::new();
         loop {
-            if output.is_empty() && self.pending.len() == BATCH_ROWS.get() {
-                // `pending` holds exactly one batch. Collecting a `vec::IntoIter` that has not been
-                // advanced reuses its buffer, so no rows are copied.
-                return Ok(Some(std::mem::take(&mut self.pending).collect()));
-            }
-            output.extend(self.pending.by_ref().take(BATCH_ROWS.get() - output.len()));
+            self.pending.move_into(&mut output, BATCH_ROWS.get());
             if output.len() >= BATCH_ROWS.get() {
                 return Ok(Some(output));
             }
@@ -293,10 +289,14 @@ impl HashJoinState {
         Ok(if output.is_empty() { None } else { Some(output) })
     }
 
-    fn next_left(&mut self, join: &HashJoin, context: &Context) -> SqlResult<Option<Row>> {
+    /// Reads the next row of the left input into `row`. Returns `false` at the end.
+    fn read_left(&mut self, row: &mut Row, join: &HashJoin, context: &Context) -> SqlResult<bool> {
         match self.buffered.pop_front() {
-            Some(row) => Ok(Some(row)),
-            None => self.left.next_row(&join.left, context),
+            Some(buffered) => {
+                *row = buffered;
+                Ok(true)
+            }
+            None => self.left.read_into(row, &join.left, context),
         }
     }
 
@@ -361,8 +361,8 @@ impl HashJoinState {
             self.phase = Phase::Probe;
             return Ok(());
         };
-        let mut lefts = Partitions::new(0);
-        while let Some(row) = self.next_left(join, context)? {
+        let (mut lefts, mut row) = (Partitions::new(0), Row::new());
+        while self.read_left(&mut row, join, context)? {
             lefts.append(context, left_hash(join, &row, &scope)?, &row)?;
         }
         self.push_work(lefts, rights)?;
@@ -440,21 +440,27 @@ impl HashJoinState {
     /// Probes the table with a batch of left rows, and stores the results in `pending`.
     fn probe(&mut self, join: &HashJoin, context: &Context) -> SqlResult<()> {
         let scope = context.scope();
-        let mut output = Vec::with_capacity(BATCH_ROWS.get().min(join.left.estimate.rows as usize));
+        let (mut output, mut left) = (Batch::new(), Row::new());
         let mut candidate = Candidate::new(join);
         for _ in 0..BATCH_ROWS.get() {
             if output.len() >= BATCH_ROWS.get() {
                 break;
             }
-            let left = match &mut self.probe {
-                Probe::Input => self.next_left(join, context)?,
-                Probe::File(reader) => reader.next_row()?,
-                Probe::Nothing => None,
+            let has_row = match &mut self.probe {
+                Probe::Input => self.read_left(&mut left, join, context)?,
+                Probe::File(reader) => match reader.next_row()? {
+                    Some(row) => {
+                        left = row;
+                        true
+                    }
+                    None => false,
+                },
+                Probe::Nothing => false,
             };
-            let Some(mut left) = left else {
+            if !has_row {
                 self.after_probe(join);
                 break;
-            };
+            }
             let Some(table) = &mut self.table else {
                 break;
             };
@@ -471,14 +477,14 @@ impl HashJoinState {
             match join.kind {
                 JoinKind::Left | JoinKind::Full if !matched => {
                     left.resize(left.len() + join.right.columns.len(), Datum::Null);
-                    output.push(left);
+                    output.push_drained(&mut left);
                 }
-                JoinKind::Semi if matched => output.push(left),
-                JoinKind::Anti if !matched => output.push(left),
+                JoinKind::Semi if matched => output.push_drained(&mut left),
+                JoinKind::Anti if !matched => output.push_drained(&mut left),
                 JoinKind::NullAwareAnti
                     if self.right_is_empty || !matched && !null && !self.right_has_null =>
                 {
-                    output.push(left);
+                    output.push_drained(&mut left);
                 }
                 _ => {}
             }
@@ -496,12 +502,10 @@ impl HashJoinState {
         };
         let end = (from + BATCH_ROWS.get()).min(table.rows.len());
         let width = join.left.columns.len();
-        let mut output = Vec::new();
-        for entry in &mut table.rows[from..end] {
+        let (mut output, nulls) = (Batch::new(), vec![Datum::Null; width]);
+        for entry in &table.rows[from..end] {
             if !entry.matched {
-                let mut padded = vec![Datum::Null; width];
-                padded.append(&mut entry.row);
-                output.push(padded);
+                output.push_pair(&nulls, &entry.row);
             }
         }
         self.phase =
@@ -652,14 +656,12 @@ impl Candidate {
             if !yields {
                 return Ok(true);
             }
-            let mut row = Vec::with_capacity(left.len() + entry.row.len());
             if next == END_OF_CHAIN {
-                row.append(left);
+                left.extend_from_slice(&entry.row);
+                output.push_drained(left);
             } else {
-                row.extend_from_slice(left);
+                output.push_pair(left, &entry.row);
             }
-            row.extend_from_slice(&entry.row);
-            output.push(row);
         }
         Ok(matched)
     }

@@ -7,12 +7,13 @@ use protocol::storage::{ScanCursor, StoredRow};
 use protocol::threshold::Threshold;
 use types::{Datum, Row, SqlResult};
 
-use super::scan::{entry_row, fetch_rows, index_of, reads_rows, stored_row};
+use super::scan::{decode_entry, decode_stored, fetch_rows, index_of, reads_rows};
+use crate::batch::{Batch, BatchReader};
 use crate::context::{Context, internal, read_error};
 use crate::environment::ReadRequest;
 use crate::evaluate::holds;
-use crate::memory::{Reservation, row_bytes};
-use crate::node::{BATCH_ROWS, Batch, BatchSize, Input, Node};
+use crate::memory::Reservation;
+use crate::node::{BATCH_ROWS, BatchSize, Input, Node};
 use crate::ranges::{KeyRange, scan_ranges};
 
 /// The index join works in rounds, each of which looks up one batch of left rows. A round ends
@@ -24,7 +25,7 @@ const FIRST_CANDIDATES: Threshold = Threshold::new(16, 1..=2);
 
 pub struct IndexJoinState {
     left: Input,
-    ready: std::vec::IntoIter<Row>,
+    ready: BatchReader,
     done: bool,
     /// The number of left rows whose index lookups are done together in one batch.
     size: BatchSize,
@@ -66,7 +67,7 @@ impl IndexJoinState {
     pub fn new(left: &Plan) -> IndexJoinState {
         IndexJoinState {
             left: Input::new(left),
-            ready: Vec::new().into_iter(),
+            ready: BatchReader::default(),
             done: false,
             size: BatchSize::default(),
             unfinished: None,
@@ -80,8 +81,7 @@ impl IndexJoinState {
 
     pub fn next(&mut self, join: &IndexJoin, context: &Context) -> SqlResult<Option<Batch>> {
         loop {
-            let batch: Batch = self.ready.by_ref().take(BATCH_ROWS.get()).collect();
-            if !batch.is_empty() {
+            if let Some(batch) = self.ready.next_batch(BATCH_ROWS.get()) {
                 return Ok(Some(batch));
             }
             if self.done {
@@ -131,26 +131,26 @@ impl IndexJoinState {
         let from_rows = reads_rows(&join.scan, &codec)?;
         let owners: Vec<usize> = found.iter().map(|found| found.left).collect();
         let stored: Vec<StoredRow> = found.into_iter().map(|found| found.row).collect();
-        let mut rights: Vec<Row> = Vec::with_capacity(stored.len());
+        let mut rights = Batch::with_capacity(stored.len(), join.scan.columns.len());
         if from_rows {
             for row in &stored {
-                rights.push(stored_row(&join.scan, &codec, &row.key, &row.value)?);
+                rights.push_with(|into| {
+                    decode_stored(&join.scan, &codec, &row.key, &row.value, into)
+                })?;
             }
         } else if join.scan.index_only {
             for entry in &stored {
-                rights.push(entry_row(&join.scan, &codec, entry)?);
+                rights.push_with(|into| decode_entry(&join.scan, &codec, entry, into))?;
             }
         } else if !stored.is_empty() {
             let (keys, values) = fetch_rows(&codec, &stored, context)?;
             for (key, value) in keys.iter().zip(&values) {
-                rights.push(stored_row(&join.scan, &codec, key, value)?);
+                rights.push_with(|into| decode_stored(&join.scan, &codec, key, value, into))?;
             }
         }
-        for row in &rights {
-            reservation.grow(row_bytes(row));
-        }
+        reservation.grow(rights.size_bytes());
         let ends = (first_has_matched, self.unfinished.is_some());
-        let (output, last_has_matched) = combine(join, lefts, (&owners, rights), ends, context)?;
+        let (output, last_has_matched) = combine(join, lefts, (&owners, &rights), ends, context)?;
         if last_has_matched && needs_one_match(join) {
             self.unfinished = None;
         } else if let Some(probe) = &mut self.unfinished {
@@ -249,13 +249,13 @@ impl Probe {
 fn combine(
     join: &IndexJoin,
     lefts: Vec<Row>,
-    (owners, rights): (&[usize], Vec<Row>),
+    (owners, rights): (&[usize], &Batch),
     (first_has_matched, last_continues): (bool, bool),
     context: &Context,
 ) -> SqlResult<(Batch, bool)> {
     let scope = context.scope();
     let width = join.scan.columns.len();
-    let mut output = Vec::with_capacity(lefts.len());
+    let (mut output, mut pair) = (Batch::new(), Row::new());
     let mut rights = owners.iter().zip(rights).peekable();
     let (count, mut matched) = (lefts.len(), false);
     for (number, left) in lefts.into_iter().enumerate() {
@@ -264,18 +264,18 @@ fn combine(
             if matched && needs_one_match(join) {
                 continue;
             }
-            if !holds(join.scan.filter.as_ref(), &right, &scope)? {
+            if !holds(join.scan.filter.as_ref(), right, &scope)? {
                 continue;
             }
-            let mut row = Vec::with_capacity(left.len() + width);
-            row.extend_from_slice(&left);
-            row.extend(right);
-            if !holds(join.condition.as_ref(), &row, &scope)? {
+            pair.clear();
+            pair.extend_from_slice(&left);
+            pair.extend_from_slice(right);
+            if !holds(join.condition.as_ref(), &pair, &scope)? {
                 continue;
             }
             matched = true;
             if matches!(join.kind, JoinKind::Inner | JoinKind::Left) {
-                output.push(row);
+                output.push_drained(&mut pair);
             }
         }
         if !matched && last_continues && number + 1 == count {

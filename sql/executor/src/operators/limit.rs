@@ -4,10 +4,11 @@ use planner::expression::{Expr, SortKey};
 use planner::plan::Plan;
 use types::{Datum, Row, SqlError, SqlResult, sqlstate};
 
+use crate::batch::Batch;
 use crate::context::Context;
 use crate::evaluate::evaluate;
 use crate::keys::SortOrder;
-use crate::node::{Batch, Node};
+use crate::node::Node;
 
 pub struct LimitState {
     input: Node,
@@ -103,48 +104,47 @@ impl LimitState {
             return Ok(None);
         }
         loop {
-            let Some(batch) = self.input.next(input, context)? else {
+            let Some(mut batch) = self.input.next(input, context)? else {
                 self.done = true;
                 return Ok(None);
             };
-            let mut output = Vec::with_capacity(batch.len());
-            for row in batch {
+            batch.retain(|row| {
+                if self.done {
+                    return Ok(false);
+                }
                 if counts.skip > 0 {
                     counts.skip -= 1;
-                    continue;
+                    return Ok(false);
                 }
-                match &mut counts.left {
-                    None => output.push(row),
-                    Some(0) => {
-                        let (Some(order), Some(keys), Some(last)) = (&order, with_ties, &self.last)
-                        else {
-                            self.done = true;
-                            break;
+                let ties = order.as_ref().zip(with_ties);
+                match (&mut counts.left, ties) {
+                    (None, _) => Ok(true),
+                    (Some(0), _) => {
+                        self.done = match (ties, &self.last) {
+                            (Some((order, keys)), Some(last)) => {
+                                let key = order.keys(keys, row, &scope)?;
+                                order.compare_keyed((&last.0, &last.1), (&key, row)).is_ne()
+                            }
+                            _ => true,
                         };
-                        let key = order.keys(keys, &row, &scope)?;
-                        if order.compare_keyed((&last.0, &last.1), (&key, &row)).is_ne() {
-                            self.done = true;
-                            break;
-                        }
-                        output.push(row);
+                        Ok(!self.done)
                     }
-                    Some(left) => {
+                    (Some(left), Some((order, keys))) => {
                         *left -= 1;
                         if *left == 0 {
-                            if let (Some(order), Some(keys)) = (&order, with_ties) {
-                                self.last = Some((order.keys(keys, &row, &scope)?, row.clone()));
-                            } else {
-                                self.done = true;
-                                output.push(row);
-                                break;
-                            }
+                            self.last = Some((order.keys(keys, row, &scope)?, row.to_vec()));
                         }
-                        output.push(row);
+                        Ok(true)
+                    }
+                    (Some(left), None) => {
+                        *left -= 1;
+                        self.done = *left == 0;
+                        Ok(true)
                     }
                 }
-            }
-            if !output.is_empty() {
-                return Ok(Some(output));
+            })?;
+            if !batch.is_empty() {
+                return Ok(Some(batch));
             }
             if self.done {
                 return Ok(None);

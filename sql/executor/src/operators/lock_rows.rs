@@ -5,9 +5,10 @@ use planner::plan::{LockStrength, LockTarget, LockWait, Plan};
 use protocol::transaction::{Check, ConflictClass};
 use types::{Row, SqlError, SqlResult, sqlstate};
 
+use crate::batch::Batch;
 use crate::context::{Context, internal};
 use crate::locking::{Locked, Mode, outdated};
-use crate::node::{BATCH_ROWS, Batch, Input, Node};
+use crate::node::{BATCH_ROWS, Input, Node};
 
 pub struct LockRowsState {
     input: Input,
@@ -45,7 +46,7 @@ impl LockRowsState {
                 self.batch_rows = (self.batch_rows * 2).min(BATCH_ROWS.get());
             }
             match lock(&rows, tables, context)? {
-                Locked::Current => return Ok(Some(rows)),
+                Locked::Current => return Ok(Some(Batch::from_iter(rows))),
                 Locked::Busy => {}
                 Locked::Outdated if is_limited => return Err(outdated()),
                 Locked::Outdated => is_outdated = true,

@@ -7,10 +7,11 @@ use planner::plan::Plan;
 use types::SqlResult;
 
 use super::sort::Keyed;
+use crate::batch::Batch;
 use crate::context::Context;
 use crate::evaluate::evaluate;
 use crate::keys::SortOrder;
-use crate::node::{Batch, BatchSize, Input};
+use crate::node::{BatchSize, Input};
 
 pub struct MergeAppendState {
     inputs: Vec<Input>,

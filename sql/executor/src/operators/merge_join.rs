@@ -8,11 +8,12 @@ use std::cmp::Ordering;
 use planner::plan::{JoinKind, MergeJoin};
 use types::{Datum, Row, SqlResult};
 
+use crate::batch::{Batch, BatchReader};
 use crate::context::{Context, internal};
 use crate::evaluate::holds;
 use crate::keys::{SortOrder, key_of};
 use crate::memory::{Reservation, row_bytes};
-use crate::node::{BATCH_ROWS, Batch, Input};
+use crate::node::{BATCH_ROWS, Input};
 
 pub struct MergeJoinState {
     left: Input,
@@ -22,7 +23,7 @@ pub struct MergeJoinState {
     ahead: Option<(Row, Row)>,
     right_is_done: bool,
     left_is_done: bool,
-    pending: std::vec::IntoIter<Row>,
+    pending: BatchReader,
 }
 
 #[derive(Default)]
@@ -43,7 +44,7 @@ impl MergeJoinState {
             ahead: None,
             right_is_done: false,
             left_is_done: false,
-            pending: Vec::new().into_iter(),
+            pending: BatchReader::default(),
         }
     }
 
@@ -51,11 +52,12 @@ impl MergeJoinState {
         if join.kind == JoinKind::NullAwareAnti {
             return Err(internal("unsupported join type for a merge join"));
         }
-        let mut output: Batch = self.pending.by_ref().take(BATCH_ROWS.get()).collect();
+        let mut output = self.pending.next_batch(BATCH_ROWS.get()).unwrap_or_default();
+        let mut left = Row::new();
         while output.len() < BATCH_ROWS.get() && !self.left_is_done {
-            match self.left.next_row(&join.left, context)? {
-                Some(left) => self.join_left(join, left, context, &mut output)?,
-                None => self.left_is_done = true,
+            match self.left.read_into(&mut left, &join.left, context)? {
+                true => self.join_left(join, &mut left, context, &mut output)?,
+                false => self.left_is_done = true,
             }
         }
         while output.len() < BATCH_ROWS.get() && self.left_is_done {
@@ -67,7 +69,8 @@ impl MergeJoinState {
             }
         }
         if output.len() > BATCH_ROWS.get() {
-            self.pending = output.split_off(BATCH_ROWS.get()).into_iter();
+            self.pending = output.into_iter();
+            return Ok(self.pending.next_batch(BATCH_ROWS.get()));
         }
         Ok(if output.is_empty() { None } else { Some(output) })
     }
@@ -75,12 +78,12 @@ impl MergeJoinState {
     fn join_left(
         &mut self,
         join: &MergeJoin,
-        left: Row,
+        left: &mut Row,
         context: &Context,
         output: &mut Batch,
     ) -> SqlResult<()> {
         let scope = context.scope();
-        let key = key_of(&join.left_keys, &left, &scope)?.values;
+        let key = key_of(&join.left_keys, left, &scope)?.values;
         let mut matched = false;
         if !key.iter().any(Datum::is_null) {
             let relation = loop {
@@ -97,29 +100,29 @@ impl MergeJoinState {
                 }
             };
             if relation.is_eq() {
+                let width = left.len();
                 for (right, met) in &mut self.group.rows {
-                    let mut row = Vec::with_capacity(left.len() + right.len());
-                    row.extend_from_slice(&left);
-                    row.extend_from_slice(right);
-                    if holds(join.condition.as_ref(), &row, &scope)? {
+                    left.extend_from_slice(right);
+                    let is_match = holds(join.condition.as_ref(), left, &scope)?;
+                    left.truncate(width);
+                    if is_match {
                         matched = true;
                         *met = true;
                         if matches!(join.kind, JoinKind::Semi | JoinKind::Anti) {
                             break;
                         }
-                        output.push(row);
+                        output.push_pair(left, right);
                     }
                 }
             }
         }
-        let mut left = left;
         match join.kind {
             JoinKind::Left | JoinKind::Full if !matched => {
                 left.resize(left.len() + join.right.columns.len(), Datum::Null);
-                output.push(left);
+                output.push_drained(left);
             }
-            JoinKind::Semi if matched => output.push(left),
-            JoinKind::Anti if !matched => output.push(left),
+            JoinKind::Semi if matched => output.push_drained(left),
+            JoinKind::Anti if !matched => output.push_drained(left),
             _ => {}
         }
         Ok(())

@@ -1,11 +1,14 @@
 //! Nested loop joins: the right side runs once per left row.
 
+use std::borrow::Cow;
+
 use planner::plan::{JoinKind, NestedLoop};
 use types::{Datum, Row, SqlResult};
 
+use crate::batch::{Batch, BatchReader};
 use crate::context::Context;
 use crate::evaluate::{evaluate, evaluate_borrowed};
-use crate::node::{BATCH_ROWS, Batch, BatchSize, Input};
+use crate::node::{BATCH_ROWS, BatchSize, Input};
 use crate::spill::{BufferCursor, RowBuffer};
 
 pub struct NestedLoopState {
@@ -24,7 +27,7 @@ struct BufferedRight {
     matched: Vec<bool>,
     cursor: BufferCursor,
     position: usize,
-    pending: std::vec::IntoIter<Row>,
+    pending: BatchReader,
     left_is_done: bool,
 }
 
@@ -66,7 +69,7 @@ impl NestedLoopState {
             return self.next_buffered(join, context);
         }
         let width = join.right.columns.len();
-        let mut output = Vec::new();
+        let mut output = Batch::new();
         let (mut steps, size) = (0usize, self.size.take());
         while output.len() < size {
             if self.current.is_none() {
@@ -88,19 +91,16 @@ impl NestedLoopState {
             if steps.is_multiple_of(1024) {
                 context.check_interrupts()?;
             }
-            let finished = match self.right.next_row(&join.right, context)? {
+            let finished = match self.right.next_slice(&join.right, context)? {
                 Some(right) => {
-                    let mut row = Vec::with_capacity(left.len() + width);
-                    row.extend_from_slice(left);
-                    row.extend(right);
-                    let truth = evaluate_condition(join, &row, context)?;
+                    let truth = test_pair(join, left, right, context)?;
                     match join.kind {
                         JoinKind::NullAwareAnti => *matched |= truth != Truth::False,
                         _ => *matched |= truth == Truth::True,
                     }
                     if truth == Truth::True && matches!(join.kind, JoinKind::Inner | JoinKind::Left)
                     {
-                        output.push(row);
+                        output.push_pair(left, right);
                     }
                     // A semi- or anti-join needs no more right rows for this left row once one has
                     // matched.
@@ -153,7 +153,7 @@ impl NestedLoopState {
                 matched: vec![false; count],
                 cursor: BufferCursor::default(),
                 position: 0,
-                pending: Vec::new().into_iter(),
+                pending: BatchReader::default(),
                 left_is_done: false,
             });
         }
@@ -162,7 +162,7 @@ impl NestedLoopState {
         };
         let left_width = join.left.columns.len();
         let right_width = join.right.columns.len();
-        let mut output = Vec::new();
+        let mut output = Batch::new();
         let mut steps = 0usize;
         while output.len() < BATCH_ROWS.get() {
             steps += 1;
@@ -179,13 +179,10 @@ impl NestedLoopState {
             let next = kept.next_row()?;
             match (&mut self.current, next) {
                 (Some((left, matched)), Some((number, right))) => {
-                    let mut row = Vec::with_capacity(left_width + right_width);
-                    row.extend_from_slice(left);
-                    row.extend(right);
-                    if evaluate_condition(join, &row, context)? == Truth::True {
+                    if test_pair(join, left, &right, context)? == Truth::True {
                         *matched = true;
                         kept.matched[number] = true;
-                        output.push(row);
+                        output.push_pair(left, &right);
                     }
                 }
                 (Some(_), None) => {
@@ -213,7 +210,7 @@ impl NestedLoopState {
 impl BufferedRight {
     fn restart(&mut self) {
         self.cursor = BufferCursor::default();
-        self.pending = Vec::new().into_iter();
+        self.pending = BatchReader::default();
         self.position = 0;
     }
 
@@ -231,11 +228,22 @@ impl BufferedRight {
     }
 }
 
-fn evaluate_condition(join: &NestedLoop, row: &Row, context: &Context) -> SqlResult<Truth> {
+/// Evaluates the join condition for two rows. `left` also serves as the buffer for the joined row,
+/// and is then restored.
+fn test_pair(
+    join: &NestedLoop,
+    left: &mut Row,
+    right: &[Datum],
+    context: &Context,
+) -> SqlResult<Truth> {
     let Some(condition) = &join.condition else {
         return Ok(Truth::True);
     };
-    Ok(match *evaluate_borrowed(condition, row, &context.scope())? {
+    let width = left.len();
+    left.extend_from_slice(right);
+    let value = evaluate_borrowed(condition, left, &context.scope()).map(Cow::into_owned);
+    left.truncate(width);
+    Ok(match value? {
         Datum::Bool(true) => Truth::True,
         Datum::Bool(false) => Truth::False,
         _ => Truth::Unknown,

@@ -19,13 +19,13 @@ use protocol::storage::{ScanCursor, Visited};
 use protocol::threshold::Threshold;
 use types::{Datum, SqlError, SqlResult};
 
+use crate::batch::Batch;
 use crate::context::{Context, internal, read_error};
 use crate::environment::Environment;
 use crate::memory::Reservation;
-use crate::node::Batch;
 use crate::operators::key_filter::KeyFilter;
 use crate::operators::partial_aggregate::{PartialGroup, PartialProgram};
-use crate::operators::scan::{column_of, columns_of};
+use crate::operators::scan::{column_of, decode_columns};
 use crate::operators::top_bound::TopBound;
 use crate::rows::RowCodec;
 
@@ -145,30 +145,28 @@ impl RowReader {
     /// Reads a cursor's next batch, and aggregates it if possible. The batch is `None` if no row
     /// passed the filters.
     fn read(&self, cursor: &mut dyn ScanCursor) -> SqlResult<(Option<PartBatch>, Read)> {
-        let Some(partial) = self.partial.as_deref().filter(|partial| partial.is_enabled()) else {
-            let mut rows = Vec::new();
-            let read = self.visit_batch(cursor, |key, view| {
-                rows.push(columns_of(&self.columns, &self.codec, view, key)?);
-                Ok(())
-            })?;
-            return Ok(((read.rows > 0).then_some(PartBatch::Rows(rows)), read));
-        };
-        // Decode the values of all rows of the batch into a single buffer, row after row.
-        let mut values: Vec<Datum> = Vec::new();
+        let partial = self.partial.as_deref().filter(|partial| partial.is_enabled());
+        let mut rows = Batch::new();
         let read = self.visit_batch(cursor, |key, view| {
-            for &column in &*self.columns {
-                values.push(column_of(column, &self.codec, view, key)?);
+            if rows.is_empty() {
+                rows.reserve(PART_ROWS.get(), self.columns.len());
             }
-            Ok(())
+            rows.push_with(|values| decode_columns(&self.columns, &self.codec, view, key, values))
         })?;
         if read.rows == 0 {
             return Ok((None, read));
         }
-        let width = self.columns.len();
-        let rows = (0..read.rows).map(|row| &values[row * width..(row + 1) * width]);
-        let batch = match partial.groups(rows.clone(), read.more)? {
+        let groups = match partial {
+            Some(partial) => partial.groups(rows.iter(), read.more)?,
+            None => None,
+        };
+        let batch = match groups {
             Some(groups) => PartBatch::Groups(groups, read.rows),
-            None => PartBatch::Rows(rows.map(<[Datum]>::to_vec).collect()),
+            None => {
+                // The batch may wait in a queue, whose limit counts only the rows in it.
+                rows.shrink_to_fit();
+                PartBatch::Rows(rows)
+            }
         };
         Ok((Some(batch), read))
     }

@@ -14,8 +14,9 @@ use planner::plan::{HashJoin, JoinKind, Operator, Plan};
 use types::{Datum, Row, SqlResult};
 
 use super::hash_join::Table;
+use super::simple::project_row;
 use crate::context::Context;
-use crate::evaluate::{Scope, evaluate, is_true};
+use crate::evaluate::{Scope, is_true};
 use crate::inspect::{is_infallible, is_pushable};
 use crate::keys::borrowed_keys;
 
@@ -229,9 +230,7 @@ impl Run<'_> {
                 !is_true(condition, row, self.scope)? || self.enter(at + 1, row, sink)?
             }
             Step::Project(expressions) => {
-                for expression in expressions {
-                    output.push(evaluate(expression, row, self.scope)?);
-                }
+                project_row(expressions, row, self.scope, &mut output)?;
                 self.enter(at + 1, &output, sink)?
             }
             Step::Probe(probe) => self.probe(probe, at + 1, row, &mut output, sink)?,

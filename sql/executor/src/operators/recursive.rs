@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use planner::plan::Plan;
-use types::{Row, SqlResult};
+use types::{Datum, Row, SqlResult};
 
+use crate::batch::Batch;
 use crate::context::Context;
 use crate::keys::{HashKey, KeySet, normalize};
 use crate::memory::{Reservation, row_bytes};
-use crate::node::{BATCH_ROWS, Batch, Node};
+use crate::node::{BATCH_ROWS, Node};
 use crate::spill::{BufferCursor, RowBuffer};
 
 /// WITH RECURSIVE: runs the recursive step over the previous iteration's rows, until an iteration
@@ -52,17 +53,17 @@ impl RecursiveState {
                 None => self.start.next(start, context)?,
                 Some(node) => node.next(step, context)?,
             };
-            if let Some(batch) = batch {
-                let mut output = Vec::with_capacity(batch.len());
-                for row in batch {
-                    if !distinct || self.is_new(start, &row, context)? {
+            if let Some(mut batch) = batch {
+                batch.retain(|row| {
+                    let is_kept = !distinct || self.is_new(start, row, context)?;
+                    if is_kept {
                         let next = self.next.get_or_insert_with(|| RowBuffer::new(context));
-                        next.push(context, row.clone())?;
-                        output.push(row);
+                        next.push(context, row.to_vec())?;
                     }
-                }
-                if !output.is_empty() {
-                    return Ok(Some(output));
+                    Ok(is_kept)
+                })?;
+                if !batch.is_empty() {
+                    return Ok(Some(batch));
                 }
                 continue;
             }
@@ -82,7 +83,7 @@ impl RecursiveState {
         Ok(None)
     }
 
-    fn is_new(&mut self, plan: &Plan, row: &Row, context: &Context) -> SqlResult<bool> {
+    fn is_new(&mut self, plan: &Plan, row: &[Datum], context: &Context) -> SqlResult<bool> {
         let values: Row = row
             .iter()
             .zip(plan.columns.iter())
@@ -176,7 +177,7 @@ impl MaterializeState {
         match self.input.next(input, context)? {
             Some(batch) => {
                 for row in &batch {
-                    buffer.push(context, row.clone())?;
+                    buffer.push(context, row.to_vec())?;
                 }
                 Ok(Some(batch))
             }

@@ -19,11 +19,12 @@ use protocol::storage::{RowFilter, ScanCursor, StoredRow};
 use protocol::threshold::Threshold;
 use types::{Datum, Row, SqlError, SqlResult, sqlstate};
 
+use crate::batch::Batch;
 use crate::context::{Context, internal, read_error};
 use crate::environment::ReadRequest;
-use crate::evaluate::holds;
+use crate::evaluate::is_true;
 use crate::memory::Reservation;
-use crate::node::{BATCH_ROWS, Batch};
+use crate::node::BATCH_ROWS;
 use crate::operators::bitmap::bitmap_ranges;
 use crate::operators::key_filter::KeyFilter;
 use crate::operators::parallel_scan::{ParallelScan, PartBatch, RowReader};
@@ -214,7 +215,7 @@ impl ScanState {
         let from_rows = scan.nearest.is_some() || reads_rows(scan, &reader.codec)?;
         loop {
             context.check_interrupts()?;
-            let mut batch = Vec::new();
+            let mut batch = Batch::new();
             if let Some(search) = &mut self.search
                 && !self.is_beyond_lists
             {
@@ -261,7 +262,7 @@ impl ScanState {
                 }
             }
             if let Some(search) = &self.search {
-                batch.retain(|row| !search.is_listed(row));
+                batch.retain(|row| Ok(!search.is_listed(row)))?;
             }
             if let Some(remaining) = remaining {
                 batch.truncate(usize::try_from(remaining).unwrap_or(usize::MAX));
@@ -298,7 +299,12 @@ impl ScanState {
         }
         let filter = if is_filtered { None } else { scan.filter.as_ref() };
         let visited = reader.visit(&mut *cursor, wanted, |key, _, view| {
-            keep(filter, columns_of(&reader.columns, &reader.codec, view, key)?, context, batch)
+            if batch.is_empty() {
+                batch.reserve(wanted, reader.columns.len());
+            }
+            keep(filter, context, batch, |values| {
+                decode_columns(&reader.columns, &reader.codec, view, key, values)
+            })
         })?;
         self.unreported_rows += visited.looked_at as u64;
         if !visited.more {
@@ -387,6 +393,7 @@ pub(crate) fn read_points(
         keys => context.multi_get(keys)?,
     };
     if from_rows {
+        batch.reserve(values.iter().flatten().count(), scan.columns.len());
         for (key, value) in keys.iter().zip(values) {
             if let Some(value) = value {
                 push_row(scan, codec, key, &value, scan.filter.as_ref(), context, batch)?;
@@ -411,9 +418,10 @@ pub(super) fn read_entries(
     batch: &mut Batch,
 ) -> SqlResult<()> {
     let filter = scan.filter.as_ref();
+    batch.reserve(entries.len(), scan.columns.len());
     if scan.index_only {
         for entry in entries {
-            keep(filter, entry_row(scan, codec, entry)?, context, batch)?;
+            keep(filter, context, batch, |values| decode_entry(scan, codec, entry, values))?;
         }
         return Ok(());
     }
@@ -424,25 +432,30 @@ pub(super) fn read_entries(
     Ok(())
 }
 
-/// Builds the output row of an index-only scan from an entry.
-pub(crate) fn entry_row(scan: &Scan, codec: &RowCodec, entry: &StoredRow) -> SqlResult<Row> {
+/// Decodes the output row of an index-only scan from an entry, and appends its values to `values`.
+pub(crate) fn decode_entry(
+    scan: &Scan,
+    codec: &RowCodec,
+    entry: &StoredRow,
+    values: &mut Vec<Datum>,
+) -> SqlResult<()> {
     let position = scan.index.ok_or_else(|| internal("index-only scan has no index"))?;
-    scan.columns
-        .iter()
-        .map(|column| match column {
+    for column in &scan.columns {
+        values.push(match column {
             ScanColumn::Attribute(attribute) => {
-                codec.entry_column(position, *attribute, &entry.key, &entry.value)
+                codec.entry_column(position, *attribute, &entry.key, &entry.value)?
             }
             ScanColumn::RowKey => {
                 let key = codec.row_key_from_suffix(split_entry(&entry.value)?.0);
-                Ok(Datum::Bytea(key[..].into()))
+                Datum::Bytea(key[..].into())
             }
-            ScanColumn::TableOid => Ok(Datum::Oid(scan.relation.oid)),
+            ScanColumn::TableOid => Datum::Oid(scan.relation.oid),
             ScanColumn::Xmin | ScanColumn::Xmax => {
-                Err(internal("an index entry has no row version"))
+                return Err(internal("an index entry has no row version"));
             }
-        })
-        .collect()
+        });
+    }
+    Ok(())
 }
 
 /// Fetches the rows that index entries point to. A missing row is reported as corruption.
@@ -474,22 +487,34 @@ pub(crate) fn stored_row(
     key: &[u8],
     value: &[u8],
 ) -> SqlResult<Row> {
-    let view = RowView::new(value)?;
-    columns_of(&scan.columns, codec, &view, key)
+    let mut row = Row::with_capacity(scan.columns.len());
+    decode_stored(scan, codec, key, value, &mut row)?;
+    Ok(row)
+}
+
+/// As [`stored_row`], but appends the row's values to `values`.
+pub(crate) fn decode_stored(
+    scan: &Scan,
+    codec: &RowCodec,
+    key: &[u8],
+    value: &[u8],
+    values: &mut Vec<Datum>,
+) -> SqlResult<()> {
+    decode_columns(&scan.columns, codec, &RowView::new(value)?, key, values)
 }
 
 #[inline]
-pub(crate) fn columns_of(
+pub(crate) fn decode_columns(
     columns: &[ScanColumn],
     codec: &RowCodec,
     view: &RowView<'_>,
     key: &[u8],
-) -> SqlResult<Row> {
-    let mut row = Row::with_capacity(columns.len());
+    values: &mut Vec<Datum>,
+) -> SqlResult<()> {
     for &column in columns {
-        row.push(column_of(column, codec, view, key)?);
+        values.push(column_of(column, codec, view, key)?);
     }
-    Ok(row)
+    Ok(())
 }
 
 #[inline]
@@ -517,13 +542,19 @@ fn push_row(
     context: &Context,
     batch: &mut Batch,
 ) -> SqlResult<()> {
-    keep(filter, stored_row(scan, codec, key, value)?, context, batch)
+    keep(filter, context, batch, |values| decode_stored(scan, codec, key, value, values))
 }
 
-fn keep(filter: Option<&Expr>, row: Row, context: &Context, batch: &mut Batch) -> SqlResult<()> {
-    if holds(filter, &row, &context.scope())? {
-        batch.push(row);
-    } else {
+/// Adds the row that `decode` produces to `batch`, if it passes `filter`.
+#[inline]
+fn keep(
+    filter: Option<&Expr>,
+    context: &Context,
+    batch: &mut Batch,
+    decode: impl FnOnce(&mut Vec<Datum>) -> SqlResult<()>,
+) -> SqlResult<()> {
+    let Some(filter) = filter else { return batch.push_with(decode) };
+    if !batch.push_if(decode, |row| is_true(filter, row, &context.scope()))? {
         context.count_removed(1);
     }
     Ok(())

@@ -7,10 +7,11 @@
 use planner::plan::{Plan, SetKind};
 use types::{Datum, Row, SqlResult};
 
+use crate::batch::Batch;
 use crate::context::{Context, internal};
 use crate::keys::{HashKey, KeyMap, normalize};
 use crate::memory::{Reservation, row_bytes};
-use crate::node::{BATCH_ROWS, Batch, Node};
+use crate::node::{BATCH_ROWS, Node};
 use crate::spill::{MAXIMUM_PARTITION_DEPTH, Partitions, SpillFile};
 
 pub struct SetOperationState {
@@ -107,12 +108,12 @@ impl SetOperationState {
             return self.right.next(right, context);
         }
         loop {
-            let mut batch = Vec::new();
+            let mut batch = Batch::new();
             while batch.len() < BATCH_ROWS.get() {
                 match &mut self.current {
                     Some((row, copies)) if *copies > 1 => {
                         *copies -= 1;
-                        batch.push(row.clone());
+                        batch.push_slice(row);
                     }
                     Some(_) => batch.extend(self.current.take().map(|(row, _)| row)),
                     None => match self.ready.next() {

@@ -4,12 +4,13 @@ use planner::expression::Expr;
 use planner::partitions::Pruning;
 use planner::plan::Plan;
 use planner::walk::has_subplan;
-use types::SqlResult;
+use types::{Datum, SqlResult};
 
+use crate::batch::Batch;
 use crate::context::Context;
-use crate::evaluate::{evaluate, is_true};
+use crate::evaluate::{Scope, evaluate, is_true};
 use crate::inspect::calls_volatile_routine;
-use crate::node::{BATCH_ROWS, Batch, Input, Node};
+use crate::node::{BATCH_ROWS, Input, Node};
 
 #[derive(Default)]
 pub struct ValuesState {
@@ -23,7 +24,7 @@ impl ValuesState {
         }
         let scope = context.scope();
         let end = (self.position + BATCH_ROWS.get()).min(rows.len());
-        let mut batch = Vec::with_capacity(end - self.position);
+        let mut batch = Batch::with_capacity(end - self.position, rows[self.position].len());
         // End the batch before a row that may call a volatile user-defined function, because such a
         // function must see the rows that the statement has written so far. This check does not
         // look inside subqueries. If the statement calls any user-defined function
@@ -36,11 +37,7 @@ impl ValuesState {
             if !batch.is_empty() && expressions.iter().any(sees_earlier_rows) {
                 break;
             }
-            let mut row = Vec::with_capacity(expressions.len());
-            for expression in expressions {
-                row.push(evaluate(expression, &[], &scope)?);
-            }
-            batch.push(row);
+            batch.push_with(|values| project_row(expressions, &[], &scope, values))?;
         }
         self.position += batch.len();
         Ok(Some(batch))
@@ -82,19 +79,14 @@ impl FilterState {
             };
             return if passes { self.input.node.next(input, context) } else { Ok(None) };
         }
-        while let Some(batch) =
+        while let Some(mut batch) =
             self.input.next_for(std::slice::from_ref(condition), input, context)?
         {
             let looked_at = batch.len();
-            let mut kept = Vec::with_capacity(looked_at);
-            for row in batch {
-                if is_true(condition, &row, &scope)? {
-                    kept.push(row);
-                }
-            }
-            context.count_removed(looked_at - kept.len());
-            if !kept.is_empty() {
-                return Ok(Some(kept));
+            batch.retain(|row| is_true(condition, row, &scope))?;
+            context.count_removed(looked_at - batch.len());
+            if !batch.is_empty() {
+                return Ok(Some(batch));
             }
         }
         Ok(None)
@@ -110,16 +102,36 @@ pub(crate) fn project(
     let Some(batch) = rows.next_for(expressions, input, context)? else {
         return Ok(None);
     };
+    let is_in_place = |(position, expression): (usize, &Expr)| matches!(expression, Expr::Column { index, .. } if *index == position);
+    if expressions.len() == batch.width() && expressions.iter().enumerate().all(is_in_place) {
+        return Ok(Some(batch));
+    }
     let scope = context.scope();
-    let mut projected = Vec::with_capacity(batch.len());
-    for row in batch {
-        let mut values = Vec::with_capacity(expressions.len());
-        for expression in expressions {
-            values.push(evaluate(expression, &row, &scope)?);
-        }
-        projected.push(values);
+    let mut projected = Batch::with_capacity(batch.len(), expressions.len());
+    for row in &batch {
+        projected.push_with(|values| project_row(expressions, row, &scope, values))?;
     }
     Ok(Some(projected))
+}
+
+/// Evaluates `expressions` over `row`, and appends the results to `output`.
+#[inline]
+pub(super) fn project_row(
+    expressions: &[Expr],
+    row: &[Datum],
+    scope: &Scope<'_>,
+    output: &mut Vec<Datum>,
+) -> SqlResult<()> {
+    for expression in expressions {
+        if let Expr::Column { index, .. } = expression
+            && let Some(value) = row.get(*index)
+        {
+            output.push(value.clone());
+        } else {
+            output.push(evaluate(expression, row, scope)?);
+        }
+    }
+    Ok(())
 }
 
 pub struct AppendState {

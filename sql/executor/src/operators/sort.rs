@@ -9,10 +9,11 @@ use protocol::threshold::Threshold;
 use spill::{Cursor, Merge, reduce_runs};
 use types::{Row, SqlResult};
 
+use crate::batch::Batch;
 use crate::context::Context;
 use crate::keys::SortOrder;
 use crate::memory::{Reservation, row_bytes};
-use crate::node::{BATCH_ROWS, Batch, Input, Node};
+use crate::node::{BATCH_ROWS, Input, Node};
 use crate::spill::{SpillFile, SpillReader, SpillWriter};
 
 /// The maximum number of sorted spill files that are merged at once.
@@ -61,7 +62,7 @@ impl SortState {
     ) -> SqlResult<Option<Batch>> {
         let order = self.order.get_or_insert_with(|| SortOrder::new(keys)).clone();
         loop {
-            let mut batch = Vec::new();
+            let mut batch = Batch::new();
             match &mut self.sorted {
                 None => {
                     if self.input_is_done {

@@ -16,10 +16,11 @@ use types::{Row, SqlResult};
 use super::limit::row_count;
 use super::sort::{Keyed, RowMerge, merge_runs, write_run};
 use super::top_bound::TopBound;
+use crate::batch::Batch;
 use crate::context::Context;
 use crate::keys::SortOrder;
 use crate::memory::{Reservation, row_bytes};
-use crate::node::{BATCH_ROWS, Batch, Node};
+use crate::node::{BATCH_ROWS, Node};
 
 const SMALLEST_CUT: Threshold = Threshold::new(256, 1..=8);
 
@@ -106,7 +107,7 @@ impl TopNState {
                 self.ready.insert(rows)
             }
         };
-        let mut batch = Vec::new();
+        let mut batch = Batch::new();
         while batch.len() < BATCH_ROWS.get()
             && let Some(row) = rows.next_row()?
         {
@@ -157,10 +158,10 @@ impl TopNState {
             _ => None,
         };
         'input: while let Some(batch) = self.input.next(input, context)? {
-            for row in batch {
-                let key = order.keys(keys, &row, &scope)?;
+            for row in &batch {
+                let key = order.keys(keys, row, &scope)?;
                 if presorted > 0 {
-                    let values = if order.is_plain() { &row } else { &key };
+                    let values = if order.is_plain() { row } else { key.as_slice() };
                     let is_later =
                         |last: &Row| order.compare_prefix(last, values, presorted).is_ne();
                     if last_group.as_ref().is_some_and(is_later) {
@@ -168,15 +169,16 @@ impl TopNState {
                     }
                     read += 1;
                     if read == count {
-                        last_group = Some(values.clone());
+                        last_group = Some(values.to_vec());
                     }
                 }
                 if let Some(worst) = &worst {
-                    let relation = order.compare_keyed((&key, &row), (&worst.0, &worst.1));
+                    let relation = order.compare_keyed((&key, row), (&worst.0, &worst.1));
                     if relation.is_gt() || relation.is_eq() && !with_ties {
                         continue;
                     }
                 }
+                let row = row.to_vec();
                 reservation.grow(row_bytes(&key) + row_bytes(&row));
                 rows.push((key, row));
                 let spills = reservation.should_spill();

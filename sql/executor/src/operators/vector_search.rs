@@ -9,13 +9,14 @@ use planner::expression::Expr;
 use planner::plan::{Nearest, Scan};
 use protocol::key::prefix;
 use protocol::storage::{Direction, ScanCursor, StoredRow};
-use types::{Datum, Row, SqlResult};
+use types::{Datum, SqlResult};
 
 use super::scan::{read_entries, read_points};
+use crate::batch::Batch;
 use crate::context::{Context, internal, read_error};
 use crate::environment::ReadRequest;
 use crate::evaluate::evaluate;
-use crate::node::{BATCH_ROWS, Batch};
+use crate::node::BATCH_ROWS;
 use crate::rows::{RowCodec, split_entry};
 use crate::vector_lists::generations::{State, state_key};
 use crate::vector_lists::{Lists, list_range};
@@ -113,7 +114,7 @@ impl Search {
 
     /// Whether the row has an entry in the vector index. It has none if its vector is NULL or
     /// cannot be indexed with the index's distance function.
-    pub fn is_listed(&self, row: &Row) -> bool {
+    pub fn is_listed(&self, row: &[Datum]) -> bool {
         matches!(row.get(self.column), Some(Datum::Vector(vector)) if self.class.prepared(vector).is_some())
     }
 
@@ -145,7 +146,7 @@ impl Search {
             None => read_entries(scan, codec, &entries, context, batch)?,
             Some(seen) => {
                 read_points(scan, codec, true, new_rows(codec, &entries, seen)?, context, batch)?;
-                batch.retain(|row| self.is_listed(row));
+                batch.retain(|row| Ok(self.is_listed(row)))?;
             }
         }
         self.wanted = self.wanted.saturating_sub(batch.len() as u64);

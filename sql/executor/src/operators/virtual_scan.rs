@@ -12,10 +12,11 @@ use protocol::threshold::Threshold;
 use types::{Datum, Oid, Row, SqlResult};
 
 use super::key_filter::KeyFilter;
+use crate::batch::Batch;
 use crate::context::Context;
 use crate::evaluate::{evaluate, holds};
 use crate::keys::{FastMap, hash_all};
-use crate::node::{BATCH_ROWS, Batch};
+use crate::node::BATCH_ROWS;
 use crate::row_versions::append_computed_system_values;
 
 /// A system catalog is cached for the rest of the statement only after a scan of it has produced
@@ -103,7 +104,7 @@ impl VirtualScanState {
         if self.rows.is_none() {
             self.rows = Some(self.read(relation, columns, equals, context)?.into_iter());
         }
-        let (scope, mut batch) = (context.scope(), Vec::new());
+        let (scope, mut batch) = (context.scope(), Batch::new());
         for row in self.rows.iter_mut().flatten() {
             if !holds(filter, &row, &scope)? {
                 context.count_removed(1);

@@ -17,11 +17,12 @@ use types::{Datum, Row, SqlError, SqlResult, sqlstate};
 
 use super::paged::{Drain, Paged, PagedBuilder};
 use super::window_frame::{Frames, Partition};
+use crate::batch::Batch;
 use crate::context::{Context, internal};
 use crate::evaluate::{evaluate, holds};
 use crate::inspect::expression_type;
 use crate::keys::{HashKey, SortOrder, key_of, normalize};
-use crate::node::{BATCH_ROWS, Batch, Input};
+use crate::node::{BATCH_ROWS, Input};
 
 pub struct WindowState {
     input: Input,

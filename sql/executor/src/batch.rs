@@ -1,0 +1,382 @@
+//! The unit in which operators pass rows to each other.
+//!
+//! A [`Batch`] keeps the values of all its rows in one buffer, row after row, so a row needs no
+//! allocation of its own. Operators read rows as slices. An operator that keeps rows iterates over
+//! the batch by value, which moves each row into a vector.
+
+use types::{Datum, Row, SqlResult};
+
+use crate::memory::datum_bytes;
+
+/// The maximum number of values for which a batch reserves room before its rows arrive.
+const RESERVED_VALUES_MAX: usize = 8192;
+
+/// A list of rows of one width. If rows of different widths are added, the narrower ones are padded
+/// with NULLs.
+#[derive(Debug, Default)]
+pub struct Batch {
+    values: Vec<Datum>,
+    width: usize,
+    /// The number of rows. It cannot be derived from `values`, because a row may have no columns.
+    len: usize,
+}
+
+impl Batch {
+    pub fn new() -> Batch {
+        Batch::default()
+    }
+
+    /// Makes room for `rows` more rows of `width` values.
+    pub(crate) fn reserve(&mut self, rows: usize, width: usize) {
+        self.values.reserve_exact(rows.saturating_mul(width).min(RESERVED_VALUES_MAX));
+    }
+
+    pub(crate) fn with_capacity(rows: usize, width: usize) -> Batch {
+        let mut batch = Batch::new();
+        batch.reserve(rows, width);
+        batch
+    }
+
+    pub(crate) fn shrink_to_fit(&mut self) {
+        self.values.shrink_to_fit();
+    }
+
+    pub fn len(&self) -> usize {
+        self.len
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.len == 0
+    }
+
+    pub(crate) fn width(&self) -> usize {
+        self.width
+    }
+
+    pub fn iter(&self) -> RowSlices<'_> {
+        RowSlices { values: &self.values, width: self.width, len: self.len }
+    }
+
+    /// Estimates the memory that the rows would occupy as vectors, as
+    /// [`row_bytes`](crate::memory::row_bytes) does.
+    pub fn size_bytes(&self) -> usize {
+        self.len * size_of::<Row>() + self.values.iter().map(datum_bytes).sum::<usize>()
+    }
+
+    /// Adds a row. The first row's vector becomes the batch's buffer, unless it already has one.
+    pub(crate) fn push(&mut self, mut row: Row) {
+        if self.values.capacity() == 0 {
+            self.values = row;
+            self.end_row(0);
+        } else {
+            self.push_drained(&mut row);
+        }
+    }
+
+    /// Moves the values of `row` into a new row, and leaves `row` empty for reuse.
+    #[inline]
+    pub(crate) fn push_drained(&mut self, row: &mut Row) {
+        let start = self.values.len();
+        self.values.append(row);
+        self.end_row(start);
+    }
+
+    /// Adds a row that consists of the values of `left`, followed by those of `right`.
+    #[inline]
+    pub(crate) fn push_pair(&mut self, left: &[Datum], right: &[Datum]) {
+        let start = self.values.len();
+        self.values.extend_from_slice(left);
+        self.values.extend_from_slice(right);
+        self.end_row(start);
+    }
+
+    #[inline]
+    pub(crate) fn push_slice(&mut self, row: &[Datum]) {
+        self.push_pair(row, &[]);
+    }
+
+    /// Adds the row whose values `fill` appends to the buffer. If `fill` fails, no row is added.
+    #[inline]
+    pub(crate) fn push_with(
+        &mut self,
+        fill: impl FnOnce(&mut Vec<Datum>) -> SqlResult<()>,
+    ) -> SqlResult<()> {
+        self.push_if(fill, |_| Ok(true)).map(drop)
+    }
+
+    /// As [`Batch::push_with`], but adds the row only if `keep` accepts it. Returns whether it did.
+    #[inline]
+    pub(crate) fn push_if(
+        &mut self,
+        fill: impl FnOnce(&mut Vec<Datum>) -> SqlResult<()>,
+        keep: impl FnOnce(&[Datum]) -> SqlResult<bool>,
+    ) -> SqlResult<bool> {
+        let start = self.values.len();
+        let is_kept = fill(&mut self.values).and_then(|()| keep(&self.values[start..]));
+        match is_kept {
+            Ok(true) => self.end_row(start),
+            Ok(false) | Err(_) => self.values.truncate(start),
+        }
+        is_kept
+    }
+
+    /// Counts the values from position `start` on as a new row.
+    #[inline]
+    fn end_row(&mut self, start: usize) {
+        let width = self.values.len() - start;
+        if self.len == 0 {
+            self.width = width;
+        } else if width != self.width {
+            self.pad(start);
+        }
+        self.len += 1;
+    }
+
+    /// Gives the new row at position `start` and the earlier rows the same width.
+    #[cold]
+    fn pad(&mut self, start: usize) {
+        let width = self.width.max(self.values.len() - start);
+        if width > self.width {
+            let mut old = std::mem::take(&mut self.values).into_iter();
+            for row in 1..=self.len {
+                self.values.extend(old.by_ref().take(self.width));
+                self.values.resize(row * width, Datum::Null);
+            }
+            self.values.extend(old);
+            self.width = width;
+        }
+        self.values.resize((self.len + 1) * width, Datum::Null);
+    }
+
+    /// Keeps only the first `rows` rows.
+    pub(crate) fn truncate(&mut self, rows: usize) {
+        self.len = self.len.min(rows);
+        self.values.truncate(self.len * self.width);
+    }
+
+    /// Removes the rows that `keep` rejects, in place. It calls `keep` for each row in order, and
+    /// stops at the first error, after which the caller must discard the batch.
+    pub(crate) fn retain(
+        &mut self,
+        mut keep: impl FnMut(&[Datum]) -> SqlResult<bool>,
+    ) -> SqlResult<()> {
+        let (width, mut kept) = (self.width, 0);
+        for row in 0..self.len {
+            let (before, rest) = self.values.split_at_mut(row * width);
+            if !keep(&rest[..width])? {
+                continue;
+            }
+            if kept < row {
+                before[kept * width..][..width].swap_with_slice(&mut rest[..width]);
+            }
+            kept += 1;
+        }
+        self.truncate(kept);
+        Ok(())
+    }
+}
+
+impl Extend<Row> for Batch {
+    fn extend<I: IntoIterator<Item = Row>>(&mut self, rows: I) {
+        let mut rows = rows.into_iter();
+        let Some(first) = rows.next() else { return };
+        self.push(first);
+        self.reserve(rows.size_hint().0, self.width);
+        rows.for_each(|row| self.push(row));
+    }
+}
+
+impl FromIterator<Row> for Batch {
+    fn from_iter<I: IntoIterator<Item = Row>>(rows: I) -> Batch {
+        let mut batch = Batch::new();
+        batch.extend(rows);
+        batch
+    }
+}
+
+impl<'a> IntoIterator for &'a Batch {
+    type Item = &'a [Datum];
+    type IntoIter = RowSlices<'a>;
+
+    fn into_iter(self) -> RowSlices<'a> {
+        self.iter()
+    }
+}
+
+impl IntoIterator for Batch {
+    type Item = Row;
+    type IntoIter = BatchReader;
+
+    fn into_iter(self) -> BatchReader {
+        BatchReader { batch: self, read: 0 }
+    }
+}
+
+/// An iterator that borrows the rows of a [`Batch`].
+#[derive(Clone)]
+pub struct RowSlices<'a> {
+    values: &'a [Datum],
+    width: usize,
+    len: usize,
+}
+
+impl<'a> Iterator for RowSlices<'a> {
+    type Item = &'a [Datum];
+
+    #[inline]
+    fn next(&mut self) -> Option<&'a [Datum]> {
+        self.len = self.len.checked_sub(1)?;
+        let (row, rest) = self.values.split_at(self.width);
+        self.values = rest;
+        Some(row)
+    }
+
+    fn size_hint(&self) -> (usize, Option<usize>) {
+        (self.len, Some(self.len))
+    }
+}
+
+impl ExactSizeIterator for RowSlices<'_> {}
+
+/// A [`Batch`] with a read position. As an iterator, it moves each row into a new vector. Its other
+/// methods read rows without allocating for each.
+#[derive(Default)]
+pub struct BatchReader {
+    batch: Batch,
+    /// The number of rows that have been read.
+    read: usize,
+}
+
+impl BatchReader {
+    pub(crate) fn is_exhausted(&self) -> bool {
+        self.read == self.batch.len
+    }
+
+    /// The rows that have not been read yet.
+    pub(crate) fn unread(&self) -> RowSlices<'_> {
+        let Batch { values, width, len } = &self.batch;
+        RowSlices { values: &values[self.read * width..], width: *width, len: len - self.read }
+    }
+
+    /// Reads the next row in place.
+    #[inline]
+    pub(crate) fn next_slice(&mut self) -> Option<&mut [Datum]> {
+        if self.is_exhausted() {
+            return None;
+        }
+        let (start, width) = (self.read * self.batch.width, self.batch.width);
+        self.read += 1;
+        Some(&mut self.batch.values[start..start + width])
+    }
+
+    /// Moves unread rows to `output` until it has `limit` rows. If a whole batch fits into an empty
+    /// `output`, its buffer is passed on.
+    pub(crate) fn move_into(&mut self, output: &mut Batch, limit: usize) {
+        let count = self.len().min(limit.saturating_sub(output.len));
+        if count == 0 {
+            return;
+        }
+        if output.is_empty() && count == self.batch.len {
+            *output = std::mem::take(&mut self.batch);
+            return;
+        }
+        output.reserve(count, self.batch.width);
+        for _ in 0..count {
+            let start = output.values.len();
+            if let Some(row) = self.next_slice() {
+                output.values.extend(row.iter_mut().map(std::mem::take));
+                output.end_row(start);
+            }
+        }
+    }
+
+    /// Reads up to `limit` rows as a batch. Returns `None` if no row is left.
+    pub(crate) fn next_batch(&mut self, limit: usize) -> Option<Batch> {
+        let mut batch = Batch::new();
+        self.move_into(&mut batch, limit);
+        (!batch.is_empty()).then_some(batch)
+    }
+}
+
+impl Iterator for BatchReader {
+    type Item = Row;
+
+    fn next(&mut self) -> Option<Row> {
+        let Batch { values, width, len } = &self.batch;
+        if (*len, self.read) == (1, 0) && values.capacity() == *width {
+            return Some(std::mem::take(&mut self.batch).values);
+        }
+        Some(self.next_slice()?.iter_mut().map(std::mem::take).collect())
+    }
+
+    fn size_hint(&self) -> (usize, Option<usize>) {
+        let len = self.batch.len - self.read;
+        (len, Some(len))
+    }
+}
+
+impl ExactSizeIterator for BatchReader {}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::context::internal;
+
+    fn batch_of(rows: &[&[i32]]) -> Batch {
+        rows.iter().map(|row| row.iter().copied().map(Datum::Int4).collect::<Row>()).collect()
+    }
+
+    /// Returns the rows as numbers, with 0 for NULL.
+    fn numbers(batch: &Batch) -> Vec<Vec<i32>> {
+        let number = |value: &Datum| if let Datum::Int4(number) = value { *number } else { 0 };
+        batch.iter().map(|row| row.iter().map(number).collect()).collect()
+    }
+
+    #[test]
+    fn batch_retain_keeps_row_order_and_its_buffer() {
+        let mut batch = batch_of(&[&[1, 2], &[3, 4], &[5, 6], &[7, 8]]);
+        let buffer = batch.values.as_ptr();
+        batch.retain(|row| Ok(!matches!(row[0], Datum::Int4(3)))).expect("cannot fail");
+        assert_eq!(numbers(&batch), [[1, 2], [5, 6], [7, 8]]);
+        assert_eq!(batch.values.as_ptr(), buffer);
+    }
+
+    #[test]
+    fn batch_counts_rows_without_columns() {
+        let mut batch = batch_of(&[&[], &[], &[]]);
+        let mut is_kept = false;
+        batch.retain(|_| Ok(std::mem::replace(&mut is_kept, true))).expect("cannot fail");
+        assert_eq!((batch.len(), batch.iter().count()), (2, 2));
+        assert_eq!(batch.into_iter().count(), 2);
+        assert_eq!(batch_of(&[&[]]).into_iter().count(), 1);
+    }
+
+    #[test]
+    fn batch_pads_narrow_rows_with_nulls() {
+        let batch = batch_of(&[&[1], &[2], &[3, 4, 5], &[6, 7]]);
+        assert_eq!(numbers(&batch), [[1, 0, 0], [2, 0, 0], [3, 4, 5], [6, 7, 0]]);
+    }
+
+    #[test]
+    fn batch_drops_rejected_and_failed_rows() {
+        let mut batch = batch_of(&[&[1]]);
+        let fill = |values: &mut Vec<Datum>| -> SqlResult<()> {
+            values.push(Datum::Int4(2));
+            Ok(())
+        };
+        assert!(!batch.push_if(fill, |_| Ok(false)).expect("cannot fail"));
+        assert!(batch.push_if(fill, |_| Err(internal("fails"))).is_err());
+        batch.push_with(fill).expect("cannot fail");
+        assert_eq!(numbers(&batch), [[1], [2]]);
+    }
+
+    #[test]
+    fn batch_reader_returns_each_row_once() {
+        let mut reader = batch_of(&[&[1, 2], &[3, 4], &[5, 6], &[7, 8]]).into_iter();
+        assert_eq!(reader.next().map(|row| row.len()), Some(2));
+        assert_eq!(reader.unread().len(), 3);
+        assert_eq!(numbers(&reader.next_batch(2).expect("has rows")), [[3, 4], [5, 6]]);
+        assert_eq!(numbers(&reader.next_batch(9).expect("has rows")), [[7, 8]]);
+        assert!(reader.next_batch(9).is_none() && reader.next().is_none());
+    }
+}
