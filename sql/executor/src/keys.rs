@@ -280,6 +280,10 @@ impl SortOrder {
         self.plain
     }
 
+    pub fn is_descending(&self, position: usize) -> bool {
+        self.items[position].descending
+    }
+
     /// Evaluates the sort keys of a row. Returns an empty row if the keys are plain columns.
     pub fn keys(&self, keys: &[SortKey], row: &[Datum], scope: &Scope<'_>) -> SqlResult<Row> {
         if self.plain {

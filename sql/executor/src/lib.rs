@@ -22,6 +22,7 @@ pub mod environment;
 pub mod evaluate;
 pub mod execution;
 pub mod inspect;
+mod integer_columns;
 pub mod keys;
 pub mod locking;
 pub mod memory;

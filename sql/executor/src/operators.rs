@@ -7,6 +7,8 @@ pub mod distinct;
 pub mod functions;
 pub mod hash_join;
 pub mod index_join;
+mod integer_aggregate;
+mod integer_filter;
 pub mod key_filter;
 pub mod limit;
 pub mod lock_rows;

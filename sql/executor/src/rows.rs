@@ -25,11 +25,13 @@ use catalog::{Index, IndexKey, Relation};
 use encoding::{KeyColumn, RowView, encode_row, key};
 use functions::inverted::InvertedClass;
 use functions::vector_index::VectorClass;
+use planner::plan::ScanColumn;
 use protocol::key::{MAXIMUM_ENCODED_KEY_BYTES, PREFIX_BYTES, PRIMARY_INDEX, prefix};
 use protocol::threshold::Threshold;
 use types::{Datum, Oid, Row, SqlError, SqlResult, oid, sqlstate};
 
 use crate::context::internal;
+use crate::integer_columns::IntegerColumn;
 use crate::vector_lists::{Lists, list_prefix};
 
 /// The number of bytes that the key encoding appends to mark the end of a byte string.
@@ -80,6 +82,8 @@ pub struct RowCodec {
     types: Vec<Oid>,
     missing: Vec<Datum>,
     has_missing: bool,
+    /// For each column, its reader if it is stored as a fixed-width integer.
+    integers: Vec<Option<IntegerColumn>>,
     primary: Option<usize>,
     indexes: Vec<IndexCodec>,
 }
@@ -99,7 +103,10 @@ impl RowCodec {
             });
         }
         let indexes = relation.indexes.iter().map(|index| index_codec(relation, index)).collect();
+        let integer = |column: usize| IntegerColumn::new(column, types[column], &missing[column]);
+        let integers = (0..types.len()).map(integer).collect();
         Ok(RowCodec {
+            integers,
             has_missing: missing.iter().any(|value| !value.is_null()),
             primary: relation.indexes.iter().position(|index| index.primary),
             relation: Arc::clone(relation),
@@ -251,9 +258,18 @@ impl RowCodec {
         Ok(row)
     }
 
+    /// Returns the reader of a scan's column, if the column is stored as a fixed-width integer.
+    pub(crate) fn integer_column(&self, column: ScanColumn) -> Option<IntegerColumn> {
+        let ScanColumn::Attribute(position) = column else { return None };
+        *self.integers.get(position)?
+    }
+
     /// One column of a stored row.
     #[inline]
     pub fn column(&self, view: &RowView<'_>, column: usize) -> SqlResult<Datum> {
+        if let Some(Some(integer)) = self.integers.get(column) {
+            return Ok(integer.kind.datum(integer.read(view)?));
+        }
         if self.has_missing && !view.has(column) {
             return Ok(self.missing.get(column).cloned().unwrap_or_default());
         }

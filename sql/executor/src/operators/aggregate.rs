@@ -489,7 +489,7 @@ impl AggregateState {
         context: &Context,
     ) -> SqlResult<()> {
         let grouping = Grouping::of(node);
-        let program = Arc::new(PartialProgram::new(node, pipeline, context));
+        let program = Arc::new(PartialProgram::new(node, pipeline, context)?);
         let input = &mut self.input.node;
         if let Some(scan) = input.streamed_scan(&node.input) {
             scan.set_partial_program(&program);

@@ -159,6 +159,29 @@ impl Table {
         self.chains.find(hash, equals).copied()
     }
 
+    /// Returns the first row whose join key, which must have one column, equals `key`.
+    #[inline]
+    pub(super) fn first_match(&self, key: &Datum) -> Option<&[Datum]> {
+        if key.is_null() {
+            return None;
+        }
+        let hash = hash_all([key]);
+        let first = self.chains.find(hash, |&first| {
+            let first = &self.rows[first as usize];
+            first.hash == hash && same(self.key_values(first).get(0), key)
+        })?;
+        Some(self.rows[*first as usize].row.as_slice())
+    }
+
+    /// Whether each row has a join key that no other row has.
+    pub(super) fn has_unique_keys(&self) -> bool {
+        self.chains.len() == self.rows.len()
+    }
+
+    pub(super) fn rows(&self) -> impl Iterator<Item = &Row> {
+        self.rows.iter().map(|entry| &entry.row)
+    }
+
     /// Returns the right rows in the hash table whose join keys equal `keys`, the keys of a left
     /// row. They are returned in input order.
     pub fn matches<'a>(

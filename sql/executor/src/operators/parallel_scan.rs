@@ -23,6 +23,7 @@ use crate::batch::Batch;
 use crate::context::{Context, internal, read_error};
 use crate::environment::Environment;
 use crate::memory::Reservation;
+use crate::operators::integer_aggregate::IntegerGroups;
 use crate::operators::key_filter::KeyFilter;
 use crate::operators::partial_aggregate::{PartialGroup, PartialProgram};
 use crate::operators::scan::{column_of, decode_columns};
@@ -42,6 +43,12 @@ const PART_ROWS: Threshold = Threshold::new(1024, 1..=16);
 /// A batch ends once the scan has examined this many rows, so that a filter that rejects most rows
 /// does not delay cancellation.
 const LOOKED_AT_MAX: Threshold = Threshold::new(32 << 10, 1..=16);
+/// A batch that is aggregated without decoding ends once its stored rows have this many bytes, so
+/// that large rows do not delay cancellation.
+const AGGREGATED_BYTES_MAX: Threshold = Threshold::new(8 << 20, 16..=512);
+/// The maximum number of rows that are read before a batch's limits are checked again. Rows can be
+/// large: a single one can reach the batch's byte limit.
+const STEP_ROWS: usize = 128;
 /// How often a statement checks for cancellation while it waits for a helper thread of a parallel
 /// scan.
 const INTERRUPT_POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -91,6 +98,9 @@ impl RowReader {
         mut each: impl FnMut(&[u8], usize, &RowView<'_>) -> SqlResult<()>,
     ) -> SqlResult<Visited> {
         let bound = self.top_bound.as_deref().and_then(|bound| Some((bound, bound.keys()?)));
+        let integer_bound = bound
+            .as_ref()
+            .and_then(|(bound, keys)| bound.integer_bound(keys, &self.columns, &self.codec));
         let mut discarded = 0;
         let mut visit = |key: &[u8], value: &[u8]| -> SqlResult<()> {
             let view = RowView::new(value)?;
@@ -98,6 +108,12 @@ impl RowReader {
                 if !filter.passes(&self.columns, &self.codec, &view)? {
                     return Ok(());
                 }
+            }
+            if let Some(bound) = &integer_bound
+                && bound.rejects(&view)?
+            {
+                discarded += 1;
+                return Ok(());
             }
             let decode = |column: usize| column_of(self.columns[column], &self.codec, &view, key);
             if let Some((bound, keys)) = &bound
@@ -123,14 +139,12 @@ impl RowReader {
     ) -> SqlResult<Read> {
         let decoded_bytes = self.columns.len() * size_of::<Datum>();
         let mut read = Read { more: true, ..Read::default() };
-        // Read at most 128 rows at a time before checking the batch's limits again. Rows can be
-        // large: a single one can reach the batch's byte limit.
         while read.more
             && read.rows < PART_ROWS.get()
             && read.bytes < BATCH_BYTES.get()
             && read.looked_at < LOOKED_AT_MAX.get()
         {
-            let wanted = (PART_ROWS.get() - read.rows).min(128);
+            let wanted = (PART_ROWS.get() - read.rows).min(STEP_ROWS);
             let visited = self.visit(cursor, wanted, |key, stored_bytes, view| {
                 read.rows += 1;
                 read.bytes += stored_bytes + decoded_bytes;
@@ -142,10 +156,43 @@ impl RowReader {
         Ok(read)
     }
 
+    /// Adds the stored rows of a cursor's next batch to `groups`. No row is kept, so the number of
+    /// groups limits the batch instead of the number of rows.
+    fn aggregate_stored(
+        &self,
+        cursor: &mut dyn ScanCursor,
+        groups: &mut IntegerGroups<'_>,
+    ) -> SqlResult<Read> {
+        let (mut read, mut stored_bytes) = (Read { more: true, ..Read::default() }, 0);
+        while read.more
+            && groups.count() < PART_ROWS.get()
+            && stored_bytes < AGGREGATED_BYTES_MAX.get()
+            && read.looked_at < LOOKED_AT_MAX.get()
+        {
+            let visited =
+                self.visit(cursor, PART_ROWS.get().min(STEP_ROWS), |_, bytes, view| {
+                    read.rows += 1;
+                    stored_bytes += bytes;
+                    groups.add(view)
+                })?;
+            read.looked_at += visited.looked_at;
+            read.more = visited.more;
+        }
+        read.bytes = groups.size_bytes();
+        Ok(read)
+    }
+
     /// Reads a cursor's next batch, and aggregates it if possible. The batch is `None` if no row
     /// passed the filters.
     fn read(&self, cursor: &mut dyn ScanCursor) -> SqlResult<(Option<PartBatch>, Read)> {
         let partial = self.partial.as_deref().filter(|partial| partial.is_enabled());
+        if let Some(partial) = partial
+            && let Some(mut groups) = partial.start_integer_batch()
+        {
+            let read = self.aggregate_stored(cursor, &mut groups)?;
+            let groups = partial.finish_integer_batch(groups, read.rows, read.more);
+            return Ok(((read.rows > 0).then_some(PartBatch::Groups(groups, read.rows)), read));
+        }
         let mut rows = Batch::new();
         let read = self.visit_batch(cursor, |key, view| {
             if rows.is_empty() {

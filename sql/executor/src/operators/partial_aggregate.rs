@@ -7,7 +7,8 @@
 //! benefit, that batch and all later ones are returned as rows.
 //!
 //! Filters, projections and hash joins may lie between the scan and the aggregation. They form a
-//! [`Pipeline`], through which the helper thread passes each row first.
+//! [`Pipeline`], through which the helper thread passes each row first. If all of them work on
+//! plain integer columns, an `IntegerProgram` does the same work without decoding the rows.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -15,12 +16,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use hashbrown::HashTable;
 use planner::expression::{Aggregate, Expr};
-use planner::plan::AggregateNode;
+use planner::plan::{AggregateNode, Operator};
 use protocol::threshold::Threshold;
 use types::{Datum, Row, SqlResult};
 
 use super::aggregate::{Grouping, hash_of, keys_of_set};
 use super::aggregate_call::AggregateCall;
+use super::integer_aggregate::{IntegerGroups, IntegerProgram};
 use super::pipeline::{Pipeline, scan_below};
 use crate::context::Context;
 use crate::environment::Environment;
@@ -43,6 +45,7 @@ const VISITS_MAX: Threshold = Threshold::new(1 << 20, 8..=512);
 /// the grouping keys, the aggregates, and the operators between the scan and the aggregation.
 pub struct PartialProgram {
     pipeline: Pipeline,
+    integers: Option<IntegerProgram>,
     keys: Vec<Expr>,
     sets: Vec<Vec<usize>>,
     aggregates: Vec<Aggregate>,
@@ -80,15 +83,27 @@ impl PartialProgram {
             && node.keys.iter().all(is_pushable)
     }
 
-    pub fn new(node: &AggregateNode, pipeline: Pipeline, context: &Context) -> PartialProgram {
+    pub fn new(
+        node: &AggregateNode,
+        pipeline: Pipeline,
+        context: &Context,
+    ) -> SqlResult<PartialProgram> {
+        let mut integers = None;
+        if let Some(Operator::Scan(scan)) =
+            scan_below(&node.input, context).map(|scan| &scan.operator)
+        {
+            let codec = context.codec(&scan.relation)?;
+            integers = IntegerProgram::new(node, &pipeline, &scan.columns, &codec);
+        }
         let mut expressions = pipeline.expressions();
         expressions.extend(&node.keys);
         for aggregate in &node.aggregates {
             expressions.extend(aggregate.arguments.iter().chain(&aggregate.filter));
         }
         let in_sets = constant_sets(expressions);
-        PartialProgram {
+        Ok(PartialProgram {
             pipeline,
+            integers,
             keys: node.keys.clone(),
             sets: node.sets.clone(),
             aggregates: node.aggregates.clone(),
@@ -99,7 +114,7 @@ impl PartialProgram {
             in_sets,
             array_sets: Arc::clone(&context.array_sets),
             is_disabled: AtomicBool::new(false),
-        }
+        })
     }
 
     pub fn pipeline(&self) -> &Pipeline {
@@ -108,6 +123,26 @@ impl PartialProgram {
 
     pub fn is_enabled(&self) -> bool {
         !self.is_disabled.load(Ordering::Relaxed)
+    }
+
+    /// Starts a batch that is aggregated from stored rows. Returns `None` if the rows must be
+    /// decoded and passed to [`PartialProgram::groups`].
+    pub(super) fn start_integer_batch(&self) -> Option<IntegerGroups<'_>> {
+        self.integers.as_ref().map(IntegerProgram::start)
+    }
+
+    /// Returns the groups of a batch of `rows` stored rows. If the batch `is_full` and has too few
+    /// rows per group, later batches are not aggregated.
+    pub(super) fn finish_integer_batch(
+        &self,
+        groups: IntegerGroups<'_>,
+        rows: usize,
+        is_full: bool,
+    ) -> Vec<PartialGroup> {
+        if is_full && groups.count() > rows / ROWS_PER_GROUP + 1 {
+            self.is_disabled.store(true, Ordering::Relaxed);
+        }
+        groups.finish(&self.pipeline)
     }
 
     /// Aggregates one batch of scanned rows into partial groups. Returns `None` if the caller

@@ -45,11 +45,11 @@ pub enum Step {
 /// A pipeline stage that joins each left row with its matches in the in-memory hash table of a hash
 /// join.
 pub struct Probe {
-    table: Arc<Table>,
-    keys: Vec<Expr>,
-    condition: Option<Expr>,
-    output: ProbeOutput,
-    right_width: usize,
+    pub(super) table: Arc<Table>,
+    pub(super) keys: Vec<Expr>,
+    pub(super) condition: Option<Expr>,
+    pub(super) output: ProbeOutput,
+    pub(super) right_width: usize,
 }
 
 /// The rows that a hash join outputs for one left row. This depends on the kind of join.
@@ -154,12 +154,25 @@ impl Pipeline {
     /// early if the hash joins visit more than `visits_max` matching rows in total.
     pub fn run<'a>(&'a self, scope: &'a Scope<'a>, visits_max: u64) -> Run<'a> {
         Run {
-            stages: &self.stages,
+            pipeline: self,
             scope,
             buffers: vec![Row::new(); self.stages.len()],
             rows: vec![0; self.stages.len() + 1],
             visits: 0,
             visits_max,
+        }
+    }
+
+    pub(super) fn steps(&self) -> impl Iterator<Item = &Step> {
+        self.stages.iter().map(|stage| &stage.step)
+    }
+
+    /// Adds to the row counts of the stages. Element `i` of `rows` counts the rows that have entered
+    /// stage `i`, and the last element counts the rows that have left the pipeline.
+    pub(super) fn count_rows(&self, rows: &[u64]) {
+        for (stage, rows) in self.stages.iter().zip(rows.windows(2)) {
+            stage.input_rows.fetch_add(rows[0], Ordering::Relaxed);
+            stage.output_rows.fetch_add(rows[1], Ordering::Relaxed);
         }
     }
 
@@ -180,7 +193,7 @@ impl Pipeline {
 /// The state of one thread while it passes scanned rows through a `Pipeline`: its row buffers and
 /// its counters.
 pub struct Run<'a> {
-    stages: &'a [Stage],
+    pipeline: &'a Pipeline,
     scope: &'a Scope<'a>,
     /// A reusable buffer for each stage of the pipeline, which holds the row that the stage
     /// outputs.
@@ -207,10 +220,7 @@ impl Run<'_> {
     /// Adds this thread's row counts to the pipeline's totals, for EXPLAIN ANALYZE. If the caller
     /// discards the rows that this `Run` produced, it must not call this function.
     pub fn finish(self) {
-        for (stage, rows) in self.stages.iter().zip(self.rows.windows(2)) {
-            stage.input_rows.fetch_add(rows[0], Ordering::Relaxed);
-            stage.output_rows.fetch_add(rows[1], Ordering::Relaxed);
-        }
+        self.pipeline.count_rows(&self.rows);
     }
 
     fn enter(
@@ -220,8 +230,8 @@ impl Run<'_> {
         sink: &mut impl FnMut(&[Datum]) -> SqlResult<bool>,
     ) -> SqlResult<bool> {
         self.rows[at] += 1;
-        let stages = self.stages;
-        let Some(stage) = stages.get(at) else { return sink(row) };
+        let pipeline = self.pipeline;
+        let Some(stage) = pipeline.stages.get(at) else { return sink(row) };
         limits::check();
         let mut output = std::mem::take(&mut self.buffers[at]);
         output.clear();

@@ -23,6 +23,7 @@ use crate::evaluate::direct::{self, Test};
 use crate::evaluate::{InSet, Scope, constant_sets, is_true};
 use crate::inspect::{is_pushable, mark_columns};
 use crate::keys::{FastMap, normalize};
+use crate::operators::integer_filter::IntegerComparison;
 use crate::operators::parallel_scan::boxed;
 use crate::operators::scan::column_of;
 use crate::rows::RowCodec;
@@ -40,6 +41,9 @@ struct Step {
     /// Set if `condition` is a simple comparison that can be evaluated on the encoded row, without
     /// decoding it.
     comparison: Option<Comparison>,
+    /// Set if `condition` compares an integer column with a fixed value. The step is then evaluated
+    /// in this form, but only `comparison` moves it ahead of other steps or to remote storage.
+    integers: Option<IntegerComparison>,
     /// The scan columns to decode for `condition`. Columns that an earlier condition of the filter
     /// has already decoded are left out.
     columns: Vec<usize>,
@@ -146,13 +150,14 @@ impl PushedProgram {
         let mut steps = Vec::with_capacity(conditions.len());
         for condition in conditions.iter().cloned() {
             let comparison = Comparison::of(&condition, &scan.columns, codec);
+            let integers = IntegerComparison::of(&condition, &scan.columns, codec);
             let mut columns = Vec::new();
-            if comparison.is_none() {
+            if comparison.is_none() && integers.is_none() {
                 let before = seen.clone();
                 mark_columns(&condition, &mut seen);
                 columns = (0..seen.len()).filter(|&at| seen[at] && !before[at]).collect();
             }
-            steps.push(Step { condition, comparison, columns });
+            steps.push(Step { condition, comparison, integers, columns });
         }
         steps.sort_by_key(|step| step.comparison.is_none());
         let sets = constant_sets(steps.iter().map(|step| &step.condition));
@@ -194,10 +199,13 @@ impl PushedFilter {
         let view = RowView::new(value)?;
         let mut row = PartialRow::new();
         for step in &program.steps {
-            let known = match &step.comparison {
-                Some(comparison) => self.compare(comparison, &view)?,
+            let mut known = match &step.integers {
+                Some(integers) => integers.holds(&view, &self.parameters, &self.exec)?,
                 None => None,
             };
+            if let (None, Some(comparison)) = (known, &step.comparison) {
+                known = self.compare(comparison, &view)?;
+            }
             let holds = match known {
                 Some(holds) => holds,
                 None => self.evaluate(step, &mut row, &view, key)?,
@@ -313,10 +321,10 @@ impl PushedFilter {
         for &column in &step.columns {
             fill(column)?;
         }
-        if step.comparison.is_some() {
+        if step.comparison.is_some() || step.integers.is_some() {
             // `step.columns` is not precomputed for a simple comparison, because such a step rarely
             // falls back to general evaluation. Find and decode its columns now.
-            let mut used = vec![false; program.columns.len()];
+            let mut used = SmallVec::<[bool; 32]>::from_elem(false, program.columns.len());
             mark_columns(&step.condition, &mut used);
             (0..used.len()).filter(|&column| used[column]).try_for_each(fill)?;
         }

@@ -10,12 +10,15 @@ use std::cmp::Ordering;
 use std::sync::atomic::{self, AtomicU64};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use encoding::RowView;
 use planner::expression::{Expr, SortKey};
-use planner::plan::{Operator, Plan};
+use planner::plan::{Operator, Plan, ScanColumn};
 use types::{Datum, SqlResult};
 
 use crate::context::Context;
+use crate::integer_columns::{IntegerColumn, integer_of};
 use crate::keys::{SortOrder, plain_columns};
+use crate::rows::RowCodec;
 
 pub struct TopBound {
     order: SortOrder,
@@ -31,6 +34,27 @@ pub struct TopBound {
     /// `None` until the sort has enough rows.
     keys: Mutex<Option<Arc<[Datum]>>>,
     discarded: AtomicU64,
+}
+
+/// The first sort key of a bound, if it is an integer. It rejects most rows without decoding them.
+pub(super) struct IntegerBound {
+    column: IntegerColumn,
+    value: i64,
+    is_descending: bool,
+    /// Whether a row that equals the bound in this key is discarded too.
+    rejects_equal: bool,
+}
+
+impl IntegerBound {
+    /// Whether a stored row is certain to sort too late. If not, [`TopBound::rejects`] decides.
+    #[inline]
+    pub fn rejects(&self, view: &RowView<'_>) -> SqlResult<bool> {
+        Ok(self.column.read(view)?.is_some_and(|stored| match stored.cmp(&self.value) {
+            Ordering::Less => self.is_descending,
+            Ordering::Equal => self.rejects_equal,
+            Ordering::Greater => !self.is_descending,
+        }))
+    }
 }
 
 impl TopBound {
@@ -78,6 +102,22 @@ impl TopBound {
     /// `None` until the sort has enough rows.
     pub fn keys(&self) -> Option<Arc<[Datum]>> {
         self.keys.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Returns the first key of the bound `keys` if it is an integer. `columns` are the columns of
+    /// the scan.
+    pub(super) fn integer_bound(
+        &self,
+        keys: &[Datum],
+        columns: &[ScanColumn],
+        codec: &RowCodec,
+    ) -> Option<IntegerBound> {
+        Some(IntegerBound {
+            column: codec.integer_column(*columns.get(*self.scan_columns.first()?)?)?,
+            value: integer_of(keys.first()?)?,
+            is_descending: self.order.is_descending(0),
+            rejects_equal: keys.len() == 1 && !self.with_ties,
+        })
     }
 
     /// Whether a scanned row sorts too late to be in the result of the top-N sort. `keys` is the

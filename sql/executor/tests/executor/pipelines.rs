@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use crate::support::*;
 use executor::{Environment, Execution, RowCodec};
-use functions::FunctionDef;
-use planner::expression::{Expr, SortKey};
+use functions::{FunctionBody, FunctionDef};
+use planner::expression::{Aggregate, Expr, SortKey};
 use planner::plan::{
     AggregateNode, HashJoin, JoinKind, Operator, Plan, Scan, ScanColumn, StatementKind,
 };
@@ -112,7 +112,11 @@ fn input_of(plan: &Plan) -> Option<&Plan> {
 /// Returns the built-in `<` function for integers, `int4lt`. Unlike the test function [`LESS`], it
 /// is leakproof.
 fn less() -> &'static FunctionDef {
-    functions::tables::all_functions().find(|function| function.oid == 66).expect("built in")
+    builtin(66)
+}
+
+fn builtin(oid: types::Oid) -> &'static FunctionDef {
+    functions::tables::all_functions().find(|function| function.oid == oid).expect("built in")
 }
 
 /// Builds a hash join of `left` with the two-column rows `right`. It matches column `key` of `left`
@@ -217,6 +221,80 @@ fn parallel_join_with_too_many_matches_falls_back_to_serial() {
     let expected = vec![Datum::Int8(ids.sum()), Datum::Int8(500 * (0..4_400).sum::<i64>())];
     assert_eq!(shown(&found), shown(&[expected]));
     assert_eq!(counts[1..], [[19_500 + 500 * 4_400, 1, 0], [20_000, 1, 0]]);
+}
+
+/// As [`sums`], with `count(*)`, and the built-in `count`, `sum`, `avg`, `min` and `max` of column 1
+/// and of the last column. Helper threads compute these from stored rows.
+fn builtin_totals(input: Plan, keys: &[usize]) -> Plan {
+    let aggregate = |oid, arguments: Vec<Expr>| {
+        let function = builtin(oid);
+        let FunctionBody::Aggregate(definition) = function.body else { panic!("no aggregate") };
+        Aggregate { function: function.into(), definition, arguments, ..sum_of(0) }
+    };
+    let mut aggregates = vec![aggregate(2803, Vec::new())];
+    for index in [1, input.columns.len() - 1] {
+        let oids = [2147, 2108, 2101, 2132, 2116];
+        aggregates.extend(oids.map(|oid| aggregate(oid, vec![column(index)])));
+    }
+    let width = keys.len() + aggregates.len();
+    let Operator::Aggregate(mut node) = sums(input, keys).operator else { panic!("no aggregate") };
+    node.aggregates = aggregates;
+    plan(Operator::Aggregate(node), width)
+}
+
+/// A build side without repeated keys. Some keys are missing, and some values are NULL.
+fn unique_dimension() -> Vec<Row> {
+    let value = |number: i32| if number % 5 == 0 { Datum::Null } else { Datum::Int4(number % 4) };
+    (0..19).map(|number| vec![Datum::Int4(number), value(number)]).collect()
+}
+
+#[test]
+fn integer_aggregation_of_stored_rows_matches_serial_execution() {
+    let numbers = Numbers::new(BUDGET);
+    for keys in [&[][..], &[1], &[2, 1], &[0]] {
+        numbers.assert_same(&format!("{keys:?}"), |source| builtin_totals(source, keys));
+    }
+}
+
+#[test]
+fn integer_aggregation_over_joins_matches_serial_execution() {
+    use JoinKind::{Anti, Inner, Left, Semi};
+    let numbers = Numbers::new(BUDGET);
+    for kind in [Inner, Left, Semi, Anti] {
+        for right in [unique_dimension(), dimension()] {
+            numbers.assert_same(&format!("{kind:?} {}", right.len()), |source| {
+                builtin_totals(join(source, 1, &right, kind, None), &[2])
+            });
+        }
+    }
+    numbers.assert_same("a join on a column of another join", |source| {
+        let input = Box::new(join(source, 1, &unique_dimension(), Left, None));
+        let expressions = vec![column(4), column(0), column(2)];
+        let projected = plan(Operator::Project { input, expressions }, 3);
+        builtin_totals(join(projected, 0, &unique_dimension(), Left, None), &[0, 4])
+    });
+}
+
+#[test]
+fn integer_comparison_in_storage_matches_filter_operator() {
+    let numbers = Numbers::new(BUDGET);
+    let wide = || Expr::Constant { value: Datum::Int8(9), ty: types::SqlType::new(oid::INT8) };
+    let conditions = [
+        call(less(), column(1), constant(9)),
+        call(less(), constant(9), column(1)),
+        call(less(), column(1), Expr::Constant { value: Datum::Null, ty: INT4 }),
+        call(builtin(857), column(1), wide()),
+        call(builtin(475), wide(), column(1)),
+    ];
+    for (number, condition) in conditions.into_iter().enumerate() {
+        let mut filtered = numbers.scan();
+        if let Operator::Scan(scan) = &mut filtered.operator {
+            scan.filter = Some(condition.clone());
+        }
+        let input = Box::new(values(&numbers.rows));
+        let filter = plan(Operator::Filter { input, condition, one_time: false }, 3);
+        assert!(shown(&numbers.run(filtered).0) == shown(&numbers.run(filter).0), "{number}");
+    }
 }
 
 fn top(input: Plan, keys: &[SortKey], limit: i32, with_ties: bool) -> Plan {
