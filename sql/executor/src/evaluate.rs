@@ -16,6 +16,7 @@ use std::cmp::Ordering;
 use std::sync::Arc;
 
 use functions::{EvalContext, FunctionDef, invoke};
+use hashbrown::HashTable;
 use planner::expression::{Call, Cast, DomainCheck, ExecParameter, Expr, RowOperator};
 use protocol::threshold::Threshold;
 use smallvec::SmallVec;
@@ -24,12 +25,34 @@ use types::{Datum, Oid, SqlError, SqlResult, compare, oid, sqlstate};
 use self::array_sets::ArraySets;
 use crate::context::{Context, internal};
 use crate::inspect::{expression_type, walk};
-use crate::keys::{FastMap, HashKey, KeySet, normalize};
+use crate::keys::{FastMap, hash_all, normalize, same};
 
 /// The constants of an IN list or array, as a hash set for fast membership tests.
+#[derive(Default)]
 pub struct InSet {
-    keys: KeySet,
+    /// The values other than NULL, each with its hash.
+    values: HashTable<(u64, Datum)>,
     has_null: bool,
+}
+
+impl InSet {
+    fn insert(&mut self, value: Datum) {
+        if value.is_null() {
+            self.has_null = true;
+        } else if self.find(&value) != Some(true) {
+            let hash = hash_all([&value]);
+            self.values.insert_unique(hash, (hash, value), |known| known.0);
+        }
+    }
+
+    /// Whether the set contains `value`, which must not be NULL. Returns `None` for unknown, which
+    /// is the result if the set has a NULL but not `value`.
+    fn find(&self, value: &Datum) -> Option<bool> {
+        let hash = hash_all([value]);
+        let is_found =
+            self.values.find(hash, |known| known.0 == hash && same(&known.1, value)).is_some();
+        (is_found || !self.has_null).then_some(is_found)
+    }
 }
 
 /// IN lists at least this long are looked up by hash.
@@ -311,8 +334,8 @@ fn null_if(
     if left.is_null() || right.is_null() {
         return Ok(left);
     }
-    let same = call_test(equal, left.clone(), right, scope)? == Some(true);
-    Ok(if same { Datum::Null } else { left })
+    let is_same = call_test(equal, left.clone(), right, scope)? == Some(true);
+    Ok(if is_same { Datum::Null } else { left })
 }
 
 /// Evaluates the row constructor `ROW(…)`.
@@ -465,9 +488,7 @@ fn in_list(
     if equal.oid < oid::FIRST_USER_OID
         && let Some(set) = set_of(list, scope)
     {
-        let key = HashKey::new(vec![normalize(value, expression_type(operand).oid)]);
-        let unknown = if set.has_null { None } else { Some(false) };
-        return Ok(if set.keys.contains(&key) { Some(true) } else { unknown });
+        return Ok(set.find(&normalize(value, expression_type(operand).oid)));
     }
     let mut unknown = false;
     for item in list.iter() {
@@ -498,36 +519,33 @@ pub(crate) fn constant_sets<'a>(
     sets
 }
 
-fn set_of(list: &Arc<[Expr]>, scope: &Scope<'_>) -> Option<Arc<InSet>> {
+/// Returns the hash set of an IN list. A set that threads share is borrowed, so that they do not
+/// contend for its reference count.
+fn set_of<'a>(list: &Arc<[Expr]>, scope: &Scope<'a>) -> Option<Cow<'a, Arc<InSet>>> {
     if list.len() < HASHED_LIST_LENGTH.get() {
         return None;
     }
     let address = list.as_ptr() as usize;
     match scope.sets {
         Sets::None => None,
-        Sets::Fixed(sets) => sets.get(&address).cloned(),
+        Sets::Fixed(sets) => sets.get(&address).map(Cow::Borrowed),
         Sets::Growing(sets) => {
             if let Some(set) = sets.borrow().get(&address) {
-                return Some(Arc::clone(set));
+                return Some(Cow::Owned(Arc::clone(set)));
             }
             let set = Arc::new(constant_set(list)?);
             sets.borrow_mut().insert(address, Arc::clone(&set));
-            Some(set)
+            Some(Cow::Owned(set))
         }
     }
 }
 
 /// Builds a hash set from a list; `None` unless all items are constants.
 fn constant_set(list: &[Expr]) -> Option<InSet> {
-    let mut set = InSet { keys: KeySet::default(), has_null: false };
+    let mut set = InSet::default();
     for item in list {
-        match item {
-            Expr::Constant { value: Datum::Null, .. } => set.has_null = true,
-            Expr::Constant { value, ty } => {
-                set.keys.insert(HashKey::new(vec![normalize(value.clone(), ty.oid)]));
-            }
-            _ => return None,
-        }
+        let Expr::Constant { value, ty } = item else { return None };
+        set.insert(normalize(value.clone(), ty.oid));
     }
     Some(set)
 }

@@ -1,16 +1,19 @@
 //! Speeds up `= ANY (array)` and `<> ALL (array)` with a hash set of the array's elements. This
 //! applies if many rows use the same array, such as a constant or a parameter.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use types::{Array, Datum, Oid};
 
 use super::{HASHED_LIST_LENGTH, InSet};
-use crate::keys::{FastMap, HashKey, KeySet};
+use crate::keys::FastMap;
 
 /// The number of linear searches of an array after which it is hashed. That many searches cost
 /// about as much as building the hash set.
 const SEARCHES_BEFORE_HASHING: usize = 4;
+
+/// The number of expressions of a statement whose hash sets can be read without a lock.
+const PUBLISHED_MAX: usize = 8;
 
 /// The OIDs of the `=` and `<>` functions, in pairs, for which `ANY` and `ALL` can use a hash set.
 /// These functions agree with the equality of [`HashKey`] without any normalization of the values.
@@ -40,11 +43,23 @@ struct Searched {
     set: Option<Arc<InSet>>,
 }
 
-/// Caches a hash set of array elements for each `ANY` or `ALL` expression. The key is the
-/// expression's address. The value holds the array that the expression searched last, and the hash
-/// set of that array once it has been built.
+/// The first array that an expression has hashed.
+struct Published {
+    expression: usize,
+    array: Arc<Array>,
+    set: Arc<InSet>,
+}
+
+/// Caches a hash set of array elements for each `ANY` or `ALL` expression, which is identified by
+/// its address.
 #[derive(Default)]
-pub(crate) struct ArraySets(Mutex<FastMap<usize, Searched>>);
+pub(crate) struct ArraySets {
+    /// The sets that threads read without a lock. The slots are filled in order, under the lock of
+    /// `latest`, and never change afterwards.
+    published: [OnceLock<Published>; PUBLISHED_MAX],
+    /// The array that each expression searched last, and its hash set once that has been built.
+    latest: Mutex<FastMap<usize, Searched>>,
+}
 
 impl ArraySets {
     /// Evaluates `value op ANY (array)` or `ALL (array)` by a lookup in a hash set of the array's
@@ -66,26 +81,43 @@ impl ArraySets {
         if value.is_null() {
             return Some(Datum::Null);
         }
-        let set = self.set_of(expression, array)?;
-        Some(match set.keys.contains(&HashKey::new(vec![value.clone()])) {
-            false if set.has_null => Datum::Null,
-            found => Datum::Bool(found != all),
-        })
+        let found = match self.published().find(|known| Arc::ptr_eq(&known.array, array)) {
+            Some(known) => known.set.find(value),
+            None => self.set_of(expression, array)?.find(value),
+        };
+        Some(found.map_or(Datum::Null, |found| Datum::Bool(found != all)))
+    }
+
+    fn published(&self) -> impl Iterator<Item = &Published> {
+        self.published.iter().map_while(OnceLock::get)
+    }
+
+    /// Makes `set` readable without a lock, unless the expression already has a slot or none is
+    /// free. The caller holds the lock of `latest`.
+    fn publish(&self, expression: usize, array: &Arc<Array>, set: &Arc<InSet>) {
+        if self.published().all(|known| known.expression != expression)
+            && let Some(slot) = self.published.get(self.published().count())
+        {
+            slot.get_or_init(|| Published {
+                expression,
+                array: Arc::clone(array),
+                set: Arc::clone(set),
+            });
+        }
     }
 
     fn set_of(&self, expression: usize, array: &Arc<Array>) -> Option<Arc<InSet>> {
         let new = || Searched { array: Arc::clone(array), searches: 0, set: None };
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
         let searched = known.entry(expression).or_insert_with(new);
         if !Arc::ptr_eq(&searched.array, array) {
             *searched = new();
         }
         searched.searches += 1;
         if searched.set.is_none() && searched.searches > SEARCHES_BEFORE_HASHING {
-            let values = array.elements.iter().filter(|element| !element.is_null());
-            let keys: KeySet = values.map(|value| HashKey::new(vec![value.clone()])).collect();
-            let has_null = array.elements.iter().any(Datum::is_null);
-            searched.set = Some(Arc::new(InSet { keys, has_null }));
+            let mut set = InSet::default();
+            array.elements.iter().for_each(|element| set.insert(element.clone()));
+            self.publish(expression, array, searched.set.insert(Arc::new(set)));
         }
         searched.set.clone()
     }
@@ -105,6 +137,19 @@ mod tests {
             assert_eq!(equal.name.strip_suffix("eq"), unequal.name.strip_suffix("ne"));
             assert!(equal.name.ends_with("eq") && equal.arguments == unequal.arguments);
         }
+    }
+
+    #[test]
+    fn hashed_array_is_searched_without_the_lock() {
+        let sets = ArraySets::default();
+        let array = Arc::new(Array::from_elements(oid::INT4, (0..20).map(Datum::Int4).collect()));
+        let search = || sets.search(0, &Datum::Int4(7), (65, false), &array);
+        for _ in 0..=SEARCHES_BEFORE_HASHING {
+            search();
+        }
+        sets.latest.lock().expect("not poisoned").clear();
+        assert!(matches!(search(), Some(Datum::Bool(true))));
+        assert!(sets.latest.lock().expect("not poisoned").is_empty());
     }
 
     #[test]

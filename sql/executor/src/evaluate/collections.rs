@@ -1,5 +1,8 @@
 //! Arrays in expressions: constructors, subscripts, ANY and ALL; and jsonb subscripts.
 
+use std::borrow::Cow;
+use std::sync::Arc;
+
 use functions::FunctionDef;
 use planner::expression::{Expr, Subscript, SubscriptBounds};
 use types::json::Json;
@@ -19,10 +22,13 @@ pub(super) fn any_all(
     let value = evaluate(operand, row, scope)?;
     let address = std::ptr::from_ref(array).addr();
     let array = evaluate_borrowed(array, row, scope)?;
+    let is_computed = matches!(array, Cow::Owned(_));
     let Datum::Array(array) = &*array else {
         return Ok(Datum::Null);
     };
-    if let Some(sets) = scope.arrays
+    // An array that was computed for this row alone is never searched again.
+    let is_temporary = is_computed && Arc::strong_count(array) == 1;
+    if let Some(sets) = scope.arrays.filter(|_| !is_temporary)
         && let Some(found) = sets.search(address, &value, (function.oid, all), array)
     {
         return Ok(found);
