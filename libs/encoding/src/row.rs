@@ -122,6 +122,7 @@ pub struct RowView<'a> {
 }
 
 impl<'a> RowView<'a> {
+    #[inline]
     pub fn new(bytes: &'a [u8]) -> Result<RowView<'a>, EncodingError> {
         let (header, rest) =
             bytes.split_at_checked(HEADER_BYTES).ok_or(EncodingError::Truncated)?;
@@ -147,11 +148,13 @@ impl<'a> RowView<'a> {
 
     /// Whether the row was written with this column. If it was not, the caller must use the default
     /// from the column's descriptor.
+    #[inline]
     pub fn has(&self, column: usize) -> bool {
         column < self.count
     }
 
     /// Whether the column is null. A column that the row does not have counts as null.
+    #[inline]
     pub fn is_null(&self, column: usize) -> bool {
         !self.has(column)
             || self.bitmap.get(column / 8).is_some_and(|byte| byte >> (column % 8) & 1 == 1)
@@ -187,6 +190,7 @@ impl<'a> RowView<'a> {
     }
 
     /// The column's bytes; `None` if null or absent.
+    #[inline]
     pub fn raw(&self, column: usize) -> Result<Option<&'a [u8]>, EncodingError> {
         if self.is_null(column) {
             return Ok(None);
@@ -218,6 +222,7 @@ impl<'a> RowView<'a> {
     }
 
     /// The byte range of the column within `values`.
+    #[inline]
     fn extent(&self, column: usize) -> Range<usize> {
         let start = if column == 0 { 0 } else { self.end(column - 1) };
         start..self.end(column)

@@ -167,8 +167,8 @@ impl Pipeline {
         self.stages.iter().map(|stage| &stage.step)
     }
 
-    /// Adds to the row counts of the stages. Element `i` of `rows` counts the rows that have entered
-    /// stage `i`, and the last element counts the rows that have left the pipeline.
+    /// Adds to the row counts of the stages. Element `i` of `rows` counts the rows that have
+    /// entered stage `i`, and the last element counts the rows that have left the pipeline.
     pub(super) fn count_rows(&self, rows: &[u64]) {
         for (stage, rows) in self.stages.iter().zip(rows.windows(2)) {
             stage.input_rows.fetch_add(rows[0], Ordering::Relaxed);

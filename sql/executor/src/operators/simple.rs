@@ -102,7 +102,10 @@ pub(crate) fn project(
     let Some(batch) = rows.next_for(expressions, input, context)? else {
         return Ok(None);
     };
-    let is_in_place = |(position, expression): (usize, &Expr)| matches!(expression, Expr::Column { index, .. } if *index == position);
+    let is_in_place = |(position, expression): (usize, &Expr)| {
+        let Expr::Column { index, .. } = expression else { return false };
+        *index == position
+    };
     if expressions.len() == batch.width() && expressions.iter().enumerate().all(is_in_place) {
         return Ok(Some(batch));
     }

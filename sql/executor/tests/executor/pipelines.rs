@@ -223,8 +223,8 @@ fn parallel_join_with_too_many_matches_falls_back_to_serial() {
     assert_eq!(counts[1..], [[19_500 + 500 * 4_400, 1, 0], [20_000, 1, 0]]);
 }
 
-/// As [`sums`], with `count(*)`, and the built-in `count`, `sum`, `avg`, `min` and `max` of column 1
-/// and of the last column. Helper threads compute these from stored rows.
+/// As [`sums`], with `count(*)`, and the built-in `count`, `sum`, `avg`, `min` and `max` of
+/// column 1 and of the last column. Helper threads compute these from stored rows.
 fn builtin_totals(input: Plan, keys: &[usize]) -> Plan {
     let aggregate = |oid, arguments: Vec<Expr>| {
         let function = builtin(oid);
