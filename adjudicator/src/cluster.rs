@@ -83,7 +83,7 @@ impl Cluster {
                 receiver,
                 published.clone(),
             );
-            tokio::spawn(task.run());
+            runtime::inline::spawn(task.run());
             shards.push(LocalShard { inbox, published });
         }
         let router = Router {

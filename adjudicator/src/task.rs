@@ -5,6 +5,9 @@
 //! to flush its pending commits. The commits of one batch of requests therefore become one journal
 //! entry. Journal appends start in order and may overlap; their results are fed back as inputs. The
 //! only timer is the state machine's next deadline, so an idle shard never wakes.
+//!
+//! The task is an [inline task](runtime::inline), so a session's thread or the WAL's thread may
+//! poll it. It moves to a worker thread before it handles a large batch.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -18,10 +21,11 @@ use protocol::adjudication::{
     CloseTimestampError, ClosedTimestamp, PushedClosedTimestamp, ShardMessage, ShardStatus,
 };
 use protocol::journal::{BoxFuture, Journal, JournalEntry, JournalError, Leadership, Position};
+use protocol::threshold::Threshold;
 use protocol::transaction::Outcome;
 use protocol::{ShardId, Timestamp, TransactionId};
-use runtime::Clock;
 use runtime::fault_injection::{Mark, Site, fires, reached};
+use runtime::{Clock, inline};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::handover::Handover;
@@ -34,6 +38,8 @@ use crate::timestamp_lead::Quantile;
 pub(crate) const INBOX: usize = 8_192;
 /// The maximum number of requests that the shard's task takes from its inbox at once.
 const BATCH: usize = 1_024;
+/// The task handles a batch of requests inline only if they have at most this many keys.
+const INLINE_KEYS: Threshold = Threshold::new(1_024, 4..=64);
 /// The delay before waiting for leadership again, after the journal returned an error.
 const LEAD_RETRY: Duration = Duration::from_millis(100);
 /// The delay before waiting for leadership again, after a rejected append. A leader that has lost
@@ -104,6 +110,24 @@ pub(crate) enum Request {
     State {
         reply: oneshot::Sender<ShardState>,
     },
+}
+
+impl Request {
+    /// The number of keys that the shard must check or append for this request.
+    fn keys(&self) -> usize {
+        let (Request::Commit { message, .. } | Request::Message(message)) = self else { return 0 };
+        match message {
+            ShardMessage::Commit(request) => {
+                request.writes.len() + request.row_deltas.len() + request.checks.len()
+            }
+            ShardMessage::Prepare(prepare) => {
+                let appended = prepare.deciding_part.as_ref();
+                prepare.part.keys.len()
+                    + appended.map_or(0, |part| part.writes.len() + part.row_deltas.len())
+            }
+            ShardMessage::Vote(_) | ShardMessage::Decision(_) | ShardMessage::Status(_) => 0,
+        }
+    }
 }
 
 /// The state that a shard's task shares with other tasks, so that they can read it without sending
@@ -213,9 +237,14 @@ impl ShardTask {
                 // Tokio runs a newly woken task ahead of the tasks that are already queued. Yield,
                 // so that the queued tasks can submit their commits in time for the same journal
                 // entry.
-                tokio::task::yield_now().await;
+                inline::yield_now().await;
                 let room = BATCH - requests.len();
                 requests.extend(std::iter::from_fn(|| self.inbox.try_recv().ok()).take(room));
+            }
+            if inline::is_in_scope()
+                && requests.iter().map(Request::keys).sum::<usize>() > INLINE_KEYS.get()
+            {
+                inline::hand_off().await;
             }
             for request in requests.drain(..) {
                 self.handle(request);

@@ -3,6 +3,7 @@
 //! | module | job |
 //! | --- | --- |
 //! | [`types`] | openraft's type configuration; the encoding of entries |
+//! | `tasks` | openraft's async runtime |
 //! | `storage` | openraft's log storage, on the WAL |
 //! | `state_machine` | assigns positions to committed entries; builds snapshots |
 //! | `feed` | delivers committed entries to the sink, with back-pressure |
@@ -22,6 +23,7 @@ pub(crate) mod lost_voters;
 pub mod network;
 pub(crate) mod state_machine;
 pub(crate) mod storage;
+mod tasks;
 pub mod types;
 pub mod wire;
 

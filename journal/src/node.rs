@@ -239,7 +239,7 @@ impl Node {
         let (handle, queue) =
             JournalHandle::new(journal, limits, raft.clone(), shared.clone(), &self.log);
         let submitter = Submitter { raft: raft.clone(), log: self.log.clone(), queue };
-        runtime::spawn(submitter.run());
+        runtime::inline::spawn(submitter.run());
         let running = RunningGroup {
             raft,
             lost_voters,

@@ -358,7 +358,7 @@ impl RaftStateMachine<JournalTypes> for StateMachine {
                 responder.send(position);
             }
             if is_full {
-                tokio::task::yield_now().await;
+                runtime::inline::yield_now().await;
             }
         }
         Ok(())

@@ -163,8 +163,13 @@ impl RaftLogStorage<JournalTypes> for GroupLog {
     {
         let entries = entries.into_iter().map(to_log_entry).collect::<Result<Vec<_>, _>>();
         let entries = entries.map_err(io::Error::other)?;
-        let done: Completion =
-            Box::new(move |result| callback.io_completed(result.map_err(io::Error::from)));
+        // A commit that came here inline continues inline on the WAL's thread, which holds no lock
+        // when it reports a successful sync.
+        let is_inline = runtime::inline::is_in_scope();
+        let done: Completion = Box::new(move |result| match result {
+            Ok(()) if is_inline => runtime::inline::run(|| callback.io_completed(Ok(()))),
+            result => callback.io_completed(result.map_err(io::Error::from)),
+        });
         self.log.append(self.group, entries, done);
         // If the WAL has stopped, return the error here as well as through the callback. After an
         // `Ok`, openraft might read the entries back before the callback has reported that the WAL

@@ -35,7 +35,7 @@ impl openraft::RaftTypeConfig for JournalTypes {
     type Vote = openraft::impls::Vote<Self::LeaderId>;
     type Payload = EntryPayload<Proposal, u64, ()>;
     type Entry = openraft::Entry<CommittedLeader, Self::Payload>;
-    type AsyncRuntime = openraft::impls::TokioRuntime;
+    type AsyncRuntime = super::tasks::InlineRuntime;
     type Responder<T>
         = Callback<T>
     where

@@ -6,6 +6,7 @@
 pub mod clock;
 pub mod fault_injection;
 pub mod files;
+pub mod inline;
 mod tasks;
 
 pub use clock::{Clock, ManualClock, SystemClock, kernel_clock_error};

@@ -85,6 +85,7 @@ pub struct Services {
     outcome_expiry: OutcomeExpiry,
     pub(crate) finished_ids: FinishedIds,
     tasks: Tasks,
+    undecided_commits: Arc<commit::placement::UndecidedCommits>,
 }
 
 /// State that exists once per node. A query processor process reaches it by RPC.
@@ -163,6 +164,7 @@ impl Services {
             outcome_expiry: OutcomeExpiry::default(),
             finished_ids: FinishedIds::default(),
             tasks: Tasks::on_current_runtime(),
+            undecided_commits: Arc::default(),
         })
     }
 

@@ -5,6 +5,7 @@ pub(crate) mod export_markers;
 pub(crate) mod gaps;
 pub(crate) mod history;
 pub(crate) mod lock_log;
+pub(crate) mod placement;
 pub(crate) mod previous_definitions;
 pub(crate) mod revalidation;
 pub(crate) mod submit;
@@ -124,9 +125,15 @@ impl Services {
             scope,
         });
         crate::governor::release_commit(&request);
-        self.spawn(async move {
+        let undecided = self.undecided_commits.begin();
+        let is_inline = undecided.is_alone
+            && session.is_some()
+            && !self.node.others_commit()
+            && placement::is_small(&request);
+        let task = async move {
             let result =
                 submit::decide(&*commit, tries, session, request, revalidation.as_ref()).await;
+            drop(undecided);
             if let Some((process_id, locks)) = lock_holder
                 && !matches!(result, Err(CommitFailure::Unknown { .. }))
             {
@@ -136,7 +143,11 @@ impl Services {
                 monitor.commit_decided(submitted, micros_of(clock.now().latest), &result);
             }
             decision.report(result, &*storage, visibility_timeout);
-        });
+        };
+        match is_inline {
+            true => self.start_inline(task),
+            false => self.spawn(task),
+        }
         acknowledgement
     }
 

@@ -120,6 +120,8 @@ pub async fn decide(
         let refusal = match deciding.await {
             Outcome::Committed { tau_commit } => return Ok(tau_commit),
             Outcome::Unknown { reason } => {
+                // The status query reads storage, which may block.
+                runtime::inline::opt_out().await;
                 return match commit.status(id).await {
                     TransactionStatus::Committed { tau_commit } => Ok(tau_commit),
                     _ => Err(CommitFailure::Unknown { attempt, reason }),
@@ -143,6 +145,8 @@ pub async fn decide(
         let Some((mut again, pause)) = again.zip(pause).filter(|_| has_tries) else {
             return Err(CommitFailure::Refused(refusal));
         };
+        // Revalidation and the next submission read storage, which may block.
+        runtime::inline::opt_out().await;
         if !pause.is_zero() {
             tokio::time::sleep(pause).await;
         }

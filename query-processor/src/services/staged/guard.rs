@@ -98,6 +98,8 @@ impl StagedGuard {
         }
         let (guard, tables) = (self.clone(), tables.into_iter().map(|(table, _)| table).collect());
         Box::pin(async move {
+            // The check reads staged blocks from storage, which may block.
+            runtime::inline::opt_out().await;
             match guard.admit(&request, tables).await {
                 Ok(()) => guard.forward(session, request).await,
                 Err(invalid) => Outcome::Refused(invalid.into_refusal()),

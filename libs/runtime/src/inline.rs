@@ -1,0 +1,303 @@
+//! Inline tasks: tokio tasks that the thread which wakes them may poll itself.
+//!
+//! A commit passes through a chain of tasks, and each works for a few microseconds. Waking a worker
+//! thread for them costs more than their work. So a thread can open a *scope* with [`run`] or
+//! [`start`]. It then polls the inline tasks that it wakes, and those that they wake in turn.
+//!
+//! | an idle inline task is woken | it is polled by |
+//! | --- | --- |
+//! | in a scope | the scope's thread, before the scope ends |
+//! | anywhere else | its *host*, an ordinary tokio task |
+//!
+//! A task is never polled inside the call that wakes it, so that caller may hold locks. The thread
+//! that opens a scope must hold none. An inline task calls [`hand_off`] or [`opt_out`] before it
+//! blocks or works for long.
+
+use std::any::Any;
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, Wake, Waker};
+
+use parking_lot::Mutex;
+use protocol::journal::BoxFuture;
+use tokio::runtime::Handle;
+use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
+
+/// The maximum number of polls in one scope. The tasks that are still ready go to their hosts.
+const POLLS_MAX: usize = 128;
+
+thread_local! {
+    static IS_IN_SCOPE: Cell<bool> = const { Cell::new(false) };
+    /// The tasks that this thread's scope has yet to poll.
+    static READY: RefCell<VecDeque<Arc<Task>>> = const { RefCell::new(VecDeque::new()) };
+    /// The placement that the task being polled has asked for.
+    static REQUESTED: Cell<Placement> = const { Cell::new(Placement::Anywhere) };
+}
+
+/// Spawns an inline task on the current runtime. Its host polls it first.
+pub fn spawn<T: Send + 'static>(future: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
+    spawn_boxed(Box::pin(future))
+}
+
+fn spawn_boxed<T: Send + 'static>(future: BoxFuture<T>) -> JoinHandle<T> {
+    let (sender, mut output) = oneshot::channel();
+    // The send fails only if the host has been dropped.
+    let future = Box::pin(async move { drop(sender.send(future.await)) });
+    let host = Host(Task::new(Handle::current(), future, true));
+    tokio::spawn(async move {
+        host.await;
+        output.try_recv().expect("the task has completed")
+    })
+}
+
+/// Starts an inline task and polls it in a scope on this thread. The task gets a host on `runtime`
+/// only when it needs one.
+pub fn start(runtime: &Handle, future: BoxFuture<()>) {
+    let task = Task::new(runtime.clone(), future, false);
+    run(|| READY.with_borrow_mut(|ready| ready.push_back(task)));
+}
+
+/// Calls `work` in a scope, and then polls the inline tasks that it has woken. If this thread is in
+/// a scope already, that scope polls them.
+pub fn run(work: impl FnOnce()) {
+    if IS_IN_SCOPE.replace(true) {
+        return work();
+    }
+    let _scope = Scope;
+    work();
+    for task in std::iter::from_fn(next_ready).take(POLLS_MAX) {
+        // The task's timers and the tasks that it spawns belong to its own runtime.
+        let _entered = task.runtime.enter();
+        task.poll();
+    }
+}
+
+/// Whether this thread is in a scope.
+pub fn is_in_scope() -> bool {
+    IS_IN_SCOPE.get()
+}
+
+/// Lets the other ready tasks run first, like [`tokio::task::yield_now`], but stays in the scope.
+pub async fn yield_now() {
+    if is_in_scope() { reschedule().await } else { tokio::task::yield_now().await }
+}
+
+/// Moves the calling task to its host if a scope is polling it. A later scope may poll it again.
+pub async fn hand_off() {
+    while is_in_scope() {
+        REQUESTED.set(REQUESTED.get().max(Placement::HostOnce));
+        reschedule().await;
+    }
+}
+
+/// Moves the calling task to its host permanently. Does nothing in an ordinary task.
+pub async fn opt_out() {
+    REQUESTED.set(Placement::HostAlways);
+    hand_off().await;
+}
+
+async fn reschedule() {
+    let mut has_yielded = false;
+    poll_fn(|context| {
+        if std::mem::replace(&mut has_yielded, true) {
+            return Poll::Ready(());
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
+}
+
+fn next_ready() -> Option<Arc<Task>> {
+    READY.with_borrow_mut(VecDeque::pop_front)
+}
+
+/// Ends this thread's scope when dropped, and passes its remaining tasks to their hosts.
+struct Scope;
+
+impl Drop for Scope {
+    fn drop(&mut self) {
+        IS_IN_SCOPE.set(false);
+        std::iter::from_fn(next_ready).for_each(Task::wake_host);
+    }
+}
+
+/// Where a task may be polled, from the weakest restriction to the strongest.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Placement {
+    Anywhere,
+    HostOnce,
+    HostAlways,
+}
+
+enum Phase {
+    Idle(BoxFuture<()>),
+    /// The task is in a scope's queue, or its host has been woken.
+    Ready(BoxFuture<()>),
+    /// A thread has taken the future and is polling it.
+    Polling {
+        is_woken: bool,
+    },
+    /// The future has completed, panicked or been cancelled. Holds the payload of the panic.
+    Ended(Option<Box<dyn Any + Send>>),
+}
+
+struct State {
+    phase: Phase,
+    is_host_only: bool,
+    has_host: bool,
+    /// The host's waker, once the host has been polled.
+    host: Option<Waker>,
+}
+
+struct Task {
+    runtime: Handle,
+    /// This mutex is never held while the future is polled or dropped, or the host is woken.
+    state: Mutex<State>,
+}
+
+impl Task {
+    fn new(runtime: Handle, future: BoxFuture<()>, has_host: bool) -> Arc<Task> {
+        let state =
+            State { phase: Phase::Ready(future), is_host_only: false, has_host, host: None };
+        Arc::new(Task { runtime, state: Mutex::new(state) })
+    }
+
+    /// Takes the future in order to poll it. Returns `None` unless the task is ready.
+    fn take_ready(&self) -> Option<BoxFuture<()>> {
+        let mut state = self.state.lock();
+        match std::mem::replace(&mut state.phase, Phase::Polling { is_woken: false }) {
+            Phase::Ready(future) => Some(future),
+            other => {
+                state.phase = other;
+                None
+            }
+        }
+    }
+
+    /// Polls the future once, if the task is ready.
+    fn poll(self: &Arc<Task>) {
+        let Some(mut future) = self.take_ready() else { return };
+        let waker = Waker::from(self.clone());
+        let outer = REQUESTED.replace(Placement::Anywhere);
+        let polled = catch_unwind(AssertUnwindSafe(|| {
+            let context = &mut Context::from_waker(&waker);
+            match is_in_scope() {
+                // tokio's budget belongs to the task that opened the scope. If it ran out, tokio
+                // would suspend this task until that one yields.
+                true => Pin::new(&mut tokio::task::coop::unconstrained(&mut future)).poll(context),
+                false => future.as_mut().poll(context),
+            }
+        }));
+        let requested = REQUESTED.replace(outer);
+        match polled {
+            Ok(Poll::Pending) => self.suspend(future, requested),
+            Ok(Poll::Ready(())) => self.end(future, None),
+            Err(panic) => self.end(future, Some(panic)),
+        }
+    }
+
+    fn suspend(self: &Arc<Task>, future: BoxFuture<()>, requested: Placement) {
+        let mut state = self.state.lock();
+        state.is_host_only |= requested == Placement::HostAlways;
+        match state.phase {
+            Phase::Polling { is_woken: false } => state.phase = Phase::Idle(future),
+            Phase::Polling { is_woken: true } => {
+                state.phase = Phase::Ready(future);
+                let needs_host = state.is_host_only || requested == Placement::HostOnce;
+                drop(state);
+                self.clone().schedule(needs_host);
+            }
+            // The host was dropped during the poll.
+            Phase::Ended(_) => {
+                drop(state);
+                drop(future);
+            }
+            Phase::Idle(_) | Phase::Ready(_) => unreachable!("this thread has the future"),
+        }
+    }
+
+    fn end(&self, future: BoxFuture<()>, panic: Option<Box<dyn Any + Send>>) {
+        drop(future);
+        let mut state = self.state.lock();
+        state.phase = Phase::Ended(panic);
+        // Outside a scope, the caller is the host.
+        let host = state.host.take().filter(|_| is_in_scope());
+        drop(state);
+        if let Some(host) = host {
+            host.wake();
+        }
+    }
+
+    fn schedule(self: Arc<Task>, needs_host: bool) {
+        match is_in_scope() && !needs_host {
+            true => READY.with_borrow_mut(|ready| ready.push_back(self)),
+            false => self.wake_host(),
+        }
+    }
+
+    fn wake_host(self: Arc<Task>) {
+        let mut state = self.state.lock();
+        let (had_host, host) = (std::mem::replace(&mut state.has_host, true), state.host.take());
+        drop(state);
+        if let Some(host) = host {
+            host.wake();
+        } else if !had_host {
+            self.runtime.spawn(Host(self.clone()));
+        }
+    }
+}
+
+impl Wake for Task {
+    fn wake(self: Arc<Task>) {
+        let mut state = self.state.lock();
+        match std::mem::replace(&mut state.phase, Phase::Polling { is_woken: true }) {
+            Phase::Idle(future) => {
+                state.phase = Phase::Ready(future);
+                let needs_host = state.is_host_only;
+                drop(state);
+                self.schedule(needs_host);
+            }
+            Phase::Polling { .. } => {}
+            unchanged @ (Phase::Ready(_) | Phase::Ended(_)) => state.phase = unchanged,
+        }
+    }
+}
+
+/// The future of a task's host. It ends when the task ends, and dropping it cancels the task.
+struct Host(Arc<Task>);
+
+impl Future for Host {
+    type Output = ();
+
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
+        let task = &self.0;
+        task.state.lock().host = Some(context.waker().clone());
+        Task::poll(task);
+        let panic = match &mut task.state.lock().phase {
+            Phase::Ended(panic) => panic.take(),
+            Phase::Idle(_) | Phase::Ready(_) | Phase::Polling { .. } => return Poll::Pending,
+        };
+        match panic {
+            Some(panic) => resume_unwind(panic),
+            None => Poll::Ready(()),
+        }
+    }
+}
+
+impl Drop for Host {
+    fn drop(&mut self) {
+        let mut state = self.0.state.lock();
+        let removed = (std::mem::replace(&mut state.phase, Phase::Ended(None)), state.host.take());
+        drop(state);
+        drop(removed);
+    }
+}
+
+#[cfg(test)]
+mod tests;
