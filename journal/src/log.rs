@@ -237,7 +237,7 @@ impl Log {
         let snapshot_bytes: u64 = snapshots.map(|snapshot| snapshot.len() as u64 + 256).sum();
         let first = config.segment_bytes.min(FIRST_SEGMENT_BYTES_MAX);
         let needed = first.max(snapshot_bytes + SEGMENT_BYTES_MIN);
-        let spare = segment::prepare(&*files, path.clone(), needed)
+        let spare = segment::prepare(&*files, path.clone(), needed, segment::Fill::Zeros)
             .map_err(OpenError::files(&path, "prepare"))?;
         let header =
             SegmentHeader { identity: config.identity, sequence: sequence + 1, previous_end };
@@ -249,6 +249,7 @@ impl Log {
             file: spare.file.clone(),
             path: path.clone(),
             bytes: spare.bytes,
+            unwritten: spare.unwritten,
             end: format::DATA_START,
             segments: written,
             metadata,

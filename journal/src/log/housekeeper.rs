@@ -9,11 +9,11 @@ use std::sync::atomic::Ordering;
 use runtime::fault_injection::{Mark, reached};
 
 use super::Shared;
-use super::segment::{Spare, prepare, spare_path};
+use super::segment::{Fill, Spare, prepare, spare_path};
 use super::state::{LiveSegment, State};
 
 enum Task {
-    Prepare(u64),
+    Prepare(u64, Fill),
     Remove(u64, LiveSegment),
     End,
 }
@@ -52,8 +52,8 @@ pub(crate) fn run_pending(shared: &Shared) {
 fn perform(shared: &Shared, task: Task) -> bool {
     match task {
         Task::End => return false,
-        Task::Prepare(bytes) => {
-            let result = prepare(&*shared.files, next_spare(shared), bytes);
+        Task::Prepare(bytes, fill) => {
+            let result = prepare(&*shared.files, next_spare(shared), bytes, fill);
             finish(shared, result);
         }
         Task::Remove(sequence, segment) => remove(shared, sequence, segment),
@@ -79,7 +79,7 @@ fn next_task(state: &mut State) -> Option<Task> {
         return None;
     }
     state.space.preparing = true;
-    Some(Task::Prepare(bytes))
+    Some(Task::Prepare(bytes, state.space.requested_fill))
 }
 
 fn finish(shared: &Shared, result: io::Result<Spare>) {
@@ -136,7 +136,8 @@ fn remove(shared: &Shared, sequence: u64, segment: LiveSegment) {
             // Sync the rename before the file is reused, or a crash could restore the old name with
             // new contents.
             shared.files.sync_directory(directory)?;
-            return Ok(Some(Spare { path, file: segment.file.clone(), bytes: size }));
+            let file = segment.file.clone();
+            return Ok(Some(Spare { path, file, bytes: size, unwritten: size }));
         }
         shared.files.remove(&segment.path)?;
         // Sync before removing the next segment: recovery treats a gap in the sequence as

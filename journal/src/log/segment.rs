@@ -4,17 +4,39 @@
 //! header, renames it to `N.log` and syncs the directory. So a `.log` file always has a valid
 //! header, and recovery may delete any spare. The header also records where the previous segment's
 //! records end.
+//!
+//! The first write to a preallocated block changes file system metadata, which makes its fsync
+//! slower. A segment is therefore filled with zeros in advance, unless a bulk append has asked for
+//! it. For a bulk append the slower fsync costs less than writing every block twice.
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use protocol::threshold::Threshold;
 use runtime::files::{File, Files};
 
 use super::format::SegmentHeader;
 
 /// The size of each write when zero-filling a segment.
 const ZEROS_BYTES: usize = 1 << 20;
+/// An append or a batch of at least this many bytes is a bulk append.
+const BULK_BYTES: Threshold = Threshold::new(128 << 10, 256..=4_096);
+
+/// How a new segment's blocks are prepared. Either way they read as zeros.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Fill {
+    #[default]
+    Zeros,
+    AllocateOnly,
+}
+
+impl Fill {
+    /// The preparation that suits appends of `bytes` bytes.
+    pub fn for_append(bytes: u64) -> Fill {
+        if bytes >= BULK_BYTES.get() as u64 { Fill::AllocateOnly } else { Fill::Zeros }
+    }
+}
 
 /// A preallocated segment file that is not yet part of the WAL.
 pub(crate) struct Spare {
@@ -22,6 +44,8 @@ pub(crate) struct Spare {
     pub file: Arc<dyn File>,
     /// The file's length.
     pub bytes: u64,
+    /// The offset from which the file's blocks are allocated but have never been written.
+    pub unwritten: u64,
 }
 
 pub(crate) fn segment_path(directory: &Path, sequence: u64) -> PathBuf {
@@ -43,23 +67,28 @@ pub(crate) fn is_spare_name(name: &str) -> bool {
     name.starts_with("spare-") && name.ends_with(".segment")
 }
 
-/// Creates a spare segment of `bytes` bytes. It is zero-filled, so that later writes change no file
-/// system metadata and fsync is cheap.
-pub(crate) fn prepare(files: &dyn Files, path: PathBuf, bytes: u64) -> io::Result<Spare> {
+/// Creates a spare segment of `bytes` bytes.
+pub(crate) fn prepare(
+    files: &dyn Files,
+    path: PathBuf,
+    bytes: u64,
+    fill: Fill,
+) -> io::Result<Spare> {
+    let unwritten = if fill == Fill::Zeros { bytes } else { 0 };
     let file = files.create(&path)?;
     let filled = (|| {
         file.preallocate(bytes)?;
-        let zeros = vec![0; ZEROS_BYTES.min(bytes as usize)];
+        let zeros = vec![0; ZEROS_BYTES.min(unwritten as usize)];
         let mut offset = 0;
-        while offset < bytes {
-            let count = zeros.len().min((bytes - offset) as usize);
+        while offset < unwritten {
+            let count = zeros.len().min((unwritten - offset) as usize);
             file.write_at(&zeros[..count], offset)?;
             offset += count as u64;
         }
         file.sync_all()
     })();
     match filled {
-        Ok(()) => Ok(Spare { path, file, bytes }),
+        Ok(()) => Ok(Spare { path, file, bytes, unwritten }),
         Err(error) => {
             // Ignore an error: recovery removes any spare segment file that remains.
             let _ = files.remove(&path);

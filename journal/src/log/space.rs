@@ -16,6 +16,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use runtime::fault_injection::{Mark, Site, fires, reached};
 
 use super::format::{DATA_START, record_bytes};
+use super::segment::Fill;
 use super::{Log, Shared};
 use crate::error::LogFailure;
 
@@ -146,6 +147,7 @@ impl Shared {
         }
         let requested_bytes = (bytes + 2 * reserve + DATA_START).max(self.config.segment_bytes);
         space.requested_bytes = Some(space.requested_bytes.unwrap_or(0).max(requested_bytes));
+        space.requested_fill = Fill::for_append(bytes);
         self.housekeeping.notify_all();
         // Wait for an allocation attempt that has not started yet, because one that is in progress
         // may be creating a segment that is too small.

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use protocol::journal::JournalEntry;
 use runtime::files::File;
 
-use super::segment::Spare;
+use super::segment::{Fill, Spare};
 use crate::error::LogFailure;
 
 /// An entry's identity within its group.
@@ -132,6 +132,8 @@ pub(crate) struct Space {
     /// If set, the background thread is asked to prepare a spare segment file of at least this
     /// size.
     pub requested_bytes: Option<u64>,
+    /// How the requested spare segment is prepared.
+    pub requested_fill: Fill,
     /// Whether the housekeeper thread is preparing a spare segment file.
     pub preparing: bool,
     /// The number of finished attempts to allocate a spare segment. A caller that is waiting to

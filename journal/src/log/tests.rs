@@ -323,3 +323,31 @@ fn idle_wal_does_no_io() {
     assert_eq!(files.used(), before);
     log.close();
 }
+
+#[test]
+fn bulk_append_gets_a_segment_without_zeros_and_later_small_appends_survive() {
+    const SEGMENT_BYTES: u64 = 1 << 20;
+    let files = SimulatedFiles::new();
+    let config = LogConfig { segment_bytes: SEGMENT_BYTES, ..config() };
+    let log = Log::open(Arc::new(files.clone()), config.clone()).expect("opens");
+    append(&log, 0, vec![entry(0, 1, 0, 600 << 10)]).expect("durable");
+    let unwritten = loop {
+        if let Some(spare) = &log.shared.state.lock().space.spare {
+            break spare.unwritten;
+        }
+        std::thread::yield_now();
+    };
+    assert_eq!(unwritten, 0);
+    // The second bulk entry starts the new segment. The small entries fill it and start a third.
+    append(&log, 0, vec![entry(0, 1, 1, 600 << 10)]).expect("durable");
+    for index in 2..60 {
+        append(&log, 0, vec![entry(0, 1, index, 10_000)]).expect("durable");
+    }
+    assert_eq!(log.segment_count(), 3);
+    log.close();
+    let second = files.open(&segment_files(&files)[1]).expect("exists");
+    assert_eq!(second.size().expect("size"), SEGMENT_BYTES);
+    let log = Log::open(Arc::new(files.clone()), config).expect("recovers");
+    assert_eq!(read_all(&log, 0).len(), 60);
+    log.close();
+}

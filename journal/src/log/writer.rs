@@ -28,7 +28,7 @@ use super::Shared;
 use super::format::{
     DATA_START, KEEP_NONE, RecordHeader, RecordKind, SegmentHeader, checksum, record_bytes,
 };
-use super::segment::{Spare, activate};
+use super::segment::{Fill, Spare, activate};
 use super::state::{
     Completion, EntryId, GroupMetadata, LiveSegment, LogEntry, Placed, Request, StoredVote,
 };
@@ -42,6 +42,8 @@ const BATCH_BYTES_MAX: u64 = 8 << 20;
 const COPY_BYTES_MAX: usize = 16 << 10;
 /// The buffer capacity that the writer keeps between batches.
 const KEPT_ARENA_BYTES: usize = 1 << 20;
+/// The number of zeros that follow a small batch which reaches blocks that were never written.
+const ZEROS_AHEAD_BYTES: u64 = 256 << 10;
 /// The interval between retries on a full disk.
 const FULL_DISK_PAUSE: Duration = Duration::from_millis(200);
 
@@ -57,6 +59,8 @@ pub(crate) struct Writer {
     pub file: Arc<dyn File>,
     pub path: PathBuf,
     pub bytes: u64,
+    /// The offset from which the current segment's blocks have never been written.
+    pub unwritten: u64,
     /// The offset of the next record in the current segment.
     pub end: u64,
     /// The WAL's segments, oldest first. The last one is being written.
@@ -312,12 +316,13 @@ impl Writer {
         if let Err(failure) = self.write_batch(&batch, reserved_bytes, &mut completions) {
             return Err((failure, completions));
         }
+        let fill = Fill::for_append(batch.bytes);
         batch.clear();
         self.batch = batch;
         if purged {
             self.collect_obsolete();
         }
-        self.ask_for_spare();
+        self.ask_for_spare(fill);
         Ok(())
     }
 
@@ -356,7 +361,9 @@ impl Writer {
         completions: &mut Vec<Completion>,
     ) -> Result<(), LogFailure> {
         if batch.bytes > 0 {
-            self.write_slices(batch)?;
+            let zeros = self.zeros_after(batch);
+            self.write_slices(batch, zeros)?;
+            self.unwritten = self.unwritten.max(self.end + batch.bytes + zeros);
             let started = Instant::now();
             self.file.sync_data().map_err(|error| self.failure("sync", error))?;
             self.metrics.record_sync(started.elapsed(), batch.bytes, batch.records);
@@ -379,8 +386,22 @@ impl Writer {
         Ok(())
     }
 
-    fn write_slices(&self, batch: &Batch) -> Result<(), LogFailure> {
-        let slices = batch.slices();
+    /// The number of zeros to write after `batch`. When small batches follow a bulk load in a
+    /// segment that was not zero-filled, the zeros spare most of them a slow fsync.
+    fn zeros_after(&self, batch: &Batch) -> u64 {
+        let end = self.end + batch.bytes;
+        match end > self.unwritten && Fill::for_append(batch.bytes) == Fill::Zeros {
+            true => ZEROS_AHEAD_BYTES.min(self.bytes.saturating_sub(end)),
+            false => 0,
+        }
+    }
+
+    fn write_slices(&self, batch: &Batch, zeros: u64) -> Result<(), LogFailure> {
+        let zeros = vec![0; zeros as usize];
+        let mut slices = batch.slices();
+        if !zeros.is_empty() {
+            slices.push(IoSlice::new(&zeros));
+        }
         loop {
             match self.file.write_vectored_at(&slices, self.end) {
                 Ok(()) => return Ok(()),
@@ -431,6 +452,7 @@ impl Writer {
         self.file = spare.file;
         self.path = path;
         self.bytes = spare.bytes;
+        self.unwritten = spare.unwritten;
         self.end = DATA_START;
         let highest = BTreeMap::new();
         self.segments.push(WrittenSegment { sequence, has_checkpoint: false, highest });
@@ -496,6 +518,7 @@ impl Writer {
             let requested_bytes = needed.max(self.shared.config.segment_bytes);
             state.space.requested_bytes =
                 Some(state.space.requested_bytes.unwrap_or(0).max(requested_bytes));
+            state.space.requested_fill = Fill::for_append(needed - DATA_START);
             self.shared.housekeeping.notify_all();
             let attempts = state.space.attempts;
             if self.shared.runs_as_task {
@@ -525,7 +548,7 @@ impl Writer {
 
     /// Asks the background thread to prepare the next segment file once the current segment is half
     /// full.
-    fn ask_for_spare(&self) {
+    fn ask_for_spare(&self, fill: Fill) {
         let mut state = self.shared.state.lock();
         let space = &mut state.space;
         let half_used = self.end > self.bytes / 2;
@@ -535,6 +558,7 @@ impl Writer {
             space.requested_bytes.is_none() && !space.preparing && space.last_error.is_none();
         if half_used && idle && space.spare.is_none() {
             space.requested_bytes = Some(self.shared.config.segment_bytes);
+            space.requested_fill = fill;
             self.shared.housekeeping.notify_all();
         }
     }
