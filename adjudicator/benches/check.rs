@@ -75,7 +75,8 @@ fn commit(criterion: &mut Criterion) {
                                 key: key(number),
                                 value: None,
                                 class: Some(ConflictClass::Exclusive),
-                            }],
+                            }]
+                            .into(),
                             row_deltas: Vec::new(),
                             checks: vec![],
                             ranges: vec![],

@@ -112,8 +112,8 @@ impl Fences {
     pub fn place(&mut self, prepared: Prepared, mode: FenceMode) {
         let id = prepared.id;
         if mode == FenceMode::Keys {
-            for check in &prepared.part.keys {
-                self.keys.entry(check.key.clone()).or_default().push((id, check.class));
+            for (key, class) in prepared.part.keys.iter() {
+                self.keys.entry(prepared.part.keys.share(key)).or_default().push((id, class));
             }
             self.ranges.extend(prepared.part.ranges.iter().map(|range| (id, range.clone())));
             self.schema.extend(prepared.part.schema.iter().map(|used| (id, *used)));
@@ -125,11 +125,11 @@ impl Fences {
     /// Forgets the vote and releases its fences.
     pub fn remove(&mut self, id: &TransactionId) -> Option<Prepared> {
         let prepared = self.prepared.remove(id)?;
-        for check in &prepared.part.keys {
-            if let Some(holders) = self.keys.get_mut(&check.key) {
+        for (key, _) in prepared.part.keys.iter() {
+            if let Some(holders) = self.keys.get_mut(key) {
                 holders.retain(|(holder, _)| holder != id);
                 if holders.is_empty() {
-                    self.keys.remove(&check.key);
+                    self.keys.remove(key);
                 }
             }
         }
@@ -144,7 +144,7 @@ impl Fences {
     }
 
     /// Adds to `found` the fences that affect an access to `key` with the conflict class `class`.
-    pub fn find_key_blockers(&self, key: &Bytes, class: ConflictClass, found: &mut Vec<Blocker>) {
+    pub fn find_key_blockers(&self, key: &[u8], class: ConflictClass, found: &mut Vec<Blocker>) {
         for (holder, theirs) in self.keys.get(key).into_iter().flatten() {
             add(found, *holder, relation(class, *theirs), key);
         }
@@ -152,7 +152,7 @@ impl Fences {
             return;
         }
         for (holder, range) in &self.ranges {
-            if *key >= range.start && *key < range.end {
+            if *key >= range.start[..] && *key < range.end[..] {
                 add(found, *holder, relation(class, ConflictClass::Read), key);
             }
         }
@@ -174,14 +174,14 @@ impl Fences {
     /// Adds to `found` the fences that affect a use of a table's schema.
     pub fn find_schema_blockers(&self, used: SchemaUse, found: &mut Vec<Blocker>) {
         for (holder, theirs) in &self.schema {
-            add(found, *holder, schema_history::relation(used, *theirs), &Bytes::new());
+            add(found, *holder, schema_history::relation(used, *theirs), &[]);
         }
     }
 }
 
-fn add(found: &mut Vec<Blocker>, holder: TransactionId, relation: Relation, key: &Bytes) {
+fn add(found: &mut Vec<Blocker>, holder: TransactionId, relation: Relation, key: &[u8]) {
     if relation != Relation::Free {
-        found.push(Blocker { holder, relation, key: key.clone() });
+        found.push(Blocker { holder, relation, key: Bytes::copy_from_slice(key) });
     }
 }
 
@@ -196,7 +196,6 @@ pub enum FenceMode {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use protocol::transaction::Check;
 
     fn id(number: u128) -> TransactionId {
         TransactionId(uuid::Uuid::from_u128(number))
@@ -208,7 +207,7 @@ mod tests {
             tau_start: Timestamp(1),
             deciding_shard: ShardId(0),
             part: Part {
-                keys: vec![Check { key: Bytes::from_static(key), class }],
+                keys: [(key, class)].into_iter().collect(),
                 ranges: vec![RangeCheck {
                     start: Bytes::from_static(b"m"),
                     end: Bytes::from_static(b"p"),

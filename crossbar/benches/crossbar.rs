@@ -31,7 +31,7 @@ fn entry(taus: impl Iterator<Item = u64>) -> Arc<JournalEntry> {
         id: TransactionId(Uuid::from_u128(u128::from(tau))),
         tau_start: Timestamp(tau - 1),
         tau_commit: Timestamp(tau),
-        writes: Vec::new(),
+        writes: Default::default(),
         row_deltas: Vec::new(),
     });
     Arc::new(JournalEntry::Transactions(transactions.collect()))

@@ -121,7 +121,7 @@ impl World {
             id: TransactionId(Uuid::from_u128(u128::from(tau))),
             tau_start: Timestamp(tau - 1),
             tau_commit: Timestamp(tau),
-            writes: Vec::new(),
+            writes: Default::default(),
             row_deltas: Vec::new(),
         };
         let entry = Arc::new(JournalEntry::Transactions(vec![transaction]));
@@ -284,7 +284,7 @@ fn back_pressure_blocks_only_the_full_journal_until_it_drains() {
             id: TransactionId(Uuid::from_u128(1)),
             tau_start: Timestamp(tau - 1),
             tau_commit: Timestamp(tau),
-            writes: vec![DecidedWrite { key: vec![1].into(), value }],
+            writes: vec![DecidedWrite { key: vec![1].into(), value }].into(),
             row_deltas: Vec::new(),
         }]);
         crossbar.deliver(JournalId(0), vec![(Position(1), Arc::new(entry))]);

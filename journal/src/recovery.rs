@@ -260,7 +260,7 @@ mod tests {
             id: TransactionId(Default::default()),
             tau_start: Timestamp::ZERO,
             tau_commit: Timestamp(*tau),
-            writes: Vec::new(),
+            writes: Default::default(),
             row_deltas: Vec::new(),
         };
         JournalEntry::Transactions(taus.iter().map(commit).collect())

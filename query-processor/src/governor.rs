@@ -196,14 +196,10 @@ pub fn release_commit(request: &CommitRequest) {
     const SPARE_CAPACITY_FACTOR: usize = 2;
     const KEY_OVERHEAD_BYTES: usize = 256;
     const TASK_BYTES: usize = 4 << 10;
-    let values = request.writes.iter().filter_map(|write| write.value.as_ref());
-    let keys = request
-        .writes
-        .iter()
-        .map(|write| &write.key)
-        .chain(request.row_deltas.iter().map(|row_delta| &row_delta.key))
+    let written = request.writes.size_bytes() + request.writes.len() * KEY_OVERHEAD_BYTES;
+    let keys = (request.row_deltas.iter().map(|row_delta| &row_delta.key))
         .chain(request.checks.iter().map(|check| &check.key))
         .chain(request.ranges.iter().flat_map(|range| [&range.start, &range.end]));
-    let sizes = keys.map(|key| key.len() + KEY_OVERHEAD_BYTES).chain(values.map(bytes::Bytes::len));
+    let sizes = keys.map(|key| key.len() + KEY_OVERHEAD_BYTES).chain([written]);
     limits::release(SPARE_CAPACITY_FACTOR * sizes.sum::<usize>() + TASK_BYTES);
 }

@@ -43,7 +43,7 @@ fn delivery(tau: &mut u64, keys: impl Iterator<Item = u64>, random: &mut StdRng)
                 id: TransactionId(Uuid::now_v7()),
                 tau_start: Timestamp(*tau - 1),
                 tau_commit: Timestamp(*tau),
-                writes: vec![DecidedWrite { key: key(number), value: Some(row.into()) }],
+                writes: vec![DecidedWrite { key: key(number), value: Some(row.into()) }].into(),
                 row_deltas: Vec::new(),
             }
         })

@@ -58,7 +58,7 @@ fn writes_of(
     transaction: &DecidedTransaction,
     share: StorageShard,
 ) -> impl Iterator<Item = Write<'_>> {
-    let writes = transaction.writes.iter().map(|write| (&write.key[..], write.value.as_deref()));
+    let writes = transaction.writes.iter().map(|write| (write.key, write.value));
     writes.filter(move |(key, _)| share.has(key))
 }
 

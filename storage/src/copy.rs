@@ -227,7 +227,7 @@ mod tests {
             id: TransactionId(uuid::Uuid::from_u128(tau.into())),
             tau_start: Timestamp(tau - 1),
             tau_commit: Timestamp(tau),
-            writes: vec![DecidedWrite { key, value: Some(Bytes::from_static(value)) }],
+            writes: vec![DecidedWrite { key, value: Some(Bytes::from_static(value)) }].into(),
             row_deltas: Vec::new(),
         }]));
         let transactions = DeliveredTransaction::new(JournalId(0), entry, 0).into_iter().collect();

@@ -57,12 +57,14 @@ impl Watch {
     /// Records the watched keys that `transaction` changes. Returns `false` once the watch has
     /// overflowed, that is, has recorded too many keys.
     fn note(&self, transaction: &DecidedTransaction) -> bool {
-        let written = transaction.writes.iter().map(|write| &write.key);
-        let added = transaction.row_deltas.iter().map(|row_delta| &row_delta.key);
+        let written = transaction.writes.iter().map(|write| write.key);
+        let added = transaction.row_deltas.iter().map(|row_delta| &row_delta.key[..]);
         let mut guard = self.changed.lock();
         let Some(changed) = guard.as_mut() else { return false };
-        for key in written.chain(added).filter(|key| self.start <= **key && **key < self.end) {
-            changed.insert(key[..].into(), transaction.tau_commit);
+        for key in
+            written.chain(added).filter(|key| self.start[..] <= **key && **key < self.end[..])
+        {
+            changed.insert(key.into(), transaction.tau_commit);
         }
         if changed.len() > WATCHED_KEYS_MAX {
             *guard = None;

@@ -18,13 +18,11 @@
 use std::collections::VecDeque;
 
 use protocol::adjudication::{ShardStatus, StatusQuery};
-use protocol::transaction::{
-    CommitRequest, DecidedTransaction, DecidedWrite, Outcome, Refusal, SchemaUse,
-};
+use protocol::transaction::{CommitRequest, DecidedTransaction, Outcome, Refusal, SchemaUse};
 use protocol::{ClockReading, Timestamp, TransactionId};
 
 use super::events::{Output, reply, unknown_outcome};
-use super::validation::{Footprint, Scope, Validation, request_keys};
+use super::validation::{Footprint, Scope, Validation};
 use super::{Adjudicator, PendingCommit, WaitFor, Waiter};
 use crate::config::Mutation;
 use crate::outcomes::Record;
@@ -100,7 +98,7 @@ impl Adjudicator {
             schema: &request.schema,
             scope: Scope::SingleShard,
         };
-        match self.validate(&footprint, request_keys(&request)) {
+        match self.validate(&footprint, request.checked_keys()) {
             Validation::Refuse(refusal) => {
                 if self.must_raise_ceiling_to_abort(request.tau_start, &refusal) {
                     let needed = now.latest.max(request.tau_start.next());
@@ -115,21 +113,16 @@ impl Adjudicator {
             Validation::Pass => {
                 let tau_commit = self.issue_timestamp(now, request.tau_start, Timestamp::ZERO);
                 let cutoff = self.history_cutoff(now);
-                for (key, class) in request_keys(&request) {
+                for (key, class) in request.checked_keys() {
                     let floor = self.history.record(key, class, tau_commit, request.id, cutoff);
                     self.floor = self.floor.max(floor.unwrap_or_default());
                 }
                 self.record_schema(&request.schema, tau_commit);
-                let writes = request
-                    .writes
-                    .into_iter()
-                    .map(|write| DecidedWrite { key: write.key, value: write.value })
-                    .collect();
                 let decided = DecidedTransaction {
                     id: request.id,
                     tau_start: request.tau_start,
                     tau_commit,
-                    writes,
+                    writes: request.writes.into(),
                     row_deltas: request.row_deltas,
                 };
                 self.add_to_batch(decided, outputs);

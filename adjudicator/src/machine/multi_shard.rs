@@ -57,7 +57,7 @@ use protocol::transaction::{DecidedTransaction, Outcome, Refusal, Unavailability
 use protocol::{ClockReading, ShardId, Timestamp, TransactionId};
 
 use super::events::{Output, reply};
-use super::validation::{Footprint, Scope, Validation, check_keys};
+use super::validation::{Footprint, Scope, Validation};
 use super::{Adjudicator, WaitFor, Waiter};
 use crate::config::Mutation;
 use crate::fences::{FenceMode, Phase, Prepared, VoteTally};
@@ -154,7 +154,7 @@ impl Adjudicator {
             schema: &prepare.part.schema,
             scope: Scope::MultiShard,
         };
-        match self.validate(&footprint, check_keys(&prepare.part.keys)) {
+        match self.validate(&footprint, prepare.part.keys.iter()) {
             Validation::Refuse(refusal) => {
                 if prepare.deciding_part.is_some()
                     && self.must_raise_ceiling_to_abort(prepare.tau_start, &refusal)
@@ -416,9 +416,8 @@ impl Adjudicator {
 
     fn record_part(&mut self, now: ClockReading, prepared: &Prepared, tau_commit: Timestamp) {
         let cutoff = self.history_cutoff(now);
-        for check in &prepared.part.keys {
-            let floor =
-                self.history.record(&check.key, check.class, tau_commit, prepared.id, cutoff);
+        for (key, class) in prepared.part.keys.iter() {
+            let floor = self.history.record(key, class, tau_commit, prepared.id, cutoff);
             self.floor = self.floor.max(floor.unwrap_or_default());
         }
         self.record_schema(&prepared.part.schema, tau_commit);

@@ -10,7 +10,7 @@
 
 use bytes::Bytes;
 use protocol::key::table_of;
-use protocol::transaction::{Check, CommitRequest, ConflictClass, RangeCheck, Refusal, SchemaUse};
+use protocol::transaction::{ConflictClass, RangeCheck, Refusal, SchemaUse};
 use protocol::{TableId, Timestamp, TransactionId};
 
 use super::Adjudicator;
@@ -47,7 +47,7 @@ impl Adjudicator {
     pub(super) fn validate<'a>(
         &mut self,
         footprint: &Footprint<'_>,
-        keys: impl Iterator<Item = (&'a Bytes, ConflictClass)> + Clone,
+        keys: impl Iterator<Item = (&'a [u8], ConflictClass)> + Clone,
     ) -> Validation {
         if footprint.tau_start < self.floor {
             return Validation::Refuse(Refusal::TooOld { floor: self.floor });
@@ -58,7 +58,10 @@ impl Adjudicator {
                 continue;
             }
             if let Some(found) = self.history.check(key, class, footprint.tau_start) {
-                return Validation::Refuse(data_conflict(key.clone(), Some(found.writer)));
+                return Validation::Refuse(data_conflict(
+                    Bytes::copy_from_slice(key),
+                    Some(found.writer),
+                ));
             }
         }
         for used in footprint.schema {
@@ -81,7 +84,7 @@ impl Adjudicator {
     fn check_fences<'a>(
         &self,
         footprint: &Footprint<'_>,
-        keys: impl Iterator<Item = (&'a Bytes, ConflictClass)>,
+        keys: impl Iterator<Item = (&'a [u8], ConflictClass)>,
     ) -> Validation {
         let mut found = Vec::new();
         keys.for_each(|(key, class)| self.fences.find_key_blockers(key, class, &mut found));
@@ -150,21 +153,6 @@ impl Adjudicator {
     ) -> bool {
         !matches!(refusal, Refusal::TooOld { .. }) && tau_start >= self.ceiling
     }
-}
-
-pub(super) fn request_keys(
-    request: &CommitRequest,
-) -> impl Iterator<Item = (&Bytes, ConflictClass)> + Clone {
-    let written =
-        request.writes.iter().filter_map(|write| write.class.map(|class| (&write.key, class)));
-    let added = request.row_deltas.iter().map(|one| (&one.key, ConflictClass::Delta));
-    written.chain(added).chain(check_keys(&request.checks))
-}
-
-pub(super) fn check_keys(
-    checks: &[Check],
-) -> impl Iterator<Item = (&Bytes, ConflictClass)> + Clone {
-    checks.iter().map(|check| (&check.key, check.class))
 }
 
 fn data_conflict(key: Bytes, winner: Option<TransactionId>) -> Refusal {

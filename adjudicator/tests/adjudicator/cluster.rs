@@ -390,7 +390,10 @@ async fn concurrent_multi_shard_commits_miss_no_write_conflict() {
     for one in &all {
         assert_eq!(acknowledged.get(&one.id), Some(&one.tau_commit));
         for write in &one.writes {
-            writers.entry(write.key.clone()).or_default().push((one.tau_commit, one.tau_start));
+            writers
+                .entry(one.writes.share(write.key))
+                .or_default()
+                .push((one.tau_commit, one.tau_start));
         }
     }
     for spans in writers.values_mut() {

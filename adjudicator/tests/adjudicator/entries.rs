@@ -37,7 +37,7 @@ fn sent(adjudicator: &mut Adjudicator, commits: std::ops::Range<u8>) -> Vec<usiz
         let request = CommitRequest {
             id: TransactionId(uuid::Uuid::from_u128(u128::from(number) + 1)),
             tau_start: Timestamp(NOW - 1),
-            writes: vec![write],
+            writes: vec![write].into(),
             row_deltas: Vec::new(),
             checks: Vec::new(),
             ranges: Vec::new(),

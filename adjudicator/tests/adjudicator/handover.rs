@@ -88,7 +88,7 @@ fn write(number: u32, key: u32, tau_start: u64) -> CommitRequest {
     CommitRequest {
         id: id(number),
         tau_start: Timestamp(tau_start),
-        writes: vec![Write { key, value: None, class: Some(ConflictClass::Exclusive) }],
+        writes: vec![Write { key, value: None, class: Some(ConflictClass::Exclusive) }].into(),
         row_deltas: Vec::new(),
         checks: Vec::new(),
         ranges: Vec::new(),

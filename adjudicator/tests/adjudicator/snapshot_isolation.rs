@@ -93,7 +93,7 @@ fn request(number: usize, now: u64, plan: &Plan) -> CommitRequest {
     CommitRequest {
         id: TransactionId(uuid::Uuid::from_u128(number as u128 + 1)),
         tau_start: Timestamp(now.saturating_sub(plan.age)),
-        writes,
+        writes: writes.into(),
         row_deltas,
         checks: plan
             .checks
@@ -110,7 +110,10 @@ fn request(number: usize, now: u64, plan: &Plan) -> CommitRequest {
 }
 
 fn claims(request: &CommitRequest) -> Vec<(Bytes, ConflictClass)> {
-    let written = request.writes.iter().filter_map(|write| Some((write.key.clone(), write.class?)));
+    let written = request
+        .writes
+        .iter()
+        .filter_map(|write| Some((request.writes.share(write.key), write.class?)));
     let added = request.row_deltas.iter().map(|one| (one.key.clone(), ConflictClass::Delta));
     written
         .chain(added)

@@ -230,8 +230,7 @@ enum Operation<'a> {
 fn write_commits(commits: &[DeliveredTransaction], writer: &mut LayerWriter<'_>) -> Result<()> {
     let mut operations = Vec::with_capacity(commits.iter().map(|commit| commit.keys()).sum());
     for commit in commits {
-        let writes =
-            commit.writes.iter().map(|one| (&one.key[..], Operation::Write(one.value.as_deref())));
+        let writes = commit.writes.iter().map(|one| (one.key, Operation::Write(one.value)));
         let deltas =
             commit.row_deltas.iter().map(|one| (&one.key[..], Operation::Add(&one.deltas)));
         let archived = writes.chain(deltas).filter(|(key, _)| is_archived(key));

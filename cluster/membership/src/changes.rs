@@ -90,7 +90,7 @@ impl MembershipChanges {
         CommitRequest {
             id: TransactionId(id),
             tau_start,
-            writes,
+            writes: writes.into(),
             row_deltas: Vec::new(),
             checks: Vec::new(),
             ranges: Vec::new(),

@@ -189,13 +189,9 @@ impl Commit for CommitService {
         if let Err(refusal) = key_guard::check(&request, has_old_nodes, is_stored) {
             return Box::pin(std::future::ready(Outcome::Refused(refusal)));
         }
-        let sizes = request
-            .writes
-            .iter()
-            .map(|write| write.key.len() + write.value.as_ref().map_or(0, bytes::Bytes::len))
-            .chain([size_of_row_deltas(&request.row_deltas)]);
+        let bytes = request.writes.size_bytes() + size_of_row_deltas(&request.row_deltas);
         let now_ms = self.context.clock.now().latest.0 / 1_000_000;
-        if !self.context.platform.has_space(sizes.sum::<usize>() as u64, now_ms) {
+        if !self.context.platform.has_space(bytes as u64, now_ms) {
             let refused = Outcome::Refused(Refusal::DiskFull);
             return Box::pin(std::future::ready(refused));
         }

@@ -361,14 +361,14 @@ impl Service for AddressService {
 impl DeliverySink for Membership {
     fn apply(&self, delivery: &Delivery) -> Result<(), ApplyError> {
         let table = NODE_TABLE.0.to_be_bytes();
-        let writes = delivery.transactions.iter().flat_map(|one| one.writes.iter());
+        let writes = delivery.transactions.iter().flat_map(|one| one.writes.system_writes());
         let mut snapshot = None;
         for write in writes.filter(|write| write.key.starts_with(&table)) {
             let snapshot = snapshot.get_or_insert_with(|| MembershipSnapshot {
                 nodes: Vec::new(),
                 settings: self.settings(),
             });
-            if !write.value.as_deref().is_some_and(|value| snapshot.insert_row(&write.key, value)) {
+            if !write.value.is_some_and(|value| snapshot.insert_row(write.key, value)) {
                 let key = &write.key[PREFIX_BYTES..];
                 tracing::error!(?key, "could not decode a row of the membership table");
             }

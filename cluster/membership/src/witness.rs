@@ -5,7 +5,7 @@ use std::sync::Arc;
 use protocol::delivery::{ApplyError, DeliveredTransaction, Delivery, DeliverySink};
 use protocol::journal::JournalEntry;
 use protocol::key::{NODE_TABLE, table_of};
-use protocol::transaction::{DecidedTransaction, DecidedWrite};
+use protocol::transaction::DecidedTransaction;
 use storage::Storage;
 
 use crate::hooks::Mutation;
@@ -19,10 +19,9 @@ pub struct WitnessSink {
 
 impl DeliverySink for WitnessSink {
     fn apply(&self, delivery: &Delivery) -> Result<(), ApplyError> {
-        let is_membership = |write: &DecidedWrite| table_of(&write.key) == Some(NODE_TABLE);
         let transactions = delivery.transactions.iter().filter_map(|transaction| {
-            let writes = transaction.writes.iter().filter(|write| is_membership(write));
-            let writes: Vec<DecidedWrite> = writes.cloned().collect();
+            let writes = transaction.writes.system_writes();
+            let writes = writes.filter(|write| table_of(write.key) == Some(NODE_TABLE)).collect();
             let kept = DecidedTransaction { writes, row_deltas: Vec::new(), ..**transaction };
             let is_empty = kept.writes.is_empty();
             let entry = Arc::new(JournalEntry::Transactions(vec![kept]));

@@ -72,10 +72,13 @@ impl Change {
 
 /// The replicated changes of a transaction, in the order in which storage applies them.
 pub fn changes_of(commit: &DecidedTransaction) -> impl Iterator<Item = (Bytes, Change)> {
-    let writes = commit.writes.iter().filter(|write| is_replicated(&write.key));
+    let writes = commit.writes.iter().filter(|write| is_replicated(write.key));
     let row_deltas = commit.row_deltas.iter().filter(|row_delta| is_replicated(&row_delta.key));
+    let share = |part| commit.writes.share(part);
     writes
-        .map(|write| (write.key.clone(), write.value.clone().map_or(Change::Delete, Change::Put)))
+        .map(move |write| {
+            (share(write.key), write.value.map(share).map_or(Change::Delete, Change::Put))
+        })
         .chain(
             row_deltas
                 .map(|row_delta| (row_delta.key.clone(), Change::Add(row_delta.deltas.clone()))),
@@ -251,7 +254,8 @@ mod tests {
             id: TransactionId(uuid::Uuid::from_u128(tau.into())),
             tau_start: Timestamp::ZERO,
             tau_commit: Timestamp(tau),
-            writes: vec![DecidedWrite { key: key(table), value: Some(vec![0; bytes].into()) }],
+            writes: vec![DecidedWrite { key: key(table), value: Some(vec![0; bytes].into()) }]
+                .into(),
             row_deltas: Vec::new(),
         }
     }
@@ -291,7 +295,7 @@ mod tests {
         let key = [&key(REPLICATION_TABLE)[..], b"state"].concat().into();
         let value = Some(serde_json::to_vec(&state).expect("plain data").into());
         let successor = DecidedTransaction {
-            writes: vec![DecidedWrite { key, value }],
+            writes: vec![DecidedWrite { key, value }].into(),
             ..commit(12, LOCK_TABLE, 1)
         };
         let (earlier, tied) = (commit(11, LOCK_TABLE, 1), commit(12, LOCK_TABLE, 1));

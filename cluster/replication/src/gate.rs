@@ -81,9 +81,8 @@ impl Gate {
 
 impl Commit for Gate {
     fn commit(&self, mut request: CommitRequest) -> BoxFuture<Outcome> {
-        let added = request.row_deltas.iter().map(|row_delta| &row_delta.key);
-        if !request.writes.iter().map(|write| &write.key).chain(added).any(|key| is_replicated(key))
-        {
+        let added = request.row_deltas.iter().map(|row_delta| &row_delta.key[..]);
+        if !request.writes.iter().map(|write| write.key).chain(added).any(is_replicated) {
             return self.commits.commit(request);
         }
         let refusal = match self.storage.get(&self.read_only_key, request.tau_start) {

@@ -103,8 +103,8 @@ pub fn state_written_by(commit: &DecidedTransaction) -> Result<Option<State>> {
         key.starts_with(&prefix(REPLICATION_TABLE, PRIMARY_INDEX))
             && key[PREFIX_BYTES..] == *STATE.as_bytes()
     };
-    let write = commit.writes.iter().find(|write| is_state(&write.key));
-    write.and_then(|write| write.value.as_deref()).map(decode).transpose()
+    let write = commit.writes.system_writes().find(|write| is_state(write.key));
+    write.and_then(|write| write.value).map(decode).transpose()
 }
 
 pub fn read(storage: &dyn ReadStorage, tau: Timestamp) -> Result<Option<Record>> {
@@ -274,7 +274,7 @@ impl Store {
         CommitRequest {
             id,
             tau_start,
-            writes,
+            writes: writes.into(),
             row_deltas,
             checks: Vec::new(),
             ranges: Vec::new(),

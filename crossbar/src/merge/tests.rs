@@ -11,7 +11,7 @@ fn transaction(tau: u64) -> DecidedTransaction {
         id: TransactionId(Uuid::from_u128(u128::from(tau))),
         tau_start: Timestamp(tau - 1),
         tau_commit: Timestamp(tau),
-        writes: Vec::new(),
+        writes: Default::default(),
         row_deltas: Vec::new(),
     }
 }

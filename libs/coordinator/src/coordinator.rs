@@ -213,7 +213,8 @@ mod tests {
                 key: Bytes::from_static(b"key"),
                 value: None,
                 class: Some(ConflictClass::Exclusive),
-            }],
+            }]
+            .into(),
             row_deltas: Vec::new(),
             checks: vec![],
             ranges: vec![],

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use protocol::ShardId;
 use protocol::adjudication::{DecidingPart, Part, Prepare, ShardMessage};
 use protocol::key::{PRIMARY_INDEX, ShardMap, prefix};
-use protocol::transaction::{Check, CommitRequest, ConflictClass, DecidedWrite};
+use protocol::run::CheckRunBuilder;
+use protocol::transaction::CommitRequest;
 
 /// The participants of a transaction, each with the keys that it validates.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,20 +19,13 @@ impl Route {
     /// Splits the request among its shards and chooses the deciding shard. Returns `None` for an
     /// empty transaction.
     pub fn new(request: &CommitRequest, map: &ShardMap, nearest: Option<ShardId>) -> Option<Route> {
-        let mut parts: BTreeMap<ShardId, Part> = BTreeMap::new();
-        for write in &request.writes {
-            if let Some(class) = write.class {
-                let part = parts.entry(map.shard_of(&write.key)).or_default();
-                part.keys.push(Check { key: write.key.clone(), class });
-            }
+        let mut keys: BTreeMap<ShardId, CheckRunBuilder> = BTreeMap::new();
+        for (key, class) in request.checked_keys() {
+            keys.entry(map.shard_of(key)).or_default().push(key, class);
         }
-        for row_delta in &request.row_deltas {
-            let part = parts.entry(map.shard_of(&row_delta.key)).or_default();
-            part.keys.push(Check { key: row_delta.key.clone(), class: ConflictClass::Delta });
-        }
-        for check in &request.checks {
-            parts.entry(map.shard_of(&check.key)).or_default().keys.push(check.clone());
-        }
+        let part = |keys| Part { keys, ranges: Vec::new(), schema: Vec::new() };
+        let mut parts: BTreeMap<ShardId, Part> =
+            keys.into_iter().map(|(shard, keys)| (shard, part(keys.finish()))).collect();
         for range in &request.ranges {
             for shard in map.shards_of_range(&range.start, &range.end) {
                 parts.entry(shard).or_default().ranges.push(range.clone());
@@ -44,8 +38,8 @@ impl Route {
         }
         if parts.is_empty() {
             // Nothing needs validation, but one shard must still append the transaction.
-            let shard = match (request.writes.first(), request.schema.first()) {
-                (Some(write), _) => map.shard_of(&write.key),
+            let shard = match (request.writes.get(0), request.schema.first()) {
+                (Some(write), _) => map.shard_of(write.key),
                 (None, Some(used)) => map.shard_of(&prefix(used.table(), PRIMARY_INDEX)),
                 (None, None) => return None,
             };
@@ -66,11 +60,7 @@ impl Route {
         }
         let participants: Vec<ShardId> =
             self.parts.keys().copied().filter(|shard| *shard != self.deciding_shard).collect();
-        let writes = request
-            .writes
-            .iter()
-            .map(|write| DecidedWrite { key: write.key.clone(), value: write.value.clone() })
-            .collect();
+        let writes = request.writes.clone().into();
         let row_deltas = request.row_deltas.clone();
         let mut deciding_part =
             Some(DecidingPart { participants: participants.clone(), writes, row_deltas });
@@ -165,7 +155,7 @@ mod tests {
         assert_eq!(messages[0].0, ShardId(0));
         for (shard, message) in messages {
             let ShardMessage::Prepare(prepare) = message else { panic!("a prepare") };
-            assert!(prepare.part.keys.iter().all(|check| map.shard_of(&check.key) == shard));
+            assert!(prepare.part.keys.iter().all(|(key, _)| map.shard_of(key) == shard));
             assert_eq!(prepare.deciding_part.is_some(), shard == ShardId(0));
             if let Some(part) = prepare.deciding_part {
                 assert_eq!(part.writes.len(), 3);
@@ -191,8 +181,8 @@ mod tests {
     #[test]
     fn commit_without_conflict_checks_is_routed_unless_it_is_empty() {
         let map = ShardMap::new(4);
-        let mut unchecked = request(&[key(&map, 3, 0)]);
-        unchecked.writes[0].class = None;
+        let mut unchecked = request(&[]);
+        unchecked.writes.insert(&Write { key: key(&map, 3, 0), value: None, class: None });
         assert_eq!(Route::new(&unchecked, &map, None).expect("a route").deciding_shard, ShardId(3));
         assert_eq!(Route::new(&request(&[]), &map, None), None);
     }

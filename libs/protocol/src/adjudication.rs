@@ -6,10 +6,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::identity::{JournalId, ShardId, TransactionId};
 use crate::journal::{BoxFuture, Position};
+use crate::run::{CheckRun, DecidedRun};
 use crate::time::Timestamp;
 use crate::transaction::{
-    Check, CommitRequest, DecidedWrite, Outcome, RangeCheck, Refusal, RowDelta, SchemaUse,
-    TransactionStatus,
+    CommitRequest, Outcome, RangeCheck, Refusal, RowDelta, SchemaUse, TransactionStatus,
 };
 
 /// The query processor's interface to all adjudicators.
@@ -88,7 +88,7 @@ pub trait ClosedTimestampSink: Send + Sync {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Part {
     /// The shard's keys, both written and only checked.
-    pub keys: Vec<Check>,
+    pub keys: CheckRun,
     pub ranges: Vec<RangeCheck>,
     pub schema: Vec<SchemaUse>,
 }
@@ -99,7 +99,7 @@ pub struct DecidingPart {
     /// The other shards, whose votes are needed.
     pub participants: Vec<ShardId>,
     /// All of the transaction's writes, including those that other shards validate.
-    pub writes: Vec<DecidedWrite>,
+    pub writes: DecidedRun,
     pub row_deltas: Vec<RowDelta>,
 }
 

@@ -1,4 +1,13 @@
 //! A packed sequence of writes, whose keys and values are in one shared buffer.
+//!
+//! The commit request, the decided transaction and the journal entry in memory all share the buffer
+//! that the query processor has built.
+
+mod checks;
+mod decided;
+mod encoding;
+#[cfg(test)]
+mod tests;
 
 use std::fmt;
 use std::ops::Range;
@@ -6,6 +15,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+pub use self::checks::{CheckRun, CheckRunBuilder};
+pub use self::decided::{DecidedRun, DecidedRunWrite};
+use crate::key::FIRST_USER_TABLE;
 use crate::transaction::{ConflictClass, Write};
 
 /// One write of a [`Run`].
@@ -78,6 +90,35 @@ impl Run {
         Iter { run: self, indexes: 0..self.len() }
     }
 
+    /// The writes to system tables. In a sorted run, the other writes are not visited.
+    pub fn system_writes(&self) -> impl Iterator<Item = RunWrite<'_>> {
+        const END: [u8; 4] = FIRST_USER_TABLE.to_be_bytes();
+        let is_system = |write: &RunWrite<'_>| write.key < &END[..];
+        let is_sorted = self.is_sorted();
+        self.iter().take_while(move |write| !is_sorted || is_system(write)).filter(is_system)
+    }
+
+    /// Finds `key` like `slice::binary_search`. The run must be sorted.
+    pub fn search(&self, key: &[u8]) -> Result<usize, usize> {
+        debug_assert!(self.is_sorted());
+        let Packed { buffer, slots, .. } = &*self.0;
+        slots.binary_search_by(|slot| buffer[slot.start..][..slot.key_length as usize].cmp(key))
+    }
+
+    /// Adds one write, by copying the buffer once. A sorted run that lacks the key stays sorted. In
+    /// any other run, the write becomes the last one.
+    pub fn insert(&mut self, write: &Write) {
+        let position = self.is_sorted().then(|| self.search(&write.key).err()).flatten();
+        let position = position.unwrap_or(self.len());
+        let value = write.value.as_deref();
+        let bytes = self.size_bytes() + write.key.len() + value.map_or(0, <[u8]>::len);
+        let mut builder = RunBuilder::with_capacity(self.len() + 1, bytes);
+        builder.extend(self.iter().take(position));
+        builder.push(&write.key, value, write.class);
+        builder.extend(self.iter().skip(position));
+        *self = builder.finish();
+    }
+
     /// Returns `part`, which must be a key or value borrowed from this run, without copying it. The
     /// result keeps the whole buffer allocated.
     pub fn share(&self, part: &[u8]) -> Bytes {
@@ -115,6 +156,14 @@ impl FromIterator<Write> for Run {
         for write in writes {
             builder.push(&write.key, write.value.as_deref(), write.class);
         }
+        builder.finish()
+    }
+}
+
+impl<'a> FromIterator<RunWrite<'a>> for Run {
+    fn from_iter<I: IntoIterator<Item = RunWrite<'a>>>(writes: I) -> Run {
+        let mut builder = RunBuilder::new();
+        builder.extend(writes);
         builder.finish()
     }
 }
@@ -191,8 +240,10 @@ impl RunBuilder {
             has_value: value.is_some(),
             class,
         });
+        let value = value.unwrap_or_default();
+        self.buffer.reserve(key.len() + value.len());
         self.buffer.extend_from_slice(key);
-        self.buffer.extend_from_slice(value.unwrap_or_default());
+        self.buffer.extend_from_slice(value);
     }
 
     /// The key that was pushed last.
@@ -218,5 +269,13 @@ impl RunBuilder {
     pub fn finish(self) -> Run {
         let RunBuilder { buffer, slots, is_unsorted } = self;
         Run(Arc::new(Packed { buffer: buffer.into(), slots, is_unsorted }))
+    }
+}
+
+impl<'a> Extend<RunWrite<'a>> for RunBuilder {
+    fn extend<I: IntoIterator<Item = RunWrite<'a>>>(&mut self, writes: I) {
+        for write in writes {
+            self.push(write.key, write.value, write.class);
+        }
     }
 }

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::identity::{TableId, TransactionId};
 pub use crate::refusal::{Refusal, Unavailability};
+use crate::run::{DecidedRun, Run};
 use crate::time::Timestamp;
 
 /// Outcomes can be looked up for at least 24 hours.
@@ -124,11 +125,21 @@ pub struct CommitRequest {
     pub id: TransactionId,
     pub tau_start: Timestamp,
     /// The transaction's writes. A key appears at most once in `writes` and `row_deltas` together.
-    pub writes: Vec<Write>,
+    pub writes: Run,
     pub row_deltas: Vec<RowDelta>,
     pub checks: Vec<Check>,
     pub ranges: Vec<RangeCheck>,
     pub schema: Vec<SchemaUse>,
+}
+
+impl CommitRequest {
+    /// The keys that are checked for conflicts: those of the writes that have a conflict class,
+    /// then those of the deltas, then those of the checks.
+    pub fn checked_keys(&self) -> impl Iterator<Item = (&[u8], ConflictClass)> + Clone {
+        let written = self.writes.iter().filter_map(|write| Some((write.key, write.class?)));
+        let added = self.row_deltas.iter().map(|one| (&one.key[..], ConflictClass::Delta));
+        written.chain(added).chain(self.checks.iter().map(|check| (&check.key[..], check.class)))
+    }
 }
 
 /// A committed transaction, as stored in a journal.
@@ -137,14 +148,14 @@ pub struct DecidedTransaction {
     pub id: TransactionId,
     pub tau_start: Timestamp,
     pub tau_commit: Timestamp,
-    pub writes: Vec<DecidedWrite>,
+    pub writes: DecidedRun,
     pub row_deltas: Vec<RowDelta>,
 }
 
 impl DecidedTransaction {
     /// The total size of the transaction's keys, values and deltas, in bytes.
     pub fn size_bytes(&self) -> usize {
-        size_of_writes(&self.writes) + size_of_row_deltas(&self.row_deltas)
+        self.writes.size_bytes() + size_of_row_deltas(&self.row_deltas)
     }
 
     /// The number of keys that the transaction changes.
@@ -153,17 +164,12 @@ impl DecidedTransaction {
     }
 }
 
-/// The total size of the writes' keys and values, in bytes.
-pub fn size_of_writes(writes: &[DecidedWrite]) -> usize {
-    writes.iter().map(|write| write.key.len() + write.value.as_ref().map_or(0, Bytes::len)).sum()
-}
-
 /// The total size of the deltas' keys and increments, in bytes.
 pub fn size_of_row_deltas(row_deltas: &[RowDelta]) -> usize {
     row_deltas.iter().map(|one| one.key.len() + one.deltas.len() * size_of::<Delta>()).sum()
 }
 
-/// One write of a decided transaction.
+/// One write of a decided transaction, which owns its key and value.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct DecidedWrite {
     pub key: Bytes,

@@ -129,7 +129,7 @@ async fn settle(storage: &Storage, tau: Timestamp) -> bool {
 
 impl Commit for FlowControl {
     fn commit(&self, request: CommitRequest) -> BoxFuture<'static, Outcome> {
-        let bytes = request.writes.iter().filter_map(|write| write.value.as_ref().map(Bytes::len));
+        let bytes = request.writes.iter().filter_map(|write| write.value.map(<[u8]>::len));
         if request.writes.len() < LARGE_WRITES.get() && bytes.sum::<usize>() < LARGE_BYTES.get() {
             return self.commits.commit(request);
         }

@@ -28,7 +28,8 @@ use catalog::{BOOTSTRAP_DATABASE, Catalog, Descriptor};
 use protocol::key::{
     FIRST_USER_TABLE, PREFIX_BYTES, PRIMARY_INDEX, STAGED_TABLE, is_temporary, prefix, table_of,
 };
-use protocol::transaction::{DecidedTransaction, DecidedWrite};
+use protocol::run::{DecidedRun, DecidedRunWrite};
+use protocol::transaction::DecidedTransaction;
 use protocol::{TableId, Timestamp, TransactionId};
 use serde::Serialize;
 use types::{Oid, SqlResult};
@@ -143,15 +144,15 @@ fn row_table(key: &[u8]) -> Option<TableId> {
 /// once the rows have been moved to their tables or discarded. If `commit` deletes such blocks,
 /// returns the id of their large transaction.
 fn moved_by(commit: &DecidedTransaction) -> Option<TransactionId> {
-    let deletes_block = |write: &&DecidedWrite| write.value.is_none() && is_block(&write.key);
+    let deletes_block = |write: &DecidedRunWrite<'_>| write.value.is_none() && is_block(write.key);
     let id = commit.writes.iter().find(deletes_block)?.key.get(PREFIX_BYTES..)?.first_chunk()?;
     Some(TransactionId(Uuid::from_bytes(*id)))
 }
 
 fn published_by(commit: &DecidedTransaction) -> Option<TransactionId> {
     let is_state =
-        |write: &&DecidedWrite| write.key.starts_with(&prefix(STAGED_TABLE, PRIMARY_INDEX));
-    let row = commit.writes.iter().find(is_state)?.value.as_deref()?;
+        |write: &DecidedRunWrite<'_>| write.key.starts_with(&prefix(STAGED_TABLE, PRIMARY_INDEX));
+    let row = commit.writes.iter().find(is_state)?.value?;
     let state: State = postcard::from_bytes(row).ok()?;
     (state.phase == Phase::Published).then_some(state.id)
 }
@@ -247,8 +248,8 @@ impl CommitDescriber {
         history.survey(commit);
         if let Some(id) = moved_by(commit) {
             if let Some(extents) = moved.get_mut(&id) {
-                let rows = commit.writes.iter().filter(|write| row_table(&write.key).is_some());
-                extents.push(spool.put_writes(&Vec::from_iter(rows))?);
+                let rows = commit.writes.iter().filter(|write| row_table(write.key).is_some());
+                extents.push(spool.put_writes(&rows.collect())?);
             }
         } else if let Some(id) = published_by(commit) {
             moved.entry(id).or_default();
@@ -429,22 +430,25 @@ impl Commits {
 
     fn describe_writes(
         &mut self,
-        writes: &[DecidedWrite],
+        writes: &DecidedRun,
         tau: Timestamp,
         out: &mut Output<'_, '_>,
     ) -> SqlResult<()> {
-        let mut ahead = BTreeMap::<TableId, Vec<&DecidedWrite>>::new();
+        let mut ahead = BTreeMap::<TableId, Vec<DecidedRunWrite<'_>>>::new();
         for write in writes {
-            let Some(table) = row_table(&write.key) else { continue };
+            let Some(table) = row_table(write.key) else { continue };
             if self.history.is_defined_by_lost_commit(table) && self.history.table(table).is_none()
             {
                 ahead.entry(table).or_default().push(write);
             } else {
-                self.describe_row(&write.key, RowChange::Write(write.value.as_deref()), tau, out)?;
+                self.describe_row(write.key, RowChange::Write(write.value), tau, out)?;
             }
         }
         for (table, writes) in ahead {
-            self.ahead.entry(table).or_default().push((tau, self.spool.put_writes(&writes)?));
+            self.ahead
+                .entry(table)
+                .or_default()
+                .push((tau, self.spool.put_writes(&DecidedRun::from_iter(writes))?));
         }
         Ok(())
     }
@@ -497,8 +501,8 @@ impl Commits {
         for oid in changes.iter().filter_map(|change| change.after.as_ref().map(Descriptor::oid)) {
             counters.extend(self.early_counters.remove_entry(&oid));
         }
-        for DecidedWrite { key, value } in &commit.writes {
-            if let Some((oid, value)) = sequence_of(key).zip(value.as_deref()) {
+        for DecidedRunWrite { key, value } in &commit.writes {
+            if let Some((oid, value)) = sequence_of(key).zip(value) {
                 counters.insert(oid, counter::decode(value)?);
             }
         }

@@ -266,11 +266,12 @@ impl<'a> Rewrite<'a> {
             // Schema checks are not needed either, because the commit that switches to the new
             // table checks the table's definition.
             request.schema.clear();
-            for write in &mut request.writes {
-                if table_of(&write.key) == Some(self.definitions.new.table_id) {
-                    write.class = None;
-                }
-            }
+            let new_table = Some(self.definitions.new.table_id);
+            let writes = request.writes.iter().map(|mut write| {
+                write.class = write.class.filter(|_| table_of(write.key) != new_table);
+                write
+            });
+            request.writes = writes.collect();
             if self.commit(request, &after).await? {
                 return Ok(encoded);
             }

@@ -61,7 +61,8 @@ pub fn protocol() -> String {
     let request = CommitRequest {
         id: TransactionId(uuid::Uuid::nil()),
         tau_start: Timestamp(1),
-        writes: vec![Write { key: key.clone(), value: Some(key.clone()), class: Some(class) }],
+        writes: vec![Write { key: key.clone(), value: Some(key.clone()), class: Some(class) }]
+            .into(),
         row_deltas: vec![RowDelta { key: key.clone(), deltas: vec![delta] }],
         checks: vec![Check { key: key.clone(), class }],
         ranges: vec![RangeCheck { start: key.clone(), end: key.clone() }],

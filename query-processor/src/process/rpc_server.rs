@@ -273,13 +273,12 @@ async fn answer_async(child: &Child, request: AsyncRequest) -> io::Result<Vec<u8
 /// Commits, waits until the commit is visible, and delivers its notifications.
 async fn commit(services: &Arc<Services>, session: Option<i32>, request: CommitRequest) -> Outcome {
     let table = NOTIFICATION_TABLE.0.to_be_bytes();
-    let is_notification = |write: &&protocol::transaction::Write| {
-        write.value.is_some() && write.key.starts_with(&table)
-    };
-    let notified: Vec<Bytes> =
-        request.writes.iter().filter(is_notification).map(|write| write.key.clone()).collect();
+    let notified: Vec<Bytes> = (request.writes.system_writes())
+        .filter(|write| write.value.is_some() && write.key.starts_with(&table))
+        .map(|write| Bytes::copy_from_slice(write.key))
+        .collect();
     let jobs = JOB_TABLE.0.to_be_bytes();
-    let has_job = request.writes.iter().any(|write| write.key.starts_with(&jobs));
+    let has_job = request.writes.system_writes().any(|write| write.key.starts_with(&jobs));
     let notifications = &services.shared.notifications;
     notified.iter().for_each(|key| notifications.committing(key.clone()));
     match services.commit_once(session, request).await {

@@ -55,9 +55,13 @@ impl Claim {
     /// The keys that a commit request writes or locks, as claims in key order. A delta counts as a
     /// write. The claims omit the written values, so every write looks like a deletion.
     pub fn all_of(request: &CommitRequest) -> Vec<Claim> {
-        let written = |key: &Bytes, class| Claim { key: key.clone(), class, write: Some(None) };
-        let writes = request.writes.iter().map(|write| written(&write.key, write.class));
-        let row_deltas = request.row_deltas.iter().map(|added| written(&added.key, Some(Delta)));
+        let written = |key, class| Claim { key, class, write: Some(None) };
+        let writes = request
+            .writes
+            .iter()
+            .map(|write| written(request.writes.share(write.key), write.class));
+        let row_deltas =
+            request.row_deltas.iter().map(|added| written(added.key.clone(), Some(Delta)));
         let locks = request.checks.iter().map(|check| Claim::lock(check.key.clone(), check.class));
         let mut claims: Vec<Claim> = writes.chain(row_deltas).chain(locks).collect();
         claims.sort_by(|left, right| left.key.cmp(&right.key));

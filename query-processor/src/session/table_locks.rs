@@ -251,7 +251,7 @@ fn claim(tau_start: Timestamp, ids: &BTreeSet<TableId>) -> CommitRequest {
     CommitRequest {
         id: TransactionId(Uuid::now_v7()),
         tau_start,
-        writes: Vec::new(),
+        writes: Default::default(),
         row_deltas: Vec::new(),
         checks: Vec::new(),
         ranges: Vec::new(),

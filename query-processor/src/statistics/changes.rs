@@ -25,7 +25,7 @@ impl ChangeCounts {
         let mut run: Option<(TableId, u64)> = None;
         for write in &request.writes {
             let index = write.key.get(4..PREFIX_BYTES);
-            let Some(table) = table_of(&write.key).filter(|table| is_counted(*table)) else {
+            let Some(table) = table_of(write.key).filter(|table| is_counted(*table)) else {
                 continue;
             };
             if index != Some(&PRIMARY_INDEX.to_be_bytes()[..]) {

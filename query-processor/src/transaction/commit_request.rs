@@ -1,7 +1,8 @@
 //! Builds a transaction's commit request.
 
 use protocol::TransactionId;
-use protocol::transaction::{Check, CommitRequest, ConflictClass, RowDelta, SchemaUse, Write};
+use protocol::run::RunBuilder;
+use protocol::transaction::{Check, CommitRequest, ConflictClass, RowDelta, SchemaUse};
 
 use crate::services::commit::submit::request_at;
 use crate::transaction::Transaction;
@@ -30,18 +31,21 @@ impl Transaction {
     pub fn commit_request(&self) -> CommitRequest {
         let inner = &mut *self.inner.lock();
         let has_written = !inner.writes.is_empty() || inner.has_staged;
-        let writes = Vec::with_capacity(inner.writes.keys_in_memory());
-        let mut request = request_at(self.id(self.tau_start()), self.tau_start(), writes);
+        let bytes = inner.writes.user_size().bytes + inner.writes.system_size().bytes;
+        let mut writes = RunBuilder::with_capacity(inner.writes.keys_in_memory(), bytes);
+        let mut row_deltas = Vec::new();
         for (key, write) in inner.writes.take_all() {
             if write.deltas.is_empty() {
-                request.writes.push(Write { key, value: write.value, class: write.class });
+                writes.push(&key, write.value.as_deref(), write.class);
             } else {
-                request.row_deltas.push(RowDelta { key, deltas: write.deltas });
+                row_deltas.push(RowDelta { key, deltas: write.deltas });
             }
         }
+        let mut request = request_at(self.id(self.tau_start()), self.tau_start(), writes.finish());
+        request.row_deltas = row_deltas;
         for (key, lock) in inner.checks.take_all() {
-            let position = request.writes.binary_search_by(|write| write.key.cmp(&key));
-            let written = position.ok().and_then(|position| request.writes[position].class);
+            let position = request.writes.search(&key).ok();
+            let written = position.and_then(|position| request.writes.get(position)?.class);
             let class = lock.class.filter(|class| written.is_none_or(|written| written > *class));
             request.checks.extend(class.map(|class| Check { key, class }));
         }
@@ -50,8 +54,7 @@ impl Transaction {
             && self.first_cluster_version >= protocol::ClusterVersion::V3
         {
             let marker = crate::services::commit::export_markers::loaded_since(since);
-            let position = request.writes.partition_point(|write| write.key < marker.key);
-            request.writes.insert(position, marker);
+            request.writes.insert(&marker);
         }
         let read = |key| Check { key, class: ConflictClass::Read };
         // Make the commit fail if a garbage collector has deleted the rows that this transaction

@@ -180,8 +180,7 @@ impl StagedCommit {
                 return Err(errors::staged_commit_expired());
             }
             let state = State { lease_until: lease_end(&self.services), ..self.state.clone() };
-            request.writes.push(state.write());
-            request.writes.extend_from_slice(blocks);
+            request.writes = [&[state.write()], blocks].concat().into();
             request.schema.extend_from_slice(schema);
             Ok(())
         };
@@ -287,7 +286,9 @@ impl StagedCommit {
         // with this session's own earlier writes of that row, which are newer than the snapshot. A
         // concurrent abort is still detected, because publishing and aborting both lock the key
         // that `decision` returns.
-        request.writes.extend(self.is_shared.then(|| Write { class: None, ..state.write() }));
+        if self.is_shared {
+            request.writes.insert(&Write { class: None, ..state.write() });
+        }
         request.checks.push(decision(state.id));
     }
 

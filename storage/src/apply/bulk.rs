@@ -21,7 +21,7 @@ const BULK_WRITES: Threshold = Threshold::new(512, 2..=16);
 pub fn is_bulk(transaction: &DecidedTransaction) -> bool {
     transaction.writes.len() >= BULK_WRITES.get()
         && transaction.row_deltas.is_empty()
-        && transaction.writes.is_sorted_by(|left, right| left.key < right.key)
+        && transaction.writes.is_sorted()
 }
 
 impl<'a> BatchBuilder<'a> {

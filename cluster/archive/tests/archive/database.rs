@@ -201,7 +201,7 @@ impl Database {
             id,
             tau_start,
             tau_commit,
-            writes,
+            writes: writes.into(),
             row_deltas,
         });
     }

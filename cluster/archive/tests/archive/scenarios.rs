@@ -375,7 +375,7 @@ fn clone_returns_a_retryable_error_while_its_archive_is_unavailable() {
         id: protocol::TransactionId(uuid::Uuid::nil()),
         tau_start: at,
         tau_commit: at.next(),
-        writes: vec![DecidedWrite { key: key(KEYS / 2), value: None }],
+        writes: vec![DecidedWrite { key: key(KEYS / 2), value: None }].into(),
         row_deltas: Vec::new(),
     }]));
     let transactions =

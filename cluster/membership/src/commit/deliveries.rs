@@ -128,7 +128,7 @@ mod tests {
             id: id(*number),
             tau_start: SNAPSHOT,
             tau_commit: Timestamp(10 + number),
-            writes: Vec::new(),
+            writes: Default::default(),
             row_deltas: Vec::new(),
         };
         (Position(1), Arc::new(JournalEntry::Transactions(numbers.iter().map(decided).collect())))

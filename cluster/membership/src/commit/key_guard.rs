@@ -18,8 +18,8 @@ pub fn check(
     has_old_nodes: impl Fn() -> bool,
     is_stored: impl Fn(&[u8]) -> bool,
 ) -> Result<(), Refusal> {
-    let writes = request.writes.iter().map(|write| (&write.key, write.value.is_some()));
-    let row_deltas = request.row_deltas.iter().map(|row_delta| (&row_delta.key, true));
+    let writes = request.writes.iter().map(|write| (write.key, write.value.is_some()));
+    let row_deltas = request.row_deltas.iter().map(|row_delta| (&row_delta.key[..], true));
     for (key, has_value) in writes.chain(row_deltas).filter(|(key, _)| needs_overflow(key)) {
         let is_refused = match key.len() > MAXIMUM_ENCODED_KEY_BYTES {
             true => has_value || (has_old_nodes() && !is_stored(key)),
@@ -58,7 +58,7 @@ mod tests {
             let request = CommitRequest {
                 id: TransactionId(uuid::Uuid::nil()),
                 tau_start: Timestamp::ZERO,
-                writes: vec![Write { key: key.into(), value: value.clone(), class: None }],
+                writes: vec![Write { key: key.into(), value: value.clone(), class: None }].into(),
                 row_deltas: Vec::new(),
                 checks: Vec::new(),
                 ranges: Vec::new(),

@@ -84,7 +84,7 @@ impl Directory {
             id: TransactionId(Uuid::from_u128(tau.0.into())),
             tau_start: self.watermark,
             tau_commit: tau,
-            writes: vec![DecidedWrite { key, value: None }],
+            writes: vec![DecidedWrite { key, value: None }].into(),
             row_deltas: Vec::new(),
         };
         self.journals[journal].push(Arc::new(JournalEntry::Transactions(vec![commit])));

@@ -9,8 +9,9 @@ use bytes::Bytes;
 use catalog::databases::cluster_descriptors;
 use catalog::{BOOTSTRAP_DATABASE, Catalog, Descriptor, Relation};
 use protocol::key::{DESCRIPTOR_TABLE, PREFIX_BYTES, PRIMARY_INDEX, prefix, table_of};
+use protocol::run::DecidedRunWrite;
 use protocol::storage::StoredRow;
-use protocol::transaction::{DecidedTransaction, DecidedWrite};
+use protocol::transaction::DecidedTransaction;
 use protocol::{TableId, Timestamp};
 use types::{Oid, SqlResult};
 
@@ -47,8 +48,8 @@ pub struct History {
     defined_tables: HashSet<TableId>,
 }
 
-fn descriptor_writes(commit: &DecidedTransaction) -> impl Iterator<Item = &DecidedWrite> {
-    commit.writes.iter().filter(|write| table_of(&write.key) == Some(DESCRIPTOR_TABLE))
+fn descriptor_writes(commit: &DecidedTransaction) -> impl Iterator<Item = DecidedRunWrite<'_>> {
+    commit.writes.system_writes().filter(|write| table_of(write.key) == Some(DESCRIPTOR_TABLE))
 }
 
 fn database_of(key: &[u8]) -> Oid {
@@ -61,15 +62,14 @@ impl History {
         for (key, value) in previous_definitions::read(commit) {
             self.at_fork.entry(key).or_insert(value);
         }
-        for DecidedWrite { key, value } in descriptor_writes(commit) {
+        for DecidedRunWrite { key, value } in descriptor_writes(commit) {
             if !self.at_fork.contains_key(key) {
                 // Copy the key, so that it does not keep the journal's whole buffer in memory.
                 let key = Bytes::copy_from_slice(key);
-                self.at_fork.insert(key.clone(), value.as_deref().map(Bytes::copy_from_slice));
+                self.at_fork.insert(key.clone(), value.map(Bytes::copy_from_slice));
                 self.unknown.insert(key);
             }
-            if let Some(Descriptor::Relation(table)) = value.as_deref().and_then(Descriptor::decode)
-            {
+            if let Some(Descriptor::Relation(table)) = value.and_then(Descriptor::decode) {
                 self.defined_tables.insert(table.table_id);
             }
         }
@@ -126,20 +126,21 @@ impl History {
     }
 
     pub fn apply(&mut self, commit: &DecidedTransaction) -> SqlResult<Vec<Redefinition>> {
-        let mut writes: Vec<&DecidedWrite> = descriptor_writes(commit).collect();
-        writes.sort_by(|left, right| left.key.cmp(&right.key));
+        let mut writes: Vec<DecidedRunWrite<'_>> = descriptor_writes(commit).collect();
+        writes.sort_by_key(|write| write.key);
         let (mut changes, mut removed, mut added) = (Vec::new(), Vec::new(), Vec::new());
         let truncated = export_markers::truncated_tables(commit);
         let has_markers = !truncated.is_empty() || !previous_definitions::read(commit).is_empty();
-        for DecidedWrite { key, value } in writes {
+        for DecidedRunWrite { key, value } in writes {
             let key = Bytes::copy_from_slice(key);
-            let before = self.set(key.clone(), value.as_deref().map(Bytes::copy_from_slice));
+            let value = value.map(Bytes::copy_from_slice);
+            let before = self.set(key.clone(), value.clone());
             let decode = |row: &Option<Bytes>| row.as_deref().map(Descriptor::decode);
-            let (old, new) = (decode(&before), decode(value));
+            let (old, new) = (decode(&before), decode(&value));
             let is_readable = !matches!(old, Some(None)) && !matches!(new, Some(None));
             let is_known = !self.unknown.remove(&key) && is_readable;
             removed.extend(before.map(|value| StoredRow { key: key.clone(), value }));
-            added.extend(value.clone().map(|value| StoredRow { key: key.clone(), value }));
+            added.extend(value.map(|value| StoredRow { key: key.clone(), value }));
             let (database, before, after) = (database_of(&key), old.flatten(), new.flatten());
             let is_truncated = has_markers
                 .then(|| after.as_ref().is_some_and(|after| truncated.contains(&after.oid())));

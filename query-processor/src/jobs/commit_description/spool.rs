@@ -5,7 +5,7 @@
 use std::path::Path;
 
 use bytes::Bytes;
-use protocol::transaction::DecidedWrite;
+use protocol::run::DecidedRun;
 use spill::{FileOwner, TemporaryFile};
 use types::{SqlError, SqlResult, sqlstate};
 
@@ -40,11 +40,11 @@ impl Spool {
         Ok(bytes.into())
     }
 
-    pub fn put_writes(&mut self, writes: &[&DecidedWrite]) -> SqlResult<Extent> {
+    pub fn put_writes(&mut self, writes: &DecidedRun) -> SqlResult<Extent> {
         self.put(&postcard::to_stdvec(writes).expect("plain data"))
     }
 
-    pub fn get_writes(&self, extent: Extent) -> SqlResult<Vec<DecidedWrite>> {
+    pub fn get_writes(&self, extent: Extent) -> SqlResult<DecidedRun> {
         postcard::from_bytes(&self.get(extent)?).map_err(|error| {
             SqlError::new(sqlstate::DATA_CORRUPTED, format!("invalid temporary file: {error}"))
         })

@@ -16,7 +16,7 @@ fn marker(index: SystemIndex, argument: &[u8]) -> Write {
 
 fn arguments(commit: &DecidedTransaction, index: SystemIndex) -> impl Iterator<Item = &[u8]> {
     let start = index.prefix();
-    commit.writes.iter().filter_map(move |write| write.key.strip_prefix(&start[..]))
+    commit.writes.system_writes().filter_map(move |write| write.key.strip_prefix(&start[..]))
 }
 
 /// A write that marks the commit as a TRUNCATE of `table`. The descriptors alone cannot distinguish

@@ -8,8 +8,7 @@
 
 use bytes::Bytes;
 use protocol::key::{
-    FIRST_USER_TABLE, OUTCOME_TABLE, PREFIX_BYTES, STAGED_TABLE, SystemIndex, is_temporary,
-    table_of,
+    OUTCOME_TABLE, PREFIX_BYTES, STAGED_TABLE, SystemIndex, is_temporary, table_of,
 };
 use protocol::storage::{Direction, ReadError, ReadStorage, ScanRequest};
 use protocol::transaction::{CommitRequest, ConflictClass, Write};
@@ -44,12 +43,10 @@ pub fn append(request: &mut CommitRequest) {
     }
     // List the writes of system rows as locks too. Some of these writes keep the row's value and
     // serve only to cause a conflict, so a later comparison of row values would not find them.
-    let is_listed = |table: TableId| {
-        table.0 < FIRST_USER_TABLE && table != OUTCOME_TABLE && table != STAGED_TABLE
-    };
-    for write in &request.writes {
-        if write.class.is_some_and(is_lock) && table_of(&write.key).is_some_and(is_listed) {
-            claim::encode(&write.key, write.class, None, &mut list);
+    let is_listed = |table: TableId| table != OUTCOME_TABLE && table != STAGED_TABLE;
+    for write in request.writes.system_writes() {
+        if write.class.is_some_and(is_lock) && table_of(write.key).is_some_and(is_listed) {
+            claim::encode(write.key, write.class, None, &mut list);
         }
     }
     for used in &request.schema {
@@ -59,7 +56,7 @@ pub fn append(request: &mut CommitRequest) {
     }
     if !list.is_empty() {
         let key = Bytes::copy_from_slice(&SystemIndex::LockLog.prefix());
-        request.writes.push(Write { key, value: Some(list.into()), class: None });
+        request.writes.insert(&Write { key, value: Some(list.into()), class: None });
     }
 }
 

@@ -115,9 +115,10 @@ impl Services {
         // waits only a bounded time for its commit to reach local storage. That is safe, because
         // the session's next snapshot waits for the commit anyway. Internal transactions and jobs
         // read at the watermark and could miss their own commits, so they wait without a limit.
-        let is_job = |write: &Write| table_of(&write.key) == Some(JOB_TABLE);
-        let may_be_unseen =
-            session.is_some() && self.node.others_commit() && !request.writes.iter().any(is_job);
+        let is_job = |write: protocol::run::RunWrite<'_>| table_of(write.key) == Some(JOB_TABLE);
+        let may_be_unseen = session.is_some()
+            && self.node.others_commit()
+            && !request.writes.system_writes().any(is_job);
         let visibility_timeout = may_be_unseen.then_some(SNAPSHOT_TIMEOUT);
         let revalidation = scope.map(|scope| Revalidation {
             storage: Arc::clone(&storage),
@@ -172,7 +173,7 @@ impl Services {
             let request = CommitRequest {
                 id: submit::new_commit_id(self.clock.now().latest),
                 tau_start,
-                writes,
+                writes: writes.into(),
                 row_deltas: Vec::new(),
                 checks: Vec::new(),
                 ranges: Vec::new(),

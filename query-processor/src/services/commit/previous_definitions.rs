@@ -10,6 +10,7 @@ use bytes::Bytes;
 use protocol::key::{
     DESCRIPTOR_TABLE, PRIMARY_INDEX, REPLICATION_TABLE, SystemIndex, prefix, table_of,
 };
+use protocol::run::RunWrite;
 use protocol::storage::ReadStorage;
 use protocol::transaction::{CommitRequest, DecidedTransaction, Write};
 
@@ -27,32 +28,34 @@ pub type Definitions = Vec<(Bytes, Option<Bytes>)>;
 /// Descriptor writes are checked for conflicts, so if the request commits, the values read here are
 /// exactly the ones that it replaces.
 pub fn append(request: &mut CommitRequest, storage: &dyn ReadStorage) {
-    let is_descriptor = |write: &&Write| table_of(&write.key) == Some(DESCRIPTOR_TABLE);
-    let mut written = request.writes.iter().filter(is_descriptor).peekable();
+    let is_descriptor = |write: &RunWrite<'_>| table_of(write.key) == Some(DESCRIPTOR_TABLE);
+    let mut written = request.writes.system_writes().filter(is_descriptor).peekable();
     if written.peek().is_none() {
         return;
     }
     let (key, tau) = (SystemIndex::PreviousDefinitions.prefix(), storage.watermark());
     let state = [&prefix(REPLICATION_TABLE, PRIMARY_INDEX)[..], b"state"].concat();
     if !matches!(storage.get(&state, tau), Ok(Some(_)))
-        || request.writes.iter().any(|write| write.key[..] == key)
+        || request.writes.system_writes().any(|write| write.key == key)
     {
         return;
     }
     let mut bytes = 0;
     let definitions: Definitions = written
-        .filter_map(|write| Some((write.key.clone(), storage.get(&write.key, tau).ok()?)))
+        .filter_map(|write| {
+            Some((request.writes.share(write.key), storage.get(write.key, tau).ok()?))
+        })
         .take_while(|(key, value)| {
             bytes += key.len() + value.as_ref().map_or(0, Bytes::len);
             bytes <= MAXIMUM_BYTES
         })
         .collect();
     let value = Some(postcard::to_stdvec(&definitions).expect("plain data").into());
-    request.writes.push(Write { key: Bytes::copy_from_slice(&key), value, class: None });
+    request.writes.insert(&Write { key: Bytes::copy_from_slice(&key), value, class: None });
 }
 
 pub fn read(commit: &DecidedTransaction) -> Definitions {
     let key = SystemIndex::PreviousDefinitions.prefix();
-    let write = commit.writes.iter().find(|write| write.key[..] == key);
-    write.and_then(|write| postcard::from_bytes(write.value.as_deref()?).ok()).unwrap_or_default()
+    let write = commit.writes.system_writes().find(|write| write.key == key);
+    write.and_then(|write| postcard::from_bytes(write.value?).ok()).unwrap_or_default()
 }

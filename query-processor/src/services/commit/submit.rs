@@ -8,7 +8,8 @@
 use std::time::Duration;
 
 use protocol::adjudication::Commit;
-use protocol::transaction::{CommitRequest, Outcome, Refusal, TransactionStatus, Write};
+use protocol::run::Run;
+use protocol::transaction::{CommitRequest, Outcome, Refusal, TransactionStatus};
 use protocol::{Timestamp, TransactionId};
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -58,9 +59,13 @@ pub fn new_commit_id(time: Timestamp) -> TransactionId {
 }
 
 /// Builds a commit request that has only writes: no deltas and no further conflict checks.
-pub fn request_at(id: TransactionId, tau_start: Timestamp, writes: Vec<Write>) -> CommitRequest {
+pub fn request_at(
+    id: TransactionId,
+    tau_start: Timestamp,
+    writes: impl Into<Run>,
+) -> CommitRequest {
     let (row_deltas, checks, ranges, schema) = Default::default();
-    CommitRequest { id, tau_start, writes, row_deltas, checks, ranges, schema }
+    CommitRequest { id, tau_start, writes: writes.into(), row_deltas, checks, ranges, schema }
 }
 
 /// Yields `id`, then every other id under which the same commit may be resubmitted.
@@ -220,7 +225,7 @@ mod tests {
         let request = CommitRequest {
             id: TransactionId(Uuid::now_v7()),
             tau_start: Timestamp(1),
-            writes: Vec::new(),
+            writes: Default::default(),
             row_deltas: Vec::new(),
             checks: Vec::new(),
             ranges: Vec::new(),

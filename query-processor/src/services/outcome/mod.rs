@@ -110,7 +110,7 @@ pub fn record_commit(services: &Services, xid: Xid, request: &mut CommitRequest)
     if records::read(services, xid, request.tau_start)?.is_some() {
         return Err(declared_aborted());
     }
-    request.writes.push(records::committed(xid));
+    request.writes.insert(&records::committed(xid));
     Ok(())
 }
 

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use protocol::adjudication::Commit;
 use protocol::journal::BoxFuture;
 use protocol::key::{FIRST_TEMPORARY_TABLE, FIRST_USER_TABLE, table_of};
+use protocol::run::Run;
 use protocol::storage::{ReadError, ReadStorage};
 use protocol::transaction::{CommitRequest, Outcome, Refusal, SchemaUse, TransactionStatus};
 use protocol::{ClusterVersion, TableId, Timestamp, TransactionId};
@@ -45,12 +46,12 @@ pub struct StagedGuard {
 /// The user tables that a request touches. Each comes with a flag that says whether the request has
 /// a conflict check on any key of that table.
 fn tables_of(request: &CommitRequest) -> SmallVec<[(TableId, bool); 8]> {
-    let writes = request.writes.iter().map(|write| (&write.key, write.class.is_some()));
+    let writes = request.writes.iter().map(|write| (write.key, write.class.is_some()));
     let checked = (request.row_deltas.iter().map(|row_delta| &row_delta.key))
         .chain(request.checks.iter().map(|check| &check.key))
         .chain(request.ranges.iter().map(|range| &range.start));
     let mut tables = SmallVec::<[(TableId, bool); 8]>::new();
-    for (key, is_checked) in writes.chain(checked.map(|key| (key, true))) {
+    for (key, is_checked) in writes.chain(checked.map(|key| (&key[..], true))) {
         let Some(table) = table_of(key).filter(|table| table.0 >= FIRST_USER_TABLE) else {
             continue;
         };
@@ -80,7 +81,7 @@ impl StagedGuard {
         // A large transaction's writes are staged in blocks, and later commits move them to their
         // tables. Such a commit changes no query result, so it needs no check against large
         // transactions.
-        if request.writes.last().is_some_and(|write| is_block(&write.key)) {
+        if request.writes.iter().next_back().is_some_and(|write| is_block(write.key)) {
             return self.forward(session, request);
         }
         let tables = tables_of(&request);
@@ -166,7 +167,8 @@ impl StagedGuard {
             let mut reader = BlockReader::new(self.storage.tables(), state, tau);
             let Some(block) = reader.get(key)?.and(reader.seek(key)?) else { return Ok(reader) };
             let id = new_commit_id(self.clock.now().latest);
-            match self.commit.commit(request_at(id, tau, block.resolution().collect())).await {
+            match self.commit.commit(request_at(id, tau, Run::from_iter(block.resolution()))).await
+            {
                 Outcome::Committed { tau_commit } => catch_up(&*self.storage, tau_commit).await?,
                 Outcome::Refused(refusal @ (Refusal::DiskFull | Refusal::Unavailable { .. })) => {
                     failure = refusal;

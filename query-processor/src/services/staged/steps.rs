@@ -104,7 +104,7 @@ pub fn commit_step(
 
 fn add_abort(state: State, request: &mut CommitRequest) {
     request.checks.push(decision(state.id));
-    request.writes.push(State { phase: Phase::Aborted, ..state }.write());
+    request.writes.insert(&State { phase: Phase::Aborted, ..state }.write());
 }
 
 /// Aborts a large transaction unless it is already published or aborted. Its staged blocks are
@@ -136,7 +136,8 @@ pub fn finish(
         match state.phase {
             Phase::Staging | Phase::Prepared => add_abort(state, request),
             Phase::Published | Phase::Aborted => {
-                request.writes = remove_blocks(services, state, request.tau_start, done.get())?;
+                request.writes =
+                    remove_blocks(services, state, request.tau_start, done.get())?.into();
                 done.set(done.get() + request.writes.len());
             }
         }

@@ -63,7 +63,7 @@ pub fn transaction(tau: u64, writes: Vec<DecidedWrite>) -> DecidedTransaction {
         id: id_of(tau),
         tau_start: Timestamp(tau).previous(),
         tau_commit: Timestamp(tau),
-        writes,
+        writes: writes.into(),
         row_deltas: Vec::new(),
     }
 }
@@ -91,7 +91,7 @@ pub struct Model {
 impl Model {
     pub fn apply(&mut self, transaction: &DecidedTransaction) {
         for write in &transaction.writes {
-            if let Some(prefix) = deleted_range(&write.key) {
+            if let Some(prefix) = deleted_range(write.key) {
                 let tau = transaction.tau_commit.0;
                 for (_, versions) in
                     self.versions.iter_mut().filter(|(key, _)| key.starts_with(prefix))
@@ -101,8 +101,8 @@ impl Model {
                 }
                 continue;
             }
-            let versions = self.versions.entry(write.key.clone()).or_default();
-            versions.push((transaction.tau_commit.0, write.value.clone()));
+            let versions = self.versions.entry(Bytes::copy_from_slice(write.key)).or_default();
+            versions.push((transaction.tau_commit.0, write.value.map(Bytes::copy_from_slice)));
         }
     }
 

@@ -96,7 +96,7 @@ impl Delivered {
         for entry in &mut entries {
             if let JournalEntry::Transactions(all) = entry {
                 all.retain(|one| {
-                    one.writes.iter().all(|write| table_of(&write.key) != Some(NODE_TABLE))
+                    one.writes.iter().all(|write| table_of(write.key) != Some(NODE_TABLE))
                 });
             }
         }

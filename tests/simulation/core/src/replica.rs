@@ -50,8 +50,8 @@ impl Replica {
     pub fn write(&mut self, one: &DecidedTransaction) {
         self.changed_at = self.changed_at.max(one.tau_commit);
         for write in &one.writes {
-            let versions = self.versions.entry(write.key.clone()).or_default();
-            versions.push((one.tau_commit, write.value.clone()));
+            let versions = self.versions.entry(Bytes::copy_from_slice(write.key)).or_default();
+            versions.push((one.tau_commit, write.value.map(Bytes::copy_from_slice)));
         }
         for row_delta in &one.row_deltas {
             let versions = self.versions.entry(row_delta.key.clone()).or_default();

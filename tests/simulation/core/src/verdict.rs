@@ -220,8 +220,8 @@ impl Evidence<'_> {
             for one in all {
                 let number = one.id.0.as_u128() as usize;
                 let writes = one.writes.iter().map(|write| {
-                    let key = work::decode_key(&write.key);
-                    (key, write.value.as_ref().map(|value| work::decode(key, value)))
+                    let key = work::decode_key(write.key);
+                    (key, write.value.map(|value| work::decode(key, value)))
                 });
                 let row_deltas = one.row_deltas.iter().flat_map(|row_delta| {
                     let key = work::decode_key(&row_delta.key);

@@ -283,7 +283,7 @@ pub fn encode_key(key: u64) -> Bytes {
     bytes.into()
 }
 
-pub fn decode_key(key: &Bytes) -> u64 {
+pub fn decode_key(key: &[u8]) -> u64 {
     let last = key.len().checked_sub(8).and_then(|start| key[start..].try_into().ok());
     u64::from_be_bytes(last.expect("keys of this simulator end with a number")) >> 12
 }
@@ -317,7 +317,7 @@ fn decode_count(row: &[u8]) -> i64 {
 
 /// Reduces a value to one number: a plain number to itself, a counter to its value, and a list to
 /// its hash.
-pub fn decode(key: u64, value: &Bytes) -> u64 {
+pub fn decode(key: u64, value: &[u8]) -> u64 {
     if (COUNTERS.0..=COUNTERS.1).contains(&key) {
         return decode_count(value) as u64;
     }

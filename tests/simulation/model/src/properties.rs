@@ -172,9 +172,9 @@ enum Audience {
     Coordinator,
 }
 
-fn classes(request: &CommitRequest) -> impl Iterator<Item = (&bytes::Bytes, ConflictClass)> {
-    let written = request.writes.iter().filter_map(|write| Some((&write.key, write.class?)));
-    written.chain(request.checks.iter().map(|check| (&check.key, check.class)))
+fn classes(request: &CommitRequest) -> impl Iterator<Item = (&[u8], ConflictClass)> {
+    let written = request.writes.iter().filter_map(|write| Some((write.key, write.class?)));
+    written.chain(request.checks.iter().map(|check| (&check.key[..], check.class)))
 }
 
 /// Checks that no conflict was missed. If a transaction committed between another transaction's

@@ -98,7 +98,7 @@ pub async fn write(node: Arc<Node>, id: u64) {
     let request = CommitRequest {
         id: TransactionId(Uuid::from_u128(id.into())),
         tau_start,
-        writes: vec![put(HEAD, id), put(id, head.as_deref().map_or(HEAD, number))],
+        writes: vec![put(HEAD, id), put(id, head.as_deref().map_or(HEAD, number))].into(),
         row_deltas: Vec::new(),
         checks: Vec::new(),
         ranges: Vec::new(),
