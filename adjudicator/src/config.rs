@@ -1,6 +1,11 @@
 //! The limits and timeouts of an adjudicator, and the deliberate bugs (`Mutation`) that tests
 //! inject.
 
+use protocol::threshold::Threshold;
+
+/// The default of [`Config::min_run_keys`].
+const MIN_RUN_KEYS: Threshold = Threshold::new(1_024, 2..=16);
+
 /// How far back the conflict history reaches: 6 minutes. A transaction with an older snapshot is
 /// validated against storage instead.
 pub const HISTORY_AGE_NANOS: u64 = 6 * 60 * 1_000_000_000;
@@ -48,6 +53,9 @@ pub struct Config {
     pub assumed_keep_nanos: u64,
     /// The maximum number of keys in the conflict history.
     pub max_keys: usize,
+    /// If a transaction has at least this many keys on the shard, the conflict history and the
+    /// fences keep them as one sorted run instead of one entry for each key.
+    pub min_run_keys: usize,
     /// The maximum number of outcomes kept for repeated requests and status queries.
     pub max_outcomes: usize,
     /// The maximum number of tables in the schema history, which records when each table's
@@ -92,6 +100,7 @@ impl Default for Config {
             history_age_nanos: HISTORY_AGE_NANOS,
             assumed_keep_nanos: ASSUMED_KEEP_NANOS,
             max_keys: 1 << 17,
+            min_run_keys: MIN_RUN_KEYS.get(),
             max_outcomes: 1 << 17,
             max_tables: 1 << 16,
             max_prepared: 4_096,

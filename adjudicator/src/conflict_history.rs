@@ -10,17 +10,23 @@
 //! until no range has been checked for a long time. A database that does not use `SERIALIZABLE`
 //! never builds the index. A range check also needs no index if its table has no commits since the
 //! snapshot.
+//!
+//! The keys of a large commit do not enter the hash table. They stay in one sorted run, which is
+//! searched only for snapshots older than that commit, and is evicted as a whole. The keys of the
+//! runs and of the hash table count towards the same capacity.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::hash::{Hash, Hasher};
 
 use bytes::Bytes;
 use protocol::key::table_of;
+use protocol::run::CheckRun;
 use protocol::transaction::ConflictClass;
 use protocol::{Timestamp, TransactionId};
 use serde::{Deserialize, Serialize};
 
-use crate::classes::{TRACKED_CLASSES, conflicting, tracked_index};
+use crate::classes::{Relation, TRACKED_CLASSES, conflicting, relation, tracked_index};
+use crate::sorted_keys::SortedKeys;
 
 const NONE: u32 = u32::MAX;
 const FIRST_SLOTS: usize = 64;
@@ -32,6 +38,9 @@ const MAX_EXPIRED_PER_RECORD: usize = 4;
 /// to each group. A range check can be skipped if its table's group has no commit since the
 /// snapshot.
 const TABLE_GROUPS: usize = 61;
+/// The size of a [`KeyHistory`] without its key.
+const HANDOVER_BYTES_PER_KEY: usize =
+    size_of::<[Timestamp; TRACKED_CLASSES]>() + size_of::<TransactionId>();
 
 #[derive(Clone, Copy, Debug)]
 struct Slot {
@@ -55,6 +64,32 @@ struct Entry {
 impl Entry {
     fn latest(&self) -> Timestamp {
         self.taus.iter().copied().max().unwrap_or_default()
+    }
+}
+
+/// The keys of one large commit.
+#[derive(Clone, Debug, Hash)]
+struct CommittedRun {
+    keys: SortedKeys,
+    tau_commit: Timestamp,
+    writer: TransactionId,
+}
+
+impl CommittedRun {
+    fn commit(&self) -> ConflictingCommit {
+        ConflictingCommit { tau_commit: self.tau_commit, writer: self.writer }
+    }
+
+    fn conflicts(&self, key: &[u8], class: ConflictClass) -> bool {
+        self.keys.classes_of(key).any(|theirs| relation(class, theirs) == Relation::Conflict)
+    }
+
+    fn key_histories(&self) -> impl Iterator<Item = KeyHistory> {
+        self.keys.iter().filter_map(|(key, class)| {
+            let mut taus = [Timestamp::ZERO; TRACKED_CLASSES];
+            taus[tracked_index(class)?] = self.tau_commit;
+            Some(KeyHistory { key: Bytes::copy_from_slice(key), taus, writer: self.writer })
+        })
     }
 }
 
@@ -88,8 +123,12 @@ pub struct ConflictHistory {
     sorted_index: Option<BTreeMap<Box<[u8]>, u32>>,
     records_since_range: u64,
     /// The timestamp of the last commit to each group of tables; tables are hashed into
-    /// `TABLE_GROUPS` groups. The vector is empty until the first commit.
+    /// `TABLE_GROUPS` groups. The vector is empty until the first commit. It does not cover `runs`.
     table_commits: Vec<Timestamp>,
+    /// The large commits, in the order of their commit timestamps.
+    runs: VecDeque<CommittedRun>,
+    /// The total number of keys in `runs`.
+    run_keys: usize,
 }
 
 impl ConflictHistory {
@@ -107,15 +146,17 @@ impl ConflictHistory {
             sorted_index: None,
             records_since_range: 0,
             table_commits: Vec::new(),
+            runs: VecDeque::new(),
+            run_keys: 0,
         }
     }
 
     pub fn len(&self) -> usize {
-        self.count
+        self.count + self.run_keys
     }
 
     pub fn is_empty(&self) -> bool {
-        self.count == 0
+        self.len() == 0
     }
 
     /// Drops all entries. The caller must refuse snapshots older than the dropped commits, by
@@ -129,15 +170,26 @@ impl ConflictHistory {
     /// raise its floor to that timestamp.
     pub(crate) fn newest(&self, bytes: usize) -> (Vec<KeyHistory>, Timestamp) {
         let (mut kept, mut floor, mut used) = (Vec::new(), Timestamp::ZERO, 0);
-        let mut at = self.newest;
-        while at != NONE {
-            let entry = &self.entries[at as usize];
-            used += entry.key.len() + size_of_val(&entry.taus) + size_of::<TransactionId>();
+        let (mut at, mut runs) = (self.newest, self.runs.iter().rev().peekable());
+        loop {
+            let entry = (at != NONE).then(|| &self.entries[at as usize]);
+            let latest = entry.map_or(Timestamp::ZERO, Entry::latest);
+            if let Some(run) = runs.next_if(|run| run.tau_commit >= latest) {
+                used += run.keys.size_bytes() + run.keys.len() * HANDOVER_BYTES_PER_KEY;
+                if used <= bytes {
+                    kept.extend(run.key_histories());
+                } else {
+                    floor = floor.max(run.tau_commit);
+                }
+                continue;
+            }
+            let Some(entry) = entry else { break };
+            used += entry.key.len() + HANDOVER_BYTES_PER_KEY;
             if used <= bytes {
                 let key = Bytes::copy_from_slice(&entry.key);
                 kept.push(KeyHistory { key, taus: entry.taus, writer: entry.writer });
             } else {
-                floor = floor.max(entry.latest());
+                floor = floor.max(latest);
             }
             at = entry.older;
         }
@@ -173,16 +225,70 @@ impl ConflictHistory {
         class: ConflictClass,
         tau_start: Timestamp,
     ) -> Option<ConflictingCommit> {
-        if self.count == 0 {
-            return None;
+        self.check_with(self.runs_since(tau_start), key, class, tau_start)
+    }
+
+    /// Finds the first of `keys` that conflicts with a commit after `tau_start`. If there may be
+    /// `min_run_keys` keys or more, they are compared with each run as a whole first, so that a run
+    /// without a conflict is not searched for each key.
+    pub(crate) fn first_conflict<'a>(
+        &self,
+        mut keys: impl Iterator<Item = (&'a [u8], ConflictClass)> + Clone,
+        tau_start: Timestamp,
+        min_run_keys: usize,
+    ) -> Option<(&'a [u8], ConflictingCommit)> {
+        let mut runs: Vec<&CommittedRun> = self.runs_since(tau_start).collect();
+        if !runs.is_empty() && keys.size_hint().1.is_none_or(|most| most >= min_run_keys) {
+            let mine = SortedKeys::new(keys.clone().collect());
+            runs.retain(|run| mine.conflicts_with(&run.keys));
         }
-        let entry = &self.entries[self.find(key, self.hash(key))? as usize];
-        conflict(entry, class, tau_start)
+        keys.find_map(|(key, class)| {
+            Some((key, self.check_with(runs.iter().copied(), key, class, tau_start)?))
+        })
+    }
+
+    /// The runs that committed after `tau_start`, newest first.
+    fn runs_since(&self, tau_start: Timestamp) -> impl Iterator<Item = &CommittedRun> {
+        self.runs.iter().rev().take_while(move |run| run.tau_commit > tau_start)
+    }
+
+    /// Checks `key` against the hash table and against `runs`, which must be ordered newest first.
+    #[inline]
+    fn check_with<'a>(
+        &self,
+        mut runs: impl Iterator<Item = &'a CommittedRun>,
+        key: &[u8],
+        class: ConflictClass,
+        tau_start: Timestamp,
+    ) -> Option<ConflictingCommit> {
+        let in_run = runs.find(|run| run.conflicts(key, class)).map(CommittedRun::commit);
+        if self.table_commits.get(table_group(key)).is_none_or(|last| *last <= tau_start) {
+            return in_run;
+        }
+        let index = self.find(key, self.hash(key));
+        let in_table =
+            index.and_then(|index| conflict(&self.entries[index as usize], class, tau_start));
+        in_table.into_iter().chain(in_run).max_by_key(|found| found.tau_commit)
     }
 
     /// Checks a read of the range `start..end` for a conflict with a commit after `tau_start`.
     /// Returns the conflicting key and that commit.
     pub fn check_range(
+        &mut self,
+        start: &[u8],
+        end: &[u8],
+        tau_start: Timestamp,
+    ) -> Option<(Box<[u8]>, ConflictingCommit)> {
+        let in_table = self.check_range_in_table(start, end, tau_start);
+        let in_runs = self.runs_since(tau_start).filter_map(|run| {
+            let (key, _) = (run.keys.range(start, end))
+                .find(|(_, class)| relation(ConflictClass::Read, *class) == Relation::Conflict)?;
+            Some((Box::<[u8]>::from(key), run.commit()))
+        });
+        in_table.into_iter().chain(in_runs).min_by(|left, right| left.0.cmp(&right.0))
+    }
+
+    fn check_range_in_table(
         &mut self,
         start: &[u8],
         end: &[u8],
@@ -243,10 +349,41 @@ impl ConflictHistory {
             return self.evict_expired(cutoff);
         }
         let mut floor = None;
-        if self.count >= self.maximum {
+        if self.len() >= self.maximum {
             floor = self.evict_oldest();
         }
         self.insert(key, hash, place, tau_commit, writer);
+        floor.max(self.evict_expired(cutoff))
+    }
+
+    /// Records a commit of all `keys` as one run. Evicts like [`ConflictHistory::record`], and also
+    /// returns a timestamp to which the caller must raise its floor. That is `tau_commit` if the
+    /// keys alone exceed the capacity.
+    pub(crate) fn record_run(
+        &mut self,
+        keys: &CheckRun,
+        tau_commit: Timestamp,
+        writer: TransactionId,
+        cutoff: Timestamp,
+    ) -> Option<Timestamp> {
+        let tracked = keys.iter().filter(|(_, class)| tracked_index(*class).is_some());
+        let count = tracked.clone().count();
+        if count == 0 {
+            return None;
+        }
+        if count > self.maximum {
+            return Some(tau_commit);
+        }
+        let mut floor = None;
+        while self.len() + count > self.maximum {
+            floor = floor.max(self.evict_oldest());
+        }
+        let keys =
+            SortedKeys::new(if count == keys.len() { keys.clone() } else { tracked.collect() });
+        // The decisions of other shards can arrive out of timestamp order.
+        let position = self.runs.partition_point(|run| run.tau_commit <= tau_commit);
+        self.runs.insert(position, CommittedRun { keys, tau_commit, writer });
+        self.run_keys += count;
         floor.max(self.evict_expired(cutoff))
     }
 
@@ -295,7 +432,8 @@ impl ConflictHistory {
     fn evict_expired(&mut self, cutoff: Timestamp) -> Option<Timestamp> {
         let mut floor = None;
         for _ in 0..MAX_EXPIRED_PER_RECORD {
-            if self.oldest == NONE || self.entries[self.oldest as usize].latest() >= cutoff {
+            let oldest_run = self.runs.front().map(|run| run.tau_commit);
+            if self.oldest_entry_commit().into_iter().chain(oldest_run).all(|tau| tau >= cutoff) {
                 break;
             }
             floor = floor.max(self.evict_oldest());
@@ -303,7 +441,19 @@ impl ConflictHistory {
         floor
     }
 
+    /// The last commit timestamp of the hash table's least recently used entry.
+    fn oldest_entry_commit(&self) -> Option<Timestamp> {
+        (self.oldest != NONE).then(|| self.entries[self.oldest as usize].latest())
+    }
+
+    /// Evicts the oldest run or the oldest entry of the hash table, whichever is older.
     fn evict_oldest(&mut self) -> Option<Timestamp> {
+        let entry = self.oldest_entry_commit();
+        if self.runs.front().is_some_and(|run| entry.is_none_or(|tau| run.tau_commit <= tau)) {
+            let run = self.runs.pop_front()?;
+            self.run_keys -= run.keys.len();
+            return Some(run.tau_commit);
+        }
         let index = self.oldest;
         if index == NONE {
             return None;
@@ -446,6 +596,7 @@ impl ConflictHistory {
             at = entry.newer;
         }
         all.hash(hasher);
+        self.runs.iter().for_each(|run| run.hash(hasher));
     }
 }
 
@@ -531,6 +682,52 @@ mod tests {
                     });
                     assert_eq!(history.check_range(&key, &end, start).is_some(), wanted);
                 }
+            }
+        }
+    }
+
+    /// Records the same commits as runs and single keys in one history, and only as single keys in
+    /// a history that never evicts. The first one is also replaced by its handover at times.
+    #[test]
+    fn runs_give_the_same_conflicts_as_single_keys() {
+        let mut random = StdRng::seed_from_u64(11);
+        for maximum in [4, 30, 1_000] {
+            let mut history = ConflictHistory::new(maximum, 1);
+            let mut reference = ConflictHistory::new(1_000, 2);
+            let mut floor = Timestamp::ZERO;
+            for now in 10..2_000u64 {
+                let owned: Vec<([u8; 1], ConflictClass)> = (0..random.random_range(1..7))
+                    .map(|_| ([random.random_range(0..90)], CLASSES[random.random_range(0..5)]))
+                    .collect();
+                let keys: CheckRun = owned.iter().map(|(key, class)| (&key[..], *class)).collect();
+                let start = Timestamp(now - random.random_range(0..10u64)).max(floor);
+                let first = |history: &ConflictHistory| {
+                    let found = history.first_conflict(keys.iter(), start, 3);
+                    found.map(|(key, found)| (key.to_vec(), found.tau_commit))
+                };
+                assert_eq!(first(&history), first(&reference));
+                let (low, high) = (owned[0].0, [owned[0].0[0] + 9]);
+                let [found, wanted] = [&mut history, &mut reference]
+                    .map(|history| history.check_range(&low, &high, start).map(|(key, _)| key));
+                assert_eq!(found, wanted);
+                let tau = Timestamp(now + random.random_range(0..3u64));
+                let (writer, cutoff) = (writer_id(1), Timestamp(now.saturating_sub(20)));
+                let mut evicted = None;
+                for (key, class) in keys.iter() {
+                    reference.record(key, class, tau, writer, Timestamp::ZERO);
+                    if keys.len() < 3 {
+                        evicted = evicted.max(history.record(key, class, tau, writer, cutoff));
+                    }
+                }
+                if keys.len() >= 3 {
+                    evicted = history.record_run(&keys, tau, writer, cutoff);
+                }
+                floor = floor.max(evicted.unwrap_or_default());
+                if now % 50 == 0 {
+                    let (kept, omitted) = history.newest(random.random_range(0..2_000));
+                    floor = floor.max(omitted).max(history.restore(kept));
+                }
+                assert!(history.len() <= maximum);
             }
         }
     }

@@ -13,6 +13,7 @@ use smallvec::SmallVec;
 
 use crate::classes::{Relation, relation};
 use crate::schema_history;
+use crate::sorted_keys::SortedKeys;
 
 /// The state of the fences that a yes vote has put on a transaction's keys. The state changes when
 /// the deciding shard's decision becomes overdue.
@@ -62,6 +63,8 @@ pub struct Blocker {
 pub struct Fences {
     prepared: BTreeMap<TransactionId, Prepared>,
     keys: BTreeMap<Bytes, SmallVec<[(TransactionId, ConflictClass); 2]>>,
+    /// The keys of large transactions, which are not in `keys`.
+    runs: BTreeMap<TransactionId, SortedKeys>,
     ranges: Vec<(TransactionId, RangeCheck)>,
     schema: Vec<(TransactionId, SchemaUse)>,
     deadlines: BTreeSet<(Timestamp, TransactionId)>,
@@ -107,14 +110,20 @@ impl Fences {
         std::mem::take(self).prepared.into_values().collect()
     }
 
-    /// Records the yes vote. If `mode` is `FenceMode::Keys`, also fences the transaction's keys,
-    /// ranges and tables.
+    /// Records the yes vote. Unless `mode` is `FenceMode::VoteOnly`, also fences the transaction's
+    /// keys, ranges and tables.
     pub fn place(&mut self, prepared: Prepared, mode: FenceMode) {
-        let id = prepared.id;
-        if mode == FenceMode::Keys {
-            for (key, class) in prepared.part.keys.iter() {
-                self.keys.entry(prepared.part.keys.share(key)).or_default().push((id, class));
+        let (id, keys) = (prepared.id, &prepared.part.keys);
+        match mode {
+            FenceMode::Keys => {
+                for (key, class) in keys.iter() {
+                    self.keys.entry(keys.share(key)).or_default().push((id, class));
+                }
             }
+            FenceMode::Run => drop(self.runs.insert(id, SortedKeys::new(keys.clone()))),
+            FenceMode::VoteOnly => {}
+        }
+        if mode != FenceMode::VoteOnly {
             self.ranges.extend(prepared.part.ranges.iter().map(|range| (id, range.clone())));
             self.schema.extend(prepared.part.schema.iter().map(|used| (id, *used)));
         }
@@ -125,11 +134,13 @@ impl Fences {
     /// Forgets the vote and releases its fences.
     pub fn remove(&mut self, id: &TransactionId) -> Option<Prepared> {
         let prepared = self.prepared.remove(id)?;
-        for (key, _) in prepared.part.keys.iter() {
-            if let Some(holders) = self.keys.get_mut(key) {
-                holders.retain(|(holder, _)| holder != id);
-                if holders.is_empty() {
-                    self.keys.remove(key);
+        if self.runs.remove(id).is_none() {
+            for (key, _) in prepared.part.keys.iter() {
+                if let Some(holders) = self.keys.get_mut(key) {
+                    holders.retain(|(holder, _)| holder != id);
+                    if holders.is_empty() {
+                        self.keys.remove(key);
+                    }
                 }
             }
         }
@@ -148,8 +159,10 @@ impl Fences {
         for (holder, theirs) in self.keys.get(key).into_iter().flatten() {
             add(found, *holder, relation(class, *theirs), key);
         }
-        if self.ranges.is_empty() {
-            return;
+        for (holder, keys) in &self.runs {
+            for theirs in keys.classes_of(key) {
+                add(found, *holder, relation(class, theirs), key);
+            }
         }
         for (holder, range) in &self.ranges {
             if *key >= range.start[..] && *key < range.end[..] {
@@ -169,6 +182,11 @@ impl Fences {
                 add(found, *holder, relation(ConflictClass::Read, *theirs), key);
             }
         }
+        for (holder, keys) in &self.runs {
+            for (key, theirs) in keys.range(&range.start, &range.end) {
+                add(found, *holder, relation(ConflictClass::Read, theirs), key);
+            }
+        }
     }
 
     /// Adds to `found` the fences that affect a use of a table's schema.
@@ -179,8 +197,11 @@ impl Fences {
     }
 }
 
+/// Adds a blocker, unless it has the same effect as the previous one.
 fn add(found: &mut Vec<Blocker>, holder: TransactionId, relation: Relation, key: &[u8]) {
-    if relation != Relation::Free {
+    let is_repeated =
+        found.last().is_some_and(|last| (last.holder, last.relation) == (holder, relation));
+    if relation != Relation::Free && !is_repeated {
         found.push(Blocker { holder, relation, key: Bytes::copy_from_slice(key) });
     }
 }
@@ -189,7 +210,10 @@ fn add(found: &mut Vec<Blocker>, holder: TransactionId, relation: Relation, key:
 /// used only by tests that inject a bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FenceMode {
+    /// Each key gets its own entry.
     Keys,
+    /// The keys are kept as one sorted run.
+    Run,
     VoteOnly,
 }
 
@@ -223,9 +247,13 @@ mod tests {
 
     #[test]
     fn fenced_keys_block_conflicting_transactions_until_released() {
+        [FenceMode::Keys, FenceMode::Run].into_iter().for_each(check_fences);
+    }
+
+    fn check_fences(mode: FenceMode) {
         let mut fences = Fences::default();
-        fences.place(prepared(1, b"a", ConflictClass::KeyShare, 9), FenceMode::Keys);
-        fences.place(prepared(2, b"b", ConflictClass::Exclusive, 5), FenceMode::Keys);
+        fences.place(prepared(1, b"a", ConflictClass::KeyShare, 9), mode);
+        fences.place(prepared(2, b"b", ConflictClass::Exclusive, 5), mode);
         let mut found = Vec::new();
         fences.find_key_blockers(
             &Bytes::from_static(b"a"),
@@ -246,6 +274,7 @@ mod tests {
         fences.remove(&id(2));
         fences.remove(&id(1));
         assert!(fences.is_empty() && fences.keys.is_empty() && fences.ranges.is_empty());
+        assert!(fences.runs.is_empty());
         assert_eq!(fences.next_deadline(), None);
     }
 }

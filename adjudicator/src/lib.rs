@@ -32,6 +32,7 @@
 //! | `outcomes` | recent outcomes, for repeated requests |
 //! | `schema_history` | the last schema and row change of each table |
 //! | `conflict_history` | the last commits of each key |
+//! | `sorted_keys` | the keys of a large transaction, which the fences and the conflict history keep as a whole |
 //! | `classes` | the conflict matrix |
 //! | `config` | limits, and the bugs that tests inject on purpose |
 //!
@@ -52,6 +53,7 @@ mod routed_commit;
 mod routing;
 pub mod rpc;
 mod schema_history;
+mod sorted_keys;
 mod task;
 mod timestamp_lead;
 

@@ -18,7 +18,10 @@
 use std::collections::VecDeque;
 
 use protocol::adjudication::{ShardStatus, StatusQuery};
-use protocol::transaction::{CommitRequest, DecidedTransaction, Outcome, Refusal, SchemaUse};
+use protocol::run::CheckRun;
+use protocol::transaction::{
+    CommitRequest, ConflictClass, DecidedTransaction, Outcome, Refusal, SchemaUse,
+};
 use protocol::{ClockReading, Timestamp, TransactionId};
 
 use super::events::{Output, reply, unknown_outcome};
@@ -112,10 +115,17 @@ impl Adjudicator {
             }
             Validation::Pass => {
                 let tau_commit = self.issue_timestamp(now, request.tau_start, Timestamp::ZERO);
-                let cutoff = self.history_cutoff(now);
-                for (key, class) in request.checked_keys() {
-                    let floor = self.history.record(key, class, tau_commit, request.id, cutoff);
-                    self.floor = self.floor.max(floor.unwrap_or_default());
+                let keys = request.writes.len() + request.row_deltas.len() + request.checks.len();
+                if keys < self.config.min_run_keys {
+                    self.record_each(now, request.checked_keys(), tau_commit, request.id);
+                } else {
+                    // Copy the keys, so that the conflict history does not keep the values alive.
+                    self.record_keys(
+                        now,
+                        &request.checked_keys().collect(),
+                        tau_commit,
+                        request.id,
+                    );
                 }
                 self.record_schema(&request.schema, tau_commit);
                 let decided = DecidedTransaction {
@@ -173,7 +183,37 @@ impl Adjudicator {
         }
     }
 
-    pub(super) fn history_cutoff(&self, now: ClockReading) -> Timestamp {
+    /// Records the keys of a commit in the conflict history, as one run if there are enough of them.
+    pub(super) fn record_keys(
+        &mut self,
+        now: ClockReading,
+        keys: &CheckRun,
+        tau_commit: Timestamp,
+        writer: TransactionId,
+    ) {
+        if keys.len() < self.config.min_run_keys {
+            return self.record_each(now, keys.iter(), tau_commit, writer);
+        }
+        let cutoff = self.history_cutoff(now);
+        let floor = self.history.record_run(keys, tau_commit, writer, cutoff);
+        self.floor = self.floor.max(floor.unwrap_or_default());
+    }
+
+    fn record_each<'a>(
+        &mut self,
+        now: ClockReading,
+        keys: impl Iterator<Item = (&'a [u8], ConflictClass)>,
+        tau_commit: Timestamp,
+        writer: TransactionId,
+    ) {
+        let cutoff = self.history_cutoff(now);
+        for (key, class) in keys {
+            let floor = self.history.record(key, class, tau_commit, writer, cutoff);
+            self.floor = self.floor.max(floor.unwrap_or_default());
+        }
+    }
+
+    fn history_cutoff(&self, now: ClockReading) -> Timestamp {
         now.earliest.minus_nanos(self.config.history_age_nanos)
     }
 

@@ -197,6 +197,8 @@ impl Adjudicator {
         let (id, tau_max) = (prepare.id, self.ceiling);
         let mode = if self.config.is_mutated(Mutation::DropFence) {
             FenceMode::VoteOnly
+        } else if prepare.part.keys.len() >= self.config.min_run_keys {
+            FenceMode::Run
         } else {
             FenceMode::Keys
         };
@@ -415,11 +417,7 @@ impl Adjudicator {
     }
 
     fn record_part(&mut self, now: ClockReading, prepared: &Prepared, tau_commit: Timestamp) {
-        let cutoff = self.history_cutoff(now);
-        for (key, class) in prepared.part.keys.iter() {
-            let floor = self.history.record(key, class, tau_commit, prepared.id, cutoff);
-            self.floor = self.floor.max(floor.unwrap_or_default());
-        }
+        self.record_keys(now, &prepared.part.keys, tau_commit, prepared.id);
         self.record_schema(&prepared.part.schema, tau_commit);
     }
 

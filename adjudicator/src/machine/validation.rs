@@ -53,16 +53,13 @@ impl Adjudicator {
             return Validation::Refuse(Refusal::TooOld { floor: self.floor });
         }
         let skip = self.config.is_mutated(Mutation::SkipWriteCheck);
-        for (key, class) in keys.clone() {
-            if skip && class != ConflictClass::Read {
-                continue;
-            }
-            if let Some(found) = self.history.check(key, class, footprint.tau_start) {
-                return Validation::Refuse(data_conflict(
-                    Bytes::copy_from_slice(key),
-                    Some(found.writer),
-                ));
-            }
+        let checked = keys.clone().filter(move |(_, class)| !skip || *class == ConflictClass::Read);
+        let min_run_keys = self.config.min_run_keys;
+        if let Some((key, found)) =
+            self.history.first_conflict(checked, footprint.tau_start, min_run_keys)
+        {
+            let key = Bytes::copy_from_slice(key);
+            return Validation::Refuse(data_conflict(key, Some(found.writer)));
         }
         for used in footprint.schema {
             if self.schema.conflicts(*used, footprint.tau_start) {

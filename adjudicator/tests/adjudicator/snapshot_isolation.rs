@@ -150,8 +150,8 @@ fn conflicts(mine: &CommitRequest, committed: &[(CommitRequest, Timestamp)]) -> 
     })
 }
 
-fn run(plans: &[Plan], max_keys: usize) -> Result<(), TestCaseError> {
-    let config = Config { max_keys, ..Config::default() };
+fn run(plans: &[Plan], max_keys: usize, min_run_keys: usize) -> Result<(), TestCaseError> {
+    let config = Config { max_keys, min_run_keys, ..Config::default() };
     let mut adjudicator = Adjudicator::new(ShardId(0), Arc::new(config));
     let mut outputs = Vec::new();
     let mut now = 1_000;
@@ -217,13 +217,15 @@ proptest! {
 
     #[test]
     fn conflict_decisions_match_brute_force(plans in prop::collection::vec(plan(), 1..60)) {
-        run(&plans, 1_000)?;
+        run(&plans, 1_000, usize::MAX)?;
+        run(&plans, 1_000, 2)?;
     }
 
     /// With a tiny conflict history, evictions raise the floor, so more transactions are refused as
     /// too old. Every other commit or conflict decision must still match brute force.
     #[test]
     fn conflict_decisions_match_brute_force_with_a_tiny_conflict_history(plans in prop::collection::vec(plan(), 1..60)) {
-        run(&plans, 3)?;
+        run(&plans, 3, usize::MAX)?;
+        run(&plans, 3, 2)?;
     }
 }
