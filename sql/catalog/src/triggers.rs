@@ -189,7 +189,10 @@ pub fn definition(scope: &Scope<'_>, oid: Oid, pretty: bool) -> Option<String> {
         out.push_str(&format!("WHEN ({shown}) "));
     }
     let function = match functions::tables::function(trigger.function) {
-        Some(built_in) => built_in.name.to_string(),
+        Some(built_in) => {
+            let extension = functions::extensions::of_function(built_in.oid);
+            objects::extension_prefix(scope.catalog, scope.context, extension) + &built_in.name
+        }
         None => objects::routine_name(scope.catalog, scope.context, trigger.function, false)?,
     };
     let arguments: Vec<String> =

@@ -99,8 +99,11 @@ pub(crate) fn create_extension(
         None => ddl.environment().search_path().first().copied().unwrap_or(PUBLIC),
     };
     if functions::extensions::needs_creation(name) {
-        ddl.environment()
-            .require_version(protocol::ClusterVersion::V2, &format!("extension \"{name}\""))?;
+        let version = match functions::extensions::needs_version_3(name) {
+            true => protocol::ClusterVersion::V3,
+            false => protocol::ClusterVersion::V2,
+        };
+        ddl.environment().require_version(version, &format!("extension \"{name}\""))?;
     }
     let version = create.version.clone().unwrap_or_else(|| (*version).to_owned());
     let comment = Some((*comment).to_owned());

@@ -325,7 +325,15 @@ fn resolve_function(scope: &Scope<'_>, create: &CreateTrigger) -> SqlResult<Oid>
     let name = &create.function;
     privileges::check_schema_usage(scope, name.schema())?;
     let mut found = routine_alter::user_defined_candidates(scope, name.schema(), name.name());
-    if name.schema().is_none_or(|schema| schema == "pg_catalog") {
+    let extension = functions::extensions::of_function_name(name.name());
+    let is_in = |schema: &str| {
+        schema == "pg_catalog"
+            || extension
+                .is_some_and(|extension| scope.environment().has_extension(schema, extension))
+    };
+    if name.schema().is_none_or(is_in)
+        && functions::extensions::is_usable(scope.catalog(), extension)
+    {
         let built_in = functions::tables::functions_named(name.name());
         found.extend(built_in.iter().copied().map(functions::FunctionRef::BuiltIn));
     }

@@ -13,12 +13,20 @@ const HSTORE: &str = "hstore";
 const FUZZY: &str = "fuzzystrmatch";
 const LTREE: &str = "ltree";
 const TUPLES: &str = "pgstattuple";
+const INTARRAY: &str = "intarray";
+const TABLEFUNC: &str = "tablefunc";
+const MODDATETIME: &str = "moddatetime";
 pub const UNACCENT: &str = "unaccent";
 
 /// Whether the extension's objects exist only after CREATE EXTENSION. The objects of other
 /// extensions are always usable.
 pub fn needs_creation(extension: &str) -> bool {
-    matches!(extension, FUZZY | HSTORE | LTREE | TUPLES | UNACCENT)
+    matches!(extension, FUZZY | HSTORE | LTREE | TUPLES | UNACCENT) || needs_version_3(extension)
+}
+
+/// Whether nodes know the extension only from cluster version 3.
+pub fn needs_version_3(extension: &str) -> bool {
+    matches!(extension, INTARRAY | MODDATETIME | TABLEFUNC)
 }
 
 /// Whether name resolution may use an object of this extension. `None` means a core object, which
@@ -52,6 +60,9 @@ pub fn of_function(function: Oid) -> Option<&'static str> {
         15_200..=15_299 => Some(LTREE),
         15_500..=15_519 => Some(FUZZY),
         15_530..=15_539 => Some(TUPLES),
+        15_600..=15_649 => Some(INTARRAY),
+        15_650..=15_669 => Some(TABLEFUNC),
+        15_670 => Some(MODDATETIME),
         _ => None,
     }
 }
@@ -63,6 +74,7 @@ pub fn of_operator(operator: Oid) -> Option<&'static str> {
         9_925..=9_969 => Some(CITEXT),
         15_300..=15_349 => Some(HSTORE),
         15_350..=15_419 => Some(LTREE),
+        15_600..=15_649 => Some(INTARRAY),
         _ => None,
     }
 }
@@ -72,6 +84,7 @@ pub fn of_operator_class(name: &str) -> Option<&'static str> {
         "citext_ops" => Some(CITEXT),
         _ if name.ends_with("_hstore_ops") => Some(HSTORE),
         _ if name.ends_with("ltree_ops") => Some(LTREE),
+        "gin__int_ops" | "gist__int_ops" | "gist__intbig_ops" => Some(INTARRAY),
         "gin_trgm_ops" | "gist_trgm_ops" => Some(TRIGRAMS),
         _ => name.starts_with("vector_").then_some(VECTOR),
     }

@@ -24,6 +24,7 @@ mod extension_rows;
 mod formatting_rows;
 mod hashing_rows;
 mod hstore_rows;
+mod intarray_rows;
 mod json_standard_rows;
 mod json_values_rows;
 mod jsonpath_rows;
@@ -41,6 +42,7 @@ mod series_rows;
 mod strings_rows;
 mod system_numbers_rows;
 mod system_rows;
+mod tablefunc_rows;
 mod text_search_rows;
 pub mod trigger_rows;
 mod type_support_rows;
@@ -67,7 +69,9 @@ static FUNCTION_TABLES: &[&[FunctionRow]] = &[
     formatting_rows::ROWS,
     hashing_rows::ROWS,
     hstore_rows::ROWS,
+    intarray_rows::ROWS,
     ltree_rows::ROWS,
+    tablefunc_rows::ROWS,
     type_support_rows::ROWS,
     json_standard_rows::ROWS,
     json_values_rows::ROWS,
@@ -91,6 +95,7 @@ static OPERATOR_TABLES: &[&[OperatorDef]] = &[
     hstore_rows::OPERATORS,
     ltree_rows::OPERATORS,
     type_support_rows::OPERATORS,
+    intarray_rows::OPERATORS,
 ];
 static CAST_TABLES: &[&[CastDef]] = &[
     cast_rows::ROWS,

@@ -3,13 +3,16 @@
 use catalog::triggers::{BEFORE, ROW};
 use executor::RowCodec;
 use executor::modify::triggers::{Event, Firing};
-use functions::tables::trigger_rows::{SUPPRESS_REDUNDANT_UPDATES, TSVECTOR_UPDATE_COLUMN};
+use functions::tables::trigger_rows::{
+    MODDATETIME, SUPPRESS_REDUNDANT_UPDATES, TSVECTOR_UPDATE_COLUMN,
+};
 use functions::{FunctionDef, input_output};
 use types::{Datum, Oid, Row, SqlError, SqlResult, oid, sqlstate};
 
 use crate::execution::environment::StatementEnvironment;
 
 const TRIGGER_PROTOCOL_VIOLATED: &str = "39P01";
+const TRIGGERED_ACTION_EXCEPTION: &str = "09000";
 /// The OID of the function `to_tsvector(regconfig, text)`.
 const TO_TSVECTOR: Oid = 3_745;
 
@@ -19,6 +22,9 @@ pub fn run(
     function: &FunctionDef,
     firing: &Firing<'_>,
 ) -> SqlResult<Option<Row>> {
+    if function.oid == MODDATETIME {
+        return set_modification_time(environment, firing).map(Some);
+    }
     let misuse =
         |rule: &str| SqlError::new(TRIGGER_PROTOCOL_VIOLATED, format!("{}: {rule}", function.name));
     let new = firing.new.filter(|_| firing.trigger.kind & (BEFORE | ROW) == BEFORE | ROW);
@@ -63,6 +69,33 @@ pub fn run(
             functions::invoke(parse, &arguments, &parse.arguments, oid::TSVECTOR, environment)?;
     }
     Ok(Some(row))
+}
+
+/// `moddatetime(column)`: sets the column of an updated row to the start of the transaction.
+fn set_modification_time(
+    environment: &StatementEnvironment,
+    firing: &Firing<'_>,
+) -> SqlResult<Row> {
+    let is_before_row = firing.trigger.kind & (BEFORE | ROW) == BEFORE | ROW;
+    let new = firing.new.filter(|_| is_before_row && firing.event == Event::Update);
+    let (Some(new), [name]) = (new, firing.trigger.arguments.as_slice()) else {
+        let message = "moddatetime: must be called with one column before each row is updated";
+        return Err(SqlError::new(TRIGGER_PROTOCOL_VIOLATED, message));
+    };
+    let table = &firing.relation.name;
+    let Some(column) = firing.relation.column(name) else {
+        let message = format!("\"{table}\" has no attribute \"{name}\"");
+        return Err(SqlError::new(TRIGGERED_ACTION_EXCEPTION, message));
+    };
+    if !matches!(column.type_oid, oid::TIMESTAMP | oid::TIMESTAMPTZ) {
+        let message =
+            format!("attribute \"{name}\" of \"{table}\" must be type TIMESTAMP or TIMESTAMPTZ");
+        return Err(SqlError::new(TRIGGERED_ACTION_EXCEPTION, message));
+    }
+    let mut row = new.clone();
+    row[column.number as usize - 1] =
+        input_output::input(environment, column.type_oid, "now", column.modifier)?;
+    Ok(row)
 }
 
 /// The position of the column `name` in a row of the trigger's table. Fails if the column does not

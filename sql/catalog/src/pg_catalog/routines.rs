@@ -261,7 +261,9 @@ pub const AVAILABLE_EXTENSIONS: &[(&str, &str, &str)] = &[
     ("citext", "1.6", "data type for case-insensitive character strings"),
     ("fuzzystrmatch", "1.2", "determine similarities and distance between strings"),
     ("hstore", "1.8", "data type for storing sets of (key, value) pairs"),
+    ("intarray", "1.5", "functions, operators, and index support for 1-D arrays of integers"),
     ("ltree", "1.2", "data type for hierarchical tree-like structures"),
+    ("moddatetime", "1.0", "functions for tracking last modification time"),
     (
         "pg_stat_statements",
         "1.10",
@@ -271,6 +273,7 @@ pub const AVAILABLE_EXTENSIONS: &[(&str, &str, &str)] = &[
     ("pgcrypto", "1.3", "cryptographic functions"),
     ("pgstattuple", "1.5", "show tuple-level statistics"),
     ("plpgsql", "1.0", "PL/pgSQL procedural language"),
+    ("tablefunc", "1.0", "functions that manipulate whole tables, including crosstab"),
     ("unaccent", "1.1", "text search dictionary that removes accents"),
     ("uuid-ossp", "1.1", "generate universally unique identifiers (UUIDs)"),
     ("vector", "0.8.0", "vector data type and ivfflat and hnsw access methods"),

@@ -44,6 +44,13 @@ const CLASSES: &[Row] = &[
     ("brin", "inet_inclusion_ops", oid::INET, true, None, InvertedClass::Network),
 ];
 
+/// These classes are listed after all others, because the position of a class determines its OID.
+const INTARRAY_CLASSES: &[Row] = &[
+    ("gin", "gin__int_ops", oid::INT4_ARRAY, false, Some("intarray"), InvertedClass::Array),
+    ("gist", "gist__int_ops", oid::INT4_ARRAY, true, Some("intarray"), InvertedClass::Array),
+    ("gist", "gist__intbig_ops", oid::INT4_ARRAY, false, Some("intarray"), InvertedClass::Array),
+];
+
 /// The types supported by btree_gin, by btree_gist, and by BRIN's minmax and bloom operator
 /// classes. Each entry pairs the type's name, as it is spelled in the operator class names, with
 /// its OID.
@@ -79,9 +86,14 @@ const SCALARS: &[(&str, Oid)] = &[
 ];
 
 static ALL: LazyLock<Vec<OperatorClass>> = LazyLock::new(|| {
-    let listed = CLASSES.iter().map(|&(method, name, input, is_default, extension, class)| {
-        OperatorClass { method, name: name.to_owned(), input, is_default, extension, class }
-    });
+    let listed = |&(method, name, input, is_default, extension, class): &Row| OperatorClass {
+        method,
+        name: name.to_owned(),
+        input,
+        is_default,
+        extension,
+        class,
+    };
     let scalar = SCALARS.iter().flat_map(|&(ty, input)| {
         let variants = [
             ("gin", format!("{ty}_ops"), true, Some("btree_gin")),
@@ -95,7 +107,7 @@ static ALL: LazyLock<Vec<OperatorClass>> = LazyLock::new(|| {
             OperatorClass { method, name, input, is_default, extension, class }
         })
     });
-    listed.chain(scalar).collect()
+    CLASSES.iter().map(listed).chain(scalar).chain(INTARRAY_CLASSES.iter().map(listed)).collect()
 });
 
 impl OperatorClass {

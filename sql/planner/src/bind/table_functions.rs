@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use functions::FunctionKind;
+use functions::bodies::tablefunc;
 use syntax::ast;
 use types::{SqlResult, SqlType, oid, sqlstate};
 
@@ -12,7 +13,7 @@ use super::calls::{
 use super::coerce::composite_fields;
 use super::collations::with_derived_collation;
 use super::column_names::figure_name;
-use super::expressions::bind_expr;
+use super::expressions::{bind_expr, constant};
 use super::from::{Source, null_of, rename};
 use super::json::{populated_fields, row_shape, row_source};
 use super::scope::{Clause, Item, ScopeColumn};
@@ -185,6 +186,10 @@ fn function_shape(
         call.arguments.push(row_shape(&call.function.name, result.oid, &defined));
         call.argument_types.push(oid::JSONB);
         call.function = source.into();
+    } else if tablefunc::needs_columns(call.function.oid) {
+        let columns = tablefunc::columns_argument(defined.iter().map(|column| column.1));
+        call.arguments.push(constant(columns, oid::INT8_ARRAY));
+        call.argument_types.push(oid::INT8_ARRAY);
     } else if is_undescribed && call.function.result != oid::RECORD {
         return Ok(Shape::Composite(defined));
     } else if !is_undescribed {

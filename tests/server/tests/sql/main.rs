@@ -1,5 +1,6 @@
 //! SQL features, through a client connection.
 
+mod cases;
 mod catalog_tools;
 mod catalogs;
 mod citext;
@@ -10,6 +11,7 @@ mod databases;
 mod dumps;
 mod estimates;
 mod exclusion;
+mod extensions;
 mod growth;
 mod inverted;
 mod loops;
