@@ -49,7 +49,7 @@ pub fn of_type(type_oid: Oid) -> Option<&'static str> {
 /// ranges of OIDs.
 pub fn of_function(function: Oid) -> Option<&'static str> {
     match function {
-        9_710..=9_719 => Some("pgcrypto"),
+        9_710..=9_719 | 15_680..=15_699 => Some("pgcrypto"),
         // 9001 is uuid_generate_v4.
         9_001 | 9_720..=9_729 => Some("uuid-ossp"),
         9_730..=9_739 | 15_480..=15_489 => Some(TRIGRAMS),

@@ -3,7 +3,7 @@
 
 use types::oid::*;
 
-use crate::bodies::{extensions as bodies, fuzzy};
+use crate::bodies::{ciphers, extensions as bodies, fuzzy};
 use crate::definition::FunctionBody::*;
 use crate::definition::FunctionRow;
 use crate::tables::row::{I, S, STRICT, V, row};
@@ -18,6 +18,18 @@ pub(super) static ROWS: &[FunctionRow] = &[
     row(9715, "gen_salt", &[TEXT], TEXT, STRICT, V, Scalar(bodies::pg_gen_salt)),
     row(9716, "gen_salt", &[TEXT, INT4], TEXT, STRICT, V, Scalar(bodies::pg_gen_salt)),
     row(9717, "crypt", &[TEXT, TEXT], TEXT, STRICT, I, Scalar(bodies::pg_crypt)),
+    row(15680, "encrypt", &[BYTEA, BYTEA, TEXT], BYTEA, STRICT, I, Scalar(ciphers::encrypt)),
+    row(15681, "decrypt", &[BYTEA, BYTEA, TEXT], BYTEA, STRICT, I, Scalar(ciphers::decrypt)),
+    row(15682, "encrypt_iv", &[BYTEA, BYTEA, BYTEA, TEXT], BYTEA, STRICT, I, Scalar(ciphers::encrypt)),
+    row(15683, "decrypt_iv", &[BYTEA, BYTEA, BYTEA, TEXT], BYTEA, STRICT, I, Scalar(ciphers::decrypt)),
+    row(15684, "pgp_sym_encrypt", &[TEXT, TEXT], BYTEA, STRICT, V, Scalar(ciphers::refuse_pgp)),
+    row(15685, "pgp_sym_encrypt", &[TEXT, TEXT, TEXT], BYTEA, STRICT, V, Scalar(ciphers::refuse_pgp)),
+    row(15686, "pgp_sym_encrypt_bytea", &[BYTEA, TEXT], BYTEA, STRICT, V, Scalar(ciphers::refuse_pgp)),
+    row(15687, "pgp_sym_encrypt_bytea", &[BYTEA, TEXT, TEXT], BYTEA, STRICT, V, Scalar(ciphers::refuse_pgp)),
+    row(15688, "pgp_sym_decrypt", &[BYTEA, TEXT], TEXT, STRICT, I, Scalar(ciphers::refuse_pgp)),
+    row(15689, "pgp_sym_decrypt", &[BYTEA, TEXT, TEXT], TEXT, STRICT, I, Scalar(ciphers::refuse_pgp)),
+    row(15690, "pgp_sym_decrypt_bytea", &[BYTEA, TEXT], BYTEA, STRICT, I, Scalar(ciphers::refuse_pgp)),
+    row(15691, "pgp_sym_decrypt_bytea", &[BYTEA, TEXT, TEXT], BYTEA, STRICT, I, Scalar(ciphers::refuse_pgp)),
     row(9720, "uuid_nil", &[], UUID, STRICT, I, Scalar(bodies::uuid_nil)),
     row(9721, "uuid_ns_dns", &[], UUID, STRICT, I, Scalar(bodies::uuid_ns_dns)),
     row(9722, "uuid_ns_url", &[], UUID, STRICT, I, Scalar(bodies::uuid_ns_url)),

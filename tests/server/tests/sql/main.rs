@@ -16,6 +16,7 @@ mod growth;
 mod inverted;
 mod loops;
 mod parallel;
+mod pgcrypto;
 mod privileges;
 mod routines;
 mod row_security;
