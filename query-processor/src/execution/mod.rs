@@ -11,6 +11,7 @@ pub(crate) mod explain;
 pub(crate) mod expression_statistics;
 pub(crate) mod expressions;
 pub(crate) mod identity;
+pub(crate) mod large_objects;
 pub(crate) mod literals;
 pub(crate) mod lock_visibility;
 pub(crate) mod locking;

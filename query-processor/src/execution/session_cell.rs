@@ -15,6 +15,7 @@ use types::{Oid, SqlError, SqlResult};
 
 use crate::execution::current_of::CursorPosition;
 use crate::execution::current_snapshot::ReportedSnapshot;
+use crate::execution::large_objects::descriptors::Descriptors;
 use crate::execution::routines::session_requests::{FunctionChange, Requester};
 use crate::execution::temporary::TemporaryObjects;
 use crate::services::notifications::Mailbox;
@@ -131,6 +132,7 @@ pub struct SessionCell {
     pub temporary: TemporaryObjects,
     pub temporary_growth: TableGrowth,
     pub fetched_values: FetchedValues,
+    pub large_objects: Descriptors,
     /// Whether the running statements may be retried automatically. They must not be retried once
     /// they have had a non-transactional effect.
     may_retry: AtomicBool,
@@ -178,6 +180,7 @@ impl SessionCell {
             temporary: TemporaryObjects::of(state),
             temporary_growth: TableGrowth::default(),
             fetched_values: FetchedValues::default(),
+            large_objects: Descriptors::default(),
             may_retry: AtomicBool::new(false),
             xid: Mutex::new(None),
             reported_snapshot: Mutex::new(None),
@@ -435,8 +438,9 @@ impl SessionCell {
     }
 
     /// Reverts settings at the end of a transaction. SET LOCAL changes are always undone, and other
-    /// changes are undone unless the transaction `committed`.
+    /// changes are undone unless the transaction `committed`. Also closes its large objects.
     pub fn transaction_ended(&self, committed: bool) {
+        self.large_objects.close_all();
         self.change(|inner| {
             inner.changed.1 = None;
             inner.settings.formats().sent_tids.transaction_ended();

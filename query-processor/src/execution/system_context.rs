@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::bound::{Owner, Tree, Usage};
+use catalog::large_objects::LargeObject;
 use catalog::system::{Measurement, Server};
 use catalog::{
     AdvisoryKey, AdvisoryLock, AdvisoryRequest, Catalog, CursorRow, PreparedRow, SessionActivity,
@@ -19,6 +20,7 @@ use types::{Datum, Oid, SqlError, SqlResult, sqlstate};
 use crate::errors;
 use crate::execution::ddl::job_record;
 use crate::execution::environment::StatementEnvironment;
+use crate::execution::large_objects::store::Store;
 use crate::execution::locking::views::{listed_locks, lock_blockers};
 use crate::execution::peers::{list_sessions, signal_session};
 use crate::execution::prepared::BATCH_ROWS;
@@ -326,6 +328,18 @@ impl SystemContext for StatementEnvironment {
 
     fn events(&self) -> SqlResult<Vec<Vec<Datum>>> {
         super::ddl::events::visible_rows(self)
+    }
+
+    fn large_object_list(&self, only: Option<Oid>) -> SqlResult<Vec<LargeObject>> {
+        Store::new(self).objects(only)
+    }
+
+    fn large_object_comments(&self, only: Option<Oid>) -> SqlResult<Vec<(Oid, String)>> {
+        Store::new(self).comments(only)
+    }
+
+    fn large_object_pages(&self, only: Option<Oid>) -> SqlResult<Vec<Vec<Datum>>> {
+        Store::new(self).pages(only)
     }
 
     fn system_rows(&self, relation: &str) -> Option<Vec<Vec<Datum>>> {

@@ -43,6 +43,7 @@ pub use self::script::HEADER as SCRIPT_HEADER;
 use self::script::{Replay, Script};
 use self::spool::{Extent, Spool};
 use crate::errors;
+use crate::execution::large_objects::store::LARGE_OBJECT_TABLE;
 use crate::services::Services;
 use crate::services::commit::export_markers;
 use crate::services::outcome::{Xid, records};
@@ -116,7 +117,7 @@ pub enum Change {
         name: Option<String>,
         database: Option<String>,
     },
-    /// A row of a table whose definition is no longer known.
+    /// A row of a large object, or of a table whose definition is no longer known.
     Raw {
         table_id: u32,
         key: String,
@@ -461,6 +462,13 @@ impl Commits {
         out: &mut Output<'_, '_>,
     ) -> SqlResult<()> {
         let Some(table) = row_table(key) else { return Ok(()) };
+        if let (LARGE_OBJECT_TABLE, RowChange::Write(row)) = (table, &change) {
+            let printer = self.printer(&self.history.catalogs[&BOOTSTRAP_DATABASE].clone())?;
+            out.replay.stop(&printer, "the transaction changed large objects")?;
+            let value = row.map(hex).unwrap_or_default();
+            let bytes = key.len() + value.len();
+            return out.push(Change::Raw { table_id: table.0, key: hex(key), value }, bytes);
+        }
         let found = self.history.table(table);
         if !self.history.is_exact() {
             let catalog = match &found {

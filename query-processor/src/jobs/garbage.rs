@@ -30,6 +30,7 @@ use protocol::transaction::{Check, ConflictClass, Outcome, Write};
 use protocol::{ClusterVersion, Timestamp, TransactionId};
 use uuid::Uuid;
 
+use crate::execution::large_objects::store::LARGE_OBJECT_TABLE;
 use crate::jobs::staged;
 use crate::services::commit::submit::request_at;
 use crate::services::{Services, reclaim_key, temporary_tables};
@@ -70,9 +71,12 @@ pub struct GarbageCollector {
 
 impl GarbageCollector {
     pub fn add(&self, prefixes: Vec<Vec<u8>>) {
-        // Ignore the prefixes of system tables, whose rows must never be deleted as garbage.
-        let is_user_table =
-            |prefix: &Vec<u8>| table_of(prefix).is_some_and(|table| table.0 >= FIRST_USER_TABLE);
+        // Ignore the prefixes of system tables, whose rows must never be deleted as garbage. The
+        // same holds for the table of large objects, which no catalog lists.
+        let is_user_table = |prefix: &Vec<u8>| {
+            table_of(prefix)
+                .is_some_and(|table| table.0 >= FIRST_USER_TABLE && table != LARGE_OBJECT_TABLE)
+        };
         let waiting = |prefix| GarbageRange { prefix, since: Instant::now(), seen_at: None };
         self.waiting.lock().extend(prefixes.into_iter().filter(is_user_table).map(waiting));
     }
@@ -302,4 +306,16 @@ fn deletions(services: &Services, scan: ScanRequest) -> Result<(Vec<Write>, bool
     }
     let is_full = writes.len() >= BATCH_KEYS.get() || bytes >= BATCH_BYTES.get();
     Ok((writes, is_full))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn large_objects_are_never_queued_as_garbage() {
+        let collector = GarbageCollector::default();
+        collector.add(vec![LARGE_OBJECT_TABLE.0.to_be_bytes().to_vec()]);
+        assert!(collector.waiting.lock().is_empty());
+    }
 }

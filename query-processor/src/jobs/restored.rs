@@ -15,6 +15,7 @@ use protocol::{TableId, Timestamp};
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
 use crate::execution::ddl::job_record::{Job, State};
+use crate::execution::large_objects::store::LARGE_OBJECT_TABLE;
 use crate::services::sequences::reserve;
 use crate::services::sequences::rows::Stored;
 use crate::services::{Services, scram};
@@ -53,7 +54,8 @@ impl LiveTables {
     }
 
     pub fn contains(&self, table: TableId) -> bool {
-        self.0.iter().any(|catalog| catalog.relation_of_table(table).is_some())
+        table == LARGE_OBJECT_TABLE
+            || self.0.iter().any(|catalog| catalog.relation_of_table(table).is_some())
     }
 }
 
@@ -122,4 +124,14 @@ fn skip(
         }
     }
     Ok(writes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn restore_keeps_large_objects_although_no_catalog_lists_them() {
+        assert!(LiveTables(Vec::new()).contains(LARGE_OBJECT_TABLE));
+    }
 }

@@ -14,6 +14,7 @@ pub mod descriptor;
 mod facts;
 mod information_schema;
 pub mod inheritance;
+pub mod large_objects;
 pub mod names;
 pub mod objects;
 pub mod operators;

@@ -5,6 +5,8 @@ use protocol::TableId;
 use serde::{Deserialize, Serialize};
 use types::{Datum, Oid, SqlError, SqlResult, sqlstate};
 
+use crate::large_objects::LargeObject;
+
 /// A session as `pg_stat_activity` shows it; sent between nodes. Times are microseconds since
 /// 2000-01-01 UTC.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -245,6 +247,21 @@ pub trait SystemContext: EvalContext {
     /// Rows written since the last ANALYZE, as far as this node knows.
     fn changed_rows(&self, _table: TableId) -> i64 {
         0
+    }
+
+    /// The large objects of this database, or only the one with the OID `only`.
+    fn large_object_list(&self, _only: Option<Oid>) -> SqlResult<Vec<LargeObject>> {
+        Ok(Vec::new())
+    }
+
+    /// The comments on large objects, selected as in [`SystemContext::large_object_list`].
+    fn large_object_comments(&self, _only: Option<Oid>) -> SqlResult<Vec<(Oid, String)>> {
+        Ok(Vec::new())
+    }
+
+    /// The rows of `pg_largeobject`, selected as in [`SystemContext::large_object_list`].
+    fn large_object_pages(&self, _only: Option<Oid>) -> SqlResult<Vec<Vec<Datum>>> {
+        Ok(Vec::new())
     }
 
     /// Advances a sequence.

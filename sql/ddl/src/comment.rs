@@ -13,7 +13,10 @@ use crate::errors::{
 use crate::lookup::{self, RelationOrIndex, referenced_name};
 use crate::role::membership;
 use crate::table::typed;
-use crate::{cast, collation, operator, policy, privileges, routine_alter, statistics, user_type};
+use crate::{
+    cast, collation, large_object, operator, policy, privileges, routine_alter, statistics,
+    user_type,
+};
 
 pub(crate) fn set_comment(ddl: &mut DdlContext<'_>, comment: &Comment) -> SqlResult<()> {
     ddl.effects_mut().set_tag("COMMENT");
@@ -56,6 +59,7 @@ pub(crate) fn set_comment(ddl: &mut DdlContext<'_>, comment: &Comment) -> SqlRes
             })));
             Ok(())
         }
+        ObjectType::LargeObject => large_object::set_comment(ddl, &comment.object, text),
         ObjectType::Trigger => comment_trigger(ddl, &comment.object, text),
         ObjectType::Policy => policy::comment_policy(ddl, &comment.object, text),
         _ => comment_other(ddl, comment, text),

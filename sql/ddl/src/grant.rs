@@ -1,5 +1,5 @@
-//! GRANT and REVOKE on tables, sequences, columns, schemas, databases, types, functions and
-//! procedures.
+//! GRANT and REVOKE on tables, sequences, columns, schemas, databases, types, functions,
+//! procedures and large objects.
 
 pub(crate) mod acl;
 
@@ -12,7 +12,7 @@ use crate::context::{DdlContext, EffectLog, Scope};
 use crate::display::dotted_name;
 use crate::errors::{error, undefined_column, undefined_type, unsupported, without_position};
 use crate::lookup::{self, is_system_schema, referenced_name};
-use crate::{privileges, routine_alter};
+use crate::{large_object, privileges, routine_alter};
 
 /// All privilege letters, in the order of an access control list (ACL).
 const ORDER: &str = "arwdDxtXUCTc";
@@ -46,6 +46,7 @@ fn allowed_privileges(kind: &str) -> &'static str {
         "schema" => "UC",
         "function" | "procedure" => "X",
         "type" => "U",
+        large_object::KIND => "rw",
         _ => "CTc",
     }
 }
@@ -172,6 +173,7 @@ pub(crate) fn grant_or_revoke(ddl: &mut DdlContext<'_>, grant: &Grant) -> SqlRes
             grant_routines(ddl, grant, &grantees)
         }
         ObjectType::Type | ObjectType::Domain => grant_types(ddl, grant, &grantees),
+        ObjectType::LargeObject => large_object::grant_or_revoke(ddl, grant, &grantees),
         _ => Err(unsupported("privileges on objects of this kind are not supported")),
     }
 }
@@ -452,7 +454,7 @@ fn grant_types(ddl: &mut DdlContext<'_>, grant: &Grant, grantees: &[Oid]) -> Sql
 
 /// The object's ACL after the GRANT or REVOKE. Warns about privileges that the current role may not
 /// grant.
-fn updated_acl(
+pub(crate) fn updated_acl(
     ddl: &mut DdlContext<'_>,
     grant: &Grant,
     grantees: &[Oid],

@@ -11,6 +11,7 @@
 
 use std::sync::Arc;
 
+use catalog::large_objects::LargeObject;
 use catalog::{Catalog, DescriptorChange};
 use planner::CatalogView;
 use protocol::TableId;
@@ -61,6 +62,11 @@ pub trait DdlEnvironment: CatalogView {
 
     /// The catalog of another database.
     fn catalog_of(&self, database: Oid) -> SqlResult<Arc<Catalog>>;
+
+    /// The large objects of a database, or only the one with the OID `only`.
+    fn large_objects(&self, _database: Oid, _only: Option<Oid>) -> SqlResult<Vec<LargeObject>> {
+        Ok(Vec::new())
+    }
 
     /// The number of other sessions connected to a database. If `ends_them` is set, first
     /// terminates those sessions and waits a limited time for them to exit.
@@ -148,6 +154,9 @@ pub enum RowWork {
     EmptyDatabase { database: Oid },
     /// Set a sequence's counter: the next value is `next`.
     SetSequence { sequence: Oid, next: i64 },
+    /// Replace the owner, privileges and comment of a large object, or delete it if `new` is
+    /// `None`. Fails with 40001 if the object no longer matches `old`.
+    AlterLargeObject { old: LargeObject, new: Option<LargeObject> },
 }
 
 /// Whether the statement is DDL, which [`execute`] handles.
@@ -208,6 +217,7 @@ mod grant;
 mod index;
 mod index_method;
 mod inheritance;
+mod large_object;
 pub mod locks;
 mod lookup;
 mod names;

@@ -9,7 +9,9 @@ use crate::dependents::Object;
 use crate::errors::error;
 use crate::grant::acl;
 use crate::role::membership;
-use crate::{default_privileges, display, drop, lookup, policy, privileges, text_search};
+use crate::{
+    default_privileges, display, drop, large_object, lookup, policy, privileges, text_search,
+};
 
 /// Removes the role's privileges from an ACL, with the grants that depend on them. Returns whether
 /// any entry was removed.
@@ -61,6 +63,7 @@ pub(crate) fn drop_owned(ddl: &mut DdlContext<'_>, drop: &DropOwned) -> SqlResul
     if !targets.is_empty() {
         drop::drop_with_dependents(ddl, targets, drop.behavior)?;
     }
+    large_object::drop_owned(ddl, &roles)?;
     for role in roles {
         revoke_everywhere(ddl, role);
         membership::revoke_memberships_granted_by(ddl, role);
@@ -153,6 +156,7 @@ pub(crate) fn reassign_owned(ddl: &mut DdlContext<'_>, reassign: &ReassignOwned)
         let message = "permission denied to reassign objects";
         return Err(error(sqlstate::INSUFFICIENT_PRIVILEGE, message).detail(detail));
     }
+    large_object::reassign_owned(ddl, &roles, new)?;
     for old in roles {
         require_no_system_role(ddl.catalog(), old, "reassign ownership of")?;
         reassign_objects(ddl, old, new);

@@ -9,8 +9,8 @@ use crate::errors::{error, must_be_owner, unsupported};
 use crate::grant::acl;
 use crate::lookup::{self, referenced_name};
 use crate::{
-    collation, database, display, operator, privileges, routine_alter, sequence, statistics,
-    user_type,
+    collation, database, display, large_object, operator, privileges, routine_alter, sequence,
+    statistics, user_type,
 };
 
 pub(crate) fn set_relation_owner(ddl: &mut DdlContext<'_>, oid: Oid, owner: Oid) -> SqlResult<()> {
@@ -47,6 +47,9 @@ pub(crate) fn alter_owner(ddl: &mut DdlContext<'_>, alter: &AlterOwner) -> SqlRe
     }
     if alter.object_type == ObjectType::Operator {
         return operator::set_operator_owner(ddl, &alter.object, owner);
+    }
+    if alter.object_type == ObjectType::LargeObject {
+        return large_object::set_owner(ddl, &alter.object, owner);
     }
     let name = referenced_name(&alter.object)?;
     match alter.object_type {

@@ -28,6 +28,7 @@ mod intarray_rows;
 mod json_standard_rows;
 mod json_values_rows;
 mod jsonpath_rows;
+mod large_object_rows;
 mod ltree_rows;
 mod mathematics_rows;
 mod money_rows;
@@ -70,6 +71,7 @@ static FUNCTION_TABLES: &[&[FunctionRow]] = &[
     hashing_rows::ROWS,
     hstore_rows::ROWS,
     intarray_rows::ROWS,
+    large_object_rows::ROWS,
     ltree_rows::ROWS,
     tablefunc_rows::ROWS,
     type_support_rows::ROWS,

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use catalog::large_objects::LargeObject;
 use catalog::{Catalog, Relation, UserType, UserTypeKind};
 use ddl::DdlEnvironment;
 use protocol::{ClusterVersion, TableId};
@@ -10,6 +11,7 @@ use types::{Datum, Oid, SqlResult};
 use crate::execution::ddl::databases::sessions_in;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::expressions;
+use crate::execution::large_objects::store::Store;
 use crate::settings::Settings;
 
 /// A relation's row type as a composite type.
@@ -76,6 +78,10 @@ impl DdlEnvironment for StatementEnvironment {
 
     fn catalog_of(&self, database: Oid) -> SqlResult<Arc<Catalog>> {
         self.services.catalog_of(database, self.transaction.tau_start())
+    }
+
+    fn large_objects(&self, database: Oid, only: Option<Oid>) -> SqlResult<Vec<LargeObject>> {
+        Store::of_database(self, database).objects(only)
     }
 
     fn other_sessions(&self, database: &str, terminate: bool) -> SqlResult<usize> {

@@ -19,6 +19,7 @@ use types::{Oid, SqlError, SqlResult, sqlstate};
 
 use crate::errors;
 use crate::execution::environment::StatementEnvironment;
+use crate::execution::large_objects::store::Store;
 use crate::execution::peers::{ask_cluster, signal_session};
 use crate::execution::sequences::delete_sequence;
 use crate::services::peers::{Request, SessionFilter, Signal};
@@ -70,6 +71,7 @@ pub fn copy_template(
     let write = |key: Bytes, value: Bytes| {
         environment.write(Write { key, value: Some(value), class: Some(ConflictClass::Exclusive) })
     };
+    Store::of_database(environment, template).copy_to(database)?;
     let services = &environment.services;
     let source = services.catalog_of(template, environment.transaction.tau_start())?;
     let new = new_oids(environment, &source)?;
@@ -149,13 +151,14 @@ fn copy_rows(environment: &StatementEnvironment, from: TableId, to: TableId) -> 
     Ok(())
 }
 
-/// Deletes the descriptors and sequence counters of a dropped database.
+/// Deletes the descriptors, sequence counters and large objects of a dropped database.
 pub fn delete_contents(environment: &StatementEnvironment, database: Oid) -> SqlResult<()> {
     let (services, tau) = (&environment.services, environment.transaction.tau_start());
     let dropped = services.catalog_of(database, tau)?;
     for relation in dropped.relations().filter(|relation| relation.sequence.is_some()) {
         delete_sequence(&environment.services, &environment.transaction, relation.oid)?;
     }
+    Store::of_database(environment, database).delete_all()?;
     for start in own_rows(database) {
         for row in services.rows_with_prefix(start, tau)? {
             let class = Some(ConflictClass::Exclusive);

@@ -24,6 +24,7 @@ use crate::execution::bulk_load::{Batches, new_sorter, sort_index};
 use crate::execution::ddl::conversion::Conversion;
 use crate::execution::ddl::{databases, index_ids};
 use crate::execution::environment::StatementEnvironment;
+use crate::execution::large_objects::store::Store;
 use crate::execution::privileges::table_owner::as_owner;
 use crate::execution::sequences::{delete_sequence, restart_sequence};
 use crate::execution::vector_indexes;
@@ -119,6 +120,7 @@ pub fn perform(work: &RowWork, environment: &Arc<StatementEnvironment>) -> SqlRe
         | RowWork::RewriteComposites { .. }
         | RowWork::ValidateDomain { .. }
         | RowWork::SetSequence { .. }
+        | RowWork::AlterLargeObject { .. }
         | RowWork::FillDatabase { .. }
         | RowWork::EmptyDatabase { .. }
         | RowWork::DropRows { .. }
@@ -158,6 +160,7 @@ fn perform_as(work: &RowWork, environment: &Arc<StatementEnvironment>) -> SqlRes
         RowWork::ValidateDetached { table, constraint, partition } => {
             validate_foreign_key(environment, *table, *constraint, Some(*partition))
         }
+        RowWork::AlterLargeObject { old, new } => Store::new(environment).alter(old, new.as_ref()),
         RowWork::SetSequence { sequence, next } => restart_sequence(environment, *sequence, *next),
         RowWork::ValidateExclusion { table, constraint } => {
             validate_exclusion(environment, *table, *constraint)

@@ -8,6 +8,7 @@ use types::{Datum, Oid, Row, SqlError, SqlResult};
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::identity;
 use crate::execution::identity::set_in_function;
+use crate::execution::large_objects;
 use crate::execution::transaction_modes::change_transaction_mode;
 use crate::services::snapshots::snapshot_name;
 use crate::settings;
@@ -103,6 +104,9 @@ impl EvalContext for StatementEnvironment {
         if name == "pg_export_snapshot" {
             self.transaction.fix_snapshot();
             return Ok(Datum::text(snapshot_name(self.snapshot())));
+        }
+        if large_objects::calls::implements(name) {
+            return large_objects::calls::call(self, name, arguments);
         }
         catalog::call_function(&self.catalog, self, name, arguments)
     }

@@ -263,6 +263,7 @@ pub fn undo_attempt(environment: &StatementEnvironment, start: &AttemptStart) ->
     environment.check_interrupts_now()?;
     metrics::counter!("quorate_statement_restarts_total").increment(1);
     if environment.session.change_epoch() != start.change_epoch
+        || environment.session.large_objects.changes() != start.descriptor_changes
         || !environment.transaction.undo_for_restart(start.mark)
     {
         return Err(not_repeatable());
@@ -280,6 +281,7 @@ pub fn begin_attempt(environment: &StatementEnvironment, runner: Runner) -> Atte
         settings: environment.session.setting_mark(),
         notices: environment.session.notice_count(),
         change_epoch: environment.session.change_epoch(),
+        descriptor_changes: environment.session.large_objects.changes(),
     }
 }
 
@@ -290,6 +292,7 @@ pub struct AttemptStart {
     settings: usize,
     notices: usize,
     change_epoch: u64,
+    descriptor_changes: u64,
 }
 
 pub fn not_repeatable() -> SqlError {

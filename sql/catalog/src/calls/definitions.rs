@@ -78,6 +78,9 @@ pub(super) fn call(
                 .map_or(Datum::Null, |sql| text(&sql))
         }
         "pg_get_functiondef" => function_definition(scope, arguments.oid(0)),
+        "obj_description" if arguments.text(1) == "pg_largeobject" => {
+            return Some(crate::large_objects::description(scope, arguments.oid(0)));
+        }
         "obj_description" => {
             let class = (arguments.len() > 1).then(|| arguments.text(1));
             description(scope, arguments.oid(0), class, 0)

@@ -17,8 +17,8 @@ mod views;
 
 use types::{Oid, Row, SqlResult};
 
-use crate::facts;
 use crate::scope::Scope;
+use crate::{facts, large_objects};
 
 /// The access methods of the extension `vector`.
 const IVFFLAT: Oid = 9_960;
@@ -54,7 +54,13 @@ fn base_rows(scope: &Scope<'_>) -> SqlResult<Vec<Row>> {
         "pg_depend" => dependencies::pg_depend(scope),
         "pg_rewrite" => view_rules::pg_rewrite(scope),
         "pg_sequence" => constraints::pg_sequence(scope),
-        "pg_description" => constraints::pg_description(scope),
+        "pg_description" => {
+            let mut rows = constraints::pg_description(scope);
+            rows.extend(large_objects::descriptions(scope)?);
+            rows
+        }
+        "pg_largeobject" => scope.context.large_object_pages(scope.equal_oid("loid"))?,
+        "pg_largeobject_metadata" => large_objects::pg_largeobject_metadata(scope)?,
         "pg_shdescription" => constraints::pg_shdescription(scope),
         "pg_proc" => routines::pg_proc(scope),
         "pg_trigger" => crate::triggers::pg_trigger(scope),

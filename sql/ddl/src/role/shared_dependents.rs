@@ -4,7 +4,7 @@ use types::{Oid, SqlResult};
 
 use crate::context::Scope;
 use crate::dependents::Object;
-use crate::{default_privileges, display, text_search};
+use crate::{default_privileges, display, large_object, text_search};
 
 /// Builds the DETAIL lines of the error that a role cannot be dropped: one line for each dependent
 /// object in this database, and a count of dependent objects for each other database.
@@ -19,10 +19,12 @@ pub(crate) fn describe_dependents(scope: &Scope<'_>, role: Oid) -> SqlResult<Vec
         }
     }
     uses.extend(describe_in_database(scope, role));
+    uses.extend(large_object::dependents_of_role(scope, scope.catalog().database, role)?);
     for database in scope.catalog().databases().filter(|one| one.oid != scope.catalog().database) {
         let catalog = (*scope.environment().catalog_of(database.oid)?).clone();
         let other_database = Scope::with_catalog(scope.environment(), catalog);
-        let count = describe_in_database(&other_database, role).len();
+        let count = describe_in_database(&other_database, role).len()
+            + large_object::dependents_of_role(scope, database.oid, role)?.len();
         if count > 0 {
             let objects = if count == 1 { "object" } else { "objects" };
             uses.push(format!("{count} {objects} in database {}", database.name));

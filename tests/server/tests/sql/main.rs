@@ -14,6 +14,7 @@ mod exclusion;
 mod extensions;
 mod growth;
 mod inverted;
+mod large_objects;
 mod loops;
 mod parallel;
 mod pgcrypto;
