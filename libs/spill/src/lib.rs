@@ -13,6 +13,7 @@
 mod file;
 mod merge;
 mod pairs;
+mod prefix_sort;
 mod run;
 #[cfg(test)]
 mod tests;

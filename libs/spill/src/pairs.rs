@@ -11,6 +11,7 @@ use types::SqlResult;
 
 use crate::file::{FileOwner, TemporaryFile};
 use crate::merge::{Merge, reduce_runs};
+use crate::prefix_sort::{self, Slot};
 use crate::run::{LENGTH_BYTES, Run, RunReader, RunWriter, decode_length, encode_length};
 
 /// The size of the read buffer of each run in a merge.
@@ -32,6 +33,11 @@ fn record_at(records: &[u8], offset: u32) -> &[u8] {
 }
 
 #[inline]
+fn key_at(records: &[u8], offset: u32) -> &[u8] {
+    split_pair(record_at(records, offset)).0
+}
+
+#[inline]
 fn compare_keys(left: &RunReader, right: &RunReader) -> Ordering {
     split_pair(left.record()).0.cmp(split_pair(right.record()).0)
 }
@@ -43,10 +49,12 @@ pub struct PairSorter {
     memory_bytes: usize,
     /// The pairs that have not been spilled to a sorted run yet, as length-prefixed records.
     records: Vec<u8>,
-    /// The offset of each record in `records`.
-    offsets: Vec<u32>,
-    /// The writer of the spill file, created by the first spill.
+    /// One slot for each record in `records`.
+    slots: Vec<Slot>,
+    /// The writer of the spill file, created by the first spill. Its current run is still open.
     writer: Option<RunWriter>,
+    /// The last key of the open run.
+    last_spilled: Vec<u8>,
     runs: Vec<Run>,
 }
 
@@ -54,18 +62,19 @@ impl PairSorter {
     /// Creates a sorter that spills to `directory` when it holds more than `memory_bytes`.
     /// `memory_bytes` must be far below 4 GiB, because offsets into the buffer have 32 bits.
     pub fn new(directory: PathBuf, memory_bytes: usize) -> PairSorter {
-        let (records, offsets, runs) = Default::default();
-        PairSorter { directory, memory_bytes, records, offsets, writer: None, runs }
+        let (records, slots, last_spilled, runs) = Default::default();
+        PairSorter { directory, memory_bytes, records, slots, writer: None, last_spilled, runs }
     }
 
     #[inline]
     pub fn push(&mut self, key: &[u8], value: &[u8]) -> SqlResult<()> {
         let record_bytes = LENGTH_BYTES + key.len() + value.len();
         let (record_length, key_length) = (encode_length(record_bytes)?, encode_length(key.len())?);
-        if self.records.len() + LENGTH_BYTES + record_bytes > self.memory_bytes {
+        let held_bytes = self.records.len() + size_of_val(&self.slots[..]);
+        if held_bytes + LENGTH_BYTES + record_bytes > self.memory_bytes {
             self.spill()?;
         }
-        self.offsets.push(self.records.len() as u32);
+        self.slots.push(Slot::new(self.records.len() as u32));
         for part in [&record_length[..], &key_length[..], key, value] {
             self.records.extend_from_slice(part);
         }
@@ -83,13 +92,16 @@ impl PairSorter {
         fan_in: usize,
         read_bytes: usize,
     ) -> SqlResult<SortedPairs> {
-        if self.runs.is_empty() {
+        if self.writer.is_none() {
             self.sort();
-            let (records, offsets) = (self.records, self.offsets.into_iter());
-            return Ok(SortedPairs(Source::Memory { records, offsets }));
+            let (records, slots) = (self.records, self.slots.into_iter());
+            return Ok(SortedPairs(Source::Memory { records, slots }));
         }
         self.spill()?;
-        drop((self.records, self.offsets, self.writer));
+        if let Some(mut writer) = self.writer {
+            self.runs.push(writer.end_run()?);
+        }
+        drop((self.records, self.slots));
         let open = |runs: &[Run]| Merge::new(runs.iter().map(|run| run.reader(read_bytes)));
         let runs = reduce_runs(self.runs, fan_in, |group| {
             let (mut merge, mut writer) = (open(group), create_writer(&self.directory)?);
@@ -105,24 +117,29 @@ impl PairSorter {
     }
 
     fn sort(&mut self) {
-        self.offsets.sort_by_key(|&offset| split_pair(record_at(&self.records, offset)).0);
+        let records = &self.records[..];
+        prefix_sort::sort(&mut self.slots, |offset| key_at(records, offset));
     }
 
-    /// Writes the pairs in memory, if there are any, as a sorted run.
+    /// Sorts the pairs in memory, if there are any, and writes them to the file. They continue the
+    /// open run if their keys allow it, so ascending input forms one run and needs no merge.
     fn spill(&mut self) -> SqlResult<()> {
-        if self.offsets.is_empty() {
-            return Ok(());
-        }
         self.sort();
+        let (Some(first), Some(last)) = (self.slots.first(), self.slots.last()) else {
+            return Ok(());
+        };
         let writer = match &mut self.writer {
             Some(writer) => writer,
             absent @ None => absent.insert(create_writer(&self.directory)?),
         };
-        for &offset in &self.offsets {
-            writer.append(record_at(&self.records, offset))?;
+        if key_at(&self.records, first.offset) < &self.last_spilled[..] {
+            self.runs.push(writer.end_run()?);
         }
-        self.runs.push(writer.end_run()?);
-        self.offsets.clear();
+        key_at(&self.records, last.offset).clone_into(&mut self.last_spilled);
+        for slot in &self.slots {
+            writer.append(record_at(&self.records, slot.offset))?;
+        }
+        self.slots.clear();
         self.records.clear();
         Ok(())
     }
@@ -136,7 +153,7 @@ fn create_writer(directory: &Path) -> SqlResult<RunWriter> {
 pub struct SortedPairs(Source);
 
 enum Source {
-    Memory { records: Vec<u8>, offsets: std::vec::IntoIter<u32> },
+    Memory { records: Vec<u8>, slots: std::vec::IntoIter<Slot> },
     Runs(Merge<RunReader>),
 }
 
@@ -145,7 +162,9 @@ impl SortedPairs {
     #[inline]
     pub fn peek(&self) -> Option<(&[u8], &[u8])> {
         Some(split_pair(match &self.0 {
-            Source::Memory { records, offsets } => record_at(records, *offsets.as_slice().first()?),
+            Source::Memory { records, slots } => {
+                record_at(records, slots.as_slice().first()?.offset)
+            }
             Source::Runs(merge) => merge.current()?.record(),
         }))
     }
@@ -154,7 +173,7 @@ impl SortedPairs {
     #[inline]
     pub fn advance(&mut self) -> SqlResult<()> {
         match &mut self.0 {
-            Source::Memory { offsets, .. } => _ = offsets.next(),
+            Source::Memory { slots, .. } => _ = slots.next(),
             Source::Runs(merge) => _ = merge.advance(compare_keys)?,
         }
         Ok(())

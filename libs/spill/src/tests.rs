@@ -113,6 +113,32 @@ fn pair_sorter_matches_stable_sort_across_merge_passes() {
     });
 }
 
+/// The keys consist of a few long pieces, so that many of them tie in 8 bytes, some only after
+/// padding. The input is random, or ascending up to a random position.
+#[test]
+fn pair_sorter_orders_keys_with_long_common_prefixes() {
+    for_each_seed(100, |random| {
+        let pieces: [&[u8]; 5] = [&[0], &[0; 9], &[7; 8], &[7; 13], &[255, 0, 0]];
+        let kinds = random.random_range(1..=pieces.len());
+        let mut input: Vec<Pair> = Vec::new();
+        for number in 0..random.random_range(0..900_u32) {
+            let mut key = b"table".to_vec();
+            for _ in 0..random.random_range(0..5) {
+                key.extend_from_slice(pieces[random.random_range(0..kinds)]);
+            }
+            input.push((key, number.to_le_bytes().to_vec()));
+        }
+        let ascending = random.random_range(0..=2 * input.len()).min(input.len());
+        input[..ascending].sort();
+        for memory_bytes in [500, 10_000, 1 << 20] {
+            assert_stably_sorted(
+                sort_pairs(&input, memory_bytes).finish().expect("merged"),
+                &input,
+            );
+        }
+    });
+}
+
 #[test]
 fn pair_sorter_handles_pairs_larger_than_its_memory_and_buffers() {
     let mut random = StdRng::seed_from_u64(25);
