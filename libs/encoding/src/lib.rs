@@ -15,6 +15,7 @@ pub mod error;
 pub mod key;
 mod key_json;
 mod key_number;
+mod key_stored;
 mod kind;
 mod reader;
 pub mod row;
@@ -23,5 +24,6 @@ mod value;
 
 pub use error::EncodingError;
 pub use key::{KeyColumn, decode_key, decodes_exactly, encode_key, encode_key_prefix, prefix_end};
-pub use row::{RowView, decode_row, encode_row};
+pub use key_stored::{encode_stored_column, is_scalar};
+pub use row::{RowView, RowWriter, decode_row, encode_row};
 pub use spill::{is_decodable, read_datum, write_datum};

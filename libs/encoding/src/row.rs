@@ -11,10 +11,13 @@
 //! A table row may end in a version stamp of 4 bytes, after its last value. Readers that do not
 //! know the stamp ignore it.
 
+mod writer;
+
 use std::ops::Range;
 
 use types::{Datum, Oid};
 
+pub use self::writer::RowWriter;
 use crate::EncodingError;
 use crate::kind::Kind;
 use crate::spill::{read_datum, write_datum};
@@ -46,6 +49,25 @@ fn fit(datum: &Datum, kind: Kind) -> Result<Option<Datum>, EncodingError> {
     fitted.map(Some).ok_or(EncodingError::WrongType)
 }
 
+/// Appends the stored form of a value that is not null.
+#[inline]
+fn write_column(value: &Datum, type_oid: Oid, out: &mut Vec<u8>) -> Result<(), EncodingError> {
+    match Kind::of_type(type_oid) {
+        Some(kind) => write_value(fit(value, kind)?.as_ref().unwrap_or(value), out),
+        None => write_datum(value, out),
+    }
+    Ok(())
+}
+
+/// The width of the offsets in a row whose values have `length` bytes in total.
+fn offset_width(length: usize) -> usize {
+    match length {
+        0..=0xff => 1,
+        0x100..=0xffff => 2,
+        _ => 4,
+    }
+}
+
 /// Appends the encoded row to `out`. `types` has one entry per value. A value of a user-defined
 /// type is stored with a byte that identifies its `Datum` variant, so that it can be decoded
 /// without the catalog.
@@ -65,27 +87,14 @@ pub fn encode_row(values: &[Datum], types: &[Oid], out: &mut Vec<u8>) -> Result<
     for (index, (value, &type_oid)) in values.iter().zip(types).enumerate() {
         if value.is_null() {
             out[bitmap + index / 8] |= 1 << (index % 8);
-        } else {
-            match Kind::of_type(type_oid) {
-                Some(kind) => match fit(value, kind) {
-                    Ok(None) => write_value(value, out),
-                    Ok(Some(fitted)) => write_value(&fitted, out),
-                    Err(error) => {
-                        out.truncate(start);
-                        return Err(error);
-                    }
-                },
-                None => write_datum(value, out),
-            }
+        } else if let Err(error) = write_column(value, type_oid, out) {
+            out.truncate(start);
+            return Err(error);
         }
         ends.push(u32::try_from(out.len() - body).map_err(|_| EncodingError::WrongType)?);
     }
     let length = out.len() - body;
-    let width: usize = match length {
-        0..=0xff => 1,
-        0x100..=0xffff => 2,
-        _ => 4,
-    };
+    let width = offset_width(length);
     let new_body = offsets + values.len() * width;
     if new_body < body {
         out.copy_within(body.., new_body);
@@ -213,6 +222,13 @@ impl<'a> RowView<'a> {
     pub fn stamp(&self) -> Option<u32> {
         let end = self.count.checked_sub(1).map_or(0, |last| self.end(last));
         Some(u32::from_le_bytes(self.values.get(end..)?.try_into().ok()?))
+    }
+
+    /// The length of the encoded row without its version stamp.
+    pub fn unstamped_bytes(&self) -> Result<usize, EncodingError> {
+        let end = self.count.checked_sub(1).map_or(0, |last| self.end(last));
+        let values = self.values.get(..end).ok_or(EncodingError::Truncated)?;
+        Ok(HEADER_BYTES + self.bitmap.len() + self.offsets.len() + values.len())
     }
 
     /// The three parts of the encoded row after its header: the null bitmap, the offsets and the
