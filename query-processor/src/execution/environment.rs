@@ -17,7 +17,8 @@ use std::time::Instant;
 
 use catalog::{Catalog, Relation};
 use functions::context::Formats;
-use protocol::transaction::{CommitRequest, Write};
+use protocol::run::Run;
+use protocol::transaction::CommitRequest;
 use protocol::{TableId, Timestamp};
 use session::SessionHandle;
 use types::charset::Charset;
@@ -194,7 +195,12 @@ impl StatementEnvironment {
         self.commit_ahead(request, || Ok(()))
     }
 
-    pub fn may_commit_ahead(&self, writes: &[Write]) -> bool {
+    /// Whether the statement may commit new rows of `table` ahead of the transaction.
+    pub fn may_load_ahead(&self, table: TableId) -> bool {
+        self.modes.may_flush() && self.view().is_none() && self.transaction.may_load_ahead(table)
+    }
+
+    pub fn may_commit_ahead(&self, writes: &Run) -> bool {
         self.modes.may_flush() && self.transaction.may_commit_ahead(writes)
     }
 

@@ -104,6 +104,9 @@ impl IdAllocator for LocalIds {
     }
 }
 
+/// The difference between two consecutive row ids. The bits below it identify the process.
+pub const ROW_ID_STEP: u128 = 1 << 64;
+
 /// Generates the keys of rows without a primary key.
 pub struct RowIds {
     last: AtomicU64,
@@ -120,12 +123,15 @@ impl Services {
     /// A key for a row without a primary key. It begins with the time, so that one node's rows sort
     /// in insertion order.
     pub fn new_row_id(&self) -> [u8; 16] {
+        self.reserve_row_ids(1).to_be_bytes()
+    }
+
+    /// Reserves `count` row ids that are [`ROW_ID_STEP`] apart, and returns the first as a number.
+    /// The key is the number's big-endian form.
+    pub fn reserve_row_ids(&self, count: u64) -> u128 {
         let now = self.clock.now().latest.0;
         let last = self.row_ids.last.fetch_max(now, Ordering::Relaxed).max(now);
-        let unique = self.row_ids.last.fetch_add(1, Ordering::Relaxed).max(last);
-        let mut id = [0; 16];
-        id[..8].copy_from_slice(&unique.to_be_bytes());
-        id[8..].copy_from_slice(&self.row_ids.origin.to_be_bytes());
-        id
+        let first = self.row_ids.last.fetch_add(count, Ordering::Relaxed).max(last);
+        u128::from(first) * ROW_ID_STEP + u128::from(self.row_ids.origin)
     }
 }

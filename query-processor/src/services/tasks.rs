@@ -1,9 +1,12 @@
 //! Background tasks, parallel scan workers and the signals of the job worker.
 
-use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, mpsc};
 
 use tokio::sync::{Notify, Semaphore};
+use types::SqlResult;
 
+use crate::errors::guarded;
 use crate::services::Services;
 
 /// Wakes the node's job worker, and the sessions that wait for a job.
@@ -60,6 +63,35 @@ impl Services {
             drop(permit);
         });
         true
+    }
+
+    /// Calls `work` for each number below `count`, on this thread and on at most `workers` free
+    /// worker threads. Returns the results in order, or the error of the lowest number.
+    pub fn map_in_parallel<T: Send + 'static>(
+        &self,
+        count: usize,
+        workers: usize,
+        work: impl Fn(usize) -> SqlResult<T> + Send + Sync + 'static,
+    ) -> SqlResult<Vec<T>> {
+        let (sender, receiver) = mpsc::channel();
+        let shared = Arc::new((work, AtomicUsize::new(0)));
+        let run = move || {
+            let (work, next) = &*shared;
+            let numbers = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
+            for number in numbers.take_while(|number| *number < count) {
+                // The receiver is dropped only after it has all results.
+                let _ = sender.send((number, guarded(|| work(number))));
+            }
+        };
+        for _ in 0..workers.min(count.saturating_sub(1)) {
+            if !self.try_spawn_worker(limits::inherit(run.clone())) {
+                break;
+            }
+        }
+        run();
+        let mut results: Vec<_> = receiver.iter().take(count).collect();
+        results.sort_unstable_by_key(|(number, _)| *number);
+        results.into_iter().map(|(_, result)| result).collect()
     }
 
     /// Spawns a background task.

@@ -21,10 +21,14 @@
 //! Upholds: D2
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
+use bytes::Bytes;
 use protocol::key::{PREFIX_BYTES, is_temporary};
-use protocol::storage::ReadStorage;
-use protocol::transaction::{Check, CommitRequest, ConflictClass, Write};
+use protocol::run::{Run, RunBuilder};
+use protocol::storage::{Direction, ReadStorage, ScanRequest};
+use protocol::threshold::Threshold;
+use protocol::transaction::{Check, CommitRequest, ConflictClass};
 use protocol::{TableId, Timestamp, TransactionId};
 use types::SqlResult;
 
@@ -33,6 +37,9 @@ use crate::services::commit::submit::request_at;
 use crate::services::reclaim_key;
 use crate::transaction::write_set::Step;
 use crate::transaction::{Inner, Transaction, Undo};
+
+/// The number of keys that [`Transaction::are_new_keys`] looks up in storage at a time.
+const LOOKUP_KEYS: Threshold = Threshold::new(1_000, 1..=16);
 
 /// When a table or an index was created.
 #[derive(Clone, Copy)]
@@ -148,9 +155,14 @@ impl Fresh {
     }
 }
 
-fn one_per_index(writes: &[Write]) -> impl Iterator<Item = &[u8]> {
-    let indexes = writes.chunk_by(|a, b| a.key.get(..PREFIX_BYTES) == b.key.get(..PREFIX_BYTES));
-    indexes.map(|same| &same[0].key[..])
+/// Yields the first key of each index in `writes`.
+fn one_per_index(writes: &Run) -> impl Iterator<Item = &[u8]> {
+    let mut previous = None;
+    let keys = writes.iter().map(|write| write.key);
+    keys.filter(move |&key| {
+        let index = key.get(..PREFIX_BYTES);
+        previous.replace(index) != Some(index)
+    })
 }
 
 pub(super) fn is_fresh(inner: &Inner, key: &[u8]) -> bool {
@@ -182,21 +194,83 @@ impl Transaction {
         let taken =
             inner.writes.take_new(inner.step, |key| inner.fresh.is_created_since(key, undo))?;
         drop(guard);
-        let write = |(key, value)| Write { key, value: Some(value), class: None };
-        let writes: Vec<Write> = taken.into_iter().map(write).collect();
-        Ok((!writes.is_empty()).then(|| self.request_ahead(writes)))
+        let bytes = taken.iter().map(|(key, value)| key.len() + value.len()).sum();
+        let mut writes = RunBuilder::with_capacity(taken.len(), bytes);
+        for (key, value) in taken {
+            writes.push(&key, Some(&value[..]), None);
+        }
+        Ok((!writes.is_empty()).then(|| self.request_ahead(writes.finish())))
+    }
+
+    /// Whether new rows of `table` and their index entries may be committed ahead of the
+    /// transaction.
+    pub fn may_load_ahead(&self, table: TableId) -> bool {
+        let inner = self.inner.lock();
+        inner.fresh.is_created_since(&table.0.to_be_bytes(), handler_position(&inner))
+    }
+
+    /// Whether the writes of `run` at `positions` may bypass the write set. Their keys must be
+    /// ascending, and belong to one index of a table that this transaction created. None may be in
+    /// the write set, where even a deletion would hide the committed row. If `is_unique` is set,
+    /// none may be in an earlier batch either.
+    pub fn are_new_keys(
+        &self,
+        run: &Run,
+        positions: Range<usize>,
+        is_unique: bool,
+    ) -> SqlResult<bool> {
+        let key_at = |position| run.get(position).map(|write| write.key);
+        let mut keys = positions.filter_map(key_at);
+        let (Some(first), Some(last)) = (keys.clone().next(), keys.clone().next_back()) else {
+            return Ok(true);
+        };
+        let (start, end) = (Bytes::copy_from_slice(first), Bytes::from([last, &[0]].concat()));
+        let direction = Direction::Ascending;
+        let inner = self.inner.lock();
+        if inner.writes.changes((&start, &end), direction, Step::MAX).is_some() {
+            for key in keys.clone() {
+                if inner.writes.get(key, Step::MAX)?.is_some() {
+                    return Ok(false);
+                }
+            }
+        }
+        let tau = inner.fresh.read_at(first, Step::MAX, self.tau_start());
+        drop(inner);
+        let Some(tau) = tau else { return Ok(false) };
+        if !is_unique {
+            return Ok(true);
+        }
+        let request = ScanRequest { start, end, tau, direction, filter: None, limit: Some(1) };
+        let mut cursor = self.storage.scan(request).map_err(errors::from_read)?;
+        let mut found = Vec::new();
+        while found.is_empty() && cursor.next_batch(&mut found, 1).map_err(errors::from_read)? {}
+        if found.is_empty() {
+            return Ok(true);
+        }
+        loop {
+            limits::check();
+            let wanted = keys.by_ref().take(LOOKUP_KEYS.get()).map(|key| run.share(key));
+            let wanted: Vec<Bytes> = wanted.collect();
+            if wanted.is_empty() {
+                return Ok(true);
+            }
+            let values = self.storage.multi_get(&wanted, tau).map_err(errors::from_read)?;
+            if values.iter().any(Option::is_some) {
+                return Ok(false);
+            }
+        }
     }
 
     /// Whether all of `writes`, which are new keys in ascending order, may be committed ahead of
     /// the transaction.
-    pub fn may_commit_ahead(&self, writes: &[Write]) -> bool {
+    pub fn may_commit_ahead(&self, writes: &Run) -> bool {
         let inner = self.inner.lock();
         one_per_index(writes).all(|key| inner.fresh.is_created_since(key, handler_position(&inner)))
     }
 
     /// Builds the request that commits `writes` ahead, into tables and indexes that this
     /// transaction created. The writes must be in ascending key order.
-    pub fn request_ahead(&self, writes: Vec<Write>) -> CommitRequest {
+    pub fn request_ahead(&self, writes: Run) -> CommitRequest {
         let inner = &mut *self.inner.lock();
         inner.bulk_commits += 1;
         // From now on the statement must not wait in the row lock queue of a contended key. A

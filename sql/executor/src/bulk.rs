@@ -1,5 +1,7 @@
 //! Bulk operations that run without a plan: COPY, index builds and table rewrites.
 
+mod plain;
+
 use std::cell::RefCell;
 use std::sync::Arc;
 
@@ -10,6 +12,7 @@ use protocol::key::prefix;
 use protocol::transaction::{ConflictClass, Write};
 use types::{Datum, Row, SqlError, SqlResult};
 
+pub use self::plain::{PlainCopier, PlainIndex, PlainTable};
 use crate::context::internal;
 use crate::environment::Environment;
 use crate::evaluate::Scope;
@@ -230,6 +233,7 @@ pub struct EntryEncoder<'a> {
     /// The columns that the index needs; the others stay NULL in `row`.
     columns: Vec<usize>,
     row: Row,
+    plain: Option<PlainIndex>,
 }
 
 impl<'a> EntryEncoder<'a> {
@@ -246,12 +250,16 @@ impl<'a> EntryEncoder<'a> {
             Some(keys) => [&keys[..], &index.include].concat(),
             None => (0..width).collect(),
         };
-        Ok(EntryEncoder { env, codec, position, bound, columns, row: vec![Datum::Null; width] })
+        let (row, plain) = (vec![Datum::Null; width], PlainIndex::new(codec, position));
+        Ok(EntryEncoder { env, codec, position, bound, columns, row, plain })
     }
 
     pub fn encode(&mut self, key: &[u8], stored: &[u8], sink: PairSink<'_>) -> SqlResult<()> {
         let EntryEncoder { env, codec, position, bound, .. } = *self;
         let view = RowView::new(stored)?;
+        if let Some((key, value)) = self.plain.as_mut().and_then(|plain| plain.encode(&view, key)) {
+            return sink(key, value);
+        }
         for &column in &self.columns {
             self.row[column] = codec.column(&view, column)?;
         }

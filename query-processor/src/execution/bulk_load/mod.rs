@@ -5,6 +5,8 @@
 //! other. Each batch follows the previous one in key order, so storage finds the batch's key range
 //! empty and writes the batch as one file.
 
+mod unchanged;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -13,12 +15,14 @@ use executor::bulk::{EntryEncoder, duplicate_error};
 use executor::environment::ReadRequest;
 use executor::{Environment, RowCodec};
 use protocol::key::{PRIMARY_INDEX, prefix, prefix_end};
-use protocol::storage::Direction;
+use protocol::run::{Run, RunBuilder};
+use protocol::storage::{Direction, ScanCursor};
 use protocol::threshold::Threshold;
-use protocol::transaction::Write;
+use protocol::transaction::{ConflictClass, Write};
 use spill::{PairSorter, SortedPairs};
 use types::{SqlError, SqlResult};
 
+pub use self::unchanged::UnchangedRows;
 use crate::errors;
 use crate::execution::environment::StatementEnvironment;
 use crate::services::Services;
@@ -39,6 +43,37 @@ pub fn new_sorter(services: &Services) -> PairSorter {
     )
 }
 
+/// The size of one commit of a bulk load.
+pub fn batch_bytes(services: &Services) -> Threshold {
+    if services.node.others_commit() { CLUSTER_BATCH_BYTES } else { BULK_BYTES }
+}
+
+/// Returns the write of a job's record followed by `batch`, whose writes get the conflict class
+/// `class`. The keys stay ascending, because system tables sort before all others.
+pub fn with_job_record(record: &Write, batch: &Run, class: Option<ConflictClass>) -> Run {
+    let value = record.value.as_deref();
+    let bytes = record.key.len() + value.map_or(0, <[u8]>::len) + batch.size_bytes();
+    let mut all = RunBuilder::with_capacity(batch.len() + 1, bytes);
+    all.push(&record.key, value, record.class);
+    batch.iter().for_each(|write| all.push(write.key, write.value, class));
+    all.finish()
+}
+
+/// Opens a scan of all rows of `relation` that are visible to `environment`.
+pub fn scan_rows(
+    environment: &StatementEnvironment,
+    relation: &Relation,
+) -> SqlResult<Box<dyn ScanCursor>> {
+    let start = prefix(relation.table_id, PRIMARY_INDEX).to_vec();
+    environment.scan(ReadRequest {
+        end: prefix_end(&start).expect("the prefix is not all 0xFF").into(),
+        start: start.into(),
+        direction: Direction::Ascending,
+        filter: None,
+        limit: None,
+    })
+}
+
 /// Builds and sorts the entries of the index at `position` in `relation`, for all rows visible to
 /// `environment`. `progress` receives the number of rows read so far, and can stop the scan by
 /// returning `false`.
@@ -51,14 +86,7 @@ pub fn sort_index(
     let (codec, target) = (RowCodec::new(relation)?, environment.target(relation.oid)?);
     let mut encoder =
         EntryEncoder::new(environment, &codec, position, target.indexes.get(position))?;
-    let start = prefix(relation.table_id, PRIMARY_INDEX).to_vec();
-    let mut cursor = environment.scan(ReadRequest {
-        end: prefix_end(&start).expect("the prefix is not all 0xFF").into(),
-        start: start.into(),
-        direction: Direction::Ascending,
-        filter: None,
-        limit: None,
-    })?;
+    let mut cursor = scan_rows(environment, relation)?;
     let (mut sorter, mut rows) = (new_sorter(&environment.services), 0);
     loop {
         let visited = cursor.visit(SCAN_ROWS.get(), &mut |key, row| {
@@ -92,38 +120,29 @@ impl Batches {
         relation: &Arc<Relation>,
         sorter: PairSorter,
     ) -> SqlResult<Batches> {
-        let batch_bytes =
-            if services.node.others_commit() { CLUSTER_BATCH_BYTES } else { BULK_BYTES };
+        let batch_bytes = batch_bytes(services);
         let (sorted, relation) = (sorter.finish()?, Arc::clone(relation));
         Ok(Batches { sorted, relation, batch_bytes, done_bytes: 0, last_key: Vec::new() })
     }
 
     /// Returns the next batch of writes, or an empty batch at the end. The writes need no conflict
     /// check.
-    pub fn next(&mut self) -> SqlResult<Vec<Write>> {
-        let (mut bytes, mut lengths) = (Vec::new(), Vec::new());
-        while bytes.len() < self.batch_bytes.after(self.done_bytes)
-            && lengths.len() < BATCH_WRITES
+    pub fn next(&mut self) -> SqlResult<Run> {
+        let (mut batch, limit) = (RunBuilder::new(), self.batch_bytes.after(self.done_bytes));
+        while batch.size_bytes() < limit
+            && batch.len() < BATCH_WRITES
             && let Some((key, value)) = self.sorted.peek()
         {
             if *key != *self.last_key {
                 key.clone_into(&mut self.last_key);
-                bytes.extend_from_slice(key);
-                bytes.extend_from_slice(value);
-                lengths.push((key.len(), value.len()));
+                batch.push(key, Some(value), None);
             } else if self.is_unique(key) {
                 break;
             }
             self.sorted.advance()?;
         }
-        self.done_bytes += bytes.len();
-        let mut bytes = Bytes::from(bytes);
-        let write = |(key, value)| Write {
-            key: bytes.split_to(key),
-            value: Some(bytes.split_to(value)),
-            class: None,
-        };
-        Ok(lengths.into_iter().map(write).collect())
+        self.done_bytes += batch.size_bytes();
+        Ok(batch.finish())
     }
 
     /// Whether `key` belongs to a unique index. In any other index, a repeated key is just the same
@@ -148,19 +167,17 @@ impl Batches {
         let (mut writes, mut commits) = (self.next()?, 0);
         while !writes.is_empty() {
             environment.check_interrupts_now()?;
-            let bytes = writes.iter().map(|write| write.value.as_ref().map_or(0, Bytes::len));
+            let bytes = writes.iter().map(|write| write.value.map_or(0, <[u8]>::len));
             let is_small = commits == 0
                 && writes.len() < BATCH_WRITES / 10
                 && bytes.sum::<usize>() < self.batch_bytes.get() / 2;
             if is_small || !environment.may_commit_ahead(&writes) {
-                for Write { key, value, class } in writes {
-                    // Copy the key and value. They are slices of the batch's buffer, and would keep
-                    // all of it in memory while the transaction holds the write.
-                    let (key, value) = (
-                        Bytes::copy_from_slice(&key),
-                        value.as_deref().map(Bytes::copy_from_slice),
-                    );
-                    environment.write(Write { key, value, class })?;
+                for write in &writes {
+                    // Copy the key and value. Slices of the batch's buffer would keep all of it in
+                    // memory while the transaction holds the write.
+                    let key = Bytes::copy_from_slice(write.key);
+                    let value = write.value.map(Bytes::copy_from_slice);
+                    environment.write(Write { key, value, class: write.class })?;
                 }
                 writes = self.next()?;
                 continue;

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use catalog::{Generated, IndexKey, Relation};
-use executor::bulk::CopiedRow;
+use executor::bulk::{CopiedRow, PlainCopier};
 use executor::{Environment, RowCodec};
 use planner::expression::Expr;
+use planner::plan::Target;
 use planner::walk::is_volatile;
 use protocol::key::PREFIX_BYTES;
 use types::{Datum, Row, SqlResult, SqlType};
@@ -68,6 +69,19 @@ impl Conversion {
         let own = if self.old.primary().is_none() { key.get(PREFIX_BYTES..) } else { None };
         let own = own.and_then(|own| own.try_into().ok());
         Ok((own.unwrap_or_else(|| environment.new_row_id()), after))
+    }
+
+    /// Returns an encoder that copies stored rows to the new table `target` without decoding them.
+    /// Returns `None` if a column is converted, or the table is not plain.
+    pub fn plain_copier(
+        &self,
+        environment: &StatementEnvironment,
+        target: &Target,
+    ) -> SqlResult<Option<PlainCopier>> {
+        match self.expressions().next() {
+            Some(_) => Ok(None),
+            None => PlainCopier::new(environment, self.old.relation(), target),
+        }
     }
 
     /// The expressions of the columns that are converted.

@@ -6,21 +6,20 @@ use bytes::Bytes;
 use catalog::{BOOTSTRAP_DATABASE, Descriptor, DescriptorChange, Relation};
 use ddl::RowWork;
 use executor::bulk::RowCopier;
-use executor::environment::ReadRequest;
 use executor::evaluate::Scope;
 use executor::modify::exclusion::{conflicting, creation_error, violation};
 use executor::modify::partitions::belongs;
 use executor::modify::writer::index_values;
 use executor::{Environment, Execution, RowCodec};
-use protocol::key::{FIRST_TEMPORARY_TABLE, PRIMARY_INDEX, prefix, prefix_end};
-use protocol::storage::{Direction, StoredRow};
+use protocol::key::FIRST_TEMPORARY_TABLE;
+use protocol::storage::StoredRow;
 use protocol::threshold::Threshold;
 use protocol::transaction::{Check, ConflictClass, Write};
 use syntax::ast;
 use types::{Datum, Oid, Row, SqlError, SqlResult, sqlstate};
 
 use crate::errors;
-use crate::execution::bulk_load::{Batches, new_sorter, sort_index};
+use crate::execution::bulk_load::{Batches, UnchangedRows, new_sorter, scan_rows, sort_index};
 use crate::execution::ddl::conversion::Conversion;
 use crate::execution::ddl::{databases, index_ids};
 use crate::execution::environment::StatementEnvironment;
@@ -188,15 +187,7 @@ pub fn each_row(
     relation: &Relation,
     mut take: impl FnMut(&[StoredRow]) -> SqlResult<()>,
 ) -> SqlResult<()> {
-    let start = prefix(relation.table_id, PRIMARY_INDEX).to_vec();
-    let end = prefix_end(&start).expect("the prefix is not all 0xFF");
-    let mut cursor = environment.scan(ReadRequest {
-        start: start.into(),
-        end: end.into(),
-        direction: Direction::Ascending,
-        filter: None,
-        limit: None,
-    })?;
+    let mut cursor = scan_rows(environment, relation)?;
     let mut more = true;
     while more {
         let mut rows = Vec::new();
@@ -256,6 +247,14 @@ fn rewrite(
     as_owner(environment, &new, |owner| {
         vector_indexes::carry_over(owner, old, &new)?;
         let target = owner.target(table)?;
+        if composites.is_none()
+            && let Some(plain) = conversion.plain_copier(owner, &target)?
+        {
+            let mut rows = UnchangedRows::new(scan_rows(environment, old)?, plain);
+            let mut sorter = new_sorter(&owner.services);
+            rows.sort(owner, &conversion, &mut sorter, |_| true)?;
+            return Batches::new(&owner.services, &new, sorter)?.load(owner);
+        }
         let copier = RowCopier::new(Arc::clone(owner) as Arc<dyn Environment>, &target);
         let mut sorter = RowCopier::can_encode(&target).then(|| new_sorter(&owner.services));
         each_row(environment, old, |stored| {

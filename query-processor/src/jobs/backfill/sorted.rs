@@ -13,11 +13,12 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use catalog::Relation;
 use protocol::key::{PRIMARY_INDEX, prefix, prefix_end};
-use protocol::transaction::{ConflictClass, RangeCheck, SchemaUse, Write};
+use protocol::run::Run;
+use protocol::transaction::{ConflictClass, RangeCheck, SchemaUse};
 use protocol::{TableId, Timestamp};
 use types::SqlResult;
 
-use crate::execution::bulk_load::sort_index;
+use crate::execution::bulk_load::{sort_index, with_job_record};
 use crate::execution::ddl::job_record::Job;
 use crate::execution::ddl::row_work::while_creating;
 use crate::execution::environment::StatementEnvironment;
@@ -40,8 +41,8 @@ struct Chain<'a> {
 }
 
 impl Chain<'_> {
-    fn submit(&self, mut writes: Vec<Write>) -> SqlResult<Acknowledgement> {
-        writes.insert(0, self.job.write(None)?);
+    fn submit(&self, entries: &Run, class: Option<ConflictClass>) -> SqlResult<Acknowledgement> {
+        let writes = with_job_record(&self.job.write(None)?, entries, class);
         let id = new_commit_id(self.services.clock.now().latest);
         let mut request = request_at(id, self.tau, writes);
         let start = prefix(self.relation.table_id, PRIMARY_INDEX);
@@ -71,7 +72,7 @@ pub fn fill(environment: &Arc<StatementEnvironment>, job: Job) -> SqlResult<Opti
         // The job's progress is a number of rows. The backfill first scans all rows and then writes
         // their index entries, so each of the two phases counts for half of the progress.
         (reported, chain.job.rows) = (Instant::now(), rows / 2);
-        let submitted = chain.submit(Vec::new())?;
+        let submitted = chain.submit(&Run::default(), None)?;
         Ok(chain.has_committed(submitted))
     };
     let Some(mut batches) = sort_index(environment, relation, position, progress)? else {
@@ -83,12 +84,11 @@ pub fn fill(environment: &Arc<StatementEnvironment>, job: Job) -> SqlResult<Opti
         // transaction that inserts the same key then gets a conflict, even though it cannot see the
         // entry in its snapshot.
         let class = index.unique.then_some(ConflictClass::Exclusive);
-        writes.iter_mut().for_each(|write| write.class = class);
         // Count each written entry as half a row of progress; scanning the row counted as the other
         // half. The progress must keep advancing, because other nodes take over a job whose record
         // stops changing.
         chain.job.rows += writes.len().div_ceil(2) as u64;
-        let submitted = chain.submit(writes)?;
+        let submitted = chain.submit(&writes, class)?;
         writes = batches.next()?;
         if !chain.has_committed(submitted) {
             return Ok(None);

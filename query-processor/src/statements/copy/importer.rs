@@ -15,7 +15,9 @@ use crate::execution::expressions;
 use crate::statements::copy::binary::BinaryReader;
 use crate::statements::copy::copied;
 use crate::statements::copy::decoder::InputDecoder;
-use crate::statements::copy::lines::{Field, LineReader, MAXIMUM_LINE_BYTES};
+use crate::statements::copy::fields::{Field, FieldSyntax};
+use crate::statements::copy::lines::{LineReader, MAXIMUM_LINE_BYTES};
+use crate::statements::copy::loader::Loader;
 use crate::statements::copy::options::{CopyFormat, CopyOptions, Header, refused};
 use crate::statements::find_relation;
 use crate::wire::Format;
@@ -27,7 +29,13 @@ const INSERT_ROWS: Threshold = Threshold::new(1_000, 1..=16);
 pub struct Importer {
     environment: Arc<StatementEnvironment>,
     pipeline: InsertPipeline,
+    /// The bulk path, if the table and the options allow it.
+    loader: Option<Loader>,
+    /// The rows that wait for `pipeline`, each with its line number. They precede the lines that
+    /// `loader` is collecting.
+    rows: Vec<(u64, Row)>,
     reader: Reader,
+    syntax: FieldSyntax,
     options: CopyOptions,
     /// The input columns, in input order.
     columns: Vec<InputColumn>,
@@ -69,22 +77,7 @@ impl Importer {
         filter: Option<&ast::Expr>,
     ) -> SqlResult<Importer> {
         let relation = find_relation(&environment, name)?;
-        if environment.modes.is_read_only() && !relation.is_temporary() {
-            return Err(crate::transaction::read_only_error("COPY FROM"));
-        }
-        if relation.kind == catalog::RelationKind::View {
-            return Err(SqlError::new(
-                sqlstate::WRONG_OBJECT_TYPE,
-                format!("cannot copy to view \"{}\"", relation.name),
-            )
-            .hint("Use INSERT. COPY does not fire INSTEAD OF triggers."));
-        }
-        if relation.kind != catalog::RelationKind::Table {
-            return Err(SqlError::new(
-                sqlstate::WRONG_OBJECT_TYPE,
-                format!("cannot copy to \"{}\": it is not a table", relation.name),
-            ));
-        }
+        check_destination(&environment, &relation)?;
         let columns = copied(&relation, wanted)?;
         let numbers: Vec<_> = columns.iter().map(|column| column.number).collect();
         catalog::privileges::check_relation(
@@ -133,11 +126,21 @@ impl Importer {
             })
             .collect();
         let target = environment.target(relation.oid)?;
+        let syntax = FieldSyntax::new(&options, &names);
+        let needs_rows = options.format == CopyFormat::Binary
+            || options.ignore_errors
+            || uses_defaults
+            || filter.is_some();
+        let inputs = columns.iter().map(|column| (column.position, column.ty)).collect();
+        let loader = match needs_rows {
+            true => None,
+            false => Loader::new(&environment, &target, &syntax, inputs, &defaults)?,
+        };
         let pipeline =
             InsertPipeline::new(Arc::clone(&environment) as Arc<dyn Environment>, target);
         let reader = match options.format {
             CopyFormat::Binary => Reader::Binary(BinaryReader::default(), 0),
-            _ => Reader::Lines(LineReader::new(options.clone(), names)),
+            _ => Reader::Lines(LineReader::new(options.clone())),
         };
         environment.touch(&relation)?;
         let sees_earlier_rows =
@@ -152,7 +155,10 @@ impl Importer {
             header_pending: options.header != Header::No,
             environment,
             pipeline,
+            loader,
+            rows: Vec::new(),
             reader,
+            syntax,
             options,
             columns,
             defaults,
@@ -167,7 +173,7 @@ impl Importer {
 
     /// Runs the checks at the end of the statement; returns the number of rows inserted.
     pub fn finish(self) -> SqlResult<u64> {
-        let rows = self.pipeline.finish()?;
+        let rows = self.pipeline.finish()? + self.loader.as_ref().map_or(0, Loader::rows);
         self.environment.flush_bulk()?;
         if self.skipped_rows > 0 {
             notice(
@@ -186,69 +192,110 @@ impl Importer {
             Reader::Lines(reader) => reader,
             Reader::Binary(reader, _) => {
                 reader.push(bytes);
-                return self.insert_rows(last);
+                return self.insert_binary_rows(last);
             }
         };
         let decoded = self.decoder.decode(bytes, last, reader.input());
-        self.insert_rows(last && decoded.is_ok())?;
-        if self.decoder.pending_bytes() > MAXIMUM_LINE_BYTES {
+        self.read_lines(last && decoded.is_ok())?;
+        let is_too_long = self.decoder.pending_bytes() > MAXIMUM_LINE_BYTES;
+        if last || decoded.is_err() || is_too_long {
+            self.drain_loader()?;
+        }
+        self.insert_batch()?;
+        if is_too_long {
             return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, "COPY line is too long"));
         }
         decoded.map_err(|error| self.at_line(error, self.line() + 1))
     }
 
-    fn insert_rows(&mut self, last: bool) -> SqlResult<()> {
-        let mut rows = Vec::new();
-        loop {
-            let row = match &mut self.reader {
-                Reader::Lines(reader) => match reader.next_row(last) {
-                    Ok(Some(fields)) => {
-                        let line = reader.line_number();
-                        if std::mem::take(&mut self.header_pending) {
-                            self.check_header(&fields)?;
-                            continue;
-                        }
-                        match self.text_row(fields) {
-                            Ok(row) => Some(row),
-                            Err(error) if self.options.ignore_errors && is_data_error(&error) => {
-                                self.skip(line, &error);
-                                continue;
-                            }
-                            Err(error) => return Err(self.at_line(error, line)),
-                        }
-                    }
-                    Ok(None) => None,
-                    Err(error) => {
-                        let line = reader.line_number();
-                        return Err(self.at_line(error, line));
-                    }
-                },
-                Reader::Binary(reader, line) => match reader.next_row(last)? {
-                    Some(fields) => {
-                        *line += 1;
-                        let line = *line;
-                        Some(self.binary_row(fields).map_err(|error| self.at_line(error, line))?)
-                    }
-                    None => None,
-                },
+    /// Passes each complete line to the bulk path or to the general path.
+    fn read_lines(&mut self, last: bool) -> SqlResult<()> {
+        while let Reader::Lines(reader) = &mut self.reader {
+            let (found, number) = (reader.next_line(last), reader.line_number());
+            let line = match found {
+                Ok(Some(range)) => reader.line(range),
+                Ok(None) => break,
+                Err(error) => {
+                    self.drain_loader()?;
+                    return Err(self.at_line(error, number));
+                }
             };
-            let Some(row) = row else { break };
-            if let Some(filter) = &self.filter
-                && !expressions::holds(filter, &row, &*self.environment)?
+            if let Some(loader) = &mut self.loader
+                && !self.header_pending
+                && loader.push(number, line)
             {
+                if loader.is_full() {
+                    self.end_loader_batch()?;
+                }
                 continue;
             }
-            rows.push((self.line(), row));
-            if rows.len() >= self.batch_rows {
-                self.insert_batch(std::mem::take(&mut rows))?;
-            }
+            let fields = self.syntax.parse(line);
+            self.drain_loader()?;
+            self.add_line(number, fields)?;
         }
-        self.insert_batch(rows)
+        Ok(())
     }
 
-    /// Inserts rows, each given with its line number in the input. An error reports the line of the
-    /// failing row.
-    fn insert_batch(&mut self, rows: Vec<(u64, Row)>) -> SqlResult<()> {
+    /// Ends the batch of the bulk path. If that path hands the lines back, they take the general
+    /// path, which reports their errors.
+    fn end_loader_batch(&mut self) -> SqlResult<()> {
+        if !self.rows.is_empty() && self.loader.as_ref().is_some_and(Loader::is_worthwhile) {
+            self.insert_batch()?;
+        }
+        let Some(loader) = &mut self.loader else { return Ok(()) };
+        let Some(lines) = loader.end_batch()? else { return Ok(()) };
+        for (number, line) in lines.numbered() {
+            self.add_line(number, self.syntax.parse(line))?;
+        }
+        Ok(())
+    }
+
+    /// Leaves no line in the bulk path, so that the general path can continue after them.
+    fn drain_loader(&mut self) -> SqlResult<()> {
+        self.end_loader_batch()?;
+        self.loader.as_mut().map_or(Ok(()), Loader::commit)
+    }
+
+    fn add_line(&mut self, line: u64, fields: SqlResult<Vec<Field>>) -> SqlResult<()> {
+        let fields = fields.map_err(|error| self.at_line(error, line))?;
+        if std::mem::take(&mut self.header_pending) {
+            return self.check_header(&fields);
+        }
+        match self.text_row(line, fields) {
+            Ok(row) => self.add_row(line, row),
+            Err(error) if self.options.ignore_errors && is_data_error(&error) => {
+                self.skip(line, &error);
+                Ok(())
+            }
+            Err(error) => Err(self.at_line(error, line)),
+        }
+    }
+
+    fn insert_binary_rows(&mut self, last: bool) -> SqlResult<()> {
+        while let Reader::Binary(reader, line) = &mut self.reader
+            && let Some(fields) = reader.next_row(last)?
+        {
+            *line += 1;
+            let line = *line;
+            let row = self.binary_row(fields).map_err(|error| self.at_line(error, line))?;
+            self.add_row(line, row)?;
+        }
+        self.insert_batch()
+    }
+
+    fn add_row(&mut self, line: u64, row: Row) -> SqlResult<()> {
+        if let Some(filter) = &self.filter
+            && !expressions::holds(filter, &row, &*self.environment)?
+        {
+            return Ok(());
+        }
+        self.rows.push((line, row));
+        if self.rows.len() >= self.batch_rows { self.insert_batch() } else { Ok(()) }
+    }
+
+    /// Inserts the waiting rows. An error reports the line of the failing row.
+    fn insert_batch(&mut self) -> SqlResult<()> {
+        let rows = std::mem::take(&mut self.rows);
         let mut current = None;
         self.pipeline.prefetch(rows.iter().map(|(_, row)| row))?;
         let inserted = self.pipeline.insert(rows.into_iter().map(|(line, row)| {
@@ -314,7 +361,7 @@ impl Importer {
         Ok(row)
     }
 
-    fn text_row(&self, fields: Vec<Field>) -> SqlResult<Row> {
+    fn text_row(&self, line: u64, fields: Vec<Field>) -> SqlResult<Row> {
         // If no columns are being copied, an empty line is a valid row, although it parses as one
         // field.
         let is_blank = match &fields[..] {
@@ -332,13 +379,13 @@ impl Importer {
         let mut row = self.empty_row()?;
         for (field, InputColumn { position, ty, name }) in fields.into_iter().zip(&self.columns) {
             row[*position] = match field {
-                Field::Null => {
-                    self.check_null(ty.oid).map_err(|error| self.null_in_column(error, name))?
-                }
+                Field::Null => self
+                    .check_null(ty.oid)
+                    .map_err(|error| self.null_in_column(error, line, name))?,
                 Field::Default => self.marked_default(*position, name)?,
                 Field::Text(text) => {
                     functions::input_output::input(&*self.environment, ty.oid, &text, ty.modifier)
-                        .map_err(|error| self.in_column(error, name, &text))?
+                        .map_err(|error| self.in_column(error, line, name, &text))?
                 }
             };
         }
@@ -362,9 +409,9 @@ impl Importer {
         }
     }
 
-    fn in_column(&self, error: SqlError, name: &str, value: &str) -> SqlError {
+    fn in_column(&self, error: SqlError, line: u64, name: &str, value: &str) -> SqlError {
         let shown: String = value.chars().take(100).collect();
-        error.context(format!("{}, column {name}: \"{shown}\"", self.error_context()))
+        error.context(format!("COPY {}, line {line}, column {name}: \"{shown}\"", self.table))
     }
 
     /// Returns NULL, or fails if the column's domain forbids it.
@@ -377,8 +424,8 @@ impl Importer {
         Ok(Datum::Null)
     }
 
-    fn null_in_column(&self, error: SqlError, name: &str) -> SqlError {
-        error.context(format!("{}, column {name}: null input", self.error_context()))
+    fn null_in_column(&self, error: SqlError, line: u64, name: &str) -> SqlError {
+        error.context(format!("COPY {}, line {line}, column {name}: null input", self.table))
     }
 
     fn line(&self) -> u64 {
@@ -386,10 +433,6 @@ impl Importer {
             Reader::Lines(reader) => reader.line_number(),
             Reader::Binary(_, line) => *line,
         }
-    }
-
-    fn error_context(&self) -> String {
-        format!("COPY {}, line {}", self.table, self.line())
     }
 
     fn binary_row(&self, fields: Vec<Option<Vec<u8>>>) -> SqlResult<Row> {
@@ -411,6 +454,30 @@ impl Importer {
         }
         Ok(row)
     }
+}
+
+/// Fails unless the statement may copy rows into this kind of relation.
+fn check_destination(
+    environment: &StatementEnvironment,
+    relation: &catalog::Relation,
+) -> SqlResult<()> {
+    if environment.modes.is_read_only() && !relation.is_temporary() {
+        return Err(crate::transaction::read_only_error("COPY FROM"));
+    }
+    if relation.kind == catalog::RelationKind::View {
+        return Err(SqlError::new(
+            sqlstate::WRONG_OBJECT_TYPE,
+            format!("cannot copy to view \"{}\"", relation.name),
+        )
+        .hint("Use INSERT. COPY does not fire INSTEAD OF triggers."));
+    }
+    if relation.kind != catalog::RelationKind::Table {
+        return Err(SqlError::new(
+            sqlstate::WRONG_OBJECT_TYPE,
+            format!("cannot copy to \"{}\": it is not a table", relation.name),
+        ));
+    }
+    Ok(())
 }
 
 /// Whether the error is a data exception or a constraint violation. COPY with `ON_ERROR ignore`

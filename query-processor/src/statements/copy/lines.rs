@@ -1,23 +1,14 @@
-//! Reads and writes rows in COPY's text and CSV formats.
+//! Finds and writes the lines of COPY's text and CSV formats.
 
-use types::charset::Charset;
+use std::ops::Range;
+
 use types::{SqlError, SqlResult, sqlstate};
 
 use crate::statements::copy::options::{CopyFormat, CopyOptions};
 
-/// One parsed field. `Default` is the marker given by the DEFAULT option.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Field {
-    Null,
-    Default,
-    Text(String),
-}
-
-/// Splits incoming bytes into rows of fields.
+/// Splits incoming bytes into lines.
 pub struct LineReader {
     options: CopyOptions,
-    /// Column names, for the FORCE options.
-    names: Vec<String>,
     buffer: Vec<u8>,
     start: usize,
     line_number: u64,
@@ -35,10 +26,9 @@ fn bad(message: impl Into<String>) -> SqlError {
 pub const MAXIMUM_LINE_BYTES: usize = 520 << 20;
 
 impl LineReader {
-    pub fn new(options: CopyOptions, names: Vec<String>) -> LineReader {
+    pub fn new(options: CopyOptions) -> LineReader {
         LineReader {
             options,
-            names,
             buffer: Vec::new(),
             start: 0,
             line_number: 0,
@@ -57,8 +47,13 @@ impl LineReader {
         self.line_number
     }
 
-    /// The next row; `None` if more bytes are needed. `last` marks the end of the input.
-    pub fn next_row(&mut self, last: bool) -> SqlResult<Option<Vec<Field>>> {
+    /// The bytes of a line that [`LineReader::next_line`] has returned since input was last added.
+    pub fn line(&self, range: Range<usize>) -> &[u8] {
+        &self.buffer[range]
+    }
+
+    /// Locates the next line; `None` if more bytes are needed. `last` marks the end of the input.
+    pub fn next_line(&mut self, last: bool) -> SqlResult<Option<Range<usize>>> {
         if self.finished {
             self.start = self.buffer.len();
             return Ok(None);
@@ -73,12 +68,7 @@ impl LineReader {
             self.start = self.buffer.len();
             return Ok(None);
         }
-        let fields = match self.options.format {
-            CopyFormat::Csv => csv_fields(line, &self.options, &self.names),
-            _ => text_fields(line, &self.options, self.names.len()),
-        };
-        self.start = next;
-        fields.map(Some)
+        Ok(Some(std::mem::replace(&mut self.start, next)..end))
     }
 
     /// Where the current line ends, and where the next begins.
@@ -150,144 +140,6 @@ fn stray_line_end(byte: u8, format: CopyFormat) -> SqlError {
             .hint(format!("Use quoted CSV field to represent {name}.")),
         _ => bad(format!("literal {name} found in data"))
             .hint(format!("Use \"\\{escape}\" to represent {name}.")),
-    }
-}
-
-fn utf8(bytes: Vec<u8>) -> SqlResult<String> {
-    Charset::UTF8.decode(&bytes)?;
-    String::from_utf8(bytes).map_err(|_| bad("invalid byte sequence"))
-}
-
-fn marked(options: &CopyOptions, raw: &[u8]) -> Option<Field> {
-    if raw == options.null.as_bytes() {
-        return Some(Field::Null);
-    }
-    match &options.default {
-        Some(default) if raw == default.as_bytes() => Some(Field::Default),
-        _ => None,
-    }
-}
-
-/// Splits one line of COPY's text format into fields, and decodes backslash escapes and `\N`.
-fn text_fields(line: &[u8], options: &CopyOptions, width: usize) -> SqlResult<Vec<Field>> {
-    let mut fields = Vec::with_capacity(width);
-    let mut position = 0;
-    loop {
-        let begin = position;
-        // Copy everything up to the first backslash or delimiter in one step. Most fields have no
-        // escapes, so this is usually the whole field.
-        position +=
-            memchr::memchr2(options.delimiter, b'\\', &line[begin..]).unwrap_or(line.len() - begin);
-        let mut value = line[begin..position].to_vec();
-        while position < line.len() && line[position] != options.delimiter {
-            let byte = line[position];
-            position += 1;
-            if byte != b'\\' || position >= line.len() {
-                value.push(byte);
-                continue;
-            }
-            let escaped = line[position];
-            position += 1;
-            match escaped {
-                b'b' => value.push(8),
-                b'f' => value.push(12),
-                b'n' => value.push(b'\n'),
-                b'r' => value.push(b'\r'),
-                b't' => value.push(b'\t'),
-                b'v' => value.push(11),
-                b'0'..=b'7' => {
-                    let mut number = u32::from(escaped - b'0');
-                    for _ in 0..2 {
-                        match line.get(position) {
-                            Some(digit @ b'0'..=b'7') => {
-                                number = number * 8 + u32::from(digit - b'0');
-                                position += 1;
-                            }
-                            _ => break,
-                        }
-                    }
-                    value.push(number as u8);
-                }
-                b'x' if line.get(position).is_some_and(u8::is_ascii_hexdigit) => {
-                    let mut number = 0;
-                    for _ in 0..2 {
-                        match line.get(position).and_then(|c| char::from(*c).to_digit(16)) {
-                            Some(digit) => {
-                                number = number * 16 + digit;
-                                position += 1;
-                            }
-                            None => break,
-                        }
-                    }
-                    value.push(number as u8);
-                }
-                other => value.push(other),
-            }
-        }
-        let field = match marked(options, &line[begin..position]) {
-            Some(field) => field,
-            None => Field::Text(utf8(value)?),
-        };
-        fields.push(field);
-        if position >= line.len() {
-            return Ok(fields);
-        }
-        position += 1;
-    }
-}
-
-/// Splits one CSV record into fields.
-fn csv_fields(line: &[u8], options: &CopyOptions, names: &[String]) -> SqlResult<Vec<Field>> {
-    let mut fields = Vec::new();
-    let mut position = 0;
-    loop {
-        let begin = position;
-        let mut value = Vec::new();
-        let (mut quoted, mut was_quoted) = (false, false);
-        while position < line.len() {
-            let byte = line[position];
-            if quoted {
-                if byte == options.escape
-                    && line
-                        .get(position + 1)
-                        .is_some_and(|next| *next == options.quote || *next == options.escape)
-                {
-                    value.push(line[position + 1]);
-                    position += 2;
-                    continue;
-                }
-                if byte == options.quote {
-                    quoted = false;
-                    position += 1;
-                    continue;
-                }
-            } else if byte == options.delimiter {
-                break;
-            } else if byte == options.quote {
-                quoted = true;
-                was_quoted = true;
-                position += 1;
-                continue;
-            }
-            value.push(byte);
-            position += 1;
-        }
-        let name = names.get(fields.len()).map_or("", String::as_str);
-        let marker = match was_quoted {
-            false if options.force_not_null.contains(name) => None,
-            false => marked(options, &line[begin..position]),
-            true if options.force_null.contains(name) => marked(options, &value),
-            true => None,
-        };
-        let field = match marker {
-            Some(field) => field,
-            None => Field::Text(utf8(value)?),
-        };
-        fields.push(field);
-        if position >= line.len() {
-            return Ok(fields);
-        }
-        position += 1;
     }
 }
 
@@ -370,6 +222,7 @@ fn write_escaped(out: &mut Vec<u8>, text: &str, delimiter: u8) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::statements::copy::fields::{Field, FieldSyntax};
 
     fn read(format: &str, input: &[u8]) -> SqlResult<Vec<Vec<Field>>> {
         let item = syntax::ast::OptionItem {
@@ -379,17 +232,18 @@ mod tests {
             location: 0,
         };
         let options = CopyOptions::read(&[item], true)?;
-        let mut reader = LineReader::new(options, Vec::new());
+        let syntax = FieldSyntax::new(&options, &[]);
+        let mut reader = LineReader::new(options);
         let mut rows = Vec::new();
         // Feed single bytes, to show that rows do not depend on how the input is split.
         for byte in input {
             reader.input().extend_from_slice(&[*byte]);
-            while let Some(row) = reader.next_row(false)? {
-                rows.push(row);
+            while let Some(line) = reader.next_line(false)? {
+                rows.push(syntax.parse(reader.line(line))?);
             }
         }
-        while let Some(row) = reader.next_row(true)? {
-            rows.push(row);
+        while let Some(line) = reader.next_line(true)? {
+            rows.push(syntax.parse(reader.line(line))?);
         }
         Ok(rows)
     }

@@ -2,15 +2,19 @@
 //!
 //! COPY FROM reads messages on the connection task and passes chunks to a worker thread, which
 //! parses and inserts rows. If the same transaction created or truncated the table, rows are
-//! committed ahead in bulk, so the load is not bounded by the transaction's limits. COPY TO streams
-//! its rows.
+//! committed ahead in bulk, so the load is not bounded by the transaction's limits. For a plain
+//! table, [`loader`] then encodes them on all cores. COPY TO streams its rows.
 
 mod binary;
 mod decoder;
 mod export;
+mod fields;
 mod importer;
 mod lines;
+mod loader;
 mod options;
+mod packer;
+mod values;
 
 use std::sync::Arc;
 

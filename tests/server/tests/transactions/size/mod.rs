@@ -6,6 +6,7 @@ mod crashes;
 mod large;
 mod long;
 mod old_snapshots;
+mod packed;
 mod scale_out;
 
 use std::time::Duration;
