@@ -12,10 +12,13 @@ use protocol::journal::{JournalEntry, Position};
 use protocol::key::{PRIMARY_INDEX, prefix};
 use protocol::storage::{Direction, ReadStorage, ScanRequest};
 use protocol::transaction::{DecidedTransaction, DecidedWrite};
-use protocol::{JournalId, TableId, Timestamp, TransactionId};
+use protocol::{ActiveVersion, JournalId, TableId, Timestamp, TransactionId};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
-use storage::{DiskEngine, DiskOptions, KvEngine, MemoryEngine, Storage, StorageOptions};
+use storage::{
+    DiskEngine, DiskOptions, KvEngine, MemoryEngine, PageOptions, PagedEngine, Storage,
+    StorageOptions,
+};
 use uuid::Uuid;
 
 /// The benchmark uses the same allocator as the server.
@@ -88,7 +91,10 @@ fn report_cpu(name: &str, storage: &Storage, tau: &mut u64, random: &mut StdRng)
 }
 
 fn measure(criterion: &mut Criterion, name: &str, engine: Arc<dyn KvEngine>) {
+    let pages = PageOptions { cache_bytes: 256 << 20, ..PageOptions::default() };
+    let engine = Arc::new(PagedEngine::open(engine, &pages).expect("opens"));
     let storage = Storage::open(engine, StorageOptions::default()).expect("opens");
+    storage.follow_version(ActiveVersion::latest());
     let mut random = StdRng::seed_from_u64(7);
     let mut tau = 0;
     for from in (0..ROWS).step_by(1_000) {

@@ -26,7 +26,7 @@ impl StorageMetrics {
         );
         describe_counter!(
             "quorate_storage_ingested_writes_total",
-            "Writes that went straight to a storage file"
+            "Writes that went straight into pages or a storage file"
         );
         describe_counter!("quorate_storage_read_bytes_total", "Bytes of rows read");
         describe_counter!("quorate_storage_collected_versions_total", "Old versions collected");

@@ -39,8 +39,7 @@ pub fn scan_order(direction: Direction, left: &[u8], right: &[u8]) -> Ordering {
 /// Returns the request for the stored rows that the overlay's changes are merged with. It has no
 /// row limit, because the changes may delete any number of those rows.
 pub fn underlying(request: &ScanRequest) -> ScanRequest {
-    // If the request has a limit, replace it with `u64::MAX` instead of removing it. Storage does
-    // not fill the row cache for a scan that has a limit, and removing the limit would change that.
+    // A limit is replaced with `u64::MAX` instead of removed, so that the scan is still not split.
     ScanRequest { limit: request.limit.map(|_| u64::MAX), ..request.clone() }
 }
 

@@ -50,6 +50,7 @@ impl<'a> BatchBuilder<'a> {
             }
         }
         self.is_bulk = true;
+        metrics::counter!("quorate_storage_ingested_writes_total").increment(count as u64);
         self.batch.reserve(count + 8, self.size_bytes + count * LATEST_HEADER_BYTES + 1_024);
         let mut writes = keys.iter().copied().zip(values);
         sorted_reads::visit(self.engine, &keys, |stored| {

@@ -36,7 +36,7 @@ mod update;
 mod view;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
@@ -146,11 +146,13 @@ impl Roots {
 struct Shared {
     base: Arc<dyn KvEngine>,
     cache: Cache,
+    /// How often files of pages were dropped. A drop can make a replaced page reappear.
+    file_drops: AtomicU64,
 }
 
 impl Shared {
     fn loader(&self, roots: &Roots) -> Loader<'_> {
-        Loader { base: self.base.as_ref(), cache: &self.cache, stored: roots.stored, view: None }
+        Loader { shared: self, stored: roots.stored, view: None }
     }
 }
 
@@ -182,6 +184,8 @@ pub struct PagedEngine {
     wants_checkpoint: AtomicBool,
     needs_checkpoint: AtomicBool,
     released: Mutex<Vec<Released>>,
+    /// Whether this process has begun to remove the converted rows that remain.
+    is_removing_rows: AtomicBool,
 }
 
 impl PagedEngine {
@@ -194,7 +198,11 @@ impl PagedEngine {
         let writer =
             Writer { epoch: roots.stored + 1, changes: Changes::default(), is_torn: false };
         Ok(PagedEngine {
-            shared: Arc::new(Shared { base, cache: Cache::new(options.cache_bytes) }),
+            shared: Arc::new(Shared {
+                base,
+                cache: Cache::new(options.cache_bytes),
+                file_drops: AtomicU64::new(0),
+            }),
             options: options.clone(),
             checkpointing: Mutex::default(),
             writer: Mutex::new(writer),
@@ -202,6 +210,7 @@ impl PagedEngine {
             wants_checkpoint: AtomicBool::new(false),
             needs_checkpoint: AtomicBool::new(false),
             released: Mutex::default(),
+            is_removing_rows: AtomicBool::new(false),
         })
     }
 
@@ -218,7 +227,8 @@ impl PagedEngine {
     fn snapshot(&self) -> Snapshot {
         let current = self.current.read();
         let (shared, roots) = (Arc::clone(&self.shared), Arc::clone(&current));
-        Snapshot { shared, roots, base: self.shared.base.view() }
+        let file_drops = shared.file_drops.load(Ordering::SeqCst);
+        Snapshot { shared, roots, base: self.shared.base.view(), file_drops }
     }
 
     fn updater(&self, roots: &Roots, writer: &Writer) -> Updater<'_> {

@@ -24,7 +24,7 @@ const RUNS_MAX: usize = 24;
 /// A batch with too few writes to reach `ingest_writes` is still ingested as an SSTable if it has
 /// at least `WIDE_BATCH_BYTES` bytes and at least `WIDE_BATCH_WRITES` writes.
 const WIDE_BATCH_BYTES: usize = 2 << 20;
-const WIDE_BATCH_WRITES: usize = 256;
+const WIDE_BATCH_WRITES: usize = 64;
 
 impl DiskEngine {
     /// Durably writes the next part of `pairs` as an SSTable. The keys must be in ascending order.

@@ -3,6 +3,7 @@
 //! A checkpoint ends the current epoch and writes the trees as they were then. Writes continue in
 //! the next epoch meanwhile. The nodes that have not changed again then become clean.
 
+use std::collections::HashSet;
 use std::sync::{Arc, Weak};
 
 use parking_lot::MutexGuard;
@@ -56,14 +57,20 @@ impl PagedEngine {
     }
 }
 
-/// Adds the checkpoint of `roots` to `batch`. The removals come first, because a new node may have
-/// the name of a freed one.
+/// Adds the checkpoint of `roots` to `batch`. A new node may have the name of a freed one. No key is
+/// written twice, because a reader could find the key's old value between the two writes.
 pub(super) fn encode(roots: &Roots, freed: &[Vec<u8>], epoch: Epoch, batch: &mut WriteBatch) {
-    freed.iter().for_each(|key| batch.remove(Space::Pages, key));
     for (space, tree) in Space::ALL.into_iter().zip(&roots.trees) {
         if let Some(tree) = tree {
             encode_node(&tree.root, tree.place(space), (roots.stored, epoch), batch);
         }
+    }
+    if !freed.is_empty() {
+        let records = batch.writes().filter(|write| write.space == Space::Pages);
+        let mut written: HashSet<&[u8]> = records.map(|write| write.key).collect();
+        let unused: Vec<usize> =
+            (0..freed.len()).filter(|at| written.insert(&freed[*at])).collect();
+        unused.into_iter().for_each(|at| batch.remove(Space::Pages, &freed[at]));
     }
     put_root(roots, epoch, batch);
 }

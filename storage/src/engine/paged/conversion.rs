@@ -6,6 +6,7 @@
 //! rows are ignored. They are removed with whole files where possible, and the rest at the end.
 
 use std::ops::Bound;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use parking_lot::MutexGuard;
@@ -103,8 +104,12 @@ impl PagedEngine {
             }
             MutexGuard::unlock_fair(checkpointing);
         }
-        // Dropping files is durable at once, so the boundary is made durable first.
         let stage = self.roots().stage.clone();
+        // Another drop of files could discard the removals that were already written.
+        if stage == Stage::Cleaning && self.is_removing_rows.swap(true, Ordering::Relaxed) {
+            return self.remove_rows();
+        }
+        // Dropping files is durable at once, so the boundary is made durable first.
         base.persist()?;
         for space in Space::ALL.into_iter().filter(|space| *space != Space::Meta) {
             match &stage {

@@ -11,13 +11,13 @@
 //! record is that of the checkpoint that wrote it.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
-use super::cache::Cache;
 use super::node::{Child, Epoch, Node, Place, Tree};
 use super::page::Page;
-use super::{Roots, Stage};
+use super::{Roots, Shared, Stage};
 use crate::engine::{EngineError, KvEngine, KvView, Space, WriteBatch};
 use crate::layout::APPLIED_KEY;
 
@@ -70,13 +70,13 @@ pub(super) fn read_root(base: &dyn KvEngine) -> Result<Roots, EngineError> {
 /// Loads the clean nodes of one state of the trees.
 #[derive(Clone, Copy)]
 pub(super) struct Loader<'a> {
-    pub base: &'a dyn KvEngine,
-    pub cache: &'a Cache,
+    pub shared: &'a Shared,
     /// The last checkpoint that the state includes.
     pub stored: Epoch,
-    /// A view of the base engine that was opened with the state. The writer needs none, because no
-    /// checkpoint changes the records of a clean node in the current state.
-    pub view: Option<&'a dyn KvView>,
+    /// A view of the base engine that was opened with the state, and `Shared::file_drops` at that
+    /// time. The writer needs none, because no checkpoint changes the records of a clean node in the
+    /// current state.
+    pub view: Option<(&'a dyn KvView, u64)>,
 }
 
 impl Loader<'_> {
@@ -85,15 +85,17 @@ impl Loader<'_> {
             Child::Dirty(node) => Ok(Arc::clone(node)),
             Child::Clean(slot) => match slot.node() {
                 Some(node) => Ok(node),
-                None => limits::uncharged(|| Ok(self.cache.fill(slot, self.load(place)?))),
+                None => limits::uncharged(|| Ok(self.shared.cache.fill(slot, self.load(place)?))),
             },
         }
     }
 
     /// Tries the current records first, because point reads in a long-lived view are slow.
     fn load(&self, place: Place<'_>) -> Result<Node, EngineError> {
-        let mut node = self.read(place, |key| self.base.get(Space::Pages, key))?;
-        if let (None, Some(view)) = (&node, self.view) {
+        let mut node = self.read(place, |key| self.shared.base.get(Space::Pages, key))?;
+        if let Some((view, file_drops)) = self.view
+            && (node.is_none() || self.shared.file_drops.load(Ordering::SeqCst) != file_drops)
+        {
             node = self.read(place, |key| view.get(Space::Pages, key))?;
         }
         node.ok_or_else(|| EngineError::Corrupt(format!("a page of {:?} is missing", place.space)))

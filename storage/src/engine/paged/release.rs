@@ -1,5 +1,7 @@
 //! Drops whole pages of a key range, and later the base engine's files that held them.
 
+use std::sync::atomic::Ordering;
+
 use bytes::Bytes;
 use parking_lot::MutexGuard;
 use protocol::threshold::Threshold;
@@ -48,7 +50,7 @@ impl PagedEngine {
             }
             MutexGuard::unlock_fair(writer);
         }
-        let bytes = (leaves * self.options.page_bytes / 2) as u64;
+        let bytes = (leaves * self.options.page_bytes * 3 / 4) as u64;
         // A range with the start of an earlier one continues it, as the ranges of `Undo` do.
         let mut released = self.released.lock();
         let is_continued = |one: &mut Released| one.space == space && one.start == start;
@@ -63,6 +65,10 @@ impl PagedEngine {
     /// Drops the base engine's files that hold only dropped pages. The removal of a page is tiny, so
     /// compaction alone may take very long to free its space.
     pub(super) fn release_files(&self) -> Result<(), EngineError> {
+        // During the conversion every write needs the lock that is held below.
+        if self.roots().stage.has_rows() {
+            return Ok(());
+        }
         let is_due = |one: &mut Released| one.leaves >= RELEASED_LEAVES.get();
         let due: Vec<Released> = self.released.lock().extract_if(.., is_due).collect();
         if due.is_empty() {
@@ -71,10 +77,9 @@ impl PagedEngine {
         // No further checkpoint may store a page in these ranges before the files are dropped.
         let checkpointing = self.checkpointing.lock();
         let stored = self.checkpoint(&checkpointing)?;
-        let view = self.shared.base.view();
         let mut unused = Vec::new();
         for Released { space, start, end, .. } in due {
-            let loader = Loader { view: Some(view.as_ref()), ..self.shared.loader(&stored) };
+            let loader = self.shared.loader(&stored);
             let first = match &stored.trees[space.index()] {
                 Some(tree) => first_leaf_from(loader, &tree.root, tree.place(space), &start)?,
                 None => None,
@@ -83,8 +88,8 @@ impl PagedEngine {
             let key = |name| page_key(Place { space, height: 0, name });
             unused.extend((start[..] < *end).then(|| (key(&start), key(end))));
         }
-        drop(view);
         self.shared.base.persist()?;
+        self.shared.file_drops.fetch_add(1, Ordering::SeqCst);
         let mut ranges = unused.iter();
         ranges.try_for_each(|(start, end)| {
             self.shared.base.drop_files(Space::Pages, start, end).map(drop)

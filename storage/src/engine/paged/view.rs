@@ -18,11 +18,16 @@ pub(super) struct Snapshot {
     pub shared: Arc<Shared>,
     pub roots: Arc<Roots>,
     pub base: Box<dyn KvView>,
+    /// The value of `Shared::file_drops` when the snapshot was taken.
+    pub file_drops: u64,
 }
 
 impl Snapshot {
     pub fn loader(&self) -> Loader<'_> {
-        Loader { view: Some(self.base.as_ref()), ..self.shared.loader(&self.roots) }
+        Loader {
+            view: Some((self.base.as_ref(), self.file_drops)),
+            ..self.shared.loader(&self.roots)
+        }
     }
 
     pub fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, EngineError> {

@@ -19,7 +19,7 @@ async fn insert_increases_the_written_keys_and_allocations_metrics() {
 
     client.batch_execute("insert into t select generate_series(1, 1000)").await.expect("rows");
 
-    let have_risen =
-        || read(keys) >= keys_before + 1_000.0 && read(allocations) > allocations_before;
+    let have_risen = || read(keys) > keys_before && read(allocations) > allocations_before;
     assert!(poll(LIMIT, || have_risen().then_some(())).is_some());
+    assert!(read(keys) < keys_before + 1_000.0, "the rows share their pages");
 }

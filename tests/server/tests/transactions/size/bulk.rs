@@ -92,7 +92,8 @@ async fn truncate_frees_disk_space_on_primary_and_standby() {
         let files = server.data_directory().join("storage/keyspaces/1/tables").read_dir();
         files.expect("a folder").filter_map(|file| Some(file.ok()?.metadata().ok()?.len())).sum()
     };
-    assert!(file_bytes(&primary) > 5_000_000);
+    let is_stored = || (file_bytes(&primary) > 5_000_000).then_some(());
+    assert!(tests::wait::poll(super::LIMIT, is_stored).is_some(), "{}", file_bytes(&primary));
     run(&client, "truncate t; insert into t values (1, 'new')").await;
     primary.kill();
     primary.restart();
