@@ -1,3 +1,5 @@
+//! Tests of the packed runs, and of their encodings against the derived ones.
+
 use std::fmt::Debug;
 use std::hash::{BuildHasher, RandomState};
 

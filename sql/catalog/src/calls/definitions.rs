@@ -89,18 +89,7 @@ pub(super) fn call(
             let part = i32::try_from(arguments.integer(1)).unwrap_or(0);
             description(scope, arguments.oid(0), Some("pg_class"), part)
         }
-        "shobj_description" => match arguments.text(1) {
-            "pg_database" => opt_text(
-                catalog
-                    .databases()
-                    .find(|database| database.oid == arguments.oid(0))
-                    .and_then(|database| database.comment.as_deref()),
-            ),
-            "pg_authid" => {
-                opt_text(catalog.role(arguments.oid(0)).and_then(|role| role.comment.as_deref()))
-            }
-            _ => Datum::Null,
-        },
+        "shobj_description" => shared_description(scope, arguments.oid(0), arguments.text(1)),
         "pg_identify_object" => {
             let (class, object) = (arguments.oid(0), arguments.oid(1));
             super::identify::identify_object(scope, class, object, arguments.integer(2))
@@ -113,6 +102,21 @@ pub(super) fn call(
         _ => return None,
     };
     Some(Ok(answer))
+}
+
+/// The comment on a database or a role. `class` is the name of the object's catalog.
+fn shared_description(scope: &Scope<'_>, oid: Oid, class: &str) -> Datum {
+    let catalog = scope.catalog;
+    match class {
+        "pg_database" => opt_text(
+            catalog
+                .databases()
+                .find(|database| database.oid == oid)
+                .and_then(|database| database.comment.as_deref()),
+        ),
+        "pg_authid" => opt_text(catalog.role(oid).and_then(|role| role.comment.as_deref())),
+        _ => Datum::Null,
+    }
 }
 
 /// The name of a function, if it is an aggregate.
