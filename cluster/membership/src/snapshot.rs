@@ -154,7 +154,12 @@ impl Fetcher<'_> {
                 ended => break ended.map(drop).map_err(|ended| FetchError::Remote(ended.reason)),
             };
             let engine = engine.clone();
-            self.on_disk(move || copy_in(engine.as_ref(), &chunk)).await?;
+            // A crash loses the chunks that the engine has only in memory, so they are kept few.
+            let store = move || {
+                copy_in(engine.as_ref(), &chunk)?;
+                if engine.should_persist() { engine.persist() } else { Ok(()) }
+            };
+            self.on_disk(store).await?;
         };
         stream.sender.finish();
         self.on_disk(move || engine.persist()).await.and(received)

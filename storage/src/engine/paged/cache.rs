@@ -40,8 +40,12 @@ impl Slot {
     }
 
     /// Whether the node is an inner node that a reader is passing, or that has a child in memory.
-    fn is_needed_as_parent(&self) -> bool {
+    /// Unless nothing else can be evicted, a node is also needed while only it knows that one of
+    /// its children has no live rows.
+    fn is_needed_as_parent(&self, is_last_resort: bool) -> bool {
+        let keeps_deleted = !is_last_resort && self.deleted.since().is_none();
         let is_in_memory = |child: &Child| match child {
+            Child::Clean(slot) if keeps_deleted && slot.deleted.since().is_some() => true,
             Child::Clean(slot) => slot.cached.read().is_some(),
             Child::Dirty(_) => true,
         };
@@ -145,13 +149,16 @@ impl Cache {
         if queue.len() > 2 * self.usage.nodes.load(Ordering::Relaxed) + FREED_SLOTS {
             queue.retain(|slot| slot.strong_count() > 0);
         }
-        for _ in 0..2 * queue.len() {
+        let lap = queue.len();
+        for step in 0..3 * lap {
             if self.used_bytes() <= self.capacity {
                 break;
             }
             let Some(first) = queue.pop_front() else { break };
             let Some(slot) = first.upgrade() else { continue };
-            if slot.is_used.swap(false, Ordering::Relaxed) || slot.is_needed_as_parent() {
+            if slot.is_used.swap(false, Ordering::Relaxed)
+                || slot.is_needed_as_parent(step >= 2 * lap)
+            {
                 queue.push_back(first);
             } else {
                 let evicted = slot.cached.write().take();

@@ -74,10 +74,10 @@ impl SimulatedEngine {
         Ok(engine)
     }
 
-    /// Injects a deliberate bug: removes the first key-value pair of `space` from the open engine.
-    pub fn remove_first(&self, space: Space) {
+    /// Injects a deliberate bug: removes the last key-value pair of `space` from the open engine.
+    pub fn remove_last(&self, space: Space) {
         let Some(engine) = self.saved.lock().opened.upgrade() else { return };
-        if let Some(key) = keys(engine.as_ref(), space).first() {
+        if let Some(key) = keys(engine.as_ref(), space).last() {
             let mut batch = WriteBatch::new();
             batch.remove(space, key);
             engine.write(&batch).expect("memory takes every batch");

@@ -137,7 +137,7 @@ impl Platform for Setup {
                     let engine = &setup.directory.lock().engines[&Folder::Storage];
                     [Space::History, Space::Undo]
                         .into_iter()
-                        .for_each(|old| engine.remove_first(old));
+                        .for_each(|old| engine.remove_last(old));
                 }
             }
         });
