@@ -47,8 +47,7 @@ async fn unique_index_builds_that_spill_report_the_duplicate_key() {
     ] {
         let before = metric(&server, INGESTED).unwrap_or_default();
         run(&client, sql).await;
-        // The last commit may have fewer than the 512 writes from which storage counts one as large.
-        wait_for_metric(&server, INGESTED, before + 20_000.0 - 511.0).await;
+        wait_for_metric(&server, INGESTED, before + 20_000.0).await;
     }
     assert_eq!(value(&client, "select id from t where n = -1").await, "1");
     assert_eq!(failure(&client, "insert into t values (0, 5, 0)").await, "23505");
