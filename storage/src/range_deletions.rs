@@ -181,8 +181,8 @@ impl RangeDeletions {
     }
 
     /// Returns the current range tombstones, or `None` if there are none. A reader must call this
-    /// before it reads the engine or the row cache, because a purge removes the deleted rows first
-    /// and the range tombstone last.
+    /// before it reads the engine, because a purge removes the deleted rows first and the range
+    /// tombstone last.
     pub fn current(&self) -> Option<Arc<DeletionSet>> {
         self.any.load(Ordering::Acquire).then(|| Arc::clone(&self.set.read()))
     }

@@ -16,7 +16,7 @@ const SEARCHES_BEFORE_HASHING: usize = 4;
 const PUBLISHED_MAX: usize = 8;
 
 /// The OIDs of the `=` and `<>` functions, in pairs, for which `ANY` and `ALL` can use a hash set.
-/// These functions agree with the equality of [`HashKey`] without any normalization of the values.
+/// These functions agree with the equality of `HashKey` without any normalization of the values.
 const COMPARISONS: [(Oid, Oid); 16] = [
     (63, 145),    // int2
     (65, 144),    // int4
