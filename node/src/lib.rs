@@ -15,6 +15,7 @@ mod logging;
 mod server;
 mod sql;
 
+use std::mem::ManuallyDrop;
 use std::process::ExitCode;
 
 /// The size limit of tokio's blocking thread pool. The long-running statements of all sessions
@@ -39,10 +40,11 @@ pub fn run() -> ExitCode {
             return failed(&exit::Exit::failure(format!("could not start the runtime: {error}")));
         }
     };
+    // The tokio runtime is never shut down. Connection threads run until the process ends, and would
+    // panic if they polled one of its timers afterwards. Exiting with running statements loses
+    // nothing, because every acknowledged commit is already in the journal.
+    let runtime = ManuallyDrop::new(runtime);
     let result = runtime.block_on(cli::run(command_line));
-    // Exit without waiting for running statements. This loses nothing, because every acknowledged
-    // commit is already in the journal.
-    runtime.shutdown_background();
     match result {
         Ok(code) => code,
         Err(exit) if exit.code == exit::Code::Restart => failed(&server::restart::exec(&exit)),
