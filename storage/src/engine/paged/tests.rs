@@ -213,20 +213,24 @@ impl World {
     }
 
     /// Opens each state that the base engine had since the last call, and looks for it among the
-    /// oracle's states, which may only move forward.
+    /// oracle's states, which may only move forward. The same contents can recur, so the earliest
+    /// match counts.
     fn check_crashes(&mut self) {
         for state in std::mem::take(&mut *self.base.states.lock()) {
             let engine =
                 PagedEngine::open(recovered(state.as_ref()), &self.options).expect("opens");
             let found = contents(engine.view().as_ref());
-            let at = self.states.iter().rposition(|one| contents(one.as_ref()) == found);
+            let at = self.states.iter().position(|one| contents(one.as_ref()) == found);
             self.states.drain(..at.expect("a crash leaves a prefix of the batches"));
         }
     }
 
     fn check_persisted(&mut self) {
         self.check_crashes();
-        assert_eq!(self.states.len(), 1, "the last batch is durable");
+        let last = self.oracle.view();
+        let is_durable = contents(self.states[0].as_ref()) == contents(last.as_ref());
+        assert!(is_durable, "the last batch is durable");
+        self.states = vec![last];
         let (roots, mut used) = (self.engine.roots(), BTreeSet::new());
         for (space, tree) in Space::ALL.into_iter().zip(&roots.trees) {
             if let Some(tree) = tree {
