@@ -34,9 +34,11 @@ select @call@(@given@) as x;
 --! let call = array_dims // array_ndims // array_to_json // cardinality // unnest
 --! let given = null::int[] // '{}'::int[] // '[-1:1]={1,NULL,3}'::int[] // '{{1,2},{3,4}}'::int[] // '?'
 select @call@(@given@) as x;
---! let call = array_eq // array_ge // array_gt // array_larger // array_le // array_lt // array_ne // array_smaller // arraycontained // arraycontains // arrayoverlap // btarraycmp
+--! let call = array_eq // array_ge // array_gt // array_larger // array_le // array_lt // array_ne // array_smaller // arraycontained // arraycontains // arrayoverlap
 --! let given = null::int[], null::int[] // '{}'::int[], '{}'::int[] // '[-1:1]={1,NULL,3}'::int[], '[-1:1]={1,NULL,3}'::int[] // '{{1,2},{3,4}}'::int[], '{{1,2},{3,4}}'::int[] // '{{1,2},{3,4}}'::int[], null::int[] // '[-1:1]={1,NULL,3}'::int[], '{}'::int[] // '?', '?'
 select @call@(@given@) as x;
+-- PostgreSQL returns the result of memcmp, whose magnitude depends on the processor and on addresses.
+select sign(btarraycmp(@given@)) as x;
 --! let call = array_fill
 --! let given = null::int, null::integer[], null::integer[] // -1, '{}'::int[], '{}'::int[] // 2147483647, '{2147483647,NULL}'::int[], '{2147483647,NULL}'::int[] // 0, '{0}'::int[], '{0}'::int[] // 0, null::integer[], null::integer[] // 2147483647, '{}'::int[], '{}'::int[] // '?', '?', '?'
 select @call@(@given@) as x;
@@ -79,12 +81,14 @@ select @call@(@given@) as x;
 --! let call = bit_count // bit_length // length // md5 // octet_length // sha224 // sha256 // sha384 // sha512
 --! let given = null::bytea // '\x00'::bytea // '\xffff'::bytea // ''::bytea // '?'
 select @call@(@given@) as x;
---! let call = bitand // bitcmp // biteq // bitge // bitgt // bitle // bitlt // bitne // bitor // bitxor // "position"
+--! let call = bitand // biteq // bitge // bitgt // bitle // bitlt // bitne // bitor // bitxor // "position"
 --! let given = null::bit, null::bit // b'0', b'0' // b'11111111', b'11111111' // b'', b'' // b'', null::bit // b'11111111', b'0' // '?', '?'
 select @call@(@given@) as x;
---! let call = bitcat // varbitcmp // varbiteq // varbitge // varbitgt // varbitle // varbitlt // varbitne
+select sign(bitcmp(@given@)) as x;
+--! let call = bitcat // varbiteq // varbitge // varbitgt // varbitle // varbitlt // varbitne
 --! let given = null::bit varying, null::bit varying // b'0'::varbit, b'0'::varbit // b'11111111'::varbit, b'11111111'::varbit // ''::varbit, ''::varbit // ''::varbit, null::bit varying // b'11111111'::varbit, b'0'::varbit // '?', '?'
 select @call@(@given@) as x;
+select sign(varbitcmp(@given@)) as x;
 --! let call = bitshiftleft // bitshiftright // get_bit // "substring"
 --! let given = null::bit, null::integer // b'0', (-2147483648)::int4 // b'11111111', 2147483647 // b'', 0 // b'', null::integer // b'11111111', (-2147483648)::int4 // '?', '?'
 select @call@(@given@) as x;
@@ -103,9 +107,10 @@ select @call@(@given@) as x;
 --! let call = bool // float4 // float8 // int2 // int4 // int8 // jsonb_array_elements_text // jsonb_array_elements // jsonb_array_length // jsonb_each_text // jsonb_each // jsonb_object_keys // jsonb_pretty // jsonb_strip_nulls // jsonb_typeof // "numeric" // to_tsvector
 --! let given = null::jsonb // '[1, null]'::jsonb // '{"a": {"b": []}}'::jsonb // '""'::jsonb // '?'
 select @call@(@given@) as x;
---! let call = bpchar_larger // bpchar_pattern_ge // bpchar_pattern_gt // bpchar_pattern_le // bpchar_pattern_lt // bpchar_smaller // bpcharcmp // bpchareq // bpcharge // bpchargt // bpcharle // bpcharlt // bpcharne
+--! let call = bpchar_larger // bpchar_pattern_ge // bpchar_pattern_gt // bpchar_pattern_le // bpchar_pattern_lt // bpchar_smaller // bpchareq // bpcharge // bpchargt // bpcharle // bpcharlt // bpcharne
 --! let given = null::character, null::character // 'a'::bpchar, 'a'::bpchar // 'zz  '::bpchar, 'zz  '::bpchar // ''::bpchar, ''::bpchar // ''::bpchar, null::character // 'zz  '::bpchar, 'a'::bpchar // '?', '?'
 select @call@(@given@) as x;
+select sign(bpcharcmp(@given@)) as x;
 --! let call = bpchariclike // bpcharicnlike // bpcharicregexeq // bpcharicregexne // bpcharlike // bpcharnlike // bpcharregexeq // bpcharregexne
 --! let given = null::character, null::text // 'a'::bpchar, 'a''\%_é'::text // 'zz  '::bpchar, repeat('z', 40) // ''::bpchar, ''::text // ''::bpchar, null::text // 'zz  '::bpchar, 'a''\%_é'::text // '?', '?'
 select @call@(@given@) as x;
@@ -151,27 +156,34 @@ select @call@(@given@) as x;
 --! let call = btint8cmp // gcd // int8and // int8div // int8eq // int8ge // int8gt // int8larger // int8le // int8lt // int8mi // int8mod // int8mul // int8ne // int8or // int8pl // int8range // int8smaller // int8xor // lcm // mod
 --! let given = null::bigint, null::bigint // (-9223372036854775808)::int8, (-9223372036854775808)::int8 // 9223372036854775807, 9223372036854775807 // 0::int8, 0::int8 // 0::int8, null::bigint // 9223372036854775807, (-9223372036854775808)::int8 // '?', '?'
 select @call@(@given@) as x;
---! let call = btnamecmp // nameeq // namege // namegt // namele // namelt // namene
+--! let call = nameeq // namege // namegt // namele // namelt // namene
 --! let given = null::name, null::name // 'a'::name, 'a'::name // repeat('z', 63)::name, repeat('z', 63)::name // ''::name, ''::name // ''::name, null::name // repeat('z', 63)::name, 'a'::name // '?', '?'
 select @call@(@given@) as x;
---! let call = btnametextcmp // "like" // nameeqtext // namegetext // namegttext // nameiclike // nameicnlike // nameicregexeq // nameicregexne // nameletext // namelike // namelttext // namenetext // namenlike // nameregexeq // nameregexne // notlike
+select sign(btnamecmp(@given@)) as x;
+--! let call = "like" // nameeqtext // namegetext // namegttext // nameiclike // nameicnlike // nameicregexeq // nameicregexne // nameletext // namelike // namelttext // namenetext // namenlike // nameregexeq // nameregexne // notlike
 --! let given = null::name, null::text // 'a'::name, 'a''\%_é'::text // repeat('z', 63)::name, repeat('z', 40) // ''::name, ''::text // ''::name, null::text // repeat('z', 63)::name, 'a''\%_é'::text // '?', '?'
 select @call@(@given@) as x;
+select sign(btnametextcmp(@given@)) as x;
 --! let call = btoidcmp // oideq // oidge // oidgt // oidlarger // oidle // oidlt // oidne // oidsmaller
 --! let given = null::oid, null::oid // 0::oid, 0::oid // 4294967295::oid, 4294967295::oid // 23::oid, 23::oid // 23::oid, null::oid // 4294967295::oid, 0::oid // '?', '?'
 select @call@(@given@) as x;
---! let call = btrecordcmp // record_eq // record_ge // record_gt // record_le // record_lt // record_ne
+--! let call = record_eq // record_ge // record_gt // record_le // record_lt // record_ne
 --! let given = null::record, null::record // row(1, 'a'::text), row(1, 'a'::text) // row(null::int, 'z'::text), row(null::int, 'z'::text) // row(0, ''::text), row(0, ''::text) // row(0, ''::text), null::record // row(null::int, 'z'::text), row(1, 'a'::text) // '?', '?'
 select @call@(@given@) as x;
---! let call = btrim // byteacat // byteacmp // byteaeq // byteage // byteagt // byteale // bytealike // bytealt // byteane // byteanlike // "like" // ltrim // notlike // "position" // rtrim
+select sign(btrecordcmp(@given@)) as x;
+--! let call = btrim // byteacat // byteaeq // byteage // byteagt // byteale // bytealike // bytealt // byteane // byteanlike // "like" // ltrim // notlike // "position" // rtrim
 --! let given = null::bytea, null::bytea // '\x00'::bytea, '\x00'::bytea // '\xffff'::bytea, '\xffff'::bytea // ''::bytea, ''::bytea // ''::bytea, null::bytea // '\xffff'::bytea, '\x00'::bytea // '?', '?'
 select @call@(@given@) as x;
---! let call = btrim // bttext_pattern_cmp // bttextcmp // decode // is_normalized // like_escape // "like" // ltrim // normalize // notlike // "position" // regexp_count // regexp_instr // regexp_like // regexp_matches // regexp_match // regexp_split_to_array // regexp_split_to_table // regexp_substr // rtrim // similar_escape // similar_to_escape // starts_with // string_to_array // string_to_table // strpos // "substring" // text_ge // text_gt // text_larger // text_le // text_lt // text_pattern_ge // text_pattern_gt // text_pattern_le // text_pattern_lt // text_smaller // textcat // texteq // texticlike // texticnlike // texticregexeq // texticregexne // textlike // textne // textnlike // textregexeq // textregexne // to_date // to_number // to_timestamp // ts_match_tt // ts_parse
+select sign(byteacmp(@given@)) as x;
+--! let call = btrim // decode // is_normalized // like_escape // "like" // ltrim // normalize // notlike // "position" // regexp_count // regexp_instr // regexp_like // regexp_matches // regexp_match // regexp_split_to_array // regexp_split_to_table // regexp_substr // rtrim // similar_escape // similar_to_escape // starts_with // string_to_array // string_to_table // strpos // "substring" // text_ge // text_gt // text_larger // text_le // text_lt // text_pattern_ge // text_pattern_gt // text_pattern_le // text_pattern_lt // text_smaller // textcat // texteq // texticlike // texticnlike // texticregexeq // texticregexne // textlike // textne // textnlike // textregexeq // textregexne // to_date // to_number // to_timestamp // ts_match_tt // ts_parse
 --! let given = null::text, null::text // 'a''\%_é'::text, 'a''\%_é'::text // repeat('z', 40), repeat('z', 40) // ''::text, ''::text // ''::text, null::text // repeat('z', 40), 'a''\%_é'::text // '?', '?'
 select @call@(@given@) as x;
---! let call = bttextnamecmp // convert_to // texteqname // textgename // textgtname // textlename // textltname // textnename // to_ascii
+select sign(bttext_pattern_cmp(@given@)) as x;
+select sign(bttextcmp(@given@)) as x;
+--! let call = convert_to // texteqname // textgename // textgtname // textlename // textltname // textnename // to_ascii
 --! let given = null::text, null::name // 'a''\%_é'::text, 'a'::name // repeat('z', 40), repeat('z', 63)::name // ''::text, ''::name // ''::text, null::name // repeat('z', 40), 'a'::name // '?', '?'
 select @call@(@given@) as x;
+select sign(bttextnamecmp(@given@)) as x;
 --! let call = cash_cmp // cash_div_cash // cash_eq // cash_ge // cash_gt // cash_le // cash_lt // cash_mi // cash_ne // cash_pl // cashlarger // cashsmaller
 --! let given = null::money, null::money // '-92233720368547758.08'::money, '-92233720368547758.08'::money // '92233720368547758.07'::money, '92233720368547758.07'::money // '0'::money, '0'::money // '0'::money, null::money // '92233720368547758.07'::money, '-92233720368547758.08'::money // '?', '?'
 select @call@(@given@) as x;
@@ -289,9 +301,10 @@ select @call@(@given@) as x;
 --! let call = get_byte // "substring" // substr
 --! let given = null::bytea, null::integer // '\x00'::bytea, (-2147483648)::int4 // '\xffff'::bytea, 2147483647 // ''::bytea, 0 // ''::bytea, null::integer // '\xffff'::bytea, (-2147483648)::int4 // '?', '?'
 select @call@(@given@) as x;
---! let call = inet_merge // inet_same_family // inetand // inetmi // inetor // network_cmp // network_eq // network_ge // network_gt // network_larger // network_le // network_lt // network_ne // network_overlap // network_smaller // network_subeq // network_sub // network_supeq // network_sup
+--! let call = inet_merge // inet_same_family // inetand // inetmi // inetor // network_eq // network_ge // network_gt // network_larger // network_le // network_lt // network_ne // network_overlap // network_smaller // network_subeq // network_sub // network_supeq // network_sup
 --! let given = null::inet, null::inet // '0.0.0.0/0'::inet, '0.0.0.0/0'::inet // 'ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff'::inet, 'ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff'::inet // '1.2.3.4/24'::inet, '1.2.3.4/24'::inet // '1.2.3.4/24'::inet, null::inet // 'ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff'::inet, '0.0.0.0/0'::inet // '?', '?'
 select @call@(@given@) as x;
+select sign(network_cmp(@given@)) as x;
 --! let call = inetmi_int8 // inetpl
 --! let given = null::inet, null::bigint // '0.0.0.0/0'::inet, (-9223372036854775808)::int8 // 'ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff'::inet, 9223372036854775807 // '1.2.3.4/24'::inet, 0::int8 // '1.2.3.4/24'::inet, null::bigint // 'ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff'::inet, (-9223372036854775808)::int8 // '?', '?'
 select @call@(@given@) as x;
@@ -385,9 +398,10 @@ select @call@(@given@) as x;
 --! let call = jsonb_array_element_text // jsonb_array_element // jsonb_delete
 --! let given = null::jsonb, null::integer // '[1, null]'::jsonb, (-2147483648)::int4 // '{"a": {"b": []}}'::jsonb, 2147483647 // '""'::jsonb, 0 // '""'::jsonb, null::integer // '{"a": {"b": []}}'::jsonb, (-2147483648)::int4 // '?', '?'
 select @call@(@given@) as x;
---! let call = jsonb_cmp // jsonb_concat // jsonb_contained // jsonb_contains // jsonb_eq // jsonb_ge // jsonb_gt // jsonb_le // jsonb_lt // jsonb_ne // jsonb_to_tsvector
+--! let call = jsonb_concat // jsonb_contained // jsonb_contains // jsonb_eq // jsonb_ge // jsonb_gt // jsonb_le // jsonb_lt // jsonb_ne // jsonb_to_tsvector
 --! let given = null::jsonb, null::jsonb // '[1, null]'::jsonb, '[1, null]'::jsonb // '{"a": {"b": []}}'::jsonb, '{"a": {"b": []}}'::jsonb // '""'::jsonb, '""'::jsonb // '""'::jsonb, null::jsonb // '{"a": {"b": []}}'::jsonb, '[1, null]'::jsonb // '?', '?'
 select @call@(@given@) as x;
+select sign(jsonb_cmp(@given@)) as x;
 --! let call = jsonb_delete_path // jsonb_exists_all // jsonb_exists_any
 --! let given = null::jsonb, null::text[] // '[1, null]'::jsonb, '{}'::text[] // '{"a": {"b": []}}'::jsonb, '{a,NULL,""}'::text[] // '""'::jsonb, '{{a,b}}'::text[] // '""'::jsonb, null::text[] // '{"a": {"b": []}}'::jsonb, '{}'::text[] // '?', '?'
 select @call@(@given@) as x;
@@ -745,9 +759,10 @@ select @call@(@given@) as x;
 --! let call = ts_rewrite
 --! let given = null::tsquery, null::tsquery, null::tsquery // 'a & !b'::tsquery, 'a & !b'::tsquery, 'a & !b'::tsquery // 'a <-> b:*'::tsquery, 'a <-> b:*'::tsquery, 'a <-> b:*'::tsquery // ''::tsquery, ''::tsquery, ''::tsquery // ''::tsquery, null::tsquery, null::tsquery // 'a <-> b:*'::tsquery, 'a & !b'::tsquery, 'a & !b'::tsquery // '?', '?', '?'
 select @call@(@given@) as x;
---! let call = tsq_mcontained // tsq_mcontains // tsquery_and // tsquery_cmp // tsquery_eq // tsquery_ge // tsquery_gt // tsquery_le // tsquery_lt // tsquery_ne // tsquery_or // tsquery_phrase
+--! let call = tsq_mcontained // tsq_mcontains // tsquery_and // tsquery_eq // tsquery_ge // tsquery_gt // tsquery_le // tsquery_lt // tsquery_ne // tsquery_or // tsquery_phrase
 --! let given = null::tsquery, null::tsquery // 'a & !b'::tsquery, 'a & !b'::tsquery // 'a <-> b:*'::tsquery, 'a <-> b:*'::tsquery // ''::tsquery, ''::tsquery // ''::tsquery, null::tsquery // 'a <-> b:*'::tsquery, 'a & !b'::tsquery // '?', '?'
 select @call@(@given@) as x;
+select sign(tsquery_cmp(@given@)) as x;
 --! let call = tsquery_phrase
 --! let given = null::tsquery, null::tsquery, null::integer // 'a & !b'::tsquery, 'a & !b'::tsquery, (-2147483648)::int4 // 'a <-> b:*'::tsquery, 'a <-> b:*'::tsquery, 2147483647 // ''::tsquery, ''::tsquery, 0 // ''::tsquery, null::tsquery, null::integer // 'a <-> b:*'::tsquery, 'a & !b'::tsquery, (-2147483648)::int4 // '?', '?', '?'
 select @call@(@given@) as x;
@@ -757,12 +772,14 @@ select @call@(@given@) as x;
 --! let call = tstzrange
 --! let given = null::timestamp with time zone, null::timestamp with time zone, null::text // '-infinity'::timestamptz, '-infinity'::timestamptz, 'a''\%_é'::text // '294276-12-31 23:59:59+00'::timestamptz, '294276-12-31 23:59:59+00'::timestamptz, repeat('z', 40) // '2000-02-29 00:00+00'::timestamptz, '2000-02-29 00:00+00'::timestamptz, ''::text // '2000-02-29 00:00+00'::timestamptz, null::timestamp with time zone, null::text // '294276-12-31 23:59:59+00'::timestamptz, '-infinity'::timestamptz, 'a''\%_é'::text // '?', '?', '?'
 select @call@(@given@) as x;
---! let call = tsvector_cmp // tsvector_concat // tsvector_eq // tsvector_ge // tsvector_gt // tsvector_le // tsvector_lt // tsvector_ne
+--! let call = tsvector_concat // tsvector_eq // tsvector_ge // tsvector_gt // tsvector_le // tsvector_lt // tsvector_ne
 --! let given = null::tsvector, null::tsvector // 'a:1A b:2'::tsvector, 'a:1A b:2'::tsvector // 'z:16383'::tsvector, 'z:16383'::tsvector // ''::tsvector, ''::tsvector // ''::tsvector, null::tsvector // 'z:16383'::tsvector, 'a:1A b:2'::tsvector // '?', '?'
 select @call@(@given@) as x;
---! let call = uuid_cmp // uuid_eq // uuid_ge // uuid_gt // uuid_le // uuid_lt // uuid_ne
+select sign(tsvector_cmp(@given@)) as x;
+--! let call = uuid_eq // uuid_ge // uuid_gt // uuid_le // uuid_lt // uuid_ne
 --! let given = null::uuid, null::uuid // '00000000-0000-0000-0000-000000000000'::uuid, '00000000-0000-0000-0000-000000000000'::uuid // 'ffffffff-ffff-ffff-ffff-ffffffffffff'::uuid, 'ffffffff-ffff-ffff-ffff-ffffffffffff'::uuid // '12345678-1234-1234-1234-123456789012'::uuid, '12345678-1234-1234-1234-123456789012'::uuid // '12345678-1234-1234-1234-123456789012'::uuid, null::uuid // 'ffffffff-ffff-ffff-ffff-ffffffffffff'::uuid, '00000000-0000-0000-0000-000000000000'::uuid // '?', '?'
 select @call@(@given@) as x;
+select sign(uuid_cmp(@given@)) as x;
 --! let call = uuid_hash_extended
 --! let given = null::uuid, null::bigint // '00000000-0000-0000-0000-000000000000'::uuid, (-9223372036854775808)::int8 // 'ffffffff-ffff-ffff-ffff-ffffffffffff'::uuid, 9223372036854775807 // '12345678-1234-1234-1234-123456789012'::uuid, 0::int8 // '12345678-1234-1234-1234-123456789012'::uuid, null::bigint // 'ffffffff-ffff-ffff-ffff-ffffffffffff'::uuid, (-9223372036854775808)::int8 // '?', '?'
 select @call@(@given@) as x;
