@@ -172,10 +172,6 @@ impl<'a> BatchBuilder<'a> {
         self.last_tau = tau;
         self.transactions += 1;
         self.size_bytes += transaction.size_bytes();
-        let count = transaction.writes.len();
-        if self.uses_undo && count >= bulk::BULK_WRITES.get() {
-            metrics::counter!("quorate_storage_ingested_writes_total").increment(count as u64);
-        }
         self.batch.put(Space::Outcomes, &outcome_key(transaction.id), &[&encode_timestamp(tau)]);
         self.outcomes.extend_from_slice(transaction.id.0.as_bytes());
         if self.outcomes.len() >= OUTCOMES_PER_RECORD.get() * 16 {

@@ -15,7 +15,7 @@ use crate::sorted_reads;
 use crate::undo::Superseded;
 
 /// The fewest writes of a transaction that is applied in this way.
-pub(super) const BULK_WRITES: Threshold = Threshold::new(512, 2..=16);
+const BULK_WRITES: Threshold = Threshold::new(512, 2..=16);
 
 /// Whether [`BatchBuilder::add_bulk`] should apply the transaction.
 pub fn is_bulk(transaction: &DecidedTransaction) -> bool {
@@ -50,6 +50,7 @@ impl<'a> BatchBuilder<'a> {
             }
         }
         self.is_bulk = true;
+        metrics::counter!("quorate_storage_ingested_writes_total").increment(count as u64);
         self.batch.reserve(count + 8, self.size_bytes + count * LATEST_HEADER_BYTES + 1_024);
         let mut writes = keys.iter().copied().zip(values);
         sorted_reads::visit(self.engine, &keys, |stored| {

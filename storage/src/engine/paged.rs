@@ -45,7 +45,7 @@ use protocol::threshold::Threshold;
 use self::cache::Cache;
 use self::node::{Child, Epoch, Node, Tree};
 use self::records::Loader;
-use self::release::Released;
+use self::release::{FileDrop, Released};
 use self::update::{Changes, Updater};
 use self::view::{PagedView, Snapshot};
 use super::{Dropped, EngineError, KvEngine, KvView, Space, WriteBatch};
@@ -184,6 +184,7 @@ pub struct PagedEngine {
     wants_checkpoint: AtomicBool,
     needs_checkpoint: AtomicBool,
     released: Mutex<Vec<Released>>,
+    file_drop: FileDrop,
     /// Whether this process has begun to remove the converted rows that remain.
     is_removing_rows: AtomicBool,
 }
@@ -210,6 +211,7 @@ impl PagedEngine {
             wants_checkpoint: AtomicBool::new(false),
             needs_checkpoint: AtomicBool::new(false),
             released: Mutex::default(),
+            file_drop: FileDrop::default(),
             is_removing_rows: AtomicBool::new(false),
         })
     }

@@ -35,6 +35,7 @@ impl PagedEngine {
         let mut batch = WriteBatch::new();
         batch.reserve(0, written_bytes);
         encode(&roots, &freed, epoch, &mut batch);
+        self.file_drop.wait_if_written(&batch);
         let written = self.shared.base.write(&batch);
         drop(batch);
 

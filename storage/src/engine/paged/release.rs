@@ -3,14 +3,14 @@
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use parking_lot::MutexGuard;
+use parking_lot::{Mutex, MutexGuard};
 use protocol::threshold::Threshold;
 
 use super::node::{Child, Place};
 use super::records::{Loader, page_key};
 use super::update::Pruning;
 use super::{PagedEngine, Roots};
-use crate::engine::{Dropped, EngineError, Space};
+use crate::engine::{Dropped, EngineError, Space, WriteBatch};
 
 /// The most leaves that are dropped while writes wait.
 const STEP_LEAVES: Threshold = Threshold::new(4 << 10, 1..=16);
@@ -23,6 +23,29 @@ pub(super) struct Released {
     start: Bytes,
     end: Bytes,
     leaves: usize,
+}
+
+/// The running drop of the base engine's files. It may wait long for a compaction.
+#[derive(Default)]
+pub(super) struct FileDrop {
+    /// Held during the drop. It is taken after `PagedEngine::checkpointing`.
+    running: Mutex<()>,
+    /// The ranges of record keys whose files the drop removes.
+    ranges: Mutex<Vec<(Vec<u8>, Vec<u8>)>>,
+}
+
+impl FileDrop {
+    /// Waits for the end of the drop if it could remove a record that `batch` stores. The caller
+    /// must hold the checkpoint lock.
+    pub(super) fn wait_if_written(&self, batch: &WriteBatch) {
+        let ranges = self.ranges.lock().clone();
+        let mut stored = batch.writes().filter(|w| w.space == Space::Pages && w.value.is_some());
+        let is_dropped =
+            |key: &[u8]| ranges.iter().any(|(start, end)| start[..] <= *key && *key < end[..]);
+        if !ranges.is_empty() && stored.any(|write| is_dropped(write.key)) {
+            drop(self.running.lock());
+        }
+    }
 }
 
 impl PagedEngine {
@@ -65,8 +88,8 @@ impl PagedEngine {
     /// Drops the base engine's files that hold only dropped pages. The removal of a page is tiny, so
     /// compaction alone may take very long to free its space.
     pub(super) fn release_files(&self) -> Result<(), EngineError> {
-        // During the conversion every write needs the lock that is held below.
-        if self.roots().stage.has_rows() {
+        // During the conversion, writes store pages without a checkpoint.
+        if self.roots().stage.has_rows() || self.file_drop.running.is_locked() {
             return Ok(());
         }
         let is_due = |one: &mut Released| one.leaves >= RELEASED_LEAVES.get();
@@ -74,7 +97,6 @@ impl PagedEngine {
         if due.is_empty() {
             return Ok(());
         }
-        // No further checkpoint may store a page in these ranges before the files are dropped.
         let checkpointing = self.checkpointing.lock();
         let stored = self.checkpoint(&checkpointing)?;
         let mut unused = Vec::new();
@@ -88,12 +110,18 @@ impl PagedEngine {
             let key = |name| page_key(Place { space, height: 0, name });
             unused.extend((start[..] < *end).then(|| (key(&start), key(end))));
         }
-        self.shared.base.persist()?;
-        self.shared.file_drops.fetch_add(1, Ordering::SeqCst);
-        let mut ranges = unused.iter();
-        ranges.try_for_each(|(start, end)| {
-            self.shared.base.drop_files(Space::Pages, start, end).map(drop)
-        })
+        // No further checkpoint may store a page in these ranges before the files are dropped.
+        let _running = self.file_drop.running.lock();
+        self.file_drop.ranges.lock().clone_from(&unused);
+        drop(checkpointing);
+        let dropped = self.shared.base.persist().and_then(|()| {
+            self.shared.file_drops.fetch_add(1, Ordering::SeqCst);
+            unused.iter().try_for_each(|(start, end)| {
+                self.shared.base.drop_files(Space::Pages, start, end).map(drop)
+            })
+        });
+        self.file_drop.ranges.lock().clear();
+        dropped
     }
 }
 

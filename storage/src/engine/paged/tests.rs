@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
+use std::sync::Barrier;
 use std::sync::atomic::AtomicUsize;
 
 use protocol::Timestamp;
@@ -27,6 +28,8 @@ struct Recording {
     is_full: AtomicBool,
     reads: AtomicUsize,
     keys: AtomicUsize,
+    /// The next drop of files waits at this barrier twice before it begins.
+    drop_barrier: Mutex<Option<Arc<Barrier>>>,
 }
 
 impl KvEngine for Recording {
@@ -56,6 +59,11 @@ impl KvEngine for Recording {
 
     /// Drops everything in the range, which is the most that an engine may drop.
     fn drop_files(&self, space: Space, start: &[u8], end: &[u8]) -> Result<Dropped, EngineError> {
+        let barrier = self.drop_barrier.lock().take();
+        if let Some(barrier) = barrier {
+            barrier.wait();
+            barrier.wait();
+        }
         let (start, end, mut batch) =
             (Bound::Included(start), Bound::Excluded(end), WriteBatch::new());
         let pairs = collect(self.view().range(space, start, end, Direction::Ascending));
@@ -405,6 +413,46 @@ fn dropped_range_frees_its_records_and_keeps_its_neighbours() {
     assert!(outside.count() == 200 && left.len() < 250, "{} pairs are left", left.len());
     let stored = collect(base.view().range(Space::Pages, ALL, ALL, Direction::Ascending));
     assert!(stored.len() < 60, "{} records are left", stored.len());
+}
+
+#[test]
+fn slow_drop_of_files_delays_only_checkpoints_that_write_to_its_range() {
+    let (base, engine) = paged(&PageOptions::tiny());
+    fill(&engine, 0..30_000, 1, Some(b"row"));
+    let (start, end) = (100_u32.to_be_bytes(), 29_900_u32.to_be_bytes());
+    engine.drop_files(Space::Latest, &start, &end).expect("drops");
+    let barrier = Arc::new(Barrier::new(2));
+    *base.drop_barrier.lock() = Some(Arc::clone(&barrier));
+    std::thread::scope(|scope| {
+        scope.spawn(|| engine.compact().expect("compacts"));
+        barrier.wait();
+        fill(&engine, 40_000..41_000, 2, Some(b"outside"));
+        engine.persist().expect("persists");
+        fill(&engine, 10_000..11_000, 3, Some(b"inside"));
+        scope.spawn(|| engine.persist().expect("persists"));
+        std::thread::sleep(std::time::Duration::from_millis(50));
+        barrier.wait();
+    });
+    let reopened = PagedEngine::open(base, &PageOptions::tiny()).expect("opens");
+    let left = collect(reopened.view().range(Space::Latest, ALL, ALL, Direction::Ascending));
+    let count = |row: &[u8]| left.iter().filter(|(_, value)| value.ends_with(row)).count();
+    assert_eq!((count(b"outside"), count(b"inside")), (1_000, 1_000));
+}
+
+#[test]
+fn checkpoint_writes_no_key_twice() {
+    let (_, engine) = paged(&PageOptions::tiny());
+    fill(&engine, 0..2_000, 1, Some(b"row"));
+    engine.persist().expect("persists");
+    let mut batch = WriteBatch::new();
+    (0..2_000_u32).for_each(|number| batch.remove(Space::Latest, &number.to_be_bytes()));
+    engine.write(&batch).expect("writes");
+    fill(&engine, 0..2_000, 2, Some(b"row"));
+    let (writer, mut batch) = (engine.writer.lock(), WriteBatch::new());
+    assert!(!writer.changes.freed.is_empty());
+    checkpoint::encode(&engine.roots(), &writer.changes.freed, writer.epoch, &mut batch);
+    let keys: BTreeSet<_> = batch.writes().map(|write| write.spaced_key).collect();
+    assert_eq!(keys.len(), batch.len());
 }
 
 #[test]
