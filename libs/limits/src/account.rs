@@ -110,7 +110,7 @@ impl Entered {
         Entered(switch(Some(Attachment {
             account: Arc::clone(account),
             kind: Cell::new(kind),
-            start_tick: ticker::now(),
+            start_tick: ticker::observe(),
             start_bytes: thread_bytes(),
         })))
     }

@@ -86,7 +86,7 @@ fn slow_path(planned_bytes: usize) {
     if stack_position() < STACK_FLOOR.get() {
         return raise(Exceeded::Depth);
     }
-    CHECKED_TICK.set(ticker::now());
+    CHECKED_TICK.set(ticker::observe());
     let verdict = account::supervise(planned_bytes).and_then(|charged| {
         let with_planned = |bytes: usize| bytes.saturating_add(planned_bytes);
         Budget::installed().admit(with_planned(charged), with_planned(node_bytes()))
