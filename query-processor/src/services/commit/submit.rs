@@ -28,11 +28,6 @@ pub const LOCKING_TRIES: usize = 8;
 /// new leader has synced its first journal entry, the shard refuses each submission at once. The
 /// pauses between the submissions add up to about six seconds.
 const LEADER_TRIES: usize = 8;
-/// Resubmitting a refused request requires a copy of it. While attempts remain, `decide` keeps a
-/// copy of any request that has at most this many writes. It copies a larger request only if the
-/// caller passes a `Revalidation`, which checks a refused commit for conflicts in storage before it
-/// is resubmitted.
-const WRITES_MAX: usize = 10_000;
 /// The pause before a commit is submitted for the second time when its shard has no leader. The
 /// pause doubles for each later submission.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -114,9 +109,7 @@ pub async fn decide(
     let mut probes = revalidation.map_or_else(Vec::new, |known| known.scope.probes.clone());
     loop {
         let id = request.id;
-        let retry_id = retry_ids
-            .next()
-            .filter(|_| revalidation.is_some() || request.writes.len() <= WRITES_MAX);
+        let retry_id = retry_ids.next();
         let again = retry_id.map(|id| CommitRequest { id, ..request.clone() });
         let deciding = match session {
             Some(session) => commit.commit_for(session, request),

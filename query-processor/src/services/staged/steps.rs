@@ -136,8 +136,10 @@ pub fn finish(
         match state.phase {
             Phase::Staging | Phase::Prepared => add_abort(state, request),
             Phase::Published | Phase::Aborted => {
-                request.writes =
-                    remove_blocks(services, state, request.tau_start, done.get())?.into();
+                let mut writes = remove_blocks(services, state, request.tau_start, done.get())?;
+                // Adjudicators and storage handle a sorted run much faster.
+                writes.sort_by(|left, right| left.key.cmp(&right.key));
+                request.writes = writes.into();
                 done.set(done.get() + request.writes.len());
             }
         }
