@@ -30,7 +30,7 @@ pub fn of_postgres(
         output(copy.arg(&data).current_dir(&base), "pg_basebackup")?;
         let mut command = binaries.server_command("postgres");
         command.arg("-D").arg(&data).arg("-k").arg(&base);
-        command.args(["-h", "127.0.0.1", "-p", &free_port()?.to_string()]).current_dir(&base);
+        command.args(["-h", "127.0.0.1", "-p", &free_port().to_string()]).current_dir(&base);
         let log = folder.join(format!("postgres-{name}.log"));
         standbys.push(Server::spawn(&mut command, &log, Signal::INT)?);
     }

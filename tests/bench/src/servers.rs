@@ -213,7 +213,7 @@ impl PostgresServer {
         output(initdb.arg(&cluster).current_dir(&base), "initdb")?;
 
         let mut target =
-            Target { name: "postgres", port: free_port()?, user: "postgres", process: 0 };
+            Target { name: "postgres", port: free_port(), user: "postgres", process: 0 };
         let mut command = binaries.server_command("postgres");
         command.arg("-D").arg(&cluster).arg("-k").arg(&base);
         command.args(["-h", "127.0.0.1", "-p", &target.port.to_string()]).current_dir(&base);
@@ -266,7 +266,7 @@ impl QuorateServer {
         directory: &Path,
         more: &[&str],
     ) -> Result<QuorateServer, String> {
-        let (port, node_port, http_port) = (free_port()?, free_port()?, free_port()?);
+        let (port, node_port, http_port) = (free_port(), free_port(), free_port());
         let mut command = node_command(program, directory, port, node_port, http_port);
         let log = directory.with_extension("log");
         let mut server = Server::spawn(command.args(more), &log, Signal::TERM)?;

@@ -54,7 +54,7 @@ impl Instance {
         environment: &[(&str, &str)],
     ) -> Result<Instance, String> {
         let folder = temporary_folder()?;
-        let [sql, http, node] = distinct_ports()?;
+        let [sql, http, node] = [(); 3].map(|()| free_port());
         let mut command = Command::new(program);
         // Remove the inherited `QUORATE_*` variables. They could change the answers, or name a real
         // archive or cluster.
@@ -96,7 +96,7 @@ impl Instance {
         let mut initdb = command("initdb");
         initdb.args(["-A", "trust", "-U", "admin", "-E", "UTF8", "--locale=C", "-N", "-D"]);
         output(initdb.arg(&cluster), "initdb")?;
-        let port = free_port()?;
+        let port = free_port();
         let mut server = command("postgres");
         server.arg("-D").arg(&cluster).arg("-k").arg(&base);
         server.args(["-h", "127.0.0.1", "-p", &port.to_string(), "-c", "fsync=off"]);
@@ -133,15 +133,6 @@ fn temporary_folder() -> Result<TempDir, String> {
         .permissions(fs::Permissions::from_mode(0o755))
         .tempdir()
         .map_err(|error| format!("temporary folder: {error}"))
-}
-
-fn distinct_ports() -> Result<[u16; 3], String> {
-    loop {
-        let ports @ [first, second, third] = [free_port()?, free_port()?, free_port()?];
-        if first != second && first != third && second != third {
-            return Ok(ports);
-        }
-    }
 }
 
 /// The folder of PostgreSQL's programs, installed on first use.

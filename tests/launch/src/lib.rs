@@ -2,5 +2,6 @@
 //!
 //! Errors are messages for the terminal, because every caller only prints them.
 
+pub mod ports;
 pub mod process;
 pub mod workspace;

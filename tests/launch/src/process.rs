@@ -1,7 +1,6 @@
 //! Child processes: servers that stop when dropped, their ports, and the users that they run as.
 
 use std::fs;
-use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::thread;
@@ -75,10 +74,9 @@ pub fn output(command: &mut Command, name: &str) -> Result<String, String> {
     Err(format!("{name}: {}: {}", output.status, message.trim()))
 }
 
-/// A port that was free a moment ago.
-pub fn free_port() -> Result<u16, String> {
-    let listener = TcpListener::bind("127.0.0.1:0").map_err(|error| format!("port: {error}"))?;
-    Ok(listener.local_addr().map_err(|error| format!("port: {error}"))?.port())
+/// A port that nothing listens on, and that no other test is given.
+pub fn free_port() -> u16 {
+    crate::ports::free_address().port()
 }
 
 /// If this process runs as root, returns the uid and gid of the user `postgres`. Otherwise returns

@@ -43,7 +43,6 @@ pub mod global;
 pub mod golden;
 pub mod namespace;
 pub mod pgbench;
-mod ports;
 pub mod rollback;
 pub mod script;
 pub mod server;

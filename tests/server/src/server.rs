@@ -14,8 +14,8 @@ use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
 use crate::namespace::Namespace;
-pub use crate::ports::free_address;
 use crate::wait::poll;
+pub use launch::ports::free_address;
 
 /// How long a node may take to become ready. The limit is generous, because a first start generates
 /// keys and a catalog, and the machine may be busy with other tests.

@@ -81,8 +81,8 @@ pub struct Galera {
     written: usize,
 }
 
-fn free_address() -> Result<String, String> {
-    Ok(format!("127.0.0.1:{}", free_port()?))
+fn free_address() -> String {
+    format!("127.0.0.1:{}", free_port())
 }
 
 impl Galera {
@@ -94,7 +94,7 @@ impl Galera {
             fs::create_dir(&directory)
                 .and_then(|()| chown(&directory, user, group))
                 .map_err(|error| format!("{}: {error}", directory.display()))?;
-            Ok(Node { directory, sql_port: free_port()?, address: free_address()?, server: None })
+            Ok(Node { directory, sql_port: free_port(), address: free_address(), server: None })
         };
         let nodes = (0..NODES).map(node).collect::<Result<Vec<Node>, String>>()?;
         let mut install = installation.command(&installation.installer, &nodes[0]);
@@ -118,11 +118,11 @@ impl Galera {
             format!("--wsrep-cluster-address=gcomm://{}", others.join(",")),
             format!("--wsrep-node-name=node-{index}"),
             format!("--wsrep-node-address={}", node.address),
-            format!("--wsrep-sst-receive-address={}", free_address()?),
+            format!("--wsrep-sst-receive-address={}", free_address()),
             format!(
                 "--wsrep-provider-options={PROVIDER_SETTINGS}; gmcast.listen_addr=tcp://{}; ist.recv_addr={}",
                 node.address,
-                free_address()?
+                free_address()
             ),
         ]);
         let log = node.directory.with_extension("log");

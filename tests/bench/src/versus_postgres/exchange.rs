@@ -111,7 +111,7 @@ pub struct ExchangeServer {
 
 impl ExchangeServer {
     pub fn start(binaries: &Binaries, folder: &Path) -> Result<ExchangeServer, String> {
-        let port = free_port()?;
+        let port = free_port();
         let program = std::env::current_exe().map_err(|error| format!("this program: {error}"))?;
         let mut command = Command::new(program);
         command.args(["exchange", "--port", &port.to_string()]);
