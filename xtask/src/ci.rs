@@ -13,7 +13,7 @@ use std::process::Command;
 use std::thread;
 
 use clap::Args;
-use launch::workspace::{self, cargo, root, step};
+use launch::workspace::{self, cargo, quoted_step, root, step};
 
 use crate::forward::differential_program;
 use crate::rust_tests::RustTests;
@@ -66,7 +66,7 @@ fn base_tier() -> Outcome {
     let tests = RustTests::build(Tier::Base, &metadata)?;
     let server = server()?;
     let tester = differential_program()?;
-    let differential = |arguments: &[&str]| run(&tester, arguments, &server);
+    let differential = |arguments: &[&str]| quoted_step(&mut against(&server, &tester, arguments));
     let mut doc_tests = cargo();
     doc_tests.args(["test", "--doc"]);
     for (package, _) in tiers::targets(&metadata).filter(|(_, target)| target["doctest"] == true) {
@@ -159,8 +159,8 @@ fn lints() -> Outcome {
 /// `tester` is the binary of the differential tester. It is started directly, because `cargo run`
 /// would wait for cargo's build lock, which the lints hold while they run in parallel.
 fn client_tests(server: &Path, tester: &Path) -> Outcome {
-    let differential = |arguments: &[&str]| run(tester, arguments, server);
-    let clients = |parts| run(&root().join("tests/run"), parts, server);
+    let differential = |arguments: &[&str]| quoted_step(&mut against(server, tester, arguments));
+    let clients = |parts| step(&mut against(server, &root().join("tests/run"), parts));
     let [first, second] = tiers::CLIENT_PARTS;
     let random_changes = ["diff-postgres", "--random-changes", "--seed", "1", "--rounds", "4"];
     let interleavings = ["diff-postgres", "--interleavings=locking", "--seed=1", "--rounds=12"];
@@ -186,8 +186,11 @@ fn client_tests(server: &Path, tester: &Path) -> Outcome {
     )
 }
 
-fn run(program: &Path, arguments: &[&str], server: &Path) -> Outcome {
-    step(Command::new(program).args(arguments).current_dir(root()).env("QUORATE_BIN", server))
+/// The command that runs a test program against the binary `server`.
+fn against(server: &Path, program: &Path, arguments: &[&str]) -> Command {
+    let mut command = Command::new(program);
+    command.args(arguments).current_dir(root()).env("QUORATE_BIN", server);
+    command
 }
 
 fn in_parallel(

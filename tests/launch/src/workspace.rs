@@ -1,8 +1,13 @@
 //! Running cargo and other commands from the workspace root, and building the `quorate` binary.
 
+use std::collections::VecDeque;
+use std::io::{self, BufRead, BufReader};
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, ExitStatus};
 use std::time::Instant;
+
+/// The number of lines of output that [`quoted_step`] repeats.
+const QUOTED_LINES: usize = 25;
 
 /// The folder that holds the workspace's `Cargo.toml`.
 pub fn root() -> PathBuf {
@@ -64,6 +69,33 @@ pub fn target_folder() -> PathBuf {
 
 /// Runs one command with its output shown, and fails when it fails.
 pub fn step(command: &mut Command) -> Result<(), String> {
+    timed(command, |command| Ok((command.status()?, String::new())))
+}
+
+/// Like [`step`], but the error repeats the end of the output, so that the end of a long log tells
+/// why the command failed.
+pub fn quoted_step(command: &mut Command) -> Result<(), String> {
+    timed(command, |command| {
+        let (output, input) = io::pipe()?;
+        let mut child = command.stdout(input.try_clone()?).stderr(input).spawn()?;
+        // The command keeps its ends of the pipe open until they are replaced.
+        command.stdout(io::stdout()).stderr(io::stderr());
+        let mut last = VecDeque::new();
+        for line in BufReader::new(output).split(b'\n').map_while(Result::ok) {
+            let line = String::from_utf8_lossy(&line);
+            eprintln!("{line}");
+            last.drain(..(last.len() + 1).saturating_sub(QUOTED_LINES));
+            last.push_back(format!("\n    {line:.300}"));
+        }
+        Ok((child.wait()?, last.into_iter().collect()))
+    })
+}
+
+/// Announces `command` and runs it with `run`, which returns its status and a detail for the error.
+fn timed(
+    command: &mut Command,
+    run: impl FnOnce(&mut Command) -> io::Result<(ExitStatus, String)>,
+) -> Result<(), String> {
     let settings = command.get_envs().filter_map(|(name, value)| Some((name, value?)));
     let words = settings
         .map(|(name, value)| format!("{}={}", name.display(), value.display()))
@@ -72,10 +104,25 @@ pub fn step(command: &mut Command) -> Result<(), String> {
     let shown = words.collect::<Vec<_>>().join(" ");
     eprintln!("\n── {shown}");
     let begun = Instant::now();
-    let status = command.status().map_err(|error| format!("{shown}: {error}"))?;
+    let (status, detail) = run(command).map_err(|error| format!("{shown}: {error}"))?;
     if !status.success() {
-        return Err(format!("{shown}: {status}"));
+        return Err(format!("{shown}: {status}{detail}"));
     }
     eprintln!("── {:.1} s: {shown}", begun.elapsed().as_secs_f64());
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failed_step_quotes_the_end_of_its_output() {
+        let mut command = Command::new("sh");
+        let error = quoted_step(command.args(["-c", "seq 100; echo why >&2; exit 3"])).unwrap_err();
+        assert!(
+            error.contains("status: 3\n    77\n") && error.ends_with("100\n    why"),
+            "{error}"
+        );
+    }
 }
