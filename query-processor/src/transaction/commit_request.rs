@@ -1,8 +1,7 @@
 //! Builds a transaction's commit request.
 
 use protocol::TransactionId;
-use protocol::run::RunBuilder;
-use protocol::transaction::{Check, CommitRequest, ConflictClass, RowDelta, SchemaUse};
+use protocol::transaction::{Check, CommitRequest, ConflictClass, SchemaUse};
 
 use crate::services::commit::submit::request_at;
 use crate::transaction::Transaction;
@@ -31,23 +30,20 @@ impl Transaction {
     pub fn commit_request(&self) -> CommitRequest {
         let inner = &mut *self.inner.lock();
         let has_written = !inner.writes.is_empty() || inner.has_staged;
-        let bytes = inner.writes.user_size().bytes + inner.writes.system_size().bytes;
-        let mut writes = RunBuilder::with_capacity(inner.writes.keys_in_memory(), bytes);
-        let mut row_deltas = Vec::new();
-        for (key, write) in inner.writes.take_all() {
-            if write.deltas.is_empty() {
-                writes.push(&key, write.value.as_deref(), write.class);
-            } else {
-                row_deltas.push(RowDelta { key, deltas: write.deltas });
-            }
-        }
-        let mut request = request_at(self.id(self.tau_start()), self.tau_start(), writes.finish());
+        let (writes, row_deltas) = inner.writes.take_all();
+        let mut request = request_at(self.id(self.tau_start()), self.tau_start(), writes);
         request.row_deltas = row_deltas;
-        for (key, lock) in inner.checks.take_all() {
-            let position = request.writes.search(&key).ok();
-            let written = position.and_then(|position| request.writes.get(position)?.class);
-            let class = lock.class.filter(|class| written.is_none_or(|written| written > *class));
-            request.checks.extend(class.map(|class| Check { key, class }));
+        if !inner.checks.is_empty() {
+            let (locks, _) = inner.checks.take_all();
+            for lock in locks.iter() {
+                let position = request.writes.search(lock.key).ok();
+                let written = position.and_then(|position| request.writes.get(position)?.class);
+                let class =
+                    lock.class.filter(|class| written.is_none_or(|written| written > *class));
+                request
+                    .checks
+                    .extend(class.map(|class| Check { key: locks.share(lock.key), class }));
+            }
         }
         if let Some(since) = inner.fresh.loaded_since()
             && since < request.tau_start

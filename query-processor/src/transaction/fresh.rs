@@ -25,7 +25,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use protocol::key::{PREFIX_BYTES, is_temporary};
-use protocol::run::{Run, RunBuilder};
+use protocol::run::Run;
 use protocol::storage::{Direction, ReadStorage, ScanRequest};
 use protocol::threshold::Threshold;
 use protocol::transaction::{Check, CommitRequest, ConflictClass};
@@ -194,12 +194,7 @@ impl Transaction {
         let taken =
             inner.writes.take_new(inner.step, |key| inner.fresh.is_created_since(key, undo))?;
         drop(guard);
-        let bytes = taken.iter().map(|(key, value)| key.len() + value.len()).sum();
-        let mut writes = RunBuilder::with_capacity(taken.len(), bytes);
-        for (key, value) in taken {
-            writes.push(&key, Some(&value[..]), None);
-        }
-        Ok((!writes.is_empty()).then(|| self.request_ahead(writes.finish())))
+        Ok((!taken.is_empty()).then(|| self.request_ahead(taken)))
     }
 
     /// Whether new rows of `table` and their index entries may be committed ahead of the

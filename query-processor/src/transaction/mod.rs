@@ -399,8 +399,10 @@ impl Transaction {
         let mut inner = self.inner.lock();
         match self.begin_read(&mut inner, view, key, latest)? {
             Source::Written(value) => Ok(value),
-            Source::Storage(tau) if inner.absent.contains(key, tau) => Ok(None),
             Source::Storage(tau) => {
+                if inner.absent.contains(key, tau) {
+                    return Ok(None);
+                }
                 drop(inner);
                 self.storage.get(key, tau).map_err(errors::from_read)
             }

@@ -15,13 +15,12 @@ use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use protocol::storage::Direction;
 use protocol::threshold::Threshold;
 
-use super::{Step, Versions, visible};
+use super::Step;
+use super::packed::{Entry, PackedMap};
 use crate::services::overlay::Change;
 
 const FIRST_CHUNK: Threshold = Threshold::new(8, 1..=2);
 const LARGEST_CHUNK: Threshold = Threshold::new(1_024, 2..=8);
-
-type Keys = BTreeMap<Bytes, Versions>;
 
 /// The unread range of a scan.
 struct Unread {
@@ -33,11 +32,11 @@ struct Unread {
 impl Unread {
     /// Takes the next `count` unread changes of the scan. Returns fewer only at the end of its
     /// range.
-    fn take(&mut self, keys: &Keys, count: usize) -> Vec<Change> {
-        let change = |(key, versions): (&Bytes, &Versions)| {
-            Some((key.clone(), visible(versions, self.before)?.write.value.clone()))
+    fn take(&mut self, keys: &PackedMap, count: usize) -> Vec<Change> {
+        let change = |entry: Entry<'_>| {
+            entry.visible(self.before).map(|value| (Bytes::copy_from_slice(entry.key), value))
         };
-        let changes = keys.range::<Bytes, _>(&self.range.start..&self.range.end).filter_map(change);
+        let changes = keys.range(&self.range.start, Some(&self.range.end)).filter_map(change);
         let chunk: Vec<Change> = match self.direction {
             Direction::Ascending => changes.take(count).collect(),
             Direction::Descending => changes.rev().take(count).collect(),
@@ -54,7 +53,7 @@ impl Unread {
 
 #[derive(Default)]
 struct Shared {
-    keys: Keys,
+    keys: PackedMap,
     /// The key range that each open scan has yet to read, by scan number. Every unfinished scan has
     /// an entry either in this map or in `copies`.
     unread: BTreeMap<u64, Unread>,
@@ -69,7 +68,7 @@ struct Shared {
 pub struct Memory(Arc<Mutex<Shared>>);
 
 impl Memory {
-    pub fn read(&self) -> impl std::ops::Deref<Target = Keys> {
+    pub fn read(&self) -> impl std::ops::Deref<Target = PackedMap> {
         MutexGuard::map(self.0.lock(), |shared| &mut shared.keys)
     }
 
@@ -77,7 +76,7 @@ impl Memory {
     /// `None`. The caller may change only versions of step `since` or later. If an open scan would
     /// see the change, this method first gives that scan a copy of the versions that it has not
     /// read yet.
-    pub fn change(&self, key: Option<&[u8]>, since: Step) -> MappedMutexGuard<'_, Keys> {
+    pub fn change(&self, key: Option<&[u8]>, since: Step) -> MappedMutexGuard<'_, PackedMap> {
         let mut shared = self.0.lock();
         if since < shared.seen_below {
             let Shared { keys, unread, copies, seen_below, .. } = &mut *shared;
@@ -153,8 +152,6 @@ impl Drop for Scan {
 
 #[cfg(test)]
 mod tests {
-    use smallvec::smallvec;
-
     use super::*;
     use crate::transaction::buffered_write::BufferedWrite;
     use crate::transaction::write_set::Version;
@@ -165,7 +162,7 @@ mod tests {
         let memory = Memory::default();
         let write = |number: u32, step: Step| {
             let version = Version { step, depth: 0, write: BufferedWrite::whole(None, None) };
-            memory.change(Some(&key(number)[..]), step).insert(key(number), smallvec![version]);
+            memory.change(Some(&key(number)[..]), step).insert(&key(number), version);
         };
         (0..5_000).for_each(|number| write(number, 0));
         for direction in [Direction::Ascending, Direction::Descending] {

@@ -9,30 +9,30 @@
 
 mod emptied;
 mod memory;
+mod packed;
 mod run;
 mod spilled;
 #[cfg(test)]
 mod tests;
 
-use std::collections::btree_map::Entry;
-use std::ops::Bound;
 use std::path::Path;
 
 use bytes::Bytes;
-use protocol::key::FIRST_USER_TABLE;
+use protocol::key::{FIRST_USER_TABLE, prefix_end};
+use protocol::run::{Run, RunBuilder};
 use protocol::storage::{Direction, ReadError};
-use protocol::transaction::ConflictClass;
-use smallvec::SmallVec;
+use protocol::transaction::{ConflictClass, RowDelta};
 use types::SqlResult;
 
 use self::emptied::EmptiedRanges;
 use self::memory::Memory;
+use self::packed::Entry;
 use self::spilled::Spilled;
 use crate::services::claim::Claim;
 use crate::services::overlay::{Change, Changes, scan_order};
 use crate::transaction::buffered_write::BufferedWrite;
 
-/// The memory that a version takes beyond its key and value.
+/// The memory that is counted for a version beyond its key and value, including its commit.
 const VERSION_OVERHEAD_BYTES: usize = 256;
 const FIRST_USER_KEY: &[u8] = &FIRST_USER_TABLE.to_be_bytes();
 
@@ -47,8 +47,11 @@ pub struct Version {
     pub write: BufferedWrite,
 }
 
-/// The buffered versions of one key, oldest first. Never empty.
-type Versions = SmallVec<[Version; 1]>;
+impl Version {
+    fn value_length(&self) -> usize {
+        self.write.value.as_ref().map_or(0, Bytes::len)
+    }
+}
 
 pub fn is_system_key(key: &[u8]) -> bool {
     key < FIRST_USER_KEY
@@ -79,18 +82,22 @@ impl Sizes {
         if is_system_key(key) { &mut self.system } else { &mut self.user }
     }
 
-    fn add(&mut self, key: &[u8], version: &Version) {
+    fn add(&mut self, key: &[u8], value_length: usize) {
         let size = self.of(key);
-        size.bytes += key.len() + version.write.value.as_ref().map_or(0, Bytes::len);
+        size.bytes += key.len() + value_length;
         size.versions += 1;
     }
 
-    fn remove(&mut self, key: &[u8], version: &Version) {
-        let (size, value) = (self.of(key), version.write.value.as_ref());
+    fn remove(&mut self, key: &[u8], value_length: usize) {
+        let size = self.of(key);
         // Use a saturating subtraction, because the value may have been changed in place since its
         // size was counted.
-        size.bytes = size.bytes.saturating_sub(key.len() + value.map_or(0, Bytes::len));
+        size.bytes = size.bytes.saturating_sub(key.len() + value_length);
         size.versions -= 1;
+    }
+
+    fn remove_entry(&mut self, entry: Entry<'_>) {
+        entry.value_lengths(|length| self.remove(entry.key, length));
     }
 }
 
@@ -98,9 +105,6 @@ impl Sizes {
 pub struct WriteSet {
     /// The versions that have not been spilled. They are newer than everything in `spilled`.
     memory: Memory,
-    /// The step (like PostgreSQL's command id) and key of each version in memory, in ascending
-    /// order of step.
-    log: Vec<(Step, Bytes)>,
     sizes: Sizes,
     spilled: Spilled,
     emptied: EmptiedRanges,
@@ -129,40 +133,31 @@ impl WriteSet {
 
     /// Adds a version of `key`. No existing version may have a later `step` (like PostgreSQL's
     /// command id) than the new one.
-    pub fn insert(&mut self, key: Bytes, mut version: Version) {
+    pub fn insert(&mut self, key: Bytes, version: Version) {
         self.emptied.note_write(&key, version.step, version.write.value.is_none());
-        let mut memory = self.memory.change(Some(&key[..]), version.step);
-        let versions = memory.entry(key.clone()).or_default();
-        let replaced = versions.last().is_some_and(|last| last.step == version.step);
-        if let Some(before) = replaced.then(|| versions.pop()).flatten() {
-            self.sizes.remove(&key, &before);
-            version.write = version.write.after(Some(&before.write));
+        self.sizes.add(&key, version.value_length());
+        if let Some(replaced) = self.memory.change(Some(&key), version.step).insert(&key, version) {
+            self.sizes.remove(&key, replaced);
         }
-        self.sizes.add(&key, &version);
-        if !replaced {
-            self.log.push((version.step, key));
-        }
-        versions.push(version);
     }
 
     /// The conflict class of the newest version of `key`. Returns `None` if that version is not in
     /// memory.
     pub fn class_in_memory(&self, key: &[u8]) -> Option<Option<ConflictClass>> {
-        Some(self.memory.read().get(key)?.last()?.write.class)
+        Some(self.memory.read().get(key)?.newest_class())
     }
 
     /// Applies `update` in place to the newest value of `key`. Returns `None` if that value is not
     /// in memory.
     pub fn update<T>(&mut self, key: &[u8], update: impl FnOnce(&mut Bytes) -> T) -> Option<T> {
-        let mut memory = self.memory.change(Some(key), 0);
-        memory.get_mut(key)?.last_mut()?.write.value.as_mut().map(update)
+        self.memory.change(Some(key), 0).newest_value_mut(key).map(update)
     }
 
     /// The last write of `key` before step `before`. Steps are like PostgreSQL's command ids.
     /// `Some(None)` means that the key was deleted.
     pub fn get(&self, key: &[u8], before: Step) -> SqlResult<Option<Option<Bytes>>> {
-        if let Some(version) = self.memory.read().get(key).and_then(|all| visible(all, before)) {
-            return Ok(Some(version.write.value.clone()));
+        if let Some(value) = self.memory.read().get(key).and_then(|entry| entry.visible(before)) {
+            return Ok(Some(value));
         }
         if self.spilled.is_empty() {
             return Ok(None);
@@ -180,12 +175,10 @@ impl WriteSet {
         since: Step,
         is_wanted: impl Fn(u32) -> bool,
     ) -> SqlResult<bool> {
-        let decides = |version: &Version| version.step < since || is_wanted(version.depth);
-        let memory = self.memory.read();
-        let in_memory = memory.get(key).and_then(|all| all.iter().rfind(|one| decides(one)));
-        let step = match in_memory {
-            Some(version) => Some(version.step),
-            None => self.spilled.find(key, decides)?.map(|version| version.step),
+        let decides = |step, depth| step < since || is_wanted(depth);
+        let step = match self.memory.read().get(key).and_then(|entry| entry.last_step(decides)) {
+            Some(step) => Some(step),
+            None => self.spilled.find(key, |one| decides(one.step, one.depth))?.map(|one| one.step),
         };
         Ok(step.is_some_and(|step| step >= since))
     }
@@ -223,77 +216,64 @@ impl WriteSet {
 
     /// Discards the versions written in `step` (like PostgreSQL's command id) or later.
     pub fn roll_back_to(&mut self, step: Step) {
-        let mut memory = self.memory.change(None, step);
-        while let Some((_, key)) = self.log.pop_if(|(written_in, _)| *written_in >= step) {
-            let Entry::Occupied(mut entry) = memory.entry(key.clone()) else { continue };
-            while entry.get().last().is_some_and(|last| last.step >= step) {
-                entry.get_mut().pop().inspect(|version| self.sizes.remove(&key, version));
-            }
-            if entry.get().is_empty() {
-                entry.remove();
-            }
-        }
+        let discarded = |key: &[u8], length| self.sizes.remove(key, length);
+        self.memory.change(None, step).roll_back_to(step, discarded);
         self.spilled.roll_back_to(step);
         self.emptied.forget_since(step);
-    }
-
-    fn remove(&mut self, key: &[u8]) -> Option<BufferedWrite> {
-        let versions = self.memory.change(Some(key), 0).remove(key)?;
-        versions.iter().for_each(|version| self.sizes.remove(key, version));
-        fold(versions)
     }
 
     /// Discards the writes of all keys that start with `prefix`. Returns the newest value of each
     /// discarded key that was in memory, in key order.
     pub fn remove_prefix(&mut self, prefix: &[u8]) -> Vec<Bytes> {
         self.emptied.forget_since(0);
-        let memory = self.memory.read();
-        let from = memory.range::<[u8], _>((Bound::Included(prefix), Bound::Unbounded));
-        let keys: Vec<Bytes> =
-            from.map(|(key, _)| key).take_while(|key| key.starts_with(prefix)).cloned().collect();
-        drop(memory);
         if !self.spilled.is_empty() {
             self.spilled.discard(&Bytes::copy_from_slice(prefix));
         }
-        keys.iter().filter_map(|key| self.remove(key)?.value).collect()
+        let mut values = Vec::new();
+        let first =
+            self.memory.read().range(prefix, None).next().map(|one| one.key.starts_with(prefix));
+        if first == Some(true) {
+            self.memory.change(None, 0).remove_if(
+                (prefix, prefix_end(prefix).as_deref()),
+                0,
+                |entry| {
+                    self.sizes.remove_entry(entry);
+                    values.extend(entry.visible(Step::MAX).flatten());
+                    true
+                },
+            );
+        }
+        values
     }
 
-    /// Removes the values that were first written in `step`, and returns them in key order. A key
-    /// is removed only if it satisfies `is_wanted` and has no version from an earlier step. `step`
-    /// must be the newest step. If this call fails, the caller must roll the step back.
-    pub fn take_new(
-        &mut self,
-        step: Step,
-        is_wanted: impl Fn(&[u8]) -> bool,
-    ) -> SqlResult<Vec<(Bytes, Bytes)>> {
-        let first = self.log.partition_point(|(written_in, _)| *written_in < step);
-        let keys = || self.log[first..].iter().map(|(_, key)| key);
-        let Some((low, high)) = keys().min().zip(keys().max()) else { return Ok(Vec::new()) };
-        let mut failure = None;
-        let is_new = |key: &Bytes, all: &mut Versions| {
-            matches!(&all[..], [only] if only.step >= step && only.write.value.is_some())
-                && is_wanted(key)
+    /// Removes the values that were first written in `step`, and returns them in key order, without
+    /// conflict classes. A key is removed only if it satisfies `is_wanted` and has no version from
+    /// an earlier step. `step` must be the newest step. If this call fails, the caller must roll the
+    /// step back.
+    pub fn take_new(&mut self, step: Step, is_wanted: impl Fn(&[u8]) -> bool) -> SqlResult<Run> {
+        let (mut taken, mut failure) = (RunBuilder::new(), None);
+        self.memory.change(None, step).remove_if((&[], None), step, |entry| {
+            let Some((written_in, Some(value), _)) = entry.only_write() else { return false };
+            let is_new = written_in >= step
+                && is_wanted(entry.key)
                 && matches!(
-                    self.spilled.find(key, |_| true).map_err(|error| failure = Some(error)),
+                    self.spilled.find(entry.key, |_| true).map_err(|error| failure = Some(error)),
                     Ok(None)
-                )
-        };
-        let mut taken = Vec::with_capacity(self.log.len() - first);
-        let mut memory = self.memory.change(None, step);
-        for (key, mut versions) in memory.extract_if(low.clone()..=high.clone(), is_new) {
-            self.sizes.remove(&key, &versions[0]);
-            taken.extend(versions[0].write.value.take().map(|value| (key, value)));
-        }
-        let recent = self.log.split_off(first);
-        self.log.extend(recent.into_iter().filter(|(_, key)| memory.contains_key(key)));
-        failure.map_or(Ok(taken), Err)
+                );
+            if is_new {
+                self.sizes.remove_entry(entry);
+                taken.push(entry.key, Some(value), None);
+            }
+            is_new
+        });
+        failure.map_or(Ok(taken.finish()), Err)
     }
 
     /// Returns each written key of a system table, with its versions merged into one write.
     pub fn system_writes(&self) -> Vec<(Bytes, BufferedWrite)> {
         let memory = self.memory.read();
-        let system = memory.iter().take_while(|(key, _)| is_system_key(key));
-        system.filter_map(|(key, versions)| Some((key.clone(), fold(versions.clone())?))).collect()
+        let system = memory.range(&[], Some(FIRST_USER_KEY));
+        system.map(|entry| (Bytes::copy_from_slice(entry.key), entry.merged())).collect()
     }
 
     /// Moves all user rows to disk. A failure loses no writes.
@@ -302,15 +282,11 @@ impl WriteSet {
             return Ok(());
         }
         let mut memory = self.memory.change(None, 0);
-        let user = memory.range::<[u8], _>((Bound::Included(FIRST_USER_KEY), Bound::Unbounded));
-        self.spilled.add(
-            directory,
-            memory.len(),
-            user.map(|(key, versions)| (key, &versions[..])),
-        )?;
-        drop(memory.split_off(FIRST_USER_KEY));
+        let user = memory.range(FIRST_USER_KEY, None);
+        let user = user.map(|entry| (Bytes::copy_from_slice(entry.key), entry.versions()));
+        self.spilled.add(directory, memory.len(), user)?;
+        memory.remove_if((FIRST_USER_KEY, None), 0, |_| true);
         drop(memory);
-        self.log.retain(|(_, key)| is_system_key(key));
         self.sizes.user = Size::default();
         metrics::counter!("quorate_txn_spills_total").increment(1);
         self.spilled.compact(directory)
@@ -323,21 +299,26 @@ impl WriteSet {
         std::mem::take(&mut self.spilled).claims()
     }
 
-    /// Removes all writes, and returns each key with its versions merged into one write, in key
-    /// order. Panics if any writes are spilled.
-    pub fn take_all(&mut self) -> impl Iterator<Item = (Bytes, BufferedWrite)> + use<> {
+    /// Removes all writes, and returns them in key order, with each key's versions merged into one
+    /// write. Panics if any writes are spilled.
+    pub fn take_all(&mut self) -> (Run, Vec<RowDelta>) {
         assert!(self.spilled.is_empty(), "spilled writes are staged before the commit");
         let memory = std::mem::take(&mut *self.memory.change(None, 0));
-        (self.log, self.sizes, self.emptied) = Default::default();
-        memory.into_iter().filter_map(|(key, versions)| Some((key, fold(versions)?)))
+        let bytes = self.sizes.user.bytes + self.sizes.system.bytes;
+        (self.sizes, self.emptied) = Default::default();
+        let (mut writes, mut row_deltas) =
+            (RunBuilder::with_capacity(memory.len(), bytes), Vec::new());
+        memory.consume(|entry| {
+            if let Some((_, value, class)) = entry.only_write() {
+                return writes.push(entry.key, value, class);
+            }
+            let BufferedWrite { value, class, deltas } = entry.merged();
+            if deltas.is_empty() {
+                writes.push(entry.key, value.as_deref(), class);
+            } else {
+                row_deltas.push(RowDelta { key: Bytes::copy_from_slice(entry.key), deltas });
+            }
+        });
+        (writes.finish(), row_deltas)
     }
-}
-
-fn visible(versions: &Versions, before: Step) -> Option<&Version> {
-    versions[..versions.partition_point(|version| version.step < before)].last()
-}
-
-fn fold(versions: Versions) -> Option<BufferedWrite> {
-    let writes = versions.into_iter().map(|version| version.write);
-    writes.reduce(|before, write| write.after(Some(&before)))
 }

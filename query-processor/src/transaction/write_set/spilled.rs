@@ -110,16 +110,16 @@ impl Spilled {
 
     /// Writes `entries` to a new sorted file (run). The keys must be ascending, and each key's
     /// versions oldest first.
-    pub fn add<'a>(
+    pub fn add(
         &mut self,
         directory: &Path,
         keys: usize,
-        entries: impl Iterator<Item = (&'a Bytes, &'a [Version])>,
+        entries: impl Iterator<Item = (Bytes, SmallVec<[Version; 1]>)>,
     ) -> SqlResult<()> {
         let entries = entries.map(|(key, versions)| {
             let mut bytes = Vec::new();
             versions.iter().rev().for_each(|version| encode(version, &mut bytes));
-            Ok((key.clone(), bytes))
+            Ok((key, bytes))
         });
         self.push(IndexedRun::write(directory, keys, entries)?, 0);
         Ok(())

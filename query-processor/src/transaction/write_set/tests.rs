@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use protocol::run::RunWrite;
 use rand::rngs::StdRng;
 use rand::{RngCore, SeedableRng};
 
@@ -84,12 +85,10 @@ fn run(seed: u64) {
                     newest.insert(key.clone(), value.filter(|_| !earlier(key)));
                 }
                 let taken = set.take_new(step, is_wanted).expect("readable");
-                assert!(
-                    taken.is_sorted()
-                        && taken.iter().all(|one| newest[&one.0].as_ref() == Some(&one.1))
-                );
+                let is_newest = |one: RunWrite<'_>| newest[one.key].as_deref() == one.value;
+                assert!(taken.is_sorted() && taken.iter().all(is_newest));
                 assert!(set.has_spilled() || taken.len() == newest.values().flatten().count());
-                model.retain(|one| taken.iter().all(|(key, _)| *key != one.0));
+                model.retain(|one| taken.search(&one.0).is_err());
             }
             10..=13 => scans.extend(compare(&set, &model, &mut random, step)),
             choice => {
