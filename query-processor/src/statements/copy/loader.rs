@@ -1,20 +1,22 @@
-//! The bulk path of a text or CSV COPY into a plain table that the transaction has created.
+//! The bulk path of a text or CSV COPY into a plain table.
 //!
-//! Lines are collected into batches. Worker threads encode a batch as one sorted run while the
-//! previous run is committed ahead. This path reports no errors about rows: if a batch has an
+//! Lines are collected into batches, and worker threads encode a batch as one sorted run. If the
+//! transaction has created the table, the previous run is committed ahead meanwhile. Otherwise each
+//! run is appended to the write set. This path reports no errors about rows: if a batch has an
 //! invalid line or a key that is not new, the whole batch is handed back to the general path.
 
 use std::sync::Arc;
 
 use catalog::Relation;
 use encoding::RowWriter;
-use executor::Environment;
 use executor::bulk::PlainTable;
+use executor::{Environment, locking};
 use functions::EvalContext;
 use planner::expression::Expr;
 use planner::plan::Target;
 use protocol::run::{Run, RunBuilder};
 use protocol::threshold::Threshold;
+use protocol::transaction::{ConflictClass, Write};
 use types::{SqlResult, SqlType, oid};
 
 use crate::execution::bulk_load::{batch_bytes, new_sorter};
@@ -30,6 +32,8 @@ const SMALLEST_BATCH_BYTES: Threshold = Threshold::new(256 << 10, 1..=16);
 const LARGEST_ROW_BYTES: Threshold = Threshold::new(256 << 10, 512..=8_192);
 /// The number of lines that a thread encodes at a time.
 const PIECE_LINES: Threshold = Threshold::new(2_048, 1..=4);
+/// The number of keys that are looked up in storage at a time.
+const LOOKUP_KEYS: Threshold = Threshold::new(1_000, 1..=16);
 /// The estimated size of a row or an index entry, and of each column, beyond the input's bytes.
 const PAIR_OVERHEAD_BYTES: usize = 32;
 const COLUMN_OVERHEAD_BYTES: usize = 4;
@@ -38,6 +42,8 @@ pub struct Loader {
     environment: Arc<StatementEnvironment>,
     relation: Arc<Relation>,
     packer: Arc<Packer>,
+    /// Whether the runs are committed ahead of the transaction.
+    goes_ahead: bool,
     /// The estimated size of a row whose line is empty.
     empty_row_bytes: usize,
     pairs_per_row: usize,
@@ -85,11 +91,12 @@ impl Loader {
         defaults: &[(usize, Expr)],
     ) -> SqlResult<Option<Loader>> {
         let relation = &target.relation;
+        let goes_ahead = environment.may_load_ahead(relation.table_id);
         if columns.is_empty()
             || !relation.triggers.is_empty()
             || !target.outgoing.is_empty()
             || !relation.live_columns().all(|column| needs_no_session(column.type_oid))
-            || !environment.may_load_ahead(relation.table_id)
+            || !goes_ahead && locking::for_writes(&**environment).is_some()
         {
             return Ok(None);
         }
@@ -103,6 +110,7 @@ impl Loader {
         Ok(Some(Loader {
             environment: Arc::clone(environment),
             relation: Arc::clone(relation),
+            goes_ahead,
             empty_row_bytes: encoded_defaults.len() + padding + overhead,
             pairs_per_row: table.unique_pairs().count(),
             packer: Arc::new(Packer {
@@ -166,16 +174,65 @@ impl Loader {
         };
         let Some(run) = sorted else { return Ok(Some(lines)) };
         let count = lines.count();
-        for (index, is_unique) in self.packer.table.unique_pairs().enumerate() {
-            let writes = index * count..(index + 1) * count;
-            if !environment.transaction.are_new_keys(&run, writes, is_unique)? {
-                return Ok(Some(lines));
-            }
+        let is_new = if self.goes_ahead {
+            self.is_new_ahead(&run, count)?
+        } else {
+            self.is_new(&run, count)?
+        };
+        if !is_new {
+            return Ok(Some(lines));
         }
         environment.note_written(&self.relation, [count as u64, 0, 0]);
         self.rows += count as u64;
-        self.ready = Some(run);
+        match self.goes_ahead {
+            true => self.ready = Some(run),
+            false => self.buffer(&run, count)?,
+        }
         Ok(None)
+    }
+
+    /// Whether `run`, which has `count` writes for each index, may bypass the write set.
+    fn is_new_ahead(&self, run: &Run, count: usize) -> SqlResult<bool> {
+        for (index, is_unique) in self.packer.table.unique_pairs().enumerate() {
+            let writes = index * count..(index + 1) * count;
+            if !self.environment.transaction.are_new_keys(run, writes, is_unique)? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Whether no row has a unique key of `run`, which has `count` writes for each index.
+    fn is_new(&self, run: &Run, count: usize) -> SqlResult<bool> {
+        let transaction = &self.environment.transaction;
+        for (index, _) in self.packer.table.unique_pairs().enumerate().filter(|pair| pair.1) {
+            let writes = run.iter().skip(index * count).take(count);
+            let keys: Vec<_> = writes.map(|write| run.share(write.key)).collect();
+            for keys in keys.chunks(LOOKUP_KEYS.get()) {
+                self.environment.check_interrupts()?;
+                transaction.prefetch(keys)?;
+                for key in keys {
+                    if transaction.get_latest(key)?.is_some() {
+                        return Ok(false);
+                    }
+                }
+            }
+        }
+        Ok(true)
+    }
+
+    /// Adds `run`, which has `count` writes for each index, to the write set.
+    fn buffer(&self, run: &Run, count: usize) -> SqlResult<()> {
+        let mut writes = run.iter();
+        for (index, is_unique) in self.packer.table.unique_pairs().enumerate() {
+            let class = (index == 0 || is_unique).then_some(ConflictClass::Exclusive);
+            for write in writes.by_ref().take(count) {
+                let (key, value) =
+                    (run.share(write.key), write.value.map(|value| run.share(value)));
+                self.environment.write(Write { key, value, class })?;
+            }
+        }
+        Ok(())
     }
 
     /// Commits the run of the last batch, if that has not happened yet.

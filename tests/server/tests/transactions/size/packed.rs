@@ -1,5 +1,5 @@
-//! Compares the paths that encode rows without decoding them with the general paths: COPY into a
-//! new table, table rewrites and index builds.
+//! Compares the paths that encode rows without decoding them with the general paths: COPY, table
+//! rewrites and index builds.
 
 use std::io::Cursor;
 
@@ -73,13 +73,15 @@ async fn load(client: &Client, before: &str, sql: &str, input: &[u8]) -> Vec<Str
     }
 }
 
-/// Loads `input` through both paths, and returns their common result. A savepoint keeps a load out
-/// of the bulk path. The table of the bulk path remains.
+/// Loads `input` in four ways, and returns their common result. A WHERE clause keeps a load out of
+/// the bulk path, and a savepoint or an earlier COMMIT makes that path use the write set. The last table remains.
 async fn compare(client: &Client, before: &str, sql: &str, input: &[u8]) -> Vec<String> {
-    run(client, "drop table if exists t").await;
-    let general = load(client, &format!("{before}; savepoint s"), sql, input).await;
-    run(client, "drop table if exists t").await;
-    assert_eq!(load(client, before, sql, input).await, general, "{before}; {sql}");
+    run(client, "drop table if exists t; drop domain if exists small").await;
+    let general = load(client, before, &format!("{sql} where true"), input).await;
+    for before in [&format!("{before}; savepoint s"), &format!("{before}; commit; begin"), before] {
+        run(client, "drop table if exists t; drop domain if exists small").await;
+        assert_eq!(load(client, before, sql, input).await, general, "{before}; {sql}");
+    }
     general
 }
 
@@ -132,6 +134,27 @@ async fn bulk_copy_reports_the_errors_of_the_general_path() {
             let line = format!("line {}", count - 2);
             assert!(found[0].contains(state) && found[0].contains(&line), "{}", found[0]);
         }
+    }
+}
+
+#[tokio::test]
+async fn bulk_copy_into_an_existing_table_conflicts_on_each_unique_key() {
+    let tag = "00000000-9c0b-4ef8-bb6d-6bb9bd380a11";
+    for (server, count) in servers() {
+        let (client, other) = (connect(&server).await, connect(&server).await);
+        run(&client, &format!("{CREATE}; alter table t add primary key (id)")).await;
+        let input = lines(count, false).concat();
+        for row in ["(7, null)".to_owned(), format!("(-1, '{tag}')")] {
+            run(&client, "begin isolation level repeatable read").await;
+            assert_eq!(copy(&client, COPY, &input).await.expect("loads"), count as u64);
+            run(&other, &format!("insert into t (id, tag) values {row}")).await;
+            let refused = client.batch_execute("commit").await.expect_err("conflicts");
+            assert_eq!(refused.code().map(|code| code.code()), Some("40001"));
+            let refused = copy(&client, COPY, &input).await.expect_err("has a duplicate");
+            assert_eq!(refused.code().map(|code| code.code()), Some("23505"));
+            assert_eq!(other.execute("delete from t", &[]).await.expect("deletes"), 1);
+        }
+        assert_intact(&server);
     }
 }
 
