@@ -312,6 +312,11 @@ pub trait KvEngine: Send + Sync + 'static {
         Ok(Dropped::default())
     }
 
+    /// The first and the last key of each file that holds only keys of `space`.
+    fn file_ranges(&self, _space: Space) -> Vec<(Bytes, Bytes)> {
+        Vec::new()
+    }
+
     /// Whether flushes or compactions are so far behind that further large batches would stall all
     /// writes.
     fn is_congested(&self) -> bool {

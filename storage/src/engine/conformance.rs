@@ -36,6 +36,16 @@ fn on_all(test: impl Fn(Arc<dyn KvEngine>)) {
     test(Arc::new(paged));
 }
 
+#[test]
+fn disk_engine_lists_the_files_that_hold_only_one_space() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (engine, mut batch) = (disk(&folder), WriteBatch::new());
+    (10..90).for_each(|key| batch.put(Space::Pages, &[key], &[b"page"]));
+    engine.write(&batch).expect("writes");
+    assert_eq!(engine.file_ranges(Space::Pages), [(vec![10].into(), vec![89].into())]);
+    assert_eq!(engine.file_ranges(Space::Latest), []);
+}
+
 fn put(engine: &dyn KvEngine, space: Space, key: &[u8], value: &[u8]) {
     let mut batch = WriteBatch::new();
     batch.put(space, key, &[value]);

@@ -445,6 +445,13 @@ impl KvEngine for DiskEngine {
         Ok(Dropped::default())
     }
 
+    fn file_ranges(&self, space: Space) -> Vec<(Bytes, Bytes)> {
+        let own = |key: &[u8]| key.strip_prefix(&[space as u8]).map(Bytes::copy_from_slice);
+        let version = self.tree.tree.current_version();
+        let ranges = version.iter_tables().map(|file| &file.metadata.key_range);
+        ranges.filter_map(|keys| own(keys.min()).zip(own(keys.max()))).collect()
+    }
+
     fn is_congested(&self) -> bool {
         let tree = &self.tree.tree;
         tree.l0_run_count() >= ingest::CONGESTED_RUNS || tree.sealed_memtable_count() >= 2

@@ -375,6 +375,7 @@ impl KvEngine for PagedEngine {
 
     fn reclaim(&self, garbage_bytes: u64) -> Result<bool, EngineError> {
         self.checkpoint(&self.checkpointing.lock())?;
+        self.release_unused_files()?;
         self.release_files()?;
         self.shared.base.reclaim(garbage_bytes)
     }

@@ -85,6 +85,42 @@ impl PagedEngine {
         Ok(Dropped { pairs: pruning.pairs, bytes })
     }
 
+    /// Marks the base engine's files whose range has no leaf any more, as after a large DELETE, to be
+    /// dropped by [`PagedEngine::release_files`].
+    pub(super) fn release_unused_files(&self) -> Result<(), EngineError> {
+        let snapshot = self.snapshot();
+        if snapshot.roots.stage.has_rows() {
+            return Ok(());
+        }
+        let mut files = self.shared.base.file_ranges(Space::Pages);
+        files.sort();
+        let mut unused: Vec<Released> = Vec::new();
+        for space in Space::ALL {
+            let prefix = page_key(Place { space, height: 0, name: &[] });
+            let first_leaf = |start: &[u8]| match &snapshot.roots.trees[space.index()] {
+                Some(tree) => {
+                    first_leaf_from(snapshot.loader(), &tree.root, tree.place(space), start)
+                }
+                None => Ok(None),
+            };
+            for (first, last) in &files {
+                let names = first.strip_prefix(&prefix[..]).zip(last.strip_prefix(&prefix[..]));
+                let Some((start, last)) = names else { continue };
+                if unused.last().is_some_and(|one| one.space == space && last < &one.end[..]) {
+                    continue;
+                }
+                // The range extends to the next leaf, so that one drop covers adjacent files.
+                let end = first_leaf(start)?.unwrap_or_else(|| [last, &[u8::MAX]].concat());
+                if last < &end[..] {
+                    let (start, leaves) = (Bytes::copy_from_slice(start), RELEASED_LEAVES.get());
+                    unused.push(Released { space, start, end: end.into(), leaves });
+                }
+            }
+        }
+        self.released.lock().extend(unused);
+        Ok(())
+    }
+
     /// Drops the base engine's files that hold only dropped pages. The removal of a page is tiny, so
     /// compaction alone may take very long to free its space.
     pub(super) fn release_files(&self) -> Result<(), EngineError> {

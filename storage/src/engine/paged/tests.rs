@@ -30,6 +30,8 @@ struct Recording {
     keys: AtomicUsize,
     /// The next drop of files waits at this barrier twice before it begins.
     drop_barrier: Mutex<Option<Arc<Barrier>>>,
+    files: Mutex<Vec<(Bytes, Bytes)>>,
+    drops: Mutex<Vec<std::ops::Range<Vec<u8>>>>,
 }
 
 impl KvEngine for Recording {
@@ -59,6 +61,7 @@ impl KvEngine for Recording {
 
     /// Drops everything in the range, which is the most that an engine may drop.
     fn drop_files(&self, space: Space, start: &[u8], end: &[u8]) -> Result<Dropped, EngineError> {
+        self.drops.lock().push(start.to_vec()..end.to_vec());
         let barrier = self.drop_barrier.lock().take();
         if let Some(barrier) = barrier {
             barrier.wait();
@@ -69,6 +72,10 @@ impl KvEngine for Recording {
         let pairs = collect(self.view().range(space, start, end, Direction::Ascending));
         pairs.iter().for_each(|(key, _)| batch.remove(space, key));
         self.write(&batch).map(|()| Dropped::default())
+    }
+
+    fn file_ranges(&self, _: Space) -> Vec<(Bytes, Bytes)> {
+        self.files.lock().clone()
     }
 
     fn persist(&self) -> Result<(), EngineError> {
@@ -416,6 +423,38 @@ fn dropped_range_frees_its_records_and_keeps_its_neighbours() {
 }
 
 #[test]
+fn reclaim_drops_the_files_whose_rows_were_all_removed() {
+    let (base, engine) = paged(&PageOptions::tiny());
+    fill(&engine, 0..30_000, 1, Some(b"row"));
+    engine.persist().expect("persists");
+    let name = |number: u32| {
+        Bytes::from(page_key(Place {
+            space: Space::Latest,
+            height: 0,
+            name: &number.to_be_bytes(),
+        }))
+    };
+    *base.files.lock() =
+        (0..30).map(|file| (name(file * 1_000), name(file * 1_000 + 999))).collect();
+    let mut batch = WriteBatch::new();
+    for number in (2_500..25_500_u32).filter(|number| *number != 10_500) {
+        batch.remove(Space::Latest, &number.to_be_bytes());
+    }
+    engine.write(&batch).expect("writes");
+    base.drops.lock().clear();
+    engine.reclaim(1).expect("reclaims");
+    let drops = base.drops.lock().clone();
+    let is_dropped = |(first, last): &(Bytes, Bytes)| {
+        drops.iter().any(|range| range.contains(&first.to_vec()) && range.contains(&last.to_vec()))
+    };
+    let dropped: Vec<_> = (0..30).filter(|file| is_dropped(&base.files.lock()[*file])).collect();
+    assert_eq!((dropped, drops.len()), ((3..10).chain(11..25).collect(), 2));
+    let reopened = PagedEngine::open(base, &PageOptions::tiny()).expect("opens");
+    let left = collect(reopened.view().range(Space::Latest, ALL, ALL, Direction::Ascending));
+    assert_eq!(left.len(), 7_001);
+}
+
+#[test]
 fn slow_drop_of_files_delays_only_checkpoints_that_write_to_its_range() {
     let (base, engine) = paged(&PageOptions::tiny());
     fill(&engine, 0..30_000, 1, Some(b"row"));
@@ -441,7 +480,7 @@ fn slow_drop_of_files_delays_only_checkpoints_that_write_to_its_range() {
 
 #[test]
 fn checkpoint_writes_no_key_twice() {
-    let (_, engine) = paged(&PageOptions::tiny());
+    let (_, engine) = paged(&PageOptions { checkpoint_bytes: 1 << 30, ..PageOptions::tiny() });
     fill(&engine, 0..2_000, 1, Some(b"row"));
     engine.persist().expect("persists");
     let mut batch = WriteBatch::new();
