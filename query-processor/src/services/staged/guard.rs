@@ -63,6 +63,14 @@ fn tables_of(request: &CommitRequest) -> SmallVec<[(TableId, bool); 8]> {
     tables
 }
 
+/// Whether the request writes or removes a block. The block is its last write or, if the writes are
+/// sorted, one of the system rows at their start.
+fn writes_block(request: &CommitRequest) -> bool {
+    let is_system = |key| table_of(key).is_some_and(|table| table.0 < FIRST_USER_TABLE);
+    let keys = || request.writes.iter().map(|write| write.key);
+    keys().take_while(|key| is_system(key)).chain(keys().next_back()).any(is_block)
+}
+
 impl StagedGuard {
     fn forward(&self, session: Option<i32>, request: CommitRequest) -> BoxFuture<Outcome> {
         match session {
@@ -81,7 +89,7 @@ impl StagedGuard {
         // A large transaction's writes are staged in blocks, and later commits move them to their
         // tables. Such a commit changes no query result, so it needs no check against large
         // transactions.
-        if request.writes.iter().next_back().is_some_and(|write| is_block(write.key)) {
+        if writes_block(&request) {
             return self.forward(session, request);
         }
         let tables = tables_of(&request);

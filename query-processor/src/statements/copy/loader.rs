@@ -32,6 +32,9 @@ const SMALLEST_BATCH_BYTES: Threshold = Threshold::new(256 << 10, 1..=16);
 const LARGEST_ROW_BYTES: Threshold = Threshold::new(256 << 10, 512..=8_192);
 /// The number of lines that a thread encodes at a time.
 const PIECE_LINES: Threshold = Threshold::new(2_048, 1..=4);
+/// A batch is in memory several times beside the write set, so it gets this fraction of the write
+/// set's memory.
+const BATCHES_PER_WRITE_SET: usize = 16;
 /// The number of keys that are looked up in storage at a time.
 const LOOKUP_KEYS: Threshold = Threshold::new(1_000, 1..=16);
 /// The estimated size of a row or an index entry, and of each column, beyond the input's bytes.
@@ -147,7 +150,9 @@ impl Loader {
     }
 
     pub fn is_full(&self) -> bool {
+        let room = self.environment.services.config.limits.memory_bytes / BATCHES_PER_WRITE_SET;
         self.estimated_bytes >= self.batch_bytes.after(self.done_bytes)
+            || !self.goes_ahead && self.estimated_bytes >= room
     }
 
     /// Whether [`Loader::end_batch`] will try to encode the batch.

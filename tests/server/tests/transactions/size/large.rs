@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tests::command::assert_intact;
 use tests::connect::{connect, failure, rows};
 use tests::server::metric;
-use tests::{Server, forming, global};
+use tests::{Options, Server, forming, global};
 use tokio_postgres::Client;
 
 use super::{isolated, run, spilling, value, wait_for_metric};
@@ -18,6 +18,18 @@ const TABLES: &str =
 
 fn insert(first: u32, last: u32) -> String {
     format!("insert into t select g, 'c' || g, 0 from generate_series({first}, {last}) g")
+}
+
+#[tokio::test]
+async fn large_commit_moves_many_blocks_with_each_of_its_commits() {
+    let server = Server::start(Options::default().with(&["--transaction-memory", "1MiB"]));
+    let client = connect(&server).await;
+    run(&client, "create table t (id int primary key, v text)").await;
+    let commits = || metric(&server, "quorate_storage_applied_transactions_total").unwrap_or(0.0);
+    let before = commits();
+    run(&client, "insert into t select g, repeat('x', 1000) from generate_series(1, 4000) g").await;
+    assert_eq!(metric(&server, "quorate_txn_staged_total"), Some(1.0));
+    assert!(commits() - before < 50.0, "{} commits for 250 blocks", commits() - before);
 }
 
 #[tokio::test]

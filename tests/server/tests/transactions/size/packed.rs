@@ -158,6 +158,17 @@ async fn bulk_copy_into_an_existing_table_conflicts_on_each_unique_key() {
     }
 }
 
+#[tokio::test]
+async fn bulk_copy_into_an_existing_table_stays_within_small_memory_limits() {
+    let limits =
+        ["--query-memory=4MiB", "--max-statement-memory=16MiB", "--transaction-memory=4MiB"];
+    let server = Server::start(Options::default().with(&limits));
+    let client = connect(&server).await;
+    run(&client, "create table t (id int primary key, v text)").await;
+    let input: String = (0..20_000).map(|id| format!("{id}\t{:500}\n", "x")).collect();
+    assert_eq!(copy(&client, "copy t from stdin", input.as_bytes()).await.expect("fits"), 20_000);
+}
+
 /// The check compares each index with the entries that the general path computes from the rows.
 #[tokio::test]
 async fn rewrites_and_index_builds_keep_rows_with_dropped_and_missing_columns() {
