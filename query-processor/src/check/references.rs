@@ -223,6 +223,16 @@ fn parts(catalog: &Catalog, descriptor: &Descriptor) -> Vec<Part> {
             .needs(Role, [one.owner])
             .needs(Type, [one.left, one.right, one.result])
             .needs(Function, [one.function]),
+        Descriptor::Publication(one) => global("publication", &one.name).needs(Role, [one.owner]),
+        Descriptor::PublicationMember(one) => {
+            let name = catalog.publication(one.publication).map_or("", |found| &found.name);
+            let part = Part::new("publication", &quote_identifier(name));
+            let part = part.needs(Object, [one.publication]);
+            match one.is_schema {
+                true => part.needs(Schema, [one.object]),
+                false => part.columns(one.object, one.columns.iter().copied()),
+            }
+        }
         Descriptor::Cast(one) => {
             Part::new("cast", &format!("({} AS {})", type_name(one.source), type_name(one.target)))
                 .needs(Type, [one.source, one.target])

@@ -26,6 +26,8 @@ pub enum Descriptor {
     Cast(crate::operators::Cast),
     TextSearch(crate::pg_catalog::text_search::TextSearchObject),
     Collation(crate::collations::Collation),
+    Publication(crate::publications::Publication),
+    PublicationMember(crate::publications::Member),
 }
 
 /// The privileges that one role has granted to another: PostgreSQL's `aclitem`.
@@ -275,8 +277,7 @@ pub struct Marks {
     pub replica_identity: ReplicaIdentity,
 }
 
-/// `REPLICA IDENTITY`. Logical replication is not implemented, but tools set and read this
-/// property.
+/// `REPLICA IDENTITY`; see [`crate::publications::identity`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReplicaIdentity {
     /// The primary key.

@@ -22,6 +22,7 @@ pub mod partitions;
 pub mod pg_catalog;
 mod present_access;
 pub mod privileges;
+pub mod publications;
 pub mod ranges;
 pub mod renumber;
 pub mod routines;

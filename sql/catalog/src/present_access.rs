@@ -200,6 +200,8 @@ fn with_access(mut past: Descriptor, now: Option<Descriptor>) -> Descriptor {
             | Descriptor::Extension(_)
             | Descriptor::Statistics(_)
             | Descriptor::Collation(_)
+            | Descriptor::Publication(_)
+            | Descriptor::PublicationMember(_)
             | Descriptor::TextSearch(_)
             | Descriptor::Operator(_)
             | Descriptor::Cast(_),

@@ -25,6 +25,7 @@ use crate::descriptor::{
 use crate::operators::{Cast, Operator};
 use crate::pg_catalog::text_search::TextSearchObject;
 use crate::present_access::PresentAccess;
+use crate::publications::{Publication, Publications};
 use crate::row_security::RowSecurity;
 use crate::statistics::ExtendedStatistics;
 
@@ -105,6 +106,7 @@ pub struct Catalog {
     inheritance_links: BTreeSet<(Oid, Oid)>,
     /// The objects in the temporary schema.
     temporary: BTreeSet<Oid>,
+    pub(crate) publications: Publications,
     pub(crate) present_access: PresentAccess,
     gaps: Arc<stored::Gaps>,
 }
@@ -125,6 +127,8 @@ impl Descriptor {
             | Descriptor::Schema(_)
             | Descriptor::Role(_)
             | Descriptor::RowSecurity(_)
+            | Descriptor::Publication(_)
+            | Descriptor::PublicationMember(_)
             | Descriptor::Cast(_) => None,
         }
     }
@@ -149,6 +153,8 @@ impl Descriptor {
             Descriptor::RowSecurity(security) => security.oid,
             Descriptor::Operator(operator) => operator.oid,
             Descriptor::Cast(cast) => cast.oid,
+            Descriptor::Publication(publication) => publication.oid,
+            Descriptor::PublicationMember(member) => member.oid,
         }
     }
 }
@@ -229,6 +235,12 @@ impl Catalog {
         if let Some(security) = self.row_security.get(&oid) {
             return Some(Descriptor::RowSecurity((**security).clone()));
         }
+        if let Some(publication) = self.publication(oid) {
+            return Some(Descriptor::Publication((**publication).clone()));
+        }
+        if let Some(member) = self.publications.members.get(&oid) {
+            return Some(Descriptor::PublicationMember((**member).clone()));
+        }
         self.databases.get(&oid).map(|database| Descriptor::Database((**database).clone()))
     }
 
@@ -264,6 +276,7 @@ impl Catalog {
         self.extensions.remove(&oid);
         self.statistics.remove(&oid);
         self.collations.remove(&oid);
+        self.publications.remove(oid);
         self.text_search.remove(&oid);
         self.operators.remove(&oid);
         if let Some(cast) = self.casts.remove(&oid) {
@@ -315,6 +328,10 @@ impl Catalog {
             Descriptor::Collation(collation) => {
                 self.collations.insert(collation.oid, Arc::new(collation));
             }
+            Descriptor::Publication(publication) => {
+                self.publications.by_oid.insert(publication.oid, Arc::new(publication));
+            }
+            Descriptor::PublicationMember(member) => self.publications.put_member(member),
             Descriptor::TextSearch(object) => {
                 self.text_search.insert(object.oid, Arc::new(object));
             }
@@ -422,6 +439,22 @@ impl Catalog {
 
     pub fn collation(&self, oid: Oid) -> Option<&Arc<Collation>> {
         self.collations.get(&oid)
+    }
+
+    pub fn has_publications(&self) -> bool {
+        !self.publications.by_oid.is_empty()
+    }
+
+    pub fn publications(&self) -> impl Iterator<Item = &Arc<Publication>> {
+        self.publications.by_oid.values()
+    }
+
+    pub fn publication(&self, oid: Oid) -> Option<&Arc<Publication>> {
+        self.publications.by_oid.get(&oid)
+    }
+
+    pub fn publication_by_name(&self, name: &str) -> Option<&Arc<Publication>> {
+        self.publications().find(|publication| publication.name == name)
     }
 
     pub fn extended_statistics(&self) -> impl Iterator<Item = &Arc<ExtendedStatistics>> {

@@ -185,6 +185,14 @@ fn require_compatible_logging(catalog: &Catalog, table: &Relation, logged: bool)
         );
         return Err(error(sqlstate::INVALID_TABLE_DEFINITION, message));
     }
+    if !logged && catalog::publications::memberships(catalog, table.oid).next().is_some() {
+        let message = format!(
+            "cannot change table \"{}\" to unlogged because it is part of a publication",
+            table.name
+        );
+        return Err(error(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+            .detail("Unlogged relations cannot be replicated."));
+    }
     let parents = table.constraints.iter().filter_map(|constraint| match &constraint.kind {
         ConstraintKind::ForeignKey(key) => Some(key.parent),
         _ => None,
@@ -462,6 +470,9 @@ fn resolve_replica_identity(
     table: &Relation,
     wanted: &syntax::ast::ReplicaIdentity,
 ) -> SqlResult<catalog::ReplicaIdentity> {
+    if !catalog::is_stored(table.kind) {
+        return Err(unsupported_action("REPLICA IDENTITY", table));
+    }
     let name = match wanted {
         syntax::ast::ReplicaIdentity::Default => return Ok(catalog::ReplicaIdentity::Default),
         syntax::ast::ReplicaIdentity::Nothing => return Ok(catalog::ReplicaIdentity::Nothing),

@@ -226,6 +226,12 @@ fn drop_not_null(table: &mut Relation, position: usize) -> SqlResult<()> {
         let message = format!("column \"{}\" is in a primary key", column.name);
         return Err(error(sqlstate::INVALID_TABLE_DEFINITION, message));
     }
+    if let catalog::publications::Identity::Key(key) = catalog::publications::identity(table)
+        && key.contains(&column.number)
+    {
+        let message = format!("column \"{}\" is in index used as replica identity", column.name);
+        return Err(error(sqlstate::INVALID_TABLE_DEFINITION, message));
+    }
     table.columns[position].not_null = false;
     Ok(())
 }
@@ -372,7 +378,8 @@ pub(crate) fn require_retypable(
     filter: impl Fn(Object) -> bool,
 ) -> SqlResult<()> {
     let name = &column.name;
-    let users = uses::definitions_using(scope, Object::Column(table.oid, column.number));
+    let mut users = uses::definitions_using(scope, Object::Column(table.oid, column.number));
+    users.extend(crate::publication::members_of_column(scope.catalog(), table.oid, column.number));
     for (user, _) in users.into_iter().filter(|(user, _)| filter(*user)) {
         let depends =
             format!("{} depends on column \"{name}\"", display::describe_object(scope, user));
@@ -385,6 +392,8 @@ pub(crate) fn require_retypable(
                 )
             }
             Object::Relation(_) => ("by a view or rule", format!("rule _RETURN on {depends}")),
+            // PostgreSQL has this wording for column lists too.
+            Object::PublicationMember(_) => ("by a publication WHERE clause", depends),
             Object::Policy(..) => ("in a policy definition", depends),
             Object::Trigger(..) => ("in a trigger definition", depends),
             Object::Routine(_) => ("by a function or procedure", depends),

@@ -14,8 +14,8 @@ use crate::lookup::{self, RelationOrIndex, referenced_name};
 use crate::role::membership;
 use crate::table::typed;
 use crate::{
-    cast, collation, large_object, operator, policy, privileges, routine_alter, statistics,
-    user_type,
+    cast, collation, large_object, operator, policy, privileges, publication, routine_alter,
+    statistics, user_type,
 };
 
 pub(crate) fn set_comment(ddl: &mut DdlContext<'_>, comment: &Comment) -> SqlResult<()> {
@@ -43,6 +43,7 @@ pub(crate) fn set_comment(ddl: &mut DdlContext<'_>, comment: &Comment) -> SqlRes
         ObjectType::Collation => {
             collation::alter_collation(ddl, &comment.object, |one| one.comment = text)
         }
+        ObjectType::Publication => publication::set_comment(ddl, &comment.object, text),
         ObjectType::Cast => cast::comment_cast(ddl, &comment.object, text),
         ObjectType::Function
         | ObjectType::Procedure

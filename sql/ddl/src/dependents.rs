@@ -6,7 +6,9 @@ use types::{Oid, SqlResult};
 use crate::context::Scope;
 use crate::descriptors::{constraint_index, is_identity};
 use crate::inheritance::cascade;
-use crate::{collation, extension, index_method, lookup, routine_alter, text_search, uses};
+use crate::{
+    collation, extension, index_method, lookup, publication, routine_alter, text_search, uses,
+};
 
 /// An object that can be dropped. For a part of a table, the first field is the table's OID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,6 +31,8 @@ pub(crate) enum Object {
     Collation(Oid),
     Cast(Oid),
     TextSearch(Oid),
+    Publication(Oid),
+    PublicationMember(Oid),
 }
 
 /// A dependent object, and whether it is dropped automatically, without CASCADE.
@@ -70,6 +74,8 @@ impl Object {
             | Object::Statistics(oid)
             | Object::Operator(oid)
             | Object::Collation(oid)
+            | Object::Publication(oid)
+            | Object::PublicationMember(oid)
             | Object::Cast(oid)
             | Object::TextSearch(oid)
             | Object::Index(_, oid)
@@ -161,7 +167,11 @@ fn declared_dependents(catalog: &Catalog, object: Object) -> SqlResult<Vec<Depen
         }
         Object::Routine(oid) => uses::routine_dependents(catalog, oid),
         Object::Operator(oid) => uses::operator_dependents(catalog, oid),
+        Object::Publication(oid) => Ok(catalog::publications::members(catalog, oid)
+            .map(|member| (Object::PublicationMember(member.oid), true))
+            .collect()),
         Object::Cast(_)
+        | Object::PublicationMember(_)
         | Object::DomainCheck(..)
         | Object::Default(..)
         | Object::Trigger(..)
@@ -171,7 +181,7 @@ fn declared_dependents(catalog: &Catalog, object: Object) -> SqlResult<Vec<Depen
 }
 
 fn schema_members(catalog: &Catalog, schema: Oid) -> Vec<Dependent> {
-    let mut found: Vec<Dependent> = Vec::new();
+    let mut found = publication::members_of_object(catalog, schema);
     for relation in catalog.relations().filter(|relation| relation.schema == schema) {
         let owned = relation.sequence.as_ref().is_some_and(|sequence| {
             sequence.owned_by.is_some_and(|(table, _)| catalog.relation(table).is_some())
@@ -231,7 +241,7 @@ fn index_dependents(catalog: &Catalog, index: Oid) -> Vec<Dependent> {
 
 fn relation_dependents(catalog: &Catalog, oid: Oid) -> SqlResult<Vec<Dependent>> {
     let relation = lookup::relation_by_oid(catalog, oid)?;
-    let mut found: Vec<Dependent> = Vec::new();
+    let mut found = publication::members_of_object(catalog, oid);
     for other in catalog.relations() {
         let owner = other.sequence.as_ref().and_then(|sequence| sequence.owned_by);
         if owner.is_some_and(|(table, _)| table == oid) {
@@ -317,7 +327,7 @@ fn column_dependents(catalog: &Catalog, oid: Oid, number: i16) -> SqlResult<Vec<
     let Some(column) = table.column_by_number(number) else {
         return Ok(Vec::new());
     };
-    let mut found: Vec<Dependent> = Vec::new();
+    let mut found = publication::members_of_column(catalog, oid, number);
     let constrained: Vec<Oid> = table.constraints.iter().filter_map(constraint_index).collect();
     for index in &table.indexes {
         let uses = index.include.contains(&number)

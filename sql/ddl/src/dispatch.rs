@@ -10,8 +10,8 @@ use crate::stored::refresh;
 use crate::{
     DdlEffects, DdlEnvironment, aggregate, alter, cast, collation, comment, composite_type,
     database, default_privileges, domain, drop, extension, grant, index, operator, owned, policy,
-    reindex, rename, routine, routine_alter, schema, sequence, set_owner, set_schema, settings,
-    statistics, table, text_search, trigger, truncate, user_type, view,
+    publication, reindex, rename, routine, routine_alter, schema, sequence, set_owner, set_schema,
+    settings, statistics, table, text_search, trigger, truncate, user_type, view,
 };
 
 pub(crate) fn is_ddl(statement: &Statement) -> bool {
@@ -35,6 +35,8 @@ pub(crate) fn is_ddl(statement: &Statement) -> bool {
         | Statement::CreatePolicy(_)
         | Statement::AlterPolicy(_)
         | Statement::CreateCast(_)
+        | Statement::CreatePublication(_)
+        | Statement::AlterPublication(_)
         | Statement::SecurityLabel(_)
         | Statement::AlterOperator(_)
         | Statement::AlterTextSearch(_)
@@ -93,7 +95,6 @@ fn unsupported_name(statement: &Statement) -> Option<&'static str> {
             ObjectType::TextSearchTemplate => "CREATE TEXT SEARCH TEMPLATE",
             _ => "this CREATE statement",
         },
-        Statement::CreatePublication(_) => "CREATE PUBLICATION",
         _ => return None,
     })
 }
@@ -151,6 +152,8 @@ pub(crate) fn run_statement(ddl: &mut DdlContext<'_>, statement: &Statement) -> 
         }
         Statement::AlterOperator(alter) => operator::alter_operator(ddl, alter),
         Statement::CreateCast(create) => cast::create_cast(ddl, create),
+        Statement::CreatePublication(create) => publication::create_publication(ddl, create),
+        Statement::AlterPublication(alter) => publication::alter_publication(ddl, alter),
         Statement::SecurityLabel(label) => Err(no_label_provider(label)),
         Statement::CreatePolicy(create) => policy::create_policy(ddl, create),
         Statement::AlterPolicy(alter) => policy::alter_policy(ddl, alter),

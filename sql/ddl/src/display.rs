@@ -7,7 +7,7 @@ use types::{Oid, SqlType, oid};
 
 use crate::context::Scope;
 use crate::dependents::Object;
-use crate::text_search;
+use crate::{publication, text_search};
 
 /// The object as PostgreSQL describes it in messages.
 pub(crate) fn describe_object(scope: &Scope<'_>, object: Object) -> String {
@@ -82,6 +82,12 @@ pub(crate) fn describe_object(scope: &Scope<'_>, object: Object) -> String {
         Object::Collation(oid) => {
             let (schema, name) = scope.catalog().collation_parts(oid);
             format!("collation {}", visible_name(scope, schema, name))
+        }
+        Object::Publication(oid) => {
+            format!("publication {}", scope.catalog().publication(oid).map_or("", |one| &one.name))
+        }
+        Object::PublicationMember(oid) => {
+            publication::describe_member(scope, oid).unwrap_or_default()
         }
         Object::TextSearch(oid) => text_search::describe(scope, oid),
         Object::Type(oid) => format!("type {}", type_name(scope, oid)),

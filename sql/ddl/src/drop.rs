@@ -14,8 +14,8 @@ use crate::errors::{error, must_be_owner};
 use crate::lookup::{self, RelationOrIndex, is_system_schema, referenced_name};
 use crate::table::rewrite;
 use crate::{
-    RowWork, cast, collation, extension, operator, policy, privileges, routine_alter, statistics,
-    text_search, trigger,
+    RowWork, cast, collation, extension, operator, policy, privileges, publication, routine_alter,
+    statistics, text_search, trigger,
 };
 
 /// The maximum number of dependent objects that an error or notice of DROP lists.
@@ -62,6 +62,7 @@ fn resolve_target(
         | ObjectType::Aggregate => routine_alter::resolve_drop_target(ddl, drop, object),
         ObjectType::Operator => operator::resolve_drop_target(ddl, drop, object),
         ObjectType::Collation => collation::resolve_drop_target(ddl.scope(), object),
+        ObjectType::Publication => publication::resolve_drop_target(ddl.scope(), object),
         ObjectType::Cast => cast::resolve_drop_target(ddl, drop, object),
         ObjectType::TextSearchConfiguration | ObjectType::TextSearchDictionary => {
             text_search::resolve_drop_target(ddl.scope(), drop, object)
@@ -457,6 +458,8 @@ fn remove_objects(ddl: &mut DdlContext<'_>, all: &[Object]) -> SqlResult<()> {
             | Object::Extension(oid)
             | Object::Statistics(oid)
             | Object::Collation(oid)
+            | Object::Publication(oid)
+            | Object::PublicationMember(oid)
             | Object::Cast(oid)
             | Object::TextSearch(oid)
             | Object::Routine(oid) => {

@@ -227,6 +227,7 @@ mod owned;
 mod partition;
 mod policy;
 mod privileges;
+mod publication;
 mod range_type;
 mod reindex;
 mod rename;

@@ -87,6 +87,7 @@ fn objects_owned_by(catalog: &Catalog, roles: &[Oid]) -> Vec<Object> {
     let operators = catalog.operators().filter(|known| roles.contains(&known.owner));
     let statistics = catalog.extended_statistics();
     let statistics = statistics.filter(|known| roles.contains(&known.owner));
+    let publications = catalog.publications().filter(|known| roles.contains(&known.owner));
     schemas
         .map(|known| Object::Schema(known.oid))
         .chain(relations.map(|known| Object::Relation(known.oid)))
@@ -100,6 +101,7 @@ fn objects_owned_by(catalog: &Catalog, roles: &[Oid]) -> Vec<Object> {
                 .filter(|known| roles.contains(&known.owner))
                 .map(|known| Object::Collation(known.oid)),
         )
+        .chain(publications.map(|known| Object::Publication(known.oid)))
         .chain(statistics.map(|known| Object::Statistics(known.oid)))
         .collect()
 }
@@ -205,6 +207,10 @@ fn reassign_objects(ddl: &mut DdlContext<'_>, old: Oid, new: Oid) {
     for known in catalog.collations().filter(|known| known.owner == old) {
         let collation = catalog::collations::Collation { owner: new, ..(**known).clone() };
         changed.push(Descriptor::Collation(collation));
+    }
+    for known in catalog.publications().filter(|known| known.owner == old) {
+        let publication = catalog::publications::Publication { owner: new, ..(**known).clone() };
+        changed.push(Descriptor::Publication(publication));
     }
     for known in catalog.operators().filter(|known| known.owner == old) {
         let operator = catalog::operators::Operator { owner: new, ..(**known).clone() };

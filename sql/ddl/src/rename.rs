@@ -15,8 +15,8 @@ use crate::lookup::{self, RelationOrIndex, referenced_name};
 use crate::table::columns::{self, SYSTEM_COLUMNS};
 use crate::table::typed;
 use crate::{
-    collation, database, domain, names, policy, privileges, role, routine_alter, schema,
-    statistics, trigger, user_type,
+    collation, database, domain, names, policy, privileges, publication, role, routine_alter,
+    schema, statistics, trigger, user_type,
 };
 
 pub(crate) fn rename_object(ddl: &mut DdlContext<'_>, rename: &RenameObject) -> SqlResult<()> {
@@ -65,6 +65,7 @@ pub(crate) fn rename_object(ddl: &mut DdlContext<'_>, rename: &RenameObject) -> 
         ObjectType::Collation => {
             collation::alter_collation(ddl, &rename.object, |one| one.name.clone_from(new))
         }
+        ObjectType::Publication => publication::rename(ddl, &rename.object, new),
         ObjectType::Trigger => trigger::rename_trigger(ddl, rename),
         ObjectType::Policy => policy::rename_policy(ddl, rename),
         ObjectType::Statistics => {

@@ -9,8 +9,8 @@ use crate::errors::{error, must_be_owner, unsupported};
 use crate::grant::acl;
 use crate::lookup::{self, referenced_name};
 use crate::{
-    collation, database, display, large_object, operator, privileges, routine_alter, sequence,
-    statistics, user_type,
+    collation, database, display, large_object, operator, privileges, publication, routine_alter,
+    sequence, statistics, user_type,
 };
 
 pub(crate) fn set_relation_owner(ddl: &mut DdlContext<'_>, oid: Oid, owner: Oid) -> SqlResult<()> {
@@ -99,6 +99,7 @@ pub(crate) fn alter_owner(ddl: &mut DdlContext<'_>, alter: &AlterOwner) -> SqlRe
         ObjectType::Collation => {
             collation::alter_collation(ddl, &alter.object, |one| one.owner = owner)
         }
+        ObjectType::Publication => publication::set_owner(ddl, name.name(), owner),
         ObjectType::Statistics => statistics::set_statistics_owner(ddl, &name, owner),
         _ => Err(unsupported("objects of this kind have no owner to change")),
     }

@@ -103,6 +103,8 @@ pub(crate) fn definitions_using(scope: &Scope<'_>, object: Object) -> Vec<(Objec
             | Object::DomainCheck(..)
             | Object::Trigger(..)
             | Object::Policy(..)
+            | Object::Publication(_)
+            | Object::PublicationMember(_)
             | Object::Statistics(_) => return Vec::new(),
         },
     )

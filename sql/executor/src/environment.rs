@@ -182,6 +182,15 @@ pub trait Environment: EvalContext {
         None
     }
 
+    /// Fails if a publication sends this change of the table without a replica identity.
+    fn check_replica_identity(
+        &self,
+        _table: &Arc<Relation>,
+        _change: catalog::publications::RowChange,
+    ) -> SqlResult<()> {
+        Ok(())
+    }
+
     /// Whether `session_replication_role` is `replica`, which turns off foreign key checks and
     /// ordinary triggers.
     fn is_replica(&self) -> bool {

@@ -17,6 +17,7 @@ pub mod writer;
 
 use bytes::Bytes;
 use catalog::RelationKind;
+use catalog::publications::RowChange;
 use planner::expression::Expr;
 use planner::plan::{
     Check, CheckedRow, ConflictAction, Delete, Insert, LockWait, Merge, MergeKind, MergeMatch,
@@ -591,6 +592,7 @@ fn merge_events(merge: &Merge) -> Vec<(Event, Vec<i16>)> {
 /// Deletes a row. Returns `false` if a BEFORE trigger skipped the deletion.
 fn delete_row(writers: &Writers<'_>, key: &Bytes, old: &[Datum]) -> SqlResult<bool> {
     let destination = writers.of_key(key)?;
+    destination.writer().check_replica_identity(RowChange::Delete)?;
     let own = destination.as_leaf_row(old);
     if !destination.writer().before_delete(&own)? {
         return Ok(false);

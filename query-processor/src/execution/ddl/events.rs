@@ -183,6 +183,12 @@ fn name_of(catalog: &Catalog, object: &Descriptor) -> String {
         Descriptor::Operator(operator) => qualified(operator.schema, &operator.name),
         Descriptor::TextSearch(object) => qualified(object.schema, &object.name),
         Descriptor::Collation(collation) => qualified(collation.schema, &collation.name),
+        Descriptor::Publication(publication) => publication.name.clone(),
+        Descriptor::PublicationMember(member) => {
+            let of = [member.object, member.publication].map(|oid| catalog.descriptor(oid));
+            let names: Vec<String> = of.iter().flatten().map(|one| name_of(catalog, one)).collect();
+            names.join(" in publication ")
+        }
         Descriptor::Cast(cast) => format!("from type {} to type {}", cast.source, cast.target),
         Descriptor::RowSecurity(security) => catalog
             .relation(security.table)

@@ -223,6 +223,14 @@ impl Environment for StatementEnvironment {
         })))
     }
 
+    fn check_replica_identity(
+        &self,
+        table: &Arc<Relation>,
+        change: catalog::publications::RowChange,
+    ) -> SqlResult<()> {
+        catalog::publications::check_identity(&self.catalog, table, change)
+    }
+
     fn is_replica(&self) -> bool {
         self.session.with_settings(Settings::is_replica)
     }

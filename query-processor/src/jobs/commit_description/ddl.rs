@@ -158,6 +158,8 @@ fn take_grants(object: &mut Descriptor) -> Vec<Grant> {
         | Descriptor::Operator(_)
         | Descriptor::Cast(_)
         | Descriptor::TextSearch(_)
+        | Descriptor::Publication(_)
+        | Descriptor::PublicationMember(_)
         | Descriptor::Collation(_) => return Vec::new(),
     };
     *stored = None;

@@ -47,9 +47,11 @@ pub(super) fn call(
             function_arguments(scope, arguments.oid(0), name == "pg_get_function_arguments")
         }
         "pg_get_function_result" => function_result(scope, arguments.oid(0)),
-        "pg_get_function_arg_default"
-        | "pg_get_function_sqlbody"
-        | "pg_get_replica_identity_index" => Datum::Null,
+        "pg_get_function_arg_default" | "pg_get_function_sqlbody" => Datum::Null,
+        "pg_get_replica_identity_index" => catalog
+            .relation(arguments.oid(0))
+            .and_then(|table| crate::publications::identity_index(table))
+            .map_or(Datum::Null, |index| Datum::Oid(index.oid)),
         "pg_get_partkeydef" => opt_text(
             catalog
                 .relation(arguments.oid(0))
@@ -300,6 +302,7 @@ fn description(scope: &Scope<'_>, object: Oid, class: Option<&str>, part: i32) -
         "pg_proc" => constraints::PROC_CATALOG,
         "pg_operator" => constraints::OPERATOR_CATALOG,
         "pg_collation" => crate::collations::COLLATION_CATALOG,
+        "pg_publication" => crate::pg_catalog::publications::PUBLICATION_CATALOG,
         "pg_cast" => constraints::CAST_CATALOG,
         "pg_trigger" => constraints::TRIGGER_CATALOG,
         "pg_extension" => constraints::EXTENSION_CATALOG,

@@ -11,6 +11,9 @@ use crate::pg_catalog::constraints::{
     DATABASE_CATALOG, EXTENSION_CATALOG, NAMESPACE_CATALOG, OPERATOR_CATALOG, POLICY_CATALOG,
     PROC_CATALOG, REWRITE_CATALOG, STATISTICS_CATALOG, TRIGGER_CATALOG, TYPE_CATALOG,
 };
+use crate::pg_catalog::publications::{
+    PUBLICATION_CATALOG, PUBLICATION_NAMESPACE_CATALOG, PUBLICATION_REL_CATALOG, member_at,
+};
 use crate::pg_catalog::routines::PLPGSQL_EXTENSION;
 use crate::privileges::kind_word;
 use crate::scope::{Scope, part_oid};
@@ -54,6 +57,13 @@ pub(super) fn object(scope: &Scope<'_>, class: Oid, object: Oid, part: i64) -> O
         EXTENSION_CATALOG => {
             let extension = catalog.extensions().find(|extension| extension.oid == object)?;
             format!("extension {}", quote_identifier(&extension.name))
+        }
+        PUBLICATION_CATALOG => format!("publication {}", catalog.publication(object)?.name),
+        PUBLICATION_REL_CATALOG | PUBLICATION_NAMESPACE_CATALOG => {
+            let (member, publication) = member_at(catalog, class, object)?;
+            let of = if member.is_schema { NAMESPACE_CATALOG } else { CLASS_CATALOG };
+            let what = self::object(scope, of, member.object, 0)?;
+            format!("publication of {what} in publication {publication}")
         }
         STATISTICS_CATALOG => {
             let statistics = catalog.statistics(object)?;

@@ -11,6 +11,9 @@ use crate::pg_catalog::constraints::{
     DATABASE_CATALOG, EXTENSION_CATALOG, NAMESPACE_CATALOG, OPERATOR_CATALOG, POLICY_CATALOG,
     PROC_CATALOG, REWRITE_CATALOG, STATISTICS_CATALOG, TRIGGER_CATALOG, TYPE_CATALOG,
 };
+use crate::pg_catalog::publications::{
+    PUBLICATION_CATALOG, PUBLICATION_NAMESPACE_CATALOG, PUBLICATION_REL_CATALOG, member_at,
+};
 use crate::pg_catalog::routines::PLPGSQL_EXTENSION;
 use crate::privileges::kind_word;
 use crate::scope::{Scope, part_oid};
@@ -92,6 +95,19 @@ fn identified(scope: &Scope<'_>, class: Oid, object: Oid, part: i64) -> Option<I
             None if object == PLPGSQL_EXTENSION => Identified::global("extension", "plpgsql"),
             None => return None,
         },
+        PUBLICATION_CATALOG => {
+            Identified::global("publication", &catalog.publication(object)?.name)
+        }
+        PUBLICATION_REL_CATALOG | PUBLICATION_NAMESPACE_CATALOG => {
+            let (member, publication) = member_at(catalog, class, object)?;
+            let (kind, name) = match catalog.relation(member.object) {
+                Some(table) => {
+                    ("publication relation", full_name(scope, table.schema, &table.name))
+                }
+                None => ("publication namespace", scope.schema_name(member.object)),
+            };
+            Identified::unnamed(kind, None, format!("{name} in publication {publication}"))
+        }
         STATISTICS_CATALOG => {
             let found = catalog.statistics(object)?;
             let identity = full_name(scope, found.schema, &found.name);

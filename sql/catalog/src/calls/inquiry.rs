@@ -54,9 +54,11 @@ pub(super) fn call(
         "to_regnamespace" => return Some(to_reg(scope, oid::REGNAMESPACE, arguments)),
         "to_regrole" => return Some(to_reg(scope, oid::REGROLE, arguments)),
         "to_regcollation" => return Some(to_reg(scope, oid::REGCOLLATION, arguments)),
-        "pg_relation_is_publishable" => nullable_bool(
-            catalog.relation(object).map(|relation| relation.kind == RelationKind::Table),
-        ),
+        "pg_relation_is_publishable" => {
+            nullable_bool(objects::relation_parts(catalog, object).map(|_| {
+                catalog.relation(object).is_some_and(|one| crate::publications::is_publishable(one))
+            }))
+        }
         "pg_relation_is_updatable" => Datum::Int4(catalog.relation(object).map_or(0, |relation| {
             supported_commands(relation, is_updatable(relation), arguments.boolean(1))
         })),

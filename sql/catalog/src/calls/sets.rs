@@ -53,6 +53,12 @@ pub fn call_set(
                 .collect(),
             _ => Vec::new(),
         },
+        "pg_get_publication_tables" => match arguments {
+            [Datum::Array(names)] => {
+                pg_catalog::publications::pg_get_publication_tables(catalog, &names.elements)?
+            }
+            _ => Vec::new(),
+        },
         "pg_get_keywords" => keywords(),
         "pg_listening_channels" => {
             context.listening_channels().iter().map(|channel| vec![text(channel)]).collect()

@@ -165,10 +165,7 @@ fn relation_row(scope: &Scope<'_>, relation: &Relation) -> Row {
         Datum::Bool(!relation.marks.unpopulated),
         letter(match relation.marks.replica_identity {
             _ if !stored => 'n',
-            ReplicaIdentity::Default => 'd',
-            ReplicaIdentity::Nothing => 'n',
-            ReplicaIdentity::Full => 'f',
-            ReplicaIdentity::Index(_) => 'i',
+            identity => identity.letter(),
         }),
         Datum::Bool(relation.partition.is_some()),
         Datum::Oid(0),

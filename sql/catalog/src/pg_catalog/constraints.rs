@@ -300,6 +300,9 @@ pub fn comments(scope: &Scope<'_>, wanted: Option<Oid>) -> Vec<(Oid, Oid, i32, S
     for extension in scope.catalog.extensions() {
         add(extension.oid, EXTENSION_CATALOG, 0, &extension.comment);
     }
+    for publication in scope.catalog.publications() {
+        add(publication.oid, super::publications::PUBLICATION_CATALOG, 0, &publication.comment);
+    }
     for collation in scope.catalog.collations() {
         add(collation.oid, crate::collations::COLLATION_CATALOG, 0, &collation.comment);
     }

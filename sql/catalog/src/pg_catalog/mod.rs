@@ -7,6 +7,7 @@ mod dependencies;
 mod extensions;
 mod operators;
 pub mod partitions;
+pub(crate) mod publications;
 mod role_dependencies;
 mod roles;
 pub mod routines;
@@ -25,7 +26,7 @@ const IVFFLAT: Oid = 9_960;
 const HNSW: Oid = 9_961;
 
 /// The rows of a `pg_catalog` relation. Rows that fail the query's equality conditions may be left
-/// out. Relations for unimplemented features, such as rules and publications, have only their
+/// out. Relations for unimplemented features, such as rules, have only their
 /// static rows, if any.
 pub fn rows(scope: &Scope<'_>) -> SqlResult<Vec<Row>> {
     let mut rows = base_rows(scope)?;
@@ -71,6 +72,10 @@ fn base_rows(scope: &Scope<'_>) -> SqlResult<Vec<Row>> {
         "pg_statistic_ext" => crate::statistics::pg_statistic_ext(scope),
         "pg_operator" => operators::pg_operator(scope),
         "pg_collation" => crate::collations::pg_collation(scope.catalog),
+        "pg_publication" => publications::pg_publication(scope.catalog),
+        "pg_publication_rel" => publications::pg_publication_rel(scope.catalog),
+        "pg_publication_namespace" => publications::pg_publication_namespace(scope.catalog),
+        "pg_publication_tables" => publications::pg_publication_tables(scope),
         "pg_cast" => operators::pg_cast(scope),
         "pg_aggregate" => operators::pg_aggregate(scope),
         name @ ("pg_ts_config" | "pg_ts_config_map" | "pg_ts_dict" | "pg_ts_template") => {

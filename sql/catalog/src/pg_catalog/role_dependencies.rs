@@ -6,12 +6,13 @@ use super::constraints::{
     AUTHID_CATALOG, CLASS_CATALOG, DATABASE_CATALOG, NAMESPACE_CATALOG, POLICY_CATALOG,
     PROC_CATALOG, TYPE_CATALOG,
 };
+use super::publications::PUBLICATION_CATALOG;
 use crate::descriptor::Grant;
 use crate::scope::{Scope, letter};
 
 /// The rows of `pg_shdepend`, which lists the roles that objects depend on. The objects covered are
-/// the databases themselves, and the current database's schemas, relations, types, functions and
-/// policies.
+/// the databases themselves, and the current database's schemas, relations, types, functions,
+/// publications and policies.
 pub fn pg_shdepend(scope: &Scope<'_>) -> Vec<Row> {
     let catalog = scope.catalog;
     let mut found = std::collections::BTreeSet::new();
@@ -27,6 +28,7 @@ pub fn pg_shdepend(scope: &Scope<'_>) -> Vec<Row> {
     catalog.schemas().for_each(|one| add(NAMESPACE_CATALOG, one.oid, 0, one.owner, &one.grants));
     catalog.user_types().for_each(|one| add(TYPE_CATALOG, one.oid, 0, one.owner, &one.grants));
     catalog.routines().for_each(|one| add(PROC_CATALOG, one.oid, 0, one.owner, &one.grants));
+    catalog.publications().for_each(|one| add(PUBLICATION_CATALOG, one.oid, 0, one.owner, &None));
     for table in scope.user_relations() {
         add(CLASS_CATALOG, table.oid, 0, table.owner, &table.grants);
         table

@@ -31,6 +31,10 @@ impl Descriptor {
                 object.schema,
                 &format!("{}\0{}", object.name, object.class() as Oid),
             )],
+            Descriptor::Publication(publication) => vec![key(b'u', 0, &publication.name)],
+            Descriptor::PublicationMember(member) => {
+                vec![key(b'm', member.publication, &member.object.to_string())]
+            }
             Descriptor::Role(role) => vec![key(b'a', 0, &role.name)],
             Descriptor::Type(user_type) => vec![key(b't', user_type.schema, &user_type.name)],
             Descriptor::Extension(extension) => vec![key(b'e', 0, &extension.name)],

@@ -75,6 +75,9 @@ fn describe_in_database(scope: &Scope<'_>, role: Oid) -> Vec<String> {
             ),
         );
     }
+    for publication in scope.catalog().publications() {
+        note(publication.owner, &None, format!("publication {}", publication.name));
+    }
     for object in scope.catalog().text_search_objects() {
         note(object.owner, &None, text_search::describe(scope, object.oid));
     }

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use catalog::Relation;
+use catalog::publications::RowChange;
 use planner::plan::{PartitionBound, Partitions, Target};
 use types::{Datum, Oid, Row, SqlError, SqlResult, sqlstate};
 
@@ -358,6 +359,7 @@ impl<'a> Writers<'a> {
     ) -> SqlResult<Option<(Row, Bytes)>> {
         let is_named = matches!(destination, Destination::Table(_));
         if !is_named {
+            destination.writer().check_replica_identity(RowChange::Update)?;
             destination.writer().inherit_assigned_columns(&self.table);
         }
         let own_old = destination.as_leaf_row(old);

@@ -16,6 +16,7 @@ use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use catalog::publications::RowChange;
 use planner::plan::{IncomingKey, OutgoingKey, Target, TargetIndex};
 use protocol::transaction::{ConflictClass, Delta, RowDelta};
 use types::{Datum, Row, SqlResult};
@@ -71,6 +72,8 @@ pub struct TableWriter<'a> {
     assigned: RefCell<Vec<i16>>,
     /// The numbers of rows inserted, updated and deleted, in this order.
     written: [Cell<u64>; 3],
+    /// Whether the replica identity was checked for updates, and for deletes.
+    has_identity: [Cell<bool>; 2],
     stamp: u32,
 }
 
@@ -136,6 +139,7 @@ impl<'a> TableWriter<'a> {
             secondary,
             assigned: RefCell::default(),
             written: Default::default(),
+            has_identity: Default::default(),
             stamp: crate::row_versions::stamp(env),
         })
     }
@@ -152,8 +156,13 @@ impl<'a> TableWriter<'a> {
     /// STATEMENT triggers.
     pub fn begin_statement(&self, event: Event, columns: &[i16]) -> SqlResult<()> {
         let relation = &self.target.relation;
-        if event == Event::Update {
-            *self.assigned.borrow_mut() = columns.to_vec();
+        match event {
+            Event::Update => {
+                self.check_replica_identity(RowChange::Update)?;
+                *self.assigned.borrow_mut() = columns.to_vec();
+            }
+            Event::Delete => self.check_replica_identity(RowChange::Delete)?,
+            Event::Insert | Event::Truncate => {}
         }
         if !triggers::any(relation, event) {
             return Ok(());
@@ -162,6 +171,17 @@ impl<'a> TableWriter<'a> {
             return Ok(());
         }
         triggers::before_statement(self.env, relation, event, columns)
+    }
+
+    /// Fails if a publication sends this change without a replica identity. The table that a
+    /// statement names is checked when it begins, and a partition or child at its first row.
+    pub(super) fn check_replica_identity(&self, change: RowChange) -> SqlResult<()> {
+        let checked = &self.has_identity[change as usize];
+        if !checked.get() {
+            self.env.check_replica_identity(self.relation(), change)?;
+            checked.set(true);
+        }
+        Ok(())
     }
 
     /// Registers the AFTER STATEMENT triggers of an event without firing its BEFORE STATEMENT

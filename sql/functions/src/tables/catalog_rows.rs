@@ -262,6 +262,7 @@ pub(super) static ROWS: &[FunctionRow] = &[
     row(5060, "pg_current_xact_id_if_assigned", &[], XID8, STRICT, S, Catalog),
     row(5061, "pg_current_snapshot", &[], PG_SNAPSHOT, STRICT, S, Catalog),
     row(5066, "pg_xact_status", &[XID8], TEXT, STRICT, V, Catalog),
+    FunctionRow { argument_names: &["pubname"], variadic: TEXT, columns: &[("pubid", OID), ("relid", OID), ("attrs", INT2VECTOR), ("qual", PG_NODE_TREE)], kind: FunctionKind::SetReturning, ..row(6119, "pg_get_publication_tables", &[TEXT_ARRAY], RECORD, STRICT, S, CatalogSet) },
     row(6120, "pg_get_replica_identity_index", &[REGCLASS], REGCLASS, STRICT, S, Catalog),
     row(6121, "pg_relation_is_publishable", &[REGCLASS], BOOL, STRICT, S, Catalog),
     row(6173, "pg_get_statisticsobjdef_expressions", &[OID], TEXT_ARRAY, STRICT, S, Catalog),

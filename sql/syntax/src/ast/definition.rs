@@ -591,11 +591,3 @@ pub enum CastContext {
     Assignment,
     Implicit,
 }
-
-#[derive(Debug, Clone, PartialEq)]
-pub struct CreatePublication {
-    pub name: String,
-    pub all_tables: bool,
-    pub tables: Vec<RelationName>,
-    pub options: Vec<OptionItem>,
-}

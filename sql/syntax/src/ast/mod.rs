@@ -9,6 +9,7 @@ mod alteration;
 mod data;
 mod definition;
 mod expression;
+mod publication;
 mod query;
 mod text_search;
 mod type_name;
@@ -18,6 +19,7 @@ pub use alteration::*;
 pub use data::*;
 pub use definition::*;
 pub use expression::*;
+pub use publication::*;
 pub use query::*;
 pub use text_search::*;
 pub use type_name::*;
@@ -163,6 +165,7 @@ pub enum Statement {
     CreateDefinition(CreateDefinition),
     CreateCast(CreateCast),
     CreatePublication(CreatePublication),
+    AlterPublication(AlterPublication),
     AlterTable(AlterTable),
     /// `ALTER ... RENAME TO`.
     Rename(RenameObject),

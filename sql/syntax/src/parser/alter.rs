@@ -127,6 +127,11 @@ impl Parser<'_> {
         let if_exists = object_type == ObjectType::Statistics && self.if_exists()
             || object_type == ObjectType::Policy && self.if_exists();
         let object = self.object_reference(object_type)?;
+        if let (ObjectType::Publication, ObjectReference::Name(name)) = (object_type, &object)
+            && !self.at_any(&["rename", "owner"])
+        {
+            return self.alter_publication(name.name().to_owned());
+        }
         if let Some(statement) =
             self.generic_alteration(object_type, object.clone(), if_exists, location)?
         {

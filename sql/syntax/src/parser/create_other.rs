@@ -683,20 +683,4 @@ impl Parser<'_> {
         };
         Ok(Statement::CreateCast(CreateCast { source, target, method, context }))
     }
-
-    fn create_publication(&mut self) -> Parse<Statement> {
-        self.expect("publication")?;
-        let name = self.column_name()?;
-        let mut publication =
-            CreatePublication { name, all_tables: false, tables: Vec::new(), options: Vec::new() };
-        if self.accept_words(&["for", "all", "tables"]) {
-            publication.all_tables = true;
-        } else if self.accept_words(&["for", "table"]) {
-            publication.tables = self.comma_list(Self::relation)?;
-        }
-        if self.accept("with") {
-            publication.options = self.definition_list()?;
-        }
-        Ok(Statement::CreatePublication(publication))
-    }
 }

@@ -118,6 +118,10 @@ impl Parser<'_> {
                 self.expect("language")?;
                 Ok(ObjectReference::Transform { type_name, language: self.column_name()? })
             }
+            Publication => {
+                let location = self.location();
+                Ok(ObjectReference::Name(ObjectName { parts: vec![self.column_name()?], location }))
+            }
             LargeObject => self.number().map(ObjectReference::LargeObject),
             _ => self.object_name().map(ObjectReference::Name),
         }

@@ -17,6 +17,7 @@ mod infix;
 mod json_xml;
 mod names;
 mod privileges;
+mod publication;
 mod query;
 mod session;
 mod statement;
