@@ -103,6 +103,7 @@ impl Instance {
         // An ANALYZE in the background would make plans, and so the order of rows, depend on
         // timing.
         server.args(["-c", "autovacuum=off"]);
+        server.args(["-c", "wal_level=logical"]);
         // SIGINT is PostgreSQL's fast shutdown.
         Instance::spawn(&mut server, Signal::INT, port, folder)
     }
