@@ -68,6 +68,10 @@ pub struct GatewayConfig {
     /// forwards the request to other clusters, because a proxy may have routed it to the wrong
     /// cluster.
     pub forward_encrypted_cancel: Option<ForwardCancel>,
+    /// Serves the replication connections, if they do not go to the ordinary query processors. A
+    /// stream never reaches a transaction boundary, so it would keep its processor from being
+    /// recycled.
+    pub replication: Option<Arc<dyn session::QueryProcessor>>,
 }
 
 /// The maximum length of a startup packet, as in PostgreSQL.
@@ -106,6 +110,7 @@ impl Default for GatewayConfig {
             process_ids: session::process_ids(1),
             forward_cancel: None,
             forward_encrypted_cancel: None,
+            replication: None,
         }
     }
 }

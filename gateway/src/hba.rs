@@ -88,7 +88,7 @@ enum NameMatcher {
     SameUser,
     /// Matches if the user is a member of the role that has the same name as the database.
     SameRole,
-    /// Matches nothing, because replication connections are not supported.
+    /// Matches nothing, because it is for physical replication, which is not supported.
     Replication,
     MemberOf(String),
     Pattern(Regex),

@@ -493,6 +493,7 @@ async fn log_in(
     let mut state = SessionState::new(process_id, database, startup.user.clone(), role.oid);
     state.database_oid = terms.oid;
     state.protocol_minor = startup.minor;
+    state.is_replication = startup.is_replication;
     state.client = Some(info.address);
     state.tls = peer.tls.take().filter(|_| !info.is_in_process).map(|encryption| encryption.name);
     state.started_at = now;
@@ -609,7 +610,8 @@ async fn serve_session(shared: &Shared, admitted: Admitted) {
     let mut session_start = SessionStart::NewSession;
     let mut quick_returns = 0;
     loop {
-        let processor = shared.route.current();
+        let dedicated = shared.config.replication.clone().filter(|_| state.is_replication);
+        let processor = dedicated.unwrap_or_else(|| shared.route.current());
         let began = Instant::now();
         let served = AssertUnwindSafe(async {
             processor.serve(connection, state, session.handle.clone(), session_start).await

@@ -29,6 +29,8 @@ pub struct Startup {
     pub newer: bool,
     pub user: String,
     pub database: Option<String>,
+    /// The client asked for a logical replication connection.
+    pub is_replication: bool,
     /// Run-time parameters, in the order in which they apply. They are not yet validated.
     pub settings: Vec<(String, String)>,
     /// The `_pq_.` protocol options that the client sent. The server supports none.
@@ -113,7 +115,7 @@ fn decode_startup(code: u32, body: &[u8]) -> Result<Startup, SqlError> {
                 startup.database = Some(truncate_name(value)).filter(|name| !name.is_empty())
             }
             "options" => options = Some(value),
-            "replication" => refuse_replication(value)?,
+            "replication" => startup.is_replication = is_logical_replication(value)?,
             _ if name.starts_with("_pq_.") => startup.unknown_options.push(name.to_owned()),
             _ => settings.push((name.to_owned(), value.to_owned())),
         }
@@ -152,11 +154,13 @@ fn truncate_name(name: &str) -> String {
     name[..name.floor_char_boundary(MAXIMUM_NAME_BYTES)].to_owned()
 }
 
-fn refuse_replication(value: &str) -> Result<(), SqlError> {
+fn is_logical_replication(value: &str) -> Result<bool, SqlError> {
     match value.to_ascii_lowercase().as_str() {
-        "false" | "off" | "no" | "0" => Ok(()),
-        "true" | "on" | "yes" | "1" | "database" => {
-            Err(fatal(sqlstate::FEATURE_NOT_SUPPORTED, "replication connections are not supported"))
+        "false" | "off" | "no" | "0" => Ok(false),
+        "database" => Ok(true),
+        "true" | "on" | "yes" | "1" => {
+            Err(fatal(sqlstate::FEATURE_NOT_SUPPORTED, "physical replication is not supported")
+                .hint("Connect with replication=database for logical replication."))
         }
         _ => Err(fatal(
             sqlstate::INVALID_PARAMETER_VALUE,

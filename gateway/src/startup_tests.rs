@@ -91,7 +91,8 @@ fn malformed_startup_packets_get_expected_sqlstates() {
     let mut invalid = good.clone();
     invalid[9] = 0xff;
     assert_eq!(refusal(&invalid).sqlstate(), "22021");
-    let replication = packet(3 << 16, &[("user", "a"), ("replication", "database")]);
+    assert!(startup(3 << 16, &[("user", "a"), ("replication", "database")]).is_replication);
+    let replication = packet(3 << 16, &[("user", "a"), ("replication", "true")]);
     assert_eq!(refusal(&replication).sqlstate(), "0A000");
     let replication = packet(3 << 16, &[("user", "a"), ("replication", "maybe")]);
     assert_eq!(refusal(&replication).sqlstate(), "22023");

@@ -6,3 +6,4 @@ pub mod lock_network;
 pub mod node_view;
 pub mod peers;
 pub mod processors;
+pub mod slots;

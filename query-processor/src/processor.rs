@@ -10,11 +10,12 @@ use pgwire::messages::startup::{BackendKeyData, SecretKey};
 use protocol::journal::BoxFuture;
 use session::state::ServerInfo;
 use session::{ClientConnection, Served, SessionHandle, SessionStart, SessionState, StopReason};
-use types::{Severity, SqlError, SqlResult};
+use types::{Severity, SqlError, SqlResult, sqlstate};
 
 use crate::execution::identity::role_to_set;
 use crate::protocol::run_session;
 use crate::services::Services;
+use crate::services::slots::may_replicate;
 use crate::session::Session;
 use crate::session::handover::restore_state;
 use crate::session::output::{send_error, send_reports};
@@ -162,6 +163,17 @@ fn assume_starting_role(services: &Services, state: &mut SessionState) -> SqlRes
     Ok(())
 }
 
+/// A replication connection needs a role with the REPLICATION attribute.
+fn check_replication(services: &Services, state: &SessionState) -> SqlResult<()> {
+    if !state.is_replication
+        || may_replicate(&*services.latest_shared_catalog()?, state.session_user_oid)
+    {
+        return Ok(());
+    }
+    Err(SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, "permission denied to start WAL sender")
+        .detail("Only roles with the REPLICATION attribute may start a WAL sender process."))
+}
+
 pub async fn serve(
     services: Arc<Services>,
     connection: Box<ClientConnection>,
@@ -184,7 +196,9 @@ pub async fn serve(
     let (warnings, role_error) = match session_start {
         SessionStart::NewSession => (
             starting_settings(&services, &mut state),
-            assume_starting_role(&services, &mut state).err(),
+            check_replication(&services, &state)
+                .and_then(|()| assume_starting_role(&services, &mut state))
+                .err(),
         ),
         SessionStart::Resumed => (Vec::new(), None),
     };

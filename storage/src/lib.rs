@@ -20,7 +20,8 @@
 //! 3. Storage does not fsync on the commit path. The journals keep every transaction until storage
 //!    reports it durable. A background thread flushes once a second while transactions are applied.
 //! 4. A read below the *horizon* is rejected. The horizon trails the watermark by the retention
-//!    period and never passes a snapshot pin. It advances before any version is removed.
+//!    period and never passes a snapshot pin or a replication slot. It advances before any version
+//!    is removed.
 //! 5. A scan reads one snapshot of the engine, unaffected by concurrent applies.
 //! 6. Before cluster version 3, the engine stores each pair as a row of its own, and superseded
 //!    versions are in `History`. See [`Storage::follow_version`].

@@ -37,6 +37,8 @@ pub fn is_archived(key: &[u8]) -> bool {
         Some(NODE_TABLE | NOTIFICATION_TABLE | LOCK_TABLE | BACKUP_TABLE | CLUSTER_EVENT_TABLE) => {
             false
         }
+        // A replication slot is a position in this cluster's own journals.
+        Some(protocol::key::SLOT_TABLE) => false,
         Some(REPLICATION_TABLE) => key == prefix(REPLICATION_TABLE, PRIMARY_INDEX),
         Some(SEQUENCE_TABLE) if key.starts_with(&prefix(SEQUENCE_TABLE, PRIMARY_INDEX)) => {
             key.get(PREFIX_BYTES) != Some(&TEMPORARY_RANGE_TAG)

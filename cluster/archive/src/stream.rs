@@ -88,13 +88,15 @@ pub fn earliest(mut one: Positions, other: Positions) -> Positions {
 pub enum Holder {
     Backup,
     Standbys,
+    Slots,
 }
 
-/// Keeps a node's journals from trimming entries that a `Holder` (the backup or the standbys) has
-/// not read yet. Until a holder first calls [`Retention::set`], it is assumed to need every entry.
+/// Keeps a node's journals from trimming entries that a `Holder` has not read yet. Until the backup
+/// and the standbys first call [`Retention::set`], they are assumed to need every entry. So the
+/// replication slots must call it before both have.
 pub struct Retention {
     journals: Arc<journal::Node>,
-    needed: Mutex<[Option<Positions>; 2]>,
+    needed: Mutex<[Option<Positions>; 3]>,
 }
 
 impl Retention {
@@ -102,7 +104,7 @@ impl Retention {
     /// trimmed.
     pub fn new(journals: Arc<journal::Node>) -> Arc<Retention> {
         journals.retain_after(Some(&Positions::new()));
-        let needed = Mutex::new([Some(Positions::new()), Some(Positions::new())]);
+        let needed = Mutex::new([Some(Positions::new()), Some(Positions::new()), None]);
         Arc::new(Retention { journals, needed })
     }
 

@@ -107,7 +107,7 @@ async fn login_checks_database_settings_and_protocol_version() {
     assert_eq!(raw.fatal().await.1, "role \"ghost\" does not exist");
     let mut raw = open(0, &[("user", "ann"), ("nonsense", "1")]).await;
     assert_eq!(raw.fatal().await.0, "42704");
-    let mut raw = open(0, &[("user", "ann"), ("replication", "database")]).await;
+    let mut raw = open(0, &[("user", "ann"), ("replication", "true")]).await;
     assert_eq!(raw.fatal().await.0, "0A000");
     let parameters = [("user", "ann"), ("DateStyle", "ISO"), ("options", "-c work_mem=1")];
     let mut raw = open(0, &parameters).await;

@@ -53,6 +53,8 @@ pub struct SessionState {
     pub last_statement: Option<LastStatement>,
     /// Properties of the gateway that admitted the session; `None` in an internal session.
     pub server: Option<ServerInfo>,
+    /// The client connected with `replication=database`, and may send replication commands.
+    pub is_replication: bool,
 }
 
 /// Properties of the gateway that admitted a session. Times are microseconds since 2000-01-01 UTC.
@@ -185,6 +187,7 @@ impl SessionState {
             random: None,
             last_statement: None,
             server: None,
+            is_replication: false,
         }
     }
 }

@@ -213,6 +213,14 @@ pub struct StartOptions {
     /// copies its rows again [default: 1GiB, or the size of storage if larger]
     #[arg(long, env = "QUORATE_MAX_JOURNAL_RETENTION", value_parser = parse_size, value_name = "SIZE", help_heading = "Tuning")]
     pub max_journal_retention: Option<u64>,
+    /// Maximum size of the journal kept for logical replication slots. A slot that falls further
+    /// behind is invalidated.
+    #[arg(long, env = "QUORATE_MAX_SLOT_RETENTION", default_value = "10GiB", value_parser = parse_size, value_name = "SIZE", help_heading = "Tuning")]
+    pub max_slot_retention: u64,
+    /// How far a logical replication slot may fall behind before it is invalidated. Old row
+    /// versions are kept for that long.
+    #[arg(long, env = "QUORATE_MAX_SLOT_AGE", default_value = "3d", value_parser = units::time_between("5s", "365d"), value_name = "TIME", help_heading = "Tuning")]
+    pub max_slot_age: Duration,
     /// Maximum number of client connections; further ones are refused (53300).
     #[arg(
         long,

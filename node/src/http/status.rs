@@ -32,6 +32,7 @@ pub use self::disk::DiskSamples;
 use self::disk::is_unusable;
 use crate::server::access::Access;
 use crate::sql::processors::Processors;
+use crate::sql::slots::SlotKeeper;
 
 /// The bucket bounds of histograms in `/metrics`, in seconds.
 const BUCKETS: &[f64] = &[
@@ -67,6 +68,7 @@ pub struct NodeStatus {
     pub member: Arc<Member>,
     pub backup: Arc<BackupService>,
     pub replication: Arc<Replication>,
+    pub slots: Arc<SlotKeeper>,
     pub access: Arc<Access>,
     pub space: Arc<SpaceGuard>,
     pub disk: DiskSamples,
@@ -293,6 +295,7 @@ impl NodeStatus {
         messages.extend(backup.warnings.iter().map(|warning| format!("Backup: {warning}.")));
         let replication = self.replication.status();
         messages.extend(replication.warnings());
+        messages.extend(self.slots.warnings());
         StatusDocument {
             state: self.not_ready().unwrap_or_else(|| "ready".to_owned()),
             version: env!("CARGO_PKG_VERSION").to_owned(),

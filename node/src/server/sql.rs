@@ -71,6 +71,7 @@ fn make_services(server: &Server) -> Result<Arc<Services>, Exit> {
         replication: status.replication.clone(),
         access: status.access.clone(),
         locks: server.locks.clone(),
+        slots: status.slots.clone(),
         start: uuid::Uuid::new_v4().as_u64_pair().0,
     };
     let slow_millis =
@@ -137,6 +138,7 @@ fn open_gateway(
             process_ids: session::process_ids(services.node.number()),
             forward_cancel: Some(peers::forward_cancel(services.clone())),
             forward_encrypted_cancel: Some(peers::cancel_in_other_clusters(replication.clone())),
+            replication: Some(Arc::new(query_processor::Processor::new(services.clone()))),
             ..GatewayConfig::default()
         };
         let directory = Arc::new(CatalogDirectory::new(services.clone()));

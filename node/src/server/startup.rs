@@ -26,6 +26,7 @@ use super::{Server, SqlListeners, backup, identity, rejoin_options, removed, sta
 use crate::cli::StartOptions;
 use crate::http::check::CheckService;
 use crate::http::{self, NodeStatus, Phase, token};
+use crate::sql::slots::{SlotConfig, SlotKeeper};
 
 impl Server {
     /// Opens the node's listeners, data directory and components. Returns `None` if a stop signal
@@ -82,7 +83,9 @@ impl Server {
             reader_addr,
             &rpc,
         )?;
+        let slots = start_slots(&options, &directory, &member, &replication, &space, &retention);
         let status = Arc::new(NodeStatus {
+            slots,
             phase: AtomicU8::new(Phase::Starting as u8),
             started,
             cluster_id: directory.identity.cluster_id.to_string(),
@@ -124,6 +127,26 @@ impl Server {
         server.serve_http(http_listener, token)?;
         Ok(Some((server, listeners.sql)))
     }
+}
+
+fn start_slots(
+    options: &StartOptions,
+    directory: &DataDirectory,
+    member: &Arc<Member>,
+    replication: &Arc<replication::Replication>,
+    space: &Arc<SpaceGuard>,
+    retention: &Arc<Retention>,
+) -> Arc<SlotKeeper> {
+    SlotKeeper::start(SlotConfig {
+        cluster: directory.identity.cluster_id,
+        member: member.clone(),
+        replication: replication.clone(),
+        space: space.clone(),
+        retention: retention.clone(),
+        max_bytes: options.max_slot_retention,
+        max_age: options.max_slot_age,
+        serves_sql: directory.identity.role.serves_sql(),
+    })
 }
 
 /// Prepares storage before the journals are opened. A joining node fetches a copy of the rows, and

@@ -12,11 +12,15 @@ use protocol::key::ShardMap;
 use protocol::storage::ReadStorage;
 use protocol::{ClusterVersion, JournalId, ShardId, TableId, Timestamp};
 use query_processor::jobs::garbage::GarbageCollector;
+use query_processor::services::slots::CommitBatch;
+use query_processor::services::slots::record::CommitPosition;
+use query_processor::services::slots::sweep::SlotLimits;
 use query_processor::{NodeView, Start};
 use replication::Replication;
-use types::{Array, Datum, oid};
+use types::{Array, Datum, SqlResult, oid};
 
 use crate::server::access::Access;
+use crate::sql::slots::SlotKeeper;
 
 /// The rows read per batch when a table's size is estimated.
 const SAMPLED_ROWS: usize = 1_000;
@@ -38,6 +42,7 @@ pub struct View {
     pub replication: Arc<Replication>,
     pub access: Arc<Access>,
     pub locks: Arc<dyn locks::Router>,
+    pub slots: Arc<SlotKeeper>,
     /// A random number that differs each time the node's process starts.
     pub start: u64,
 }
@@ -239,6 +244,18 @@ impl NodeView for View {
     fn reader_begins(&self) -> Timestamp {
         self.pusher.renew_if_expiring(self.storage.watermark());
         self.pusher.reader_begins()
+    }
+
+    fn commit_position(&self) -> SqlResult<CommitPosition> {
+        Ok(self.slots.position())
+    }
+
+    fn read_commits(&self, after: &CommitPosition) -> SqlResult<CommitBatch> {
+        self.slots.read(after)
+    }
+
+    fn slot_limits(&self) -> Option<SlotLimits> {
+        self.slots.limits()
     }
 
     fn rows_dropped(&self, prefixes: Vec<Vec<u8>>) {

@@ -10,6 +10,7 @@ pub(crate) mod environment;
 pub(crate) mod explain;
 pub(crate) mod expression_statistics;
 pub(crate) mod expressions;
+pub(crate) mod feed;
 pub(crate) mod identity;
 pub(crate) mod large_objects;
 pub(crate) mod literals;

@@ -330,6 +330,14 @@ impl SystemContext for StatementEnvironment {
         super::ddl::events::visible_rows(self)
     }
 
+    fn replication_slots(&self) -> SqlResult<Vec<Vec<Datum>>> {
+        super::feed::views::slots(self)
+    }
+
+    fn replication_senders(&self) -> SqlResult<Vec<Vec<Datum>>> {
+        super::feed::views::senders(self)
+    }
+
     fn large_object_list(&self, only: Option<Oid>) -> SqlResult<Vec<LargeObject>> {
         Store::new(self).objects(only)
     }

@@ -31,6 +31,7 @@ pub mod garbage;
 pub mod restored;
 mod rewrite;
 pub(crate) mod schema_change;
+mod slots;
 mod staged;
 pub(crate) mod system_session;
 mod vector_lists;
@@ -52,11 +53,13 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A job that makes no progress for this long is taken over.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Starts this node's background jobs: catalog migration, vector index maintenance, and the worker
-/// for schema changes. They run until `services` is dropped.
+/// Starts this node's background jobs: catalog migration, vector index maintenance, the upkeep of
+/// replication slots, and the worker for schema changes.
+/// They run until `services` is dropped.
 pub fn start(services: &Arc<Services>) {
     catalog_migration::start(services);
     vector_lists::start(services);
+    slots::start(services);
     let weak: Weak<Services> = Arc::downgrade(services);
     services.spawn(async move {
         let mut worker = Worker::default();

@@ -25,11 +25,12 @@ use crate::services::Services;
 use crate::services::node::ProcessorConfig;
 use crate::services::notifications::ListenAction;
 use crate::services::sequences::{OrderedRequest, ValueRange};
+use crate::services::slots::record::CommitPosition;
 use crate::session::handover::MAXIMUM_MOVED_CURSOR_BYTES;
 use crate::statistics::usage::Counted;
 
 /// The version of the messages in this file.
-const NUMBER: u32 = 11;
+const NUMBER: u32 = 12;
 /// The maximum size of a message. It leaves room to commit a row of the maximum size, or to read
 /// several such rows.
 pub const MAXIMUM_MESSAGE_BYTES: usize = 1 << 30;
@@ -339,6 +340,10 @@ pub enum Request {
     /// database and a query id. If it is `None`, resets the statistics of all tables and databases
     /// instead. Response: `()`.
     ResetUsage { statements: Option<(Oid, Oid, i64)> },
+    /// Reads the node's place in the commit stream. Response: `Result<CommitPosition, WireError>`.
+    CommitPosition,
+    /// Reads commits from the journals. Response: `Result<CommitBatch, WireError>`.
+    ReadCommits { after: CommitPosition },
 }
 
 impl Request {
@@ -364,6 +369,8 @@ impl Request {
                 | ChangedRows { .. }
                 | Channels { .. }
                 | NotificationUsage
+                | Request::CommitPosition
+                | Request::ReadCommits { .. }
         )
     }
 }

@@ -7,12 +7,14 @@ use protocol::adjudication::Commit;
 use protocol::journal::BoxFuture;
 use protocol::transaction::{CommitRequest, Outcome, Refusal, TransactionStatus};
 use protocol::{ClusterVersion, TableId, Timestamp, TransactionId};
-use types::Datum;
+use types::{Datum, SqlResult};
 
-use crate::process::messages::{AsyncRequest, Request};
+use crate::process::messages::{AsyncRequest, Request, WireError};
 use crate::process::remote_locks::RemoteRouter;
 use crate::process::rpc::RpcClient;
 use crate::services::node::NodeView;
+use crate::services::slots::CommitBatch;
+use crate::services::slots::record::CommitPosition;
 
 pub struct RemoteCommit {
     pub rpc: Arc<RpcClient>,
@@ -110,6 +112,17 @@ impl NodeView for RemoteNodeView {
             // Ignore a failure: if the node is unreachable, this process is about to exit.
             let _ = rpc.call_async::<()>(&AsyncRequest::Metrics { entries: Vec::new() }).await;
         })
+    }
+
+    fn commit_position(&self) -> SqlResult<CommitPosition> {
+        let answer: Result<_, WireError> = self.rpc.call(&Request::CommitPosition)?;
+        Ok(answer?)
+    }
+
+    fn read_commits(&self, after: &CommitPosition) -> SqlResult<CommitBatch> {
+        let request = Request::ReadCommits { after: after.clone() };
+        let answer: Result<_, WireError> = self.rpc.call(&request)?;
+        Ok(answer?)
     }
 
     fn rows_dropped(&self, prefixes: Vec<Vec<u8>>) {

@@ -112,7 +112,17 @@ fn answer(child: &Arc<Child>, socket: &RpcSocket, request: Request) -> io::Resul
         Request::RowsDropped { prefixes } => {
             respond(services, &services.node.rows_dropped(prefixes))
         }
-        Request::Sessions => respond(services, &SessionSource::sessions(&*child.processes)),
+        Request::Sessions => {
+            // The node's own process serves the replication connections.
+            let mut sessions = services.activity.shown();
+            sessions.retain(|session| services.registry.contains(session.process_id));
+            sessions.extend(SessionSource::sessions(&*child.processes));
+            respond(services, &sessions)
+        }
+        Request::CommitPosition => respond(services, &sql_to_wire(services.node.commit_position())),
+        Request::ReadCommits { after } => {
+            respond(services, &sql_to_wire(services.node.read_commits(&after)))
+        }
         Request::ChangedRows { table } => {
             respond(services, &services.shared.monitor.changed_rows(table))
         }

@@ -7,6 +7,7 @@
 mod body;
 mod extended_query;
 mod function_call;
+mod replication;
 mod simple_query;
 
 use std::panic::AssertUnwindSafe;
@@ -108,6 +109,9 @@ async fn close_session(mut session: Session) -> Served {
     let is_abandoned = session.client.is_disconnected() && !session.client.is_terminated();
     session.live.counters().add(Counter::SessionsAbandoned, is_abandoned.into());
     roll_back(&mut session);
+    if session.is_replication() {
+        Box::pin(replication::end_session(&mut session)).await;
+    }
     let connection = session.client.take_connection();
     drop(session);
     connection.close().await;

@@ -26,6 +26,9 @@ use crate::wire::{self, Format};
 /// transaction control.
 pub async fn query_message(session: &mut Session, text: Arc<str>) {
     session.portals.remove("");
+    if session.is_replication() && Box::pin(super::replication::run_command(session, &text)).await {
+        return;
+    }
     let (begins, position) = (!session.block.is_open(), session.client.position());
     let mut left = RETRY_BUDGET;
     loop {

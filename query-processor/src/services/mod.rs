@@ -23,6 +23,7 @@ pub(crate) mod overlay;
 pub mod peers;
 pub mod scram;
 pub(crate) mod sequences;
+pub mod slots;
 pub(crate) mod snapshots;
 pub(crate) mod staged;
 pub(crate) mod statistics_cache;

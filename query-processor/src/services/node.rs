@@ -7,6 +7,11 @@ use std::time::Duration;
 use protocol::journal::BoxFuture;
 use protocol::{ClusterVersion, TableId, Timestamp};
 use serde::{Deserialize, Serialize};
+use types::SqlResult;
+
+use crate::services::slots::CommitBatch;
+use crate::services::slots::record::CommitPosition;
+use crate::services::slots::sweep::SlotLimits;
 
 /// The operator's configuration of a query processor.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -128,6 +133,18 @@ pub trait NodeView: Send + Sync {
     /// Schedules the rows under these prefixes for deletion, once the watermark has passed the
     /// transaction that dropped them.
     fn rows_dropped(&self, prefixes: Vec<Vec<u8>>);
+
+    /// The place in the commit stream that local storage has reached.
+    fn commit_position(&self) -> SqlResult<CommitPosition>;
+
+    /// Reads a limited number of the commits after `after` from the journals. Blocks on the disk.
+    fn read_commits(&self, after: &CommitPosition) -> SqlResult<CommitBatch>;
+
+    /// How far this node lets a replication slot fall behind. `None` if it knows no slots, and in a
+    /// query processor process.
+    fn slot_limits(&self) -> Option<SlotLimits> {
+        None
+    }
 }
 
 /// Bounds on one transaction.

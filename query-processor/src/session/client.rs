@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use planner::plan::OutputColumn;
-use session::connection::{Frame, FrameError};
+use session::connection::{Exchanged, Frame, FrameError};
 use session::{ClientConnection, SessionHandle};
 use types::charset::Charset;
 use types::{Severity, SqlError, SqlResult, sqlstate};
@@ -85,6 +85,11 @@ impl Client {
     /// Waits for more input. Yields `false` at the end of the stream.
     pub fn read_more(&mut self) -> impl Future<Output = std::io::Result<bool>> {
         self.connection.read_more()
+    }
+
+    /// Sends output and reads input, until one of the two completes.
+    pub fn exchange(&mut self) -> impl Future<Output = std::io::Result<Exchanged>> {
+        self.connection.exchange(true)
     }
 
     /// Whether to keep reading the socket while a statement runs, in order to notice a disconnect.

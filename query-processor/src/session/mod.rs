@@ -147,6 +147,10 @@ impl Session {
         self.initial_state.process_id
     }
 
+    pub fn is_replication(&self) -> bool {
+        self.initial_state.is_replication
+    }
+
     /// Updates `in_hot_standby`, and with it the default access mode, from the cluster's current
     /// role. Does nothing inside a transaction.
     pub fn follow_cluster_role(&self) {

@@ -11,7 +11,7 @@ mod maintenance;
 mod online_ddl;
 pub(crate) mod prepare;
 mod set;
-mod snapshots;
+pub(crate) mod snapshots;
 mod transaction_control;
 
 use std::collections::VecDeque;

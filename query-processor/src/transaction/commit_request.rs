@@ -29,6 +29,7 @@ impl Transaction {
     /// already staged for a large transaction are left out. The caller must ensure that no
     /// statement is running.
     pub fn commit_request(&self) -> CommitRequest {
+        let rewritten = self.tables.rewritten_and_written();
         let inner = &mut *self.inner.lock();
         let has_written = !inner.writes.is_empty() || inner.has_staged;
         let bytes = inner.writes.user_size().bytes + inner.writes.system_size().bytes;
@@ -55,6 +56,11 @@ impl Transaction {
         {
             let marker = crate::services::commit::export_markers::loaded_since(since);
             request.writes.insert(&marker);
+        }
+        if self.first_cluster_version >= protocol::ClusterVersion::V3 {
+            for table in rewritten {
+                request.writes.insert(&crate::services::commit::export_markers::written(table));
+            }
         }
         let read = |key| Check { key, class: ConflictClass::Read };
         // Make the commit fail if a garbage collector has deleted the rows that this transaction

@@ -358,6 +358,16 @@ pub trait SystemContext: EvalContext {
         Ok(Vec::new())
     }
 
+    /// The rows of `pg_replication_slots`.
+    fn replication_slots(&self) -> SqlResult<Vec<Vec<Datum>>> {
+        Ok(Vec::new())
+    }
+
+    /// The rows of `pg_stat_replication`.
+    fn replication_senders(&self) -> SqlResult<Vec<Vec<Datum>>> {
+        Ok(Vec::new())
+    }
+
     /// Returns the rows of a system relation whose contents come from the node rather than from the
     /// catalog; `None` if there is no such relation. The relations are those of schema `sys`,
     /// `pg_hba_file_rules`, `pg_stat_statements` and `relation_use`. The `pg_stat_*_tables` views

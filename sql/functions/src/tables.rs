@@ -38,6 +38,7 @@ mod operator_type_rows;
 mod patterns_rows;
 mod ranges_rows;
 mod regular_expression_functions_rows;
+mod replication_rows;
 mod row;
 mod series_rows;
 mod strings_rows;
@@ -81,6 +82,7 @@ static FUNCTION_TABLES: &[&[FunctionRow]] = &[
     mathematics_rows::ROWS,
     patterns_rows::ROWS,
     regular_expression_functions_rows::ROWS,
+    replication_rows::ROWS,
     series_rows::ROWS,
     strings_rows::ROWS,
     system_rows::ROWS,

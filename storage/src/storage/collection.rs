@@ -5,20 +5,26 @@ use std::sync::Arc;
 
 use parking_lot::MutexGuard;
 use protocol::Timestamp;
+use protocol::key::{PRIMARY_INDEX, SLOT_TABLE, prefix};
+use protocol::storage::{Direction, ReadStorage};
 use runtime::fault_injection::{Mark, reached};
 
 use super::{Storage, Writer};
 use crate::collect::{REMOVALS_PER_STEP, collect_outcomes, collect_versions, take_undo};
 use crate::engine::{EngineError, Space, WriteBatch};
-use crate::layout::{HORIZON_KEY, encode_timestamp};
+use crate::layout::{HORIZON_KEY, encode_timestamp, split_latest};
 use crate::range_deletions::RangeDeletion;
 
 impl Storage {
     /// Collects garbage until none is due or `most` items are removed. Returns the number removed.
     pub fn collect(&self, most: u64) -> Result<u64, EngineError> {
+        let limit = match self.needed_by_slots() {
+            Err(EngineError::Unavailable(_)) => return Ok(0),
+            other => other.inspect_err(|error| self.note(error))?,
+        };
         let mut removed = 0;
         while removed < most {
-            let Some(step) = self.collect_step().inspect_err(|error| self.note(error))? else {
+            let Some(step) = self.collect_step(limit).inspect_err(|error| self.note(error))? else {
                 break;
             };
             self.metrics.collected_versions.increment(step);
@@ -30,13 +36,29 @@ impl Storage {
         Ok(removed)
     }
 
+    /// The oldest timestamp at which a replication slot may read. A slot that is not applied yet
+    /// starts above the watermark.
+    fn needed_by_slots(&self) -> Result<Timestamp, EngineError> {
+        let mut oldest = ReadStorage::watermark(self);
+        let [start, end] =
+            [PRIMARY_INDEX, PRIMARY_INDEX + 1].map(|index| prefix(SLOT_TABLE, index));
+        let mut slots = self.engine.view().live_range(&start, &end, Direction::Ascending, oldest);
+        while let Some((_, stored)) = slots.next()? {
+            if let Some(needed) = split_latest(stored)?.1.and_then(<[u8]>::first_chunk) {
+                oldest = oldest.min(Timestamp(u64::from_be_bytes(*needed)));
+            }
+        }
+        Ok(oldest)
+    }
+
     /// Runs one step of garbage collection, and returns the number of items removed. Returns `None`
-    /// if there is nothing to collect yet.
-    fn collect_step(&self) -> Result<Option<u64>, EngineError> {
+    /// if there is nothing to collect yet. The horizon does not pass `limit`.
+    fn collect_step(&self, limit: Timestamp) -> Result<Option<u64>, EngineError> {
         let mut writer = self.writer.lock();
         let watermark = writer.applied.watermark;
         let until = watermark.minus_nanos(self.options.outcome_retention_nanos);
-        let horizon = self.horizon.advance(watermark.minus_nanos(self.options.retention_nanos));
+        let horizon =
+            self.horizon.advance(watermark.minus_nanos(self.options.retention_nanos).min(limit));
         let engine = self.engine.as_ref();
         let step = if writer.versions.is_due(horizon) {
             collect_versions(engine, &mut writer.versions, horizon)?

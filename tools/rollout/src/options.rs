@@ -60,6 +60,8 @@ pub const CLASSES: &[(&str, Class)] = &[
     ("max-clock-offset", Class::Tuning),
     ("max-journal-retention", Class::Tuning),
     ("max-memory", Class::Tuning),
+    ("max-slot-age", Class::Tuning),
+    ("max-slot-retention", Class::Tuning),
     ("min-election-timeout", Class::Tuning),
     ("qp-isolation", Class::Tuning),
     ("qp-max", Class::Tuning),

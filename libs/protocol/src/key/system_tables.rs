@@ -53,6 +53,11 @@ system_tables! {
     /// The key space for range tombstones; see [`range_deletion_key`](super::range_deletion_key).
     /// No rows are ever stored in this table.
     RANGE_DELETION_TABLE = 21;
+    /// Logical replication slots, from cluster version 3. A row starts with a big-endian timestamp,
+    /// which storage keeps readable.
+    SLOT_TABLE = 22;
+    /// The position of each subscription. It exists from cluster version 3.
+    SUBSCRIPTION_TABLE = 24;
 }
 
 /// A secondary index of a system table. The discriminant combines the table and the index number,
@@ -94,6 +99,9 @@ pub enum SystemIndex {
     /// a failover, the former primary needs this time to export the commits that the new primary
     /// never received.
     LoadedSinceMarkers = index_of(REPLICATION_TABLE, 0x22),
+    /// Marks the tables that a transaction both rewrites and writes to. Logical decoding finds those
+    /// writes by comparing the table's two copies.
+    WrittenMarkers = index_of(REPLICATION_TABLE, 0x23),
     /// The state of the cluster's nodes and journals at the time when the event log was last
     /// updated.
     ClusterEventState = index_of(CLUSTER_EVENT_TABLE, 2),
@@ -104,6 +112,12 @@ pub enum SystemIndex {
     /// One conflict key for each large transaction. The commit that publishes the transaction and
     /// the commit that aborts it both lock this key, so only one of them can succeed.
     StagedDecisions = index_of(STAGED_TABLE, 0x201),
+    /// The tables of each subscription, and whether they are copied.
+    SubscriptionTables = index_of(SUBSCRIPTION_TABLE, 2),
+    /// The connection string of each subscription. It is replicated, but not archived.
+    SubscriptionConnections = index_of(SUBSCRIPTION_TABLE, 3),
+    /// What the worker of each subscription last reported. It is neither replicated nor archived.
+    SubscriptionStatus = index_of(SUBSCRIPTION_TABLE, 4),
 }
 
 const fn index_of(table: TableId, number: u16) -> u32 {
@@ -145,6 +159,8 @@ mod tests {
             ("CLUSTER_EVENT_TABLE", 13),
             ("STAGED_TABLE", 20),
             ("RANGE_DELETION_TABLE", 21),
+            ("SLOT_TABLE", 22),
+            ("SUBSCRIPTION_TABLE", 24),
         ];
         assert_eq!(ALL_TABLES, pinned.map(|(name, number)| (name, TableId(number))));
         assert!(pinned.is_sorted_by(|one, next| one.1 < next.1));
@@ -165,9 +181,13 @@ mod tests {
             (SystemIndex::PreviousDefinitions, [0, 0, 0, 11, 0, 32]),
             (SystemIndex::TruncatedMarkers, [0, 0, 0, 11, 0, 33]),
             (SystemIndex::LoadedSinceMarkers, [0, 0, 0, 11, 0, 34]),
+            (SystemIndex::WrittenMarkers, [0, 0, 0, 11, 0, 35]),
             (SystemIndex::ClusterEventState, [0, 0, 0, 13, 0, 2]),
             (SystemIndex::StagedBlocks, [0, 0, 0, 20, 1, 1]),
             (SystemIndex::StagedDecisions, [0, 0, 0, 20, 2, 1]),
+            (SystemIndex::SubscriptionTables, [0, 0, 0, 24, 0, 2]),
+            (SystemIndex::SubscriptionConnections, [0, 0, 0, 24, 0, 3]),
+            (SystemIndex::SubscriptionStatus, [0, 0, 0, 24, 0, 4]),
         ];
         for (index, bytes) in pinned {
             assert_eq!(index.prefix(), bytes, "{index:?}");

@@ -139,10 +139,12 @@ fn perform_as(work: &RowWork, environment: &Arc<StatementEnvironment>) -> SqlRes
         }
         RowWork::BuildIndex { table, index } => build_index(environment, *table, *index),
         RowWork::Rewrite { old, table, columns } => {
-            rewrite(environment, old, *table, columns, None)
+            let copy = || rewrite(environment, old, *table, columns, None);
+            environment.transaction.tables.rewriting(*table, copy)
         }
         RowWork::RewriteComposites { old, sources } => {
-            rewrite(environment, old, old.oid, &[], Some(sources))
+            let copy = || rewrite(environment, old, old.oid, &[], Some(sources));
+            environment.transaction.tables.rewriting(old.oid, copy)
         }
         RowWork::ValidateCheck { table, constraint } => {
             validate_check(environment, *table, *constraint)

@@ -6,6 +6,7 @@ use functions::context::Formats;
 use types::{Datum, Oid, Row, SqlError, SqlResult};
 
 use crate::execution::environment::StatementEnvironment;
+use crate::execution::feed;
 use crate::execution::identity;
 use crate::execution::identity::set_in_function;
 use crate::execution::large_objects;
@@ -108,11 +109,13 @@ impl EvalContext for StatementEnvironment {
         if large_objects::calls::implements(name) {
             return large_objects::calls::call(self, name, arguments);
         }
-        catalog::call_function(&self.catalog, self, name, arguments)
+        feed::calls::call(self, name, arguments)
+            .unwrap_or_else(|| catalog::call_function(&self.catalog, self, name, arguments))
     }
 
     fn catalog_set_function(&self, name: &str, arguments: &[Datum]) -> SqlResult<Vec<Row>> {
-        catalog::call_set_function(&self.catalog, self, name, arguments)
+        feed::calls::call_set(self, name, arguments)
+            .unwrap_or_else(|| catalog::call_set_function(&self.catalog, self, name, arguments))
     }
 
     fn query(&self, sql: &str) -> SqlResult<(Vec<Oid>, Vec<Row>)> {

@@ -145,6 +145,7 @@ impl Environment for StatementEnvironment {
         if relation.is_temporary() {
             return Ok(());
         }
+        self.transaction.tables.note_written(relation.oid);
         if !self.usage.is_touched(relation.oid) {
             lock_table_in_place(self, relation, Mode::RowExclusive)?;
             self.usage.touch(relation.oid);

@@ -1,5 +1,5 @@
 //! Markers are extra writes in a commit. They give information to the tool that exports the commits
-//! lost in a failover, and are written from cluster version 3 on.
+//! lost in a failover and to logical decoding. They are written from cluster version 3 on.
 //!
 //! A marker is the deletion of a key that never has a row, so only the journal keeps it. It is
 //! neither replicated nor archived.
@@ -25,9 +25,22 @@ pub fn truncated(table: Oid) -> Write {
     marker(SystemIndex::TruncatedMarkers, &table.to_be_bytes())
 }
 
-pub fn truncated_tables(commit: &DecidedTransaction) -> Vec<Oid> {
-    let tables = arguments(commit, SystemIndex::TruncatedMarkers).filter_map(<[u8]>::first_chunk);
+fn tables(commit: &DecidedTransaction, index: SystemIndex) -> Vec<Oid> {
+    let tables = arguments(commit, index).filter_map(<[u8]>::first_chunk);
     tables.map(|oid| Oid::from_be_bytes(*oid)).collect()
+}
+
+pub fn truncated_tables(commit: &DecidedTransaction) -> Vec<Oid> {
+    tables(commit, SystemIndex::TruncatedMarkers)
+}
+
+/// A write that says that the transaction, which rewrites `table`, also changes its rows.
+pub fn written(table: Oid) -> Write {
+    marker(SystemIndex::WrittenMarkers, &table.to_be_bytes())
+}
+
+pub fn written_tables(commit: &DecidedTransaction) -> Vec<Oid> {
+    tables(commit, SystemIndex::WrittenMarkers)
 }
 
 /// Returns a marker that records `tau` as the time at which the transaction began to commit rows

@@ -72,13 +72,11 @@ pub(super) async fn list(
     let mut found = Vec::new();
     let begun = Instant::now();
     loop {
-        let listed = match services.peers.processes.get().map(Arc::clone) {
-            Some(processes) => runtime::spawn_blocking(move || processes.sessions()).await.ok()?,
-            None => {
-                let shown = |process_id: &i32| Some(services.activity.get(*process_id)?.shown());
-                missing.iter().filter_map(shown).collect()
-            }
-        };
+        let shown = |process_id: &i32| Some(services.activity.get(*process_id)?.shown());
+        let mut listed: Vec<SessionActivity> = missing.iter().filter_map(shown).collect();
+        if let Some(processes) = services.peers.processes.get().map(Arc::clone) {
+            listed.extend(runtime::spawn_blocking(move || processes.sessions()).await.ok()?);
+        }
         found.extend(listed.into_iter().filter(|session| missing.remove(&session.process_id)));
         missing.retain(|process_id| services.registry.contains(*process_id));
         if missing.is_empty() || begun.elapsed() >= MOVE_TIMEOUT {

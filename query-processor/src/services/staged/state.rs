@@ -99,19 +99,19 @@ pub fn is_fence(id: TableId) -> bool {
     id.0 >= FIRST_FENCE
 }
 
-fn decode(row: &[u8]) -> Result<State, ReadError> {
-    postcard::from_bytes(row).map_err(|error| {
-        ReadError::Corrupt(format!("invalid state of a large transaction: {error}"))
-    })
-}
-
 impl State {
+    pub fn decode(row: &[u8]) -> Result<State, ReadError> {
+        postcard::from_bytes(row).map_err(|error| {
+            ReadError::Corrupt(format!("invalid state of a large transaction: {error}"))
+        })
+    }
+
     pub fn read(
         storage: &dyn ReadStorage,
         id: TransactionId,
         tau: Timestamp,
     ) -> Result<Option<State>, ReadError> {
-        storage.get(&key(PRIMARY_INDEX, id, &[]), tau)?.as_deref().map(decode).transpose()
+        storage.get(&key(PRIMARY_INDEX, id, &[]), tau)?.as_deref().map(State::decode).transpose()
     }
 
     pub fn read_all(storage: &dyn ReadStorage, tau: Timestamp) -> Result<Vec<State>, ReadError> {
@@ -122,7 +122,7 @@ impl State {
             ScanRequest { start, end, tau, direction, filter: None, limit: Some(u64::MAX) };
         let (mut cursor, mut rows) = (storage.scan(request)?, Vec::new());
         while cursor.next_batch(&mut rows, 64)? {}
-        rows.iter().map(|row| decode(&row.value)).collect()
+        rows.iter().map(|row| State::decode(&row.value)).collect()
     }
 
     pub fn has_table(&self, table: TableId) -> bool {

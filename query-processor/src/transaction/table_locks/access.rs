@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use protocol::TableId;
 use protocol::key::{FIRST_TEMPORARY_TABLE, table_of};
 use protocol::transaction::{CommitRequest, SchemaUse};
+use smallvec::SmallVec;
 use syntax::ast::LockMode;
 use types::Oid;
 
@@ -52,6 +53,10 @@ struct State {
     named: BTreeSet<Oid>,
     /// Relations created by this transaction, which need no lock.
     created: BTreeSet<Oid>,
+    /// The tables whose rows statements may have changed, in ascending order.
+    written: SmallVec<[Oid; 8]>,
+    /// The tables whose rows were copied to a new storage id.
+    rewritten: BTreeSet<Oid>,
     locks: Vec<TableLock>,
     lease: Option<Arc<Lease>>,
     /// The table ids that the transaction's DDL lease covers. After leasing an id, the transaction
@@ -85,6 +90,29 @@ impl TableAccess {
 
     pub fn note_created(&self, relation: Oid) {
         self.0.lock().created.insert(relation);
+    }
+
+    pub fn note_written(&self, table: Oid) {
+        let written = &mut self.0.lock().written;
+        if let Err(position) = written.binary_search(&table) {
+            written.insert(position, table);
+        }
+    }
+
+    /// Runs `copy`, which rewrites `table`. Its writes do not count as changes of the rows.
+    pub fn rewriting<T>(&self, table: Oid, copy: impl FnOnce() -> T) -> T {
+        let was_written = self.0.lock().written.contains(&table);
+        let result = copy();
+        let state = &mut *self.0.lock();
+        state.written.retain(|one| was_written || *one != table);
+        state.rewritten.insert(table);
+        result
+    }
+
+    /// The rewritten tables whose rows the transaction has also changed, before or afterwards.
+    pub fn rewritten_and_written(&self) -> Vec<Oid> {
+        let state = self.0.lock();
+        state.rewritten.iter().copied().filter(|one| state.written.contains(one)).collect()
     }
 
     pub fn lock(&self, locks: impl IntoIterator<Item = TableLock>) {

@@ -76,6 +76,8 @@ fn base_rows(scope: &Scope<'_>) -> SqlResult<Vec<Row>> {
         "pg_publication_rel" => publications::pg_publication_rel(scope.catalog),
         "pg_publication_namespace" => publications::pg_publication_namespace(scope.catalog),
         "pg_publication_tables" => publications::pg_publication_tables(scope),
+        "pg_replication_slots" => scope.context.replication_slots()?,
+        "pg_stat_replication" => scope.context.replication_senders()?,
         "pg_cast" => operators::pg_cast(scope),
         "pg_aggregate" => operators::pg_aggregate(scope),
         name @ ("pg_ts_config" | "pg_ts_config_map" | "pg_ts_dict" | "pg_ts_template") => {

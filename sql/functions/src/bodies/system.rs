@@ -51,12 +51,6 @@ system_functions! {
     // A standby cannot be told to pause applying the primary's commits.
     pg_is_wal_replay_paused(c, a) => require_standby(c).map(|()| Datum::Bool(false));
     pg_get_wal_replay_pause_state(c, a) => require_standby(c).map(|()| Datum::text("not paused"));
-    // This function always fails. It is defined so that monitoring queries can be planned. They
-    // call it only for rows of PostgreSQL's replication views, which are empty in Quorate.
-    pg_current_wal_lsn(c, a) => {
-        let message = "WAL locations are not supported: each journal has its own log";
-        Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message))
-    };
     pg_client_encoding(c, a) => {
         Ok(Datum::text(c.setting("client_encoding")?.as_deref().unwrap_or("UTF8")))
     };

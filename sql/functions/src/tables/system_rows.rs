@@ -30,7 +30,6 @@ pub(super) static ROWS: &[FunctionRow] = &[
     row(2078, "set_config", &[TEXT, TEXT, BOOL], TEXT, LAX, V, Scalar(bodies::set_config_by_name)),
     row(2288, "pg_size_pretty", &[INT8], TEXT, STRICT, I, Scalar(bodies::pg_size_pretty)),
     row(2626, "pg_sleep", &[FLOAT8], VOID, STRICT, V, Scalar(bodies::pg_sleep)),
-    row(2849, "pg_current_wal_lsn", &[], PG_LSN, STRICT, V, Scalar(bodies::pg_current_wal_lsn)),
     row(2854, "pg_my_temp_schema", &[], OID, STRICT, S, Catalog),
     row(2855, "pg_is_other_temp_schema", &[OID], BOOL, STRICT, S, Scalar(bodies::pg_is_other_temp_schema)),
     row(3073, "pg_is_wal_replay_paused", &[], BOOL, STRICT, V, Scalar(bodies::pg_is_wal_replay_paused)),

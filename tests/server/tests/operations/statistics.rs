@@ -1,6 +1,6 @@
 //! `pg_stat_database` and the slow-query log, with query processors as threads and as processes.
 
-use tests::connect::{connect, failure, rows};
+use tests::connect::{connect, rows};
 use tests::server::metric;
 use tests::wait::{poll, poll_async};
 use tests::wire::Wire;
@@ -57,7 +57,7 @@ async fn pg_stat_database_counts_rows_temp_files_times_and_sessions() {
 
         run("select pg_stat_reset()").await;
         wait_until(&client, "tup_inserted = 0 and sessions = 0 and stats_reset <= now()").await;
-        assert_eq!(failure(&client, "select pg_current_wal_lsn()").await, "0A000");
+        run("select pg_current_wal_lsn()").await;
     }
 }
 

@@ -1,0 +1,231 @@
+//! The node's side of replication slots: reads commits from the journals, keeps the entries that
+//! slots need, and reports slots in the status and the metrics.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use archive::Source;
+use archive::stream::{CommitStream, Holder, Positions, Retention, StreamPosition, earliest};
+use data_directory::disk_space::SpaceGuard;
+use membership::Member;
+use metrics::gauge;
+use parking_lot::Mutex;
+use protocol::storage::ReadStorage;
+use protocol::transaction::DecidedTransaction;
+use query_processor::services::slots::CommitBatch;
+use query_processor::services::slots::record::{CommitPosition, History, Slot};
+use query_processor::services::slots::sweep::SlotLimits;
+use replication::Replication;
+use types::{SqlError, SqlResult, sqlstate};
+use uuid::Uuid;
+
+const TICK: Duration = Duration::from_millis(500);
+/// The approximate memory of one batch of commits.
+const BATCH_BYTES: usize = 4 << 20;
+/// The journal entries that a node with little free space keeps for slots. This is enough for
+/// consumers that keep up.
+const LOW_SPACE_BYTES: u64 = 64 << 20;
+/// The status names a slot that is further behind than this, or than half of `--max-slot-age`.
+const WARNING_AGE: Duration = Duration::from_secs(600);
+
+pub struct SlotConfig {
+    pub cluster: Uuid,
+    pub member: Arc<Member>,
+    pub replication: Arc<Replication>,
+    pub space: Arc<SpaceGuard>,
+    pub retention: Arc<Retention>,
+    pub max_bytes: u64,
+    pub max_age: Duration,
+    /// Other nodes serve no slots, and keep no entries for them.
+    pub serves_sql: bool,
+}
+
+pub struct SlotKeeper {
+    config: SlotConfig,
+    source: Source,
+    /// The slots as of the last tick.
+    slots: Mutex<Vec<Slot>>,
+    /// The positions up to which entries may have been trimmed regardless of the slots. They are
+    /// remembered, because the journals are within their limit again after the trim.
+    given_up: Mutex<Positions>,
+    /// Whether the journals can be read up to what storage had applied when the node started.
+    has_caught_up: AtomicBool,
+}
+
+fn read_error(error: archive::Error) -> SqlError {
+    match error {
+        archive::Error::Trimmed => {
+            let message = "this node does not have the journal entries that the slot needs";
+            SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message).hint(
+                "The node may have joined after the slot's position. Connect to another node.",
+            )
+        }
+        archive::Error::NotReady(reason) => SqlError::new(sqlstate::CANNOT_CONNECT_NOW, reason),
+        other => SqlError::new(sqlstate::IO_ERROR, format!("could not read commits: {other}")),
+    }
+}
+
+impl SlotKeeper {
+    /// Must be called before the backup service starts, which until then retains every entry.
+    pub fn start(config: SlotConfig) -> Arc<SlotKeeper> {
+        let member = &config.member;
+        let (journals, storage) = (member.journals().clone(), member.storage().clone());
+        let source = Source { journals, storage, rows: member.rows() };
+        let keeper = Arc::new(SlotKeeper {
+            config,
+            source,
+            slots: Mutex::default(),
+            given_up: Mutex::default(),
+            has_caught_up: AtomicBool::new(false),
+        });
+        if !keeper.config.serves_sql {
+            return keeper;
+        }
+        keeper.config.retention.set(Holder::Slots, Some(&Positions::new()));
+        let ticking = keeper.clone();
+        runtime::spawn(async move {
+            let mut previous = Positions::new();
+            loop {
+                let (keeper, kept) = (ticking.clone(), previous.clone());
+                match runtime::spawn_blocking(move || keeper.tick(kept)).await {
+                    Ok(Ok(applied)) => previous = applied,
+                    Ok(Err(error)) => {
+                        tracing::debug!(%error, "could not read the replication slots")
+                    }
+                    Err(_) => return,
+                }
+                tokio::time::sleep(TICK).await;
+            }
+        });
+        keeper
+    }
+
+    /// Updates the retention of the journals, and returns the positions that storage has applied.
+    ///
+    /// `previous` is the result of the last call. The entries after it are kept even if there is no
+    /// slot, because a slot that this node has not seen yet starts after it.
+    fn tick(&self, previous: Positions) -> SqlResult<Positions> {
+        let applied = self.source.position();
+        let slots = Slot::read_all(&*self.source.storage, applied.watermark)?;
+        let mut kept = previous;
+        let given_up = if slots.is_empty() { Positions::new() } else { self.enforce_limit() };
+        for slot in slots.iter().filter(|slot| slot.invalidation.is_none()) {
+            let mut needed = slot.position.journals.clone();
+            for (journal, position) in &mut needed {
+                *position = given_up.get(journal).copied().unwrap_or_default().max(*position);
+            }
+            kept = earliest(kept, needed);
+        }
+        self.config.retention.set(Holder::Slots, Some(&kept));
+        self.record_metrics(&slots);
+        *self.slots.lock() = slots;
+        Ok(applied.positions)
+    }
+
+    /// Gives up the entries that exceed the size limit, and returns the positions up to them.
+    fn enforce_limit(&self) -> Positions {
+        let most = if self.config.space.is_low() { LOW_SPACE_BYTES } else { u64::MAX };
+        let journals = self.config.member.journals();
+        let affordable = journals.positions_to_keep(self.config.max_bytes.min(most));
+        let mut given_up = self.given_up.lock();
+        for (journal, position) in affordable {
+            let known = given_up.entry(journal).or_default();
+            *known = position.max(*known);
+        }
+        given_up.clone()
+    }
+
+    fn age(&self, slot: &Slot) -> Duration {
+        let now = self.config.member.clock().now().latest;
+        Duration::from_nanos(now.nanos_since(slot.position.watermark))
+    }
+
+    fn record_metrics(&self, slots: &[Slot]) {
+        let state = |slot: &Slot| match (slot.invalidation, &slot.owner) {
+            (Some(_), _) => "invalid",
+            (None, Some(_)) => "active",
+            (None, None) => "inactive",
+        };
+        for name in ["active", "inactive", "invalid"] {
+            let count = slots.iter().filter(|slot| state(slot) == name).count();
+            gauge!("quorate_replication_slots", "state" => name).set(count as f64);
+        }
+        let valid = slots.iter().filter(|slot| slot.invalidation.is_none());
+        let lag = valid.map(|slot| self.age(slot)).max().unwrap_or_default();
+        gauge!("quorate_replication_slot_lag_seconds").set(lag.as_secs_f64());
+    }
+
+    /// The messages for the status document.
+    pub fn warnings(&self) -> Vec<String> {
+        let warning = |slot: &Slot| {
+            let (name, age) = (&slot.name, self.age(slot));
+            match slot.invalidation {
+                Some(cause) => Some(format!(
+                    "Replication slot {name} is invalid because {}: drop it.",
+                    cause.reason()
+                )),
+                None => (age > WARNING_AGE.min(self.config.max_age / 2)).then(|| {
+                    let seconds = age.as_secs();
+                    format!("Replication slot {name} is {seconds} s behind: consume or drop it.")
+                }),
+            }
+        };
+        self.slots.lock().iter().filter_map(warning).collect()
+    }
+
+    fn history(&self) -> History {
+        History { cluster: self.config.cluster, epoch: self.config.replication.epoch() }
+    }
+
+    /// `None` if there are no slots.
+    pub fn limits(&self) -> Option<SlotLimits> {
+        if self.slots.lock().is_empty() {
+            return None;
+        }
+        let (history, max_age) = (self.history(), self.config.max_age);
+        Some(SlotLimits { history, oldest: self.given_up.lock().clone(), max_age })
+    }
+
+    /// After a restart, storage may be ahead of the journals until their leaders have sent the
+    /// commit index. A read would take the missing entries for the end of a journal.
+    fn check_caught_up(&self) -> SqlResult<()> {
+        let has_entries = |(journal, applied)| {
+            self.config.member.journals().end(journal).is_some_and(|end| end >= applied)
+        };
+        if !self.has_caught_up.load(Ordering::Relaxed) {
+            if !self.source.position().positions.into_iter().all(has_entries) {
+                let message = "this node's journals are still catching up";
+                return Err(SqlError::new(sqlstate::CANNOT_CONNECT_NOW, message));
+            }
+            self.has_caught_up.store(true, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
+    pub fn position(&self) -> CommitPosition {
+        let StreamPosition { watermark, positions, .. } = self.source.position();
+        CommitPosition { history: self.history(), watermark, journals: positions }
+    }
+
+    pub fn read(&self, after: &CommitPosition) -> SqlResult<CommitBatch> {
+        if after.history != self.history() || self.config.replication.is_read_only() {
+            let message = "the cluster's role has changed since the replication slot was created";
+            return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+        }
+        self.check_caught_up()?;
+        let up_to = self.source.storage.watermark();
+        let mut stream = CommitStream::new(StreamPosition {
+            watermark: after.watermark,
+            positions: after.journals.clone(),
+            ..StreamPosition::default()
+        });
+        let commits =
+            stream.pull(&*self.source.journals, up_to, BATCH_BYTES).map_err(read_error)?;
+        let StreamPosition { watermark, positions, .. } = stream.position().clone();
+        Ok(CommitBatch {
+            commits: commits.iter().map(|commit| DecidedTransaction::clone(commit)).collect(),
+            end: CommitPosition { history: after.history, watermark, journals: positions },
+        })
+    }
+}

@@ -1,0 +1,506 @@
+//! Finds the row changes of the commits at one timestamp, which count as one transaction.
+//!
+//! A commit holds only new values, in key order. The old row is read just before the commit, which
+//! also tells an insert from an update. Rows reach a table in four ways:
+//!
+//! | rows | found in |
+//! | --- | --- |
+//! | ordinary writes and deltas | the commit |
+//! | writes of a large transaction | its staged blocks, as of the commit that publishes them |
+//! | rows of a created or truncated table, which may be committed ahead | the table, as of the commit |
+//! | writes to a table that the same transaction rewrites | a comparison of the old and new copy |
+//!
+//! Truncations come first, then deletes, updates and inserts, so that a unique value is free before
+//! it is reused; see also [`Displaced`].
+//! Each kind is one pass over the rows, with one chunk in memory.
+
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use catalog::publications::identity;
+use catalog::{Catalog, Descriptor, ReplicaIdentity};
+use parking_lot::Mutex;
+use protocol::key::{
+    DESCRIPTOR_TABLE, PREFIX_BYTES, PRIMARY_INDEX, STAGED_TABLE, prefix, prefix_end, table_of,
+};
+use protocol::paging::Page;
+use protocol::storage::{Direction, ReadStorage, ScanRequest};
+use protocol::threshold::Threshold;
+use protocol::transaction::DecidedTransaction;
+use protocol::{TableId, Timestamp};
+use types::{Oid, SqlResult};
+
+use super::displaced::Displaced;
+use super::tables::{IdentityKind, Table, Tables};
+use crate::errors;
+use crate::services::commit::export_markers;
+use crate::services::staged::blocks::BlockReader;
+use crate::services::staged::state::{Phase, State, is_block};
+
+/// The limits on the rows of one chunk, and on the bytes of their new values.
+const CHUNK_ROWS: Threshold = Threshold::new(256, 1..=8);
+const CHUNK_BYTES: usize = 1 << 20;
+
+pub enum Change {
+    Truncate(Vec<Arc<Table>>),
+    Delete {
+        table: Arc<Table>,
+        old: Bytes,
+    },
+    /// Without `old`, the replica identity is unchanged.
+    Update {
+        table: Arc<Table>,
+        old: Option<Bytes>,
+        new: Bytes,
+    },
+    Insert {
+        table: Arc<Table>,
+        new: Bytes,
+    },
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Pass {
+    Truncates,
+    Deletes,
+    Updates,
+    Inserts,
+}
+
+impl Change {
+    fn pass(&self) -> Pass {
+        match self {
+            Change::Truncate(_) => Pass::Truncates,
+            Change::Delete { .. } => Pass::Deletes,
+            Change::Update { .. } => Pass::Updates,
+            Change::Insert { .. } => Pass::Inserts,
+        }
+    }
+
+    fn is_published(&self) -> bool {
+        match self {
+            Change::Truncate(tables) => !tables.is_empty(),
+            Change::Delete { table, .. } => table.operations.delete,
+            Change::Update { table, .. } => table.operations.update,
+            Change::Insert { table, .. } => table.operations.insert,
+        }
+    }
+}
+
+/// A sequence that is computed a chunk at a time. A chunk may be empty.
+pub type Chunks<T> = Box<dyn Iterator<Item = SqlResult<Vec<T>>> + Send>;
+
+#[derive(Clone)]
+enum NewRow {
+    Deleted,
+    Written(Bytes),
+    /// Changed by a delta. The result is in storage.
+    Incremented,
+}
+
+#[derive(Clone)]
+struct Write {
+    table: Arc<Table>,
+    key: Bytes,
+    new: NewRow,
+}
+
+#[derive(Clone)]
+enum Source {
+    Writes(Arc<[Write]>),
+    Staged(Arc<Table>, State),
+    Loaded(Arc<Table>),
+    Rewritten { old: Arc<Table>, new: Arc<Table> },
+}
+
+/// Reads rows just before and at one commit timestamp.
+#[derive(Clone)]
+pub struct Reader {
+    storage: Arc<dyn ReadStorage>,
+    tau: Timestamp,
+    /// Filled before the first row is compared.
+    displaced: Arc<Mutex<Displaced>>,
+}
+
+pub struct Changes {
+    pub chunks: Chunks<Change>,
+    /// An upper bound on the number of changes.
+    pub most: u64,
+}
+
+fn index_range(table: &Table, index: u16) -> (Bytes, Bytes) {
+    let start = prefix(table.stored().table_id, index);
+    (Bytes::copy_from_slice(&start), prefix_end(&start).expect("not the last key").into())
+}
+
+/// Whether the commit only moves a large transaction's rows to their tables, or discards them.
+pub fn resolves_blocks(commit: &DecidedTransaction) -> bool {
+    commit.writes.system_writes().any(|write| write.value.is_none() && is_block(write.key))
+}
+
+pub fn changes_catalog(commit: &DecidedTransaction) -> bool {
+    commit.writes.system_writes().any(|write| table_of(write.key) == Some(DESCRIPTOR_TABLE))
+}
+
+/// Whether two copies of a table store the same row under the same key.
+fn has_same_keys(old: &Table, new: &Table) -> bool {
+    let key = |table: &Table| {
+        let index = table.stored().indexes.iter().find(|index| index.primary)?;
+        Some(index.columns.clone())
+    };
+    key(old) == key(new) && old.sent_as.oid == new.sent_as.oid
+}
+
+/// Whether a consumer can match the rows of two copies of a table by their keys.
+fn is_matched_by_key(old: &Table, new: &Table) -> bool {
+    let by_primary_key = old.identity == IdentityKind::Key
+        && new.sent_as.marks.replica_identity == ReplicaIdentity::Default
+        && identity(&old.sent_as) == identity(&new.sent_as);
+    has_same_keys(old, new) && (by_primary_key || old.identity == IdentityKind::Nothing)
+}
+
+/// The truncations to send. A partition that is sent as its ancestor counts only if all partitions
+/// of that ancestor are truncated, as in PostgreSQL.
+fn truncation(catalog: &Catalog, mut tables: Vec<Arc<Table>>) -> Change {
+    let truncated: HashSet<Oid> = tables.iter().map(|table| table.stored().oid).collect();
+    let is_emptied = |oid: &Oid| {
+        truncated.contains(oid) || catalog.relation(*oid).is_some_and(|one| one.is_partitioned())
+    };
+    let mut seen = HashSet::new();
+    tables.retain(|table| {
+        let root = table.sent_as.oid;
+        table.operations.truncate
+            && seen.insert(root)
+            && (root == table.stored().oid || catalog.with_descendants(root).iter().all(is_emptied))
+    });
+    Change::Truncate(tables)
+}
+
+/// The tables to which `commits` give a new storage id.
+#[derive(Default)]
+struct NewStorage {
+    ids: BTreeSet<TableId>,
+    truncated: Vec<Arc<Table>>,
+    sources: Vec<Source>,
+}
+
+impl NewStorage {
+    fn find(
+        commits: &[DecidedTransaction],
+        before: &mut Tables,
+        after: &mut Tables,
+    ) -> SqlResult<NewStorage> {
+        let mut found = NewStorage::default();
+        let marked = |read: fn(&DecidedTransaction) -> Vec<Oid>| -> HashSet<Oid> {
+            commits.iter().flat_map(read).collect()
+        };
+        let truncated = marked(export_markers::truncated_tables);
+        let written = marked(export_markers::written_tables);
+        let writes = commits.iter().flat_map(|commit| commit.writes.system_writes());
+        for write in writes.filter(|write| table_of(write.key) == Some(DESCRIPTOR_TABLE)) {
+            let Some(Descriptor::Relation(relation)) = write.value.and_then(Descriptor::decode)
+            else {
+                continue;
+            };
+            if before.catalog.relation_of_table(relation.table_id).is_some() {
+                continue;
+            }
+            let Some(new) = after.get(relation.table_id)? else { continue };
+            found.ids.insert(relation.table_id);
+            let Some(old_id) = before.catalog.relation(relation.oid).map(|old| old.table_id) else {
+                found.sources.push(Source::Loaded(new));
+                continue;
+            };
+            let is_truncated = truncated.contains(&relation.oid);
+            if !is_truncated && !written.contains(&relation.oid) {
+                continue;
+            }
+            let is_comparable = |old: &Arc<Table>| {
+                !is_truncated && (old.identity != IdentityKind::Nothing || has_same_keys(old, &new))
+            };
+            if let Some(old) = before.get(old_id)?.filter(is_comparable) {
+                found.sources.push(Source::Rewritten { old, new });
+            } else {
+                found.truncated.push(Arc::clone(&new));
+                found.sources.push(Source::Loaded(new));
+            }
+        }
+        Ok(found)
+    }
+}
+
+/// The rows and the unique index entries that `commits` write themselves, except to the tables in
+/// `skipped`.
+fn direct_writes(
+    commits: &[DecidedTransaction],
+    tables: &mut Tables,
+    skipped: &BTreeSet<TableId>,
+) -> SqlResult<(Vec<Write>, Vec<Write>)> {
+    let mut sent = |key: &[u8]| {
+        table_of(key).filter(|id| !skipped.contains(id)).map_or(Ok(None), |id| tables.get(id))
+    };
+    // Commits with equal timestamps may both have a delta on one row.
+    let (mut rows, mut entries, mut incremented) = (Vec::new(), Vec::new(), BTreeMap::new());
+    for commit in commits {
+        for write in &commit.writes {
+            let Some(table) = sent(write.key)? else { continue };
+            let is_in =
+                |index: &u16| write.key.starts_with(&prefix(table.stored().table_id, *index));
+            let list = match is_in(&PRIMARY_INDEX) {
+                true => &mut rows,
+                false if table.unique_indexes.iter().any(is_in) => &mut entries,
+                false => continue,
+            };
+            let row = write.value.map(|value| commit.writes.share(value));
+            let new = row.map_or(NewRow::Deleted, NewRow::Written);
+            list.push(Write { table, key: commit.writes.share(write.key), new });
+        }
+        for delta in &commit.row_deltas {
+            incremented.extend(sent(&delta.key)?.map(|table| (delta.key.clone(), table)));
+        }
+    }
+    let write = |(key, table)| Write { table, key, new: NewRow::Incremented };
+    rows.extend(incremented.into_iter().map(write));
+    Ok((rows, entries))
+}
+
+fn chunked(writes: impl Iterator<Item = SqlResult<Write>> + Send + 'static) -> Chunks<Write> {
+    let mut writes = writes.fuse();
+    Box::new(std::iter::from_fn(move || {
+        let (mut chunk, mut bytes) = (Vec::new(), 0);
+        while chunk.len() < CHUNK_ROWS.get() && bytes < CHUNK_BYTES {
+            let write = match writes.next() {
+                None => break,
+                Some(Err(error)) => return Some(Err(error)),
+                Some(Ok(write)) => write,
+            };
+            if let NewRow::Written(row) = &write.new {
+                bytes += row.len();
+            }
+            chunk.push(write);
+        }
+        (!chunk.is_empty()).then_some(Ok(chunk))
+    }))
+}
+
+impl Reader {
+    pub fn new(storage: &Arc<dyn ReadStorage>, tau: Timestamp) -> Reader {
+        Reader { storage: Arc::clone(storage), tau, displaced: Arc::default() }
+    }
+
+    /// The changes of `commits`. `before` is given if they change the catalog.
+    pub fn changes(
+        self,
+        commits: &[DecidedTransaction],
+        before: Option<&mut Tables>,
+        after: &mut Tables,
+    ) -> SqlResult<Changes> {
+        let NewStorage { ids, truncated, mut sources } = match before {
+            Some(before) => NewStorage::find(commits, before, after)?,
+            None => NewStorage::default(),
+        };
+        for state in self.published(commits)? {
+            for id in state.tables.iter().filter(|id| !ids.contains(id)) {
+                sources.extend(after.get(*id)?.map(|table| Source::Staged(table, state.clone())));
+            }
+        }
+        let (writes, entries) = direct_writes(commits, after, &ids)?;
+        let mut most = 2 * writes.len() as u64;
+        if sources.is_empty() && writes.len() <= CHUNK_ROWS.get() {
+            self.find_displaced(entries)?;
+            let mut changes = self.compare(writes)?;
+            changes.retain(Change::is_published);
+            changes.sort_by_key(Change::pass);
+            return Ok(Changes { chunks: Box::new(std::iter::once(Ok(changes))), most });
+        }
+        if !sources.is_empty() {
+            // The rows are not counted yet, but writing each took more than a nanosecond.
+            let began = commits.iter().map(export_markers::began).fold(self.tau, Timestamp::min);
+            most += self.tau.nanos_since(began);
+        }
+        let mut entries = vec![chunked(entries.into_iter().map(Ok))];
+        for source in &sources {
+            if let Source::Staged(table, state) = source {
+                let staged = |index: &u16| self.staged(Arc::clone(table), state, *index);
+                entries.extend(table.unique_indexes.iter().map(staged));
+            }
+        }
+        let reader = self.clone();
+        let search = (entries.into_iter().flatten())
+            .map(move |entries| reader.find_displaced(entries?).map(|()| Vec::new()));
+        sources.push(Source::Writes(writes.into()));
+        let first = std::iter::once(Ok(vec![truncation(&after.catalog, truncated)]));
+        let passes = [Pass::Deletes, Pass::Updates, Pass::Inserts].into_iter();
+        let rows = passes.flat_map(move |pass| {
+            let reader = self.clone();
+            sources.clone().into_iter().flat_map(move |source| reader.pass(source, pass))
+        });
+        let chunks = search.chain(first).chain(rows).map(|chunk| {
+            chunk.map(|changes| changes.into_iter().filter(Change::is_published).collect())
+        });
+        Ok(Changes { chunks: Box::new(chunks), most })
+    }
+
+    /// The large transactions whose commit point is among `commits`.
+    fn published(&self, commits: &[DecidedTransaction]) -> SqlResult<Vec<State>> {
+        let start = prefix(STAGED_TABLE, PRIMARY_INDEX);
+        let writes = commits.iter().flat_map(|commit| commit.writes.system_writes());
+        let rows = writes.filter(|write| write.key.starts_with(&start)).filter_map(|one| one.value);
+        let mut published = Vec::new();
+        for row in rows {
+            let state = State::decode(row).map_err(errors::from_read)?;
+            if state.phase != Phase::Published {
+                continue;
+            }
+            let earlier = State::read(&*self.storage, state.id, self.tau.previous());
+            if earlier.map_err(errors::from_read)?.is_none_or(|one| one.phase != Phase::Published) {
+                published.push(state);
+            }
+        }
+        Ok(published)
+    }
+
+    /// A large transaction's writes to one index of `table`.
+    fn staged(&self, table: Arc<Table>, state: &State, index: u16) -> Chunks<Write> {
+        let (start, end) = index_range(&table, index);
+        let blocks = BlockReader::new(&self.storage, state, self.tau);
+        chunked(blocks.range(start, end, Direction::Ascending).filter_map(move |claim| {
+            let write = claim.map_err(errors::from_read).map(|claim| {
+                let new = claim.write?.map_or(NewRow::Deleted, NewRow::Written);
+                Some(Write { table: Arc::clone(&table), key: claim.key, new })
+            });
+            write.transpose()
+        }))
+    }
+
+    fn find_displaced(&self, entries: Vec<Write>) -> SqlResult<()> {
+        let written = entries.into_iter().filter_map(|Write { table, key, new }| match new {
+            NewRow::Written(value) => Some((table, key, value)),
+            NewRow::Deleted | NewRow::Incremented => None,
+        });
+        self.displaced.lock().note(written.collect(), |keys| self.get(keys, self.tau.previous()))
+    }
+
+    fn is_displaced(&self, write: &Write) -> bool {
+        !write.table.unique_indexes.is_empty() && self.displaced.lock().contains(&write.key)
+    }
+
+    fn pass(&self, source: Source, pass: Pass) -> Chunks<Change> {
+        let writes = match source {
+            Source::Writes(writes) => {
+                chunked((0..writes.len()).map(move |index| Ok(writes[index].clone())))
+            }
+            Source::Staged(table, state) => self.staged(table, &state, PRIMARY_INDEX),
+            Source::Loaded(table) if pass == Pass::Inserts && table.operations.insert => {
+                let inserts = move |rows: Vec<(Bytes, Bytes)>, table: &Arc<Table>| {
+                    let insert = |(_, new)| Change::Insert { table: Arc::clone(table), new };
+                    rows.into_iter().map(insert).collect()
+                };
+                let rows = self.rows(&table, self.tau);
+                return Box::new(rows.map(move |rows| Ok(inserts(rows?, &table))));
+            }
+            Source::Loaded(_) => return Box::new(std::iter::empty()),
+            Source::Rewritten { old, new } => return self.rewritten(old, new, pass),
+        };
+        let reader = self.clone();
+        Box::new(writes.map(move |writes| {
+            let mut writes = writes?;
+            writes.retain(|write| {
+                matches!(write.new, NewRow::Deleted) == (pass == Pass::Deletes)
+                    || reader.is_displaced(write)
+            });
+            let mut changes = reader.compare(writes)?;
+            changes.retain(|change| change.pass() == pass);
+            Ok(changes)
+        }))
+    }
+
+    fn get(&self, keys: &[Bytes], tau: Timestamp) -> SqlResult<Vec<Option<Bytes>>> {
+        match keys.is_empty() {
+            true => Ok(Vec::new()),
+            false => self.storage.multi_get(keys, tau).map_err(errors::from_read),
+        }
+    }
+
+    /// Compares each write with the row that it replaced.
+    fn compare(&self, writes: Vec<Write>) -> SqlResult<Vec<Change>> {
+        let keys: Vec<Bytes> = writes.iter().map(|write| write.key.clone()).collect();
+        let old_rows = self.get(&keys, self.tau.previous())?;
+        let counters = writes.iter().filter(|write| matches!(write.new, NewRow::Incremented));
+        let counters: Vec<Bytes> = counters.map(|write| write.key.clone()).collect();
+        let mut sums = self.get(&counters, self.tau)?.into_iter();
+        let mut changes = Vec::with_capacity(writes.len());
+        for (write, old) in writes.into_iter().zip(old_rows) {
+            let (is_displaced, table) = (self.is_displaced(&write), write.table);
+            let new = match write.new {
+                NewRow::Deleted => None,
+                NewRow::Written(row) => Some(row),
+                NewRow::Incremented => sums.next().flatten(),
+            };
+            match (old, new) {
+                (old @ Some(_), Some(new)) if !is_displaced => {
+                    changes.push(Change::Update { table, old, new });
+                }
+                (old, new) => {
+                    changes
+                        .extend(old.map(|old| Change::Delete { table: Arc::clone(&table), old }));
+                    changes.extend(new.map(|new| Change::Insert { table, new }));
+                }
+            }
+        }
+        Ok(changes)
+    }
+
+    /// The keys and rows of `table` at `tau`. Each chunk is a new scan, so that a slow consumer
+    /// does not keep the storage engine from deleting old files.
+    fn rows(&self, table: &Table, tau: Timestamp) -> Chunks<(Bytes, Bytes)> {
+        let (storage, (start, end)) =
+            (Arc::clone(&self.storage), index_range(table, PRIMARY_INDEX));
+        let mut next = Some(start);
+        Box::new(std::iter::from_fn(move || {
+            let (start, end, direction) = (next.take()?, end.clone(), Direction::Ascending);
+            let request = ScanRequest { start, end, tau, direction, filter: None, limit: None };
+            let page = Page::read(&*storage, request, CHUNK_ROWS.get()).and_then(Page::unpack);
+            Some(page.map_err(errors::from_read).map(|page| {
+                let last = page.rows.back().filter(|_| page.more);
+                next = last.map(|last| [&last.key[..], &[0]].concat().into());
+                page.rows.into_iter().map(|row| (row.key, row.value)).collect()
+            }))
+        }))
+    }
+
+    /// The differences between the two copies of a rewritten table. Rows that a consumer cannot
+    /// match by key are deleted and inserted again.
+    fn rewritten(&self, old: Arc<Table>, new: Arc<Table>, pass: Pass) -> Chunks<Change> {
+        let (reader, is_matched) = (self.clone(), is_matched_by_key(&old, &new));
+        let (before, at) = (self.tau.previous(), self.tau);
+        let (rows, other, other_tau) = match pass == Pass::Deletes {
+            true => (self.rows(&old, before), new.codec.row_prefix(), at),
+            false => (self.rows(&new, at), old.codec.row_prefix(), before),
+        };
+        Box::new(rows.map(move |rows| {
+            let rows = rows?;
+            let key = |(key, _): &(Bytes, _)| [&other[..], &key[PREFIX_BYTES..]].concat().into();
+            let counterparts = match is_matched {
+                true => reader.get(&rows.iter().map(key).collect::<Vec<_>>(), other_tau)?,
+                false => vec![None; rows.len()],
+            };
+            let change = |((_, row), counterpart): ((Bytes, Bytes), Option<Bytes>)| {
+                Some(match (pass, counterpart) {
+                    (Pass::Deletes, None) => Change::Delete { table: Arc::clone(&old), old: row },
+                    (Pass::Inserts, None) => Change::Insert { table: Arc::clone(&new), new: row },
+                    (Pass::Updates, Some(earlier))
+                        if earlier != row && old.identity != IdentityKind::Nothing =>
+                    {
+                        Change::Update { table: Arc::clone(&new), old: None, new: row }
+                    }
+                    (Pass::Truncates | Pass::Deletes | Pass::Updates | Pass::Inserts, _) => {
+                        return None;
+                    }
+                })
+            };
+            Ok(rows.into_iter().zip(counterparts).filter_map(change).collect())
+        }))
+    }
+}

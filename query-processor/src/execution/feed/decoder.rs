@@ -1,0 +1,284 @@
+//! Decodes the commits after a slot's position, in small steps. All methods block.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use catalog::Catalog;
+use protocol::Timestamp;
+use protocol::key::{SUBSCRIPTION_TABLE, table_of};
+use protocol::transaction::DecidedTransaction;
+use session::SessionHandle;
+use types::{SqlResult, sqlstate};
+
+use super::changes::{Change, Changes, Reader, changes_catalog, resolves_blocks};
+use super::plugin::{self, Header, Options, Output, Record};
+use super::tables::Tables;
+use crate::execution::environment::{StatementEnvironment, StatementScope};
+use crate::execution::session_cell::SessionCell;
+use crate::services::outcome::{Xid, records};
+use crate::services::slots::record::{CommitPosition, Slot};
+use crate::services::slots::{CommitBatch, HeldSlot, lsn};
+use crate::services::{Services, interruptible};
+use crate::transaction::Transaction;
+
+/// The most journal positions that a [`Cursor`] remembers for a consumer that does not confirm.
+const MAXIMUM_CHECKPOINTS: usize = 1_024;
+/// How often, and at which interval, a journal that cannot be read yet is tried.
+const READ_TRIES: usize = 100;
+const READ_PAUSE: Duration = Duration::from_millis(100);
+/// Lower transaction ids have special meanings in PostgreSQL.
+const FIRST_XID: u32 = 3;
+
+/// Reads batches of commits from a slot that the session holds.
+pub struct Cursor {
+    services: Arc<Services>,
+    pub held: HeldSlot,
+    /// The ends of the batches that are not confirmed yet, after the last one that is. Never empty.
+    checkpoints: VecDeque<CommitPosition>,
+}
+
+impl Cursor {
+    /// Starts after the commits up to `start`, or at the slot's position if that is later.
+    pub fn new(services: &Arc<Services>, held: HeldSlot, slot: &Slot, start: Timestamp) -> Cursor {
+        let mut checkpoints = VecDeque::from([slot.position.clone()]);
+        if start > slot.position.watermark {
+            checkpoints.push_back(CommitPosition { watermark: start, ..slot.position.clone() });
+        }
+        Cursor { services: Arc::clone(services), held, checkpoints }
+    }
+
+    fn end(&self) -> &CommitPosition {
+        self.checkpoints.back().expect("never empty")
+    }
+
+    /// The timestamp up to which all commits have been returned.
+    pub fn watermark(&self) -> Timestamp {
+        self.end().watermark
+    }
+
+    /// The next commits, which are all in the past. `None` if storage has applied no more.
+    pub fn read(&mut self) -> SqlResult<Option<Vec<DecidedTransaction>>> {
+        let CommitBatch { commits, end } = self.read_with_retries()?;
+        if end.watermark <= self.watermark() {
+            return Ok(None);
+        }
+        let services = &self.services;
+        interruptible::block_on(services, async {
+            services.wait_for_storage(end.watermark).await?;
+            services.wait_until_past(end.watermark).await;
+            Ok(())
+        })?;
+        self.held.check_owned()?;
+        if self.checkpoints.len() >= MAXIMUM_CHECKPOINTS {
+            self.checkpoints = self.checkpoints.drain(..).step_by(2).collect();
+        }
+        self.checkpoints.push_back(end);
+        Ok(Some(commits))
+    }
+
+    fn read_with_retries(&self) -> SqlResult<CommitBatch> {
+        let mut tries = 1;
+        loop {
+            match self.services.node.read_commits(self.end()) {
+                Ok(batch) => return Ok(batch),
+                Err(error) if error.sqlstate() != sqlstate::CANNOT_CONNECT_NOW => {
+                    // If the slot was invalidated, that is the cause.
+                    return self.held.check_owned().and(Err(error));
+                }
+                Err(error) if tries >= READ_TRIES => return Err(error),
+                Err(_) => tries += 1,
+            }
+            self.services.block_on(async { tokio::time::sleep(READ_PAUSE).await });
+            interruptible::check_thread()?;
+        }
+    }
+
+    /// The position after the commits up to `tau`, which must have been read.
+    pub fn position_at(&mut self, tau: Timestamp) -> CommitPosition {
+        while self.checkpoints.get(1).is_some_and(|next| next.watermark <= tau) {
+            self.checkpoints.pop_front();
+        }
+        let first = &self.checkpoints[0];
+        CommitPosition { watermark: first.watermark.max(tau), ..first.clone() }
+    }
+}
+
+struct OpenTransaction {
+    header: Header,
+    changes: Changes,
+    /// The number of changes that were sent.
+    sent: u64,
+}
+
+pub struct Decoder {
+    pub cursor: Cursor,
+    session: (Arc<SessionCell>, SessionHandle),
+    output: Box<dyn Output>,
+    tables: Tables,
+    waiting: VecDeque<DecidedTransaction>,
+    open: Option<OpenTransaction>,
+    decoded: Timestamp,
+    /// The context in which values are formatted. It pins a snapshot, so it lasts for one batch.
+    environment: Option<Arc<StatementEnvironment>>,
+}
+
+/// The low bits of `pg_current_xact_id()` if the transaction called it, or else of its timestamp.
+fn xid_of(commits: &[DecidedTransaction], tau: Timestamp) -> u32 {
+    let mut writes = commits.iter().flat_map(|commit| commit.writes.system_writes());
+    let assigned = writes.find_map(|write| {
+        let xid = Xid(i64::from_be_bytes(*write.key.last_chunk()?));
+        (write.value.is_some() && records::key(xid) == write.key).then_some(xid.0 as u32)
+    });
+    assigned.unwrap_or(tau.0 as u32).max(FIRST_XID)
+}
+
+/// A subscription stores its progress in each transaction that it applies.
+fn is_from_subscription(commit: &DecidedTransaction) -> bool {
+    commit.writes.system_writes().any(|write| table_of(write.key) == Some(SUBSCRIPTION_TABLE))
+}
+
+impl Decoder {
+    pub fn new(
+        cursor: Cursor,
+        slot: &Slot,
+        options: &Options,
+        session: (Arc<SessionCell>, SessionHandle),
+    ) -> SqlResult<Decoder> {
+        let (services, decoded) = (&cursor.services, cursor.watermark());
+        let output = plugin::open(slot.plugin, options)?;
+        interruptible::block_on(services, services.wait_for_storage(decoded))?;
+        let catalog = services.catalog_of(slot.database, decoded)?;
+        let tables = Tables::new(services, output.selection(), catalog);
+        tables.publications()?;
+        let waiting = VecDeque::new();
+        Ok(Decoder {
+            cursor,
+            session,
+            output,
+            tables,
+            waiting,
+            open: None,
+            decoded,
+            environment: None,
+        })
+    }
+
+    /// The timestamp up to which all transactions have been decoded.
+    pub fn decoded(&self) -> Timestamp {
+        self.decoded
+    }
+
+    pub fn is_in_transaction(&self) -> bool {
+        self.open.is_some()
+    }
+
+    /// Does a bounded amount of work, and appends the resulting messages. Returns `false` if there
+    /// is nothing to do: storage has no more commits, or the next one is after `until`. After an
+    /// error, only the cursor may be used.
+    pub fn advance(&mut self, until: Timestamp, records: &mut Vec<Record>) -> SqlResult<bool> {
+        if let Some(open) = self.open.take() {
+            self.open = self.continue_transaction(open, records)?;
+        } else if let Some(tau) = self.waiting.front().map(|commit| commit.tau_commit) {
+            if tau > until {
+                self.decoded = self.decoded.max(until);
+                return Ok(false);
+            }
+            self.open = Some(self.begin_transaction(tau)?);
+        } else {
+            (self.decoded, self.environment) = (self.cursor.watermark(), None);
+            if self.decoded >= until {
+                return Ok(false);
+            }
+            let Some(commits) = self.cursor.read()? else { return Ok(false) };
+            self.waiting = commits.into();
+        }
+        Ok(true)
+    }
+
+    /// Commits of different journals may have the same timestamp. No snapshot can tell them apart,
+    /// so they form one transaction.
+    fn begin_transaction(&mut self, tau: Timestamp) -> SqlResult<OpenTransaction> {
+        let count = self.waiting.iter().take_while(|commit| commit.tau_commit == tau).count();
+        let mut commits: Vec<DecidedTransaction> = self.waiting.drain(..count).collect();
+        let services = &self.cursor.services;
+        let mut before = None;
+        if commits.iter().any(changes_catalog) {
+            let catalog = services.catalog_of(self.tables.catalog.database, tau)?;
+            let after = self.tables.with_catalog(catalog);
+            before = Some(std::mem::replace(&mut self.tables, after));
+        }
+        let is_local_only = self.output.is_local_only();
+        commits.retain(|one| !(resolves_blocks(one) || is_local_only && is_from_subscription(one)));
+        let reader = Reader::new(&services.storage, tau);
+        let changes = reader.changes(&commits, before.as_mut(), &mut self.tables)?;
+        Ok(OpenTransaction { header: Header { tau, xid: xid_of(&commits, tau) }, changes, sent: 0 })
+    }
+
+    /// Sends one chunk of changes, or the commit. A transaction without changes is left out.
+    fn continue_transaction(
+        &mut self,
+        mut open: OpenTransaction,
+        records: &mut Vec<Record>,
+    ) -> SqlResult<Option<OpenTransaction>> {
+        if let Some(chunk) = open.changes.chunks.next() {
+            chunk?.iter().try_for_each(|change| self.send(&mut open, change, records))?;
+            return Ok(Some(open));
+        }
+        let Header { tau, xid } = open.header;
+        if open.sent > 0 {
+            let environment = self.environment(&Arc::clone(&self.tables.catalog));
+            let data = self.output.commit(open.header, &environment)?;
+            records.push(Record { lsn: lsn::end(tau), xid, is_definition: false, data });
+        }
+        self.decoded = tau;
+        Ok(None)
+    }
+
+    fn send(
+        &mut self,
+        open: &mut OpenTransaction,
+        change: &Change,
+        records: &mut Vec<Record>,
+    ) -> SqlResult<()> {
+        let Some(table) = plugin::table_of(change) else { return Ok(()) };
+        let environment = self.environment(&table.catalog);
+        let encoded = self.output.change(change, &environment)?;
+        let Some(data) = encoded.change else { return Ok(()) };
+        let (lsn, xid) =
+            (lsn::change(open.header.tau, open.changes.most, open.sent), open.header.xid);
+        let record = |is_definition, data| Record { lsn, xid, is_definition, data };
+        if open.sent == 0 {
+            records.push(record(false, self.output.begin(open.header)));
+        }
+        records.extend(encoded.definitions.into_iter().map(|data| record(true, data)));
+        records.push(record(false, data));
+        open.sent += 1;
+        Ok(())
+    }
+
+    /// A context with the session's settings and the given catalog.
+    fn environment(&mut self, catalog: &Arc<Catalog>) -> Arc<StatementEnvironment> {
+        self.environment.take_if(|known| !Arc::ptr_eq(&known.catalog, catalog));
+        let (services, (cell, handle)) = (&self.cursor.services, &self.session);
+        Arc::clone(self.environment.get_or_insert_with(|| {
+            let (storage, limits) = (Arc::clone(&services.storage), services.config.limits);
+            let (tau, now) = (storage.watermark(), services.now());
+            let scope = StatementScope {
+                transaction: Arc::new(Transaction::new(None, tau, false, false, storage, limits)),
+                catalog: Arc::clone(catalog),
+                transaction_time: now,
+                statement_time: now,
+                read_only: true,
+                may_flush: false,
+                transaction_deadline: Instant::now() + services.config.transaction_age,
+                constraint_timing: Vec::new(),
+                may_commit: false,
+            };
+            let (services, cell) = (Arc::clone(services), Arc::clone(cell));
+            let mut environment = StatementEnvironment::new(services, cell, handle.clone(), scope);
+            environment.interrupts.set_statement_timeout(None);
+            Arc::new(environment)
+        }))
+    }
+}

@@ -1,0 +1,64 @@
+//! Finds the rows whose unique value passes to another existing row within one transaction.
+//!
+//! A commit does not record the order of its updates, and a subscriber checks its unique indexes
+//! after each one. No order at all works for two rows that swap their values. So such a *displaced*
+//! row is sent as a delete before all updates, and an insert after them.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use executor::rows::split_entry;
+use protocol::TableId;
+use protocol::key::table_of;
+use protocol::threshold::Threshold;
+use types::SqlResult;
+
+use super::tables::Table;
+
+/// The limit on the bytes of remembered keys. Beyond it, all rows of a table count as displaced.
+/// It is the same on every node, so that a transaction is always sent in the same way.
+const MAXIMUM_KEY_BYTES: Threshold = Threshold::new(8 << 20, 256..=256);
+
+#[derive(Default)]
+pub struct Displaced {
+    rows: HashSet<Bytes>,
+    key_bytes: usize,
+    whole_tables: HashSet<TableId>,
+}
+
+impl Displaced {
+    pub fn contains(&self, row: &[u8]) -> bool {
+        self.rows.contains(row) || table_of(row).is_some_and(|id| self.whole_tables.contains(&id))
+    }
+
+    /// Examines the keys and values of unique index entries that the transaction writes. `earlier`
+    /// reads keys as of just before its commit.
+    pub fn note(
+        &mut self,
+        entries: Vec<(Arc<Table>, Bytes, Bytes)>,
+        earlier: impl Fn(&[Bytes]) -> SqlResult<Vec<Option<Bytes>>>,
+    ) -> SqlResult<()> {
+        let keys: Vec<Bytes> = entries.iter().map(|(_, key, _)| key.clone()).collect();
+        let (mut givers, mut takers) = (Vec::new(), Vec::new());
+        for ((table, _, new), old) in entries.iter().zip(earlier(&keys)?) {
+            let Some(old) = old else { continue };
+            let (giver, taker) = (split_entry(&old)?.0, split_entry(new)?.0);
+            if giver != taker {
+                givers.push(table.codec.row_key_from_suffix(giver));
+                takers.push(table.codec.row_key_from_suffix(taker));
+            }
+        }
+        // An inserted row can take the value, because inserts are sent last.
+        let pairs = givers.into_iter().zip(earlier(&takers)?);
+        for (giver, _) in pairs.filter(|(_, taker)| taker.is_some()) {
+            self.key_bytes += giver.len();
+            if self.key_bytes > MAXIMUM_KEY_BYTES.get() {
+                self.whole_tables.extend(table_of(&giver));
+            } else {
+                self.rows.insert(giver);
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,21 @@
+//! Logical decoding: turns the commits after a replication slot into the messages of an output
+//! plugin.
+//!
+//! | module | job |
+//! | --- | --- |
+//! | `decoder` | reads batches of commits, follows the catalog, and assigns LSNs |
+//! | `changes` | finds the row changes of one transaction |
+//! | `displaced` | finds the rows whose unique value another row takes |
+//! | `tables` | which tables and columns are sent |
+//! | `plugin`, `pgoutput`, `test_decoding` | options and output formats |
+//! | `calls`, `views` | the SQL functions and system views |
+
+pub(crate) mod calls;
+mod changes;
+pub(crate) mod decoder;
+mod displaced;
+mod pgoutput;
+pub(crate) mod plugin;
+mod tables;
+mod test_decoding;
+pub(crate) mod views;

@@ -1,0 +1,320 @@
+//! Logical replication slots: system rows that record how far a consumer has read the commits.
+//!
+//! # Rules
+//!
+//! 1. Every node keeps the journal entries and the row versions after the position of each valid
+//!    slot. So any node can serve it.
+//! 2. A slot has at most one owner. The owner checks that it still is one after reading each batch
+//!    of commits, so it sends no commit that is later than the loss of the slot.
+//! 3. The position advances only to what the consumer has confirmed, and only by its owner.
+//! 4. A new slot is stored first, and takes its starting position afterwards. A node that has not
+//!    seen the slot yet has therefore not discarded anything that the slot needs.
+//!
+//! # A crash
+//!
+//! The node is killed after the consumer has confirmed commit 9, but before that is stored. When
+//! the owner's lease has expired, another node frees the slot. The consumer reconnects there, and
+//! asks for the commits after 9. If it does not ask, it receives commit 9 again, with the same LSN.
+
+pub mod lsn;
+pub mod record;
+pub mod sweep;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use catalog::Catalog;
+use protocol::transaction::DecidedTransaction;
+use protocol::{ClusterVersion, Timestamp};
+use serde::{Deserialize, Serialize};
+use types::{Oid, SqlError, SqlResult, sqlstate};
+
+use self::record::{CommitPosition, Owner, Plugin, SenderProgress, Slot};
+use self::sweep::lease_end;
+use crate::errors;
+use crate::services::Services;
+
+/// The value of `max_replication_slots`.
+const MAXIMUM_SLOTS: usize = 64;
+const MAXIMUM_NAME_BYTES: usize = 63;
+/// How often, and at which interval, a background task tries to free a slot after an error.
+const RELEASE_TRIES: usize = 30;
+const RELEASE_PAUSE: Duration = Duration::from_secs(1);
+
+/// Consecutive commits in timestamp order, and the position after them.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct CommitBatch {
+    pub commits: Vec<DecidedTransaction>,
+    pub end: CommitPosition,
+}
+
+/// The session that acts on a slot.
+#[derive(Clone, Copy)]
+pub(crate) struct Consumer {
+    pub process_id: i32,
+    pub database: Oid,
+}
+
+pub(crate) fn may_replicate(catalog: &Catalog, role: Oid) -> bool {
+    catalog.role(role).is_some_and(|role| role.superuser || role.replication)
+}
+
+fn check_name(name: &str) -> SqlResult<()> {
+    let error =
+        |code, problem| SqlError::new(code, format!("replication slot name \"{name}\" {problem}"));
+    let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_';
+    if name.is_empty() {
+        Err(error(sqlstate::INVALID_NAME, "is too short"))
+    } else if name.len() > MAXIMUM_NAME_BYTES {
+        Err(error(sqlstate::NAME_TOO_LONG, "is too long"))
+    } else if !name.bytes().all(is_allowed) {
+        Err(error(sqlstate::INVALID_NAME, "contains invalid character").hint(
+            "Replication slot names may only contain lower case letters, numbers, and the \
+             underscore character.",
+        ))
+    } else {
+        Ok(())
+    }
+}
+
+fn check_decoding(services: &Services) -> SqlResult<()> {
+    services.require_version(ClusterVersion::V3, "logical decoding")?;
+    match services.node.is_standby() {
+        true => Err(errors::unsupported("logical decoding on a standby")),
+        false => Ok(()),
+    }
+}
+
+/// The slot, if it exists and no other session uses it.
+fn available(name: &str, slot: Option<Slot>, consumer: Consumer) -> SqlResult<Slot> {
+    let Some(slot) = slot else {
+        let message = format!("replication slot \"{name}\" does not exist");
+        return Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, message));
+    };
+    match slot.owner.as_ref().map(|owner| owner.process_id) {
+        Some(other) if other != consumer.process_id => {
+            let message = format!("replication slot \"{name}\" is active for PID {other}");
+            Err(SqlError::new(sqlstate::OBJECT_IN_USE, message))
+        }
+        Some(_) | None => Ok(slot),
+    }
+}
+
+/// Replaces the slot `name` with the result of `change`, which is returned. `None` stands for no
+/// slot. Commits nothing if the slot stays the same.
+pub(crate) async fn update(
+    services: &Services,
+    name: &str,
+    change: impl Fn(Option<Slot>) -> SqlResult<Option<Slot>>,
+) -> SqlResult<Option<Slot>> {
+    let tau = services.fresh_snapshot(Timestamp::ZERO).await?;
+    let before = Slot::read(&*services.storage, name, tau)?;
+    if change(before.clone())? == before {
+        return Ok(before);
+    }
+    let make = |tau| {
+        let after = change(Slot::read(&*services.storage, name, tau)?)?;
+        Ok((vec![Slot::write(name, after.as_ref())], after))
+    };
+    services.run_internal_transaction(make).await
+}
+
+/// A timestamp at or after every acknowledged commit, and every position that this node has sent.
+pub(crate) async fn current_timestamp(services: &Services) -> SqlResult<Timestamp> {
+    services.fresh_snapshot(services.storage.watermark()).await
+}
+
+/// Creates a slot. Returns the snapshot whose later commits the slot delivers.
+pub(crate) async fn create(
+    services: &Arc<Services>,
+    consumer: Consumer,
+    name: &str,
+    (plugin, is_temporary): (Plugin, bool),
+) -> SqlResult<Timestamp> {
+    check_name(name)?;
+    check_decoding(services)?;
+    let others = Slot::read_all(&*services.storage, current_timestamp(services).await?)?;
+    if others.iter().filter(|other| other.name != name).count() >= MAXIMUM_SLOTS {
+        let message = "all replication slots are in use";
+        return Err(SqlError::new(sqlstate::CONFIGURATION_LIMIT_EXCEEDED, message)
+            .hint("Drop a slot that is no longer needed."));
+    }
+    let mut held = HeldSlot::new(services, name, true);
+    let unfinished = Slot {
+        name: name.to_owned(),
+        plugin,
+        database: consumer.database,
+        is_temporary: true,
+        position: services.node.commit_position()?,
+        owner: Some(held.owner(consumer, None)),
+        invalidation: None,
+    };
+    let insert = |existing: Option<Slot>| match existing {
+        None => Ok(Some(unfinished.clone())),
+        Some(_) => {
+            let message = format!("replication slot \"{name}\" already exists");
+            Err(SqlError::new(sqlstate::DUPLICATE_OBJECT, message))
+        }
+    };
+    update(services, name, insert).await?;
+    let mut position = services.node.commit_position()?;
+    position.watermark = services.fresh_snapshot(position.watermark).await?;
+    let finish = |slot| {
+        let slot = held.check(slot)?;
+        let owner = slot.owner.clone().filter(|_| is_temporary);
+        Ok(Some(Slot { position: position.clone(), is_temporary, owner, ..slot }))
+    };
+    update(services, name, finish).await?;
+    held.is_released = true;
+    Ok(position.watermark)
+}
+
+pub(crate) async fn remove(services: &Services, consumer: Consumer, name: &str) -> SqlResult<()> {
+    update(services, name, |slot| available(name, slot, consumer).map(|_| None)).await.map(drop)
+}
+
+/// Drops the temporary slots of a session that is ending.
+pub(crate) async fn remove_temporary(services: &Services, process_id: i32) -> SqlResult<()> {
+    let is_own = |slot: &Slot| {
+        slot.is_temporary && slot.owner.as_ref().is_some_and(|one| one.process_id == process_id)
+    };
+    let slots = Slot::read_all(&*services.storage, services.storage.watermark())?;
+    for slot in slots.into_iter().filter(is_own) {
+        update(services, &slot.name, |slot| Ok(slot.filter(|slot| !is_own(slot)))).await?;
+    }
+    Ok(())
+}
+
+/// A session's use of a slot. Dropping it without [`HeldSlot::release`] frees the slot in the
+/// background.
+pub(crate) struct HeldSlot {
+    services: Arc<Services>,
+    name: String,
+    token: u64,
+    /// The slot is being created, and is dropped if that fails.
+    is_new: bool,
+    is_released: bool,
+}
+
+impl HeldSlot {
+    fn new(services: &Arc<Services>, name: &str, is_new: bool) -> HeldSlot {
+        let (services, name) = (Arc::clone(services), name.to_owned());
+        HeldSlot { services, name, token: rand::random(), is_new, is_released: false }
+    }
+
+    fn owner(&self, consumer: Consumer, sender: Option<SenderProgress>) -> Owner {
+        let services = &self.services;
+        Owner {
+            node: services.node.number(),
+            process_id: consumer.process_id,
+            token: self.token,
+            lease_until: lease_end(
+                services.clock.now().latest,
+                services.config.advisory_lock_lease,
+            ),
+            sender,
+        }
+    }
+
+    /// Makes the session the slot's owner. `sender` is given if the session will stream.
+    pub async fn acquire(
+        services: &Arc<Services>,
+        consumer: Consumer,
+        name: &str,
+        sender: Option<SenderProgress>,
+    ) -> SqlResult<(HeldSlot, Slot)> {
+        check_decoding(services)?;
+        let held = HeldSlot::new(services, name, false);
+        let take = |slot| {
+            let slot = available(name, slot, consumer)?;
+            if slot.database != consumer.database {
+                let message =
+                    format!("replication slot \"{name}\" was not created in this database");
+                return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+            }
+            slot.check_valid()?;
+            Ok(Some(Slot { owner: Some(held.owner(consumer, sender)), ..slot }))
+        };
+        let slot = update(services, name, take).await?.expect("the slot was stored");
+        Ok((held, slot))
+    }
+
+    /// The slot, if the session still owns it and it is valid.
+    fn check(&self, slot: Option<Slot>) -> SqlResult<Slot> {
+        let Some(slot) = slot.filter(|slot| is_held(slot, self.token)) else {
+            let message = format!("this session has lost replication slot \"{}\"", self.name);
+            return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message).detail(
+                "Its node could not renew the slot's lease, or the database was dropped.",
+            ));
+        };
+        slot.check_valid().map(|()| slot)
+    }
+
+    /// Fails unless the session owns the slot as of storage's watermark.
+    pub fn check_owned(&self) -> SqlResult<()> {
+        let storage = &*self.services.storage;
+        self.check(Slot::read(storage, &self.name, storage.watermark())?).map(drop)
+    }
+
+    /// Stores what the consumer has confirmed.
+    pub async fn confirm(
+        &self,
+        position: &CommitPosition,
+        sender: SenderProgress,
+    ) -> SqlResult<()> {
+        let change = |slot| {
+            let mut slot = advanced(self.check(slot)?, position);
+            slot.owner.iter_mut().for_each(|owner| owner.sender = Some(sender));
+            Ok(Some(slot))
+        };
+        update(&self.services, &self.name, change).await.map(drop)
+    }
+
+    /// Stores what the consumer has confirmed, and frees the slot.
+    pub async fn release(mut self, position: &CommitPosition) -> SqlResult<()> {
+        let change = |slot| Ok(Some(released(advanced(self.check(slot)?, position))));
+        update(&self.services, &self.name, change).await?;
+        self.is_released = true;
+        Ok(())
+    }
+}
+
+fn is_held(slot: &Slot, token: u64) -> bool {
+    slot.owner.as_ref().is_some_and(|owner| owner.token == token)
+}
+
+fn advanced(mut slot: Slot, position: &CommitPosition) -> Slot {
+    if position.watermark > slot.position.watermark {
+        slot.position = position.clone();
+    }
+    slot
+}
+
+/// A temporary slot keeps its owner, with whose session it ends.
+fn released(slot: Slot) -> Slot {
+    let owner = slot.owner.filter(|_| slot.is_temporary);
+    Slot { owner: owner.map(|owner| Owner { sender: None, ..owner }), ..slot }
+}
+
+impl Drop for HeldSlot {
+    fn drop(&mut self) {
+        if self.is_released {
+            return;
+        }
+        let (services, name) = (Arc::clone(&self.services), std::mem::take(&mut self.name));
+        let (token, is_new) = (self.token, self.is_new);
+        let free = move |slot: Option<Slot>| match slot {
+            Some(slot) if is_held(&slot, token) => Ok((!is_new).then(|| released(slot))),
+            other => Ok(other),
+        };
+        // If every try fails, the slot is freed when the session ends.
+        self.services.spawn(async move {
+            for _ in 0..RELEASE_TRIES {
+                if update(&services, &name, free).await.is_ok() {
+                    return;
+                }
+                tokio::time::sleep(RELEASE_PAUSE).await;
+            }
+        });
+    }
+}

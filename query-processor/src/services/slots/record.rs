@@ -1,0 +1,167 @@
+//! The stored form of a replication slot.
+//!
+//! ```text
+//!  table ‖ 1 ‖ name    the timestamp that storage must keep readable (8), a format byte, the slot
+//! ```
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use protocol::journal::Position;
+use protocol::key::{PRIMARY_INDEX, SLOT_TABLE, prefix};
+use protocol::storage::{Direction, ReadStorage, ScanRequest};
+use protocol::transaction::{ConflictClass, Write};
+use protocol::{JournalId, Timestamp};
+use serde::{Deserialize, Serialize};
+use types::{Oid, SqlError, SqlResult, sqlstate};
+use uuid::Uuid;
+
+use crate::errors;
+
+const FORMAT: u8 = 1;
+
+/// Identifies the commits of one cluster during one term as the primary.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct History {
+    pub cluster: Uuid,
+    /// The replication epoch, which rises with each switchover or failover.
+    pub epoch: u64,
+}
+
+/// A place in the commit stream, which is the same on every node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CommitPosition {
+    pub history: History,
+    /// The commits up to this timestamp are before the place.
+    pub watermark: Timestamp,
+    /// For each journal, an entry up to which all commits are at or before `watermark`.
+    pub journals: BTreeMap<JournalId, Position>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Plugin {
+    PgOutput,
+    TestDecoding,
+}
+
+impl Plugin {
+    pub fn name(self) -> &'static str {
+        match self {
+            Plugin::PgOutput => "pgoutput",
+            Plugin::TestDecoding => "test_decoding",
+        }
+    }
+
+    pub fn by_name(name: &str) -> SqlResult<Plugin> {
+        let all = [Plugin::PgOutput, Plugin::TestDecoding];
+        all.into_iter().find(|plugin| plugin.name() == name).ok_or_else(|| {
+            let message = format!("output plugin \"{name}\" does not exist");
+            SqlError::new(sqlstate::UNDEFINED_FILE, message)
+                .hint("The output plugins are pgoutput and test_decoding.")
+        })
+    }
+}
+
+/// The session that uses a slot, or that created a temporary one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Owner {
+    pub node: u32,
+    pub process_id: i32,
+    /// Distinguishes the session's successive uses of the slot.
+    pub token: u64,
+    /// After this time, other nodes presume that the session has ended. Microseconds since
+    /// 2000-01-01 UTC.
+    pub lease_until: i64,
+    /// Set while the session streams changes.
+    pub sender: Option<SenderProgress>,
+}
+
+/// The LSNs of a streaming session, for `pg_stat_replication`. Zero means unknown.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SenderProgress {
+    pub has_caught_up: bool,
+    pub sent: u64,
+    pub written: u64,
+    pub flushed: u64,
+    pub applied: u64,
+    pub replied_at: Option<i64>,
+}
+
+/// Why a slot can no longer be read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Invalidation {
+    Size,
+    Age,
+    OtherHistory,
+}
+
+impl Invalidation {
+    pub fn reason(self) -> &'static str {
+        match self {
+            Invalidation::Size => {
+                "it retained more journal entries than --max-slot-retention or the free disk space allows"
+            }
+            Invalidation::Age => "it fell further behind than --max-slot-age",
+            Invalidation::OtherHistory => {
+                "the cluster was copied, or another cluster has been the primary"
+            }
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Slot {
+    pub name: String,
+    pub plugin: Plugin,
+    pub database: Oid,
+    pub is_temporary: bool,
+    /// The consumer has confirmed all commits before this position.
+    pub position: CommitPosition,
+    pub owner: Option<Owner>,
+    pub invalidation: Option<Invalidation>,
+}
+
+fn key(name: &str) -> Bytes {
+    [&prefix(SLOT_TABLE, PRIMARY_INDEX)[..], name.as_bytes()].concat().into()
+}
+
+fn decode(row: &[u8]) -> SqlResult<Slot> {
+    let body = row.get(size_of::<Timestamp>()..).and_then(|rest| rest.strip_prefix(&[FORMAT]));
+    body.and_then(|body| postcard::from_bytes(body).ok()).ok_or_else(|| {
+        SqlError::new(sqlstate::DATA_CORRUPTED, "could not decode a replication slot")
+    })
+}
+
+impl Slot {
+    pub fn read(storage: &dyn ReadStorage, name: &str, tau: Timestamp) -> SqlResult<Option<Slot>> {
+        storage.get(&key(name), tau).map_err(errors::from_read)?.as_deref().map(decode).transpose()
+    }
+
+    pub fn read_all(storage: &dyn ReadStorage, tau: Timestamp) -> SqlResult<Vec<Slot>> {
+        let (start, direction) = (key(""), Direction::Ascending);
+        let end = Bytes::copy_from_slice(&prefix(SLOT_TABLE, PRIMARY_INDEX + 1));
+        let request = ScanRequest { start, end, tau, direction, filter: None, limit: None };
+        let (mut cursor, mut rows) =
+            (storage.scan(request).map_err(errors::from_read)?, Vec::new());
+        while cursor.next_batch(&mut rows, 64).map_err(errors::from_read)? {}
+        rows.iter().map(|row| decode(&row.value)).collect()
+    }
+
+    /// The write that stores `slot` under `name`, or deletes the row.
+    pub(super) fn write(name: &str, slot: Option<&Slot>) -> Write {
+        let value = slot.map(|slot| {
+            let kept = slot.invalidation.map_or(slot.position.watermark, |_| Timestamp::MAX);
+            let head = [&kept.0.to_be_bytes()[..], &[FORMAT]].concat();
+            postcard::to_extend(slot, head).expect("plain data").into()
+        });
+        Write { key: key(name), value, class: Some(ConflictClass::Exclusive) }
+    }
+
+    pub fn check_valid(&self) -> SqlResult<()> {
+        let Some(invalidation) = self.invalidation else { return Ok(()) };
+        let message = format!("can no longer get changes from replication slot \"{}\"", self.name);
+        Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+            .detail(format!("This slot has been invalidated because {}.", invalidation.reason()))
+            .hint("Drop the slot, create a new one, and copy the tables again."))
+    }
+}

@@ -1,0 +1,125 @@
+//! Decides what a node's background job does to a slot: it renews the leases of the node's own
+//! sessions, frees the slots of sessions that have ended, and invalidates slots that are too far
+//! behind. No I/O.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use protocol::journal::Position;
+use protocol::{JournalId, Timestamp};
+
+use super::record::{History, Invalidation, Slot};
+use crate::services::micros_of;
+
+/// How far behind a node lets a slot fall.
+#[derive(Clone, Debug, Default)]
+pub struct SlotLimits {
+    pub history: History,
+    /// For some journals, the oldest position that the node can afford to keep.
+    pub oldest: BTreeMap<JournalId, Position>,
+    pub max_age: Duration,
+}
+
+pub struct Sweep<'a> {
+    pub node: u32,
+    pub now: Timestamp,
+    pub lease: Duration,
+    pub limits: SlotLimits,
+    /// Whether this node has a session with the given process id.
+    pub is_alive: &'a (dyn Fn(i32) -> bool + Sync),
+}
+
+pub fn lease_end(now: Timestamp, lease: Duration) -> i64 {
+    micros_of(now.plus_nanos(u64::try_from(lease.as_nanos()).unwrap_or(u64::MAX)))
+}
+
+impl Sweep<'_> {
+    /// The slot as it should be; `None` if it is to be dropped.
+    pub fn apply(&self, mut slot: Slot) -> Option<Slot> {
+        slot.invalidation = slot.invalidation.or_else(|| self.invalidation(&slot));
+        slot.owner.take_if(|owner| match owner.node == self.node {
+            true => !(self.is_alive)(owner.process_id),
+            false => owner.lease_until < micros_of(self.now),
+        });
+        if let Some(owner) = slot.owner.as_mut().filter(|owner| owner.node == self.node)
+            && owner.lease_until < lease_end(self.now, self.lease * 3 / 4)
+        {
+            owner.lease_until = lease_end(self.now, self.lease);
+        }
+        (slot.owner.is_some() || !slot.is_temporary).then_some(slot)
+    }
+
+    fn invalidation(&self, slot: &Slot) -> Option<Invalidation> {
+        let (position, SlotLimits { history, oldest, max_age }) = (&slot.position, &self.limits);
+        let is_trimmed = |(journal, at)| oldest.get(journal).is_some_and(|oldest| oldest > at);
+        // A node that has just started may not know the newest epoch yet.
+        if position.history.cluster != history.cluster || position.history.epoch < history.epoch {
+            Some(Invalidation::OtherHistory)
+        } else if position.journals.iter().any(is_trimmed) {
+            Some(Invalidation::Size)
+        } else {
+            let age = Duration::from_nanos(self.now.nanos_since(position.watermark));
+            (age > *max_age).then_some(Invalidation::Age)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::services::slots::record::{CommitPosition, Owner, Plugin};
+
+    const NOW: Timestamp = Timestamp(1_800_000_000_000_000_000);
+    const LEASE: Duration = Duration::from_secs(10);
+
+    fn slot(owner: Option<(u32, i32, i64)>) -> Slot {
+        let journals = [(JournalId(0), Position(5))].into();
+        Slot {
+            name: "s".to_owned(),
+            plugin: Plugin::PgOutput,
+            database: 5,
+            is_temporary: false,
+            position: CommitPosition { history: History::default(), watermark: NOW, journals },
+            owner: owner.map(|(node, process_id, seconds_left)| {
+                let lease_until = micros_of(NOW) + seconds_left * 1_000_000;
+                Owner { node, process_id, token: 1, lease_until, sender: None }
+            }),
+            invalidation: None,
+        }
+    }
+
+    fn sweep() -> Sweep<'static> {
+        let limits = SlotLimits { max_age: Duration::from_secs(60), ..SlotLimits::default() };
+        Sweep { node: 1, now: NOW, lease: LEASE, limits, is_alive: &|process_id| process_id == 7 }
+    }
+
+    #[test]
+    fn slot_sweep_renews_own_leases_and_frees_slots_of_ended_sessions() {
+        for (before, after) in [
+            ((1, 7, 9), Some((1, 7, 9))),
+            ((1, 7, -1), Some((1, 7, 10))),
+            ((1, 8, 9), None),
+            ((2, 8, 1), Some((2, 8, 1))),
+            ((2, 7, -1), None),
+        ] {
+            assert_eq!(sweep().apply(slot(Some(before))), Some(slot(after)), "{before:?}");
+            let temporary = Slot { is_temporary: true, ..slot(Some(before)) };
+            assert_eq!(sweep().apply(temporary).is_some(), after.is_some(), "{before:?}");
+        }
+    }
+
+    #[test]
+    fn slot_sweep_invalidates_by_size_age_and_epoch() {
+        let verdict = |change: fn(&mut Sweep<'_>)| {
+            let mut sweep = sweep();
+            change(&mut sweep);
+            sweep.apply(slot(None)).expect("kept").invalidation
+        };
+        assert_eq!(verdict(|one| one.limits.oldest = [(JournalId(0), Position(5))].into()), None);
+        let size = verdict(|one| one.limits.oldest = [(JournalId(0), Position(6))].into());
+        assert_eq!(size, Some(Invalidation::Size));
+        let age = verdict(|one| one.now = NOW.plus_nanos(61_000_000_000));
+        assert_eq!(age, Some(Invalidation::Age));
+        assert_eq!(verdict(|one| one.limits.history.epoch = 1), Some(Invalidation::OtherHistory));
+    }
+}

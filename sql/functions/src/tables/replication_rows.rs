@@ -1,0 +1,42 @@
+//! Rows of `pg_proc`: replication slots and log positions.
+
+use types::Oid;
+use types::oid::*;
+
+use crate::definition::FunctionBody::{Catalog, CatalogSet};
+use crate::definition::{FunctionKind, FunctionRow};
+use crate::tables::row::{LAX, STRICT, V, row};
+
+const TEXT_CHANGES: &[(&str, Oid)] = &[("lsn", PG_LSN), ("xid", XID), ("data", TEXT)];
+const BINARY_CHANGES: &[(&str, Oid)] = &[("lsn", PG_LSN), ("xid", XID), ("data", BYTEA)];
+
+const fn changes(
+    oid: Oid,
+    name: &'static str,
+    columns: &'static [(&'static str, Oid)],
+) -> FunctionRow {
+    FunctionRow {
+        argument_names: &["slot_name", "upto_lsn", "upto_nchanges", "options"],
+        defaults: &["'{}'::text[]"],
+        variadic: TEXT,
+        columns,
+        kind: FunctionKind::SetReturning,
+        ..row(oid, name, &[NAME, PG_LSN, INT4, TEXT_ARRAY], RECORD, LAX, V, CatalogSet)
+    }
+}
+
+#[rustfmt::skip]
+pub(super) static ROWS: &[FunctionRow] = &[
+    row(2849, "pg_current_wal_lsn", &[], PG_LSN, STRICT, V, Catalog),
+    row(2852, "pg_current_wal_insert_lsn", &[], PG_LSN, STRICT, V, Catalog),
+    row(3330, "pg_current_wal_flush_lsn", &[], PG_LSN, STRICT, V, Catalog),
+    row(3780, "pg_drop_replication_slot", &[NAME], VOID, STRICT, V, Catalog),
+    changes(3782, "pg_logical_slot_get_changes", TEXT_CHANGES),
+    changes(3783, "pg_logical_slot_get_binary_changes", BINARY_CHANGES),
+    changes(3784, "pg_logical_slot_peek_changes", TEXT_CHANGES),
+    changes(3785, "pg_logical_slot_peek_binary_changes", BINARY_CHANGES),
+    FunctionRow { argument_names: &["slot_name", "plugin", "temporary", "twophase"], defaults: &["false", "false"], columns: &[("slot_name", NAME), ("lsn", PG_LSN)], ..row(3786, "pg_create_logical_replication_slot", &[NAME, NAME, BOOL, BOOL], RECORD, STRICT, V, Catalog) },
+    row(3820, "pg_last_wal_receive_lsn", &[], PG_LSN, STRICT, V, Catalog),
+    row(3821, "pg_last_wal_replay_lsn", &[], PG_LSN, STRICT, V, Catalog),
+    FunctionRow { argument_names: &["slot_name", "upto_lsn"], columns: &[("slot_name", NAME), ("end_lsn", PG_LSN)], ..row(3878, "pg_replication_slot_advance", &[NAME, PG_LSN], RECORD, STRICT, V, Catalog) },
+];
