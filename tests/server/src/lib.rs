@@ -20,6 +20,7 @@
 //! | [`command`] | other subcommands of the program, run against a node |
 //! | [`endpoint`] | a `quorate endpoint` process |
 //! | [`pgbench`] | pgbench through restarts, and a check that its commits are stored |
+//! | [`postgres`] | a PostgreSQL server |
 //! | [`upgrades`] | for upgrade tests: other binaries, nodes that `quorate` itself starts, and clients that reconnect |
 //! | [`rollback`] | disk snapshots of a running node, and rollbacks to them |
 //! | [`setup`] | external programs and root privileges |
@@ -44,6 +45,7 @@ pub mod golden;
 pub mod namespace;
 pub mod pgbench;
 mod ports;
+pub mod postgres;
 pub mod rollback;
 pub mod script;
 pub mod server;

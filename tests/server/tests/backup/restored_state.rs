@@ -24,6 +24,7 @@ async fn restored_cluster_inherits_sequences_but_not_locks_or_membership() {
         "create temp table scratch as select 1; select pg_advisory_lock(7); notify channel",
     )
     .await;
+    rows(&client, "select pg_create_logical_replication_slot('feed', 'pgoutput')").await;
     rows(&client, "begin; lock table t").await;
     let time = archived(&source).await;
     let late = rows(&client, "select pg_current_xact_id(); commit").await.remove(0);
@@ -40,6 +41,7 @@ async fn restored_cluster_inherits_sequences_but_not_locks_or_membership() {
         sql(&restored, "begin; lock table t nowait; select pg_try_advisory_lock(7); commit").await,
         ["t"]
     );
+    assert_eq!(sql(&restored, "select count(*) from pg_replication_slots").await, ["0"]);
     restored.kill();
     restored.restart();
     let joined = forming::join(&restored, vec![options()]).remove(0);

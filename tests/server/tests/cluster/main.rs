@@ -6,6 +6,7 @@ mod blue_green;
 mod counters;
 mod demo;
 mod events;
+mod feed;
 mod handover;
 mod home_regions;
 mod membership;

@@ -3,71 +3,16 @@
 //! grow. For each such query, the test checks that PostgreSQL does so too.
 #![expect(clippy::print_stdout, reason = "the times are a report")]
 
-use std::fs::{self, Permissions};
-use std::os::unix::fs::{PermissionsExt, chown};
-use std::os::unix::process::CommandExt;
-use std::path::PathBuf;
-use std::process::Command;
-
-use tempfile::TempDir;
-use tests::{Options, Server, setup};
+use tests::postgres::Postgres;
+use tests::{Options, Server};
 
 use super::queries::{self, Query};
 use super::session::{Form, Session};
 use super::{SIZES, grows, loaded};
 
-/// The user id of `nobody`. If the test runs as root, it starts PostgreSQL as this user, because
-/// PostgreSQL refuses to run as root.
-const NOBODY: u32 = 65_534;
 /// How many times each timed query is executed. A prepared statement may switch to a generic plan
 /// after five executions. This count is high enough for the median time to reflect the final plan.
 const TIMED_RUNS: usize = 15;
-
-struct Postgres {
-    programs: PathBuf,
-    folder: TempDir,
-    /// Holds PostgreSQL's address for the connection code. This `Server` never starts a node.
-    server: Server,
-}
-
-impl Postgres {
-    fn start(settings: &str) -> Postgres {
-        let folder = TempDir::new().expect("a temporary directory");
-        fs::set_permissions(folder.path(), Permissions::from_mode(0o700)).expect("our directory");
-        if rustix::process::geteuid().is_root() {
-            chown(folder.path(), Some(NOBODY), Some(NOBODY)).expect("root can change the owner");
-        }
-        let server = Server::prepare(Options::default());
-        let (host, port) = (server.sql_address().ip(), server.sql_address().port());
-        let postgres = Postgres { programs: setup::folder_of("postgres-16"), folder, server };
-        postgres.run("initdb", &["-A", "trust", "-U", "admin", "-E", "UTF8", "--locale=C", "-N"]);
-        let options = format!(
-            "-h {host} -p {port} -c unix_socket_directories= -c fsync=off -c autovacuum=off {settings}"
-        );
-        postgres.run("pg_ctl", &["start", "-w", "-t", "300", "-l", "log", "-o", &options]);
-        postgres
-    }
-
-    fn command(&self, name: &str) -> Command {
-        let mut command = Command::new(self.programs.join(name));
-        command.current_dir(self.folder.path()).env("PGDATA", self.folder.path().join("data"));
-        if rustix::process::geteuid().is_root() {
-            command.uid(NOBODY).gid(NOBODY);
-        }
-        command
-    }
-
-    fn run(&self, name: &str, arguments: &[&str]) {
-        let output = self.command(name).args(arguments).output().expect(name);
-        assert!(output.status.success(), "{name}: {}", String::from_utf8_lossy(&output.stderr));
-    }
-}
-
-impl Drop for Postgres {
-    fn drop(&mut self) {
-        drop(self.command("pg_ctl").args(["stop", "-m", "immediate"]).output());
-    }
-}
 
 /// Compares Quorate's results with PostgreSQL's. A query marked `[grows]` is run at two table
 /// sizes, and PostgreSQL must read more rows at the larger size. The rows that Quorate reads are

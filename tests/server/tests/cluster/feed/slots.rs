@@ -1,0 +1,136 @@
+//! Tests what a slot retains, and how it ends: by age, by size, with its session or database, and at
+//! a switchover.
+
+use tests::connect::{config, connect, connect_as, failure, rows};
+use tests::server::metric;
+use tests::wait::{poll, poll_async};
+use tests::{Options, Server, forming, global};
+
+use super::{LIMIT, create_slot, get_changes, wait_for};
+
+const STATUS: &str = "select wal_status from pg_replication_slots";
+const COUNT: &str = "select count(*) from pg_replication_slots";
+
+/// Waits until the slot `s` is reported as invalid for this reason, in SQL and in the status.
+async fn assert_invalidated(server: &Server, reason: &str) {
+    wait_for(server, STATUS, "lost").await;
+    let error = connect(server).await.batch_execute(&get_changes("s")).await.expect_err("invalid");
+    let error = error.as_db_error().expect("an SQL error");
+    assert_eq!(error.message(), "can no longer get changes from replication slot \"s\"");
+    assert!(error.detail().is_some_and(|detail| detail.contains(reason)), "{error:?}");
+    let messages = || forming::status(server)["messages"].to_string();
+    let shown = poll(LIMIT, || messages().contains("Replication slot s is invalid").then_some(()));
+    assert!(shown.is_some(), "{}", messages());
+}
+
+/// Writes until the row versions at `time` are garbage collected.
+async fn wait_collected(server: &Server, time: &str) {
+    let client = connect(server).await;
+    let past = format!("select n from noise as of system time '{time}'");
+    let is_collected = || async {
+        rows(&client, "update noise set n = n + 1").await;
+        (failure(&client, &past).await == "72000").then_some(())
+    };
+    assert!(poll_async(LIMIT, is_collected).await.is_some());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slot_keeps_old_rows_and_journal_entries_through_a_crash() {
+    let mut server = Server::start(Options::default().with(&["--version-retention=1s"]));
+    let client = connect(&server).await;
+    let schema = "create table noise as select 0 n; create table t (id int primary key, v text);
+                  alter table t replica identity full; insert into t values (1, 'old')";
+    rows(&client, schema).await;
+    let before = rows(&client, "select now()").await.remove(0);
+    rows(&client, "select pg_sleep(0.01); update noise set n = 1").await;
+    create_slot(&client, "s").await;
+    rows(&client, "update t set v = 'new'").await;
+    let after = rows(&client, "select now()").await.remove(0);
+    rows(&client, "drop table t").await;
+    server.kill();
+    server.restart();
+    // Garbage collection runs up to the slot, and has had the time to pass it.
+    wait_collected(&server, &before).await;
+    wait_for(&server, &format!("update noise set n = 0 returning now() - '{after}' > '4s'"), "t")
+        .await;
+    let client = connect(&server).await;
+    let expected = "table public.t: UPDATE: old-key: id[integer]:1 v[text]:'old' \
+                    new-tuple: id[integer]:1 v[text]:'new'";
+    assert_eq!(rows(&client, &get_changes("s")).await[1], expected);
+    wait_collected(&server, &after).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn abandoned_slot_is_invalidated_by_age_and_then_retains_nothing() {
+    let options = ["--max-slot-age=5s", "--version-retention=1s"];
+    let server = Server::start(Options::default().with(&options));
+    let client = connect(&server).await;
+    create_slot(&client, "s").await;
+    let time = rows(&client, "create table noise as select 0 n; select now()").await.remove(0);
+    assert_invalidated(&server, "--max-slot-age").await;
+    assert_eq!(metric(&server, "quorate_replication_slots{state=\"invalid\"}"), Some(1.0));
+    wait_collected(&server, &time).await;
+    rows(&client, "select pg_drop_replication_slot('s')").await;
+    assert_eq!(rows(&client, COUNT).await, ["0"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn abandoned_slot_is_invalidated_when_the_journal_outgrows_its_limit() {
+    let server = Server::start(Options::default().with(&["--max-slot-retention=1MiB"]));
+    let client = connect(&server).await;
+    rows(&client, "create table t (v text)").await;
+    create_slot(&client, "s").await;
+    let is_lost = || async {
+        rows(&client, "insert into t select repeat('x', 4 << 20) from pg_sleep(0.05)").await;
+        (rows(&client, STATUS).await == ["lost"]).then_some(())
+    };
+    assert!(poll_async(LIMIT, is_lost).await.is_some());
+    assert_invalidated(&server, "--max-slot-retention").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slots_end_with_their_session_or_database() {
+    let server = Server::start(Options::default());
+    let (client, owner) = (connect(&server).await, connect(&server).await);
+    rows(&owner, "select pg_create_logical_replication_slot('temp', 'test_decoding', true)").await;
+    assert_eq!(failure(&client, &get_changes("temp")).await, "55006");
+    drop(owner);
+    wait_for(&server, COUNT, "0").await;
+
+    rows(&client, "create database other").await;
+    let other = connect_as(&server, config(&server).dbname("other")).await.expect("connected");
+    create_slot(&other, "theirs").await;
+    assert_eq!(failure(&client, &get_changes("theirs")).await, "55000");
+    rows(&client, "create table elsewhere as select 1").await;
+    assert_eq!(rows(&other, &get_changes("theirs")).await, [""; 0]);
+    rows(&client, "drop database other with (force)").await;
+    wait_for(&server, COUNT, "0").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn switchover_invalidates_the_old_primarys_slots_and_gives_the_new_one_none() {
+    let old = Server::start(Options::default());
+    rows(&connect(&old).await, "create table t (id int primary key)").await;
+    create_slot(&connect(&old).await, "s").await;
+    let new = global::standby(&old, Options::default());
+    rows(&connect(&old).await, "insert into t values (1)").await;
+    assert_eq!(rows(&connect(&old).await, &get_changes("s")).await.len(), 3);
+    let create = "select pg_create_logical_replication_slot('s', 'pgoutput')";
+    assert_eq!(failure(&connect(&new).await, create).await, "0A000");
+
+    global::switchover(&new);
+    global::wait_role(&new, "primary", 2);
+    let client = connect(&new).await;
+    assert_eq!(failure(&client, &get_changes("s")).await, "42704");
+    create_slot(&client, "fresh").await;
+    rows(&client, "insert into t values (2)").await;
+    assert_eq!(
+        rows(&client, &get_changes("fresh")).await[1],
+        "table public.t: INSERT: id[integer]:2"
+    );
+    wait_for(&old, STATUS, "lost").await;
+
+    global::switchover(&old);
+    global::wait_role(&old, "primary", 3);
+    assert_invalidated(&old, "another cluster has been the primary").await;
+}
