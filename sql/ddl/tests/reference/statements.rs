@@ -162,6 +162,8 @@ const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
             ("ALTER DATABASE … SET", "ALTER DATABASE postgres SET timezone = 'UTC'"),
             ("DROP DATABASE", "DROP DATABASE other"),
             ("CREATE PUBLICATION", "CREATE PUBLICATION p FOR TABLE items"),
+            ("ALTER PUBLICATION", "ALTER PUBLICATION p SET (publish = 'insert')"),
+            ("DROP PUBLICATION", "DROP PUBLICATION p"),
         ],
     ),
     (
