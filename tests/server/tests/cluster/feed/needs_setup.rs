@@ -23,7 +23,7 @@ const SCHEMA: &str = "
     create table accounts (id int primary key, balance bigint not null);
     create table history (account int, amount int);
     alter table history replica identity full;
-    create table counter (id int primary key, n bigint not null DELTA);
+    create table counter (id int primary key, n bigint not null DELTA, label int default 1);
     create table items (id int primary key, rank int unique, size int, mood mood, tags text[], doc jsonb);
     create table loaded (id int primary key, pad text);
     create table parts (id int primary key, v text) partition by range (id);
@@ -133,7 +133,9 @@ impl Run {
             self.on_subscriber(&format!("alter table {added}")).await;
             self.step(&format!("alter table {added}")).await;
         }
-        self.step("alter table accounts alter balance type numeric").await;
+        // The first rewrite runs online, and the others inside their transactions.
+        self.step("alter table counter alter label type text").await;
+        self.step("begin; alter table accounts alter balance type numeric; commit").await;
         self.step(
             "delete from items where id = 1; alter table items alter size type bigint;
              update items set x = 5 where id = 2",
@@ -175,9 +177,11 @@ async fn postgres_subscriber_ends_with_equal_rows_after_ddl_large_transactions_a
     run.change_definitions().await;
     run.assert_equal(&["items", "loaded", "parts"]).await;
     run.nodes[0].restart();
-    run.on_subscriber("alter subscription s set (binary)").await;
+    run.on_subscriber("alter table counter alter label type text").await;
     run.on_subscriber("alter table accounts alter balance type numeric").await;
     run.on_subscriber("alter table items alter size type bigint").await;
+    // The binary format needs equal types, so the subscriber must be past the rewrites.
+    run.on_subscriber("alter subscription s set (binary)").await;
     run.nodes[1].kill();
     run.step("update items set x = id; delete from loaded where id % 2 = 0").await;
     run.postgres.kill();
