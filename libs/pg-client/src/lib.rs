@@ -1,4 +1,5 @@
-//! A message-level client of PostgreSQL's wire protocol, for the shell, the console and the tests.
+//! A message-level client of PostgreSQL's wire protocol, for the shell, the console, subscriptions
+//! and the tests.
 //!
 //! These programs need what drivers hide: command tags, the transaction status, COPY in the simple
 //! protocol, and a limit on the size of a message.
@@ -11,11 +12,14 @@
 //! | `session` | authentication, and the state that the server reports |
 //! | [`blocking`], `connection` | the above on a blocking socket and on an async stream |
 //! | [`tls`] | TLS negotiation and certificate verification |
+//! | [`conninfo`], [`dial`] | libpq's connection strings, and connecting as they say |
 
 pub mod backend;
 pub mod blocking;
 mod connection;
+pub mod conninfo;
 mod decoder;
+pub mod dial;
 pub mod frontend;
 mod session;
 pub mod tls;

@@ -34,6 +34,7 @@ pub struct SessionState {
     cancel_key: CancelKey,
     parameters: HashMap<String, String>,
     transaction: TransactionStatus,
+    used_password: bool,
 }
 
 impl SessionState {
@@ -49,10 +50,18 @@ impl SessionState {
         self.transaction
     }
 
+    /// Whether the server asked for a password at login.
+    pub fn used_password(&self) -> bool {
+        self.used_password
+    }
+
     /// Decodes a frame and records any state that it reports.
     pub(crate) fn decode(&mut self, frame: Frame) -> Result<Message, Error> {
         let message = Message::decode(frame)?;
         match &message {
+            Message::Authentication { request, .. } => {
+                self.used_password |= *request != AUTHENTICATION_OK;
+            }
             Message::BackendKeyData(key) => self.cancel_key = key.clone(),
             Message::ParameterStatus { name, value } => {
                 self.parameters.insert(name.clone(), value.clone());
