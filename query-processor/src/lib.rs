@@ -12,6 +12,7 @@
 //! | `process` | process isolation: child processes, RPC and the relay |
 //! | `processor` | accepts and drains sessions |
 //! | `protocol` | the message loop; simple and extended query protocol |
+//! | `subscriber` | the workers of subscriptions |
 //! | `statements` | utility statements: DDL, COPY, cursors, SET, transaction control |
 //! | `session` | transaction block, portals, prepared statements, commit and retry |
 //! | `check` | `quorate check` |
@@ -40,6 +41,7 @@ mod session;
 pub mod settings;
 mod statements;
 mod statistics;
+pub mod subscriber;
 mod transaction;
 mod wire;
 

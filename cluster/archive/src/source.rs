@@ -8,7 +8,7 @@ use protocol::Timestamp;
 use protocol::key::{
     BACKUP_TABLE, CLUSTER_EVENT_TABLE, FIRST_TEMPORARY_TABLE, LOCK_TABLE, NODE_TABLE,
     NOTIFICATION_TABLE, PREFIX_BYTES, PRIMARY_INDEX, REPLICATION_TABLE, SEQUENCE_TABLE,
-    is_temporary, prefix, table_of,
+    SUBSCRIPTION_TABLE, SystemIndex, is_temporary, prefix, table_of,
 };
 use protocol::paging::Page;
 use protocol::storage::{Direction, ReadStorage, ScanRequest};
@@ -31,7 +31,8 @@ pub fn seeding_key() -> Bytes {
 /// Whether a key belongs in a backup. Keys that describe the original cluster's nodes and sessions
 /// are left out. A restored cluster must not contact those nodes or wait for their locks. Nor may
 /// it write to the original cluster's archive, or take over that cluster's role as a primary or
-/// standby.
+/// standby. The connection strings of subscriptions are left out too: they hold passwords, and
+/// without them a restored cluster cannot consume the original's replication slots.
 pub fn is_archived(key: &[u8]) -> bool {
     match table_of(key) {
         Some(NODE_TABLE | NOTIFICATION_TABLE | LOCK_TABLE | BACKUP_TABLE | CLUSTER_EVENT_TABLE) => {
@@ -42,6 +43,10 @@ pub fn is_archived(key: &[u8]) -> bool {
         Some(REPLICATION_TABLE) => key == prefix(REPLICATION_TABLE, PRIMARY_INDEX),
         Some(SEQUENCE_TABLE) if key.starts_with(&prefix(SEQUENCE_TABLE, PRIMARY_INDEX)) => {
             key.get(PREFIX_BYTES) != Some(&TEMPORARY_RANGE_TAG)
+        }
+        Some(SUBSCRIPTION_TABLE) => {
+            let omitted = [SystemIndex::SubscriptionConnections, SystemIndex::SubscriptionStatus];
+            !omitted.iter().any(|index| key.starts_with(&index.prefix()))
         }
         _ => !is_temporary(key),
     }

@@ -7,7 +7,7 @@ use std::collections::btree_map::Entry;
 use archive::stream::StreamPosition;
 use bytes::Bytes;
 use encoding::deltas::add_to_columns;
-use protocol::key::{REPLICATION_TABLE, deleted_range, table_of};
+use protocol::key::{REPLICATION_TABLE, SystemIndex, deleted_range, table_of};
 use protocol::transaction::{DecidedTransaction, Delta, RowDelta, Write};
 use protocol::{JournalId, Timestamp, TransactionId};
 use serde::{Deserialize, Serialize};
@@ -26,9 +26,11 @@ const COMMIT_BYTES: usize = 4 << 20;
 const CHANGE_OVERHEAD: usize = 64;
 
 /// Whether a key is replicated to standbys. Every key that backups include is replicated, except
-/// the keys that hold the cluster's own replication state.
+/// the keys that hold the cluster's own replication state. So are the connection strings of
+/// subscriptions, which a standby needs once it is promoted.
 pub fn is_replicated(key: &[u8]) -> bool {
     table_of(key) != Some(REPLICATION_TABLE) && archive::is_archived(key)
+        || key.starts_with(&SystemIndex::SubscriptionConnections.prefix())
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

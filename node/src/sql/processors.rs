@@ -52,6 +52,7 @@ impl Processors {
     ) -> Result<Arc<Processors>, Exit> {
         query_processor::automatic_analyze::start(services);
         query_processor::jobs::start(services);
+        query_processor::subscriber::start(services);
         let services = services.clone();
         let host = match options.qp_isolation {
             Isolation::Thread => None,

@@ -182,6 +182,7 @@ fn parts(catalog: &Catalog, descriptor: &Descriptor) -> Vec<Part> {
         Descriptor::RowSecurity(security) => return policy_parts(catalog, security),
         Descriptor::Database(one) => global("database", &one.name).owned(one.owner, &one.grants),
         Descriptor::Schema(one) => global("schema", &one.name).owned(one.owner, &one.grants),
+        Descriptor::Subscription(one) => global("subscription", &one.name).needs(Role, [one.owner]),
         Descriptor::Extension(one) => global("extension", &one.name).needs(Schema, [one.schema]),
         Descriptor::Role(role) => {
             let elsewhere = role.default_privileges_elsewhere.iter().flat_map(|(_, all)| all);

@@ -23,6 +23,7 @@ pub(crate) mod routines;
 mod sequences;
 pub(crate) mod session_cell;
 mod statistics_views;
+pub(crate) mod subscription_state;
 pub(crate) mod system_context;
 pub(crate) mod temporary;
 pub(crate) mod transaction_modes;

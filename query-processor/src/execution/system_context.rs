@@ -326,6 +326,10 @@ impl SystemContext for StatementEnvironment {
         Some(context.text(text).ok()?.tree)
     }
 
+    fn subscription_state(&self, oid: Oid) -> SqlResult<(catalog::subscriptions::State, i64)> {
+        Ok((super::subscription_state::read(&self.transaction, oid)?, self.services.now()))
+    }
+
     fn events(&self) -> SqlResult<Vec<Vec<Datum>>> {
         super::ddl::events::visible_rows(self)
     }

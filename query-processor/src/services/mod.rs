@@ -21,12 +21,14 @@ pub(crate) mod notifications;
 pub(crate) mod outcome;
 pub(crate) mod overlay;
 pub mod peers;
+pub(crate) mod publisher;
 pub mod scram;
 pub(crate) mod sequences;
 pub mod slots;
 pub(crate) mod snapshots;
 pub(crate) mod staged;
 pub(crate) mod statistics_cache;
+pub(crate) mod subscription_rows;
 mod tasks;
 pub mod temporary_tables;
 

@@ -18,8 +18,17 @@ use crate::statistics::activity::LiveSession;
 
 /// Words that suggest that a statement's constants may be secrets. They are matched anywhere in the
 /// text, so that they also cover function bodies and statements with syntax errors.
-const SENSITIVE_WORDS: [&str; 7] =
-    ["passw", "secret", "crypt", "create role", "alter role", "create user", "alter user"];
+const SENSITIVE_WORDS: [&str; 9] = [
+    "passw",
+    "postgres://",
+    "postgresql://",
+    "secret",
+    "crypt",
+    "create role",
+    "alter role",
+    "create user",
+    "alter user",
+];
 
 fn is_sensitive(text: &str) -> bool {
     let text = text.to_ascii_lowercase();

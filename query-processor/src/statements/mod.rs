@@ -12,6 +12,7 @@ mod online_ddl;
 pub(crate) mod prepare;
 mod set;
 pub(crate) mod snapshots;
+pub(crate) mod subscriptions;
 mod transaction_control;
 
 use std::collections::VecDeque;
@@ -127,6 +128,9 @@ pub async fn run_utility_with(
     text: &Arc<str>,
     arguments: Arguments,
 ) -> SqlResult<UtilityResult> {
+    if let Some(work) = ::ddl::subscription::publisher_work(statement) {
+        return Box::pin(subscriptions::run(session, statement, work?)).await;
+    }
     match statement {
         Statement::Transaction(control) => run_transaction_control(session, control).await,
         Statement::Set(set) => set_variable(session, set),

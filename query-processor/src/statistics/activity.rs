@@ -34,8 +34,16 @@ struct CurrentActivity {
 }
 
 impl CurrentActivity {
+    /// A text that may have a subscription's password is shown without its constants.
     fn shown_query(&self) -> String {
-        self.query[..self.query.floor_char_boundary(SHOWN_QUERY_BYTES)].to_owned()
+        let shown = &self.query[..self.query.floor_char_boundary(SHOWN_QUERY_BYTES)];
+        let lower = shown.to_ascii_lowercase();
+        let has_secret =
+            ["password", "postgres://", "postgresql://"].iter().any(|word| lower.contains(word));
+        match has_secret && lower.contains("subscription") {
+            true => syntax::normalize::normalize(shown),
+            false => shown.to_owned(),
+        }
     }
 }
 

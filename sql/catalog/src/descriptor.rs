@@ -28,6 +28,7 @@ pub enum Descriptor {
     Collation(crate::collations::Collation),
     Publication(crate::publications::Publication),
     PublicationMember(crate::publications::Member),
+    Subscription(crate::subscriptions::Subscription),
 }
 
 /// The privileges that one role has granted to another: PostgreSQL's `aclitem`.

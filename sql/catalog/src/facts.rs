@@ -8,7 +8,7 @@ use protocol::TableId;
 use types::io::{InputContext, input};
 use types::{Datum, Oid, Row, oid};
 
-use crate::descriptor::{Column, Generated, Relation, RelationKind};
+use crate::descriptor::{Column, Generated, Grant, Relation, RelationKind};
 use crate::snapshot::{BOOTSTRAP_ROLE, INFORMATION_SCHEMA, PG_CATALOG, SYS};
 
 /// The definitions of the system relations, one per line: `name oid kind row-type array-type
@@ -23,6 +23,13 @@ const ROWS: &str = include_str!("facts/rows.txt");
 const FUNCTION_NAMES: &str = include_str!("facts/function_names.txt");
 /// The input and output functions of the types, one per line: `oid name result argument…`.
 const TYPE_FUNCTIONS: &str = include_str!("facts/type_functions.txt");
+
+/// Everybody may read `pg_subscription`, except for its connection strings.
+fn column_grants(relation: Oid, column: &str) -> Option<Vec<Grant>> {
+    let is_public =
+        relation == crate::subscriptions::SUBSCRIPTION_CATALOG && column != "subconninfo";
+    is_public.then(|| vec![crate::privileges::default_grant(0, BOOTSTRAP_ROLE, "r")])
+}
 
 fn parse_relation(line: &str, schema: Oid) -> Option<Relation> {
     let mut words = line.split_ascii_whitespace();
@@ -54,7 +61,7 @@ fn parse_relation(line: &str, schema: Oid) -> Option<Relation> {
                 generated: Generated::No,
                 owned_sequence: None,
                 collation: None,
-                grants: None,
+                grants: column_grants(relation_oid, name),
                 comment: None,
                 storage: None,
                 statistics_target: None,

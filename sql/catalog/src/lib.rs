@@ -30,6 +30,7 @@ pub mod row_security;
 pub mod scope;
 pub mod snapshot;
 pub mod statistics;
+pub mod subscriptions;
 pub mod system;
 #[cfg(test)]
 mod test_support;
@@ -63,6 +64,7 @@ pub fn virtual_rows(
         PG_CATALOG => pg_catalog::rows(&scope),
         INFORMATION_SCHEMA => Ok(information_schema::rows(&scope)),
         SYS if relation.name == "events" => context.events(),
+        SYS if relation.name.starts_with("subscription") => subscriptions::rows(&scope),
         SYS => Ok(sys_rows(&scope)),
         _ => Err(SqlError::new(
             sqlstate::UNDEFINED_TABLE,

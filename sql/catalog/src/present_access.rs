@@ -197,6 +197,7 @@ fn with_access(mut past: Descriptor, now: Option<Descriptor>) -> Descriptor {
             | Type(_)
             | Descriptor::Role(_)
             | Descriptor::RowSecurity(_)
+            | Descriptor::Subscription(_)
             | Descriptor::Extension(_)
             | Descriptor::Statistics(_)
             | Descriptor::Collation(_)

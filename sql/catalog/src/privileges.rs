@@ -29,6 +29,8 @@ const SUPERUSER_RELATIONS: &[&str] = &[
     "pg_statistic",
     "pg_statistic_ext_data",
     "pg_user_mapping",
+    // All its columns but one are granted to everybody.
+    "pg_subscription",
     "pg_largeobject",
     "pg_file_settings",
     "pg_hba_file_rules",
@@ -122,7 +124,7 @@ pub fn granted(
     })
 }
 
-fn default_grant(grantee: Oid, owner: Oid, privileges: &str) -> Grant {
+pub(crate) fn default_grant(grantee: Oid, owner: Oid, privileges: &str) -> Grant {
     // Leave `grantable` empty. An owner always has the grant option, but PostgreSQL does not record
     // this in the ACL.
     Grant { grantee, grantor: owner, privileges: privileges.to_owned(), grantable: String::new() }

@@ -28,6 +28,7 @@ use crate::present_access::PresentAccess;
 use crate::publications::{Publication, Publications};
 use crate::row_security::RowSecurity;
 use crate::statistics::ExtendedStatistics;
+use crate::subscriptions::Subscription;
 
 /// PostgreSQL's OID of `pg_catalog`.
 pub const PG_CATALOG: Oid = 11;
@@ -81,6 +82,7 @@ pub struct Catalog {
     /// Maps (source type, target type) to the OID of the user-defined cast between them.
     cast_types: HashMap<(Oid, Oid), Oid>,
     statistics: BTreeMap<Oid, Arc<ExtendedStatistics>>,
+    subscriptions: BTreeMap<Oid, Arc<Subscription>>,
     collations: BTreeMap<Oid, Arc<Collation>>,
     text_search: BTreeMap<Oid, Arc<TextSearchObject>>,
     row_security: BTreeMap<Oid, Arc<RowSecurity>>,
@@ -126,6 +128,7 @@ impl Descriptor {
             Descriptor::Database(_)
             | Descriptor::Schema(_)
             | Descriptor::Role(_)
+            | Descriptor::Subscription(_)
             | Descriptor::RowSecurity(_)
             | Descriptor::Publication(_)
             | Descriptor::PublicationMember(_)
@@ -144,6 +147,7 @@ impl Descriptor {
             Descriptor::Schema(schema) => schema.oid,
             Descriptor::Relation(relation) => relation.oid,
             Descriptor::Role(role) => role.oid,
+            Descriptor::Subscription(subscription) => subscription.oid,
             Descriptor::Type(user_type) => user_type.oid,
             Descriptor::Extension(extension) => extension.oid,
             Descriptor::Routine(routine) => routine.oid,
@@ -220,6 +224,9 @@ impl Catalog {
         if let Some(statistics) = self.statistics.get(&oid) {
             return Some(Descriptor::Statistics((**statistics).clone()));
         }
+        if let Some(subscription) = self.subscriptions.get(&oid) {
+            return Some(Descriptor::Subscription((**subscription).clone()));
+        }
         if let Some(operator) = self.operators.get(&oid) {
             return Some(Descriptor::Operator((**operator).clone()));
         }
@@ -275,6 +282,7 @@ impl Catalog {
         }
         self.extensions.remove(&oid);
         self.statistics.remove(&oid);
+        self.subscriptions.remove(&oid);
         self.collations.remove(&oid);
         self.publications.remove(oid);
         self.text_search.remove(&oid);
@@ -321,6 +329,9 @@ impl Catalog {
             }
             Descriptor::Statistics(statistics) => {
                 self.statistics.insert(statistics.oid, Arc::new(statistics));
+            }
+            Descriptor::Subscription(subscription) => {
+                self.subscriptions.insert(subscription.oid, Arc::new(subscription));
             }
             Descriptor::Operator(operator) => {
                 self.operators.insert(operator.oid, Arc::new(operator));
@@ -455,6 +466,14 @@ impl Catalog {
 
     pub fn publication_by_name(&self, name: &str) -> Option<&Arc<Publication>> {
         self.publications().find(|publication| publication.name == name)
+    }
+
+    pub fn subscriptions(&self) -> impl Iterator<Item = &Arc<Subscription>> {
+        self.subscriptions.values()
+    }
+
+    pub fn subscription(&self, oid: Oid) -> Option<&Arc<Subscription>> {
+        self.subscriptions.get(&oid)
     }
 
     pub fn extended_statistics(&self) -> impl Iterator<Item = &Arc<ExtendedStatistics>> {

@@ -353,6 +353,11 @@ pub trait SystemContext: EvalContext {
         false
     }
 
+    /// The stored state of a subscription, and the current time.
+    fn subscription_state(&self, _oid: Oid) -> SqlResult<(crate::subscriptions::State, i64)> {
+        Ok(Default::default())
+    }
+
     /// The rows of `sys.events` that the current role may see.
     fn events(&self) -> SqlResult<Vec<Vec<Datum>>> {
         Ok(Vec::new())

@@ -387,8 +387,9 @@ pub(crate) fn drop_database(ddl: &mut DdlContext<'_>, drop: &DropDatabase) -> Sq
         let message = "cannot drop a template database";
         return Err(error(sqlstate::WRONG_OBJECT_TYPE, message));
     }
-    require_unused(ddl.environment(), name, drop.force)?;
     let own = ddl.environment().catalog_of(database.oid)?;
+    crate::subscription::require_none(&own, name)?;
+    require_unused(ddl.environment(), name, drop.force)?;
     for relation in own.relations().filter(|relation| !relation.is_virtual()) {
         ddl.effects_mut().record_database_table_drop(relation.oid);
         if catalog::is_stored(relation.kind) {

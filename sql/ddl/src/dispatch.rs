@@ -42,6 +42,8 @@ pub(crate) fn is_ddl(statement: &Statement) -> bool {
         | Statement::AlterTextSearch(_)
         | Statement::CreateStatistics(_)
         | Statement::AlterStatistics(_)
+        | Statement::CreateSubscription(_)
+        | Statement::AlterSubscription(_)
         | Statement::AlterDomain(_)
         | Statement::CreateRole(_)
         | Statement::AlterRole(_)
@@ -121,6 +123,9 @@ pub(crate) fn execute(
 
 /// Runs one statement, or one element of CREATE SCHEMA.
 pub(crate) fn run_statement(ddl: &mut DdlContext<'_>, statement: &Statement) -> SqlResult<()> {
+    if let Some(result) = crate::subscription::try_statement(ddl, statement) {
+        return result;
+    }
     if let Some(result) = text_search::try_statement(ddl, statement) {
         return result;
     }

@@ -243,6 +243,7 @@ mod settings;
 mod statistics;
 mod storage_parameters;
 mod stored;
+pub mod subscription;
 mod table;
 mod table_ids;
 mod text_search;

@@ -212,6 +212,11 @@ fn reassign_objects(ddl: &mut DdlContext<'_>, old: Oid, new: Oid) {
         let publication = catalog::publications::Publication { owner: new, ..(**known).clone() };
         changed.push(Descriptor::Publication(publication));
     }
+    for known in catalog.subscriptions().filter(|known| known.owner == old) {
+        let mut subscription = (**known).clone();
+        (subscription.owner, subscription.revision) = (new, known.revision + 1);
+        changed.push(Descriptor::Subscription(subscription));
+    }
     for known in catalog.operators().filter(|known| known.owner == old) {
         let operator = catalog::operators::Operator { owner: new, ..(**known).clone() };
         changed.push(Descriptor::Operator(operator));

@@ -11,6 +11,7 @@ mod inheritance;
 mod instead;
 pub mod partitions;
 pub(crate) mod prefetch;
+pub mod replicated;
 mod target_rows;
 pub mod triggers;
 pub mod writer;

@@ -75,7 +75,9 @@ pub fn copy_template(
     let services = &environment.services;
     let source = services.catalog_of(template, environment.transaction.tau_start())?;
     let new = new_oids(environment, &source)?;
-    let descriptors = services.own_descriptors(template, environment.transaction.tau_start())?;
+    let mut descriptors =
+        services.own_descriptors(template, environment.transaction.tau_start())?;
+    descriptors.retain(|descriptor| !matches!(descriptor, catalog::Descriptor::Subscription(_)));
     if descriptors.is_empty() {
         return first_rows(database).into_iter().try_for_each(|(key, value)| write(key, value));
     }

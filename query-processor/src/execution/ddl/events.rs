@@ -175,6 +175,7 @@ fn name_of(catalog: &Catalog, object: &Descriptor) -> String {
         Descriptor::Database(database) => database.name.clone(),
         Descriptor::Schema(schema) => schema.name.clone(),
         Descriptor::Role(role) => role.name.clone(),
+        Descriptor::Subscription(subscription) => subscription.name.clone(),
         Descriptor::Extension(extension) => extension.name.clone(),
         Descriptor::Relation(relation) => qualified(relation.schema, &relation.name),
         Descriptor::Type(user_type) => qualified(user_type.schema, &user_type.name),

@@ -152,6 +152,7 @@ fn take_grants(object: &mut Descriptor) -> Vec<Grant> {
         Descriptor::Type(one) => (catalog::privileges::type_grants(one), &mut one.grants),
         Descriptor::Database(one) => (catalog::privileges::database_grants(one), &mut one.grants),
         Descriptor::Role(_)
+        | Descriptor::Subscription(_)
         | Descriptor::Extension(_)
         | Descriptor::Statistics(_)
         | Descriptor::RowSecurity(_)

@@ -87,7 +87,7 @@ impl Loader {
         let relation = &target.relation;
         if columns.is_empty()
             || !relation.triggers.is_empty()
-            || !target.outgoing.is_empty()
+            || !target.outgoing.is_empty() && !environment.is_replica()
             || !relation.live_columns().all(|column| needs_no_session(column.type_oid))
             || !environment.may_load_ahead(relation.table_id)
         {

@@ -9,10 +9,10 @@ mod binary;
 mod decoder;
 mod export;
 mod fields;
-mod importer;
+pub(crate) mod importer;
 mod lines;
 mod loader;
-mod options;
+pub(crate) mod options;
 mod packer;
 mod values;
 

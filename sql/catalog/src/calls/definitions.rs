@@ -301,6 +301,7 @@ fn description(scope: &Scope<'_>, object: Oid, class: Option<&str>, part: i32) -
         "pg_type" => constraints::TYPE_CATALOG,
         "pg_proc" => constraints::PROC_CATALOG,
         "pg_operator" => constraints::OPERATOR_CATALOG,
+        "pg_subscription" => crate::subscriptions::SUBSCRIPTION_CATALOG,
         "pg_collation" => crate::collations::COLLATION_CATALOG,
         "pg_publication" => crate::pg_catalog::publications::PUBLICATION_CATALOG,
         "pg_cast" => constraints::CAST_CATALOG,

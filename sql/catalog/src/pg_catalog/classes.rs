@@ -627,22 +627,24 @@ fn initial_schema_grants(schema: &Schema) -> Option<Vec<Grant>> {
 /// `pg_init_privs`: the initial grants of system objects, so that pg_dump does not dump them as
 /// changes.
 pub fn pg_init_privs(scope: &Scope<'_>) -> Vec<Row> {
-    let schemas = scope
-        .catalog
-        .schemas()
-        .filter_map(|schema| Some((schema.oid, NAMESPACE_CATALOG, initial_schema_grants(schema)?)));
-    let relations = scope
-        .catalog
-        .relations()
-        .filter(|relation| relation.is_virtual())
-        .map(|relation| (relation.oid, CLASS_CATALOG, privileges::relation_grants(relation)));
+    let schemas = scope.catalog.schemas().filter_map(|schema| {
+        Some((schema.oid, NAMESPACE_CATALOG, 0, initial_schema_grants(schema)?))
+    });
+    let relations =
+        scope.catalog.relations().filter(|relation| relation.is_virtual()).flat_map(|relation| {
+            let columns = relation.columns.iter();
+            let columns =
+                columns.filter_map(|column| Some((column.number, column.grants.clone()?)));
+            let parts = [(0, privileges::relation_grants(relation))].into_iter().chain(columns);
+            parts.map(|(part, grants)| (relation.oid, CLASS_CATALOG, i32::from(part), grants))
+        });
     schemas
         .chain(relations)
-        .map(|(object, class, grants)| {
+        .map(|(object, class, part, grants)| {
             vec![
                 Datum::Oid(object),
                 Datum::Oid(class),
-                Datum::Int4(0),
+                Datum::Int4(part),
                 letter('i'),
                 acl(scope.catalog, &grants),
             ]

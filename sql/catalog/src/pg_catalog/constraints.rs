@@ -303,6 +303,9 @@ pub fn comments(scope: &Scope<'_>, wanted: Option<Oid>) -> Vec<(Oid, Oid, i32, S
     for publication in scope.catalog.publications() {
         add(publication.oid, super::publications::PUBLICATION_CATALOG, 0, &publication.comment);
     }
+    for subscription in scope.catalog.subscriptions() {
+        add(subscription.oid, crate::subscriptions::SUBSCRIPTION_CATALOG, 0, &subscription.comment);
+    }
     for collation in scope.catalog.collations() {
         add(collation.oid, crate::collations::COLLATION_CATALOG, 0, &collation.comment);
     }

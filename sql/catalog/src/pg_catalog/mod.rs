@@ -102,6 +102,10 @@ fn base_rows(scope: &Scope<'_>) -> SqlResult<Vec<Row>> {
         "pg_sequences" => views::pg_sequences(scope)?,
         "pg_stats" => views::pg_stats(scope),
         "pg_stat_activity" => activity::pg_stat_activity(scope)?,
+        "pg_subscription"
+        | "pg_subscription_rel"
+        | "pg_stat_subscription"
+        | "pg_stat_subscription_stats" => crate::subscriptions::rows(scope)?,
         "pg_stat_ssl" => activity::pg_stat_ssl(scope)?,
         "pg_stat_gssapi" => activity::pg_stat_gssapi(scope)?,
         "pg_stat_database" => activity::pg_stat_database(scope)?,

@@ -35,6 +35,7 @@ impl Descriptor {
             Descriptor::PublicationMember(member) => {
                 vec![key(b'm', member.publication, &member.object.to_string())]
             }
+            Descriptor::Subscription(subscription) => vec![key(b'S', 0, &subscription.name)],
             Descriptor::Role(role) => vec![key(b'a', 0, &role.name)],
             Descriptor::Type(user_type) => vec![key(b't', user_type.schema, &user_type.name)],
             Descriptor::Extension(extension) => vec![key(b'e', 0, &extension.name)],

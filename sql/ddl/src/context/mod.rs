@@ -118,6 +118,11 @@ impl<'a> DdlContext<'a> {
         result
     }
 
+    /// Collects the effects of work that is no statement, and takes no locks.
+    pub fn finish_without_locks(self) -> DdlEffects {
+        self.effects.finish(self.scope.into_parts().0.into_parts().1)
+    }
+
     /// Collects the effects of the finished statement, and derives its locks from them.
     pub fn finish(self, statement: &Statement) -> DdlEffects {
         let before = self.environment().catalog();

@@ -81,6 +81,9 @@ fn describe_in_database(scope: &Scope<'_>, role: Oid) -> Vec<String> {
     for object in scope.catalog().text_search_objects() {
         note(object.owner, &None, text_search::describe(scope, object.oid));
     }
+    for subscription in scope.catalog().subscriptions() {
+        note(subscription.owner, &None, format!("subscription {}", subscription.name));
+    }
     for operator in scope.catalog().operators() {
         note(
             operator.owner,

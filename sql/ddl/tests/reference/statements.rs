@@ -157,6 +157,12 @@ const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
             ("DROP ROLE", "DROP ROLE IF EXISTS nobody"),
             ("DROP OWNED", "DROP OWNED BY writer"),
             ("REASSIGN OWNED", "REASSIGN OWNED BY reader TO writer"),
+            (
+                "CREATE SUBSCRIPTION",
+                "CREATE SUBSCRIPTION s CONNECTION 'host=pg' PUBLICATION p WITH (connect = false)",
+            ),
+            ("ALTER SUBSCRIPTION", "ALTER SUBSCRIPTION s SET (slot_name = NONE)"),
+            ("DROP SUBSCRIPTION", "DROP SUBSCRIPTION s"),
             ("CREATE DATABASE", "CREATE DATABASE other"),
             ("ALTER DATABASE", "ALTER DATABASE postgres CONNECTION LIMIT 5"),
             ("ALTER DATABASE … SET", "ALTER DATABASE postgres SET timezone = 'UTC'"),

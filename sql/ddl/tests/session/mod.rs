@@ -484,6 +484,7 @@ fn readable(text: &str) -> String {
 
 fn kind_of(descriptor: &Descriptor) -> &'static str {
     match descriptor {
+        Descriptor::Subscription(_) => "subscription",
         Descriptor::Database(_) => "database",
         Descriptor::Extension(_) => "extension",
         _ => "descriptor",

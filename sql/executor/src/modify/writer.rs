@@ -9,7 +9,7 @@
 //! | update of the primary key       | exclusive, old and new | exclusive        | unchecked   |
 //! | delete                          | exclusive              | exclusive        | unchecked   |
 
-mod identical;
+pub(super) mod identical;
 mod index_entries;
 
 use std::cell::{Cell, RefCell};
@@ -182,6 +182,11 @@ impl<'a> TableWriter<'a> {
             checked.set(true);
         }
         Ok(())
+    }
+
+    /// Sets the columns for `UPDATE OF` triggers, for an update that is not a statement.
+    pub(super) fn set_assigned_columns(&self, columns: Vec<i16>) {
+        *self.assigned.borrow_mut() = columns;
     }
 
     /// Registers the AFTER STATEMENT triggers of an event without firing its BEFORE STATEMENT

@@ -11,6 +11,7 @@ mod definition;
 mod expression;
 mod publication;
 mod query;
+mod subscription;
 mod text_search;
 mod type_name;
 mod utility;
@@ -21,6 +22,7 @@ pub use definition::*;
 pub use expression::*;
 pub use publication::*;
 pub use query::*;
+pub use subscription::*;
 pub use text_search::*;
 pub use type_name::*;
 pub use utility::*;
@@ -158,6 +160,8 @@ pub enum Statement {
     CreatePolicy(Box<CreatePolicy>),
     AlterPolicy(Box<AlterPolicy>),
     CreateStatistics(Box<CreateStatistics>),
+    CreateSubscription(CreateSubscription),
+    AlterSubscription(AlterSubscription),
     AlterStatistics(AlterStatistics),
     AlterOperator(AlterOperator),
     AlterTextSearch(AlterTextSearch),

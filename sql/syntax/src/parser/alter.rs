@@ -161,6 +161,9 @@ impl Parser<'_> {
             (ObjectType::TextSearchConfiguration, ObjectReference::Name(name)) => {
                 self.alter_mapping(name).map(Statement::AlterTextSearch)
             }
+            (ObjectType::Subscription, ObjectReference::Name(name)) if name.parts.len() == 1 => {
+                super::subscription::alter(self, name.name().to_owned())
+            }
             (ObjectType::Operator, operator) => {
                 self.expect("set")?;
                 let options = self.definition_list()?;

@@ -67,7 +67,8 @@ impl Parser<'_> {
             "foreign" => Err(self.unsupported("CREATE FOREIGN DATA WRAPPER", location)),
             "user" => Err(self.unsupported("CREATE USER MAPPING", location)),
             "default" | "conversion" => Err(self.unsupported("CREATE CONVERSION", location)),
-            "server" | "subscription" | "tablespace" => {
+            "subscription" => super::subscription::create(self),
+            "server" | "tablespace" => {
                 Err(self.unsupported(&format!("CREATE {}", word.to_uppercase()), location))
             }
             _ => Err(self.unexpected()),

@@ -21,6 +21,7 @@ mod publication;
 mod query;
 mod session;
 mod statement;
+mod subscription;
 mod type_name;
 mod utility;
 

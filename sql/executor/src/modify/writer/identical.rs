@@ -12,7 +12,7 @@ use types::{Datum, compare};
 
 /// Whether two values are exactly the same. This is stricter than SQL equality: 1.0 differs from
 /// 1.00, and `citext` values that differ in case are different.
-pub(super) fn identical(left: &Datum, right: &Datum) -> bool {
+pub(crate) fn identical(left: &Datum, right: &Datum) -> bool {
     limits::check();
     match (left, right) {
         (Datum::Text(left), Datum::Text(right))
