@@ -71,6 +71,34 @@ async fn restored_cluster_inherits_sequences_but_not_locks_or_membership() {
     assert_eq!(sql(&store.fork(&["restore"], Options::secure()), "table t").await, ["1"]);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn backup_omits_the_connection_strings_of_subscriptions() {
+    let store = Store::directory();
+    let mut source = Server::start(options());
+    let create = |name: &str| {
+        format!(
+            "create subscription {name} connection 'password=hunter2' publication p
+             with (connect = false)"
+        )
+    };
+    sql(&source, &create("in_snapshot")).await;
+    succeeded(store.run(&source, &["cluster", "set"]));
+    archived(&source).await;
+    sql(&source, &create("in_log")).await;
+    archived(&source).await;
+    source.kill();
+
+    let restored = store.fork(&["restore"], options());
+    let client = connect(&restored).await;
+    let query = "select subname, subenabled, subconninfo from pg_subscription order by 1";
+    assert_eq!(rows(&client, query).await, ["in_log|f|", "in_snapshot|f|"]);
+    assert_eq!(failure(&client, "alter subscription in_log enable").await, "55000");
+    // The slot belongs to the original cluster, so DROP does not look for it.
+    rows(&client, "drop subscription in_snapshot").await;
+    rows(&client, "alter subscription in_log connection 'password=new'").await;
+    assert_eq!(rows(&client, query).await, ["in_log|f|password=new"]);
+}
+
 /// Index builds and column type changes resume, and an uncommitted CREATE TABLE AS leaves no data.
 #[tokio::test(flavor = "multi_thread")]
 async fn restore_handles_schema_changes_that_were_in_progress() {

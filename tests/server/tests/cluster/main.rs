@@ -18,4 +18,5 @@ mod rollout;
 mod rust_driver;
 mod shared_state;
 mod standby;
+mod subscriptions;
 mod three_nodes;
