@@ -1,12 +1,14 @@
 //! Connection options, and tokio-postgres sessions for the commands that need prepared statements
 //! and typed values: `quorate bench`, the demo's workload and table restores.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use tokio_postgres::config::SslMode;
 use tokio_postgres::error::DbError;
 use tokio_postgres::{AsyncMessage, CancelToken, Client, NoTls};
 
+use crate::target::Target;
 use crate::transport::{self, Server};
 
 /// PostgreSQL's default port.
@@ -34,6 +36,14 @@ pub struct ConnectOptions {
     pub insecure: bool,
     /// Shown in `pg_stat_activity`.
     pub application_name: Option<String>,
+}
+
+impl ConnectOptions {
+    /// The same options as libpq's parameters, for another program or a server. `dbname` is present
+    /// only if the options name a database.
+    pub fn libpq_parameters(&self) -> Result<BTreeMap<&'static str, String>, ConnectError> {
+        Target::from_options(self)?.libpq_parameters()
+    }
 }
 
 impl std::fmt::Debug for ConnectOptions {
@@ -68,7 +78,7 @@ pub enum ConnectError {
     PasswordRequired { address: String },
     /// The server was reached, but the login failed.
     #[error("connection to server at {address} failed: {reason}")]
-    Rejected { address: String, reason: String },
+    Rejected { address: String, reason: String, sqlstate: Option<String> },
 }
 
 impl ConnectError {
@@ -84,7 +94,8 @@ impl ConnectError {
             }
             None => with_causes(error),
         };
-        ConnectError::Rejected { address, reason }
+        let sqlstate = error.code().map(|code| code.code().to_owned());
+        ConnectError::Rejected { address, reason, sqlstate }
     }
 }
 

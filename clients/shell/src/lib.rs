@@ -28,7 +28,7 @@ mod report;
 mod response;
 mod runner;
 mod session;
-mod splitter;
+pub mod splitter;
 mod target;
 mod transport;
 

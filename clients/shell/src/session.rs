@@ -30,7 +30,7 @@ impl ShellSession {
         let (config, address) = (&server.target.config, server.address());
         if config.get_channel_binding() == ChannelBinding::Require {
             let reason = "channel_binding=require is not supported".to_owned();
-            return Err(ConnectError::Rejected { address, reason });
+            return Err(ConnectError::Rejected { address, reason, sqlstate: None });
         }
         let optional = [
             ("options", config.get_options()),
@@ -45,7 +45,8 @@ impl ShellSession {
             requires_scram: false,
             parameters: &parameters,
         };
-        let reason = match Connection::open(transport.stream, &login, usize::MAX).await {
+        let (reason, sqlstate) = match Connection::open(transport.stream, &login, usize::MAX).await
+        {
             Ok((connection, notices)) => {
                 let session =
                     ShellSession { connection, server, tls: transport.tls, is_lost: false };
@@ -54,11 +55,11 @@ impl ShellSession {
             Err(Error::PasswordRequired) => return Err(ConnectError::PasswordRequired { address }),
             Err(Error::Fatal(error)) => {
                 let (detail, hint) = (error.detail.as_deref(), error.hint.as_deref());
-                rejection_text(&error.severity, &error.message, detail, hint)
+                (rejection_text(&error.severity, &error.message, detail, hint), Some(error.code))
             }
-            Err(error @ (Error::Io(_) | Error::Protocol(_))) => error.to_string(),
+            Err(error @ (Error::Io(_) | Error::Protocol(_))) => (error.to_string(), None),
         };
-        Err(ConnectError::Rejected { address, reason })
+        Err(ConnectError::Rejected { address, reason, sqlstate })
     }
 
     pub(crate) fn user(&self) -> &str {

@@ -25,13 +25,13 @@ enum State {
 
 /// A statement and the line it starts at, counted from 1.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Statement {
-    pub(crate) text: String,
-    pub(crate) line: usize,
+pub struct Statement {
+    pub text: String,
+    pub line: usize,
 }
 
 /// Buffers text and yields complete statements.
-pub(crate) struct Splitter {
+pub struct Splitter {
     text: String,
     position: usize,
     state: State,
@@ -69,7 +69,7 @@ fn continues_word(byte: u8) -> bool {
 
 impl Splitter {
     /// Appends text. If the statement exceeds the limit, discards it and returns `false`.
-    pub(crate) fn push(&mut self, text: &str) -> bool {
+    pub fn push(&mut self, text: &str) -> bool {
         if self.text.len() + text.len() > MAXIMUM_STATEMENT_BYTES {
             self.clear();
             return false;
@@ -84,7 +84,7 @@ impl Splitter {
     }
 
     /// True if nothing but white space and comments was collected since the last statement.
-    pub(crate) fn is_blank(&self) -> bool {
+    pub fn is_blank(&self) -> bool {
         !self.has_content && !matches!(self.state, State::BlockComment { .. })
     }
 
@@ -101,7 +101,7 @@ impl Splitter {
     }
 
     /// The next complete statement, if there is one.
-    pub(crate) fn next_statement(&mut self) -> Option<Statement> {
+    pub fn next_statement(&mut self) -> Option<Statement> {
         while self.position < self.text.len() {
             let bytes = self.text.as_bytes();
             let byte = bytes[self.position];
@@ -246,6 +246,8 @@ impl Splitter {
         }
         self.words += 1;
         match word.as_slice() {
+            // A parameter may be named `begin`.
+            _ if self.parentheses > 0 => {}
             b"create" if self.words == 1 => self.creates = true,
             b"function" | b"procedure" if self.creates && self.words <= 4 => self.routine = true,
             b"begin" if self.routine => self.bodies += 1,

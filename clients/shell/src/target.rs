@@ -3,6 +3,7 @@
 //! tokio-postgres parses the URL. It rejects libpq's `sslmode=verify-full`, `sslmode=verify-ca` and
 //! `sslrootcert`, so those are extracted first.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::str::FromStr;
 
@@ -30,6 +31,7 @@ pub(crate) struct Target {
     pub(crate) config: Config,
     pub(crate) mode: TlsMode,
     pub(crate) ca_file: Option<PathBuf>,
+    is_database_named: bool,
 }
 
 impl Target {
@@ -68,6 +70,7 @@ impl Target {
         if let Some(password) = &options.password {
             config.password(password);
         }
+        let is_database_named = options.database.is_some() || config.get_dbname().is_some();
         if let Some(database) = &options.database {
             config.dbname(database);
         } else if config.get_dbname().is_none() {
@@ -91,7 +94,32 @@ impl Target {
                 mode = TlsMode::Insecure;
             }
         }
-        Ok(Self { config, mode, ca_file })
+        Ok(Self { config, mode, ca_file, is_database_named })
+    }
+
+    pub(crate) fn libpq_parameters(&self) -> Result<BTreeMap<&'static str, String>, ConnectError> {
+        let hosts = self.hosts()?.into_iter().map(|(host, port)| (host, port.to_string()));
+        let (hosts, ports): (Vec<_>, Vec<_>) = hosts.unzip();
+        let sslmode = match (self.mode, self.verification()) {
+            (TlsMode::Disable, _) => "disable",
+            (TlsMode::Require, Verification::None) => "require",
+            (TlsMode::Prefer, _) | (_, Verification::None) => "prefer",
+            (_, Verification::Chain) => "verify-ca",
+            (_, Verification::Full) => "verify-full",
+        };
+        let ca_file = self.ca_file.as_ref().filter(|_| self.verification() != Verification::None);
+        let ca_file = ca_file.map(|path| std::path::absolute(path).unwrap_or(path.clone()));
+        let config = &self.config;
+        let parameters = [
+            ("host", Some(hosts.join(","))),
+            ("port", Some(ports.join(","))),
+            ("user", config.get_user().map(str::to_owned)),
+            ("password", config.get_password().map(|text| String::from_utf8_lossy(text).into())),
+            ("dbname", config.get_dbname().filter(|_| self.is_database_named).map(str::to_owned)),
+            ("sslmode", Some(sslmode.to_owned())),
+            ("sslrootcert", ca_file.map(|path| path.display().to_string())),
+        ];
+        Ok(parameters.into_iter().filter_map(|(name, value)| Some((name, value?))).collect())
     }
 
     pub(crate) fn hosts(&self) -> Result<Vec<(String, u16)>, ConnectError> {
