@@ -5,6 +5,7 @@ pub mod address;
 mod compatibility_tests;
 pub mod config;
 mod endpoint;
+mod import;
 mod manual;
 mod start_options;
 
@@ -73,6 +74,8 @@ enum Command {
     Restore(Box<restore::RestoreCommand>),
     /// Prepare a writable copy-on-write clone, which reads unchanged rows from the archive.
     Clone(restore::RestoreOptions),
+    /// Move a running PostgreSQL database into the cluster: copy it, follow it, and cut over.
+    Import(Box<import::ImportCommand>),
     /// Switch a running node's query processors to another binary without disconnecting clients.
     Upgrade(UpgradeOptions),
     /// Serve stable writer and reader addresses, as a TCP proxy and as DNS.
@@ -254,6 +257,7 @@ pub async fn run(command_line: CommandLine) -> Result<ExitCode, Exit> {
         }
         Command::Rollout(options) => admin::rollout::run(options).await.map(|()| ExitCode::SUCCESS),
         Command::RolloutAgent => admin::rollout::serve_request().await.map(|()| ExitCode::SUCCESS),
+        Command::Import(command) => command.run().await.map(|()| ExitCode::SUCCESS),
         Command::Demo(options) => demo::run(options).await,
         Command::Endpoint(options) => endpoint::run(*options).await.map(|()| ExitCode::SUCCESS),
         Command::Status(options) => show(options, status::Part::Node).await,

@@ -40,6 +40,7 @@ const SEAMS: &[(&str, &[&str], &str)] = &[
             "tools/blue-green/",
             "tools/demo/",
             "tools/endpoint/",
+            "tools/import/",
             "tools/rollout/",
             "tools/console/",
             "node/",

@@ -9,6 +9,7 @@ mod events;
 mod feed;
 mod handover;
 mod home_regions;
+mod import;
 mod membership;
 mod readers;
 mod recovery;

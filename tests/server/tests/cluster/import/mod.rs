@@ -1,0 +1,3 @@
+//! `quorate import`, from a PostgreSQL server.
+
+mod needs_setup;

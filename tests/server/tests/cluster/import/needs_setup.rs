@@ -1,0 +1,276 @@
+//! Imports from PostgreSQL 16: what is reported first, and a move in both directions under load.
+
+use std::os::unix::fs::PermissionsExt;
+use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use serde_json::Value;
+use tempfile::TempDir;
+use tests::connect::{connect, failure, rows, sqlstate, try_connect};
+use tests::postgres::Postgres;
+use tests::server::program;
+use tests::wait::{poll, poll_async};
+use tests::{Options, Server, forming};
+use tokio::task::JoinHandle;
+use tokio_postgres::Client;
+
+const LIMIT: Duration = Duration::from_secs(120);
+const PASSWORD: &str = "password-of-the-source";
+const READ_ONLY: &str = "25006";
+const PAY: &str =
+    "WITH paid AS (UPDATE accounts SET balance = balance + 1 WHERE id = 7 RETURNING id)
+                   INSERT INTO payments (account) SELECT id FROM paid";
+/// What an import adds to a database, apart from the fence.
+const LEFTOVERS: &str = "SELECT slot_name::text FROM pg_replication_slots
+    UNION ALL SELECT pubname::text FROM pg_publication UNION ALL SELECT subname::text FROM pg_subscription
+    UNION ALL SELECT nspname::text FROM pg_namespace WHERE nspname = 'quorate_import'
+    UNION ALL SELECT relname::text FROM pg_class WHERE relreplident = 'f'";
+
+/// Runs `quorate import` with a pg_dump that records its arguments.
+struct Importer {
+    arguments: Vec<String>,
+    folder: TempDir,
+}
+
+impl Importer {
+    fn new(source: &Postgres, nodes: &[Server]) -> Importer {
+        let folder = TempDir::new().expect("a temporary directory");
+        let (wrapper, real) = (folder.path().join("pg_dump"), source.programs.join("pg_dump"));
+        let script =
+            format!("#!/bin/sh\necho \"$@\" >> \"$0.log\"\nexec '{}' \"$@\"\n", real.display());
+        std::fs::write(&wrapper, script).expect("our directory");
+        std::fs::set_permissions(&wrapper, PermissionsExt::from_mode(0o700)).expect("our file");
+        let hosts: Vec<String> = nodes.iter().map(|node| node.sql_address().to_string()).collect();
+        let arguments = vec![
+            format!("postgresql://admin:{PASSWORD}@{}/postgres", source.server.sql_address()),
+            format!("--url=postgresql://admin@{}/postgres", hosts.join(",")),
+            format!("--pg-dump={}", wrapper.display()),
+        ];
+        Importer { arguments, folder }
+    }
+
+    fn spawn(&self, options: &[&str]) -> Child {
+        let mut command = Command::new(program());
+        command.args(["import", "--json"]).args(&self.arguments).args(options).env_clear();
+        if !options.contains(&"--max-pause") {
+            command.args(["--max-pause", "1min"]);
+        }
+        command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("the program starts")
+    }
+
+    /// Checks the exit code and that no password was shown, and returns the JSON document.
+    fn wait(&self, child: Child, code: i32) -> Value {
+        let output = child.wait_with_output().expect("the program ends");
+        let printed =
+            String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(code), "{printed}");
+        let log = self.folder.path().join("pg_dump.log");
+        let shown = printed.into_owned() + &std::fs::read_to_string(log).unwrap_or_default();
+        assert!(!shown.contains(PASSWORD) && !shown.contains("SCRAM-SHA-256$"), "{shown}");
+        serde_json::from_slice(&output.stdout).expect("one JSON document")
+    }
+
+    fn run(&self, options: &[&str], code: i32) -> Value {
+        self.wait(self.spawn(options), code)
+    }
+}
+
+/// A client that makes payments until its database refuses writes.
+struct Payer {
+    paid: Arc<AtomicU64>,
+    task: JoinHandle<()>,
+}
+
+impl Payer {
+    async fn start(server: &Server) -> Payer {
+        let (client, paid) = (connect(server).await, Arc::new(AtomicU64::new(0)));
+        let count = paid.clone();
+        let task = tokio::spawn(async move {
+            loop {
+                match client.batch_execute(PAY).await {
+                    Ok(()) => drop(count.fetch_add(1, Ordering::Relaxed)),
+                    Err(error) if sqlstate(&error) == READ_ONLY => return,
+                    Err(error) => {
+                        assert!(matches!(&*sqlstate(&error), "40001" | "57P03"), "{error:?}")
+                    }
+                }
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        });
+        let has_paid = poll(LIMIT, || (paid.load(Ordering::Relaxed) > 0).then_some(()));
+        assert!(has_paid.is_some(), "the database accepts no payment");
+        Payer { paid, task }
+    }
+
+    /// The number of acknowledged payments.
+    async fn refused(self) -> u64 {
+        self.task.await.expect("only expected errors");
+        self.paid.load(Ordering::Relaxed)
+    }
+}
+
+async fn shop() -> (Postgres, Client) {
+    let source = Postgres::start("-c wal_level=logical -c wal_retrieve_retry_interval=100ms");
+    let client = connect(&source.server).await;
+    client.batch_execute(include_str!("shop.sql")).await.expect("a valid script");
+    (source, client)
+}
+
+async fn wait_for_row(client: &Client, query: &str) {
+    let found = poll_async(LIMIT, || async { rows(client, query).await.pop() }).await;
+    assert!(found.is_some(), "no row of: {query}");
+}
+
+async fn assert_payments(client: &Client, count: u64) {
+    let query = "SELECT sum(balance) FROM accounts UNION ALL SELECT count(*) FROM payments
+                 UNION ALL SELECT count(*) FROM history";
+    assert_eq!(rows(client, query).await, vec![count.to_string(); 3]);
+}
+
+fn assert_equal_tables(report: &Value) {
+    let tables = report["tables"].as_array().expect("a list");
+    assert_eq!(tables.len(), 4, "{report:#}");
+    assert!(tables.iter().all(|table| table["source"] == table["target"]), "{report:#}");
+}
+
+/// The severity and object of each finding that is not a warning, sorted.
+fn obstacles(report: &Value) -> Vec<String> {
+    let text = |value: &Value| value.as_str().expect("a string").to_owned();
+    let findings = report["findings"].as_array().expect("a list").iter();
+    let findings = findings.filter(|finding| finding["severity"] != "warning");
+    let mut found: Vec<_> = findings
+        .map(|finding| text(&finding["severity"]) + " " + &text(&finding["object"]))
+        .collect();
+    found.sort();
+    found
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn import_moves_a_written_database_and_back_while_nodes_are_killed() {
+    let (source, postgres) = shop().await;
+    let mut nodes = forming::nodes(3, &Options::adjudicators(1));
+    let import = Importer::new(&source, &nodes);
+    let payer = Payer::start(&source.server).await;
+
+    // The command is killed once, and the node that it uses is killed during its second run.
+    let mut first = import.spawn(&["--replica-identity-full"]);
+    wait_for_row(&postgres, "SELECT 1 FROM pg_publication").await;
+    first.kill().and_then(|()| first.wait()).expect("our child");
+    let second = import.spawn(&[]);
+    wait_for_row(&postgres, "SELECT 1 FROM pg_replication_slots WHERE active").await;
+    nodes[0].kill();
+    assert_equal_tables(&import.wait(second, 0));
+    nodes[0].restart();
+    forming::wait_formed(&nodes[0], 3);
+    let quorate = connect(&nodes[2]).await;
+    assert_eq!(failure(&quorate, "DELETE FROM payments").await, READ_ONLY);
+    for query in [
+        "SELECT rolpassword FROM pg_authid WHERE rolname LIKE 'Ann%'",
+        "SELECT rolconfig FROM pg_roles WHERE rolname LIKE 'Ann%'",
+        "SELECT has_table_privilege('Ann O''Neil', 'accounts', 'SELECT')",
+        "SELECT indexdef FROM pg_indexes WHERE schemaname = 'public' ORDER BY indexname",
+        "SELECT conname, convalidated FROM pg_constraint WHERE conrelid IN ('rest'::regclass, 'payments'::regclass) ORDER BY 1",
+        "TABLE totals",
+    ] {
+        assert_eq!(rows(&quorate, query).await, rows(&postgres, query).await, "{query}");
+    }
+
+    assert_eq!(import.run(&["--cut-over", "--stream-back"], 0)["writer"], "target");
+    let mut paid = payer.refused().await;
+    assert_payments(&quorate, paid).await;
+    assert_eq!(import.run(&["--abort"], 2)["writer"], "target");
+
+    // PostgreSQL has subscribed through the first node. The payer's ids come from the copied sequence.
+    nodes[0].kill();
+    let is_writable = || async {
+        try_connect(&nodes[2]).await.ok()?.batch_execute("COMMENT ON TABLE rest IS 'x'").await.ok()
+    };
+    assert!(poll_async(LIMIT, is_writable).await.is_some());
+    let payer = Payer::start(&nodes[2]).await;
+    assert_equal_tables(&import.run(&["--verify"], 0));
+    assert_eq!(import.run(&["--retreat"], 0)["writer"], "source");
+    paid += payer.refused().await;
+    assert_payments(&postgres, paid).await;
+    assert_equal_tables(&import.run(&["--verify"], 0));
+    postgres.batch_execute(PAY).await.expect("the source is writable, and its sequence is set");
+    assert_eq!(import.run(&["--verify"], 1)["ok"], false);
+
+    import.run(&["--abort"], 0);
+    for client in [&postgres, &quorate] {
+        wait_for_row(client, &format!("SELECT 1 WHERE NOT EXISTS ({LEFTOVERS})")).await;
+        assert!(
+            rows(client, "SELECT 1 FROM pg_trigger WHERE tgname LIKE 'quorate%'").await.is_empty()
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn import_reports_obstacles_first_and_undoes_a_blocked_cut_over() {
+    let (source, postgres) = shop().await;
+    let nodes = [Server::start(Options::default())];
+    let (import, quorate) = (Importer::new(&source, &nodes), connect(&nodes[0]).await);
+    let unsupported =
+        "CREATE EXTENSION cube; SELECT lo_create(0); CREATE UNLOGGED TABLE cache (a int);
+        CREATE TABLE places (at point[]); INSERT INTO places VALUES (ARRAY[point(1, 2)]);
+        CREATE RULE ignore AS ON DELETE TO history DO INSTEAD NOTHING";
+    postgres.batch_execute(unsupported).await.expect("valid statements");
+    let expected = [
+        "error table public.history",
+        "unsupported comment EXTENSION cube",
+        "unsupported extension cube",
+        "unsupported large objects",
+        "unsupported rule public.history ignore",
+        "unsupported table public.cache",
+        "unsupported table public.places",
+    ];
+    assert_eq!(obstacles(&import.run(&["--skip-unsupported"], 1)), expected);
+    assert_eq!(obstacles(&import.run(&["--replica-identity-full"], 1)), expected[1..]);
+    import.run(&["--dry-run", "--skip-unsupported", "--replica-identity-full"], 0);
+    assert_eq!(rows(&postgres, LEFTOVERS).await, [""; 0]);
+    let created = "SELECT rolname FROM pg_roles WHERE rolname = 'readers'
+                   UNION SELECT tablename FROM pg_tables WHERE schemaname IN ('public', 'quorate_import')";
+    assert_eq!(rows(&quorate, created).await, [""; 0]);
+    import.run(&["--skip-unsupported", "--replica-identity-full"], 0);
+
+    postgres.batch_execute("ALTER TABLE accounts ADD extra int").await.expect("a new column");
+    assert!(import.run(&["--cut-over"], 1)["error"].to_string().contains("extra"));
+    quorate.batch_execute("ALTER TABLE accounts ADD extra int").await.expect("a new column");
+
+    // PostgreSQL cannot subscribe, which is found before the pause.
+    import.run(
+        &["--cut-over", "--no-verify", "--stream-back", "--target-conninfo", "dbname=none"],
+        1,
+    );
+    postgres.batch_execute(PAY).await.expect("the source is still writable");
+
+    // There and back, after which the target follows again.
+    import.run(&["--cut-over", "--stream-back"], 0);
+    quorate.batch_execute(PAY).await.expect("the target is writable");
+    assert_eq!(import.run(&["--retreat", "--stream-back"], 0)["stage"], "streaming");
+
+    // An open transaction holds the pause until the command is killed.
+    let open = connect(&source.server).await;
+    open.batch_execute(&format!("BEGIN; {PAY}")).await.expect("the fence is open");
+    let mut killed = import.spawn(&["--cut-over", "--no-verify"]);
+    let is_closed = "SELECT 1 FROM pg_proc WHERE proname = 'refuse_writes' AND prosrc ~ 'RAISE'";
+    wait_for_row(&postgres, is_closed).await;
+    killed.kill().and_then(|()| killed.wait()).expect("our child");
+    assert_eq!(import.run(&["--status"], 0)["stage"], "switching");
+    let undone = import.run(&["--cut-over", "--no-verify", "--max-pause", "2s"], 1);
+    assert_eq!((&undone["stage"], &undone["writer"]), (&"streaming".into(), &"source".into()));
+    postgres.batch_execute("DELETE FROM rest").await.expect("the source is writable again");
+
+    // A transaction that commits during the pause reaches the target.
+    let last = import.spawn(&["--cut-over", "--no-verify"]);
+    wait_for_row(&postgres, is_closed).await;
+    open.batch_execute("COMMIT").await.expect("the fence lets it commit");
+    assert_eq!(import.wait(last, 0)["stage"], "detached");
+    assert_payments(&quorate, 3).await;
+    import.run(&["--retreat"], 2);
+    import.run(&["--finish"], 0);
+    assert_eq!(rows(&postgres, LEFTOVERS).await, [""; 0]);
+    assert_eq!(failure(&postgres, "TRUNCATE history").await, READ_ONLY);
+    quorate.batch_execute(PAY).await.expect("the target is writable, and its sequence is set");
+}

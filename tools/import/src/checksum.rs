@@ -1,0 +1,239 @@
+//! Compares the rows of both databases.
+//!
+//! A table's checksum is the sum of the hashes of its rows in COPY's text format. It needs no sort,
+//! and so depends on neither row order nor collation.
+//!
+//! A table that is being written has the same rows in both databases only while its writers wait.
+//! So it is locked until the stream is drained and both snapshots are taken, and read afterwards.
+
+use std::convert::Infallible;
+use std::pin::pin;
+use std::time::Duration;
+
+use futures::TryStreamExt;
+use serde::{Serialize, Serializer};
+use xxhash_rust::xxh3::{Xxh3, xxh3_128};
+
+use crate::Import;
+use crate::database::{Session, Side};
+use crate::error::Error;
+use crate::inventory::{self, Tables};
+use crate::stream::Stream;
+
+/// A table of up to this size is first compared without a lock.
+const SMALL_TABLE_BYTES: u64 = 4 << 20;
+/// Quorate releases a table lock, and PostgreSQL is told to, if its session stays idle.
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(200);
+/// How often a difference must be found under Quorate's table lock, which a failure can release early.
+const ATTEMPTS_UNDER_LEASE: usize = 3;
+const ROWS_PER_PROGRESS: u64 = 10_000;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Checksum {
+    rows: u64,
+    #[serde(serialize_with = "hexadecimal")]
+    checksum: u128,
+}
+
+fn hexadecimal<S: Serializer>(value: &u128, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_str(&format_args!("{value:032x}"))
+}
+
+#[derive(Debug, Serialize)]
+pub struct Comparison {
+    name: String,
+    equal: bool,
+    source: Checksum,
+    target: Checksum,
+}
+
+/// Sums the lines of a text that arrives in arbitrary pieces.
+#[derive(Default)]
+struct Summer {
+    total: Checksum,
+    /// The hash of the line that the last piece did not end.
+    partial: Option<Box<Xxh3>>,
+}
+
+impl Summer {
+    fn add(&mut self, piece: &[u8]) {
+        for part in piece.split_inclusive(|byte| *byte == b'\n') {
+            if !part.ends_with(b"\n") {
+                self.partial.get_or_insert_default().update(part);
+                continue;
+            }
+            let hash = match self.partial.take() {
+                None => xxh3_128(part),
+                Some(mut hasher) => {
+                    hasher.update(part);
+                    hasher.digest128()
+                }
+            };
+            self.total.rows += 1;
+            self.total.checksum = self.total.checksum.wrapping_add(hash);
+        }
+    }
+}
+
+/// Compares all tables, and fails if one differs. Without a stream, neither database may be written.
+pub async fn verify(
+    import: &Import<'_>,
+    tables: &Tables,
+    stream: Option<&Stream<'_>>,
+) -> Result<(), Error> {
+    let is_large = format!("c.relkind = 'r' AND pg_table_size(c.oid) > {SMALL_TABLE_BYTES}");
+    let large = inventory::names(&import.source, &is_large).await?;
+    let (mut count, mut rows, mut different) = (0, 0, 0);
+    for name in inventory::replicated(tables) {
+        import.report.progress(&format!("comparing {name}"));
+        let columns: Vec<&str> = tables[name].columns.iter().map(String::as_str).collect();
+        let columns = if columns.is_empty() { "1".to_owned() } else { columns.join(", ") };
+        let copy = format!("COPY (SELECT {columns} FROM ONLY {name}) TO STDOUT");
+        let mut attempts = match stream.map(|stream| stream.publisher.side) {
+            None => Vec::new(),
+            Some(Side::Source) => vec![stream],
+            Some(Side::Target) => vec![stream; ATTEMPTS_UNDER_LEASE],
+        };
+        if attempts.is_empty() || !large.contains(name) {
+            attempts.insert(0, None);
+        }
+        let (mut source, mut target) = Default::default();
+        for locking in attempts {
+            let attempt = async || read_both(import, name, &copy, locking).await;
+            (source, target) = import.target.retry(attempt).await?;
+            if source == target {
+                break;
+            }
+        }
+        let equal = source == target;
+        if !equal {
+            import.report.line(&format!(
+                "table {name} differs: {} rows on the source, {} on the target",
+                source.rows, target.rows
+            ));
+        }
+        (count, rows, different) = (count + 1, rows + source.rows, different + u64::from(!equal));
+        let comparison = Comparison { name: name.clone(), equal, source, target };
+        import.report.record(|document| document.tables.push(comparison));
+    }
+    if different > 0 {
+        return Err(Error::Failed(format!(
+            "the checksums differ in {different} of {count} tables"
+        )));
+    }
+    import.report.line(&format!("checksums are equal: {count} tables, {rows} rows"));
+    Ok(())
+}
+
+/// The checksums on the source and on the target. With `locking`, they are of the same point of
+/// that stream.
+async fn read_both(
+    import: &Import<'_>,
+    table: &str,
+    copy: &str,
+    locking: Option<&Stream<'_>>,
+) -> Result<(Checksum, Checksum), Error> {
+    if let Some(stream) = locking {
+        stream.catch_up().await?;
+    }
+    let (source, target) = (import.source.session().await?, import.target.session().await?);
+    let begin = format!(
+        "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SELECT FROM ONLY {table} LIMIT 1"
+    );
+    let take_snapshots = async {
+        if let Some(stream) = locking {
+            stream.drain().await?;
+        }
+        tokio::try_join!(source.execute(&begin), target.execute(&begin)).map(drop)
+    };
+    match locking {
+        Some(stream) => while_locked(import, stream, table, take_snapshots).await?,
+        None => take_snapshots.await?,
+    }
+    let show = |rows| import.report.progress(&format!("comparing {table}: {rows} rows"));
+    let sums = tokio::try_join!(sum(&source, copy, |_| {}), sum(&target, copy, show))?;
+    for session in [source, target] {
+        session.execute("ROLLBACK").await?;
+        session.release();
+    }
+    Ok(sums)
+}
+
+/// Runs `work` while the table's writers wait, for at most `--max-pause`.
+async fn while_locked(
+    import: &Import<'_>,
+    stream: &Stream<'_>,
+    table: &str,
+    work: impl Future<Output = Result<(), Error>>,
+) -> Result<(), Error> {
+    let (session, limit) = (stream.publisher.session().await?, import.options.max_pause);
+    let lock = format!(
+        "BEGIN; SET LOCAL lock_timeout = {0}; SET LOCAL idle_in_transaction_session_timeout = {0};
+         LOCK TABLE ONLY {table} IN SHARE MODE",
+        limit.as_millis()
+    );
+    let locked = async {
+        session.execute(&lock).await?;
+        tokio::select! {
+            outcome = work => outcome,
+            lost = keep_alive(&session) => lost.map(|never| match never {}),
+        }
+    };
+    tokio::time::timeout(limit, locked).await.unwrap_or_else(|_| {
+        Err(Error::Unavailable(format!("the snapshots of {table} took longer than --max-pause")))
+    })?;
+    // This fails if the session, and so the lock, was lost meanwhile.
+    session.execute("SELECT 1; ROLLBACK").await?;
+    session.release();
+    Ok(())
+}
+
+async fn keep_alive(session: &Session<'_>) -> Result<Infallible, Error> {
+    loop {
+        tokio::time::sleep(KEEP_ALIVE_INTERVAL).await;
+        session.execute("SELECT 1").await?;
+    }
+}
+
+async fn sum(session: &Session<'_>, copy: &str, show: impl Fn(u64)) -> Result<Checksum, Error> {
+    let reading = async {
+        let mut pieces = pin!(session.client().copy_out(copy).await?);
+        let (mut summer, mut shown) = (Summer::default(), 0);
+        while let Some(piece) = pieces.try_next().await? {
+            summer.add(&piece);
+            if summer.total.rows >= shown + ROWS_PER_PROGRESS {
+                shown = summer.total.rows;
+                show(shown);
+            }
+        }
+        Ok(summer.total)
+    };
+    session.watch(reading).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn checksum(text: &str, piece_bytes: usize) -> Checksum {
+        let mut summer = Summer::default();
+        text.as_bytes().chunks(piece_bytes).for_each(|piece| summer.add(piece));
+        summer.total
+    }
+
+    #[test]
+    fn checksum_ignores_row_order_and_message_boundaries() {
+        let long = "x".repeat(5_000);
+        let expected = checksum(&format!("1\ta\n2\t{long}\n\n"), usize::MAX);
+        assert_eq!(expected.rows, 3);
+        for piece_bytes in [1, 3, 256, 4_096] {
+            assert_eq!(checksum(&format!("\n2\t{long}\n1\ta\n"), piece_bytes), expected);
+        }
+    }
+
+    #[test]
+    fn checksum_detects_swapped_values_and_changed_duplicates() {
+        assert_ne!(checksum("1\ta\n2\tb\n", 64), checksum("1\tb\n2\ta\n", 64));
+        assert_ne!(checksum("a\na\n", 64), checksum("b\nb\n", 64));
+    }
+}

@@ -1,0 +1,106 @@
+//! Makes a database refuse writes.
+//!
+//! Each table gets a statement trigger, and all of them call one function. Replacing that function
+//! closes or opens the *fence* for all tables at once, without locking any. A session cannot turn
+//! this off as it can `default_transaction_read_only`. A subscription does not fire ordinary
+//! triggers, so it still writes.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use crate::database::{Database, Side};
+use crate::error::Error;
+use crate::inventory::{self, Tables};
+use crate::report::Report;
+
+const FUNCTION: &str = "quorate_import_fence.refuse_writes()";
+const HAS_TRIGGER: &str =
+    "c.oid IN (SELECT tgrelid FROM pg_trigger WHERE tgname = 'quorate_import_fence')";
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+fn function(body: &str) -> String {
+    format!(
+        "CREATE SCHEMA IF NOT EXISTS quorate_import_fence;
+         CREATE OR REPLACE FUNCTION {FUNCTION} RETURNS trigger LANGUAGE plpgsql AS $$BEGIN {body}; END$$"
+    )
+}
+
+fn trigger(table: &str) -> String {
+    format!(
+        "CREATE TRIGGER quorate_import_fence BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON {table}
+         FOR EACH STATEMENT EXECUTE FUNCTION {FUNCTION}"
+    )
+}
+
+/// Allows writes.
+pub async fn open(database: &Database<'_>) -> Result<(), Error> {
+    database.transaction(&function("RETURN NULL")).await
+}
+
+/// Installs an open fence on the source. Each table is locked on its own, which cannot deadlock.
+pub async fn prepare_source(source: &Database<'_>, tables: &Tables) -> Result<(), Error> {
+    open(source).await?;
+    let fenced = inventory::names(source, HAS_TRIGGER).await?;
+    for table in tables.keys().filter(|table| !fenced.contains(*table)) {
+        match source.alter(&trigger(table)).await {
+            // The commit of an earlier attempt has succeeded.
+            Err(Error::Sql { .. })
+                if inventory::names(source, HAS_TRIGGER).await?.contains(table) => {}
+            outcome => outcome?,
+        }
+    }
+    Ok(())
+}
+
+/// Refuses new writes. On the source this needs [`prepare_source`] before it, and
+/// [`wait_for_source_writers`] after it.
+pub async fn close(database: &Database<'_>, tables: &Tables) -> Result<(), Error> {
+    let reason = match database.side {
+        Side::Source => "this database has moved to Quorate",
+        Side::Target => "this database is a copy of a PostgreSQL database that is being imported",
+    };
+    let mut sql = function(&format!(
+        "RAISE EXCEPTION USING ERRCODE = '25006', MESSAGE = 'cannot write: {reason}'"
+    ));
+    if database.side == Side::Target {
+        // A new trigger also makes the open transactions that have written its table fail at COMMIT.
+        sql = format!("DROP SCHEMA IF EXISTS quorate_import_fence CASCADE; {sql}");
+        sql.extend(tables.keys().map(|table| format!("; {}", trigger(table))));
+    }
+    database.transaction(&sql).await
+}
+
+/// Waits for the transactions that had begun to write before the fence was closed, prepared ones
+/// included. A transaction that locks a table later sees the new function, because PostgreSQL reads
+/// catalog changes whenever it grants a lock.
+pub async fn wait_for_source_writers(source: &Database<'_>, report: &Report) -> Result<(), Error> {
+    let query = "SELECT DISTINCT virtualtransaction, pid FROM pg_locks
+        WHERE database = (SELECT oid FROM pg_database WHERE datname = current_database())
+        AND relation IN (SELECT tgrelid FROM pg_trigger WHERE tgname = 'quorate_import_fence')
+        AND mode IN ('RowExclusiveLock', 'AccessExclusiveLock')";
+    let mut writers: BTreeSet<[String; 2]> = source.rows(query).await?.into_iter().collect();
+    while let Some([_, pid]) = writers.first() {
+        let holder = if pid.is_empty() { "a prepared transaction" } else { "process " };
+        report.progress(&format!("waiting for {holder}{pid} on the source"));
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let current = source.rows(query).await?.into_iter();
+        writers =
+            current.filter(|holder| holder[1].is_empty() || writers.contains(holder)).collect();
+    }
+    Ok(())
+}
+
+pub async fn is_closed(database: &Database<'_>) -> Result<bool, Error> {
+    let query = format!(
+        "SELECT FROM pg_proc WHERE oid = to_regprocedure('{FUNCTION}') AND prosrc ~ 'RAISE'"
+    );
+    database.any(&query).await
+}
+
+/// Drops the triggers, one table at a time, and then the function.
+pub async fn remove(database: &Database<'_>) -> Result<(), Error> {
+    for table in inventory::names(database, HAS_TRIGGER).await? {
+        database.alter(&format!("DROP TRIGGER IF EXISTS quorate_import_fence ON {table}")).await?;
+    }
+    database.alter("DROP SCHEMA IF EXISTS quorate_import_fence CASCADE").await
+}

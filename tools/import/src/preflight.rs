@@ -1,0 +1,231 @@
+//! Finds what prevents an import, without changing either database.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use sql_text::quote_always;
+
+use crate::Import;
+use crate::database::Database;
+use crate::error::Error;
+use crate::inventory::{self, RELATIONS, qualified};
+use crate::report::Severity;
+
+/// The checks of the source as a whole. Each has a condition under which it is reported.
+const SERVER_CHECKS: &[(Severity, &str, &str, &str)] = &[
+    (
+        Severity::Error,
+        "wal_level",
+        "current_setting('wal_level') <> 'logical'",
+        "must be logical; run ALTER SYSTEM SET wal_level = logical, and restart the source",
+    ),
+    (Severity::Error, "source", "pg_is_in_recovery()", "is a standby; import from its primary"),
+    (
+        Severity::Error,
+        "max_replication_slots",
+        "current_setting('max_replication_slots')::int - (SELECT count(*) FROM pg_replication_slots) < 3",
+        "the import needs 3 free replication slots",
+    ),
+    (
+        Severity::Error,
+        "max_wal_senders",
+        "current_setting('max_wal_senders')::int - (SELECT count(*) FROM pg_stat_replication) < 3",
+        "the import needs 3 free WAL senders",
+    ),
+    (
+        Severity::Error,
+        "privileges",
+        "NOT EXISTS (SELECT FROM pg_roles WHERE rolname = session_user AND (rolsuper OR rolreplication)
+           OR rolname = 'rds_replication' AND pg_has_role(oid, 'USAGE'))",
+        "the source's role needs the REPLICATION attribute",
+    ),
+    (
+        Severity::Error,
+        "privileges",
+        "NOT has_database_privilege(current_database(), 'CREATE')",
+        "the source's role needs the CREATE privilege on the database",
+    ),
+    (
+        Severity::Error,
+        "schema quorate_import",
+        "to_regnamespace('quorate_import') IS NOT NULL",
+        "another import of the source has not ended; end it with --abort or --finish",
+    ),
+    (
+        Severity::Error,
+        "schema quorate_import_fence",
+        "to_regnamespace('quorate_import') IS NULL AND to_regnamespace('quorate_import_fence') IS NOT NULL",
+        "the source was imported before, and refuses writes; DROP SCHEMA quorate_import_fence CASCADE undoes that",
+    ),
+    (
+        Severity::Unsupported,
+        "large objects",
+        "EXISTS (SELECT FROM pg_largeobject_metadata)",
+        "PostgreSQL does not stream them, so they are not copied",
+    ),
+    (
+        Severity::Warning,
+        "collation",
+        "EXISTS (SELECT FROM pg_database d WHERE datname = current_database()
+           AND (datcollate !~* '^(c|posix|c\\.utf-?8)$' OR to_jsonb(d) ->> 'datlocprovider' = 'i'))",
+        "the source sorts text by language; the target sorts by bytes unless a column or query has COLLATE",
+    ),
+    (
+        Severity::Warning,
+        "encoding",
+        "current_setting('server_encoding') = 'SQL_ASCII'",
+        "the source does not check its text, and the copy fails on a value that is not UTF-8",
+    ),
+    (
+        Severity::Warning,
+        "publications",
+        "EXISTS (SELECT FROM pg_publication WHERE pubname NOT LIKE 'quorate\\_import\\_%')",
+        "the source's publications are not copied",
+    ),
+    (
+        Severity::Warning,
+        "subscriptions",
+        "EXISTS (SELECT FROM pg_subscription s JOIN pg_database d ON d.oid = s.subdbid
+           WHERE d.datname = current_database() AND s.subname NOT LIKE 'quorate\\_import\\_%')",
+        "the source's subscriptions are not copied, and must be disabled before the cut-over",
+    ),
+];
+
+/// The checks of the source's relations. Their conditions can use `c` and `n` of [`RELATIONS`].
+const RELATION_CHECKS: &[(Severity, &str, &str, &str)] = &[
+    (
+        Severity::Error,
+        "table",
+        "c.relkind IN ('r', 'p') AND NOT (pg_has_role(c.relowner, 'USAGE') AND has_schema_privilege(n.oid, 'USAGE'))",
+        "the source's role needs the privileges of its owner, and USAGE on its schema",
+    ),
+    (
+        Severity::Error,
+        "sequence",
+        "c.relkind = 'S' AND NOT has_table_privilege(c.oid, 'SELECT')",
+        "the source's role needs the SELECT privilege on it",
+    ),
+    (
+        Severity::Error,
+        "table",
+        "c.relkind = 'r' AND row_security_active(c.oid)",
+        "row security would hide rows; the source's role needs the BYPASSRLS attribute",
+    ),
+    (
+        Severity::Error,
+        "table",
+        "EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = c.oid AND t.tgenabled IN ('A', 'R'))",
+        "its ALWAYS or REPLICA trigger would fire on streamed rows; make it an ordinary trigger with ENABLE TRIGGER",
+    ),
+    (
+        Severity::Unsupported,
+        "table",
+        "c.relkind = 'r' AND c.relpersistence = 'u'",
+        "PostgreSQL does not stream an unlogged table, so it would stay empty; ALTER TABLE … SET LOGGED includes it",
+    ),
+    (
+        Severity::Warning,
+        "materialized view",
+        "c.relkind = 'm' AND c.relispopulated",
+        "is computed once on the target, and does not follow the source; refresh it after the cut-over",
+    ),
+];
+
+/// The types that are geometric or contain a geometric type. Quorate stores only NULL in them.
+const GEOMETRIC_TYPES: &str = "
+    WITH RECURSIVE part (whole, part) AS (
+      SELECT oid, typbasetype FROM pg_type WHERE typtype = 'd'
+      UNION ALL SELECT typarray, oid FROM pg_type WHERE typarray <> 0
+      UNION ALL SELECT t.oid, a.atttypid FROM pg_type t JOIN pg_attribute a ON a.attrelid = t.typrelid),
+    geometric (type) AS (
+      SELECT oid FROM pg_type WHERE typcategory = 'G'
+      UNION SELECT whole FROM part JOIN geometric ON type = part)";
+
+/// Fails unless the source is a PostgreSQL that can be imported.
+pub async fn require_postgresql(source: &Database<'_>) -> Result<(), Error> {
+    let query =
+        "SELECT version() LIKE '%(Quorate %', current_setting('server_version_num')::int < 120000";
+    let [is_quorate, is_old] = source.row(query).await?;
+    if is_quorate == "t" || is_old == "t" {
+        return Err(Error::Usage("the source must be PostgreSQL 12 or newer".to_owned()));
+    }
+    Ok(())
+}
+
+/// Checks the source's settings, privileges and relations.
+pub async fn check_source(import: &Import<'_>) -> Result<(), Error> {
+    for (severity, object, condition, message) in SERVER_CHECKS {
+        if import.source.any(&format!("SELECT WHERE {condition}")).await? {
+            import.report.finding(*severity, object, message);
+        }
+    }
+    for (severity, kind, condition, message) in RELATION_CHECKS {
+        for name in inventory::names(&import.source, condition).await? {
+            import.report.finding(*severity, &format!("{kind} {name}"), message);
+        }
+    }
+    Ok(())
+}
+
+/// Fails unless the schema can be tried in `database`: the target, or the template for it.
+pub async fn require_empty_target(database: &Database<'_>) -> Result<(), Error> {
+    if !database.any("SELECT FROM pg_roles WHERE rolname = current_user AND rolsuper").await? {
+        return Err(Error::Usage("the target's role must be a superuser".to_owned()));
+    }
+    if !database.any("SELECT WHERE version() LIKE '%(Quorate %'").await? {
+        return Err(Error::Usage("the target is not a Quorate cluster".to_owned()));
+    }
+    match inventory::names(database, "true").await?.first() {
+        None => Ok(()),
+        Some(relation) => Err(Error::Usage(format!(
+            "the target must be empty, but database {} has {relation}; drop it, or name another \
+             database with --database",
+            database.name()
+        ))),
+    }
+}
+
+/// Reports and returns the tables that hold values which the target cannot store.
+pub async fn tables_with_unsupported_values(
+    import: &Import<'_>,
+) -> Result<BTreeSet<String>, Error> {
+    let query = format!(
+        "{GEOMETRIC_TYPES} SELECT n.nspname, c.relname, a.attname, format_type(a.atttypid, NULL)
+         FROM {RELATIONS} JOIN pg_attribute a ON a.attrelid = c.oid
+         WHERE c.relkind = 'r' AND a.atttypid IN (SELECT type FROM geometric) ORDER BY 1, 2, 3"
+    );
+    let mut tables = BTreeSet::new();
+    for [schema, table, column, type_name] in import.source.rows(&query).await? {
+        let (table, quoted) = (qualified(&schema, &table), quote_always(&column));
+        if import
+            .source
+            .any(&format!("SELECT FROM ONLY {table} WHERE num_nulls({quoted}) = 0"))
+            .await?
+        {
+            let message = format!("column {column} has values of the geometric type {type_name}");
+            import.report.finding(Severity::Unsupported, &format!("table {table}"), &message);
+            tables.insert(table);
+        }
+    }
+    Ok(tables)
+}
+
+/// Reports the tables without a replica identity, or returns them as the value of
+/// `State::changed_identities` if the import may change them.
+pub async fn identities_to_change(
+    import: &Import<'_>,
+    skipped: &BTreeSet<String>,
+) -> Result<BTreeMap<String, String>, Error> {
+    let with_nothing = inventory::names(&import.source, "c.relreplident = 'n'").await?;
+    let mut changed = BTreeMap::new();
+    for table in inventory::without_identity(&import.source).await?.difference(skipped) {
+        if import.options.replica_identity_full {
+            let own = if with_nothing.contains(table) { "NOTHING" } else { "DEFAULT" };
+            changed.insert(table.clone(), own.to_owned());
+        } else {
+            let message = "has no replica identity, so publishing it would make its updates and \
+                           deletes fail; add a primary key, or use --replica-identity-full";
+            import.report.finding(Severity::Error, &format!("table {table}"), message);
+        }
+    }
+    Ok(changed)
+}

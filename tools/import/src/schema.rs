@@ -1,0 +1,275 @@
+//! Creates the schema on the target.
+//!
+//! All statements are first tried in a transaction that is rolled back. Then one transaction creates
+//! the roles, the tables and the import's state, and stores the statements that must wait for the
+//! rows. Each of those commits together with the mark that it is done.
+
+use std::collections::{BTreeSet, HashSet};
+
+use sql_text::{quote_always, quote_literal};
+
+use crate::database::{Database, Session, Side};
+use crate::dump::{self, Statement};
+use crate::error::Error;
+use crate::report::Severity;
+use crate::state::{self, Stage, State};
+use crate::{Import, inventory, preflight, roles, stream};
+
+const CREATE_STATEMENTS: &str = "CREATE TABLE quorate_import.statements
+    (position int PRIMARY KEY, object text NOT NULL, sql text NOT NULL, is_pending bool NOT NULL)";
+/// Fails if the cluster's version has no subscriptions.
+const TRY_SUBSCRIPTION: &str = "CREATE SUBSCRIPTION quorate_import CONNECTION 'dbname=none'
+    PUBLICATION quorate_import WITH (connect = false)";
+const ROWS_PER_INSERT: usize = 100;
+
+/// What the trial found that the target accepts.
+pub struct Plan {
+    state: State,
+    before_rows: Vec<Statement>,
+    /// Every statement of the dump, and whether it is to run after the rows are copied.
+    dumped: Vec<(Statement, bool)>,
+}
+
+/// Reports what cannot be imported, and fails unless the import may start. If the target does not
+/// exist, the trial uses the template from which it will be created.
+pub async fn plan(import: &Import<'_>, target_exists: bool) -> Result<Plan, Error> {
+    let Import { source, target, report, .. } = import;
+    let scratch = target.sibling(if target_exists { target.name() } else { "template1" })?;
+    preflight::require_empty_target(&scratch).await?;
+    preflight::check_source(import).await?;
+    let unreadable = "c.relkind IN ('r', 'p') AND NOT has_table_privilege(c.oid, 'SELECT')";
+    if !inventory::names(source, unreadable).await?.is_empty() {
+        // pg_dump would fail with a less useful message.
+        require_no_findings(import)?;
+    }
+    let unsupported = preflight::tables_with_unsupported_values(import).await?;
+    let schema = dump::read(import).await?;
+    let roles = roles::missing(import, &scratch).await?;
+    let omitted: HashSet<String> = unsupported.iter().map(|name| format!("table {name}")).collect();
+    let kept = |all: &[Statement]| -> Vec<Statement> {
+        all.iter().filter(|one| !omitted.contains(&one.object)).cloned().collect()
+    };
+    let (before, after) = (kept(&schema.before_rows), kept(&schema.after_rows));
+    let before_rows_in = async |name: &str| -> Result<Vec<Statement>, Error> {
+        let properties = roles::properties(source, &roles, name).await?;
+        Ok([&roles.statements[..], &properties, &before].concat())
+    };
+    let all = [before_rows_in(scratch.name()).await?, after.clone()].concat();
+    let trial = scratch.retry(async || try_all(import, &scratch, &all).await).await?;
+    report_refusals(import, &all, &trial);
+    let source_tables = inventory::tables(source).await?.into_keys();
+    let skipped_tables = source_tables.filter(|name| !trial.tables.contains(name)).collect();
+    let changed_identities = preflight::identities_to_change(import, &skipped_tables).await?;
+    require_no_findings(import)?;
+
+    let mut accepted = trial.refusals.iter().map(Option::is_none);
+    let mut before_rows = before_rows_in(target.name()).await?;
+    if before_rows.len() + after.len() != all.len() {
+        return Err(Error::Failed("the source's settings changed; run the command again".into()));
+    }
+    before_rows.retain(|_| accepted.next() == Some(true));
+    before_rows.extend(changed_identities.keys().map(|table| Statement {
+        object: format!("table {table}"),
+        sql: format!("ALTER TABLE ONLY {table} REPLICA IDENTITY FULL"),
+    }));
+    let done = schema.before_rows.into_iter().map(|statement| (statement, false));
+    let dumped = done.chain(after.into_iter().zip(accepted)).collect();
+    let [id] = scratch.row("SELECT gen_random_uuid()").await?;
+    let state = State {
+        id,
+        source: state::source_identity(import).await?,
+        writer: Side::Source,
+        stage: Stage::Copying,
+        streams_back: false,
+        skipped_tables,
+        changed_identities,
+    };
+    let (tables, roles) = (trial.tables.len(), roles.created.len());
+    report.line(&format!("to import: {tables} tables and {roles} new roles"));
+    Ok(Plan { state, before_rows, dumped })
+}
+
+fn require_no_findings(import: &Import<'_>) -> Result<(), Error> {
+    let errors = import.report.count(Severity::Error);
+    let unsupported = import.report.count(Severity::Unsupported);
+    let reason = match (errors, unsupported) {
+        (0, 0) => return Ok(()),
+        (0, _) if import.options.skip_unsupported => return Ok(()),
+        (0, _) => "the source has unsupported objects; --skip-unsupported imports it without them",
+        _ => "the source cannot be imported until the errors are corrected",
+    };
+    Err(Error::Failed(format!("{reason}; nothing was changed")))
+}
+
+struct Trial {
+    /// The target's error for each statement that it refused.
+    refusals: Vec<Option<String>>,
+    subscription_refusal: Option<String>,
+    /// The tables that were created.
+    tables: BTreeSet<String>,
+}
+
+async fn try_all(
+    import: &Import<'_>,
+    database: &Database<'_>,
+    statements: &[Statement],
+) -> Result<Trial, Error> {
+    let session = database.session().await?;
+    session.execute("BEGIN; SAVEPOINT trial").await?;
+    let mut refusals = Vec::new();
+    for (done, statement) in statements.iter().enumerate() {
+        import.report.progress(&format!("trying the schema: {done} of {}", statements.len()));
+        refusals.push(try_one(&session, &statement.sql).await?);
+    }
+    let subscription_refusal = try_one(&session, TRY_SUBSCRIPTION).await?;
+    let tables = inventory::tables_in(&session).await?.into_keys().collect();
+    session.execute("ROLLBACK").await?;
+    session.release();
+    Ok(Trial { refusals, subscription_refusal, tables })
+}
+
+async fn try_one(session: &Session<'_>, sql: &str) -> Result<Option<String>, Error> {
+    match session.execute(&format!("{sql}\n; RELEASE trial; SAVEPOINT trial")).await {
+        Ok(()) => Ok(None),
+        Err(Error::Sql { message, .. }) => {
+            session.execute("ROLLBACK TO trial").await.map(|()| Some(message))
+        }
+        Err(error) => Err(error),
+    }
+}
+
+/// Reports the first refusal of each object; the others usually follow from it.
+fn report_refusals(import: &Import<'_>, statements: &[Statement], trial: &Trial) {
+    let mut reported = HashSet::new();
+    for (statement, refusal) in statements.iter().zip(&trial.refusals) {
+        if let Some(message) = refusal
+            && reported.insert(&statement.object)
+        {
+            import.report.finding(Severity::Unsupported, &statement.object, message);
+        }
+    }
+    if let Some(message) = &trial.subscription_refusal {
+        import.report.finding(Severity::Error, "CREATE SUBSCRIPTION", message);
+    }
+}
+
+/// Creates the target's database unless it exists.
+pub async fn create_database(import: &Import<'_>) -> Result<(), Error> {
+    let is_ascii =
+        "SELECT FROM pg_database WHERE datname = current_database() AND datctype IN ('C', 'POSIX')";
+    let locale = if import.source.any(is_ascii).await? { " LOCALE 'C'" } else { "" };
+    let (template, name) = (import.target.sibling("template1")?, import.target.name());
+    let exists = format!("SELECT FROM pg_database WHERE datname = {}", quote_literal(name));
+    let create = format!("CREATE DATABASE {}{locale}", quote_always(name));
+    let attempt = async || match template.any(&exists).await? {
+        true => Ok(()),
+        false => template.session().await?.execute(&create).await,
+    };
+    template.retry(attempt).await
+}
+
+/// Creates the roles, the tables and the state in one transaction.
+pub async fn create(import: &Import<'_>, plan: Plan) -> Result<State, Error> {
+    let Plan { state, before_rows, dumped } = plan;
+    let own = [state::CREATE_TABLE, stream::CREATE_MARKER, CREATE_STATEMENTS].join("; ");
+    let stored: Vec<String> = (dumped.iter().enumerate())
+        .map(|(position, (Statement { object, sql }, is_pending))| {
+            format!("({position}, {}, {}, {is_pending})", quote_literal(object), quote_literal(sql))
+        })
+        .collect();
+    let attempt = async || {
+        // The commit of an earlier attempt may have succeeded.
+        if State::load(import, false).await?.is_some() {
+            return Ok(());
+        }
+        let session = import.target.session().await?;
+        session.execute(&format!("BEGIN; CREATE SCHEMA quorate_import; {own}")).await?;
+        session.execute(&state.insert_statement()).await?;
+        for rows in stored.chunks(ROWS_PER_INSERT) {
+            let rows = rows.join(", ");
+            session
+                .execute(&format!("INSERT INTO quorate_import.statements VALUES {rows}"))
+                .await?;
+        }
+        for (done, statement) in before_rows.iter().enumerate() {
+            import
+                .report
+                .progress(&format!("creating the schema: {done} of {}", before_rows.len()));
+            session
+                .execute(&statement.sql)
+                .await
+                .map_err(|error| about(&statement.object, error))?;
+        }
+        session.execute("COMMIT").await
+    };
+    import.target.retry(attempt).await?;
+    state.show(import);
+    import
+        .report
+        .line(&format!("created the roles and tables in database {}", import.target.name()));
+    Ok(state)
+}
+
+fn about(object: &str, error: Error) -> Error {
+    match error {
+        Error::Sql { side, message } => {
+            Error::Sql { side, message: format!("{object}: {message}") }
+        }
+        other => other,
+    }
+}
+
+/// Runs the statements that had to wait for the rows.
+pub async fn complete(import: &Import<'_>) -> Result<(), Error> {
+    let Import { target, report, .. } = import;
+    let query =
+        "SELECT position, object, sql FROM quorate_import.statements WHERE is_pending ORDER BY 1";
+    let pending = target.rows(query).await?;
+    for (done, [position, object, sql]) in pending.iter().enumerate() {
+        report.progress(&format!("creating {object}, {} of {}", done + 1, pending.len()));
+        let is_pending = format!(
+            "SELECT FROM quorate_import.statements WHERE position = {position} AND is_pending"
+        );
+        let mark = format!(
+            "UPDATE quorate_import.statements SET is_pending = false WHERE position = {position}"
+        );
+        let attempt = async || match target.any(&is_pending).await? {
+            true => target.session().await?.transaction(&format!("{sql}\n; {mark}")).await,
+            false => Ok(()),
+        };
+        match target.retry(attempt).await {
+            // An earlier attempt has committed after all.
+            Err(Error::Sql { .. }) if !target.any(&is_pending).await? => {}
+            Err(Error::Sql { message, .. }) if import.options.skip_unsupported => {
+                report.finding(Severity::Unsupported, object, &message);
+                target.transaction(&mark).await?;
+            }
+            outcome => outcome.map_err(|error| about(object, error))?,
+        }
+    }
+    report.line("created the indexes, constraints and triggers");
+    Ok(())
+}
+
+/// Warns about the objects that were changed on the source after its schema was copied.
+pub async fn warn_of_changes(import: &Import<'_>) -> Result<(), Error> {
+    let current = match dump::read(import).await {
+        Ok(schema) => [schema.before_rows, schema.after_rows].concat(),
+        Err(error) => {
+            let message = format!("could not be checked for changes: {error}");
+            import.report.finding(Severity::Warning, "schema", &message);
+            return Ok(());
+        }
+    };
+    let copied = import.target.rows("SELECT object, sql FROM quorate_import.statements").await?;
+    let copied: BTreeSet<[String; 2]> = copied.into_iter().collect();
+    let current = current.into_iter().map(|one| [one.object, one.sql]).collect();
+    let differences = copied.symmetric_difference(&current);
+    let changed = differences.filter(|[_, sql]| !sql.contains(" REPLICA IDENTITY "));
+    for object in changed.map(|[object, _]| object).collect::<BTreeSet<_>>() {
+        let message = "has changed on the source since the schema was copied; the import does not \
+                       repeat the change on the target";
+        import.report.finding(Severity::Warning, object, message);
+    }
+    Ok(())
+}

@@ -1,0 +1,397 @@
+//! A stream of changes from one database to the other: a publication, a replication slot and a
+//! subscription, which all have the same name.
+//!
+//! To learn that the subscriber has applied everything up to now, the import increments a *marker*
+//! row on the publisher and waits until it can read the new value on the subscriber. This works
+//! alike in both directions, and proves that a snapshot on the subscriber includes the changes.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use indicatif::HumanBytes;
+use serde::Serialize;
+use sql_text::quote_literal;
+
+use crate::Import;
+use crate::database::{Database, Side};
+use crate::error::Error;
+use crate::inventory::{self, Tables, qualified};
+
+pub const CREATE_MARKER: &str =
+    "CREATE TABLE IF NOT EXISTS quorate_import.marker (id text PRIMARY KEY, value bigint NOT NULL)";
+const MARKER: &str = "quorate_import.marker";
+
+const MARKER_POLL_INTERVAL: Duration = Duration::from_millis(10);
+const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// A lag that is not worth reducing further.
+const SMALL_LAG: Duration = Duration::from_secs(1);
+/// How long a subscription may report a failure without making progress. It retries by itself, so a
+/// shorter failure can be the loss of a node.
+const FAILURE_LIMIT: Duration = Duration::from_secs(30);
+
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct StreamStatus {
+    pub name: String,
+    /// A state of `sys.subscriptions`, or `missing`.
+    pub state: String,
+    pub applied_lsn: String,
+    pub tables: u64,
+    pub tables_copied: u64,
+    /// The copied tables that also have the changes made since their copy began.
+    pub tables_ready: u64,
+    pub bytes_copied: u64,
+    /// The WAL that the source keeps for the slot.
+    pub retained_bytes: Option<u64>,
+    pub last_error: Option<String>,
+}
+
+pub struct Stream<'a> {
+    import: &'a Import<'a>,
+    pub publisher: &'a Database<'a>,
+    pub subscriber: &'a Database<'a>,
+    /// Includes the OID of the publisher's database, because all its databases share the slot names.
+    name: String,
+}
+
+impl<'a> Stream<'a> {
+    pub async fn out_of(import: &'a Import<'a>, side: Side) -> Result<Stream<'a>, Error> {
+        let (publisher, subscriber) = (import.database(side), import.database(side.other()));
+        let query =
+            "SELECT 'quorate_import_' || oid FROM pg_database WHERE datname = current_database()";
+        let [name] = publisher.row(query).await?;
+        Ok(Stream { import, publisher, subscriber, name })
+    }
+
+    /// Creates the publication, or adds the tables that it lacks.
+    pub async fn publish(&self, tables: &Tables) -> Result<(), Error> {
+        let Stream { publisher, name, .. } = self;
+        let without_identity = inventory::without_identity(publisher).await?;
+        if let Some(table) = without_identity.iter().find(|table| tables.contains_key(*table)) {
+            return Err(Error::Failed(format!(
+                "table {table} of the {} has no replica identity; add a primary key or REPLICA \
+                 IDENTITY FULL on both databases",
+                publisher.side
+            )));
+        }
+        let exists = format!("SELECT FROM pg_publication WHERE pubname = '{name}'");
+        let members = format!(
+            "SELECT schemaname, tablename FROM pg_publication_tables WHERE pubname = '{name}'"
+        );
+        let attempt = async || {
+            let members = publisher.rows(&members).await?;
+            let members: BTreeSet<_> = members.iter().map(|[n, c]| qualified(n, c)).collect();
+            let wanted = inventory::replicated(tables).map(String::as_str).chain([MARKER]);
+            let missing = wanted.filter(|table| !members.contains(*table));
+            let missing =
+                missing.map(|table| format!("ONLY {table}")).collect::<Vec<_>>().join(", ");
+            let sql = match publisher.any(&exists).await? {
+                true if missing.is_empty() => return Ok(()),
+                true => format!("ALTER PUBLICATION {name} ADD TABLE {missing}"),
+                false => format!("CREATE PUBLICATION {name} FOR TABLE {missing}"),
+            };
+            publisher.session().await?.transaction(&sql).await
+        };
+        publisher.retry(attempt).await
+    }
+
+    /// A FROM clause with the subscription `s`.
+    fn subscription(&self) -> String {
+        format!(
+            "pg_subscription s JOIN pg_database d ON d.oid = s.subdbid
+             AND d.datname = current_database() AND s.subname = '{}'",
+            self.name
+        )
+    }
+
+    async fn is_subscribed(&self) -> Result<bool, Error> {
+        self.subscriber.any(&format!("SELECT FROM {}", self.subscription())).await
+    }
+
+    /// The quoted connection string with which the subscriber reaches the publisher.
+    fn connection(&self) -> String {
+        let overrides = match self.publisher.side {
+            Side::Source => &self.import.options.source_conninfo,
+            Side::Target => &self.import.options.target_conninfo,
+        };
+        let (own, overrides) = (self.publisher.secret_conninfo(), overrides.as_deref());
+        quote_literal(format!("{own} connect_timeout=10 {}", overrides.unwrap_or_default()).trim())
+    }
+
+    /// Creates the subscription unless it exists. `options` are those of CREATE SUBSCRIPTION.
+    async fn subscribe(&self, options: &str) -> Result<(), Error> {
+        let Stream { publisher, subscriber, name, .. } = self;
+        let connection = self.connection();
+        let create = format!(
+            "CREATE SUBSCRIPTION {name} CONNECTION {connection} PUBLICATION {name} WITH ({options})"
+        );
+        let attempt = async || {
+            if self.is_subscribed().await? {
+                return Ok(());
+            }
+            // An attempt that was interrupted may have left its slot.
+            self.drop_slot().await?;
+            let session = subscriber.session().await?;
+            if subscriber.side == Side::Source {
+                // Keep the password out of PostgreSQL's log, as far as this role may.
+                let quiet = "SELECT set_config('log_statement', 'none', false),
+                    set_config('log_min_error_statement', 'panic', false),
+                    set_config('log_min_duration_statement', '-1', false)
+                    WHERE current_setting('is_superuser')::bool";
+                session.execute(quiet).await?;
+            }
+            match session.execute(&create).await {
+                // The subscriber cannot reach the publisher, although this program can.
+                Err(Error::Unavailable(reason)) if reason.contains("connect to the publisher") => {
+                    let (from, to) = (subscriber.side, publisher.side);
+                    Err(Error::Failed(format!(
+                        "{reason}\nHINT:  If the {from} needs other connection parameters for the \
+                         {to} than this command, give them with --{to}-conninfo."
+                    )))
+                }
+                outcome => outcome,
+            }
+        };
+        subscriber.retry(attempt).await
+    }
+
+    /// Subscribes with a copy of the rows. An existing subscription gets the current connection
+    /// parameters, and copies the tables that were added to the publication.
+    pub async fn subscribe_and_copy(&self) -> Result<(), Error> {
+        let Stream { publisher, subscriber, name, .. } = self;
+        if !self.is_subscribed().await? {
+            self.import.report.progress("creating the slot, after the source's open transactions");
+            return self.subscribe("copy_data = true").await;
+        }
+        let status = self.status().await?;
+        if status.last_error.is_some() {
+            let connection = self.connection();
+            subscriber
+                .execute(&format!("ALTER SUBSCRIPTION {name} CONNECTION {connection}"))
+                .await?;
+        }
+        if status.state == "disabled" {
+            self.enable().await?;
+        }
+        let published =
+            format!("SELECT count(*) FROM pg_publication_tables WHERE pubname = '{name}'");
+        if publisher.row(&published).await? != [status.tables.to_string()] {
+            subscriber.execute(&format!("ALTER SUBSCRIPTION {name} REFRESH PUBLICATION")).await?;
+        }
+        Ok(())
+    }
+
+    /// Creates a disabled subscription without a slot, for databases that have the same rows.
+    pub async fn subscribe_disabled(&self) -> Result<(), Error> {
+        let mut options = "copy_data = false, enabled = false, create_slot = false".to_owned();
+        // PostgreSQL 16 applies changes as the table's owner, and stops if row security binds that role.
+        let is_forced = "SELECT FROM pg_class WHERE relrowsecurity AND relforcerowsecurity
+                         AND current_setting('server_version_num')::int >= 160000";
+        if self.subscriber.any(is_forced).await? {
+            options.push_str(", run_as_owner = true");
+        }
+        self.subscribe(&options).await
+    }
+
+    /// Creates the slot, from which the stream will start.
+    pub async fn create_slot(&self) -> Result<(), Error> {
+        let create =
+            format!("SELECT pg_create_logical_replication_slot('{}', 'pgoutput')", self.name);
+        let attempt = async || {
+            self.drop_slot().await?;
+            self.publisher.session().await?.execute(&create).await
+        };
+        self.publisher.retry(attempt).await
+    }
+
+    pub async fn enable(&self) -> Result<(), Error> {
+        self.subscriber.transaction(&format!("ALTER SUBSCRIPTION {} ENABLE", self.name)).await
+    }
+
+    fn slot(&self) -> String {
+        format!(
+            "pg_replication_slots WHERE slot_name = '{}' AND database = current_database()",
+            self.name
+        )
+    }
+
+    pub async fn is_slot_active(&self) -> Result<bool, Error> {
+        self.publisher.any(&format!("SELECT FROM {} AND active", self.slot())).await
+    }
+
+    async fn drop_slot(&self) -> Result<(), Error> {
+        let (publisher, slot) = (self.publisher, self.slot());
+        if !publisher.any(&format!("SELECT FROM {slot}")).await? {
+            return Ok(());
+        }
+        if publisher.side == Side::Source {
+            // The WAL sender of a subscriber that has vanished would hold the slot until its timeout.
+            let end = format!("SELECT pg_terminate_backend(active_pid) FROM {slot} AND active");
+            match publisher.execute(&end).await {
+                Ok(()) | Err(Error::Sql { .. }) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        publisher.execute(&format!("SELECT pg_drop_replication_slot(slot_name) FROM {slot}")).await
+    }
+
+    /// Drops whatever exists of the stream. The slot is dropped directly, so the subscriber need not
+    /// be able to reach the publisher.
+    pub async fn remove(&self) -> Result<(), Error> {
+        let Stream { subscriber, name, .. } = self;
+        let attempt = async || {
+            if !self.is_subscribed().await? {
+                return Ok(());
+            }
+            let session = subscriber.session().await?;
+            session.execute(&format!("ALTER SUBSCRIPTION {name} DISABLE")).await?;
+            session.execute(&format!("ALTER SUBSCRIPTION {name} SET (slot_name = NONE)")).await?;
+            session.execute(&format!("DROP SUBSCRIPTION {name}")).await
+        };
+        subscriber.retry(attempt).await?;
+        self.unpublish().await
+    }
+
+    /// Drops the slot and the publication.
+    pub async fn unpublish(&self) -> Result<(), Error> {
+        self.drop_slot().await?;
+        self.publisher.transaction(&format!("DROP PUBLICATION IF EXISTS {}", self.name)).await
+    }
+
+    pub async fn status(&self) -> Result<StreamStatus, Error> {
+        let query = match self.subscriber.side {
+            Side::Target => format!(
+                "SELECT state, applied_lsn, tables, t.copied, tables_ready, t.bytes, last_error
+                 FROM sys.subscriptions, LATERAL (SELECT sum(bytes_copied) AS bytes,
+                   count(*) FILTER (WHERE t.state IN ('copied', 'ready')) AS copied
+                   FROM sys.subscription_tables t WHERE subscription = name) t WHERE name = '{}'",
+                self.name
+            ),
+            Side::Source => format!(
+                "SELECT CASE WHEN NOT s.subenabled THEN 'disabled' WHEN w.pid IS NULL THEN 'starting'
+                   ELSE 'streaming' END, NULL, r.tables, r.ready, r.ready, 0, NULL
+                 FROM {} LEFT JOIN pg_stat_subscription w ON w.subid = s.oid AND w.relid IS NULL,
+                 LATERAL (SELECT count(*) AS tables, count(*) FILTER (WHERE srsubstate = 'r') AS ready
+                   FROM pg_subscription_rel WHERE srsubid = s.oid) r",
+                self.subscription()
+            ),
+        };
+        let [state, mut applied_lsn, tables, copied, ready, bytes, error] =
+            self.subscriber.row(&query).await?;
+        let mut retained_bytes = None;
+        match self.publisher.side {
+            Side::Source => {
+                let query =
+                    format!("SELECT pg_current_wal_lsn() - restart_lsn FROM {}", self.slot());
+                let [retained] = self.publisher.row(&query).await?;
+                retained_bytes = retained.parse().ok();
+            }
+            Side::Target => {
+                let query = format!("SELECT confirmed_flush_lsn FROM {}", self.slot());
+                [applied_lsn] = self.publisher.row(&query).await?;
+            }
+        }
+        Ok(StreamStatus {
+            name: self.name.clone(),
+            state: if state.is_empty() { "missing".to_owned() } else { state },
+            applied_lsn,
+            tables: tables.parse().unwrap_or(0),
+            tables_copied: copied.parse().unwrap_or(0),
+            tables_ready: ready.parse().unwrap_or(0),
+            bytes_copied: bytes.parse().unwrap_or(0),
+            retained_bytes,
+            last_error: Some(error).filter(|error| !error.is_empty()),
+        })
+    }
+
+    /// Polls the status until `is_done` accepts it. Fails if the subscription makes no progress.
+    async fn monitor(&self, mut is_done: impl FnMut(&StreamStatus) -> bool) -> Result<(), Error> {
+        let (mut position, mut since) = (None, Instant::now());
+        loop {
+            let status = self.status().await?;
+            if is_done(&status) {
+                return Ok(());
+            }
+            let current = Some((status.tables_copied, status.applied_lsn.clone()));
+            if current != position || status.state == "copying" && status.last_error.is_none() {
+                (position, since) = (current, Instant::now());
+            }
+            let timeout = self.import.options.timeout;
+            let has_failed = status.last_error.is_some()
+                || matches!(status.state.as_str(), "failed" | "disabled" | "missing");
+            if since.elapsed() >= if has_failed { FAILURE_LIMIT.min(timeout) } else { timeout } {
+                let StreamStatus { name, state, last_error, .. } = status;
+                let side = self.subscriber.side;
+                let reason = last_error.unwrap_or_else(|| format!("see the {side}'s log"));
+                return Err(Error::Failed(format!(
+                    "subscription {name} on the {side} makes no progress ({state}): {reason}"
+                )));
+            }
+            tokio::time::sleep(STATUS_POLL_INTERVAL).await;
+        }
+    }
+
+    /// Waits until all tables are copied.
+    pub async fn wait_for_copy(&self) -> Result<(), Error> {
+        self.monitor(|status| {
+            let StreamStatus { tables, tables_copied, tables_ready, bytes_copied, .. } = *status;
+            // The marker's table is not counted.
+            let (copied, all) = (tables_copied.saturating_sub(1), tables.saturating_sub(1));
+            let mut text =
+                format!("copying: {copied} of {all} tables, {}", HumanBytes(bytes_copied));
+            text.extend(status.last_error.iter().map(|error| format!("; last error: {error}")));
+            self.import.report.progress(&text);
+            tables > 0 && tables_ready == tables
+        })
+        .await
+    }
+
+    /// Waits until the subscriber has applied all that the publisher has committed so far.
+    pub async fn drain(&self) -> Result<(), Error> {
+        let increment = format!("UPDATE {MARKER} SET value = value + 1 RETURNING value");
+        let [value] = self.publisher.row(&increment).await?;
+        if value.is_empty() {
+            return Err(Error::Failed(format!("{}: {MARKER} is empty", self.publisher.side)));
+        }
+        let (has_arrived, begun) =
+            (format!("SELECT FROM {MARKER} WHERE value >= {value}"), Instant::now());
+        while !self.subscriber.any(&has_arrived).await? {
+            let interval = (begun.elapsed() / 10).clamp(MARKER_POLL_INTERVAL, STATUS_POLL_INTERVAL);
+            tokio::time::sleep(interval).await;
+        }
+        Ok(())
+    }
+
+    /// Waits until the lag is small, or has stopped falling and leaves time for a pause.
+    pub async fn catch_up(&self) -> Result<Duration, Error> {
+        let Import { options, report, .. } = self.import;
+        let side = self.subscriber.side;
+        let (mut least, mut improved) = (Duration::MAX, Instant::now());
+        loop {
+            let begun = Instant::now();
+            let waiting = self.monitor(|_| {
+                let seconds = begun.elapsed().as_secs();
+                report.progress(&format!("the {side} is catching up, for {seconds} s"));
+                false
+            });
+            tokio::select! {
+                drained = self.drain() => drained?,
+                failed = waiting => failed?,
+            }
+            let lag = begun.elapsed();
+            let has_improved = lag + lag / 4 < least;
+            if lag <= SMALL_LAG || !has_improved && lag <= options.max_pause / 2 {
+                report.record(|document| document.lag_seconds = Some(lag.as_secs_f64()));
+                return Ok(lag);
+            }
+            if has_improved {
+                (least, improved) = (lag, Instant::now());
+            } else if improved.elapsed() >= options.timeout {
+                return Err(Error::Failed(format!(
+                    "the {side} does not keep up: its lag is {:.1} s; reduce the writes, or raise \
+                     --max-pause",
+                    lag.as_secs_f64()
+                )));
+            }
+        }
+    }
+}

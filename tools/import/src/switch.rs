@@ -1,0 +1,157 @@
+//! Changes the writer: a cut-over to the target, or a retreat to the source.
+//!
+//! | step | stored stage |
+//! | --- | --- |
+//! | 1. compare the checksums | `Streaming` |
+//! | 2. prepare the fence and the stream in the other direction | `Switching` |
+//! | 3. close the old writer's fence, drain the stream, set the sequences, create the new slot | `Switching` |
+//! | 4. store the new writer; this is the commit point | `Switched` |
+//! | 5. open the new writer's fence, remove the old stream, and then enable the new one | `Switched` |
+//!
+//! Writes pause from step 3 until the fence opens. Only one stream is enabled at a time, so no change
+//! returns to where it came from.
+//!
+//! A failure before step 4 opens the old writer's fence again. Once the commit of step 4 has been
+//! sent, that fence stays closed, because the commit may have succeeded. If the command is killed
+//! there, both databases refuse writes until [`settle`] reads the stage and undoes or completes the
+//! switch.
+
+use std::time::Instant;
+
+use crate::database::Side;
+use crate::error::Error;
+use crate::inventory::{self, Tables};
+use crate::sequences::Sequences;
+use crate::state::{Stage, State};
+use crate::stream::Stream;
+use crate::{Import, checksum, fence, schema};
+
+/// Undoes or completes a switch that was interrupted.
+pub async fn settle(import: &Import<'_>, state: &mut State) -> Result<(), Error> {
+    match state.stage {
+        Stage::Switching => undo(import, state).await,
+        Stage::Switched => {
+            fence::open(import.database(state.writer)).await?;
+            complete(import, state).await
+        }
+        Stage::Copying | Stage::Streaming | Stage::Detached | Stage::Ending => Ok(()),
+    }
+}
+
+/// Makes the other database the writer. The stage must be `Streaming`.
+pub async fn run(import: &Import<'_>, state: &mut State) -> Result<(), Error> {
+    let Import { options, report, .. } = import;
+    let (old, new) = (state.writer, state.writer.other());
+    let tables = inventory::imported(import, state).await?;
+    let stream = Stream::out_of(import, old).await?;
+    stream.publish(&tables).await?;
+    stream.subscribe_and_copy().await?;
+    stream.wait_for_copy().await?;
+    if old == Side::Source {
+        schema::warn_of_changes(import).await?;
+    }
+    stream.catch_up().await?;
+    if !options.no_verify {
+        checksum::verify(import, &tables, Some(&stream)).await?;
+    }
+    state.enter(import, Stage::Switching).await?;
+    let paused = match Box::pin(stop_writes(import, &stream, &tables)).await {
+        Ok(paused) => paused,
+        Err(error) => {
+            if let Err(second) = undo(import, state).await {
+                let message = format!("{error}; then {second}; run the command again");
+                return Err(Error::Failed(message));
+            }
+            import.is_pausing.set(false);
+            return Err(error);
+        }
+    };
+    (state.writer, state.streams_back) = (new, options.stream_back);
+    let switched = async {
+        state.enter(import, Stage::Switched).await?;
+        fence::open(import.database(new)).await
+    };
+    switched.await.map_err(|error| {
+        Error::Failed(format!(
+            "{error}; both databases may refuse writes until the command is run again"
+        ))
+    })?;
+    import.is_pausing.set(false);
+    let pause = paused.elapsed().as_secs_f64();
+    report.record(|document| document.pause_seconds = Some(pause));
+    report.line(&format!(
+        "the {new} accepts writes, and the {old} refuses them; they paused for {pause:.2} s"
+    ));
+    complete(import, state).await
+}
+
+/// Steps 2 and 3. Returns when the pause began.
+async fn stop_writes(
+    import: &Import<'_>,
+    stream: &Stream<'_>,
+    tables: &Tables,
+) -> Result<Instant, Error> {
+    let Import { options, report, source, .. } = import;
+    let old = stream.publisher.side;
+    report.progress("preparing the switch");
+    let back = Stream::out_of(import, old.other()).await?;
+    if options.stream_back {
+        back.publish(tables).await?;
+        back.subscribe_disabled().await?;
+    }
+    if old == Side::Source {
+        fence::prepare_source(source, tables).await?;
+    }
+    let mut sequences = Sequences::list(import, old).await?;
+    sequences.copy(import).await?;
+    stream.catch_up().await?;
+
+    import.is_pausing.set(true);
+    let paused = Instant::now();
+    // This is not cancelled, so that it cannot overtake the statement that undoes it.
+    fence::close(stream.publisher, tables).await?;
+    let mut awaited = "the open transactions that have written";
+    let work = async {
+        if old == Side::Source {
+            fence::wait_for_source_writers(source, report).await?;
+        }
+        awaited = "the last changes";
+        stream.drain().await?;
+        awaited = "the sequences";
+        sequences.copy(import).await?;
+        if options.stream_back {
+            awaited = "the new replication slot";
+            back.create_slot().await?;
+        }
+        Ok(paused)
+    };
+    let reason = tokio::select! {
+        outcome = work => return outcome,
+        () = tokio::time::sleep_until((paused + options.max_pause).into()) => "--max-pause passed",
+        () = import.interrupt.notified() => "interrupted",
+    };
+    Err(Error::Failed(format!("{reason} while waiting for {awaited}")))
+}
+
+async fn undo(import: &Import<'_>, state: &mut State) -> Result<(), Error> {
+    let writer = state.writer;
+    fence::open(import.database(writer)).await?;
+    import.report.line(&format!("the switch is undone: the {writer} accepts writes"));
+    Stream::out_of(import, writer.other()).await?.remove().await?;
+    state.enter(import, Stage::Streaming).await
+}
+
+/// The rest of step 5, after the fence is open.
+async fn complete(import: &Import<'_>, state: &mut State) -> Result<(), Error> {
+    let (new, old) = (state.writer, state.writer.other());
+    Stream::out_of(import, old).await?.remove().await?;
+    if !state.streams_back {
+        return state.enter(import, Stage::Detached).await;
+    }
+    let stream = Stream::out_of(import, new).await?;
+    stream.enable().await?;
+    state.enter(import, Stage::Streaming).await?;
+    stream.catch_up().await?;
+    import.report.line(&format!("the {old} follows the {new}"));
+    Ok(())
+}
