@@ -32,6 +32,10 @@ const PARAMETERS: &[(&str, &str)] = &[
     ("idle_in_transaction_session_timeout", "0"),
 ];
 
+/// Makes the publisher release the slot of a silent node soon after another node has taken over.
+/// The connection string's own `options` override this.
+const DEFAULT_OPTIONS: &str = "-c wal_sender_timeout=15s";
+
 type TextRow = Vec<Option<String>>;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -70,6 +74,7 @@ impl Address {
                 .detail("Non-superusers must provide a password in the connection string."));
         }
         info.application_name.get_or_insert_with(|| subscription.name.clone());
+        info.options = Some(format!("{DEFAULT_OPTIONS} {}", info.options.unwrap_or_default()));
         Ok(Address { info, needs_password })
     }
 
