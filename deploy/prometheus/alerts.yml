@@ -159,3 +159,11 @@ groups:
         annotations:
           summary: Commits are paused by the RPO limit.
           runbook_url: docs/operating/standby.md#rpo-limit
+
+      - alert: QuorateSubscriptionLagging
+        expr: quorate_subscription_lag_seconds > 300
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A subscription is more than 5 minutes behind, and its publisher keeps WAL for it.
+          runbook_url: docs/using/subscriptions.md#errors

@@ -284,3 +284,16 @@ tests:
             exp_annotations:
               summary: Commits are paused by the RPO limit.
               runbook_url: docs/operating/standby.md#rpo-limit
+
+  - interval: 1m
+    input_series:
+      - {series: 'quorate_subscription_lag_seconds{instance="good"}', values: 300+0x30}
+      - {series: 'quorate_subscription_lag_seconds{instance="bad"}', values: 0+60x30}
+    alert_rule_test:
+      - alertname: QuorateSubscriptionLagging
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: warning}
+            exp_annotations:
+              summary: A subscription is more than 5 minutes behind, and its publisher keeps WAL for it.
+              runbook_url: docs/using/subscriptions.md#errors

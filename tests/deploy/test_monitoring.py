@@ -47,6 +47,7 @@ class LiveNodes(Case):
         shared = [f"--ca-dir={self.scratch / 'ca'}", "--adjudicators=1"]
         self.start_node("primary", 0, *shared, f"--archive={self.scratch / 'archive'}")
         self.sql("create table t as select 1 as n")
+        self.sql("create subscription s connection 'user=u' publication p with (connect = false)")
         self.start_node("standby", 1, *shared, f"--standby-of={HOST}:7432")
         job = {"job_name": "quorate", "static_configs": [{"targets": [f"{HOST}:8432", f"{HOST}:8433"]}]}
         config = self.scratch / "prometheus.yml"
