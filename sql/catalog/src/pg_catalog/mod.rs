@@ -102,10 +102,7 @@ fn base_rows(scope: &Scope<'_>) -> SqlResult<Vec<Row>> {
         "pg_sequences" => views::pg_sequences(scope)?,
         "pg_stats" => views::pg_stats(scope),
         "pg_stat_activity" => activity::pg_stat_activity(scope)?,
-        "pg_subscription"
-        | "pg_subscription_rel"
-        | "pg_stat_subscription"
-        | "pg_stat_subscription_stats" => crate::subscriptions::rows(scope)?,
+        name if name.contains("_subscription") => crate::subscriptions::rows(scope)?,
         "pg_stat_ssl" => activity::pg_stat_ssl(scope)?,
         "pg_stat_gssapi" => activity::pg_stat_gssapi(scope)?,
         "pg_stat_database" => activity::pg_stat_database(scope)?,
@@ -127,15 +124,17 @@ fn base_rows(scope: &Scope<'_>) -> SqlResult<Vec<Row>> {
         | "pg_statio_all_indexes"
         | "pg_stat_user_indexes"
         | "pg_statio_user_indexes" => activity::index_statistics(scope),
-        "pg_am" => {
-            let is_shown = |row: &&Row| match row.first() {
-                Some(types::Datum::Oid(method)) => is_shown_method(scope, *method),
-                _ => true,
-            };
-            facts::rows("pg_am").iter().filter(is_shown).cloned().collect()
-        }
+        "pg_am" => pg_am(scope),
         fixed => facts::rows(fixed).to_vec(),
     })
+}
+
+fn pg_am(scope: &Scope<'_>) -> Vec<Row> {
+    let is_shown = |row: &&Row| match row.first() {
+        Some(types::Datum::Oid(method)) => is_shown_method(scope, *method),
+        _ => true,
+    };
+    facts::rows("pg_am").iter().filter(is_shown).cloned().collect()
 }
 
 /// Whether the catalog lists the access method. An extension's access methods are listed only after
