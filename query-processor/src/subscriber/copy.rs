@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;
 
+use catalog::publications::published;
 use catalog::subscriptions::{CopyProgress, Phase, TableState};
 use catalog::{IndexState, Relation};
 use parking_lot::Mutex;
@@ -205,9 +206,13 @@ fn replace_if_empty(
     let catalog = &environment.catalog;
     let parts =
         if table.is_partitioned() { catalog.with_descendants(table.oid) } else { vec![table.oid] };
-    let mut empty = Vec::new();
+    let (publications, mut empty) = (Vec::from_iter(catalog.publications().cloned()), Vec::new());
     for part in parts.iter().filter_map(|part| catalog.relation(*part)) {
         if part.is_partitioned() || part.indexes.iter().any(|one| one.state != IndexState::Valid) {
+            continue;
+        }
+        // The change feed would send the replacement as a TRUNCATE.
+        if !matches!(published(catalog, &publications, part), Ok(None)) {
             continue;
         }
         let (mut cursor, mut found) = (scan_rows(environment, part)?, Vec::new());

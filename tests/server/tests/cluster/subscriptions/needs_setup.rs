@@ -151,9 +151,16 @@ async fn subscription_follows_filters_defaults_triggers_and_refreshes() {
     let add = "ALTER SUBSCRIPTION s ADD PUBLICATION q";
     assert_eq!(failure(&target, add).await, "42P01");
     rows(&target, "CREATE TABLE later (id int PRIMARY KEY)").await;
+    // The copy into a table that is published here must not look like a TRUNCATE to its consumers.
+    rows(&target, "CREATE PUBLICATION onward FOR TABLE later").await;
+    rows(&target, "SELECT pg_create_logical_replication_slot('onward', 'test_decoding')").await;
     rows(&target, add).await;
     rows(&source, "INSERT INTO later VALUES (2)").await;
     assert_equal(&node, &postgres, &["later"]).await;
+    let sent = "SELECT data FROM pg_logical_slot_get_changes('onward', NULL, NULL)
+                WHERE data LIKE 'table%'";
+    let inserts = [1, 2].map(|id| format!("table public.later: INSERT: id[integer]:{id}"));
+    assert_eq!(rows(&target, sent).await, inserts);
     let states = "SELECT srrelid::regclass::text, srsubstate FROM pg_subscription_rel ORDER BY 1";
     assert_eq!(rows(&target, states).await, ["later|r", "t|r"]);
     wait_for(&node, "SELECT 1 FROM pg_stat_subscription WHERE pid > 0 AND latest_end_lsn > '0/0'")
