@@ -326,8 +326,20 @@ impl SystemContext for StatementEnvironment {
         Some(context.text(text).ok()?.tree)
     }
 
+    fn subscription_state(&self, oid: Oid) -> SqlResult<(catalog::subscriptions::State, i64)> {
+        Ok((super::subscription_state::read(&self.transaction, oid)?, self.services.now()))
+    }
+
     fn events(&self) -> SqlResult<Vec<Vec<Datum>>> {
         super::ddl::events::visible_rows(self)
+    }
+
+    fn replication_slots(&self) -> SqlResult<Vec<Vec<Datum>>> {
+        super::feed::views::slots(self)
+    }
+
+    fn replication_senders(&self) -> SqlResult<Vec<Vec<Datum>>> {
+        super::feed::views::senders(self)
     }
 
     fn large_object_list(&self, only: Option<Oid>) -> SqlResult<Vec<LargeObject>> {

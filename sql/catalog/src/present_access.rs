@@ -197,9 +197,12 @@ fn with_access(mut past: Descriptor, now: Option<Descriptor>) -> Descriptor {
             | Type(_)
             | Descriptor::Role(_)
             | Descriptor::RowSecurity(_)
+            | Descriptor::Subscription(_)
             | Descriptor::Extension(_)
             | Descriptor::Statistics(_)
             | Descriptor::Collation(_)
+            | Descriptor::Publication(_)
+            | Descriptor::PublicationMember(_)
             | Descriptor::TextSearch(_)
             | Descriptor::Operator(_)
             | Descriptor::Cast(_),

@@ -25,8 +25,10 @@ use crate::descriptor::{
 use crate::operators::{Cast, Operator};
 use crate::pg_catalog::text_search::TextSearchObject;
 use crate::present_access::PresentAccess;
+use crate::publications::{Publication, Publications};
 use crate::row_security::RowSecurity;
 use crate::statistics::ExtendedStatistics;
+use crate::subscriptions::Subscription;
 
 /// PostgreSQL's OID of `pg_catalog`.
 pub const PG_CATALOG: Oid = 11;
@@ -80,6 +82,7 @@ pub struct Catalog {
     /// Maps (source type, target type) to the OID of the user-defined cast between them.
     cast_types: HashMap<(Oid, Oid), Oid>,
     statistics: BTreeMap<Oid, Arc<ExtendedStatistics>>,
+    subscriptions: BTreeMap<Oid, Arc<Subscription>>,
     collations: BTreeMap<Oid, Arc<Collation>>,
     text_search: BTreeMap<Oid, Arc<TextSearchObject>>,
     row_security: BTreeMap<Oid, Arc<RowSecurity>>,
@@ -105,6 +108,7 @@ pub struct Catalog {
     inheritance_links: BTreeSet<(Oid, Oid)>,
     /// The objects in the temporary schema.
     temporary: BTreeSet<Oid>,
+    pub(crate) publications: Publications,
     pub(crate) present_access: PresentAccess,
     gaps: Arc<stored::Gaps>,
 }
@@ -124,7 +128,10 @@ impl Descriptor {
             Descriptor::Database(_)
             | Descriptor::Schema(_)
             | Descriptor::Role(_)
+            | Descriptor::Subscription(_)
             | Descriptor::RowSecurity(_)
+            | Descriptor::Publication(_)
+            | Descriptor::PublicationMember(_)
             | Descriptor::Cast(_) => None,
         }
     }
@@ -140,6 +147,7 @@ impl Descriptor {
             Descriptor::Schema(schema) => schema.oid,
             Descriptor::Relation(relation) => relation.oid,
             Descriptor::Role(role) => role.oid,
+            Descriptor::Subscription(subscription) => subscription.oid,
             Descriptor::Type(user_type) => user_type.oid,
             Descriptor::Extension(extension) => extension.oid,
             Descriptor::Routine(routine) => routine.oid,
@@ -149,6 +157,8 @@ impl Descriptor {
             Descriptor::RowSecurity(security) => security.oid,
             Descriptor::Operator(operator) => operator.oid,
             Descriptor::Cast(cast) => cast.oid,
+            Descriptor::Publication(publication) => publication.oid,
+            Descriptor::PublicationMember(member) => member.oid,
         }
     }
 }
@@ -214,6 +224,9 @@ impl Catalog {
         if let Some(statistics) = self.statistics.get(&oid) {
             return Some(Descriptor::Statistics((**statistics).clone()));
         }
+        if let Some(subscription) = self.subscriptions.get(&oid) {
+            return Some(Descriptor::Subscription((**subscription).clone()));
+        }
         if let Some(operator) = self.operators.get(&oid) {
             return Some(Descriptor::Operator((**operator).clone()));
         }
@@ -228,6 +241,12 @@ impl Catalog {
         }
         if let Some(security) = self.row_security.get(&oid) {
             return Some(Descriptor::RowSecurity((**security).clone()));
+        }
+        if let Some(publication) = self.publication(oid) {
+            return Some(Descriptor::Publication((**publication).clone()));
+        }
+        if let Some(member) = self.publications.members.get(&oid) {
+            return Some(Descriptor::PublicationMember((**member).clone()));
         }
         self.databases.get(&oid).map(|database| Descriptor::Database((**database).clone()))
     }
@@ -263,7 +282,9 @@ impl Catalog {
         }
         self.extensions.remove(&oid);
         self.statistics.remove(&oid);
+        self.subscriptions.remove(&oid);
         self.collations.remove(&oid);
+        self.publications.remove(oid);
         self.text_search.remove(&oid);
         self.operators.remove(&oid);
         if let Some(cast) = self.casts.remove(&oid) {
@@ -309,12 +330,19 @@ impl Catalog {
             Descriptor::Statistics(statistics) => {
                 self.statistics.insert(statistics.oid, Arc::new(statistics));
             }
+            Descriptor::Subscription(subscription) => {
+                self.subscriptions.insert(subscription.oid, Arc::new(subscription));
+            }
             Descriptor::Operator(operator) => {
                 self.operators.insert(operator.oid, Arc::new(operator));
             }
             Descriptor::Collation(collation) => {
                 self.collations.insert(collation.oid, Arc::new(collation));
             }
+            Descriptor::Publication(publication) => {
+                self.publications.by_oid.insert(publication.oid, Arc::new(publication));
+            }
+            Descriptor::PublicationMember(member) => self.publications.put_member(member),
             Descriptor::TextSearch(object) => {
                 self.text_search.insert(object.oid, Arc::new(object));
             }
@@ -422,6 +450,30 @@ impl Catalog {
 
     pub fn collation(&self, oid: Oid) -> Option<&Arc<Collation>> {
         self.collations.get(&oid)
+    }
+
+    pub fn has_publications(&self) -> bool {
+        !self.publications.by_oid.is_empty()
+    }
+
+    pub fn publications(&self) -> impl Iterator<Item = &Arc<Publication>> {
+        self.publications.by_oid.values()
+    }
+
+    pub fn publication(&self, oid: Oid) -> Option<&Arc<Publication>> {
+        self.publications.by_oid.get(&oid)
+    }
+
+    pub fn publication_by_name(&self, name: &str) -> Option<&Arc<Publication>> {
+        self.publications().find(|publication| publication.name == name)
+    }
+
+    pub fn subscriptions(&self) -> impl Iterator<Item = &Arc<Subscription>> {
+        self.subscriptions.values()
+    }
+
+    pub fn subscription(&self, oid: Oid) -> Option<&Arc<Subscription>> {
+        self.subscriptions.get(&oid)
     }
 
     pub fn extended_statistics(&self) -> impl Iterator<Item = &Arc<ExtendedStatistics>> {

@@ -145,6 +145,7 @@ impl Environment for StatementEnvironment {
         if relation.is_temporary() {
             return Ok(());
         }
+        self.transaction.tables.note_written(relation.oid);
         if !self.usage.is_touched(relation.oid) {
             lock_table_in_place(self, relation, Mode::RowExclusive)?;
             self.usage.touch(relation.oid);
@@ -221,6 +222,14 @@ impl Environment for StatementEnvironment {
             counters.add(Counter::TemporaryFiles, 1);
             counters.add(Counter::TemporaryBytes, bytes);
         })))
+    }
+
+    fn check_replica_identity(
+        &self,
+        table: &Arc<Relation>,
+        change: catalog::publications::RowChange,
+    ) -> SqlResult<()> {
+        catalog::publications::check_identity(&self.catalog, table, change)
     }
 
     fn is_replica(&self) -> bool {

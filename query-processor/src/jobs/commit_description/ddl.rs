@@ -152,12 +152,15 @@ fn take_grants(object: &mut Descriptor) -> Vec<Grant> {
         Descriptor::Type(one) => (catalog::privileges::type_grants(one), &mut one.grants),
         Descriptor::Database(one) => (catalog::privileges::database_grants(one), &mut one.grants),
         Descriptor::Role(_)
+        | Descriptor::Subscription(_)
         | Descriptor::Extension(_)
         | Descriptor::Statistics(_)
         | Descriptor::RowSecurity(_)
         | Descriptor::Operator(_)
         | Descriptor::Cast(_)
         | Descriptor::TextSearch(_)
+        | Descriptor::Publication(_)
+        | Descriptor::PublicationMember(_)
         | Descriptor::Collation(_) => return Vec::new(),
     };
     *stored = None;

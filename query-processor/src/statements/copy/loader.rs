@@ -97,7 +97,7 @@ impl Loader {
         let goes_ahead = environment.may_load_ahead(relation.table_id);
         if columns.is_empty()
             || !relation.triggers.is_empty()
-            || !target.outgoing.is_empty()
+            || !target.outgoing.is_empty() && !environment.is_replica()
             || !relation.live_columns().all(|column| needs_no_session(column.type_oid))
             || !goes_ahead && locking::for_writes(&**environment).is_some()
         {

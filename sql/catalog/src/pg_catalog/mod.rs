@@ -7,6 +7,7 @@ mod dependencies;
 mod extensions;
 mod operators;
 pub mod partitions;
+pub(crate) mod publications;
 mod role_dependencies;
 mod roles;
 pub mod routines;
@@ -25,7 +26,7 @@ const IVFFLAT: Oid = 9_960;
 const HNSW: Oid = 9_961;
 
 /// The rows of a `pg_catalog` relation. Rows that fail the query's equality conditions may be left
-/// out. Relations for unimplemented features, such as rules and publications, have only their
+/// out. Relations for unimplemented features, such as rules, have only their
 /// static rows, if any.
 pub fn rows(scope: &Scope<'_>) -> SqlResult<Vec<Row>> {
     let mut rows = base_rows(scope)?;
@@ -71,6 +72,12 @@ fn base_rows(scope: &Scope<'_>) -> SqlResult<Vec<Row>> {
         "pg_statistic_ext" => crate::statistics::pg_statistic_ext(scope),
         "pg_operator" => operators::pg_operator(scope),
         "pg_collation" => crate::collations::pg_collation(scope.catalog),
+        "pg_publication" => publications::pg_publication(scope.catalog),
+        "pg_publication_rel" => publications::pg_publication_rel(scope.catalog),
+        "pg_publication_namespace" => publications::pg_publication_namespace(scope.catalog),
+        "pg_publication_tables" => publications::pg_publication_tables(scope),
+        "pg_replication_slots" => scope.context.replication_slots()?,
+        "pg_stat_replication" => scope.context.replication_senders()?,
         "pg_cast" => operators::pg_cast(scope),
         "pg_aggregate" => operators::pg_aggregate(scope),
         name @ ("pg_ts_config" | "pg_ts_config_map" | "pg_ts_dict" | "pg_ts_template") => {
@@ -95,6 +102,7 @@ fn base_rows(scope: &Scope<'_>) -> SqlResult<Vec<Row>> {
         "pg_sequences" => views::pg_sequences(scope)?,
         "pg_stats" => views::pg_stats(scope),
         "pg_stat_activity" => activity::pg_stat_activity(scope)?,
+        name if name.contains("_subscription") => crate::subscriptions::rows(scope)?,
         "pg_stat_ssl" => activity::pg_stat_ssl(scope)?,
         "pg_stat_gssapi" => activity::pg_stat_gssapi(scope)?,
         "pg_stat_database" => activity::pg_stat_database(scope)?,
@@ -116,15 +124,17 @@ fn base_rows(scope: &Scope<'_>) -> SqlResult<Vec<Row>> {
         | "pg_statio_all_indexes"
         | "pg_stat_user_indexes"
         | "pg_statio_user_indexes" => activity::index_statistics(scope),
-        "pg_am" => {
-            let is_shown = |row: &&Row| match row.first() {
-                Some(types::Datum::Oid(method)) => is_shown_method(scope, *method),
-                _ => true,
-            };
-            facts::rows("pg_am").iter().filter(is_shown).cloned().collect()
-        }
+        "pg_am" => pg_am(scope),
         fixed => facts::rows(fixed).to_vec(),
     })
+}
+
+fn pg_am(scope: &Scope<'_>) -> Vec<Row> {
+    let is_shown = |row: &&Row| match row.first() {
+        Some(types::Datum::Oid(method)) => is_shown_method(scope, *method),
+        _ => true,
+    };
+    facts::rows("pg_am").iter().filter(is_shown).cloned().collect()
 }
 
 /// Whether the catalog lists the access method. An extension's access methods are listed only after

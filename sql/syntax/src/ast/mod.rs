@@ -9,7 +9,9 @@ mod alteration;
 mod data;
 mod definition;
 mod expression;
+mod publication;
 mod query;
+mod subscription;
 mod text_search;
 mod type_name;
 mod utility;
@@ -18,7 +20,9 @@ pub use alteration::*;
 pub use data::*;
 pub use definition::*;
 pub use expression::*;
+pub use publication::*;
 pub use query::*;
+pub use subscription::*;
 pub use text_search::*;
 pub use type_name::*;
 pub use utility::*;
@@ -156,6 +160,8 @@ pub enum Statement {
     CreatePolicy(Box<CreatePolicy>),
     AlterPolicy(Box<AlterPolicy>),
     CreateStatistics(Box<CreateStatistics>),
+    CreateSubscription(CreateSubscription),
+    AlterSubscription(AlterSubscription),
     AlterStatistics(AlterStatistics),
     AlterOperator(AlterOperator),
     AlterTextSearch(AlterTextSearch),
@@ -163,6 +169,7 @@ pub enum Statement {
     CreateDefinition(CreateDefinition),
     CreateCast(CreateCast),
     CreatePublication(CreatePublication),
+    AlterPublication(AlterPublication),
     AlterTable(AlterTable),
     /// `ALTER ... RENAME TO`.
     Rename(RenameObject),

@@ -67,7 +67,8 @@ impl Parser<'_> {
             "foreign" => Err(self.unsupported("CREATE FOREIGN DATA WRAPPER", location)),
             "user" => Err(self.unsupported("CREATE USER MAPPING", location)),
             "default" | "conversion" => Err(self.unsupported("CREATE CONVERSION", location)),
-            "server" | "subscription" | "tablespace" => {
+            "subscription" => super::subscription::create(self),
+            "server" | "tablespace" => {
                 Err(self.unsupported(&format!("CREATE {}", word.to_uppercase()), location))
             }
             _ => Err(self.unexpected()),
@@ -682,21 +683,5 @@ impl Parser<'_> {
             CastContext::Explicit
         };
         Ok(Statement::CreateCast(CreateCast { source, target, method, context }))
-    }
-
-    fn create_publication(&mut self) -> Parse<Statement> {
-        self.expect("publication")?;
-        let name = self.column_name()?;
-        let mut publication =
-            CreatePublication { name, all_tables: false, tables: Vec::new(), options: Vec::new() };
-        if self.accept_words(&["for", "all", "tables"]) {
-            publication.all_tables = true;
-        } else if self.accept_words(&["for", "table"]) {
-            publication.tables = self.comma_list(Self::relation)?;
-        }
-        if self.accept("with") {
-            publication.options = self.definition_list()?;
-        }
-        Ok(Statement::CreatePublication(publication))
     }
 }

@@ -17,9 +17,11 @@ mod infix;
 mod json_xml;
 mod names;
 mod privileges;
+mod publication;
 mod query;
 mod session;
 mod statement;
+mod subscription;
 mod type_name;
 mod utility;
 

@@ -24,6 +24,7 @@ async fn restored_cluster_inherits_sequences_but_not_locks_or_membership() {
         "create temp table scratch as select 1; select pg_advisory_lock(7); notify channel",
     )
     .await;
+    rows(&client, "select pg_create_logical_replication_slot('feed', 'pgoutput')").await;
     rows(&client, "begin; lock table t").await;
     let time = archived(&source).await;
     let late = rows(&client, "select pg_current_xact_id(); commit").await.remove(0);
@@ -40,6 +41,7 @@ async fn restored_cluster_inherits_sequences_but_not_locks_or_membership() {
         sql(&restored, "begin; lock table t nowait; select pg_try_advisory_lock(7); commit").await,
         ["t"]
     );
+    assert_eq!(sql(&restored, "select count(*) from pg_replication_slots").await, ["0"]);
     restored.kill();
     restored.restart();
     let joined = forming::join(&restored, vec![options()]).remove(0);
@@ -67,6 +69,34 @@ async fn restored_cluster_inherits_sequences_but_not_locks_or_membership() {
     // The source cluster had no passwords. Starting the restored cluster with TLS and
     // authentication must therefore generate a password for `admin`.
     assert_eq!(sql(&store.fork(&["restore"], Options::secure()), "table t").await, ["1"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn backup_omits_the_connection_strings_of_subscriptions() {
+    let store = Store::directory();
+    let mut source = Server::start(options());
+    let create = |name: &str| {
+        format!(
+            "create subscription {name} connection 'password=hunter2' publication p
+             with (connect = false)"
+        )
+    };
+    sql(&source, &create("in_snapshot")).await;
+    succeeded(store.run(&source, &["cluster", "set"]));
+    archived(&source).await;
+    sql(&source, &create("in_log")).await;
+    archived(&source).await;
+    source.kill();
+
+    let restored = store.fork(&["restore"], options());
+    let client = connect(&restored).await;
+    let query = "select subname, subenabled, subconninfo from pg_subscription order by 1";
+    assert_eq!(rows(&client, query).await, ["in_log|f|", "in_snapshot|f|"]);
+    assert_eq!(failure(&client, "alter subscription in_log enable").await, "55000");
+    // The slot belongs to the original cluster, so DROP does not look for it.
+    rows(&client, "drop subscription in_snapshot").await;
+    rows(&client, "alter subscription in_log connection 'password=new'").await;
+    assert_eq!(rows(&client, query).await, ["in_log|f|password=new"]);
 }
 
 /// Index builds and column type changes resume, and an uncommitted CREATE TABLE AS leaves no data.
