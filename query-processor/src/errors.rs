@@ -21,7 +21,9 @@ pub fn from_read(error: ReadError) -> SqlError {
         ReadError::NotYet { .. } => {
             SqlError::new(sqlstate::CANNOT_CONNECT_NOW, "storage has not caught up yet")
         }
-        ReadError::Unreachable(_) => SqlError::new(sqlstate::CANNOT_CONNECT_NOW, error.to_string()),
+        ReadError::Unreachable(_) | ReadError::NotHeld => {
+            SqlError::new(sqlstate::CANNOT_CONNECT_NOW, error.to_string())
+        }
         ReadError::Corrupt(what) => SqlError::new(sqlstate::DATA_CORRUPTED, what),
         ReadError::Engine(what) => SqlError::new(sqlstate::IO_ERROR, what),
     }

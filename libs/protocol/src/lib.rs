@@ -15,6 +15,7 @@ pub mod paging;
 mod refusal;
 pub mod run;
 mod services;
+pub mod slots;
 pub mod storage;
 pub mod storage_shard;
 pub mod threshold;

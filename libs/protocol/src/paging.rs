@@ -45,6 +45,7 @@ impl From<ReadError> for RemoteReadError {
             ReadError::NotYet { watermark } => RemoteReadError::NotYet { watermark },
             ReadError::Corrupt(what) => RemoteReadError::Corrupt(what),
             ReadError::Unreachable(why) => RemoteReadError::Unreachable(why),
+            ReadError::NotHeld => RemoteReadError::Unreachable(error.to_string()),
             ReadError::Engine(what) => RemoteReadError::Engine(what),
             // Filters run on the node that requests the rows, so the node that serves them does not
             // expect this error.

@@ -59,6 +59,8 @@ pub enum ServiceId {
     RecoveryOrder = 51,
     /// A dry run of the recovery after the loss of a majority of the voters.
     RecoveryPreview = 52,
+    /// Copies the rows of hash slots to a running node.
+    SlotTransfer = 60,
     /// Replication between clusters. A node of another cluster reaches no other service.
     OtherClusters = 0xFFFE,
     /// Relays traffic between two nodes that cannot reach each other.
@@ -103,6 +105,7 @@ mod tests {
             (ServiceId::Replacement, 50),
             (ServiceId::RecoveryOrder, 51),
             (ServiceId::RecoveryPreview, 52),
+            (ServiceId::SlotTransfer, 60),
             (ServiceId::OtherClusters, 0xFFFE),
             (ServiceId::Relay, 0xFFFF),
         ];

@@ -31,6 +31,9 @@ pub enum ReadError {
     /// The rows are on other nodes, none of which answers (57P03).
     #[error("no storage replica is reachable ({0}); see quorate node ls")]
     Unreachable(String),
+    /// This replica does not hold the rows at the timestamp. Another one may (57P03).
+    #[error("this node does not hold the requested rows")]
+    NotHeld,
 }
 
 /// A row as stored.

@@ -17,7 +17,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::key::{FIRST_USER_TABLE, stripe_hash, table_of};
+use crate::slots::slot_of;
 
 /// The number of hash slots into which rows are divided among storage nodes. Rows cannot be split
 /// into more parts than this.
@@ -44,13 +44,8 @@ impl StorageShard {
     /// is the one slot that the key hashes to. For a system table it is empty, because every
     /// storage node holds those tables.
     pub fn of(key: &[u8]) -> StorageShard {
-        match table_of(key).filter(|table| table.0 >= FIRST_USER_TABLE) {
-            Some(table) => {
-                let slot = u16::from(stripe_hash(table, key).to_be_bytes()[0]);
-                StorageShard { start: slot, end: slot + 1 }
-            }
-            None => StorageShard::NONE,
-        }
+        let single = |slot| StorageShard { start: slot, end: slot + 1 };
+        slot_of(key).map(u16::from).map_or(StorageShard::NONE, single)
     }
 
     pub fn is_empty(self) -> bool {

@@ -197,7 +197,7 @@ pub fn read_error(error: ReadError) -> SqlError {
             SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, "transaction is too old")
                 .detail(error.to_string())
         }
-        ReadError::NotYet { .. } | ReadError::Unreachable(_) => {
+        ReadError::NotYet { .. } | ReadError::Unreachable(_) | ReadError::NotHeld => {
             SqlError::new(sqlstate::CANNOT_CONNECT_NOW, error.to_string())
         }
         ReadError::Corrupt(_) => SqlError::new(sqlstate::DATA_CORRUPTED, error.to_string()),
