@@ -163,7 +163,11 @@ impl MembershipChanges {
                 None | Some(NodeState::Joining) => NodeState::Member,
                 Some(state) => state,
             };
-            let wanted = NodeRecord { state, ..own.clone() };
+            let mut wanted = NodeRecord { state, ..own.clone() };
+            if let Some(known) = known {
+                (wanted.wanted, wanted.held) = (known.wanted, known.held);
+                wanted.assigned = known.assigned;
+            }
             let is_current = state == NodeState::Gone || known == Some(&wanted);
             let mut writes = if is_current { Vec::new() } else { vec![wanted.write()] };
             let mut replaced = Vec::new();

@@ -72,5 +72,5 @@ pub use identity::Identity;
 pub use member::Member;
 pub use placement::wanted_voters;
 pub use platform::Platform;
-pub use record::{ClusterSettings, Locality, NodeRecord, NodeState, Role};
+pub use record::{ClusterSettings, Locality, NodeRecord, NodeState, PlacementMode, Role};
 pub use view::Membership;

@@ -271,7 +271,7 @@ mod tests {
 
     fn settings(journal_replicas: u32, leader_regions: &[&str]) -> ClusterSettings {
         let leader_regions = leader_regions.iter().map(|region| (*region).to_owned()).collect();
-        ClusterSettings { journal_replicas, leader_regions }
+        ClusterSettings { journal_replicas, leader_regions, ..ClusterSettings::default() }
     }
 
     fn step(status: &GroupStatus, nodes: &[NodeRecord], settings: &ClusterSettings) -> Step {

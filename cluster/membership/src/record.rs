@@ -1,14 +1,16 @@
 //! Rows of the membership table: one per node, and one for the cluster settings.
 //!
 //! ```text
-//! node       version │ id, addresses, locality, binary version │ from version 2: role, state │ tags │ storage shard │ ephemeral
-//! settings   version │ voters per journal, leader regions
+//! node       version │ id, addresses, locality, binary version │ from version 2: role, state │ tags │ storage shard │ ephemeral │ slots
+//! settings   version │ voters per journal, leader regions │ placement mode, preferred voters
 //! ```
 //!
-//! A full member without tags is written in version 1, which older binaries also read.
+//! A full member without tags is written in version 1, which older binaries also read. The
+//! slots, the placement mode and the preferred voters are written only from cluster version 3 on.
 
 use bytes::Bytes;
 use protocol::key::{NODE_TABLE, PRIMARY_INDEX, SystemIndex, prefix};
+use protocol::slots::{HeldSlots, SlotSet};
 use protocol::storage_shard::StorageShard;
 use protocol::transaction::{ConflictClass, Write};
 use serde::{Deserialize, Serialize};
@@ -53,7 +55,7 @@ impl std::str::FromStr for Locality {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
-    /// The node stores all rows, may be a Raft voter, may lead journals, and serves SQL.
+    /// The node stores rows, may be a Raft voter, may lead journals, and serves SQL.
     #[default]
     Full,
     /// The node keeps the journals and may be a Raft voter, but stores no user rows and serves no
@@ -164,6 +166,18 @@ pub struct NodeRecord {
     /// dies. Set only from cluster version 3 on.
     #[serde(skip)]
     pub is_ephemeral: bool,
+    /// The slots that the node must store now: the assigned ones, and those that it may not drop
+    /// yet. `None` stands for the rows of its role.
+    #[serde(skip)]
+    pub wanted: Option<SlotSet>,
+    /// The slots that the node has stored durably. Only the node itself writes this. `None` stands
+    /// for the rows of its role.
+    #[serde(skip)]
+    pub held: Option<HeldSlots>,
+    /// The slots that the node will store when all moves have finished. `None` stands for the
+    /// wanted slots.
+    #[serde(skip)]
+    pub assigned: Option<SlotSet>,
 }
 
 impl NodeRecord {
@@ -181,6 +195,42 @@ impl NodeRecord {
     /// Whether this node may remain or become a Raft voter.
     pub fn may_vote(&self) -> bool {
         self.state.is_established() && self.role.votes()
+    }
+
+    /// Whether automatic placement chooses this node's slots. The rows of all other nodes follow
+    /// from their role and `--share`.
+    pub fn is_placed(&self) -> bool {
+        matches!(self.role, Role::Full | Role::Storage) && self.share == StorageShard::ALL
+    }
+
+    /// The slots that this node must store now.
+    pub fn wanted_slots(&self) -> SlotSet {
+        match self.state {
+            NodeState::Gone => SlotSet::NONE,
+            _ => self.wanted.unwrap_or_else(|| self.role.rows(self.share).into()),
+        }
+    }
+
+    /// The slots that this node can serve.
+    pub fn held_slots(&self) -> SlotSet {
+        match (self.state, self.held) {
+            (NodeState::Joining | NodeState::Gone, _) => SlotSet::NONE,
+            (_, Some(held)) => held.slots,
+            (_, None) => self.role.rows(self.share).into(),
+        }
+    }
+
+    /// The slots that this node can serve and will not drop.
+    pub fn kept_slots(&self) -> SlotSet {
+        self.held_slots() & self.wanted_slots()
+    }
+
+    /// The slots that this node will store when all moves have finished.
+    pub fn assigned_slots(&self) -> SlotSet {
+        match self.state {
+            NodeState::Leaving | NodeState::Gone => SlotSet::NONE,
+            _ => self.assigned.unwrap_or_else(|| self.wanted_slots()),
+        }
     }
 
     /// The part of the rows that this node can serve. It is empty for a node that is still joining
@@ -204,11 +254,16 @@ impl NodeRecord {
 
     pub fn encode(&self) -> Vec<u8> {
         let more = (self.role, self.state);
-        if more == (Role::Full, NodeState::Member) && self.tags.is_empty() {
+        let slots = (self.wanted, self.held, self.assigned);
+        let has_slots = slots != (None, None, None);
+        if more == (Role::Full, NodeState::Member) && self.tags.is_empty() && !has_slots {
             return postcard::to_extend(self, vec![PLAIN_VERSION]).expect("plain data");
         }
         let fields = (self, more, &self.tags, self.share);
         let mut bytes = postcard::to_extend(&fields, vec![EXTENDED_VERSION]).expect("plain data");
+        if has_slots {
+            return postcard::to_extend(&(self.is_ephemeral, slots), bytes).expect("plain data");
+        }
         // Append the `is_ephemeral` byte only for an ephemeral node, so that the rows of all other
         // nodes keep the encoding of cluster version 2.
         bytes.extend(self.is_ephemeral.then_some(1_u8));
@@ -231,6 +286,8 @@ impl NodeRecord {
                 let (tags, share) =
                     (take_optional(&mut more).ok()?, take_optional(&mut more).ok()?);
                 let is_ephemeral = take_optional(&mut more).ok()?;
+                let (wanted, held, assigned) = take_optional(&mut more).ok()?;
+                let record = NodeRecord { wanted, held, assigned, ..record };
                 Some(NodeRecord { role, state, tags, share, is_ephemeral, ..record })
             }
             _ => None,
@@ -238,38 +295,81 @@ impl NodeRecord {
     }
 }
 
+/// Who decides which node stores which rows.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum PlacementMode {
+    /// Each node keeps the rows that it has, and a new node gets the rows of its role.
+    #[default]
+    Manual,
+    /// The placer decides. Needs cluster version 3.
+    Auto,
+}
+
+impl PlacementMode {
+    pub fn name(self) -> &'static str {
+        match self {
+            PlacementMode::Manual => "manual",
+            PlacementMode::Auto => "auto",
+        }
+    }
+}
+
+impl std::str::FromStr for PlacementMode {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<PlacementMode, &'static str> {
+        let modes = [PlacementMode::Manual, PlacementMode::Auto];
+        modes.into_iter().find(|mode| mode.name() == text).ok_or("expected auto or manual")
+    }
+}
+
 /// Cluster-wide settings.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterSettings {
-    /// The target number of voters per journal.
+    /// The target number of voters per journal. With automatic placement, it is also the number of
+    /// copies of each slot.
     pub journal_replicas: u32,
     /// Preferred regions for leaders, best first; empty for no preference.
     pub leader_regions: Vec<String>,
+    /// Serde skips this field and the next; [`ClusterSettings::write`] appends them.
+    #[serde(skip)]
+    pub placement: PlacementMode,
+    /// For each journal, the nodes that the placer prefers as its voters. Empty for no preference.
+    #[serde(skip)]
+    pub voters: Vec<Vec<u32>>,
 }
 
 impl Default for ClusterSettings {
     fn default() -> ClusterSettings {
-        ClusterSettings { journal_replicas: 3, leader_regions: Vec::new() }
+        ClusterSettings { journal_replicas: 3, leader_regions: Vec::new(), placement: PlacementMode::Manual, voters: Vec::new() }
     }
 }
 
 impl ClusterSettings {
+    pub fn is_automatic(&self) -> bool {
+        self.placement == PlacementMode::Auto
+    }
+
     pub fn is_key(key: &[u8]) -> bool {
         key.starts_with(&SystemIndex::ClusterSettings.prefix())
     }
 
     pub fn write(&self) -> Write {
-        let value = postcard::to_extend(self, vec![SETTINGS_VERSION]).expect("plain data");
+        let mut value = postcard::to_extend(self, vec![SETTINGS_VERSION]).expect("plain data");
+        if self.is_automatic() || !self.voters.is_empty() {
+            value = postcard::to_extend(&(self.placement, &self.voters), value).expect("plain data");
+        }
         let class = Some(ConflictClass::Exclusive);
         let key = Bytes::copy_from_slice(&SystemIndex::ClusterSettings.prefix());
         Write { key, value: Some(value.into()), class }
     }
 
     pub fn decode(value: &[u8]) -> Option<ClusterSettings> {
-        match value.split_first() {
-            Some((&SETTINGS_VERSION, rest)) => postcard::from_bytes(rest).ok(),
-            _ => None,
-        }
+        let rest = value.strip_prefix(&[SETTINGS_VERSION])?;
+        let (settings, mut more) = postcard::take_from_bytes(rest).ok()?;
+        let (placement, voters) = take_optional(&mut more).ok()?;
+        Some(ClusterSettings { placement, voters, ..settings })
     }
 }
 
@@ -312,7 +412,11 @@ mod tests {
         let reader = NodeRecord { role: Role::Reader, ..plain.clone() };
         let ephemeral = NodeRecord { is_ephemeral: true, ..reader.clone() };
         assert_eq!(ephemeral.encode(), [reader.encode(), vec![1]].concat());
-        for record in [plain, storage, drained, witness, tagged, ephemeral, NodeRecord::gone(9)] {
+        let held = Some(HeldSlots { slots: SlotSet::single(3), since: protocol::Timestamp(5) });
+        let moving = NodeRecord { wanted: Some(SlotSet::ALL), assigned: Some(SlotSet::NONE), held, ..plain.clone() };
+        let gaining = NodeRecord { held, ..ephemeral.clone() };
+        let gone = NodeRecord::gone(9);
+        for record in [plain, storage, drained, witness, tagged, ephemeral, moving, gaining, gone] {
             let written = record.write();
             assert_eq!(written.key, NodeRecord::key(record.node));
             assert_eq!(NodeRecord::decode(&written.value.expect("a value")), Some(record));
@@ -323,8 +427,12 @@ mod tests {
     #[test]
     fn cluster_settings_round_trip_under_their_own_key() {
         let leader_regions = vec!["eu".to_owned()];
-        let settings = ClusterSettings { journal_replicas: 6, leader_regions };
+        let settings = ClusterSettings { journal_replicas: 6, leader_regions, ..ClusterSettings::default() };
         let written = settings.write();
+        assert_eq!(written.value.as_deref(), Some(&b"\x01\x06\x01\x02eu"[..]), "as in version 2");
+        let automatic = ClusterSettings { placement: PlacementMode::Auto, voters: vec![vec![1, 2, 3]], ..settings.clone() };
+        let value = automatic.write().value.expect("a value");
+        assert_eq!(ClusterSettings::decode(&value), Some(automatic));
         assert!(ClusterSettings::is_key(&written.key));
         assert!(!ClusterSettings::is_key(&NodeRecord::key(1)));
         assert_eq!(ClusterSettings::decode(&written.value.expect("a value")), Some(settings));

@@ -62,7 +62,7 @@ impl JoinRequest {
             state: NodeState::Joining,
             tags: self.tags.clone(),
             share: self.share,
-            is_ephemeral: false,
+            ..NodeRecord::default()
         }
     }
 }
