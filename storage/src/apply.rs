@@ -25,7 +25,6 @@ use protocol::key::{
     DESCRIPTOR_TABLE, LOCK_TABLE, NAME_TABLE, PRIMARY_INDEX, RANGE_DELETION_TABLE, STAGED_TABLE,
     SystemIndex, deleted_range, prefix, table_of,
 };
-use protocol::storage_shard::StorageShard;
 use protocol::threshold::Threshold;
 use protocol::transaction::{DecidedTransaction, RowDelta};
 use protocol::{Timestamp, TransactionId};
@@ -38,12 +37,13 @@ use crate::layout::{
     history_key, kind_of, latest_header, outcome_key, timed_key,
 };
 use crate::range_deletions::{DeletionSet, RangeDeletion};
+use crate::slots::Slots;
 use crate::sorted_reads::SCAN_KEYS_MIN;
 use crate::undo::{Jumps, Superseded};
 
 /// The size at which a record of the garbage collection queue is finished and a new one begins. The
 /// limit keeps each step of garbage collection small.
-const GARBAGE_RECORD_BYTES: Threshold = Threshold::new(8 << 10, 32..=512);
+pub const GARBAGE_RECORD_BYTES: Threshold = Threshold::new(8 << 10, 32..=512);
 /// The maximum number of transaction ids in one record of `OutcomeTimes`, the key space that orders
 /// committed transactions by timestamp.
 const OUTCOMES_PER_RECORD: Threshold = Threshold::new(256, 1..=8);
@@ -54,12 +54,12 @@ const APPLIED_BYTES: usize = 128;
 /// A key with its new value, or with `None` if it is deleted.
 type Write<'a> = (&'a [u8], Option<&'a [u8]>);
 
-fn writes_of(
-    transaction: &DecidedTransaction,
-    share: StorageShard,
-) -> impl Iterator<Item = Write<'_>> {
+fn writes_of<'a>(
+    transaction: &'a DecidedTransaction,
+    slots: &Slots,
+) -> impl Iterator<Item = Write<'a>> {
     let writes = transaction.writes.iter().map(|write| (write.key, write.value));
-    writes.filter(move |(key, _)| share.has(key))
+    writes.filter(move |(key, _)| slots.stores(key))
 }
 
 /// Accumulates transactions into one [`WriteBatch`].
@@ -144,22 +144,23 @@ impl<'a> BatchBuilder<'a> {
     }
 
     /// Adds a transaction to the batch. Transactions must be added in order of `tau_commit`. Only
-    /// the rows in the storage shard `share` are stored, but the transaction's outcome is always
+    /// the rows that `slots` accepts are stored, but the transaction's outcome is always
     /// recorded.
     pub fn add(
         &mut self,
         transaction: &'a DecidedTransaction,
-        share: StorageShard,
+        slots: &Slots,
     ) -> Result<(), EngineError> {
         let tau = self.begin(transaction);
         if transaction.writes.len() >= SCAN_KEYS_MIN.get() {
-            let keys = writes_of(transaction, share).map(|(key, _)| key).collect();
+            let keys = writes_of(transaction, slots).map(|(key, _)| key).collect();
             self.newest.read_ahead(self.engine, keys)?;
         }
-        for write in writes_of(transaction, share) {
+        for write in writes_of(transaction, slots) {
             self.write(write, transaction.id, tau)?;
         }
-        for row_delta in transaction.row_deltas.iter().filter(|row_delta| share.has(&row_delta.key))
+        for row_delta in
+            transaction.row_deltas.iter().filter(|row_delta| slots.stores(&row_delta.key))
         {
             self.apply_delta(row_delta, tau)?;
         }

@@ -20,7 +20,8 @@ pub struct StorageOptions {
     /// The interval between flushes while transactions are being applied. After a crash, the
     /// journals redeliver the unflushed ones.
     pub persist_every: Duration,
-    /// The storage shard whose rows this replica stores. It must not change for an existing engine.
+    /// The rows that this replica holds until it first gains or drops a slot. It must not change for an
+    /// existing engine.
     pub share: StorageShard,
 }
 

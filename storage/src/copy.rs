@@ -13,14 +13,16 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
-use protocol::TableId;
 use protocol::key::prefix_end;
+use protocol::slots::SlotSet;
 use protocol::storage::Direction;
 use protocol::storage_shard::StorageShard;
+use protocol::{TableId, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::engine::{EngineError, KvEngine, KvView, Pairs, Space, WriteBatch};
-use crate::layout::{APPLIED_KEY, Applied, SNAPSHOT_POSITION_KEY, key_of_history};
+use crate::layout::{APPLIED_KEY, Applied, SLOTS_KEY, SNAPSHOT_POSITION_KEY, key_of_history};
+use crate::slots::Slots;
 use crate::storage::Storage;
 use crate::undo::key_of_undo;
 
@@ -70,7 +72,10 @@ pub struct CopyOut {
     spaces: Vec<Space>,
     /// If set, only the newest versions of this table's rows are sent.
     only: Option<TableId>,
-    share: StorageShard,
+    /// The slots whose rows are sent, as the receiver will hold them.
+    slots: Slots,
+    /// Whether the receiver stores `slots`. Otherwise they follow from its role.
+    sends_slots: bool,
     pairs: Option<(Space, Pairs)>,
     applied: Option<Applied>,
 }
@@ -78,32 +83,42 @@ pub struct CopyOut {
 impl Storage {
     /// Begins a copy of the current state. It keeps an engine view open until it is dropped.
     pub fn copy_out(&self) -> CopyOut {
-        let (view, applied) = self.view_with_applied();
-        view.detach();
-        let spaces = Space::ALL.into_iter().rev().collect();
-        let (view, applied) = (view.into(), Some(applied));
-        CopyOut {
-            view,
-            position: None,
-            spaces,
-            only: None,
-            share: StorageShard::ALL,
-            pairs: None,
-            applied,
-        }
+        self.begin_copy(SlotSet::ALL)
     }
 
     /// Like [`Storage::copy_out`], but copies only the rows of the storage shard `share`, with
-    /// their earlier versions. The records of all transaction outcomes are included.
-    pub fn copy_out_share(&self, share: StorageShard) -> CopyOut {
-        assert!(self.options().share.includes(share), "only rows that are here can be copied");
-        CopyOut { share, ..self.copy_out() }
+    /// their earlier versions. The records of all transaction outcomes are included. Returns `None`
+    /// unless all of those rows are here.
+    pub fn copy_out_share(&self, share: StorageShard) -> Option<CopyOut> {
+        Some(self.begin_copy(share.into())).filter(|copy| copy.slots.held() == share.into())
+    }
+
+    /// Like [`Storage::copy_out_share`], for those of `wanted` that are here. The copy records which
+    /// they are, so the receiver must run cluster version 3.
+    pub fn copy_out_slots(&self, wanted: SlotSet) -> CopyOut {
+        CopyOut { sends_slots: true, ..self.begin_copy(wanted) }
+    }
+
+    fn begin_copy(&self, wanted: SlotSet) -> CopyOut {
+        let (view, applied, slots) = self.view_with_state();
+        view.detach();
+        let slots = slots.part(wanted);
+        CopyOut {
+            view: view.into(),
+            position: None,
+            spaces: Space::ALL.into_iter().rev().collect(),
+            only: None,
+            sends_slots: slots.since() > Timestamp::ZERO || slots.held() != wanted,
+            slots,
+            pairs: None,
+            applied: Some(applied),
+        }
     }
 
     /// Like [`Storage::copy_out`], for a replica that stores only `table`. The copy omits
     /// superseded row versions and the records of transaction outcomes.
     pub fn copy_out_of(&self, table: TableId) -> CopyOut {
-        CopyOut { spaces: vec![Space::Latest], only: Some(table), ..self.copy_out() }
+        CopyOut { spaces: vec![Space::Latest], only: Some(table), ..self.begin_copy(SlotSet::NONE) }
     }
 }
 
@@ -133,12 +148,13 @@ impl CopyOut {
         let mut spaces = self.spaces.clone();
         spaces.retain(|space| *space as u8 >= position.space);
         let (view, applied) = (Arc::clone(&self.view), self.applied.clone());
-        CopyOut { view, position: Some(position), spaces, pairs: None, applied, ..*self }
+        let (position, slots) = (Some(position), self.slots.clone());
+        CopyOut { view, position, spaces, slots, pairs: None, applied, ..*self }
     }
 
     /// The next chunk, of about `bytes`; `None` at the end.
     pub fn next_chunk(&mut self, bytes: usize) -> Result<Option<Vec<u8>>, EngineError> {
-        let mut chunk = Vec::new();
+        let (mut chunk, held) = (Vec::new(), self.slots.held());
         while chunk.len() < bytes {
             let Some((space, pairs)) = &mut self.pairs else {
                 let Some(space) = self.spaces.pop() else { break };
@@ -155,11 +171,11 @@ impl CopyOut {
             };
             match pairs.next()? {
                 None => self.pairs = None,
-                Some((key, _)) if *space == Space::Meta && key == APPLIED_KEY => {}
-                Some((key, _)) if *space == Space::Latest && !self.share.has(key) => {}
                 Some((key, _))
-                    if *space == Space::History && !self.share.has(&key_of_history(key)) => {}
-                Some((key, _)) if *space == Space::Undo && !self.share.has(key_of_undo(key)) => {}
+                    if *space == Space::Meta && [APPLIED_KEY, SLOTS_KEY].contains(&key) => {}
+                Some((key, _)) if *space == Space::Latest && !held.has(key) => {}
+                Some((key, _)) if *space == Space::History && !held.has(&key_of_history(key)) => {}
+                Some((key, _)) if *space == Space::Undo && !held.has(key_of_undo(key)) => {}
                 Some((key, value)) => {
                     put(&mut chunk, *space, key, value)?;
                     if let Some(last) = &mut self.position {
@@ -175,6 +191,9 @@ impl CopyOut {
         if chunk.is_empty()
             && let Some(applied) = self.applied.take()
         {
+            if self.sends_slots {
+                put(&mut chunk, Space::Meta, SLOTS_KEY, &self.slots.encode())?;
+            }
             put(&mut chunk, Space::Meta, APPLIED_KEY, &applied.encode())?;
         }
         Ok((!chunk.is_empty()).then_some(chunk))

@@ -110,6 +110,18 @@ impl Cursor {
         Box::new(Cursor::new(Arc::clone(&self.snapshot), request, Arc::clone(&self.metrics)))
     }
 
+    /// Ascending keys that divide the stored rows of `start..end` into at most `parts` parts.
+    pub fn split_keys(
+        &self,
+        start: &[u8],
+        end: &[u8],
+        parts: usize,
+    ) -> Result<Vec<Bytes>, ReadError> {
+        let first = self.first_key(start, end, Direction::Ascending)?;
+        let last = self.first_key(start, end, Direction::Descending)?;
+        Ok(if first < last { split_points(&first, &last, parts) } else { Vec::new() })
+    }
+
     /// Returns the first key of `start..end` in the order of `direction`, or an empty key if the
     /// range has none.
     fn first_key(
@@ -118,8 +130,7 @@ impl Cursor {
         end: &[u8],
         direction: Direction,
     ) -> Result<Vec<u8>, ReadError> {
-        let mut pairs =
-            self.snapshot.view()?.live_range(start, end, direction, self.snapshot.tau());
+        let mut pairs = self.snapshot.view().live_range(start, end, direction, self.snapshot.tau());
         Ok(pairs.next()?.map(|(key, _)| key.to_vec()).unwrap_or_default())
     }
 }
@@ -181,7 +192,7 @@ impl ScanCursor for Cursor {
         if matches!(result, Ok(true)) {
             // The caller may keep the cursor idle for a long time. Detach the engine view, so that
             // the view does not keep the memtables of later writes in memory meanwhile.
-            self.snapshot.detach();
+            self.snapshot.view().detach();
         }
         result.map(|more| Visited { more, looked_at: progress.looked_at })
     }
@@ -197,14 +208,13 @@ impl ScanCursor for Cursor {
                 Direction::Descending => end = end.min(Bytes::copy_from_slice(at)),
             }
         }
-        let first = self.first_key(&start, &end, Direction::Ascending)?;
-        let last = self.first_key(&start, &end, Direction::Descending)?;
-        self.snapshot.detach();
-        if first >= last {
+        let split_keys = self.split_keys(&start, &end, parts)?;
+        self.snapshot.view().detach();
+        if split_keys.is_empty() {
             return Ok(vec![self]);
         }
         let mut bounds = vec![start];
-        bounds.extend(split_points(&first, &last, parts));
+        bounds.extend(split_keys);
         bounds.push(end);
         let mut scans: Vec<Box<dyn ScanCursor>> =
             bounds.windows(2).map(|pair| self.part(pair[0].clone(), pair[1].clone())).collect();
@@ -244,7 +254,7 @@ impl Cursor {
                 self.done = true;
                 return Ok(());
             }
-            closed => closed.insert(snapshot.view()?.live_range(
+            closed => closed.insert(snapshot.view().live_range(
                 &self.start,
                 &self.end,
                 self.direction,
@@ -268,7 +278,7 @@ impl Cursor {
                 Some(_) => None,
                 None if written_at <= tau => newest,
                 None => {
-                    older = superseded(snapshot.view()?, key, written_at, tau)?;
+                    older = superseded(snapshot.view(), key, written_at, tau)?;
                     older.as_deref()
                 }
             };

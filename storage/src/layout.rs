@@ -9,6 +9,7 @@
 //! | `Meta` | `base` | in a clone, the name of its base (the archived data from which it reads unchanged rows) |
 //! | `Meta` | `range deletion`, timestamp (8), prefix | a range tombstone, with a flag (1): whether the range was written after the deletion |
 //! | `Meta` | `snapshot position` | how much of a snapshot from another node is stored |
+//! | `Meta` | `slots` | the [slots](crate::slots) that are held, gained and dropped; only from cluster version 3 on |
 //! | `Meta` | `undo` | empty; present once superseded versions are stored in `Undo` |
 //! | `Latest` | the key | `tau_commit` (8 bytes), kind (1), value |
 //! | `History` | escaped key, inverted `tau_commit` (8) | kind (1), value |
@@ -38,6 +39,7 @@ pub const LOADED_KEY: &[u8] = b"loaded";
 pub const HORIZON_KEY: &[u8] = b"horizon";
 pub const RANGE_DELETION_KEY: &[u8] = b"range deletion";
 pub const BULK_GARBAGE_KEY: &[u8] = b"garbage";
+pub const SLOTS_KEY: &[u8] = b"slots";
 pub const UNDO_KEY: &[u8] = b"undo";
 pub const SNAPSHOT_POSITION_KEY: &[u8] = b"snapshot position";
 

@@ -51,7 +51,7 @@
 //!
 //! Storage never votes or rolls back: every delivered transaction is committed. It knows only the
 //! system tables, which every replica stores, and records when they last changed for the catalog
-//! caches. Of the user rows, a replica may store only one storage shard: see [`scattered`].
+//! caches. Of the user rows, a replica may hold only some slots: see [`scattered`] and [`moves`].
 //!
 //! Upholds: I2.
 
@@ -65,10 +65,12 @@ mod horizon;
 mod layout;
 pub mod load;
 mod maintenance;
+pub mod moves;
 mod progress;
 mod range_deletions;
 mod scan_snapshot;
 pub mod scattered;
+mod slots;
 mod sorted_reads;
 mod storage;
 mod storage_metrics;
@@ -84,4 +86,5 @@ pub use crate::engine::{EngineError, KvEngine};
 pub use crate::layout::Applied;
 pub use crate::maintenance::{Maintenance, MaintenanceEvents};
 pub use crate::progress::StorageProgress;
+pub use crate::slots::Slots;
 pub use crate::storage::{Condition, Storage};

@@ -1,44 +1,54 @@
-//! Scatter-gather reads from remote replicas, each of which stores one [`StorageShard`].
+//! Reads of all rows on a node that may hold only some slots.
 //!
 //! ```text
-//!  get(key, τ) ──▶ the nearest replica whose storage shard has the key
-//!  scan(a..z, τ) ─┬▶ slots   0..128 of a..z at replica 2 ─┬─ merged by key ──▶ rows
-//!                 └▶ slots 128..256 of a..z at replica 5 ─┘
+//!  get(key, τ) ──▶ this replica if it holds the key's slot, else the nearest one that does
+//!  scan(a..z, τ) ─┬▶ this replica's slots of a..z ──────┬─ merged by key ──▶ rows
+//!                 ├▶ some other slots, at replica 2 ────┤
+//!                 └▶ the rest, at replica 5 ────────────┘
 //! ```
 //!
 //! The local replica stores the system tables and follows the journals, so the watermark, catalog,
 //! outcomes and watches need no other node. A remote replica waits until its watermark reaches τ,
 //! and all replicas then return the same rows. Failover therefore needs no coordination. If replica
-//! 5 fails during the scan above, after the rows up to `m` were returned, its hash slots are
-//! divided among the other replicas that store them, and the scan resumes there after `m`. A
-//! replica rejects slots that it does not store, so a stale shard map loses no rows.
+//! 5 fails during the scan above, after the rows up to `m` were returned, its slots are divided among
+//! the other replicas that hold them, and the scan resumes there after `m`.
+//!
+//! The same happens if replica 5 has dropped a slot. It answers with the slots that it does hold, so an
+//! outdated map costs a retry and loses no rows.
 //!
 //! Upholds: I2
 
+mod candidates;
+mod merged_scan;
 mod pushdown;
+mod serve;
 
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use protocol::Timestamp;
 use protocol::journal::BoxFuture;
-use protocol::key::FIRST_USER_TABLE;
-use protocol::paging::{PAGE_BYTES, Page, PageSource, PagedCursor, Rows};
+use protocol::paging::{Page, PagedCursor};
+use protocol::slots::{SlotSet, slot_of};
 use protocol::storage::{
-    ChangeWatch, ColumnTest, Direction, ReadError, ReadStorage, RowFilter, ScanCursor, ScanRequest,
-    SnapshotPin,
+    ChangeWatch, Changed, ColumnTest, Direction, ReadError, ReadStorage, ScanCursor, ScanRequest,
+    SnapshotPin, compare_values,
 };
 use protocol::storage_shard::StorageShard;
 use protocol::threshold::Threshold;
+use protocol::{ClusterVersion, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use self::pushdown::ReplicaFilter;
+use self::candidates::{Candidates, HERE};
+use self::merged_scan::MergedScan;
 use crate::storage::Storage;
 
 /// The most keys in one request.
 const KEYS_MAX: Threshold = Threshold::new(1_024, 1..=8);
+
+/// The reason given in [`ReadError::Unreachable`] when a replica is slow but has not failed. The
+/// caller should try other replicas before it tries this one again.
+pub const LATE: &str = "the replica did not answer in time";
 
 /// A read request to a remote replica.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -59,15 +69,26 @@ pub enum ReplicaRequest {
         range: Range,
         tests: Vec<ColumnTest>,
     },
+    /// Like `Filtered`, for any set of slots. The replica may stop before it has found a row. This
+    /// request exists since cluster version 3.
+    Scan(SlotScan),
+    /// Asks which of `keys` changed after `before`. This request exists since cluster version 3.
+    Changes {
+        keys: Vec<Bytes>,
+        before: Timestamp,
+    },
 }
 
 impl ReplicaRequest {
-    /// The storage shards (ranges of hash slots) that a replica must store to answer this request.
-    pub fn shares(&self) -> Vec<StorageShard> {
+    /// The slots that a replica must hold to answer this request.
+    pub fn slots(&self) -> SlotSet {
         match self {
-            ReplicaRequest::Keys(keys) => keys.iter().map(|key| StorageShard::of(key)).collect(),
-            ReplicaRequest::Range { share, .. } => vec![*share],
-            ReplicaRequest::Filtered { range, .. } => vec![range.share],
+            ReplicaRequest::Keys(keys) | ReplicaRequest::Changes { keys, .. } => {
+                keys.iter().filter_map(|key| slot_of(key)).collect()
+            }
+            ReplicaRequest::Range { share, .. } => (*share).into(),
+            ReplicaRequest::Filtered { range, .. } => range.share.into(),
+            ReplicaRequest::Scan(scan) => scan.slots,
         }
     }
 }
@@ -82,22 +103,48 @@ pub struct Range {
     rows: u32,
 }
 
-/// A replica's response.
+/// The fields of [`ReplicaRequest::Scan`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct SlotScan {
+    start: Bytes,
+    end: Bytes,
+    direction: Direction,
+    slots: SlotSet,
+    rows: u32,
+    tests: Vec<ColumnTest>,
+}
+
+/// A replica's response. All but the first two exist since cluster version 3.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum ReplicaResponse {
     /// The values of the requested keys, in order. If they do not all fit into one response, only
     /// the first ones are returned, but always at least one.
     Values(Vec<Option<Bytes>>),
     Page(Page),
+    /// The rows that a [`ReplicaRequest::Scan`] has found, encoded as in a [`Page`].
+    Scanned {
+        rows: Bytes,
+        /// The last key examined; `None` if the scan has reached the end of its range.
+        last: Option<Bytes>,
+    },
+    Changes(Vec<Changed>),
+    /// The replica cannot read all the requested slots at the timestamp.
+    NotHeld {
+        /// The slots that it can read at the timestamp.
+        held: SlotSet,
+        /// The timestamp from which it can read those of the requested slots that it holds.
+        since: Timestamp,
+    },
 }
 
 /// The client for the replicas on other nodes.
 pub trait Replicas: Send + Sync {
-    /// Each replica's node and storage shard, in order of preference.
-    fn holders(&self) -> Vec<(u32, StorageShard)>;
+    /// The other nodes that may hold rows, in order of preference, each with the slots that it is known
+    /// to hold. `seed` decides the order of equally good ones.
+    fn holders(&self, seed: u64) -> Vec<(u32, SlotSet)>;
 
-    /// Whether all replicas understand [`ReplicaRequest::Filtered`].
-    fn can_filter(&self) -> bool;
+    /// The cluster version, which says which requests all replicas understand.
+    fn version(&self) -> ClusterVersion;
 
     /// Sends the requests in parallel, and blocks for a bounded time until each has a result. The
     /// results are in request order.
@@ -108,88 +155,78 @@ pub trait Replicas: Send + Sync {
     ) -> Vec<Result<ReplicaResponse, ReadError>>;
 }
 
-impl Storage {
-    /// Serves another node's request. The watermark must have reached `tau`.
-    pub fn find(
-        &self,
-        tau: Timestamp,
-        wanted: ReplicaRequest,
-    ) -> Result<ReplicaResponse, ReadError> {
-        let own = self.options().share;
-        match wanted {
-            ReplicaRequest::Keys(keys) if keys.iter().all(|key| own.has(key)) => {
-                let (mut values, mut bytes) = (Vec::new(), 0);
-                while let Some(key) = keys.get(values.len()).filter(|_| bytes < PAGE_BYTES.get()) {
-                    let value = self.get(key, tau)?;
-                    bytes += value.as_ref().map_or(0, Bytes::len);
-                    values.push(value);
-                }
-                Ok(ReplicaResponse::Values(values))
-            }
-            ReplicaRequest::Range { start, end, direction, share, rows } if own.includes(share) => {
-                self.page(tau, Range { start, end, direction, share, rows }, Vec::new())
-            }
-            ReplicaRequest::Filtered { range, tests } if own.includes(range.share) => {
-                self.page(tau, range, tests)
-            }
-            _ => Err(ReadError::Unreachable(format!("the replica holds only storage shard {own}"))),
-        }
-    }
-
-    fn page(
-        &self,
-        tau: Timestamp,
-        range: Range,
-        tests: Vec<ColumnTest>,
-    ) -> Result<ReplicaResponse, ReadError> {
-        let Range { start, end, direction, share, rows } = range;
-        let filter: Option<Arc<dyn RowFilter>> = Some(Arc::new(ReplicaFilter::new(share, tests)?));
-        let request = ScanRequest { start, end, tau, direction, filter, limit: None };
-        Page::read(self, request, rows as usize).map(ReplicaResponse::Page)
-    }
-}
-
-/// The reason given in [`ReadError::Unreachable`] when a replica is slow but has not failed. The
-/// caller should try other replicas before it tries this one again.
-pub const LATE: &str = "the replica did not answer in time";
-
-/// The replicas that one read may still try, and the last failure.
-struct Candidates {
-    holders: Vec<(u32, StorageShard)>,
-    /// The slow replicas, which were moved to the end of `holders`.
-    late: Vec<u32>,
-    failure: Option<ReadError>,
-}
-
-impl Candidates {
-    fn new(replicas: &dyn Replicas) -> Candidates {
-        Candidates { holders: replicas.holders(), late: Vec::new(), failure: None }
-    }
-
-    fn divide(&mut self, share: StorageShard) -> Result<Vec<(u32, StorageShard)>, ReadError> {
-        let no_replica =
-            || ReadError::Unreachable("the cluster has no replica of these rows".to_owned());
-        share.divide(&self.holders).ok_or_else(|| self.failure.take().unwrap_or_else(no_replica))
-    }
-
-    fn record_failure(&mut self, node: u32, response: Result<ReplicaResponse, ReadError>) {
-        let is_late = matches!(&response, Err(ReadError::Unreachable(reason)) if reason == LATE);
-        if is_late && !self.late.contains(&node) {
-            // Keep the slow replica as a last resort, in case the others are down.
-            self.late.push(node);
-            self.holders.sort_by_key(|(holder, _)| *holder == node);
-            return;
-        }
-        self.holders.retain(|(holder, _)| *holder != node);
-        let unexpected = || ReadError::Engine(format!("unexpected response from node {node}"));
-        self.failure = Some(response.err().unwrap_or_else(unexpected));
-    }
-}
-
-/// Reads system tables locally and user rows from remote replicas.
+/// Reads the rows that this node holds locally, and the others from remote replicas.
+#[derive(Clone)]
 pub struct Scattered {
     pub here: Arc<Storage>,
     pub replicas: Arc<dyn Replicas>,
+}
+
+impl Scattered {
+    /// Like [`Replicas::ask`], but serves the requests for [`HERE`] locally. Their errors fail the read.
+    fn ask(
+        &self,
+        tau: Timestamp,
+        requests: Vec<(u32, ReplicaRequest)>,
+    ) -> Result<Vec<Result<ReplicaResponse, ReadError>>, ReadError> {
+        let (mut local, mut remote) = (Vec::new(), Vec::new());
+        for (place, (node, request)) in requests.into_iter().enumerate() {
+            match node {
+                HERE => local.push((place, self.here.answer(tau, request)?)),
+                node => remote.push((node, request)),
+            }
+        }
+        let mut responses =
+            if remote.is_empty() { Vec::new() } else { self.replicas.ask(tau, remote) };
+        local.into_iter().for_each(|(place, response)| responses.insert(place, Ok(response)));
+        Ok(responses)
+    }
+
+    /// Sends each of `keys` to a replica that holds it from `oldest` to `tau`. `take` gets each response
+    /// with the indexes of its keys, and returns how many of those keys the response covers.
+    fn ask_for_keys(
+        &self,
+        keys: &[Bytes],
+        (oldest, tau): (Timestamp, Timestamp),
+        request: impl Fn(Vec<Bytes>) -> ReplicaRequest,
+        mut take: impl FnMut(&[usize], &mut ReplicaResponse) -> usize,
+    ) -> Result<(), ReadError> {
+        let Some(first) = keys.first() else { return Ok(()) };
+        let mut candidates = Candidates::new(self, oldest, first);
+        let mut open: Vec<usize> = (0..keys.len()).collect();
+        while !open.is_empty() {
+            let mut asked = BTreeMap::<u32, (Vec<usize>, SlotSet)>::new();
+            for place in open.split_off(open.len().saturating_sub(KEYS_MAX.get())) {
+                let slot = slot_of(&keys[place]);
+                let node = slot.map_or(Ok(HERE), |slot| candidates.holder_of(slot))?;
+                let (places, slots) = asked.entry(node).or_default();
+                places.push(place);
+                slot.into_iter().for_each(|slot| slots.insert(slot));
+            }
+            let requests = asked.iter().map(|(node, (places, _))| {
+                (*node, request(places.iter().map(|place| keys[*place].clone()).collect()))
+            });
+            let responses = self.ask(tau, requests.collect())?;
+            for ((node, (places, slots)), mut response) in asked.into_iter().zip(responses) {
+                let taken = response.as_mut().map_or(0, |response| take(&places, response));
+                if taken == 0 {
+                    candidates.record_failure(node, slots, response);
+                }
+                open.extend(places.into_iter().skip(taken));
+            }
+        }
+        Ok(())
+    }
+
+    fn gather(&self, keys: &[Bytes], tau: Timestamp) -> Result<Vec<Option<Bytes>>, ReadError> {
+        let mut values = vec![None; keys.len()];
+        self.ask_for_keys(keys, (tau, tau), ReplicaRequest::Keys, |places, response| {
+            let ReplicaResponse::Values(found) = response else { return 0 };
+            places.iter().zip(&mut *found).for_each(|(place, value)| values[*place] = value.take());
+            found.len()
+        })?;
+        Ok(values)
+    }
 }
 
 impl ReadStorage for Scattered {
@@ -202,52 +239,56 @@ impl ReadStorage for Scattered {
     }
 
     fn get(&self, key: &[u8], tau: Timestamp) -> Result<Option<Bytes>, ReadError> {
-        if StorageShard::NONE.has(key) {
-            return self.here.get(key, tau);
+        match self.here.get(key, tau) {
+            Err(ReadError::NotHeld) => {
+                Ok(self.gather(&[Bytes::copy_from_slice(key)], tau)?.pop().flatten())
+            }
+            local => local,
         }
-        Ok(self.multi_get(&[Bytes::copy_from_slice(key)], tau)?.pop().flatten())
     }
 
     fn multi_get(&self, keys: &[Bytes], tau: Timestamp) -> Result<Vec<Option<Bytes>>, ReadError> {
-        let mut values = vec![None; keys.len()];
-        let mut open: Vec<usize> = (0..keys.len()).collect();
-        let mut candidates = Candidates::new(&*self.replicas);
-        while !open.is_empty() {
-            let mut asked = BTreeMap::<u32, Vec<usize>>::new();
-            for place in open.split_off(open.len().saturating_sub(KEYS_MAX.get())) {
-                match candidates.divide(StorageShard::of(&keys[place]))?.first() {
-                    Some((node, _)) => asked.entry(*node).or_default().push(place),
-                    None => values[place] = self.here.get(&keys[place], tau)?,
-                }
-            }
-            let request = |(node, places): (&u32, &Vec<usize>)| {
-                (
-                    *node,
-                    ReplicaRequest::Keys(places.iter().map(|place| keys[*place].clone()).collect()),
-                )
-            };
-            let responses = self.replicas.ask(tau, asked.iter().map(request).collect());
-            for ((node, places), response) in asked.into_iter().zip(responses) {
-                let mut places = places.into_iter();
-                match response {
-                    Ok(ReplicaResponse::Values(found)) if !found.is_empty() => {
-                        for (value, place) in found.into_iter().zip(&mut places) {
-                            values[place] = value;
-                        }
-                    }
-                    other => candidates.record_failure(node, other),
-                }
-                open.extend(places);
-            }
+        match self.here.multi_get(keys, tau) {
+            Err(ReadError::NotHeld) => self.gather(keys, tau),
+            local => local,
         }
-        Ok(values)
     }
 
     fn scan(&self, request: ScanRequest) -> Result<Box<dyn ScanCursor>, ReadError> {
-        if request.end[..] <= FIRST_USER_TABLE.to_be_bytes()[..] {
-            return self.here.scan(request);
+        match self.here.snapshot_for(&request, SlotSet::ALL) {
+            Err(ReadError::NotHeld) => {
+                Ok(Box::new(PagedCursor::new(MergedScan::new(self.clone()), request)))
+            }
+            local => Ok(Box::new(self.here.cursor(local?, request))),
         }
-        Ok(Box::new(PagedCursor::new(MergedScan::new(self.replicas.clone()), request)))
+    }
+
+    fn changed_keys(
+        &self,
+        keys: &[Bytes],
+        before: Timestamp,
+        after: Timestamp,
+    ) -> Result<Vec<Changed>, ReadError> {
+        match self.here.changed_keys(keys, before, after) {
+            Err(ReadError::NotHeld) => {}
+            local => return local,
+        }
+        if self.replicas.version() < ClusterVersion::V3 {
+            return compare_values(self, keys, before, after);
+        }
+        let (mut changed, request) = (Vec::new(), |keys| ReplicaRequest::Changes { keys, before });
+        self.ask_for_keys(keys, (before, after), request, |places, response| match response {
+            ReplicaResponse::Changes(found)
+                if found.iter().all(|one| one.position < places.len()) =>
+            {
+                let placed = |one: &Changed| Changed { position: places[one.position], ..*one };
+                changed.extend(found.iter().map(placed));
+                places.len()
+            }
+            _ => 0,
+        })?;
+        changed.sort_unstable_by_key(|one| one.position);
+        Ok(changed)
     }
 
     fn catalog_changed_at(&self) -> Timestamp {
@@ -267,7 +308,7 @@ impl ReadStorage for Scattered {
     }
 
     fn is_remote(&self) -> bool {
-        true
+        !self.here.holds_all_slots()
     }
 
     fn oldest_snapshot(&self) -> Option<Timestamp> {
@@ -283,86 +324,5 @@ impl ReadStorage for Scattered {
 
     fn watch(&self, start: Bytes, end: Bytes) -> Option<Arc<dyn ChangeWatch>> {
         self.here.watch(start, end)
-    }
-}
-
-/// Merges the pages that several replicas return for one scan. Keys are partitioned among the
-/// replicas by hash slot. A slot is in exactly one of `unfetched` and `buffered`, until it has no
-/// more rows.
-struct MergedScan {
-    replicas: Arc<dyn Replicas>,
-    /// The hash slot ranges whose next page of rows must be fetched from a replica.
-    unfetched: Vec<StorageShard>,
-    /// The hash slot ranges whose fetched rows have not all been returned yet, each with those
-    /// rows.
-    buffered: Vec<(StorageShard, Rows)>,
-}
-
-impl MergedScan {
-    fn new(replicas: Arc<dyn Replicas>) -> MergedScan {
-        MergedScan { replicas, unfetched: vec![StorageShard::ALL], buffered: Vec::new() }
-    }
-
-    fn refill(&mut self, rest: &ScanRequest, rows: u32) -> Result<(), ReadError> {
-        let mut candidates = Candidates::new(&*self.replicas);
-        let filter = rest.filter.as_ref().filter(|_| self.replicas.can_filter());
-        let tests = filter.map(|filter| filter.column_tests()).unwrap_or_default();
-        while let Some(share) = self.unfetched.last() {
-            let parts = candidates.divide(*share)?;
-            self.unfetched.pop();
-            let request = |&(node, share): &(u32, StorageShard)| {
-                let (start, end, direction) =
-                    (rest.start.clone(), rest.end.clone(), rest.direction);
-                if tests.is_empty() {
-                    return (node, ReplicaRequest::Range { start, end, direction, share, rows });
-                }
-                let range = Range { start, end, direction, share, rows };
-                (node, ReplicaRequest::Filtered { range, tests: tests.clone() })
-            };
-            let responses = self.replicas.ask(rest.tau, parts.iter().map(request).collect());
-            for ((node, share), response) in parts.into_iter().zip(responses) {
-                match response {
-                    Ok(ReplicaResponse::Page(page)) => self.buffered.push((share, page.unpack()?)),
-                    other => {
-                        candidates.record_failure(node, other);
-                        self.unfetched.push(share);
-                    }
-                }
-            }
-        }
-        self.buffered.retain(|(_, page)| !page.rows.is_empty());
-        Ok(())
-    }
-}
-
-impl PageSource for MergedScan {
-    fn next(&mut self, rest: &ScanRequest, rows: u32) -> Result<Rows, ReadError> {
-        self.refill(rest, rows)?;
-        let mut rows = VecDeque::new();
-        // Stop merging as soon as a range of hash slots needs its next page. The first row of that
-        // page may sort before all buffered rows.
-        while self.unfetched.is_empty() {
-            let fronts = self.buffered.iter().map(|(_, page)| &page.rows[0].key).enumerate();
-            let first = match rest.direction {
-                Direction::Ascending => fronts.min_by_key(|(_, key)| *key),
-                Direction::Descending => fronts.min_by_key(|(_, key)| Reverse(*key)),
-            };
-            let Some((place, _)) = first else { break };
-            let (share, page) = &mut self.buffered[place];
-            rows.extend(page.rows.pop_front());
-            if page.rows.is_empty() {
-                self.unfetched.extend(page.more.then_some(*share));
-                self.buffered.swap_remove(place);
-            }
-        }
-        Ok(Rows { more: !self.unfetched.is_empty(), rows })
-    }
-
-    fn cut(&self, _rest: &ScanRequest, _parts: u32) -> Result<Vec<Bytes>, ReadError> {
-        Ok(Vec::new())
-    }
-
-    fn duplicate(&self) -> MergedScan {
-        MergedScan::new(self.replicas.clone())
     }
 }

@@ -3,6 +3,7 @@
 mod bulk_garbage;
 mod changes;
 mod collection;
+mod moves;
 mod upgrade;
 
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,6 +13,8 @@ use bytes::{Buf, Bytes};
 use parking_lot::{Mutex, RwLock};
 use protocol::delivery::{ApplyError, Delivery, DeliverySink, WatermarkWait};
 use protocol::journal::BoxFuture;
+use protocol::key::FIRST_USER_TABLE;
+use protocol::slots::SlotSet;
 use protocol::storage::{
     ChangeWatch, Changed, ReadError, ReadStorage, ScanCursor, ScanRequest, SnapshotPin,
 };
@@ -27,13 +30,16 @@ use crate::cursor::{Cursor, as_of};
 use crate::engine::{EngineError, KvEngine, KvView, Space};
 use crate::horizon::{Horizon, PinOwner};
 use crate::layout::{
-    APPLIED_KEY, Applied, HORIZON_KEY, LATEST_HEADER_BYTES, LOADED_KEY, UNDO_KEY, decode_timestamp,
-    outcome_key, split_latest,
+    APPLIED_KEY, Applied, HORIZON_KEY, LATEST_HEADER_BYTES, LOADED_KEY, SLOTS_KEY, UNDO_KEY,
+    decode_timestamp, outcome_key, split_latest,
 };
 use crate::maintenance::DirtyFlag;
+use crate::moves::deletion::Deletion;
+use crate::moves::receiver::PendingPage;
 use crate::progress::{Operations, StorageProgress};
 use crate::range_deletions::{RangeDeletion, RangeDeletions};
 use crate::scan_snapshot::ScanSnapshot;
+use crate::slots::{SharedSlots, Slots};
 use crate::sorted_reads::{self, SCAN_KEYS_MIN};
 use crate::storage_metrics::StorageMetrics;
 use crate::watches::Watches;
@@ -63,6 +69,8 @@ struct Writer {
     /// at which to continue.
     purging: Option<(Arc<RangeDeletion>, Bytes)>,
     bulk_garbage: BulkGarbage,
+    slots: Arc<Slots>,
+    pending_page: Option<PendingPage>,
 }
 
 /// Whether storage can take writes.
@@ -93,6 +101,9 @@ pub struct Storage {
     loaded_at: Timestamp,
     horizon: Horizon,
     deletions: RangeDeletions,
+    slots: SharedSlots,
+    /// The pass that deletes dropped slots. It is locked before `writer`.
+    slot_deletion: Mutex<Option<Deletion>>,
     watches: Watches,
     condition: RwLock<Condition>,
     crossbar: OnceLock<Arc<dyn WatermarkWait>>,
@@ -131,6 +142,12 @@ impl Storage {
         );
         let bulk_garbage = BulkGarbage::load(engine.as_ref())?;
         let uses_undo = engine.get(Space::Meta, UNDO_KEY)?.is_some();
+        let slots = Arc::new(match engine.get(Space::Meta, SLOTS_KEY)? {
+            Some(bytes) => Slots::decode(&bytes)?,
+            None => Slots::fixed(options.share.into()),
+        });
+        let metrics = Arc::new(StorageMetrics::new());
+        metrics.report_slots(&slots);
         Ok(Arc::new(Storage {
             deletions: RangeDeletions::load(engine.as_ref())?,
             engine,
@@ -142,6 +159,8 @@ impl Storage {
             locks_logged_at: AtomicU64::new(applied.watermark.0),
             loaded_at,
             horizon: Horizon::new(horizon),
+            slots: SharedSlots::new(slots.clone()),
+            slot_deletion: Mutex::default(),
             watches: Watches::default(),
             condition: RwLock::new(Condition::Healthy),
             writer: Mutex::new(Writer {
@@ -154,13 +173,15 @@ impl Storage {
                 outcomes: Queue::new(Space::OutcomeTimes),
                 purging: None,
                 bulk_garbage,
+                slots,
+                pending_page: None,
             }),
             crossbar: OnceLock::new(),
             version: OnceLock::new(),
             dirty: DirtyFlag::default(),
             batches: Operations::default(),
             flushes: Operations::default(),
-            metrics: Arc::new(StorageMetrics::new()),
+            metrics,
         }))
     }
 
@@ -178,10 +199,10 @@ impl Storage {
         self.writer.lock().applied.clone()
     }
 
-    /// An engine view and the [`Applied`] record that matches it.
-    pub(crate) fn view_with_applied(&self) -> (Box<dyn KvView>, Applied) {
+    /// An engine view, with the [`Applied`] record and the slots that match it.
+    pub(crate) fn view_with_state(&self) -> (Box<dyn KvView>, Applied, Arc<Slots>) {
         let writer = self.writer.lock();
-        (self.engine.view(), writer.applied.clone())
+        (self.engine.view(), writer.applied.clone(), writer.slots.clone())
     }
 
     /// If the cluster was restored from a backup or is a clone, returns the timestamp at which it
@@ -290,6 +311,71 @@ impl Storage {
         if tau > watermark { Err(ReadError::NotYet { watermark }) } else { Ok(()) }
     }
 
+    fn read_key(&self, key: &[u8], tau: Timestamp) -> Result<Option<Bytes>, ReadError> {
+        let deletions = self.deletions.current().filter(|set| set.over(key).next().is_some());
+        let value = match deletions {
+            Some(deletions) => as_of(self.engine.view().as_ref(), Some(&deletions), key, tau)?,
+            None => self.visible(key, self.engine.get(Space::Latest, key)?, tau)?,
+        };
+        self.check_horizon(tau)?;
+        self.metrics.read_bytes.increment(value.as_ref().map_or(0, |value| value.len() as u64));
+        Ok(value)
+    }
+
+    /// Reads many keys in key order. One scan reads keys that are close together.
+    fn read_keys(&self, keys: &[Bytes], tau: Timestamp) -> Result<Vec<Option<Bytes>>, ReadError> {
+        if keys.len() < SCAN_KEYS_MIN.get() || self.deletions.current().is_some() {
+            self.check_horizon(tau)?;
+            return keys.iter().map(|key| self.read_key(key, tau)).collect();
+        }
+        let mut values = vec![None; keys.len()];
+        let mut placed: Vec<(&[u8], usize)> = keys.iter().map(|key| &key[..]).zip(0..).collect();
+        placed.sort_unstable();
+        let sorted: Vec<&[u8]> = placed.iter().map(|(key, _)| *key).collect();
+        let stored = sorted_reads::read(self.engine.as_ref(), &sorted)?;
+        for ((key, position), stored) in placed.into_iter().zip(stored) {
+            values[position] = self.visible(key, stored, tau)?;
+            self.metrics
+                .read_bytes
+                .increment(values[position].as_ref().map_or(0, Bytes::len) as u64);
+        }
+        self.check_horizon(tau).map(|()| values)
+    }
+
+    /// The snapshot for a scan, if the slots `needed` are held. It also has the stored rows of other
+    /// slots, which may be incomplete or outdated.
+    pub(crate) fn snapshot_for(
+        &self,
+        request: &ScanRequest,
+        needed: SlotSet,
+    ) -> Result<Arc<ScanSnapshot>, ReadError> {
+        let tau = request.tau;
+        self.check_watermark(tau)?;
+        let is_enough = |held: SlotSet| {
+            held.includes(needed) || request.end[..] <= FIRST_USER_TABLE.to_be_bytes()[..]
+        };
+        let open = || {
+            let deletions = self.deletions.current();
+            let deletions = deletions.filter(|set| set.overlaps(&request.start, &request.end));
+            let snapshot = ScanSnapshot::new(self.engine.view(), tau, deletions);
+            self.check_horizon(tau).map(|()| Arc::new(snapshot))
+        };
+        self.slots.read(tau, is_enough, open)
+    }
+
+    pub(crate) fn cursor(&self, snapshot: Arc<ScanSnapshot>, request: ScanRequest) -> Cursor {
+        Cursor::new(snapshot, request, self.metrics.clone())
+    }
+
+    /// Opens a scan of [`Storage::snapshot_for`].
+    pub(crate) fn open_scan(
+        &self,
+        request: ScanRequest,
+        needed: SlotSet,
+    ) -> Result<Cursor, ReadError> {
+        Ok(self.cursor(self.snapshot_for(&request, needed)?, request))
+    }
+
     /// Returns the value of `key` that a read at `tau` sees. `stored` is the key's entry in
     /// `Latest`, that is, its newest version.
     fn visible(
@@ -326,6 +412,14 @@ impl Storage {
         }
     }
 
+    fn mark_dirty(&self) {
+        if self.engine.should_persist() {
+            self.dirty.hurry();
+        } else {
+            self.dirty.mark();
+        }
+    }
+
     fn builder(&self, writer: &Writer) -> BatchBuilder<'_> {
         BatchBuilder::new(self.engine.as_ref(), writer.uses_undo, self.deletions.current())
     }
@@ -345,11 +439,7 @@ impl Storage {
             writer.bulk_garbage.note_batch(superseded_bytes, last, &mut batch);
             self.engine.write(&batch)?;
             deletions.into_iter().for_each(|set| self.deletions.replace(set));
-            if self.engine.should_persist() {
-                self.dirty.hurry();
-            } else {
-                self.dirty.mark();
-            }
+            self.mark_dirty();
             writer.stored = applied.clone();
             self.metrics.applied_transactions.increment(transactions as u64);
             self.metrics.written_bytes.increment(batch.size_bytes() as u64);
@@ -372,10 +462,17 @@ impl Storage {
         if delivery.watermark <= done {
             return Ok(());
         }
+        let result = self.apply_batches(&mut writer, delivery);
+        writer.keep_for_page(delivery, done);
+        result
+    }
+
+    fn apply_batches(&self, writer: &mut Writer, delivery: &Delivery) -> Result<(), EngineError> {
+        let done = writer.applied.watermark;
         if !delivery.transactions.is_empty() {
-            self.upgrade(&mut writer)?;
+            self.upgrade(writer)?;
         }
-        let mut builder = self.builder(&writer);
+        let mut builder = self.builder(writer);
         let (mut last, mut was_bulk) = (done, false);
         let mut transactions = delivery.transactions.iter().peekable();
         while let Some(transaction) = transactions.next() {
@@ -397,21 +494,25 @@ impl Storage {
             if is_full && tau > last {
                 reached(Mark::DeliveryInParts);
                 let applied = Applied { watermark: last, ..writer.applied.clone() };
-                self.write_batch(&mut writer, builder, applied)?;
+                self.write_batch(writer, builder, applied)?;
                 self.batches.step();
-                builder = self.builder(&writer);
+                builder = self.builder(writer);
             }
             match is_bulk {
-                true => builder.add_bulk(transaction, self.options.share)?,
-                false => builder.add(transaction, self.options.share)?,
+                true => builder.add_bulk(transaction, &writer.slots)?,
+                false => builder.add(transaction, &writer.slots)?,
             }
             self.watches.note(transaction);
             (last, was_bulk) = (tau, is_bulk);
         }
         let mut applied = Applied { watermark: delivery.watermark, ..writer.applied.clone() };
         applied.positions.extend(delivery.positions.iter().copied());
-        self.write_batch(&mut writer, builder, applied)
+        self.write_batch(writer, builder, applied)
     }
+}
+
+fn has_all(slots: SlotSet, keys: &[Bytes]) -> bool {
+    keys.iter().all(|key| slots.has(key))
 }
 
 impl DeliverySink for Storage {
@@ -462,45 +563,16 @@ impl ReadStorage for Storage {
 
     fn get(&self, key: &[u8], tau: Timestamp) -> Result<Option<Bytes>, ReadError> {
         self.check_watermark(tau)?;
-        let deletions = self.deletions.current().filter(|set| set.over(key).next().is_some());
-        let value = match deletions {
-            Some(deletions) => as_of(self.engine.view().as_ref(), Some(&deletions), key, tau)?,
-            None => self.visible(key, self.engine.get(Space::Latest, key)?, tau)?,
-        };
-        self.check_horizon(tau)?;
-        self.metrics.read_bytes.increment(value.as_ref().map_or(0, |value| value.len() as u64));
-        Ok(value)
+        self.slots.read(tau, |held| held.has(key), || self.read_key(key, tau))
     }
 
-    /// Reads many keys in key order. One scan reads keys that are close together.
     fn multi_get(&self, keys: &[Bytes], tau: Timestamp) -> Result<Vec<Option<Bytes>>, ReadError> {
         self.check_watermark(tau)?;
-        if keys.len() < SCAN_KEYS_MIN.get() || self.deletions.current().is_some() {
-            self.check_horizon(tau)?;
-            return keys.iter().map(|key| self.get(key, tau)).collect();
-        }
-        let mut values = vec![None; keys.len()];
-        let mut placed: Vec<(&[u8], usize)> = keys.iter().map(|key| &key[..]).zip(0..).collect();
-        placed.sort_unstable();
-        let sorted: Vec<&[u8]> = placed.iter().map(|(key, _)| *key).collect();
-        let stored = sorted_reads::read(self.engine.as_ref(), &sorted)?;
-        for ((key, position), stored) in placed.into_iter().zip(stored) {
-            values[position] = self.visible(key, stored, tau)?;
-            self.metrics
-                .read_bytes
-                .increment(values[position].as_ref().map_or(0, Bytes::len) as u64);
-        }
-        self.check_horizon(tau).map(|()| values)
+        self.slots.read(tau, |held| has_all(held, keys), || self.read_keys(keys, tau))
     }
 
     fn scan(&self, request: ScanRequest) -> Result<Box<dyn ScanCursor>, ReadError> {
-        self.check_watermark(request.tau)?;
-        self.check_horizon(request.tau)?;
-        let deletions = self.deletions.current();
-        let deletions = deletions.filter(|set| set.overlaps(&request.start, &request.end));
-        let (engine, horizon) = (Arc::clone(&self.engine), self.horizon.clone());
-        let snapshot = Arc::new(ScanSnapshot::new(engine, horizon, request.tau, deletions));
-        Ok(Box::new(Cursor::new(snapshot, request, self.metrics.clone())))
+        Ok(Box::new(self.open_scan(request, SlotSet::ALL)?))
     }
 
     fn catalog_changed_at(&self) -> Timestamp {
@@ -519,8 +591,6 @@ impl ReadStorage for Storage {
         Timestamp(self.staged_changed_at.load(Ordering::Acquire))
     }
 
-    /// Reads each key's newest version first. If that version is not newer than `before`, the key
-    /// is unchanged and its older versions need not be read. This is the case for most keys.
     fn changed_keys(
         &self,
         keys: &[Bytes],
@@ -528,18 +598,7 @@ impl ReadStorage for Storage {
         after: Timestamp,
     ) -> Result<Vec<Changed>, ReadError> {
         self.check_watermark(after)?;
-        let mut changed = Vec::new();
-        let borrowed: Vec<&[u8]> = keys.iter().map(|key| &key[..]).collect();
-        let stored = sorted_reads::read(self.engine.as_ref(), &borrowed)?;
-        for (position, (key, newest)) in keys.iter().zip(stored).enumerate() {
-            let Some(newest) = newest else { continue };
-            let written_at = split_latest(&newest)?.0;
-            if written_at > before && before < after {
-                changed.extend(self.change_of(position, (key, written_at), (before, after))?);
-            }
-        }
-        self.check_horizon(before)?;
-        Ok(changed)
+        self.slots.read(before, |held| has_all(held, keys), || self.changes(keys, before, after))
     }
 
     fn oldest_snapshot(&self) -> Option<Timestamp> {

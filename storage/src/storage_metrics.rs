@@ -2,6 +2,8 @@
 
 use metrics::{Counter, Gauge, counter, describe_counter, describe_gauge, gauge};
 
+use crate::slots::Slots;
+
 /// The metric handles, which are looked up once.
 pub struct StorageMetrics {
     pub applied_transactions: Counter,
@@ -10,6 +12,8 @@ pub struct StorageMetrics {
     pub collected_versions: Counter,
     pub refused_writes: Counter,
     pub persists: Counter,
+    pub copied_bytes: Counter,
+    pub deleted_bytes: Counter,
     pub size_bytes: Gauge,
     pub watermark_seconds: Gauge,
     pub horizon_seconds: Gauge,
@@ -35,6 +39,11 @@ impl StorageMetrics {
             "Batches refused because the disk was full"
         );
         describe_counter!("quorate_storage_persists_total", "Storage flushes to disk");
+        describe_counter!("quorate_slots_copied_bytes_total", "Bytes stored for gained slots");
+        describe_counter!("quorate_slots_deleted_bytes_total", "Bytes deleted for dropped slots");
+        describe_gauge!("quorate_slots_held", "Slots whose rows this node serves");
+        describe_gauge!("quorate_slots_gaining", "Slots whose rows this node is copying");
+        describe_gauge!("quorate_slots_dropping", "Slots whose rows this node is deleting");
         describe_gauge!("quorate_storage_size_bytes", "Bytes in use");
         describe_gauge!(
             "quorate_storage_watermark_seconds",
@@ -49,10 +58,18 @@ impl StorageMetrics {
             collected_versions: counter!("quorate_storage_collected_versions_total"),
             refused_writes: counter!("quorate_storage_refused_writes_total"),
             persists: counter!("quorate_storage_persists_total"),
+            copied_bytes: counter!("quorate_slots_copied_bytes_total"),
+            deleted_bytes: counter!("quorate_slots_deleted_bytes_total"),
             size_bytes: gauge!("quorate_storage_size_bytes"),
             watermark_seconds: gauge!("quorate_storage_watermark_seconds"),
             horizon_seconds: gauge!("quorate_storage_horizon_seconds"),
             pins: gauge!("quorate_storage_holds"),
         }
+    }
+
+    pub fn report_slots(&self, slots: &Slots) {
+        gauge!("quorate_slots_held").set(slots.held().len() as f64);
+        gauge!("quorate_slots_gaining").set(slots.gaining().len() as f64);
+        gauge!("quorate_slots_dropping").set(slots.dropping().len() as f64);
     }
 }

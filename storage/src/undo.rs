@@ -124,7 +124,7 @@ impl Superseded<'_> {
     }
 }
 
-/// Passes the values of the superseded versions of `key` to `visit`, newest first. Only versions
+/// Passes the superseded versions of `key` to `visit`, newest first. Only versions
 /// with a timestamp in `wanted` are visited. `newest` is the timestamp of a version that `view` has.
 /// The result is the value with which `visit` ended the search, if it did.
 pub fn visit_superseded<T>(
@@ -132,7 +132,7 @@ pub fn visit_superseded<T>(
     key: &[u8],
     newest: Timestamp,
     wanted: RangeInclusive<Timestamp>,
-    mut visit: impl FnMut(Option<&[u8]>) -> ControlFlow<T>,
+    mut visit: impl FnMut(Timestamp, Option<&[u8]>) -> ControlFlow<T>,
 ) -> Result<Option<T>, EngineError> {
     let mut at = newest;
     while let Some(stored) = view.get(Space::Undo, &undo_key(at, key))? {
@@ -144,7 +144,7 @@ pub fn visit_superseded<T>(
             return Ok(None);
         }
         if record.tau <= *wanted.end()
-            && let ControlFlow::Break(result) = visit(record.value)
+            && let ControlFlow::Break(result) = visit(record.tau, record.value)
         {
             return Ok(Some(result));
         }
@@ -155,8 +155,9 @@ pub fn visit_superseded<T>(
     let (start, end) = (Bound::Included(&start[..]), Bound::Included(&end[..]));
     let mut versions = view.range(Space::History, start, end, Direction::Ascending);
     while let Some((placed, stored)) = versions.next()? {
-        if history_tau(placed)? < at
-            && let ControlFlow::Break(result) = visit(split_history(stored)?)
+        let tau = history_tau(placed)?;
+        if tau < at
+            && let ControlFlow::Break(result) = visit(tau, split_history(stored)?)
         {
             return Ok(Some(result));
         }
@@ -172,7 +173,7 @@ pub fn superseded(
     newest: Timestamp,
     tau: Timestamp,
 ) -> Result<Option<Bytes>, EngineError> {
-    let first = |value: Option<&[u8]>| ControlFlow::Break(value.map(Bytes::copy_from_slice));
+    let first = |_, value: Option<&[u8]>| ControlFlow::Break(value.map(Bytes::copy_from_slice));
     Ok(visit_superseded(view, key, newest, Timestamp::ZERO..=tau, first)?.flatten())
 }
 

@@ -83,6 +83,15 @@ pub struct Rows {
 }
 
 impl Page {
+    /// Appends a row to `rows`, the bytes of a page.
+    pub fn encode_row(key: &[u8], value: &[u8], rows: &mut BytesMut) {
+        rows.reserve(8 + key.len() + value.len());
+        rows.put_u32_le(key.len() as u32);
+        rows.put_u32_le(value.len() as u32);
+        rows.put_slice(key);
+        rows.put_slice(value);
+    }
+
     /// The first `rows` rows of the range, or fewer if they are large.
     pub fn read(
         storage: &dyn ReadStorage,
@@ -101,11 +110,7 @@ impl Page {
                 is_cut = bytes.len() >= PAGE_BYTES.get();
                 if !is_cut {
                     taken += 1;
-                    bytes.reserve(8 + key.len() + value.len());
-                    bytes.put_u32_le(key.len() as u32);
-                    bytes.put_u32_le(value.len() as u32);
-                    bytes.put_slice(key);
-                    bytes.put_slice(value);
+                    Page::encode_row(key, value, &mut bytes);
                 }
                 Ok(())
             })?;

@@ -219,8 +219,8 @@ pub trait ReadStorage: Send + Sync {
     }
 
     /// Returns those of `keys` that changed in the interval `(before, after]`, in the order given.
-    /// A key has changed if any version in the interval differs from its value at `before`. If the
-    /// rows are stored remotely, only the values at `before` and `after` are compared.
+    /// A key has changed if any version in the interval differs from its value at `before`. Below
+    /// cluster version 3, only the values at `before` and `after` are compared for remote rows.
     fn changed_keys(
         &self,
         keys: &[Bytes],

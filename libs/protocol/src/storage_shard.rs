@@ -59,23 +59,6 @@ impl StorageShard {
     pub fn includes(self, other: StorageShard) -> bool {
         other.is_empty() || self.start <= other.start && other.end <= self.end
     }
-
-    /// Divides this range of hash slots among storage nodes: each slot goes to the first node in
-    /// `holders` that stores it. Returns `None` if no node stores some slot.
-    pub fn divide<T: Copy>(self, holders: &[(T, StorageShard)]) -> Option<Vec<(T, StorageShard)>> {
-        let mut parts = Vec::new();
-        let mut start = self.start;
-        while start < self.end {
-            let first = StorageShard { start, end: start + 1 };
-            let place = holders.iter().position(|(_, shard)| shard.includes(first))?;
-            let (holder, shard) = holders[place];
-            let better = holders[..place].iter().map(|(_, shard)| shard.start);
-            let end = better.filter(|next| *next > start).fold(shard.end.min(self.end), u16::min);
-            parts.push((holder, StorageShard { start, end }));
-            start = end;
-        }
-        Some(parts)
-    }
 }
 
 impl fmt::Display for StorageShard {
@@ -135,13 +118,5 @@ mod tests {
         assert_eq!(counts.iter().sum::<usize>(), 4_000);
         assert!(counts.iter().all(|count| (900..1_100).contains(count)), "{counts:?}");
         assert!(StorageShard::NONE.has(&prefix(NODE_TABLE, 1)) && !StorageShard::NONE.has(&key(0)));
-    }
-
-    #[test]
-    fn each_hash_slot_is_assigned_to_the_first_storage_node_that_holds_it() {
-        let holders = [('a', shard("2/4")), ('b', shard("1/2")), ('c', StorageShard::ALL)];
-        let divided = vec![('b', shard("1/4")), ('a', shard("2/4")), ('c', shard("2/2"))];
-        assert_eq!(StorageShard::ALL.divide(&holders), Some(divided));
-        assert_eq!(StorageShard::ALL.divide(&holders[..2]), None);
     }
 }

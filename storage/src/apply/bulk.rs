@@ -2,7 +2,6 @@
 //! of newest versions, because the transaction is alone in its batch and writes each key once.
 
 use protocol::key::{FIRST_USER_TABLE, table_of};
-use protocol::storage_shard::StorageShard;
 use protocol::threshold::Threshold;
 use protocol::transaction::DecidedTransaction;
 
@@ -11,6 +10,7 @@ use crate::engine::{EngineError, Space};
 use crate::layout::{
     GarbageKind, LATEST_HEADER_BYTES, encode_garbage, latest_header, split_latest,
 };
+use crate::slots::Slots;
 use crate::sorted_reads;
 use crate::undo::Superseded;
 
@@ -30,7 +30,7 @@ impl<'a> BatchBuilder<'a> {
     pub fn add_bulk(
         &mut self,
         transaction: &'a DecidedTransaction,
-        share: StorageShard,
+        slots: &Slots,
     ) -> Result<(), EngineError> {
         assert!(self.transactions == 0 && self.uses_undo, "a bulk change has a batch of its own");
         let tau = self.begin(transaction);
@@ -38,7 +38,7 @@ impl<'a> BatchBuilder<'a> {
         let (mut keys, mut values) = (Vec::with_capacity(count), Vec::with_capacity(count));
         // System rows sort first, so the transaction's own range tombstones are known by the time
         // that its user rows are checked against them.
-        for (key, value) in writes_of(transaction, share) {
+        for (key, value) in writes_of(transaction, slots) {
             let is_user_row = table_of(key).is_some_and(|table| table.0 >= FIRST_USER_TABLE);
             let is_under_deletion =
                 self.deletions.as_ref().is_some_and(|set| set.over(key).next().is_some());

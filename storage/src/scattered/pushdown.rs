@@ -4,11 +4,11 @@
 
 use std::error::Error;
 use std::mem::discriminant;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::Arc;
 
 use encoding::{RowView, read_datum};
+use protocol::slots::{SlotSet, slot_of};
 use protocol::storage::{ColumnTest, Filtered, ReadError, RowFilter};
-use protocol::storage_shard::StorageShard;
 use protocol::threshold::Threshold;
 use types::Datum;
 use types::compare::compare_as;
@@ -19,22 +19,31 @@ use types::compare::compare_as;
 const ROWS_PER_REQUEST: Threshold = Threshold::new(200_000, 1..=16);
 
 /// The filter that a replica applies to a remote scan. It keeps a row if the row is in the
-/// requested storage shard and is not known to fail any of the pushed-down column tests.
+/// requested slots and is not known to fail any of the pushed-down column tests.
 pub struct ReplicaFilter {
-    share: StorageShard,
+    slots: SlotSet,
     tests: Vec<(ColumnTest, Vec<Datum>)>,
-    tested: AtomicUsize,
+    tested: usize,
 }
 
 impl ReplicaFilter {
-    pub fn new(share: StorageShard, tests: Vec<ColumnTest>) -> Result<ReplicaFilter, ReadError> {
+    pub fn new(slots: SlotSet, tests: Vec<ColumnTest>) -> Result<ReplicaFilter, ReadError> {
         let decode = |test: ColumnTest| {
             let values = test.values.iter().map(|value| read_datum(&mut &value[..]));
             let values = values.collect::<Result<_, _>>();
             Ok((test, values.map_err(|error| ReadError::Engine(error.to_string()))?))
         };
         let tests = tests.into_iter().map(decode).collect::<Result<_, ReadError>>()?;
-        Ok(ReplicaFilter { share, tests, tested: AtomicUsize::new(0) })
+        Ok(ReplicaFilter { slots, tests, tested: 0 })
+    }
+
+    /// A system row counts as part of the first slot, so that one replica returns it.
+    pub fn keeps(&mut self, key: &[u8], value: &[u8]) -> bool {
+        if self.slots != SlotSet::ALL && !self.slots.contains(slot_of(key).unwrap_or(0)) {
+            return false;
+        }
+        self.tested += 1;
+        self.tests.is_empty() || self.tested > ROWS_PER_REQUEST.get() || self.may_pass(value)
     }
 
     fn may_pass(&self, row: &[u8]) -> bool {
@@ -50,12 +59,18 @@ impl ReplicaFilter {
     }
 }
 
-impl RowFilter for ReplicaFilter {
+/// Drops the rows outside `slots`, and passes the others to `inner`.
+pub struct HeldFilter {
+    pub slots: SlotSet,
+    pub inner: Option<Arc<dyn RowFilter>>,
+}
+
+impl RowFilter for HeldFilter {
     fn apply(&self, key: &[u8], value: &[u8]) -> Result<Filtered, Box<dyn Error + Send + Sync>> {
-        let is_kept = (self.share.start..self.share.end).contains(&StorageShard::of(key).start)
-            && (self.tests.is_empty()
-                || self.tested.fetch_add(1, Ordering::Relaxed) >= ROWS_PER_REQUEST.get()
-                || self.may_pass(value));
-        Ok(if is_kept { Filtered::Keep } else { Filtered::Drop })
+        match &self.inner {
+            _ if !self.slots.has(key) => Ok(Filtered::Drop),
+            Some(inner) => inner.apply(key, value),
+            None => Ok(Filtered::Keep),
+        }
     }
 }

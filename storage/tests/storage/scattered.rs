@@ -10,10 +10,11 @@ use parking_lot::Mutex;
 use protocol::delivery::{DeliveredTransaction, Delivery, DeliverySink};
 use protocol::journal::JournalEntry;
 use protocol::key::prefix;
+use protocol::slots::SlotSet;
 use protocol::storage::{Direction, ReadError, ReadStorage, ScanRequest, StoredRow};
 use protocol::storage_shard::StorageShard;
 use protocol::transaction::{DecidedTransaction, DecidedWrite};
-use protocol::{JournalId, TableId, Timestamp, TransactionId};
+use protocol::{ClusterVersion, JournalId, TableId, Timestamp, TransactionId};
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{Rng, SeedableRng};
@@ -31,20 +32,21 @@ const COMMITS: u64 = 10;
 struct Unreliable {
     replicas: Vec<Arc<Storage>>,
     state: Mutex<(StdRng, u32)>,
+    version: ClusterVersion,
 }
 
 impl Replicas for Unreliable {
-    fn holders(&self) -> Vec<(u32, StorageShard)> {
+    fn holders(&self, _seed: u64) -> Vec<(u32, SlotSet)> {
         let (random, failing) = &mut *self.state.lock();
         let mut holders: Vec<_> =
-            (0..).zip(self.replicas.iter().map(|one| one.options().share)).collect();
+            (0..).zip(self.replicas.iter().map(|one| one.slots().held())).collect();
         *failing = holders.choose(random).expect("some").0;
         holders.shuffle(random);
         holders
     }
 
-    fn can_filter(&self) -> bool {
-        true
+    fn version(&self) -> ClusterVersion {
+        self.version
     }
 
     fn ask(
@@ -86,7 +88,8 @@ fn commit(random: &mut StdRng, tau: u64) -> Delivery {
 }
 
 fn copy(of: &Storage, share: StorageShard) -> Arc<Storage> {
-    let (engine, mut copy) = (Arc::new(MemoryEngine::default()), of.copy_out_share(share));
+    let (engine, mut copy) =
+        (Arc::new(MemoryEngine::default()), of.copy_out_share(share).expect("held"));
     while let Some(chunk) = copy.next_chunk(1 << 16).expect("readable") {
         copy_in(engine.as_ref(), &chunk).expect("taken");
     }
@@ -95,7 +98,11 @@ fn copy(of: &Storage, share: StorageShard) -> Arc<Storage> {
 
 /// Creates one full replica, and one replica for each storage shard in `shares`. The shard replicas
 /// are copied from the full replica after it has applied half of the test's commits.
-fn world(random: &mut StdRng, shares: &[&str]) -> (Arc<Storage>, Scattered) {
+fn world(
+    random: &mut StdRng,
+    shares: &[&str],
+    version: ClusterVersion,
+) -> (Arc<Storage>, Scattered) {
     let whole =
         Storage::open(Arc::new(MemoryEngine::default()), StorageOptions::default()).expect("opens");
     (1..=COMMITS / 2).for_each(|tau| whole.apply(&commit(random, tau)).expect("applied"));
@@ -110,11 +117,10 @@ fn world(random: &mut StdRng, shares: &[&str]) -> (Arc<Storage>, Scattered) {
             .for_each(|one| one.apply(&delivery).expect("applied"));
     }
     for replica in &replicas {
-        let kept = read(&**replica, everything()).expect("readable");
-        assert!(kept.iter().all(|row| replica.options().share.has(&row.key)));
+        assert!(matches!(read(&**replica, everything()), Err(ReadError::NotHeld)));
     }
     let state = Mutex::new((StdRng::from_rng(random), 0));
-    (whole, Scattered { here, replicas: Arc::new(Unreliable { replicas, state }) })
+    (whole, Scattered { here, replicas: Arc::new(Unreliable { replicas, state, version }) })
 }
 
 fn everything() -> ScanRequest {
@@ -137,7 +143,8 @@ fn read(storage: &dyn ReadStorage, request: ScanRequest) -> Result<Vec<StoredRow
 fn sharded_reads_equal_local_reads_despite_failures() {
     for seed in 0..4 {
         let random = &mut StdRng::seed_from_u64(seed);
-        let (whole, scattered) = world(random, &SHARES);
+        let version = [ClusterVersion::V2, ClusterVersion::V3][seed as usize % 2];
+        let (whole, scattered) = world(random, &SHARES, version);
         for _ in 0..30 {
             let tau = Timestamp(random.random_range(1..=COMMITS));
             let mut ends = [key(random), key(random)];
@@ -162,7 +169,7 @@ fn sharded_reads_equal_local_reads_despite_failures() {
 
 #[test]
 fn unavailable_storage_shard_fails_the_read() {
-    let (_, scattered) = world(&mut StdRng::seed_from_u64(0), &SHARES[..2]);
+    let (_, scattered) = world(&mut StdRng::seed_from_u64(0), &SHARES[..2], ClusterVersion::V2);
     assert!(matches!(read(&scattered, everything()), Err(ReadError::Unreachable(_))));
     let foreign = ReplicaRequest::Keys(vec![prefix(TableId(2_000), 1).to_vec().into()]);
     assert!(scattered.here.find(Timestamp(1), foreign).is_err());
@@ -173,12 +180,13 @@ fn unavailable_storage_shard_fails_the_read() {
 struct LateOrDead(Arc<Storage>, Mutex<u32>);
 
 impl Replicas for LateOrDead {
-    fn holders(&self) -> Vec<(u32, StorageShard)> {
-        (0..).zip(["1/1", "1/2", "2/2"].map(|share| share.parse().expect("a share"))).collect()
+    fn holders(&self, _seed: u64) -> Vec<(u32, SlotSet)> {
+        let slots = |share: &str| share.parse::<StorageShard>().expect("a share").into();
+        (0..).zip(["1/1", "1/2", "2/2"].map(slots)).collect()
     }
 
-    fn can_filter(&self) -> bool {
-        true
+    fn version(&self) -> ClusterVersion {
+        ClusterVersion::V2
     }
 
     fn ask(
@@ -200,7 +208,7 @@ impl Replicas for LateOrDead {
 
 #[test]
 fn slow_replica_is_retried_when_the_others_are_down() {
-    let (whole, scattered) = world(&mut StdRng::seed_from_u64(0), &SHARES[..1]);
+    let (whole, scattered) = world(&mut StdRng::seed_from_u64(0), &SHARES[..1], ClusterVersion::V2);
     let read_with_late = |times| {
         let replicas = Arc::new(LateOrDead(whole.clone(), Mutex::new(times)));
         read(&Scattered { here: scattered.here.clone(), replicas }, everything()).ok()

@@ -1,0 +1,180 @@
+//! Merges the pages that several replicas return for one scan.
+//!
+//! The slots are divided into parts, each with its own position in the key range. A row is returned
+//! once every other part has been read up to its key. A part's next page may come from any holder.
+
+use std::cmp::Ordering;
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use protocol::ClusterVersion;
+use protocol::paging::{Page, PageSource, Rows};
+use protocol::slots::SlotSet;
+use protocol::storage::{Direction, ReadError, ScanRequest, StoredRow};
+
+use super::candidates::{Candidates, HERE};
+use super::{Range, ReplicaRequest, ReplicaResponse, Scattered, SlotScan};
+
+/// While pages are empty, each request asks for four times as many rows, up to this number.
+const SPARSE_ROWS_MAX: u32 = 16_384;
+
+/// Slots that are read from one replica, and their rows that are not returned yet.
+struct Part {
+    slots: SlotSet,
+    rows: VecDeque<StoredRow>,
+    /// The last key that the replica has examined; `None` if no more rows are to be fetched.
+    last: Option<Bytes>,
+    /// With this many rows or fewer, the part's next page is fetched along with another part's.
+    refill_at: usize,
+}
+
+pub struct MergedScan {
+    source: Scattered,
+    /// The start of the scan, once it has begun. It makes all its requests prefer the same replicas.
+    start: Option<Bytes>,
+    /// The slots whose next page must be fetched, each with the last key examined, if any.
+    unfetched: Vec<(SlotSet, Option<Bytes>)>,
+    parts: Vec<Part>,
+}
+
+impl Part {
+    /// Decodes a response. It is given back if it has no rows of a scan.
+    fn new(
+        slots: SlotSet,
+        response: ReplicaResponse,
+    ) -> Result<Part, Result<ReplicaResponse, ReadError>> {
+        let (rows, last) = match response {
+            ReplicaResponse::Page(page) => {
+                let Rows { more, rows } = page.unpack().map_err(Err)?;
+                let last = rows.back().filter(|_| more).map(|row| Bytes::copy_from_slice(&row.key));
+                (rows, last)
+            }
+            ReplicaResponse::Scanned { rows, last } => {
+                (Page { more: false, rows }.unpack().map_err(Err)?.rows, last)
+            }
+            other => return Err(Ok(other)),
+        };
+        Ok(Part { slots, refill_at: rows.len() / 2, rows, last })
+    }
+
+    /// The part's next row, or else the key after which its next row comes.
+    fn front(&self) -> Option<&Bytes> {
+        self.rows.front().map(|row| &row.key).or(self.last.as_ref())
+    }
+}
+
+impl MergedScan {
+    pub fn new(source: Scattered) -> MergedScan {
+        MergedScan { source, start: None, unfetched: vec![(SlotSet::ALL, None)], parts: Vec::new() }
+    }
+
+    /// The requests by which `node` is asked for `scan`. Below cluster version 3, each is for adjacent slots.
+    fn requests(&self, node: u32, scan: SlotScan) -> Vec<ReplicaRequest> {
+        let version = self.source.replicas.version();
+        if node == HERE || version >= ClusterVersion::V3 {
+            return vec![ReplicaRequest::Scan(scan)];
+        }
+        let request = |share| {
+            let SlotScan { start, end, direction, rows, tests, .. } = scan.clone();
+            if tests.is_empty() || version < ClusterVersion::V2 {
+                return ReplicaRequest::Range { start, end, direction, share, rows };
+            }
+            ReplicaRequest::Filtered { range: Range { start, end, direction, share, rows }, tests }
+        };
+        scan.slots.ranges().into_iter().map(request).collect()
+    }
+
+    /// Fetches the next page of every part that is running out of rows.
+    fn refill(&mut self, rest: &ScanRequest, rows: u32) -> Result<(), ReadError> {
+        for part in self.parts.iter_mut().filter(|part| part.rows.len() <= part.refill_at) {
+            self.unfetched.extend(part.last.take().map(|last| (part.slots, Some(last))));
+        }
+        let source = self.source.clone();
+        let start = self.start.get_or_insert_with(|| rest.start.clone());
+        let mut candidates = Candidates::new(&source, rest.tau, start);
+        let tests = rest.filter.as_ref().map(|filter| filter.column_tests()).unwrap_or_default();
+        while !self.unfetched.is_empty() {
+            let (mut asked, mut requests) = (Vec::new(), Vec::new());
+            for (slots, last) in &self.unfetched {
+                let (mut start, mut end) = (rest.start.clone(), rest.end.clone());
+                match (last, rest.direction) {
+                    (None, _) => {}
+                    (Some(last), Direction::Ascending) => start = [&last[..], &[0]].concat().into(),
+                    (Some(last), Direction::Descending) => end = last.clone(),
+                }
+                for (node, slots) in candidates.divide(*slots)? {
+                    let (start, end, tests) = (start.clone(), end.clone(), tests.clone());
+                    let scan =
+                        SlotScan { start, end, direction: rest.direction, slots, rows, tests };
+                    for request in self.requests(node, scan) {
+                        asked.push((node, request.slots(), last.clone()));
+                        requests.push((node, request));
+                    }
+                }
+            }
+            let responses = source.ask(rest.tau, requests)?;
+            self.unfetched.clear();
+            for ((node, slots, last), response) in asked.into_iter().zip(responses) {
+                match response.map_or_else(|error| Err(Err(error)), |found| Part::new(slots, found))
+                {
+                    Ok(part) => self.parts.push(part),
+                    Err(response) => {
+                        candidates.record_failure(node, slots, response);
+                        self.unfetched.push((slots, last));
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes rows in scan order, until the next one might come from a page that is not fetched yet.
+    fn merge(&mut self, direction: Direction) -> VecDeque<StoredRow> {
+        // At equal keys, a row comes before another part's position.
+        let order = |left: &&mut Part, right: &&mut Part| -> Ordering {
+            let by_key = left.front().cmp(&right.front());
+            let by_key = if direction == Direction::Ascending { by_key } else { by_key.reverse() };
+            by_key.then(left.rows.is_empty().cmp(&right.rows.is_empty()))
+        };
+        let mut rows = VecDeque::new();
+        while let Some(first) =
+            self.parts.iter_mut().filter(|part| part.front().is_some()).min_by(order)
+            && let Some(row) = first.rows.pop_front()
+        {
+            rows.push_back(row);
+        }
+        self.parts.retain(|part| part.front().is_some());
+        rows
+    }
+}
+
+impl PageSource for MergedScan {
+    fn next(&mut self, rest: &ScanRequest, mut rows: u32) -> Result<Rows, ReadError> {
+        loop {
+            self.refill(rest, rows)?;
+            let merged = self.merge(rest.direction);
+            if !merged.is_empty() || self.parts.is_empty() {
+                return Ok(Rows { more: !self.parts.is_empty(), rows: merged });
+            }
+            limits::check();
+            rows = rows.saturating_mul(4).min(SPARSE_ROWS_MAX);
+        }
+    }
+
+    /// Slots are interleaved, so the local rows are a sample of the range. Without any, it is not split.
+    fn cut(&self, rest: &ScanRequest, parts: u32) -> Result<Vec<Bytes>, ReadError> {
+        let here = &self.source.here;
+        if here.slots().held().is_empty() {
+            return Ok(Vec::new());
+        }
+        here.open_scan(rest.clone(), SlotSet::NONE)?.split_keys(
+            &rest.start,
+            &rest.end,
+            parts as usize,
+        )
+    }
+
+    fn duplicate(&self) -> MergedScan {
+        MergedScan::new(self.source.clone())
+    }
+}

@@ -1,0 +1,135 @@
+//! Answers the read requests for the slots that this replica holds.
+
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use protocol::Timestamp;
+use protocol::paging::{PAGE_BYTES, Page};
+use protocol::slots::SlotSet;
+use protocol::storage::{ColumnTest, ReadError, ReadStorage, ScanCursor, ScanRequest};
+use protocol::threshold::Threshold;
+
+use super::pushdown::{HeldFilter, ReplicaFilter};
+use super::{Range, ReplicaRequest, ReplicaResponse, SlotScan};
+use crate::storage::Storage;
+
+/// A scan of slots examines at most this many rows for each row that is requested, and at least
+/// `EXAMINED_MIN`. A request thus ends soon, even if the range has only rows of other slots.
+const EXAMINED_PER_ROW: Threshold = Threshold::new(16, 1..=4);
+const EXAMINED_MIN: Threshold = Threshold::new(8_192, 1..=16);
+/// How many rows are read between two checks of the response's size.
+const STEP: usize = 64;
+
+impl Storage {
+    /// Serves another node's request. The watermark must have reached `tau`.
+    pub fn find(
+        &self,
+        tau: Timestamp,
+        wanted: ReplicaRequest,
+    ) -> Result<ReplicaResponse, ReadError> {
+        match self.answer(tau, wanted)? {
+            ReplicaResponse::NotHeld { .. } if !self.allows_moves() => Err(ReadError::NotHeld),
+            response => Ok(response),
+        }
+    }
+
+    /// Scans the system rows and the rows of `slots`, which must be held.
+    pub fn scan_slots(
+        &self,
+        request: ScanRequest,
+        slots: SlotSet,
+    ) -> Result<Box<dyn ScanCursor>, ReadError> {
+        let filter = Arc::new(HeldFilter { slots, inner: request.filter.clone() });
+        Ok(Box::new(self.open_scan(ScanRequest { filter: Some(filter), ..request }, slots)?))
+    }
+
+    pub(super) fn answer(
+        &self,
+        tau: Timestamp,
+        wanted: ReplicaRequest,
+    ) -> Result<ReplicaResponse, ReadError> {
+        let (needed, mut oldest) = (wanted.slots(), tau);
+        let answered = match wanted {
+            ReplicaRequest::Keys(keys) => self.values(tau, &keys),
+            ReplicaRequest::Range { start, end, direction, share, rows } => {
+                self.page(tau, Range { start, end, direction, share, rows }, Vec::new())
+            }
+            ReplicaRequest::Filtered { range, tests } => self.page(tau, range, tests),
+            ReplicaRequest::Scan(scan) => self.scanned(tau, scan),
+            ReplicaRequest::Changes { keys, before } => {
+                oldest = before;
+                self.changed_keys(&keys, before, tau).map(ReplicaResponse::Changes)
+            }
+        };
+        match answered {
+            Err(ReadError::NotHeld) => {
+                let slots = self.slots();
+                let (held, since) = (slots.held_at(oldest), slots.since_of(needed));
+                Ok(ReplicaResponse::NotHeld { held, since })
+            }
+            answered => answered,
+        }
+    }
+
+    fn values(&self, tau: Timestamp, keys: &[Bytes]) -> Result<ReplicaResponse, ReadError> {
+        let (mut values, mut bytes) = (Vec::new(), 0);
+        while let Some(key) = keys.get(values.len()).filter(|_| bytes < PAGE_BYTES.get()) {
+            let value = self.get(key, tau)?;
+            bytes += value.as_ref().map_or(0, Bytes::len);
+            values.push(value);
+        }
+        Ok(ReplicaResponse::Values(values))
+    }
+
+    /// Answers a request of cluster version 1 or 2, whose page may be empty only at the end of the range.
+    fn page(
+        &self,
+        tau: Timestamp,
+        range: Range,
+        tests: Vec<ColumnTest>,
+    ) -> Result<ReplicaResponse, ReadError> {
+        let Range { start, end, direction, share, rows } = range;
+        let scan = SlotScan { start, end, direction, slots: share.into(), rows, tests };
+        let (rows, last) = self.scan_page(tau, scan, usize::MAX)?;
+        Ok(ReplicaResponse::Page(Page { more: last.is_some(), rows }))
+    }
+
+    fn scanned(&self, tau: Timestamp, scan: SlotScan) -> Result<ReplicaResponse, ReadError> {
+        let examined_max = (scan.rows as usize * EXAMINED_PER_ROW.get()).max(EXAMINED_MIN.get());
+        let (rows, last) = self.scan_page(tau, scan, examined_max)?;
+        Ok(ReplicaResponse::Scanned { rows, last })
+    }
+
+    /// Returns the encoded rows, and the last key examined unless the range has ended.
+    fn scan_page(
+        &self,
+        tau: Timestamp,
+        scan: SlotScan,
+        examined_max: usize,
+    ) -> Result<(Bytes, Option<Bytes>), ReadError> {
+        let SlotScan { start, end, direction, slots, rows, tests } = scan;
+        let request = ScanRequest { start, end, tau, direction, filter: None, limit: None };
+        let mut cursor = self.open_scan(request, slots)?;
+        let mut filter = ReplicaFilter::new(slots, tests)?;
+        let (mut bytes, mut last) = (BytesMut::new(), None);
+        let (mut left, mut examined) = ((rows as usize).max(1), 0);
+        let mut more = true;
+        while more && last.is_none() {
+            let visited = cursor.visit(STEP, &mut |key, value| {
+                if last.is_none() {
+                    examined += 1;
+                    if filter.keeps(key, value) {
+                        Page::encode_row(key, value, &mut bytes);
+                        left -= 1;
+                    }
+                    let is_full = left == 0 || bytes.len() >= PAGE_BYTES.get();
+                    last =
+                        (is_full || examined >= examined_max).then(|| Bytes::copy_from_slice(key));
+                }
+                Ok(())
+            })?;
+            more = visited.more;
+        }
+        Ok((bytes.freeze(), last))
+    }
+}

@@ -1,0 +1,154 @@
+//! The steps by which a [`Storage`] gains and drops slots. [`crate::moves`] gives the rules.
+
+use std::sync::Arc;
+
+use protocol::delivery::Delivery;
+use protocol::slots::{HeldSlots, SlotSet};
+use protocol::storage::{ReadError, ReadStorage};
+use protocol::{ClusterVersion, Timestamp};
+
+use super::{Storage, Writer};
+use crate::engine::{EngineError, Space, WriteBatch};
+use crate::layout::{APPLIED_KEY, SLOTS_KEY};
+use crate::moves::deletion::{Deletion, Removals};
+use crate::moves::donor::Donor;
+use crate::moves::receiver::PendingPage;
+use crate::moves::{Mutation, PageError, PageRequest, SlotPage};
+use crate::slots::Slots;
+
+impl Writer {
+    /// Keeps the commits of `delivery` that were applied after `before`, if a page is pending.
+    pub(super) fn keep_for_page(&mut self, delivery: &Delivery, before: Timestamp) {
+        let Some(pending) = &mut self.pending_page else { return };
+        let applied = before.next()..=self.applied.watermark;
+        let mut new = delivery.transactions.iter().filter(|one| applied.contains(&one.tau_commit));
+        if !new.all(|commit| pending.keep(commit)) {
+            self.pending_page = None;
+        }
+    }
+}
+
+impl Storage {
+    /// The state of the slots. This does not wait for the writer.
+    pub fn slots(&self) -> Arc<Slots> {
+        self.slots.current()
+    }
+
+    pub fn holds_all_slots(&self) -> bool {
+        self.slots.is_complete()
+    }
+
+    /// Whether the cluster version allows slots to move.
+    pub(crate) fn allows_moves(&self) -> bool {
+        self.version.get().is_some_and(|version| version.allows(ClusterVersion::V3))
+    }
+
+    /// Drops the slots outside `wanted`, and begins to gain the missing ones. A wanted slot whose rows
+    /// are still being deleted is gained by a later call. Does nothing below cluster version 3.
+    pub fn set_slots(&self, wanted: SlotSet) -> Result<(), EngineError> {
+        let mut writer = self.writer.lock();
+        let slots = writer.slots.towards(wanted);
+        if slots == *writer.slots || !self.allows_moves() {
+            return Ok(());
+        }
+        writer.pending_page = None;
+        self.upgrade(&mut writer).inspect_err(|error| self.note(error))?;
+        self.write_slots(&mut writer, WriteBatch::new(), slots)
+    }
+
+    /// Makes the held slots durable, and returns them. Only these count as a copy.
+    pub fn persist_slots(&self) -> Result<HeldSlots, EngineError> {
+        let slots = self.slots();
+        if !Mutation::ReportsBeforeDurable.is_active() {
+            self.persist()?;
+        }
+        Ok(HeldSlots { slots: slots.held(), since: slots.since() })
+    }
+
+    /// The request for the next page of `slots`, which must be within one of [`Slots::gains`]. Commits
+    /// are kept in memory from now on, until [`Storage::store_page`] or [`Storage::cancel_page`].
+    pub fn request_page(&self, slots: SlotSet, bytes: u32) -> Option<PageRequest> {
+        let mut writer = self.writer.lock();
+        let from = writer.slots.cursor_of(slots)?.clone();
+        let request = PageRequest { slots, from, tau: writer.applied.watermark, bytes };
+        writer.pending_page = Some(PendingPage::new(request.clone()));
+        Some(request)
+    }
+
+    pub fn cancel_page(&self) {
+        self.writer.lock().pending_page = None;
+    }
+
+    /// Answers the request of a replica that gains slots. The watermark must have reached its timestamp.
+    pub fn read_page(&self, request: &PageRequest) -> Result<SlotPage, ReadError> {
+        let (tau, watermark) = (request.tau, ReadStorage::watermark(self));
+        if tau > watermark {
+            return Err(ReadError::NotYet { watermark });
+        }
+        let open = || {
+            let (deletions, view) = (self.deletions.current(), self.engine.view());
+            Ok((deletions, view, self.horizon.get().max(self.slots().since_of(request.slots))))
+        };
+        let (deletions, view, since) =
+            self.slots.read(tau, |held| held.includes(request.slots), open)?;
+        if tau < since {
+            return Err(ReadError::TooOld { oldest: since });
+        }
+        Ok(Donor { view: view.as_ref(), deletions: deletions.as_deref(), since }.page(request)?)
+    }
+
+    /// Stores the answer to the latest [`Storage::request_page`], and returns the bytes written.
+    pub fn store_page(&self, request: &PageRequest, page: SlotPage) -> Result<usize, PageError> {
+        let mut writer = self.writer.lock();
+        let pending = writer.pending_page.take_if(|pending| pending.request == *request);
+        let page = pending.ok_or(PageError::Outdated)?.complete(page)?;
+        let (engine, deletions) = (self.engine.as_ref(), self.deletions.current());
+        let batch = page.batch(engine, deletions.as_deref(), writer.applied.watermark)?;
+        let (bytes, slots) =
+            (batch.size_bytes(), writer.slots.after_page(request.slots, page.next, page.since));
+        if Mutation::StoresCursorApart.is_active() {
+            self.write_slots(&mut writer, WriteBatch::new(), slots.clone())?;
+        }
+        self.write_slots(&mut writer, batch, slots)?;
+        self.metrics.copied_bytes.increment(bytes as u64);
+        Ok(bytes)
+    }
+
+    /// Deletes about `bytes` of the rows of [`Slots::dropping`]. The scan does not hold up the writer.
+    pub fn delete_dropped(&self, bytes: usize) -> Result<(), EngineError> {
+        let mut pass = self.slot_deletion.lock();
+        let deletion = pass.clone().unwrap_or_else(|| Deletion::new(self.slots().dropping()));
+        if deletion.slots.is_empty() {
+            return Ok(());
+        }
+        let Removals { mut batch, bytes, rest } = deletion.step(&*self.engine.view(), bytes)?;
+        if bytes > 0 || rest.is_none() {
+            let mut writer = self.writer.lock();
+            writer.bulk_garbage.note_purge(bytes as u64, &mut batch);
+            let deleted = if rest.is_none() { deletion.slots } else { SlotSet::NONE };
+            let slots = writer.slots.after_deletion(deleted);
+            self.write_slots(&mut writer, batch, slots)?;
+            self.metrics.deleted_bytes.increment(bytes as u64);
+        }
+        *pass = rest;
+        Ok(())
+    }
+
+    /// Writes `batch` together with `slots` and the watermark.
+    fn write_slots(
+        &self,
+        writer: &mut Writer,
+        mut batch: WriteBatch,
+        slots: Slots,
+    ) -> Result<(), EngineError> {
+        batch.put(Space::Meta, SLOTS_KEY, &[&slots.encode()]);
+        batch.put(Space::Meta, APPLIED_KEY, &[&writer.applied.encode()]);
+        self.engine.write(&batch).inspect_err(|error| self.note(error))?;
+        writer.stored = writer.applied.clone();
+        self.metrics.report_slots(&slots);
+        writer.slots = Arc::new(slots);
+        self.slots.replace(writer.slots.clone());
+        self.mark_dirty();
+        Ok(())
+    }
+}
