@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use protocol::adjudication::Commit;
+use protocol::slots::SlotSet;
 use protocol::storage::ReadStorage;
 use protocol::transaction::{CommitRequest, Outcome, Write};
 use protocol::{Timestamp, TransactionId};
@@ -168,6 +169,9 @@ impl MembershipChanges {
                 (wanted.wanted, wanted.held) = (known.wanted, known.held);
                 wanted.assigned = known.assigned;
             }
+            // After a join or a resync, storage may have fewer slots than the row says.
+            let (stored, listed) = (self.context.storage.slots(), wanted.held);
+            wanted.held = crate::moves::held_field(&wanted, &stored, SlotSet::NONE, SlotSet::ALL);
             let is_current = state == NodeState::Gone || known == Some(&wanted);
             let mut writes = if is_current { Vec::new() } else { vec![wanted.write()] };
             let mut replaced = Vec::new();
@@ -177,7 +181,7 @@ impl MembershipChanges {
                     writes.push(NodeRecord { state: NodeState::Leaving, ..old }.write());
                 }
             }
-            if !replaced.is_empty() {
+            if !replaced.is_empty() || !is_current && wanted.held != listed {
                 writes.push(snapshot.settings.write());
             }
             Ok((writes, replaced))

@@ -7,6 +7,7 @@
 //! 3. The node stores its identity and fetches a storage snapshot that is newer than step 2.
 //! 4. It opens its journals at the snapshot's positions, catches up, and commits its state as
 //!    *member*.
+//! 5. It gains those of its slots that the snapshot lacked, while it serves.
 //!
 //! The node id comes from the certificate, if that has one; otherwise the member assigns it. A
 //! member that returns without its data gets a new id, a [successor](protocol::node_id) of the id
@@ -114,7 +115,10 @@ impl Admission {
             ..Identity::at_version(&config, active)
         };
         identity.prepare(prepared);
-        let sources = snapshot_sources(member, &response.nodes, request);
+        let own = response.nodes.iter().find(|one| one.node == response.node);
+        let own =
+            NodeRecord { wanted: own.and_then(|own| own.wanted), ..request.record(response.node) };
+        let sources = snapshot_sources(member, &response.nodes, &own);
         Admission { identity, nodes: response.nodes, sources }
     }
 
@@ -161,14 +165,17 @@ impl Admission {
 
 /// The nodes from which the joining node `new` can copy rows, in order of preference. First comes
 /// `member`, the node that admitted `new`. Then come the nodes in the same region as `new`, and
-/// then the rest.
-fn snapshot_sources(member: u64, nodes: &[NodeRecord], new: &JoinRequest) -> Vec<u64> {
+/// then the rest. Nodes that have only some of the rows are listed only if none has all.
+fn snapshot_sources(member: u64, nodes: &[NodeRecord], new: &NodeRecord) -> Vec<u64> {
     let mut sources: Vec<_> =
-        nodes.iter().filter(|one| one.can_seed(new.role, new.share)).collect();
-    sources.sort_by_key(|one| {
+        nodes.iter().filter_map(|one| Some((one.missing_for(new)?.len(), one))).collect();
+    if sources.iter().any(|(missing, _)| *missing == 0) {
+        sources.retain(|(missing, _)| *missing == 0);
+    }
+    sources.sort_by_key(|(_, one)| {
         (u64::from(one.node) != member, one.locality.region != new.locality.region)
     });
-    sources.into_iter().map(|one| u64::from(one.node)).collect()
+    sources.into_iter().map(|(_, one)| u64::from(one.node)).collect()
 }
 
 /// Checks whether any `--join` address belongs to another cluster, which means that the operator

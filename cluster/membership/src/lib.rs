@@ -16,6 +16,7 @@
 //! | starting and stopping a node's roles | [`member`], [`identity`], [`platform`] |
 //! | the membership table | [`record`], [`view`], [`changes`], [`commands`] |
 //! | adding a node | [`join`], `snapshot` |
+//! | gaining and dropping slots | `moves` |
 //! | replacing a node that has lost its data | [`replacement`] |
 //! | choosing voters and leaders | `placement`, `witness` |
 //! | failure detection | [`heartbeat`], [`quorum`], [`fault_tolerance`], `stale_data_check`, [`disk`] |
@@ -51,6 +52,7 @@ pub mod hooks;
 pub mod identity;
 pub mod join;
 pub mod member;
+mod moves;
 mod placement;
 pub mod platform;
 pub mod quorum;

@@ -11,7 +11,7 @@
 mod routing;
 mod startup;
 
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use adjudicator::Cluster;
@@ -23,7 +23,6 @@ use protocol::JournalId;
 use protocol::adjudication::Commit;
 use protocol::key::ShardMap;
 use protocol::storage::ReadStorage;
-use protocol::storage_shard::StorageShard;
 use runtime::Clock;
 use storage::scattered::Scattered;
 use storage::{Storage, StorageOptions};
@@ -39,6 +38,7 @@ use crate::disk::monitor::DiskMonitor;
 use crate::heartbeat::Heartbeats;
 use crate::hooks::Hooks;
 use crate::join::JoinRequest;
+use crate::moves::Mover;
 use crate::placement::succession::successor_at_stop;
 use crate::platform::blocking;
 use crate::quorum::QuorumMonitor;
@@ -149,6 +149,7 @@ pub struct Member {
     is_ephemeral: bool,
     network: Network,
     failure: FailureSignal,
+    mover_started: Once,
 }
 
 impl Member {
@@ -221,9 +222,6 @@ impl Member {
     /// A reader of all rows, local or remote.
     pub fn rows(&self) -> Arc<dyn ReadStorage> {
         let here = self.storage().clone();
-        if here.options().share == StorageShard::ALL {
-            return here;
-        }
         let replicas = RemoteReplicas::new(self.membership().clone(), self.heartbeats().clone());
         Arc::new(Scattered { here, replicas: Arc::new(replicas) })
     }
@@ -262,7 +260,8 @@ impl Member {
         Ok(())
     }
 
-    /// Publishes this node's addresses in the membership table, which also completes a join.
+    /// Publishes this node's addresses in the membership table, which also completes a join. From
+    /// then on, the node gains and drops slots.
     pub async fn register(&self, description: &JoinRequest) -> Result<(), NodeError> {
         let mut own = description.record(self.membership().node_id());
         own.is_ephemeral =
@@ -284,6 +283,9 @@ impl Member {
             tracing::warn!(reason = %error, "not ready yet: catching up, or waiting for a quorum");
             tokio::time::sleep(REGISTER_RETRY).await;
         };
+        self.mover_started.call_once(|| {
+            runtime::spawn(Mover::new(self.context.clone(), self.changes.clone()).run());
+        });
         // Delay this node's readiness until the node that it replaces is no longer a Raft voter.
         // This matters when an operator replaces disks one by one, and takes readiness as the
         // signal to replace the next disk.

@@ -248,8 +248,17 @@ impl NodeRecord {
     pub fn can_seed(&self, role: Role, share: StorageShard) -> bool {
         let has_storage = !matches!(self.state, NodeState::Joining | NodeState::Gone);
         let has_catalog = self.role != Role::Witness;
-        has_storage
-            && (role == Role::Witness || has_catalog && self.rows().includes(role.rows(share)))
+        let has_rows = self.held_slots().includes(role.rows(share).into());
+        has_storage && (role == Role::Witness || has_catalog && has_rows)
+    }
+
+    /// The slots that `receiver` must gain after it has initialized its storage from this node. `None`
+    /// if it must not copy from this node. Slots can be gained only from cluster version 3 on.
+    pub fn missing_for(&self, receiver: &NodeRecord) -> Option<SlotSet> {
+        let missing = receiver.wanted_slots() - self.held_slots();
+        let is_source = self.can_seed(receiver.role, StorageShard::NONE)
+            && (missing.is_empty() || self.role.keeps_rows());
+        is_source.then_some(missing)
     }
 
     pub fn encode(&self) -> Vec<u8> {
@@ -342,7 +351,12 @@ pub struct ClusterSettings {
 
 impl Default for ClusterSettings {
     fn default() -> ClusterSettings {
-        ClusterSettings { journal_replicas: 3, leader_regions: Vec::new(), placement: PlacementMode::Manual, voters: Vec::new() }
+        ClusterSettings {
+            journal_replicas: 3,
+            leader_regions: Vec::new(),
+            placement: PlacementMode::Manual,
+            voters: Vec::new(),
+        }
     }
 }
 
@@ -358,7 +372,8 @@ impl ClusterSettings {
     pub fn write(&self) -> Write {
         let mut value = postcard::to_extend(self, vec![SETTINGS_VERSION]).expect("plain data");
         if self.is_automatic() || !self.voters.is_empty() {
-            value = postcard::to_extend(&(self.placement, &self.voters), value).expect("plain data");
+            value =
+                postcard::to_extend(&(self.placement, &self.voters), value).expect("plain data");
         }
         let class = Some(ConflictClass::Exclusive);
         let key = Bytes::copy_from_slice(&SystemIndex::ClusterSettings.prefix());
@@ -413,7 +428,12 @@ mod tests {
         let ephemeral = NodeRecord { is_ephemeral: true, ..reader.clone() };
         assert_eq!(ephemeral.encode(), [reader.encode(), vec![1]].concat());
         let held = Some(HeldSlots { slots: SlotSet::single(3), since: protocol::Timestamp(5) });
-        let moving = NodeRecord { wanted: Some(SlotSet::ALL), assigned: Some(SlotSet::NONE), held, ..plain.clone() };
+        let moving = NodeRecord {
+            wanted: Some(SlotSet::ALL),
+            assigned: Some(SlotSet::NONE),
+            held,
+            ..plain.clone()
+        };
         let gaining = NodeRecord { held, ..ephemeral.clone() };
         let gone = NodeRecord::gone(9);
         for record in [plain, storage, drained, witness, tagged, ephemeral, moving, gaining, gone] {
@@ -427,10 +447,15 @@ mod tests {
     #[test]
     fn cluster_settings_round_trip_under_their_own_key() {
         let leader_regions = vec!["eu".to_owned()];
-        let settings = ClusterSettings { journal_replicas: 6, leader_regions, ..ClusterSettings::default() };
+        let settings =
+            ClusterSettings { journal_replicas: 6, leader_regions, ..ClusterSettings::default() };
         let written = settings.write();
         assert_eq!(written.value.as_deref(), Some(&b"\x01\x06\x01\x02eu"[..]), "as in version 2");
-        let automatic = ClusterSettings { placement: PlacementMode::Auto, voters: vec![vec![1, 2, 3]], ..settings.clone() };
+        let automatic = ClusterSettings {
+            placement: PlacementMode::Auto,
+            voters: vec![vec![1, 2, 3]],
+            ..settings.clone()
+        };
         let value = automatic.write().value.expect("a value");
         assert_eq!(ClusterSettings::decode(&value), Some(automatic));
         assert!(ClusterSettings::is_key(&written.key));

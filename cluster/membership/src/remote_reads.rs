@@ -2,13 +2,15 @@
 //! replica answers.
 //!
 //! The reading node prefers live replicas that do not lag. Among those, it prefers its own zone,
-//! then its own region, then the nearest region. Ties are broken at random, so a new replica takes
+//! then its own region, then the nearest region. Ties are broken by a hash, so a new replica takes
 //! its part of the load as soon as it has joined. The `hedging` module also sends a read to a
 //! second replica when the first is late.
 
 mod hedging;
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,8 +19,8 @@ use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
 use protocol::paging::RemoteReadError;
+use protocol::slots::SlotSet;
 use protocol::storage::{ReadError, ReadStorage};
-use protocol::storage_shard::StorageShard;
 use protocol::{ClusterVersion, ServiceId, Timestamp};
 use storage::Storage;
 use storage::scattered::{ReplicaRequest, ReplicaResponse, Replicas};
@@ -61,7 +63,7 @@ struct Rank {
 struct Holder {
     rank: Rank,
     node: u32,
-    share: StorageShard,
+    slots: SlotSet,
 }
 
 struct Ranking {
@@ -101,7 +103,8 @@ impl RemoteReplicas {
         tau: Timestamp,
         wanted: ReplicaRequest,
     ) -> Result<ReplicaResponse, ReadError> {
-        hedging::run(&RemoteRead { replicas: self, tau, wanted }, &self.budget, node).await
+        let read = RemoteRead { replicas: self, first: node, tau, wanted };
+        hedging::run(&read, &self.budget, node).await
     }
 
     async fn send(
@@ -121,14 +124,30 @@ impl RemoteReplicas {
         Ok(answer.map_err(ReadError::Unreachable)??)
     }
 
-    fn avoid(&self, node: u32, penalty: Duration) {
+    /// Chooses a node from which to copy a part of one of `groups`, and returns it with that part. Each
+    /// part costs its donor a scan of its storage, so among near, healthy nodes the largest one wins.
+    pub(crate) fn donor(&self, groups: &[SlotSet]) -> Option<(u32, SlotSet)> {
+        let (ranked, seed) = (self.ranked(), self.membership.node_id().into());
+        let offers = groups
+            .iter()
+            .enumerate()
+            .flat_map(|(age, group)| ranked.iter().map(move |one| (age, one, one.slots & *group)));
+        let offers = offers.filter(|(_, _, part)| !part.is_empty());
+        let best = offers.min_by_key(|(age, Holder { rank, node, .. }, part)| {
+            let is_distant = rank.round_trip.is_some();
+            (rank.is_avoided, *age, is_distant, Reverse(part.len()), *rank, shuffled(*node, seed))
+        });
+        best.map(|(_, one, part)| (one.node, part))
+    }
+
+    pub(crate) fn avoid(&self, node: u32, penalty: Duration) {
         let until = Instant::now() + penalty;
         let longer = |known: &mut Instant| *known = until.max(*known);
         self.avoided_until.lock().entry(node).and_modify(longer).or_insert(until);
         *self.ranking.lock() = None;
     }
 
-    /// The replicas, best first.
+    /// The other nodes that can hold rows, best first.
     fn ranked(&self) -> Arc<[Holder]> {
         let (now, membership_version) = (Instant::now(), *self.membership_version.borrow());
         let mut ranking = self.ranking.lock();
@@ -155,24 +174,33 @@ impl RemoteReplicas {
                     .filter(|_| one.locality.region != here.region)
                     .map(|response| response.round_trip),
             };
-            Holder { rank, node: one.node, share: one.rows() }
+            Holder { rank, node: one.node, slots: one.held_slots() }
         };
-        let nodes = self.membership.nodes().into_iter().filter(|one| !one.rows().is_empty());
+        let is_other = |one: &NodeRecord| one.node != self.membership.node_id();
+        let nodes = self.membership.nodes().into_iter();
+        let nodes = nodes.filter(|one| is_other(one) && one.role.keeps_rows());
         let mut holders: Vec<Holder> = nodes.map(holder).collect();
         holders.sort_by_key(|one| one.rank);
         holders
     }
 }
 
+/// The place of `node` in a random order that `seed` determines.
+fn shuffled(node: u32, seed: u64) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    (node, seed).hash(&mut hasher);
+    hasher.finish()
+}
+
 /// Chooses other replicas for a read that is late or has failed. `holders` lists all replicas, best
-/// first. `shares` lists the storage shards that the read needs. `asked` lists the nodes that were
+/// first. `needed` has the slots that the read needs. `asked` lists the nodes that were
 /// already tried.
-fn alternative(holders: &[Holder], shares: &[StorageShard], asked: &[u32]) -> Alternative {
+fn alternative(holders: &[Holder], needed: SlotSet, asked: &[u32]) -> Alternative {
     let others = || holders.iter().filter(|one| !asked.contains(&one.node));
-    let single = others().find(|one| shares.iter().all(|share| one.share.includes(*share)));
-    let good = others().filter(|one| !one.rank.is_avoided).map(|one| (one.node, one.share));
-    let good: Vec<(u32, StorageShard)> = good.collect();
-    let is_divisible = || shares.iter().all(|share| share.divide(&good).is_some());
+    let single = others().find(|one| one.slots.includes(needed));
+    let good = others().filter(|one| !one.rank.is_avoided).map(|one| (one.node, one.slots));
+    let good: Vec<(u32, SlotSet)> = good.collect();
+    let is_divisible = || needed.divide(&good).is_some();
     match single {
         Some(one) if !one.rank.is_avoided => Alternative::Replica(one.node),
         _ if is_divisible() => Alternative::Several,
@@ -183,6 +211,8 @@ fn alternative(holders: &[Holder], shares: &[StorageShard], asked: &[u32]) -> Al
 
 struct RemoteRead<'a> {
     replicas: &'a RemoteReplicas,
+    /// The replica that the caller chose.
+    first: u32,
     tau: Timestamp,
     wanted: ReplicaRequest,
 }
@@ -195,7 +225,13 @@ impl hedging::Read for RemoteRead<'_> {
     }
 
     fn send(&self, node: u32) -> BoxFuture<'_, Result<ReplicaResponse, ReadError>> {
-        Box::pin(self.replicas.send(node, self.tau, &self.wanted))
+        Box::pin(async move {
+            match self.replicas.send(node, self.tau, &self.wanted).await? {
+                // The caller would take these slots for those of the replica that it chose.
+                ReplicaResponse::NotHeld { .. } if node != self.first => Err(ReadError::NotHeld),
+                response => Ok(response),
+            }
+        })
     }
 
     fn probe(&self, node: u32) -> BoxFuture<'_, bool> {
@@ -209,7 +245,7 @@ impl hedging::Read for RemoteRead<'_> {
     }
 
     fn alternative(&self, asked: &[u32]) -> Alternative {
-        alternative(&self.replicas.ranked(), &self.wanted.shares(), asked)
+        alternative(&self.replicas.ranked(), self.wanted.slots(), asked)
     }
 
     fn abandon(&self, node: u32) {
@@ -218,15 +254,15 @@ impl hedging::Read for RemoteRead<'_> {
 }
 
 impl Replicas for RemoteReplicas {
-    fn holders(&self) -> Vec<(u32, StorageShard)> {
+    fn holders(&self, seed: u64) -> Vec<(u32, SlotSet)> {
         let ranked = self.ranked();
         let mut holders: Vec<&Holder> = ranked.iter().collect();
-        holders.sort_by_cached_key(|one| (one.rank, rand::random::<u32>()));
-        holders.iter().map(|one| (one.node, one.share)).collect()
+        holders.sort_by_cached_key(|one| (one.rank, shuffled(one.node, seed)));
+        holders.iter().map(|one| (one.node, one.slots)).collect()
     }
 
-    fn can_filter(&self) -> bool {
-        self.membership.version().allows(ClusterVersion::V2)
+    fn version(&self) -> ClusterVersion {
+        self.membership.version().get()
     }
 
     fn ask(
@@ -239,7 +275,7 @@ impl Replicas for RemoteReplicas {
     }
 }
 
-/// Serves the remote reads of gateway nodes.
+/// Serves the remote reads of other nodes.
 pub(crate) struct ReadService {
     pub platform: Arc<dyn Platform>,
     pub storage: Arc<Storage>,
@@ -264,11 +300,13 @@ impl Service for ReadService {
 
 #[cfg(test)]
 mod tests {
+    use protocol::storage_shard::StorageShard;
+
     use super::*;
 
     #[test]
     fn hedged_read_prefers_a_healthy_replica_that_has_the_requested_rows() {
-        let share = |text: &str| text.parse::<StorageShard>().expect("a share");
+        let share = |text: &str| SlotSet::from(text.parse::<StorageShard>().expect("a share"));
         let of = |wanted: &[&str], asked: &[u32], avoided: u32| {
             let holder = |(node, text): (u32, &str)| {
                 let rank = Rank {
@@ -277,12 +315,12 @@ mod tests {
                     is_in_other_zone: false,
                     round_trip: None,
                 };
-                Holder { rank, node, share: share(text) }
+                Holder { rank, node, slots: share(text) }
             };
             let mut holders = [(1, "1/1"), (2, "1/2"), (3, "2/2"), (4, "1/1")].map(holder);
             holders.sort_by_key(|one| one.rank);
-            let wanted: Vec<StorageShard> = wanted.iter().map(|text| share(text)).collect();
-            alternative(&holders, &wanted, asked)
+            let wanted = wanted.iter().fold(SlotSet::NONE, |all, text| all | share(text));
+            alternative(&holders, wanted, asked)
         };
         assert_eq!(of(&["3/4"], &[1], 0), Alternative::Replica(3));
         assert_eq!(of(&["3/4"], &[1], 3), Alternative::Replica(4));

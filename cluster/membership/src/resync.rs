@@ -8,12 +8,14 @@
 //! 3. If the copy is recent enough to close that gap, it is renamed to `storage.new`, and the
 //!    process restarts again.
 //! 4. At startup `storage.new` replaces `storage`.
+//! 5. If the source held only some of the node's slots, the node corrects its membership row when it
+//!    registers, and gains the others while it serves.
 //!
 //! Each step is determined by what is on disk, so after a crash the node repeats the interrupted
 //! step. The node keeps its Raft log and votes, and therefore its id. The old rows stay until the
 //! copy is durable, and are never served.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,7 +25,7 @@ use storage::StorageOptions;
 use transport::Network;
 
 use crate::platform::{Folder, open_storage};
-use crate::snapshot::{FetchError, Fetcher};
+use crate::snapshot::{FetchError, Fetcher, may_gain};
 use crate::{Identity, Membership, NodeError, NodeRecord, NodeState, Platform};
 
 /// The pause before the next attempt, after copying storage has failed from every source node.
@@ -85,18 +87,23 @@ impl Resync {
         }
     }
 
-    /// The nodes from which this node can copy its rows, with those in its own region first.
+    /// The nodes from which this node can copy its rows. Those that have most of them come first, and
+    /// among these the ones in its own region.
     fn sources(&self) -> Vec<u64> {
         let Identity { node_id, role, share, .. } = self.identity;
-        let region = self.membership.get(node_id).unwrap_or_default().locality.region;
-        let mut nodes = self.membership.nodes();
+        let own = NodeRecord { role, share, ..self.membership.get(node_id).unwrap_or_default() };
         // Treat nodes that are listed as joining as possible sources of the storage copy too: this
         // node's membership table is stale, so they may be members by now. A node that is still
         // joining rejects the request.
-        let as_member = |one: &NodeRecord| NodeRecord { state: NodeState::Member, ..one.clone() };
-        nodes.retain(|one| one.node != node_id && as_member(one).can_seed(role, share));
-        nodes.sort_by_key(|one| one.locality.region != region);
-        nodes.iter().map(|one| u64::from(one.node)).collect()
+        let rank = |one: NodeRecord| {
+            let is_distant = one.locality.region != own.locality.region;
+            let one = NodeRecord { state: NodeState::Member, ..one };
+            let missing = one.missing_for(&own)?.len();
+            let is_source = one.node != node_id && (missing == 0 || may_gain(&self.identity));
+            is_source.then_some((missing, is_distant, u64::from(one.node)))
+        };
+        let sources: BTreeSet<_> = self.membership.nodes().into_iter().filter_map(rank).collect();
+        sources.into_iter().map(|(_, _, node)| node).collect()
     }
 
     async fn is_recent(&self, folder: Folder) -> Result<bool, NodeError> {

@@ -3,7 +3,9 @@
 //!
 //! Raft snapshots carry no rows, so rows are transferred separately. The request contains a
 //! *selection*, a byte string that says which rows to send: it is empty for all rows, one byte long
-//! for the membership table only, or else an encoded `StorageShard`.
+//! for the membership table only, or else an encoded `StorageShard`. From cluster version 3 on, a node
+//! asks for the slots that its membership row wants. The source sends those that it holds, and the
+//! node [gains](crate::moves) the others once it runs.
 //!
 //! From cluster version 2 on, a transfer is resumable. The receiver stores its position with each
 //! chunk, and the source keeps the snapshot for a while after the stream breaks. The source's first
@@ -32,6 +34,7 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
 const RESUME_TIMEOUT: Duration = Duration::from_secs(15);
 const RESUME_INTERVAL: Duration = Duration::from_millis(300);
 const MEMBERSHIP_ONLY: &[u8] = &[1];
+const WANTED_SLOTS: &[u8] = &[2];
 
 #[derive(Serialize, Deserialize)]
 struct Request {
@@ -47,6 +50,12 @@ pub enum FetchError {
     /// The snapshot could not be stored.
     #[error("{0}")]
     Local(String),
+}
+
+/// Whether the node may start from a snapshot that lacks some of its slots. The prepared version counts,
+/// because a node that needs a resync may have missed the activation.
+pub fn may_gain(identity: &Identity) -> bool {
+    identity.prepared_version() >= ClusterVersion::V3
 }
 
 /// Downloads another node's storage snapshot into one folder. The folder's contents are deleted
@@ -117,8 +126,9 @@ impl Fetcher<'_> {
         position: Option<Position>,
     ) -> Result<(Stream, bool), String> {
         let selection = match self.identity.role {
-            Role::Full | Role::Reader => Bytes::new(),
             Role::Witness => Bytes::from_static(MEMBERSHIP_ONLY),
+            _ if may_gain(self.identity) => Bytes::from_static(WANTED_SLOTS),
+            Role::Full | Role::Reader => Bytes::new(),
             role @ (Role::Storage | Role::Gateway) => wire::encode(&role.rows(self.identity.share)),
         };
         let open = async |service, body| {

@@ -93,6 +93,7 @@ impl Trimmer {
         self.durable.lock().insert(node, positions.clone());
         let journals = &self.context.journals;
         let own = u64::from(self.context.membership.node_id());
+        let may_gain = self.context.membership.version().allows(ClusterVersion::V3);
         for journal in positions.into_keys() {
             let Ok(status) = journals.status(journal) else { continue };
             let progress = |node| Progress {
@@ -102,7 +103,7 @@ impl Trimmer {
             let others = status.members.iter().filter(|member| member.node != own);
             let others: Vec<Progress> = others.map(|member| progress(member.node)).collect();
             let at_limit = at_limit.get(&journal).copied().unwrap_or_default();
-            let position = retention::trim_position(&progress(own), &others, at_limit);
+            let position = retention::trim_position(&progress(own), &others, at_limit, may_gain);
             if position > Position::default() {
                 self.context.hooks.observe(Event::Trimmed { journal, position });
                 journals.trim(journal, position);

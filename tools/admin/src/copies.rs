@@ -75,15 +75,20 @@ fn peers(path: &Path, identity: &Identity) -> Result<BTreeSet<u32>, Exit> {
     Ok(cached.into_iter().flatten().filter(is_peer).map(|one| one.node).collect())
 }
 
+fn lacks_rows(path: &Path) -> Exit {
+    Exit::failure(format!(
+        "{} does not hold all rows of its cluster; copy a full node, or use quorate restore or quorate clone",
+        path.display()
+    ))
+}
+
 impl DetachOptions {
     pub fn run(&self) -> Result<(), Exit> {
         let (path, shown) = (&self.data_dir, self.data_dir.display());
         let (_lock, identity) = lock(path)?;
         let peers = peers(path, &identity)?;
         if identity.role.rows(identity.share) != StorageShard::ALL {
-            return Err(Exit::failure(format!(
-                "{shown} does not hold all rows of its cluster; copy a full node, or use quorate restore or quorate clone"
-            )));
+            return Err(lacks_rows(path));
         }
         if !self.force && copies::is_original(path)? {
             return Err(Exit::failure(format!(
@@ -124,6 +129,9 @@ impl DetachOptions {
         let storage = PagedEngine::open(disk, &PageOptions::default())
             .and_then(|engine| Storage::open(Arc::new(engine), StorageOptions::default()))
             .map_err(|error| Exit::failure(format!("could not open storage: {error}")))?;
+        if !storage.holds_all_slots() {
+            return Err(lacks_rows(&self.data_dir));
+        }
         DetachRecovery::prepare(&self.data_dir, identity, &storage, peers, self.keep_later_commits)
     }
 }

@@ -11,6 +11,7 @@ use journal::Remainder;
 use membership::Member;
 use membership::recovery::plan::{Plan, Replica, Survey};
 use protocol::journal::Position;
+use protocol::slots::SlotSet;
 use protocol::storage_shard::{SLOTS, StorageShard};
 use protocol::{JournalId, ServiceId, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -56,7 +57,11 @@ struct PreviewRequest {
 #[derive(Serialize, Deserialize)]
 struct SurvivorState {
     survey: Survey,
+    /// The held slots if they are adjacent, and otherwise none. Older binaries know only this field.
     rows: StorageShard,
+    /// The held slots, if `rows` cannot describe them. That happens only from cluster version 3 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    slots: Option<SlotSet>,
     /// For each journal, the position up to which the node's storage has applied it. Both this
     /// vector and `has_majority` are indexed by journal.
     positions: Vec<Position>,
@@ -92,9 +97,11 @@ async fn survivor_state(
         let role = membership.get(membership.node_id()).unwrap_or_default().role;
         let position = |journal| applied.positions.get(&journal).copied().unwrap_or_default();
         let remainders = remainders(&member, &request.lost);
+        let held = member.storage().slots().held();
         Ok(SurvivorState {
             survey: Survey { role, watermark: applied.watermark, logs },
-            rows: member.storage().options().share,
+            rows: held.as_shard().unwrap_or(StorageShard::NONE),
+            slots: held.as_shard().is_none().then_some(held),
             positions: journals().map(position).collect(),
             has_majority: remainders.iter().map(|left| *left == Remainder::Majority).collect(),
             nodes: membership.nodes().iter().map(|one| one.node).collect(),
@@ -219,8 +226,10 @@ fn check(
     if plan.sources.iter().enumerate().all(|(journal, node)| all[node].has_majority[journal]) {
         return Err(has_quorum());
     }
-    let replica =
-        |one: &SurvivorState| Replica { rows: one.rows, positions: one.positions.clone() };
+    let replica = |one: &SurvivorState| Replica {
+        slots: one.slots.unwrap_or(one.rows.into()),
+        positions: one.positions.clone(),
+    };
     let replicas: Vec<Replica> = all.values().map(replica).collect();
     match plan.missing_slots(&surveys, &replicas) {
         0 => Ok(plan),

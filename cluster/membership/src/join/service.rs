@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use protocol::slots::SlotSet;
 use protocol::transaction::Write;
 use protocol::{ClusterVersion, node_id};
 use transport::{Caller, Service};
@@ -63,7 +64,8 @@ impl JoinService {
             let may_succeed = identity.secure && membership.version().allows(ClusterVersion::V3);
             let address = may_succeed.then_some(request.node_addr.as_str());
             let wanted = wanted.map(|wanted| id_for_certificate(snapshot, wanted, address));
-            assign_id(snapshot, identity.node_id, wanted, &request)
+            let assigned = assign_id(snapshot, identity.node_id, wanted, &request)?;
+            check_sources(snapshot, &request, membership.version().get()).map(|()| assigned)
         });
         let node = assigned.await?;
         tokio::time::timeout(LEARNER_TIMEOUT, self.wait_until_learner(node.into()))
@@ -121,6 +123,26 @@ fn check_version(request: &JoinRequest, needed: ClusterVersion) -> Result<(), Ch
     Err(ChangeError::Refused(format!(
         "the cluster is at cluster version {needed}, and this binary supports only {}; use a newer binary",
         request.supported
+    )))
+}
+
+/// Checks that the joining node can get its rows. Below cluster version 3, one node must have them all.
+fn check_sources(
+    snapshot: &MembershipSnapshot,
+    request: &JoinRequest,
+    version: ClusterVersion,
+) -> Result<(), ChangeError> {
+    let rows = SlotSet::from(request.role.rows(request.share));
+    let missing = snapshot.present().fold(rows, |rest, one| rest - one.held_slots());
+    if version >= ClusterVersion::V3 && missing.is_empty()
+        || snapshot.present().any(|one| one.can_seed(request.role, request.share))
+    {
+        return Ok(());
+    }
+    Err(ChangeError::Refused(format!(
+        "no single node stores the requested rows ({}); join with --role storage and a --share that \
+             an existing node covers",
+        request.share
     )))
 }
 
@@ -185,13 +207,6 @@ fn assign_id(
     if known.is_none() && snapshot.present().count() >= NODES_MAX {
         return refused(format!("a cluster has at most {NODES_MAX} nodes"));
     }
-    if !snapshot.nodes.iter().any(|known| known.can_seed(request.role, request.share)) {
-        return refused(format!(
-            "no single node stores the requested rows ({}); join with --role storage and a --share that \
-                 an existing node covers",
-            request.share
-        ));
-    }
     // Rewrite the unchanged settings row too, so that this join conflicts with a concurrent
     // activation of a new cluster version, which also writes that row.
     Ok((vec![request.record(node).write(), snapshot.settings.write()], node))
@@ -248,7 +263,7 @@ mod tests {
         let states = [Member, Member, Gone, Joining, Drained, Leaving];
         let mut nodes: Vec<NodeRecord> = (1..).zip(states).map(record).collect();
         nodes[0].role = Role::Witness;
-        let mut new = JoinRequest { role: Role::Full, ..request() };
+        let mut new = JoinRequest { role: Role::Full, ..request() }.record(7);
         new.locality.region = "w".to_owned();
         assert_eq!(
             snapshot_sources(1, &nodes, &new),
@@ -262,6 +277,25 @@ mod tests {
             [1, 5, 6, 2],
             "every node has the membership table"
         );
+    }
+
+    #[test]
+    fn joining_node_may_take_its_rows_from_several_nodes_from_version_3_on() {
+        let half = |(node, share): (u32, &str)| {
+            let share = share.parse().expect("a share");
+            NodeRecord { node, role: Role::Storage, share, ..NodeRecord::default() }
+        };
+        let mut nodes = Vec::from([(1, "1/2"), (2, "2/2")].map(half));
+        nodes.push(NodeRecord { node: 3, role: Role::Gateway, ..NodeRecord::default() });
+        let full = JoinRequest { role: Role::Full, ..request() };
+        assert_eq!(snapshot_sources(2, &nodes, &full.record(4)), [2, 1]);
+        let is_admitted = |nodes: &[NodeRecord], version| {
+            let table = MembershipSnapshot { nodes: nodes.to_vec(), ..Default::default() };
+            check_sources(&table, &full, version).is_ok()
+        };
+        assert!(is_admitted(&nodes, ClusterVersion::V3));
+        assert!(!is_admitted(&nodes, ClusterVersion::V2));
+        assert!(!is_admitted(&nodes[1..], ClusterVersion::V3));
     }
 
     #[test]

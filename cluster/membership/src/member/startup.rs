@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use adjudicator::Cluster;
@@ -37,6 +37,7 @@ use crate::disk::monitor::DiskMonitor;
 use crate::handover::HandoverService;
 use crate::heartbeat::Heartbeats;
 use crate::join::JoinService;
+use crate::moves::TransferService;
 use crate::placement::reconciler::Reconciler;
 use crate::platform::{Folder, open_storage};
 use crate::quorum::QuorumMonitor;
@@ -273,6 +274,7 @@ impl Startup {
             is_ephemeral: config.is_ephemeral,
             network: config.network.clone(),
             failure: self.failure.clone(),
+            mover_started: Once::new(),
             context,
             adjudicators,
             crossbar,
@@ -327,6 +329,7 @@ impl Startup {
         let release = ReleaseService { context: context.clone(), changes: changes.clone() };
         rpc.register(ServiceId::Replacement, Arc::new(release));
         rpc.register(ServiceId::RemoteRead, Arc::new(reads));
+        rpc.register(ServiceId::SlotTransfer, Arc::new(TransferService(context.clone())));
         rpc.register(ServiceId::StaleDataCheck, Arc::new(stale_data));
     }
 

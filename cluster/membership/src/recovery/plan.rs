@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use journal::recovery::{LogSummary, Takeover};
 use protocol::Timestamp;
 use protocol::journal::Position;
-use protocol::storage_shard::{SLOTS, StorageShard};
+use protocol::slots::SlotSet;
 use serde::{Deserialize, Serialize};
 
 use crate::Role;
@@ -33,7 +33,7 @@ pub struct Survey {
 
 /// The rows that one surviving node stores, and how far its storage has applied each journal.
 pub struct Replica {
-    pub rows: StorageShard,
+    pub slots: SlotSet,
     /// The position that the survivor's storage has applied, indexed by journal.
     pub positions: Vec<Position>,
 }
@@ -96,17 +96,15 @@ impl Plan {
             let mut journals = self.sources.iter().zip(&replica.positions).enumerate();
             journals.all(|(journal, (source, at))| *at >= surveys[source].logs[journal].trimmed)
         };
-        let usable: Vec<&Replica> = replicas.iter().filter(can_catch_up).collect();
-        let is_missing = |start: &u16| {
-            let slot = StorageShard { start: *start, end: start + 1 };
-            !usable.iter().any(|replica| replica.rows.includes(slot))
-        };
-        (0..SLOTS).filter(is_missing).count()
+        let usable = replicas.iter().filter(can_catch_up);
+        usable.fold(SlotSet::ALL, |missing, replica| missing - replica.slots).len()
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use protocol::storage_shard::{SLOTS, StorageShard};
+
     use super::*;
 
     /// Builds a node's `Survey` for a test. Each element of `logs` holds the term and index of a
@@ -151,7 +149,7 @@ mod tests {
         only.logs[0].trimmed = Position(30);
         let surveys = BTreeMap::from([(1, only)]);
         let half = |start: u16, at| Replica {
-            rows: StorageShard { start, end: start + SLOTS / 2 },
+            slots: StorageShard { start, end: start + SLOTS / 2 }.into(),
             positions: vec![Position(at)],
         };
         let missing = |replicas: &[Replica]| Plan::new(&surveys).missing_slots(&surveys, replicas);

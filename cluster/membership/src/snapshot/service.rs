@@ -8,17 +8,19 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use protocol::key::NODE_TABLE;
+use protocol::slots::SlotSet;
 use protocol::storage::ReadStorage;
 use protocol::storage_shard::StorageShard;
 use storage::copy::{CopyOut, Label};
 use tokio::time::Instant;
 use transport::{Caller, Service, Stream};
 
-use super::{MEMBERSHIP_ONLY, Request};
+use super::{MEMBERSHIP_ONLY, Request, WANTED_SLOTS};
 use crate::member::Context;
 use crate::platform::blocking;
 use crate::{NodeState, Role, wire};
 
+const NOT_STORED: &str = "this node does not store the requested rows";
 const CHUNK_BYTES: usize = 256 << 10;
 /// How long this node keeps a partly sent snapshot, so that the transfer can resume. The time
 /// counts from the most recently sent chunk. While the snapshot is kept, the storage files that it
@@ -131,10 +133,11 @@ async fn begin(context: &Context, caller: Caller, selection: &[u8]) -> Result<Co
     let (role, share) = match selection {
         [] => (Role::Full, StorageShard::ALL),
         MEMBERSHIP_ONLY => (Role::Witness, StorageShard::NONE),
+        WANTED_SLOTS => (Role::Storage, StorageShard::NONE),
         share => (Role::Storage, wire::decode(share)?),
     };
     if !membership.get(membership.node_id()).is_some_and(|own| own.can_seed(role, share)) {
-        return Err("this node does not store the requested rows".to_owned());
+        return Err(NOT_STORED.to_owned());
     }
     // If the snapshot is for a joining node, first wait until this node's storage is up to date:
     // the joining node needs everything that committed before it became a learner. Do not wait if
@@ -144,12 +147,32 @@ async fn begin(context: &Context, caller: Caller, selection: &[u8]) -> Result<Co
     if receiver.is_none_or(|receiver| receiver.state == NodeState::Joining) {
         storage.wait_for(clock.now().latest).await.map_err(|error| error.to_string())?;
     }
+    let slots = (selection == WANTED_SLOTS).then(|| wanted_slots(context, caller)).transpose()?;
     let storage = storage.clone();
-    let begin = move || match role {
-        Role::Witness => storage.copy_out_of(NODE_TABLE),
-        _ => storage.copy_out_share(share),
+    let begin = move || match (role, slots) {
+        (Role::Witness, _) => Some(storage.copy_out_of(NODE_TABLE)),
+        (_, Some(slots)) => Some(storage.copy_out_slots(slots)),
+        (_, None) => storage.copy_out_share(share),
     };
-    blocking(&**platform, begin).await
+    blocking(&**platform, begin).await?.ok_or_else(|| NOT_STORED.to_owned())
+}
+
+/// The slots that the caller's row wants. A member discards its old rows for the snapshot, so this fails
+/// unless it can gain those that the snapshot lacks from responsive nodes.
+fn wanted_slots(context: &Context, caller: Caller) -> Result<SlotSet, String> {
+    let Context { membership, storage, heartbeats, .. } = context;
+    let receiver = u32::try_from(caller.node).ok().and_then(|node| membership.get(node));
+    let receiver = receiver.ok_or("this node does not know the receiver yet")?;
+    let mut donors = membership.nodes();
+    donors.retain(|one| {
+        ![receiver.node, membership.node_id()].contains(&one.node)
+            && heartbeats.last_response(one.node).is_some()
+    });
+    let lacking = receiver.kept_slots() - storage.slots().held();
+    match donors.iter().fold(lacking, |rest, one| rest - one.held_slots()).len() {
+        0 => Ok(receiver.wanted_slots()),
+        count => Err(format!("no responsive node holds {count} of the requested slots")),
+    }
 }
 
 /// Streams the storage snapshot to the node that requested it. Returns when that node has received

@@ -5,8 +5,14 @@
 //! ([`crate::resync`]). So even when the log is over its limit, an entry is trimmed only if the
 //! lagging member can copy from a node whose storage has applied the entry durably. Without such a
 //! node, the log is the member's only way to catch up, and is kept at any size.
+//!
+//! From cluster version 3 on, a member can also copy its slots from several nodes. For that, a majority
+//! of each slot's holders must have applied the entry durably.
+
+use std::cmp::Reverse;
 
 use protocol::journal::Position;
+use protocol::slots::SlotSet;
 
 use crate::record::NodeRecord;
 
@@ -28,15 +34,38 @@ pub struct Progress {
     pub durable: Position,
 }
 
+/// The position that a majority of the holders of each of `slots` have reached. Of two holders, one
+/// is enough, because the other is the lagging member.
+fn majority_position(slots: SlotSet, nodes: &[(&NodeRecord, Position)]) -> Option<Position> {
+    let kept: Vec<_> = nodes.iter().map(|(record, at)| (record.kept_slots(), *at)).collect();
+    let of_slot = |slot: u8| {
+        let holders = kept.iter().filter(|(slots, _)| slots.contains(slot));
+        let mut positions: Vec<Position> = holders.map(|(_, at)| *at).collect();
+        positions.sort_unstable_by_key(|at| Reverse(*at));
+        let last_needed = if positions.len() == 2 { 0 } else { positions.len() / 2 };
+        positions.get(last_needed).copied().unwrap_or_default()
+    };
+    slots.iter().map(of_slot).min()
+}
+
 /// Chooses the position up to which a journal is trimmed. `own` is this node's progress, and
 /// `others` is that of the other members. `at_limit` is the trim position that would bring the log
-/// down to its size limit.
-pub fn trim_position(own: &Progress, others: &[Progress], at_limit: Position) -> Position {
+/// down to its size limit. `may_gain` says whether a member can copy its slots from several nodes.
+pub fn trim_position(
+    own: &Progress,
+    others: &[Progress],
+    at_limit: Position,
+    may_gain: bool,
+) -> Position {
     let in_snapshot = |member: &NodeRecord| {
-        let can_seed = |source: &NodeRecord| source.can_seed(member.role, member.share);
-        let sources = others.iter().chain([own]);
-        let sources = sources.filter(|source| source.record.as_ref().is_some_and(can_seed));
-        sources.map(|source| source.durable).max()
+        let nodes = others.iter().chain([own]);
+        let nodes: Vec<_> =
+            nodes.filter_map(|one| Some((one.record.as_ref()?, one.durable))).collect();
+        let is_complete = |source: &NodeRecord| source.missing_for(member) == Some(SlotSet::NONE);
+        let from_one = nodes.iter().filter(|(one, _)| is_complete(one)).map(|(_, at)| *at).max();
+        let from_several = majority_position(member.wanted_slots(), &nodes).filter(|_| may_gain);
+        // A placed node's single source may drop the slots before the node is back.
+        if member.wanted.is_some() { from_several.or(from_one) } else { from_several.max(from_one) }
     };
     let needs_after = |member: &Progress| {
         if member.durable >= at_limit {
@@ -89,8 +118,27 @@ mod tests {
             ([("full", 90), ("full", 90), ("unknown", 0)], 50, 0),
         ] {
             let [own, others @ ..] = members.map(progress);
-            let found = trim_position(&own, &others, Position(at_limit));
+            let found = trim_position(&own, &others, Position(at_limit), false);
             assert_eq!(found, Position(expected), "{members:?} with the limit at {at_limit}");
+        }
+    }
+
+    #[test]
+    fn lagging_node_is_left_behind_once_a_majority_holds_each_of_its_slots() {
+        let halves = [("1/2", 90), ("2/2", 40), ("full", 10)];
+        for (may_gain, expected) in [(false, 10), (true, 40)] {
+            let [own, others @ ..] = halves.map(progress);
+            assert_eq!(trim_position(&own, &others, Position(50), may_gain), Position(expected));
+        }
+        for (second, expected) in [(20, 20), (80, 50)] {
+            let mut nodes = [("full", 90), ("full", second), ("full", 10)].map(progress);
+            for record in nodes.iter_mut().filter_map(|one| one.record.as_mut()) {
+                record.wanted = Some(SlotSet::ALL);
+            }
+            assert_eq!(
+                trim_position(&nodes[0], &nodes[1..], Position(50), true),
+                Position(expected)
+            );
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Runs a gateway node's blocking scan of several storage nodes on the simulator's single thread.
+//! Runs a node's blocking scan of several replicas on the simulator's single thread.
 //!
 //! The scan runs against recorded responses. When it needs a response that is not recorded yet, the
 //! scan is abandoned, the request goes over the simulated network, and the scan starts again. The
@@ -11,9 +11,9 @@ use bytes::Bytes;
 use futures::future::join_all;
 use membership::wire;
 use parking_lot::Mutex;
-use protocol::Timestamp;
+use protocol::slots::SlotSet;
 use protocol::storage::{ReadError, ReadStorage};
-use protocol::storage_shard::StorageShard;
+use protocol::{ClusterVersion, Timestamp};
 use storage::scattered::{ReplicaRequest, ReplicaResponse, Replicas, Scattered};
 
 use crate::node::Node;
@@ -22,18 +22,18 @@ use crate::node::Node;
 type Responses = Vec<Result<Bytes, String>>;
 
 struct Replay {
-    holders: Vec<(u32, StorageShard)>,
+    holders: Vec<(u32, SlotSet)>,
     recorded: Mutex<VecDeque<Responses>>,
     first_missing: Mutex<Option<(Timestamp, Vec<(u32, ReplicaRequest)>)>>,
 }
 
 impl Replicas for Replay {
-    fn holders(&self) -> Vec<(u32, StorageShard)> {
+    fn holders(&self, _seed: u64) -> Vec<(u32, SlotSet)> {
         self.holders.clone()
     }
 
-    fn can_filter(&self) -> bool {
-        true
+    fn version(&self) -> ClusterVersion {
+        ClusterVersion::LATEST
     }
 
     fn ask(
@@ -53,8 +53,14 @@ impl Replicas for Replay {
 }
 
 pub async fn run<T>(node: &Node, scan: impl Fn(&dyn ReadStorage) -> T) -> T {
-    let (holders, mut recorded) = (node.replicas.holders(), VecDeque::new());
+    let seed = node.member.storage().watermark().0;
+    let (holders, mut recorded) = (node.replicas.holders(seed), VecDeque::new());
+    let mut slots = node.member.storage().slots();
     loop {
+        // The scan makes other requests once this node's own slots have changed.
+        if std::mem::replace(&mut slots, node.member.storage().slots()).held() != slots.held() {
+            recorded.clear();
+        }
         let replay = Arc::new(Replay {
             holders: holders.clone(),
             recorded: Mutex::new(recorded.clone()),
@@ -76,7 +82,11 @@ async fn read(
 ) -> Result<Bytes, String> {
     let found =
         node.replicas.read(replica, tau, wanted).await.map_err(|error| error.to_string())?;
-    if node.member.membership().get(replica).is_some_and(|record| record.share != StorageShard::ALL)
+    if node
+        .member
+        .membership()
+        .get(replica)
+        .is_some_and(|record| record.held_slots() != SlotSet::ALL)
     {
         node.trace.mark_under_faults("membership: read from a storage shard");
     }

@@ -12,7 +12,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use protocol::Timestamp;
 use protocol::storage::{Direction, ReadStorage, ScanRequest, SnapshotPin};
-use protocol::storage_shard::StorageShard;
 use protocol::transaction::{CommitRequest, Outcome};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -173,10 +172,7 @@ async fn scan(
         filter: None,
         limit: None,
     };
-    match node.member.storage().options().share {
-        StorageShard::ALL => read_rows(node, node.member.storage().as_ref(), request),
-        _ => remote_scan::run(node, |storage| read_rows(node, storage, request.clone())).await,
-    }
+    remote_scan::run(node, |storage| read_rows(node, storage, request.clone())).await
 }
 
 fn read_rows(

@@ -88,7 +88,9 @@ fn contents(storage: &Storage, tau: Timestamp) -> Result<Vec<(u64, u64)>, String
         filter: None,
         limit: None,
     };
-    let mut cursor = storage.scan(request).map_err(|error| error.to_string())?;
+    let mut cursor = storage
+        .scan_slots(request, storage.slots().held_at(tau))
+        .map_err(|error| error.to_string())?;
     let mut rows = Vec::new();
     while cursor.next_batch(&mut rows, 256).map_err(|error| error.to_string())? {}
     let rows = rows.iter().map(|row| (work::decode_key(&row.key), &row.value));
@@ -101,19 +103,19 @@ fn compare_replicas(world: &World) {
     let mut replicas = Vec::new();
     for (node, storage) in &storages {
         match contents(storage, tau) {
-            Ok(rows) => replicas.push((node, storage.options().share, rows)),
+            Ok(rows) => replicas.push((node, storage.slots().held_at(tau), rows)),
             Err(error) => {
                 world.trace.fault(format!("Replicas: node {node} cannot be read at {tau}: {error}"))
             }
         }
     }
     // Take the union of all replicas' rows. Each replica must hold exactly the part of it that is
-    // in its storage shard.
+    // in its slots.
     let union: BTreeMap<u64, u64> =
         replicas.iter().flat_map(|(_, _, rows)| rows).copied().collect();
-    for (node, share, rows) in replicas {
+    for (node, slots, rows) in replicas {
         let expected =
-            union.clone().into_iter().filter(|(key, _)| share.has(&work::encode_key(*key)));
+            union.clone().into_iter().filter(|(key, _)| slots.has(&work::encode_key(*key)));
         if !expected.eq(rows) {
             world.trace.fault(format!("Replicas: node {node} differs from the others at {tau}"));
         }

@@ -1,0 +1,329 @@
+//! The mover: makes this node's storage hold the slots that its membership row wants, and reports in
+//! that row which ones it holds. [`storage::moves`] gives the rules for copying one page.
+//!
+//! # Rules
+//!
+//! 1. A slot is reported as held only after its rows are durable.
+//! 2. A slot is dropped only after a commit has removed it from the report. That commit reads the
+//!    wanted slots, so a node that replays old membership rows drops nothing because of them.
+//! 3. An unwanted slot is kept while no other responsive node keeps it.
+//! 4. A report also writes the settings row, so it conflicts with every change of the placement.
+//!
+//! # A worked example, with a crash
+//!
+//! Node 4 has copied the last page of slot 9 and loses power before its next checkpoint. Its row does
+//! not list the slot, so no other copy is dropped. After the restart, storage has an earlier cursor and
+//! the copy continues there. The mover itself stores nothing.
+
+mod service;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use protocol::paging::RemoteReadError;
+use protocol::slots::{HeldSlots, SlotSet};
+use protocol::storage::ReadError;
+use protocol::threshold::Threshold;
+use protocol::{ClusterVersion, ServiceId, Timestamp};
+use storage::moves::{PageError, PageRequest, SlotPage};
+use storage::{Slots, Storage};
+use tokio::time::{Instant, sleep};
+use transport::{Class, Route};
+
+pub(crate) use self::service::TransferService;
+use crate::changes::MembershipChanges;
+use crate::disk::FreeSpace;
+use crate::member::Context;
+use crate::platform::blocking;
+use crate::remote_reads::RemoteReplicas;
+use crate::view::MembershipSnapshot;
+use crate::{NodeRecord, NodeState};
+
+/// The size of a page, and of one step of deletion. Commits wait while it is written.
+const PAGE_BYTES: Threshold = Threshold::new(256 << 10, 256..=4_096);
+/// Pages from a donor with a longer round trip are `DISTANT_PAGE_FACTOR` times as large.
+const DISTANT_ROUND_TRIP: Duration = Duration::from_millis(20);
+const DISTANT_PAGE_FACTOR: usize = 4;
+const BYTES_PER_SECOND_MAX: f64 = (64 << 20) as f64;
+const PAGE_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a donor that has failed is the last choice.
+const FAILURE_PENALTY: Duration = Duration::from_secs(10);
+/// The longest pause between two steps, and the pause after a failure.
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// How long deletion and copying each continue before the other has its turn.
+const TURN: Duration = Duration::from_secs(2);
+
+/// The `held` field that the row `own` should have. `stored` is the state of the node's storage, of
+/// which `durable` and the slots that the row already lists are durable. Only `kept` is listed.
+pub(crate) fn held_field(
+    own: &NodeRecord,
+    stored: &Slots,
+    durable: SlotSet,
+    kept: SlotSet,
+) -> Option<HeldSlots> {
+    let slots = stored.held() & (own.held_slots() | durable) & kept;
+    let since = stored.since_of(slots);
+    let follows_from_role = slots == own.role.rows(own.share).into() && since == Timestamp::ZERO;
+    (own.held.is_some() || !follows_from_role).then_some(HeldSlots { slots, since })
+}
+
+/// The slots that `own` must not drop: the wanted ones, and the `stored` ones that have no other copy.
+fn slots_to_keep(
+    own: &NodeRecord,
+    stored: SlotSet,
+    nodes: &[NodeRecord],
+    answers: impl Fn(u32) -> bool,
+) -> SlotSet {
+    let others = nodes
+        .iter()
+        .filter(|one| one.node != own.node && one.state.is_established() && answers(one.node));
+    others.fold(stored, |rest, one| rest - one.kept_slots()) | own.wanted_slots()
+}
+
+/// The pause after a step that has worked for `busy` and written `bytes`. Moves take at most half of
+/// the time, unless a step was held up for long.
+fn pause_after(busy: Duration, bytes: usize) -> Duration {
+    let at_full_rate = Duration::from_secs_f64(bytes as f64 / BYTES_PER_SECOND_MAX);
+    busy.min(RETRY_INTERVAL).max(at_full_rate.saturating_sub(busy))
+}
+
+pub(crate) struct Mover {
+    context: Arc<Context>,
+    changes: Arc<MembershipChanges>,
+    replicas: RemoteReplicas,
+}
+
+impl Mover {
+    pub fn new(context: Arc<Context>, changes: Arc<MembershipChanges>) -> Mover {
+        let replicas = RemoteReplicas::new(context.membership.clone(), context.heartbeats.clone());
+        Mover { context, changes, replicas }
+    }
+
+    /// Runs until the process ends. Start it once, after the node has registered.
+    pub async fn run(self) {
+        let (mut changed, mut logged) = (self.context.membership.subscribe(), String::new());
+        loop {
+            changed.mark_unchanged();
+            if self.is_settled() {
+                // The wait cannot fail, because `membership` owns the channel's sender.
+                let _ = changed.changed().await;
+                continue;
+            }
+            match self.advance().await {
+                Ok(()) => logged.clear(),
+                Err(reason) => {
+                    self.context.storage.cancel_page();
+                    if reason != logged {
+                        tracing::warn!(reason, "could not move slots; retrying");
+                        logged = reason;
+                    }
+                    sleep(RETRY_INTERVAL).await;
+                }
+            }
+        }
+    }
+
+    fn own_row(&self) -> Option<NodeRecord> {
+        let membership = &self.context.membership;
+        membership.get(membership.node_id()).filter(|own| own.state != NodeState::Gone)
+    }
+
+    fn is_settled(&self) -> bool {
+        let stored = self.context.storage.slots();
+        self.own_row().is_none_or(|own| {
+            let wanted = own.wanted_slots();
+            stored.held() == wanted
+                && (stored.gaining() | stored.dropping()).is_empty()
+                && own.held == held_field(&own, &stored, wanted, wanted)
+        })
+    }
+
+    async fn on_disk<T: Send + 'static, E: ToString + Send + 'static>(
+        &self,
+        work: impl FnOnce(&Storage) -> Result<T, E> + Send + 'static,
+    ) -> Result<T, String> {
+        let storage = self.context.storage.clone();
+        let result = blocking(&*self.context.platform, move || work(&storage)).await?;
+        result.map_err(|error| error.to_string())
+    }
+
+    /// Reports the held slots, then deletes and copies for a while.
+    async fn advance(&self) -> Result<(), String> {
+        let Context { storage, membership, .. } = &*self.context;
+        if !membership.version().allows(ClusterVersion::V3) {
+            return Err("cluster version 3 is not active on this node yet".to_owned());
+        }
+        let (before, kept) = (storage.slots(), self.report().await?);
+        self.on_disk(move |storage| storage.set_slots(kept)).await?;
+        let slots = storage.slots();
+        let (dropped, gaining) = (before.held() - slots.held(), slots.gaining() - before.gaining());
+        if !(dropped | gaining).is_empty() {
+            tracing::info!(gaining = gaining.len(), dropping = dropped.len(), "moving slots");
+        }
+        if (slots.gaining() | slots.dropping()).is_empty() && !self.is_settled() {
+            // An unwanted slot has no other copy.
+            sleep(RETRY_INTERVAL).await;
+        }
+        self.delete().await?;
+        self.copy().await
+    }
+
+    /// Brings the `held` field of this node's row up to date, and returns the slots to keep.
+    async fn report(&self) -> Result<SlotSet, String> {
+        let Context { storage, membership, heartbeats, .. } = &*self.context;
+        let stored = storage.slots();
+        // A node with a full disk cannot flush, and must still be able to drop slots.
+        let durable = match self.own_row() {
+            Some(own) if !own.held_slots().includes(stored.held()) => {
+                let flushed = self.on_disk(Storage::persist_slots).await;
+                flushed.map_or(SlotSet::NONE, |held| held.slots)
+            }
+            Some(_) | None => SlotSet::NONE,
+        };
+        let decide = |table: &MembershipSnapshot| {
+            let Some(own) = table.present().find(|one| one.node == membership.node_id()) else {
+                return Ok((Vec::new(), stored.needed()));
+            };
+            let answers = |node| heartbeats.last_response(node).is_some();
+            let kept = slots_to_keep(own, stored.held(), &table.nodes, answers);
+            let held = held_field(own, &stored, durable, kept);
+            // A drop is always written, because an earlier report may still be in flight.
+            if held == own.held && kept.includes(stored.held()) {
+                return Ok((Vec::new(), kept));
+            }
+            Ok((vec![NodeRecord { held, ..own.clone() }.write(), table.settings.write()], kept))
+        };
+        self.changes.transact(decide).await.map_err(|error| error.to_string())
+    }
+
+    async fn delete(&self) -> Result<(), String> {
+        let (storage, turn) = (&self.context.storage, Instant::now());
+        while !storage.slots().dropping().is_empty() && turn.elapsed() < TURN {
+            let begun = Instant::now();
+            self.on_disk(|storage| storage.delete_dropped(PAGE_BYTES.get())).await?;
+            sleep(pause_after(begun.elapsed(), 0)).await;
+        }
+        Ok(())
+    }
+
+    /// Copies slots from one donor, until they are complete or the turn is over.
+    async fn copy(&self) -> Result<(), String> {
+        let Context { storage, platform, .. } = &*self.context;
+        let groups: Vec<SlotSet> = storage.slots().gains().collect();
+        if groups.is_empty() {
+            return Ok(());
+        }
+        let (donor, slots) = self.replicas.donor(&groups).ok_or_else(|| {
+            format!("no other node holds the {} missing slots", storage.slots().gaining().len())
+        })?;
+        let turn = Instant::now();
+        while turn.elapsed() < TURN && storage.slots().gaining().includes(slots) {
+            if matches!(platform.free_space(), FreeSpace::BelowReserve) {
+                return Err("the disk is full".to_owned());
+            }
+            let pause = match storage.is_congested() {
+                true => RETRY_INTERVAL,
+                false => self.copy_page(donor, slots).await?,
+            };
+            sleep(pause).await;
+        }
+        if storage.slots().held().includes(slots) {
+            tracing::info!(donor, slots = slots.len(), "copied slots");
+        }
+        Ok(())
+    }
+
+    /// Copies the next page of `slots`, and returns the pause before the following one.
+    async fn copy_page(&self, donor: u32, slots: SlotSet) -> Result<Duration, String> {
+        let response = self.context.heartbeats.last_response(donor);
+        let round_trip = response.map(|response| response.round_trip).unwrap_or_default();
+        let factor = if round_trip > DISTANT_ROUND_TRIP { DISTANT_PAGE_FACTOR } else { 1 };
+        let (bytes, begun) = ((PAGE_BYTES.get() * factor) as u32, Instant::now());
+        let request =
+            move |storage: &Storage| storage.request_page(slots, bytes).ok_or(PageError::Outdated);
+        let request = self.on_disk(request).await?;
+        let avoid = |_: &String| self.replicas.avoid(donor, FAILURE_PENALTY);
+        let page = self.fetch(donor, &request).await.inspect_err(avoid)?;
+        let stored = self.on_disk(move |storage| storage.store_page(&request, page)).await;
+        Ok(pause_after(begun.elapsed().saturating_sub(round_trip), stored.inspect_err(avoid)?))
+    }
+
+    /// Gives up as soon as the donor stops answering heartbeats.
+    async fn fetch(&self, donor: u32, request: &PageRequest) -> Result<SlotPage, String> {
+        let Context { membership, heartbeats, .. } = &*self.context;
+        let route =
+            Route { node: donor.into(), class: Class::Bulk, service: ServiceId::SlotTransfer };
+        let silence = async {
+            sleep(TURN).await;
+            while heartbeats.last_response(donor).is_some() {
+                sleep(RETRY_INTERVAL).await;
+            }
+        };
+        let answer: Result<SlotPage, RemoteReadError> = tokio::select! {
+            biased;
+            answer = membership.call(route, request, PAGE_TIMEOUT) => answer?,
+            () = silence => return Err(format!("node {donor} has stopped answering")),
+        };
+        answer.map_err(|error| format!("node {donor}: {}", ReadError::from(error)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use storage::{MemoryEngine, StorageOptions};
+
+    use super::*;
+
+    fn slots(range: std::ops::Range<u8>) -> SlotSet {
+        range.collect()
+    }
+
+    fn stored(share: &str) -> Arc<Slots> {
+        let share = share.parse().expect("a share");
+        let options = StorageOptions { share, ..StorageOptions::default() };
+        Storage::open(Arc::new(MemoryEngine::default()), options).expect("opens").slots()
+    }
+
+    fn row(node: u32, wanted: SlotSet, held: SlotSet) -> NodeRecord {
+        let held = Some(HeldSlots { slots: held, since: Timestamp::ZERO });
+        NodeRecord { node, wanted: Some(wanted), held, ..NodeRecord::default() }
+    }
+
+    #[test]
+    fn report_lists_only_slots_that_are_stored_durable_and_kept() {
+        let (all, none, half) = (SlotSet::ALL, SlotSet::NONE, slots(0..128));
+        let listed = |own: &NodeRecord, share, durable, kept| {
+            held_field(own, &stored(share), durable, kept).map(|held| held.slots)
+        };
+        let plain = NodeRecord::default();
+        assert_eq!(listed(&plain, "1/1", none, all), None, "the row keeps its old encoding");
+        assert_eq!(listed(&plain, "1/2", none, all), Some(half), "after a partial resync");
+        assert_eq!(listed(&plain, "1/1", none, half), Some(half), "before a drop");
+        let gaining = row(1, all, slots(0..8));
+        assert_eq!(listed(&gaining, "1/2", none, all), Some(slots(0..8)));
+        assert_eq!(listed(&gaining, "1/2", half, all), Some(half));
+    }
+
+    #[test]
+    fn last_responsive_copy_of_an_unwanted_slot_is_kept() {
+        let own = row(1, slots(0..2), slots(0..10));
+        let nodes = [
+            own.clone(),
+            row(2, slots(0..6), slots(2..4)),
+            row(3, SlotSet::NONE, slots(4..6)),
+            NodeRecord { state: NodeState::Leaving, ..row(4, slots(6..8), slots(6..8)) },
+            row(5, slots(8..10), slots(8..10)),
+        ];
+        let kept = |silent| slots_to_keep(&own, slots(0..10), &nodes, |node| node != silent);
+        assert_eq!(kept(0), slots(0..2) | slots(4..8));
+        assert_eq!(kept(5), slots(0..2) | slots(4..10));
+    }
+
+    #[test]
+    fn moves_pause_for_their_work_and_for_the_rate_limit() {
+        let ms = Duration::from_millis;
+        assert_eq!(pause_after(ms(10), 1_000), ms(10));
+        assert_eq!(pause_after(ms(10), 8 << 20), ms(115));
+        assert_eq!(pause_after(ms(9_000), 0), RETRY_INTERVAL);
+    }
+}
