@@ -8,13 +8,16 @@ use protocol::adjudication::Commit;
 use protocol::slots::SlotSet;
 use protocol::storage::ReadStorage;
 use protocol::transaction::{CommitRequest, Outcome, Write};
-use protocol::{Timestamp, TransactionId};
+use protocol::{ClusterVersion, Timestamp, TransactionId};
 use tokio::time::Instant;
 
 use crate::disk::forwarding;
 use crate::member::Context;
 use crate::view::{self, MembershipSnapshot};
-use crate::{ChangeError, Command, NodeRecord, NodeState, commands, recovery, replacement};
+use crate::{
+    ChangeError, ClusterSettings, Command, NodeRecord, NodeState, PlacementMode, commands, placer,
+    recovery, replacement,
+};
 
 /// How long a change is retried across conflicts and elections.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -111,11 +114,15 @@ impl MembershipChanges {
     pub(crate) async fn execute_here(&self, command: &Command) -> Result<String, ChangeError> {
         let membership = &self.context.membership;
         let is_reachable = &|node| membership.is_reachable(node);
+        if matches!(command, Command::Set { placement: Some(PlacementMode::Auto), .. })
+            && !membership.version().allows(ClusterVersion::V3)
+        {
+            let reason = "automatic placement needs cluster version 3; finish the upgrade first";
+            return Err(ChangeError::Refused(reason.to_owned()));
+        }
         if let Command::Recover { lost } = command {
             // Declaring nodes lost cannot be undone, so validate the command first.
-            let known =
-                MembershipSnapshot { nodes: membership.all(), settings: membership.settings() };
-            commands::decide(&known, command, is_reachable)?;
+            commands::decide(&membership.snapshot(), command, is_reachable)?;
             recovery::declare_lost(&self.context, lost).await?;
         }
         self.transact(|snapshot| commands::decide(snapshot, command, is_reachable)).await
@@ -143,6 +150,9 @@ impl MembershipChanges {
     /// Replaces a leaving node's row with a tombstone. Peers reject the node from then on.
     pub(crate) async fn finish_removal(&self, node: u32) -> Result<(), ChangeError> {
         self.transact(|snapshot| {
+            if !placer::may_remove(&self.context, snapshot, node) {
+                return Err(unavailable("the node's rows are still being copied"));
+            }
             let is_leaving =
                 |record: &&NodeRecord| record.node == node && record.state == NodeState::Leaving;
             let leaving = snapshot.nodes.iter().filter(is_leaving);
@@ -181,7 +191,13 @@ impl MembershipChanges {
                     writes.push(NodeRecord { state: NodeState::Leaving, ..old }.write());
                 }
             }
-            if !replaced.is_empty() || !is_current && wanted.held != listed {
+            // Only a new cluster starts with automatic placement. An upgraded one has rows here,
+            // and keeps its layout.
+            let version = self.context.membership.version();
+            if snapshot.nodes.is_empty() && version.allows(ClusterVersion::V3) {
+                let placement = PlacementMode::Auto;
+                writes.push(ClusterSettings { placement, ..snapshot.settings.clone() }.write());
+            } else if !replaced.is_empty() || !is_current && wanted.held != listed {
                 writes.push(snapshot.settings.write());
             }
             Ok((writes, replaced))

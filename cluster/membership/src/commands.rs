@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::fault_tolerance::minimum_replicas;
 use crate::view::MembershipSnapshot;
-use crate::{ChangeError, NodeRecord, NodeState};
+use crate::{ChangeError, NodeRecord, NodeState, PlacementMode};
 
 /// The allowed numbers of voters per journal. Six is the only even number, and is meant for two
 /// voters in each of three zones.
@@ -44,6 +44,7 @@ pub enum Command {
     Set {
         journal_replicas: Option<u32>,
         leader_regions: Option<Vec<String>>,
+        placement: Option<PlacementMode>,
     },
 }
 
@@ -76,7 +77,8 @@ pub(crate) fn decide(
             decommission(snapshot, nodes, *force, is_reachable)?
         }
         Command::Recover { lost } => decommission(snapshot, lost, true, is_reachable)?,
-        Command::Set { journal_replicas, leader_regions } => {
+        Command::Set { journal_replicas, leader_regions, placement } => {
+            settings.placement = placement.unwrap_or(settings.placement);
             if let Some(replicas) = journal_replicas {
                 if !REPLICAS.contains(replicas) {
                     return Err(refused(format!("journals have 3, 5 or 6 voters, not {replicas}")));
@@ -95,7 +97,15 @@ pub(crate) fn decide(
             if settings == snapshot.settings {
                 return Ok((Vec::new(), "cluster settings are unchanged".to_owned()));
             }
-            (Vec::new(), "cluster settings updated".to_owned())
+            let mut writes = Vec::new();
+            if !settings.is_automatic() {
+                // Copies that have begun are finished, but no further slot is dropped.
+                settings.voters.clear();
+                let placed = snapshot.present().filter(|record| record.assigned.is_some());
+                writes
+                    .extend(placed.map(|one| NodeRecord { assigned: None, ..one.clone() }.write()));
+            }
+            (writes, "cluster settings updated".to_owned())
         }
     };
     if !writes.is_empty() || settings != snapshot.settings {
@@ -163,7 +173,15 @@ fn decommission(
         let is_member = record.may_vote() && !nodes.contains(&record.node);
         is_member && is_reachable(record.node)
     };
-    let left: Vec<NodeRecord> = snapshot.present().filter(stays).cloned().collect();
+    let mut left: Vec<NodeRecord> = snapshot.present().filter(stays).cloned().collect();
+    let reachable = snapshot.present().filter(|record| is_reachable(record.node));
+    let reachable: Vec<NodeRecord> = reachable.cloned().collect();
+    if snapshot.settings.is_automatic() && minimum_replicas(&reachable) > 0 {
+        // The placer copies the slots first, and any node that it places can take any slot.
+        for record in left.iter_mut().filter(|record| record.is_placed()) {
+            (record.wanted, record.held) = (None, None);
+        }
+    }
     let minimum_replicas = minimum_replicas(&left);
     if minimum_replicas == 0 {
         return Err(refused("some rows would have no reachable replica".to_owned()));
@@ -191,6 +209,9 @@ fn decommission(
 
 #[cfg(test)]
 mod tests {
+    use protocol::slots::SlotSet;
+    use protocol::storage_shard::StorageShard;
+
     use super::*;
     use crate::record::ClusterSettings;
 
@@ -240,6 +261,23 @@ mod tests {
     }
 
     #[test]
+    fn decommission_counts_on_the_placer_only_if_placement_is_automatic() {
+        let mut six = snapshot(&[NodeState::Member; 6]);
+        for record in &mut six.nodes {
+            let half = if record.node <= 3 { "1/2" } else { "2/2" };
+            record.wanted = Some(half.parse::<StorageShard>().expect("a share").into());
+        }
+        let leave = Command::Decommission { nodes: vec![4, 5, 6], force: false };
+        assert!(
+            after(&six, &leave, 0).is_err_and(|reason| reason.contains("no reachable replica"))
+        );
+        six.settings.placement = PlacementMode::Auto;
+        assert_eq!(after(&six, &leave, 0).map(|leaving| leaving.len()), Ok(3));
+        six.nodes[3..5].iter_mut().for_each(|record| record.wanted = Some(SlotSet::NONE));
+        assert!(after(&six, &leave, 6).is_err(), "the only copy of some rows is unreachable");
+    }
+
+    #[test]
     fn drain_is_reversible_and_rejected_for_the_last_node() {
         use NodeState::{Drained, Member};
         let two = snapshot(&[Member, Member]);
@@ -255,6 +293,7 @@ mod tests {
         let set = |replicas, regions: Option<&str>| Command::Set {
             journal_replicas: replicas,
             leader_regions: regions.map(|region| vec![region.to_owned()]),
+            placement: None,
         };
         let mut snapshot = snapshot(&[NodeState::Member]);
         snapshot.nodes[0].locality.region = "eu".to_owned();

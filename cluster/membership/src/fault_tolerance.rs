@@ -1,9 +1,9 @@
 //! Computes how many more node failures the cluster survives in the worst case.
 
-use protocol::storage_shard::{SLOTS, StorageShard};
+use protocol::slots::SlotSet;
 use serde::{Deserialize, Serialize};
 
-use crate::record::NodeRecord;
+use crate::record::{NodeRecord, NodeState};
 
 /// How many more node failures the cluster can survive. Nodes that are unreachable now count as
 /// already failed.
@@ -15,13 +15,19 @@ pub struct FaultTolerance {
 
 /// The smallest number of replicas that any row has on `nodes`.
 pub fn minimum_replicas(nodes: &[NodeRecord]) -> usize {
-    let copies = |start| {
-        nodes
-            .iter()
-            .filter(|one| one.rows().includes(StorageShard { start, end: start + 1 }))
-            .count()
-    };
-    (0..SLOTS).map(copies).min().unwrap_or(0)
+    fewest_copies(nodes.iter().map(NodeRecord::kept_slots))
+}
+
+/// The smallest number of replicas that any row will have once `nodes` have copied their slots.
+pub fn minimum_wanted_replicas(nodes: &[NodeRecord]) -> usize {
+    let joined = nodes.iter().filter(|one| one.state != NodeState::Joining);
+    fewest_copies(joined.map(NodeRecord::wanted_slots))
+}
+
+fn fewest_copies(sets: impl Iterator<Item = SlotSet>) -> usize {
+    let sets: Vec<SlotSet> = sets.collect();
+    let copies = |slot| sets.iter().filter(|one| one.contains(slot)).count();
+    SlotSet::ALL.iter().map(copies).min().unwrap_or(0)
 }
 
 impl FaultTolerance {

@@ -26,6 +26,10 @@ pub enum Mutation {
     /// Injected bug: an unresponsive voter is removed in one configuration change and its
     /// replacement added in the next, instead of swapping them in one change.
     RemoveVoterFirst,
+    /// Injected bug: a slot is taken from a node as soon as it is assigned to another one.
+    DropBeforeCopy,
+    /// Injected bug: a leaving node is removed before its slots have been copied.
+    LeaveBeforeCopy,
 }
 
 /// The simulator's hooks. The default implementations leave the node unchanged.

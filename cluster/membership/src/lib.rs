@@ -19,6 +19,7 @@
 //! | gaining and dropping slots | `moves` |
 //! | replacing a node that has lost its data | [`replacement`] |
 //! | choosing voters and leaders | `placement`, `witness` |
+//! | choosing the nodes that store each slot | [`placer`] |
 //! | failure detection | [`heartbeat`], [`quorum`], [`fault_tolerance`], `stale_data_check`, [`disk`] |
 //! | log compaction | [`trimming`], [`resync`] |
 //! | loss of quorum | [`recovery`] |
@@ -54,6 +55,7 @@ pub mod join;
 pub mod member;
 mod moves;
 mod placement;
+pub mod placer;
 pub mod platform;
 pub mod quorum;
 pub mod record;

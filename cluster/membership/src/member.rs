@@ -40,6 +40,7 @@ use crate::hooks::Hooks;
 use crate::join::JoinRequest;
 use crate::moves::Mover;
 use crate::placement::succession::successor_at_stop;
+use crate::placer::{self, Placer};
 use crate::platform::blocking;
 use crate::quorum::QuorumMonitor;
 use crate::remote_reads::RemoteReplicas;
@@ -90,6 +91,8 @@ pub struct MemberConfig {
     /// How long a node may be unresponsive before another node replaces it as a voter. An ephemeral
     /// node is removed from the cluster after this time.
     pub repair_after: Duration,
+    /// How long a node may be unresponsive before its slots are copied to other nodes.
+    pub copy_after: Duration,
     pub is_ephemeral: bool,
     pub finalize_after: Option<Duration>,
     pub max_journal_retention: Option<u64>,
@@ -122,6 +125,11 @@ impl Context {
         (0..self.shards.shard_count()).map(JournalId)
     }
 
+    /// Whether the leaving node `node` is needed neither as a voter nor for its rows.
+    pub fn can_do_without(&self, node: u32) -> bool {
+        self.is_non_voter(node) && placer::may_remove(self, &self.membership.snapshot(), node)
+    }
+
     /// Whether `node` is a non-voter in the committed Raft configuration of every journal, as far
     /// as this node knows.
     pub fn is_non_voter(&self, node: u32) -> bool {
@@ -143,6 +151,7 @@ pub struct Member {
     commits: Arc<dyn Commit>,
     changes: Arc<MembershipChanges>,
     versions: Arc<Versions>,
+    placer: Arc<Placer>,
     quorum: Arc<QuorumMonitor>,
     disk: Arc<DiskMonitor>,
     clock_sync: Option<Arc<ClockSync>>,
@@ -193,6 +202,10 @@ impl Member {
 
     pub fn versions(&self) -> &Arc<Versions> {
         &self.versions
+    }
+
+    pub fn placer(&self) -> &Placer {
+        &self.placer
     }
 
     pub fn quorum(&self) -> &Arc<QuorumMonitor> {
@@ -300,15 +313,15 @@ impl Member {
         Ok(())
     }
 
-    /// Completes this node's decommissioning: once the node no longer votes, it commits its own
-    /// removal. Returns whether the node has left.
+    /// Completes this node's decommissioning: once the node no longer votes and its rows have been
+    /// copied, it commits its own removal. Returns whether the node has left.
     ///
     /// Peers reject a node as soon as they apply its removal, so the node may never learn that the
     /// removal has committed. A timeout therefore counts as success. If the removal did not commit,
     /// the placement reconciler removes the node after the node has stopped.
     pub async fn try_leave(&self) -> bool {
         let (node, state) = (self.membership().node_id(), self.membership().own_state());
-        if state != NodeState::Leaving || !self.context.is_non_voter(node) {
+        if state != NodeState::Leaving || !self.context.can_do_without(node) {
             return state == NodeState::Gone;
         }
         match tokio::time::timeout(LEAVE_TIMEOUT, self.changes.finish_removal(node)).await {

@@ -43,6 +43,8 @@ pub struct Placement<'a> {
     /// All rows of the membership table, including the rows of removed nodes.
     pub nodes: &'a [NodeRecord],
     pub settings: &'a ClusterSettings,
+    /// The voters that the placer prefers for this journal. Empty for no preference.
+    pub preferred: &'a [u32],
     /// The region from which this journal should be led: its home region if it has one, or else the
     /// region that most commits come from.
     pub home: Option<&'a str>,
@@ -142,9 +144,10 @@ impl Placement<'_> {
                     in_zone.count(),
                     record.role == Role::Witness,
                     !self.is_at_home(record),
+                    // The leader keeps its vote until it has handed over to a preferred voter.
+                    (!self.is_own(record.node), !self.is_preferred(record.node.into())),
                     !self.votes(record.node),
                     !self.answers(record.node),
-                    !self.is_own(record.node),
                     record.node,
                 )
             };
@@ -154,6 +157,10 @@ impl Placement<'_> {
             chosen.push(next.expect("enough nodes are eligible"));
         }
         chosen.into_iter().map(|record| u64::from(record.node)).collect()
+    }
+
+    fn is_preferred(&self, node: u64) -> bool {
+        self.preferred.is_empty() || self.preferred.iter().any(|one| u64::from(*one) == node)
     }
 
     fn is_at_home(&self, record: &NodeRecord) -> bool {
@@ -185,10 +192,10 @@ impl Placement<'_> {
     /// Finds a caught-up voter that the placement rules prefer to this node as the journal's
     /// leader.
     fn successor(&self) -> Option<u64> {
-        let own = self.leader_rank(self.own).unwrap_or(usize::MAX);
+        let rank = |node| Some((self.leader_rank(node)?, !self.is_preferred(node)));
+        let own = rank(self.own).unwrap_or((usize::MAX, true));
         let voters = self.status.members.iter().filter(|member| self.can_take_over(member));
-        let ranked =
-            voters.filter_map(|member| Some((self.leader_rank(member.node)?, member.node)));
+        let ranked = voters.filter_map(|member| Some((rank(member.node)?, member.node)));
         ranked.filter(|(leader_rank, _)| *leader_rank < own).min().map(|(_, node)| node)
     }
 
@@ -287,6 +294,7 @@ mod tests {
         let is_reachable = &|node| node != dead;
         Placement {
             own: 1,
+            preferred: &[],
             status,
             nodes,
             settings,
@@ -343,6 +351,31 @@ mod tests {
         assert_eq!(step(&all_caught_up(&regions, &[1]), &regions, &plain), vote(&[1, 3, 5]));
         let five = vote(&[1, 2, 3, 4, 5]);
         assert_eq!(step(&all_caught_up(&regions, &[1]), &regions, &settings(5, &[])), five);
+    }
+
+    #[test]
+    fn journal_moves_to_its_preferred_voters_and_the_leader_moves_last() {
+        let (nodes, settings) = (zones(&["a", "b", "c", "a", "b", "c"]), settings(3, &[]));
+        let next = |own, voting: &[u64], dead| {
+            let placement = Placement {
+                own,
+                preferred: &[4, 5, 6],
+                status: &all_caught_up(&nodes, voting),
+                nodes: &nodes,
+                settings: &settings,
+                home: None,
+                may_lead: &|_| true,
+                liveness: &|_| Liveness::Live,
+                is_reachable: &|node| node != dead,
+            };
+            (placement.next_step(), placement.group_leader([Some(1), Some(1)]))
+        };
+        assert_eq!(next(1, &[1, 2, 3], 0), (vote(&[1, 5, 6]), None));
+        assert_eq!(next(1, &[1, 2, 3], 5).0, vote(&[1, 2, 6]), "a dead node is not promoted");
+        assert_eq!(next(1, &[1, 5, 6], 0).0, Step::TransferLeader(5));
+        assert_eq!(next(5, &[1, 5, 6], 0).0, vote(&[4, 5, 6]));
+        assert_eq!(next(5, &[4, 5, 6], 0), (Step::Done, Some(4)), "to the zone of journal 0");
+        assert_eq!(next(4, &[4, 5, 6], 0), (Step::Done, None));
     }
 
     #[test]
@@ -409,6 +442,7 @@ mod tests {
             let (may_lead, is_reachable) = (&|node| !sick.contains(&node), &|_| true);
             Placement {
                 own: 1,
+                preferred: &[],
                 status,
                 nodes: &nodes,
                 settings,
@@ -435,6 +469,7 @@ mod tests {
             let (status, settings, home) = (&status, &settings, Some(home));
             Placement {
                 own: 1,
+                preferred: &[],
                 status,
                 nodes: &nodes,
                 settings,

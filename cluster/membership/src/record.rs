@@ -233,15 +233,6 @@ impl NodeRecord {
         }
     }
 
-    /// The part of the rows that this node can serve. It is empty for a node that is still joining
-    /// or has been removed.
-    pub fn rows(&self) -> StorageShard {
-        match self.state {
-            NodeState::Joining | NodeState::Gone => StorageShard::NONE,
-            _ => self.role.rows(self.share),
-        }
-    }
-
     /// Whether another node can initialize its storage by copying from this node, which must then
     /// store everything that the other node needs. `role` is the other node's role, and `share` is
     /// the part of the rows that the other node is configured to store.

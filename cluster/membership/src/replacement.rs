@@ -77,7 +77,10 @@ fn release(
     if !voters.iter().all(has_quorum) {
         return refused("the other nodes that are running and not drained have no quorum");
     }
-    if !others.iter().any(|one| one.can_seed(own.role, own.share)) {
+    let only_here = others.iter().fold(own.kept_slots(), |rest, one| rest - one.kept_slots());
+    let has_source =
+        own.wanted.is_some() || others.iter().any(|one| one.can_seed(own.role, own.share));
+    if !only_here.is_empty() || !has_source {
         return refused("no other node that is running and not drained has this node's rows");
     }
     // A joining node keeps its state. Marking it as drained would make it eligible to vote.

@@ -223,6 +223,10 @@ impl Membership {
         self.nodes.read().values().cloned().collect()
     }
 
+    pub fn snapshot(&self) -> MembershipSnapshot {
+        MembershipSnapshot { nodes: self.all(), settings: self.settings() }
+    }
+
     pub fn get(&self, node: u32) -> Option<NodeRecord> {
         self.nodes.read().get(&node).cloned()
     }

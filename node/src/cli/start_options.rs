@@ -118,6 +118,10 @@ pub struct StartOptions {
     /// remove it if it is ephemeral; at least 3s, or "never".
     #[arg(long, env = "QUORATE_REPAIR_AFTER", default_value = "30s", value_parser = repair_delay, value_name = "TIME", help_heading = "Cluster")]
     pub repair_after: Duration,
+    /// With automatic placement, copy a node's rows to other nodes when it has not responded for
+    /// TIME; at least 3s, or "never".
+    #[arg(long, env = "QUORATE_COPY_AFTER", default_value = "5min", value_parser = repair_delay, value_name = "TIME", help_heading = "Cluster")]
+    pub copy_after: Duration,
     /// Finalize an upgrade, which ends the option to roll back, once all nodes have run this binary
     /// for TIME; or "never" [default: 1min; 1h for a lone node].
     #[arg(long, env = "QUORATE_FINALIZE_AFTER", value_parser = parse_delay, value_name = "TIME", help_heading = "Cluster")]

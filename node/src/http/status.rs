@@ -21,7 +21,7 @@ use data_directory::disk_space::SpaceGuard;
 use exit::Exit;
 use membership::disk::DiskHealth;
 use membership::fault_tolerance::{FaultTolerance, minimum_replicas};
-use membership::{Member, NodeState};
+use membership::{Member, NodeRecord, NodeState};
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use protocol::storage::ReadStorage;
 use replication::Replication;
@@ -212,7 +212,10 @@ impl NodeStatus {
             let leads = led.map(|one| one.journal).collect();
             let response = self.member.heartbeats().last_response(record.node);
             NodeEntry {
-                share: record.rows().to_string(),
+                share: record.held_slots().to_string(),
+                slots: record.held_slots().len(),
+                slots_to_copy: (record.wanted_slots() - record.held_slots()).len(),
+                slots_to_drop: (record.kept_slots() - record.assigned_slots()).len(),
                 disk: self.disk_of(record.node),
                 round_trip_ms: response.map(|response| response.round_trip.as_secs_f64() * 1e3),
                 clock_bound_ms: response
@@ -236,6 +239,14 @@ impl NodeStatus {
             }
         });
         entries.collect()
+    }
+
+    fn sole_slots(&self, running: &[NodeRecord]) -> usize {
+        let own = running.iter().find(|one| one.node == self.node_id && one.wanted.is_some());
+        let others = running.iter().filter(|one| one.node != self.node_id);
+        own.map_or(0, |own| {
+            others.fold(own.kept_slots(), |rest, one| rest - one.kept_slots()).len()
+        })
     }
 
     pub fn document(&self) -> StatusDocument {
@@ -320,6 +331,9 @@ impl NodeStatus {
             redundancy,
             fault_tolerance: FaultTolerance::of(&running, &voters),
             settings: self.member.membership().settings(),
+            placement: self.member.membership().settings().placement,
+            sole_slots: self.sole_slots(&running),
+            is_rebalancing: self.member.placer().is_rebalancing(),
             nodes,
             journals,
             messages,

@@ -110,7 +110,7 @@ impl View {
         let rows = self.membership.nodes().into_iter().map(|record| {
             let node = u64::from(record.node);
             let led = leaders.iter().filter(|(_, leader)| *leader == Some(node));
-            let share = record.rows().to_string();
+            let share = record.held_slots().to_string();
             vec![
                 number(node),
                 Datum::text(record.sql_addr),

@@ -8,7 +8,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use data_directory::Running;
 use exit::{Code, Exit};
-use membership::Command;
+use membership::{Command, PlacementMode};
 use serde::Serialize;
 use tokio::time::Instant;
 use units::parse_duration;
@@ -98,6 +98,9 @@ pub enum ClusterChange {
         /// Preferred regions for journal leaders, best first; "" for no preference.
         #[arg(long, value_name = "NAME,...")]
         leader_region: Option<String>,
+        /// "auto" divides the rows and votes among the nodes; "manual" leaves them where they are.
+        #[arg(long, value_name = "MODE")]
+        placement: Option<PlacementMode>,
         /// Back up continuously to a directory or s3://BUCKET/PREFIX; "off" stops.
         #[arg(long, value_name = "URL")]
         archive: Option<String>,
@@ -147,6 +150,7 @@ impl ClusterChange {
             ClusterChange::Set {
                 journal_replicas,
                 leader_region,
+                placement,
                 archive,
                 archive_retention,
                 archive_key_file,
@@ -162,14 +166,18 @@ impl ClusterChange {
                 if change != Default::default() {
                     backup::configure(&running_node(&target.data_dir)?, change).await?;
                 }
-                if has_others && journal_replicas.is_none() && leader_region.is_none() {
+                if has_others
+                    && journal_replicas.is_none()
+                    && leader_region.is_none()
+                    && placement.is_none()
+                {
                     return Ok(());
                 }
                 let leader_regions = leader_region.map(|regions| {
                     let names = regions.split(',').map(str::trim).filter(|name| !name.is_empty());
                     names.map(str::to_owned).collect()
                 });
-                (Command::Set { journal_replicas, leader_regions }, target)
+                (Command::Set { journal_replicas, leader_regions, placement }, target)
             }
         };
         run(&target.data_dir, &command, target.wait, &print).await
@@ -196,8 +204,14 @@ async fn send(running: &Running, command: &impl Serialize) -> Result<String, Exi
     }
 }
 
+fn copying(document: &StatusDocument) -> String {
+    let slots: usize = document.nodes.iter().map(|node| node.slots_to_copy).sum();
+    format!("{slots} slots are being copied")
+}
+
 /// Describes the work that the command still has to finish; empty when it is complete.
 fn pending_work(command: &Command, document: &StatusDocument) -> Vec<String> {
+    let is_automatic = document.placement == PlacementMode::Auto;
     match command {
         Command::Drain { node } => {
             let led = document.journals.iter().filter(|one| one.leader == Some((*node).into()));
@@ -220,12 +234,24 @@ fn pending_work(command: &Command, document: &StatusDocument) -> Vec<String> {
                 let votes = document.journals.iter().filter(|one| one.voters.contains(&number));
                 let keeps = document.journals.iter().filter(|one| one.learners.contains(&number));
                 let (votes, keeps) = (votes.count(), keeps.count());
-                let is_there = document.nodes.iter().any(|known| known.node_id == *node);
-                (is_there || votes + keeps > 0).then(|| {
-                    format!("node {node} is a voter in {votes} journals and a learner in {keeps}")
+                let entry = document.nodes.iter().find(|known| known.node_id == *node);
+                (entry.is_some() || votes + keeps > 0).then(|| {
+                    match entry.map_or(0, |entry| entry.slots_to_drop) {
+                        slots if slots > 0 && is_automatic && votes == 0 => format!(
+                            "node {node} keeps {slots} slots until other nodes have them; {}",
+                            copying(document)
+                        ),
+                        _ => format!(
+                            "node {node} is a voter in {votes} journals and a learner in {keeps}"
+                        ),
+                    }
                 })
             })
             .collect(),
+        Command::Set { placement: Some(PlacementMode::Auto), .. } => {
+            let is_pending = document.is_rebalancing || !is_automatic;
+            is_pending.then(|| format!("rebalancing; {}", copying(document))).into_iter().collect()
+        }
         Command::Undrain { .. } | Command::Set { .. } => Vec::new(),
     }
 }

@@ -1,4 +1,4 @@
-//! `quorate node safe-to-stop`: whether the cluster keeps its quorum without this node.
+//! `quorate node safe-to-stop`: whether the cluster keeps its quorum and its rows without this node.
 
 use std::time::Duration;
 
@@ -7,6 +7,7 @@ use exit::{Code, Exit};
 use tokio::time::{Instant, sleep};
 use units::parse_duration;
 
+use crate::api::status::{Redundancy, StatusDocument};
 use crate::local_node::LocalNode;
 use crate::status;
 
@@ -22,28 +23,39 @@ pub struct SafeToStopOptions {
 }
 
 /// Checks whether this node can be stopped. Fails with [`Code::NotReady`] if a journal would lose
-/// its quorum without the node, or if the node does not answer.
+/// its quorum or some rows their last reachable copy without the node, or if the node does not answer.
 pub async fn run(options: SafeToStopOptions) -> Result<(), Exit> {
     let begun = Instant::now();
     loop {
         let document = status::fetch(&options.node.running()?.http_addr).await?;
-        let reachable = document.nodes.iter().filter(|node| node.state != "unreachable");
-        let reachable: Vec<u64> = reachable.map(|node| node.node_id.into()).collect();
-        let own = u64::from(document.node_id);
-        let needing = document.journals.iter().find(|one| is_needed(own, &one.voters, &reachable));
-        let Some(journal) = needing else { return Ok(()) };
+        let Some(message) = objection(&document) else { return Ok(()) };
         if options.wait.is_none_or(|wait| begun.elapsed() >= wait) {
-            let down = journal.voters.iter().filter(|voter| !reachable.contains(voter));
-            let down: Vec<String> = down.map(u64::to_string).collect();
-            let message = format!(
-                "journal {} would lose its quorum without node {own}; unreachable voters: {}",
-                journal.journal,
-                down.join(", ")
-            );
             return Err(Exit::new(Code::NotReady, message));
         }
         sleep(POLL_INTERVAL).await;
     }
+}
+
+/// Why the node should not stop now.
+fn objection(document: &StatusDocument) -> Option<String> {
+    let reachable = document.nodes.iter().filter(|node| node.state != "unreachable");
+    let reachable: Vec<u64> = reachable.map(|node| node.node_id.into()).collect();
+    let own = u64::from(document.node_id);
+    let needing = document.journals.iter().find(|one| is_needed(own, &one.voters, &reachable));
+    if let Some(journal) = needing {
+        let down = journal.voters.iter().filter(|voter| !reachable.contains(voter));
+        let down: Vec<String> = down.map(u64::to_string).collect();
+        return Some(format!(
+            "journal {} would lose its quorum without node {own}; unreachable voters: {}",
+            journal.journal,
+            down.join(", ")
+        ));
+    }
+    // As for the quorum, waiting helps only if a node is down and the cluster still works.
+    let Redundancy { voters_available, voters_wanted, copies_wanted, .. } = document.redundancy;
+    let slots = document.sole_slots;
+    (slots > 0 && copies_wanted > 1 && voters_available > voters_wanted / 2)
+        .then(|| format!("node {own} has the only reachable copy of {slots} slots"))
 }
 
 /// Whether node `own` should wait before it stops. That is the case if stopping now would cost the

@@ -90,13 +90,13 @@ fn show_json(entries: &impl serde::Serialize) {
 fn show_nodes(document: &StatusDocument) {
     let width = document.nodes.iter().map(|one| one.node_id.to_string().len()).fold(4, usize::max);
     println!(
-        "{:>width$}  {:<11}  {:<8}  {:<7}  {:<5}  {:<21}  {:<24}  {:<9}  leads",
+        "{:>width$}  {:<11}  {:<8}  {:<7}  {:<9}  {:<21}  {:<24}  {:<9}  leads",
         "node", "state", "status", "role", "rows", "sql", "locality", "clock"
     );
     for node in &document.nodes {
         let leads: Vec<String> = node.leads.iter().map(u32::to_string).collect();
         println!(
-            "{:>width$}  {:<11}  {:<8}  {:<7}  {:<5}  {:<21}  {:<24}  {:<9}  {}",
+            "{:>width$}  {:<11}  {:<8}  {:<7}  {:<9}  {:<21}  {:<24}  {:<9}  {}",
             node.node_id,
             node.state,
             node.lifecycle.name(),
@@ -107,6 +107,10 @@ fn show_nodes(document: &StatusDocument) {
             node.clock_bound_ms.map(|bound| format!("±{bound:.1} ms")).unwrap_or_default(),
             leads.join(" ")
         );
+    }
+    for node in document.nodes.iter().filter(|one| one.slots_to_copy + one.slots_to_drop > 0) {
+        let (id, copy, drop) = (node.node_id, node.slots_to_copy, node.slots_to_drop);
+        println!("node {id} has {copy} slots to copy and {drop} to drop");
     }
     let spare = document.fault_tolerance.max_node_failures_without_losing_availability;
     println!("node failures tolerated: {spare}");
@@ -196,6 +200,8 @@ fn show(document: &StatusDocument, json: bool) {
             redundancy.copies_wanted
         );
     }
+    let moving = if document.is_rebalancing { ", rebalancing" } else { "" };
+    println!("placement      {}{moving}", document.placement.name());
     println!("backup         {}", document.backup);
     println!("data           {}", document.data_dir);
     println!("cluster        {}", document.cluster_id);

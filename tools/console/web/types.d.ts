@@ -44,6 +44,11 @@ export interface NodeEntry {
   standing: string;
   version: string;
   leads: number[];
+  share: string;
+  /** Nodes of earlier releases send none of these three. */
+  slots?: number;
+  slots_to_copy?: number;
+  slots_to_drop?: number;
   problem: string | null;
   relayed_through: number | null;
   round_trip_ms: number | null;
@@ -92,6 +97,9 @@ export interface Status {
     max_node_failures_without_losing_availability: number;
     max_node_failures_without_losing_data: number;
   };
+  /** Nodes of earlier releases send neither. */
+  placement?: "auto" | "manual";
+  is_rebalancing?: boolean;
   nodes: NodeEntry[];
   journals: Journal[];
   messages: string[];

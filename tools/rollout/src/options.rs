@@ -69,6 +69,7 @@ pub const CLASSES: &[(&str, Class)] = &[
     ("query-memory", Class::Tuning),
     ("reach", Class::Tuning),
     ("repair-after", Class::Tuning),
+    ("copy-after", Class::Tuning),
     ("row-cache", Class::Tuning),
     ("slow-query", Class::Tuning),
     ("transaction-memory", Class::Tuning),

@@ -207,9 +207,11 @@ fn assign_id(
     if known.is_none() && snapshot.present().count() >= NODES_MAX {
         return refused(format!("a cluster has at most {NODES_MAX} nodes"));
     }
+    let mut record = request.record(node);
+    record.wanted = crate::placer::slots_at_join(snapshot, &record);
     // Rewrite the unchanged settings row too, so that this join conflicts with a concurrent
     // activation of a new cluster version, which also writes that row.
-    Ok((vec![request.record(node).write(), snapshot.settings.write()], node))
+    Ok((vec![record.write(), snapshot.settings.write()], node))
 }
 
 #[cfg(test)]

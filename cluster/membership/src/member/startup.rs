@@ -39,6 +39,7 @@ use crate::heartbeat::Heartbeats;
 use crate::join::JoinService;
 use crate::moves::TransferService;
 use crate::placement::reconciler::Reconciler;
+use crate::placer::Placer;
 use crate::platform::{Folder, open_storage};
 use crate::quorum::QuorumMonitor;
 use crate::recovery::RecoveryService;
@@ -268,6 +269,7 @@ impl Startup {
                 identity,
                 config.finalize_after,
             ),
+            placer: Placer::new(context.clone(), changes.clone(), config.copy_after),
             quorum: QuorumMonitor::new(context.clone()),
             disk: DiskMonitor::new(context.clone(), config.min_election_timeout),
             clock_sync: self.clock_sync.clone(),
@@ -336,6 +338,7 @@ impl Startup {
     fn spawn_tasks(&self, member: &Member) {
         runtime::spawn(member.versions.clone().run());
         runtime::spawn(self.heartbeats.clone().run());
+        runtime::spawn(member.placer.clone().run());
         runtime::spawn(member.disk.clone().run());
         if let Some(sync) = self.clock_sync.clone() {
             sync.connect(member.journals().clone());

@@ -71,7 +71,8 @@ impl Reconciler {
         let mut observed_at = Instant::now();
         loop {
             let now = Instant::now();
-            self.observe_heartbeats(now - std::mem::replace(&mut observed_at, now));
+            let elapsed = now - std::mem::replace(&mut observed_at, now);
+            observe_heartbeats(&context, &mut self.detector, elapsed);
             for journal in context.journal_ids() {
                 if context.journals.leader(journal) == own
                     && let Err(error) = self.reconcile(journal).await
@@ -94,18 +95,6 @@ impl Reconciler {
             }
             tokio::time::sleep(INTERVAL).await;
         }
-    }
-
-    fn observe_heartbeats(&mut self, elapsed: Duration) {
-        let context = &*self.context;
-        let has_quorum =
-            context.journal_ids().any(|journal| quorum::has_quorum_in(context, journal));
-        // Leave joining nodes out of failure detection, because they answer no heartbeats while
-        // they copy rows.
-        let mut nodes = context.membership.nodes();
-        nodes.retain(|one| one.state != NodeState::Joining);
-        let answers = nodes.iter().map(|one| (one.node, last_answer(context, one.node)));
-        self.detector.observe(elapsed, has_quorum, answers);
     }
 
     fn silent_voters(&self, status: &GroupStatus) -> BTreeSet<u64> {
@@ -161,6 +150,7 @@ impl Reconciler {
             status: &status,
             nodes: &membership.all(),
             settings: &settings,
+            preferred: settings.voters.get(journal.0 as usize).map_or(&[], Vec::as_slice),
             home: home.or(writing.as_ref()).map(String::as_str),
             may_lead: &|node| heartbeats.may_lead(node),
             is_reachable: &|node| membership.is_reachable(node),
@@ -193,7 +183,8 @@ impl Reconciler {
         ephemeral.map(|one| one.node).find(is_dead)
     }
 
-    /// Finds a node that is being decommissioned, is dead, and is no longer a voter.
+    /// Finds a node that is being decommissioned, is dead, and is needed neither as a voter nor for
+    /// its rows.
     fn find_dead_node(&mut self, now: Instant) -> Option<u32> {
         let membership = &self.context.membership;
         let mut nodes = membership.nodes();
@@ -201,11 +192,25 @@ impl Reconciler {
         let since = |node| self.unreachable_since.get(&node).copied().unwrap_or(now);
         self.unreachable_since = nodes.iter().map(|one| (one.node, since(one.node))).collect();
         let dead = self.unreachable_since.iter().filter(|(_, since)| now - **since >= DEAD_AFTER);
-        dead.map(|(node, _)| *node).find(|node| self.context.is_non_voter(*node))
+        dead.map(|(node, _)| *node).find(|node| self.context.can_do_without(*node))
     }
 }
 
-fn last_answer(context: &Context, node: u32) -> Answer {
+pub(crate) fn observe_heartbeats(
+    context: &Context,
+    detector: &mut FailureDetector,
+    elapsed: Duration,
+) {
+    let has_quorum = context.journal_ids().any(|journal| quorum::has_quorum_in(context, journal));
+    // Leave joining nodes out of failure detection, because they answer no heartbeats while
+    // they copy rows.
+    let mut nodes = context.membership.nodes();
+    nodes.retain(|one| one.state != NodeState::Joining);
+    let answers = nodes.iter().map(|one| (one.node, last_answer(context, one.node)));
+    detector.observe(elapsed, has_quorum, answers);
+}
+
+pub(crate) fn last_answer(context: &Context, node: u32) -> Answer {
     match context.heartbeats.disk_health(node) {
         // This node never counts itself as failed. If its disk fails, it transfers its leadership,
         // and the new leader gives its place as a voter to another node.

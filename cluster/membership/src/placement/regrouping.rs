@@ -24,15 +24,30 @@ impl Placement<'_> {
     /// too. `lower` holds the leaders of the lower-numbered journals, in order.
     pub fn group_leader(&self, lower: impl IntoIterator<Item = Option<u64>>) -> Option<u64> {
         let own_rank = self.leader_rank(self.own)?;
+        let mut first = None;
         for leader in lower {
             // Leave this journal's leader in place until the lower-numbered journal has a leader.
             let leader = leader?;
-            if self.leader_rank(leader) == Some(own_rank) {
+            first.get_or_insert(leader);
+            if self.leader_rank(leader) == Some(own_rank) && self.is_preferred(leader) {
                 let member = self.status.members.iter().find(|member| member.node == leader)?;
                 return self.can_take_over(member).then_some(leader);
             }
         }
-        None
+        // No such node is meant to vote here, so lead from the zone of journal 0's leader.
+        let locality = |node: u64| {
+            self.nodes.iter().find(|one| u64::from(one.node) == node).map(|one| &one.locality)
+        };
+        let zone = locality(first?);
+        if self.preferred.is_empty() || locality(self.own) == zone {
+            return None;
+        }
+        let voters = self.status.members.iter().filter(|member| self.can_take_over(member));
+        voters.map(|member| member.node).find(|node| {
+            self.is_preferred(*node)
+                && self.leader_rank(*node) == Some(own_rank)
+                && locality(*node) == zone
+        })
     }
 }
 
@@ -81,6 +96,7 @@ mod tests {
             GroupStatus { leader: Some(1), term: 1, members, is_changing: false, is_joint: false };
         let placement = Placement {
             own: 1,
+            preferred: &[],
             status: &status,
             nodes: &nodes,
             settings: &ClusterSettings::default(),

@@ -39,6 +39,7 @@ impl Journal {
     fn step(&self) -> Step {
         let placement = Placement {
             own: 1,
+            preferred: self.settings.voters.first().map_or(&[], Vec::as_slice),
             status: &self.status,
             nodes: &self.nodes,
             settings: &self.settings,
@@ -97,6 +98,14 @@ fn returning_node_becomes_a_voter_only_to_improve_zone_diversity() {
     assert_eq!(journal.after(&[2], Silent), [1, 3, 4]);
     assert_eq!(journal.after(&[2], Recovering), [1, 3, 4]);
     assert_eq!(journal.after(&[2], Live), [1, 2, 3]);
+}
+
+#[test]
+fn leader_keeps_its_vote_until_a_preferred_voter_takes_over() {
+    let mut journal = Journal::new("abcabc", 3, &[1, 2, 3]);
+    journal.settings.voters = vec![vec![4, 5, 6]];
+    assert_eq!(journal.after(&[], Live), [1, 5, 6]);
+    assert_eq!(journal.step(), Step::TransferLeader(5));
 }
 
 #[test]

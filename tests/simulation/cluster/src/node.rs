@@ -178,6 +178,7 @@ async fn open(setup: &Arc<Setup>, services: Services) -> Result<Opened, Exit> {
         storage,
         min_election_timeout: Duration::ZERO,
         repair_after: Duration::from_nanos(setup.plan.repair_after),
+        copy_after: Duration::from_nanos(setup.plan.repair_after * 4 / 3),
         is_ephemeral: false,
         finalize_after: None,
         max_journal_retention: setup.plan.journal_retention_bytes,

@@ -279,7 +279,10 @@ impl Progress {
             }
             Step::SetVoters => {
                 let journal_replicas = Some(world.plan.voters);
-                self.submit(world, Command::Set { journal_replicas, leader_regions: None })
+                self.submit(
+                    world,
+                    Command::Set { journal_replicas, leader_regions: None, placement: None },
+                )
             }
             Step::Drain(index) => {
                 let node = world.machines[index].id();

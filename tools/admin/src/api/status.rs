@@ -7,7 +7,7 @@ use archive::service as backup;
 use membership::cluster_version::VersionStatus;
 use membership::disk::DiskHealth;
 use membership::fault_tolerance::FaultTolerance;
-use membership::{ClusterSettings, NodeState, Role};
+use membership::{ClusterSettings, NodeState, PlacementMode, Role};
 use serde::{Deserialize, Serialize};
 
 pub use self::disk::DiskStatus;
@@ -50,6 +50,15 @@ pub struct StatusDocument {
     #[serde(default)]
     pub redundancy: Redundancy,
     pub settings: ClusterSettings,
+    /// Who decides which node stores which rows.
+    #[serde(default)]
+    pub placement: PlacementMode,
+    /// Whether slots are moving between nodes, or are about to.
+    #[serde(default)]
+    pub is_rebalancing: bool,
+    /// The number of slots that the placer gave to this node and that no other reachable node holds.
+    #[serde(default)]
+    pub sole_slots: usize,
     /// This node's view of the membership table.
     pub nodes: Vec<NodeEntry>,
     pub journals: Vec<JournalEntry>,
@@ -79,9 +88,18 @@ pub struct NodeEntry {
     pub problem: Option<String>,
     /// If the direct link to this node is down, the id of the node that relays traffic to it.
     pub relayed_through: Option<u64>,
-    /// The node's storage shard: `all`, `none`, or `K/N`.
+    /// The rows that the node holds: `all`, `none`, `K/N` or `N slots`.
     #[serde(default)]
     pub share: String,
+    /// The number of slots that the node holds.
+    #[serde(default)]
+    pub slots: usize,
+    /// The slots that the node has yet to copy from other nodes.
+    #[serde(default)]
+    pub slots_to_copy: usize,
+    /// The slots that the node keeps only until other nodes have copied them.
+    #[serde(default)]
+    pub slots_to_drop: usize,
     /// The health of the node's disk. `None` while the node does not answer heartbeats.
     #[serde(default)]
     pub disk: Option<DiskHealth>,

@@ -1,4 +1,4 @@
-// Topology: regions, leaders, round-trip times, clocks, standbys and query processors.
+// Topology: regions, leaders, placement, round-trip times, clocks, standbys and query processors.
 
 /** @import { Cluster, Member } from "../cluster.js" */
 /** @import { Column } from "../table.js" */
@@ -23,6 +23,7 @@ export function topologyPage() {
       render(
         element,
         h("div", { class: "regions" }, ...all.flatMap((cluster) => regions(cluster, snapshot))),
+        first.members.length > 1 && placement(first, scope),
         replication(snapshot),
         h(
           "div",
@@ -65,6 +66,28 @@ function nodeBox(node) {
     h("p", { class: "muted" }, [entry.role, node.zone && `zone ${node.zone}`, entry.sql_addr].filter(Boolean).join(" · ")),
     h("p", {}, node.isUp ? leads : (entry.problem ?? "The process is not running")),
   );
+}
+
+/**
+ * @param {Cluster} cluster
+ * @param {string} scope
+ */
+function placement(cluster, scope) {
+  const { status } = cluster.view;
+  /** @param {number | undefined} slots */
+  const pending = (slots) => (slots ? badge(`${slots} slots`, "warning") : null);
+  /** @type {Column<Member>[]} */
+  const columns = [
+    ["Node", nodeName],
+    ["Zone", (node) => node.zone || null],
+    ["Rows", (node) => node.entry.share],
+    ["To copy", (node) => pending(node.entry.slots_to_copy), "number"],
+    ["To drop", (node) => pending(node.entry.slots_to_drop), "number"],
+    ["Votes in", (node) => status.journals.filter((one) => one.voters.includes(node.entry.node_id)).map((one) => one.journal).join(", ") || null],
+  ];
+  const mode = status.placement === "auto" ? "automatically" : "manually";
+  const note = `The 256 slots of rows${scope} are placed ${mode}${status.is_rebalancing ? "; rebalancing" : ""}`;
+  return card("Placement", note, table("placement", columns, cluster.members));
 }
 
 /** @param {Snapshot} snapshot */

@@ -1,7 +1,7 @@
 //! Compares the available voters and row replicas with the numbers that the cluster should have.
 
 use membership::NodeRecord;
-use membership::fault_tolerance::minimum_replicas;
+use membership::fault_tolerance::{minimum_replicas, minimum_wanted_replicas};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,7 +31,7 @@ impl Redundancy {
             voters_available: available.min().unwrap_or(voters_wanted),
             voters_wanted,
             copies_available: minimum_replicas(working),
-            copies_wanted: minimum_replicas(nodes).min(replicas),
+            copies_wanted: minimum_wanted_replicas(nodes).min(replicas),
         }
     }
 

@@ -1,0 +1,201 @@
+//! Assigns each slot's copies to nodes, starting from the current assignment.
+//!
+//! | order | goal | change |
+//! | --- | --- | --- |
+//! | 1 | repair | a slot with too few copies gets more, and a dead node's copies go to live nodes |
+//! | 2 | spread | a copy goes to a region, or else a zone, that has fewer copies of the slot |
+//! | 3 | balance | a copy goes to a node with at least two slots fewer, if the spread is no worse |
+//!
+//! Each change improves one goal and harms no earlier one, so the process ends.
+
+use std::cmp::Reverse;
+
+use protocol::slots::SlotSet;
+use protocol::storage_shard::SLOTS;
+
+use super::{Health, Node};
+
+struct Candidate {
+    /// The indexes of the first nodes in the same region and in the same zone.
+    region: usize,
+    zone: usize,
+    is_dead: bool,
+    held: SlotSet,
+    /// The slots that may be assigned to the node.
+    accepts: SlotSet,
+    assigned: SlotSet,
+    load: usize,
+}
+
+struct Assignment {
+    nodes: Vec<Candidate>,
+    /// For each slot, the indexes of the nodes that it is assigned to.
+    holders: Vec<Vec<usize>>,
+}
+
+/// Whether `node` is one of several nodes with slots in a zone that has failed as a whole. Such a
+/// zone usually returns, and the other zones may have no room for its rows.
+fn is_in_failed_zone(node: &Node, nodes: &[&Node]) -> bool {
+    let zone = || nodes.iter().filter(|other| other.record.locality == node.record.locality);
+    zone().all(|other| !other.is_live())
+        && zone().filter(|other| !other.record.assigned_slots().is_empty()).count() > 1
+}
+
+/// Returns the slots of each of `nodes`. Spreads and balances only if `may_optimize` is set.
+pub(super) fn assign(nodes: &[&Node], copies: usize, may_optimize: bool) -> Vec<SlotSet> {
+    let mut assignment = Assignment::current(nodes);
+    for slot in SlotSet::ALL.iter() {
+        assignment.repair(slot, copies);
+    }
+    if may_optimize {
+        SlotSet::ALL.iter().for_each(|slot| while assignment.spread(slot) {});
+        while assignment.balance() {}
+    }
+    assignment.nodes.iter().map(|node| node.assigned).collect()
+}
+
+impl Assignment {
+    fn current(nodes: &[&Node]) -> Assignment {
+        let holders = vec![Vec::new(); SLOTS.into()];
+        let mut assignment = Assignment { nodes: Vec::new(), holders };
+        for (index, node) in nodes.iter().enumerate() {
+            let (locality, held) = (&node.record.locality, node.record.kept_slots());
+            let localities = || nodes.iter().map(|other| &other.record.locality);
+            let fits = if node.has_room { SlotSet::ALL } else { held };
+            assignment.nodes.push(Candidate {
+                region: localities().position(|one| one.region == locality.region).unwrap_or(index),
+                zone: localities().position(|one| one == locality).unwrap_or(index),
+                is_dead: node.health == Health::Dead && !is_in_failed_zone(node, nodes),
+                held,
+                accepts: if node.is_live() { fits } else { SlotSet::NONE },
+                assigned: SlotSet::NONE,
+                load: 0,
+            });
+            (node.record.assigned_slots() & fits)
+                .iter()
+                .for_each(|slot| assignment.add(slot, index));
+        }
+        assignment
+    }
+
+    fn add(&mut self, slot: u8, node: usize) {
+        self.holders[usize::from(slot)].push(node);
+        self.nodes[node].assigned.insert(slot);
+        self.nodes[node].load += 1;
+    }
+
+    fn remove(&mut self, slot: u8, node: usize) {
+        self.holders[usize::from(slot)].retain(|holder| *holder != node);
+        self.nodes[node].assigned.remove(slot);
+        self.nodes[node].load -= 1;
+    }
+
+    fn transfer(&mut self, slot: u8, from: usize, to: usize) {
+        self.remove(slot, from);
+        self.add(slot, to);
+    }
+
+    fn holders(&self, slot: u8) -> &[usize] {
+        &self.holders[usize::from(slot)]
+    }
+
+    /// How many copies of `slot` are in the region and in the zone of `node`, not counting the copy
+    /// on `except` or those on dead nodes.
+    fn neighbours(&self, slot: u8, node: usize, except: usize) -> (usize, usize) {
+        let node = &self.nodes[node];
+        let others = self.holders(slot).iter().filter(|holder| **holder != except);
+        let others = others.map(|holder| &self.nodes[*holder]).filter(|other| !other.is_dead);
+        others.fold((0, 0), |(in_region, in_zone), other| {
+            (
+                in_region + usize::from(other.region == node.region),
+                in_zone + usize::from(other.zone == node.zone),
+            )
+        })
+    }
+
+    /// The best node for another copy of `slot`, if it replaces the copy on `replaced`.
+    fn receiver(&self, slot: u8, replaced: Option<usize>) -> Option<usize> {
+        let can = |(_, node): &(usize, &Candidate)| {
+            node.accepts.contains(slot) && !node.assigned.contains(slot)
+        };
+        let best = self.nodes.iter().enumerate().filter(can).min_by_key(|(index, node)| {
+            let neighbours = self.neighbours(slot, *index, replaced.unwrap_or(*index));
+            (neighbours, !node.held.contains(slot), node.load)
+        });
+        best.map(|(index, _)| index)
+    }
+
+    /// The holder of `slot` whose copy is worth least.
+    fn worst_holder(&self, slot: u8) -> Option<usize> {
+        self.holders(slot).iter().copied().max_by_key(|index| {
+            let node = &self.nodes[*index];
+            let neighbours = self.neighbours(slot, *index, *index);
+            (node.is_dead, neighbours, !node.held.contains(slot), node.load, *index)
+        })
+    }
+
+    fn repair(&mut self, slot: u8, copies: usize) {
+        let alive = |all: &Assignment| {
+            all.holders(slot).iter().filter(|holder| !all.nodes[**holder].is_dead).count()
+        };
+        while alive(self) < copies
+            && let Some(receiver) = self.receiver(slot, None)
+        {
+            self.add(slot, receiver);
+        }
+        while self.holders(slot).len() > copies
+            && let Some(worst) = self.worst_holder(slot)
+        {
+            self.remove(slot, worst);
+        }
+    }
+
+    /// Moves one copy of `slot` if that improves its spread. Returns whether it did.
+    fn spread(&mut self, slot: u8) -> bool {
+        let improvement = |from: &usize| {
+            let now = self.neighbours(slot, *from, *from);
+            if now == (0, 0) {
+                return None;
+            }
+            let to = self.receiver(slot, Some(*from))?;
+            (self.neighbours(slot, to, *from) < now).then_some((now, *from, to))
+        };
+        let best =
+            self.holders(slot).iter().filter_map(improvement).max_by_key(|(now, from, _)| {
+                let donor = &self.nodes[*from];
+                (*now, !donor.held.contains(slot), donor.load, *from)
+            });
+        best.map(|(_, from, to)| self.transfer(slot, from, to)).is_some()
+    }
+
+    /// The slot whose move from `from` to `to` wastes least copying and does not harm the spread.
+    fn movable(&self, from: usize, to: usize) -> Option<u8> {
+        let (donor, receiver) = (&self.nodes[from], &self.nodes[to]);
+        let possible = (donor.assigned & receiver.accepts) - receiver.assigned;
+        let keeps_spread =
+            |slot: &u8| self.neighbours(*slot, to, from) <= self.neighbours(*slot, from, from);
+        let by_cost = [possible & receiver.held, possible - donor.held, possible];
+        by_cost.into_iter().find_map(|slots| slots.iter().find(keeps_spread))
+    }
+
+    /// Moves copies from the fullest nodes to the emptiest. Returns whether it moved any.
+    fn balance(&mut self) -> bool {
+        let mut donors: Vec<usize> = (0..self.nodes.len()).collect();
+        let (mut receivers, mut has_moved) = (donors.clone(), false);
+        while let Some(from) =
+            donors.iter().copied().min_by_key(|node| Reverse(self.nodes[*node].load))
+        {
+            receivers.sort_by_key(|node| (self.nodes[*node].load, *node));
+            let is_emptier = |to: &&usize| self.nodes[**to].load + 1 < self.nodes[from].load;
+            let mut emptier = receivers.iter().take_while(is_emptier);
+            match emptier.find_map(|to| Some((self.movable(from, *to)?, *to))) {
+                Some((slot, to)) => {
+                    self.transfer(slot, from, to);
+                    has_moved = true;
+                }
+                None => donors.retain(|node| *node != from),
+            }
+        }
+        has_moved
+    }
+}

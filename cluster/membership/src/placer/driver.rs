@@ -1,0 +1,208 @@
+//! Observes the nodes, and commits the placer's plans while this node leads journal 0.
+//!
+//! Every node observes, so a new leader already knows how long a node has been silent.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use protocol::{JournalId, Timestamp};
+use tokio::time::Instant;
+
+use super::{Cluster, Health, Node, Plan, has_history};
+use crate::changes::MembershipChanges;
+use crate::disk::DiskHealth;
+use crate::member::Context;
+use crate::placement::failure_detector::{Answer, FailureDetector, Liveness};
+use crate::placement::reconciler::{last_answer, observe_heartbeats};
+use crate::view::MembershipSnapshot;
+use crate::{NodeRecord, NodeState};
+
+const INTERVAL: Duration = Duration::from_millis(250);
+/// Slots are balanced once no node has joined for this long, so that each moves only once.
+const JOIN_PAUSE: Duration = Duration::from_secs(3);
+/// The longest wait for a node that has begun to join.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
+/// The longest time for which a node gets no slots after it was short of space. Cancelling its gain
+/// frees space, and it would otherwise fill its disk again at once.
+const SPACE_BACKOFF: Duration = Duration::from_secs(300);
+
+/// Runs automatic placement on one node.
+pub struct Placer {
+    context: Arc<Context>,
+    changes: Arc<MembershipChanges>,
+    space_backoff: Duration,
+    history: Mutex<History>,
+    /// The last plan and its inputs, which rarely change.
+    last_plan: Mutex<Option<(Cluster, Plan)>>,
+}
+
+struct History {
+    detector: FailureDetector,
+    /// For each node: whether it is still joining, and since when that has been so.
+    joins: BTreeMap<u32, (bool, Instant)>,
+    short_of_space_at: BTreeMap<u32, Instant>,
+}
+
+/// The oldest timestamp at which any node may still read.
+fn oldest_read(context: &Context, snapshot: &MembershipSnapshot) -> Timestamp {
+    let retention = context.storage.options().retention_nanos;
+    let responses = snapshot.present().filter_map(|one| context.heartbeats.last_response(one.node));
+    let pins = responses.filter_map(|response| response.heartbeat.oldest_snapshot);
+    pins.fold(context.clock.now().earliest.minus_nanos(retention), Timestamp::min)
+}
+
+/// The cluster according to the last heartbeats alone, in which no node counts as dead.
+fn observe(context: &Context, snapshot: &MembershipSnapshot) -> Cluster {
+    let oldest_read = oldest_read(context, snapshot);
+    // A node that is starting may list slots that it has lost in a resync. A slow disk also keeps
+    // a node from leading, but does not put its slots in doubt.
+    let is_in_service = |node| {
+        let heartbeats = &context.heartbeats;
+        heartbeats.may_lead(node) || heartbeats.disk_health(node) == Some(DiskHealth::Slow)
+    };
+    let node = |record: &NodeRecord| Node {
+        record: record.clone(),
+        health: match last_answer(context, record.node) {
+            Answer::Healthy => Health::Live,
+            Answer::CannotWrite | Answer::Missing => Health::Late,
+        },
+        is_reachable: context.membership.is_reachable(record.node),
+        has_room: true,
+        has_history: has_history(record, oldest_read) && is_in_service(record.node),
+    };
+    Cluster {
+        nodes: snapshot.present().map(node).collect(),
+        copies: snapshot.settings.journal_replicas as usize,
+        journals: context.journal_ids().count(),
+        voters: snapshot.settings.voters.clone(),
+        is_growing: false,
+        mutation: context.hooks.mutation(),
+    }
+}
+
+/// Whether the rows of the leaving node `node` have enough copies elsewhere.
+pub(crate) fn may_remove(context: &Context, snapshot: &MembershipSnapshot, node: u32) -> bool {
+    let cluster = observe(context, snapshot);
+    let Some(leaving) = cluster.nodes.iter().find(|one| one.record.node == node) else {
+        return true;
+    };
+    if snapshot.settings.is_automatic() && leaving.record.is_placed() {
+        return cluster.may_remove(leaving);
+    }
+    // Nothing copies this node's rows. If slots have ever moved, the other copies may have been
+    // dropped since the node began to leave.
+    let others = snapshot.present().filter(|one| one.state.is_established());
+    others.fold(leaving.record.kept_slots(), |rest, one| rest - one.kept_slots()).is_empty()
+        || leaving.record.wanted.is_none() && snapshot.present().all(|one| one.wanted.is_none())
+}
+
+impl Placer {
+    pub(crate) fn new(
+        context: Arc<Context>,
+        changes: Arc<MembershipChanges>,
+        copy_after: Duration,
+    ) -> Arc<Placer> {
+        let history = Mutex::new(History {
+            detector: FailureDetector::new(copy_after),
+            joins: BTreeMap::new(),
+            short_of_space_at: BTreeMap::new(),
+        });
+        let space_backoff = copy_after.min(SPACE_BACKOFF);
+        Arc::new(Placer { context, changes, space_backoff, history, last_plan: Mutex::default() })
+    }
+
+    /// Whether slots are moving, or will move once the joins pause.
+    pub fn is_rebalancing(&self) -> bool {
+        let snapshot = self.context.membership.snapshot();
+        snapshot.settings.is_automatic() && {
+            let cluster = Cluster { is_growing: false, ..self.cluster(&snapshot) };
+            cluster.has_moves() || !self.plan(cluster).is_empty()
+        }
+    }
+
+    fn cluster(&self, snapshot: &MembershipSnapshot) -> Cluster {
+        let (mut cluster, history) = (observe(&self.context, snapshot), self.history.lock());
+        for node in &mut cluster.nodes {
+            let id = node.record.node;
+            node.has_room = !history.short_of_space_at.contains_key(&id);
+            node.health = match (history.detector.liveness(id), node.health) {
+                (Liveness::Silent | Liveness::Recovering, Health::Late) => Health::Dead,
+                (Liveness::Silent | Liveness::Recovering, _) => Health::Late,
+                (Liveness::Live | Liveness::Late, health) => health,
+            };
+            let is_joining = node.record.state == NodeState::Joining;
+            let pause = if is_joining { JOIN_TIMEOUT } else { JOIN_PAUSE };
+            let seen = history.joins.get(&id).filter(|(was_joining, _)| *was_joining == is_joining);
+            cluster.is_growing |=
+                node.record.is_placed() && seen.is_none_or(|(_, since)| since.elapsed() < pause);
+        }
+        cluster
+    }
+
+    fn plan(&self, cluster: Cluster) -> Plan {
+        let mut last = self.last_plan.lock();
+        last.take_if(|(inputs, _)| *inputs != cluster);
+        let (_, plan) = last.get_or_insert_with(|| {
+            let plan = cluster.plan();
+            (cluster, plan)
+        });
+        plan.clone()
+    }
+
+    fn plan_for(&self, snapshot: &MembershipSnapshot) -> Plan {
+        match snapshot.settings.is_automatic() {
+            true => self.plan(self.cluster(snapshot)),
+            false => Plan::default(),
+        }
+    }
+
+    fn record_history(&self, elapsed: Duration) {
+        let (history, now) = (&mut *self.history.lock(), Instant::now());
+        observe_heartbeats(&self.context, &mut history.detector, elapsed);
+        history.short_of_space_at.retain(|_, at| now - *at < self.space_backoff);
+        let before = std::mem::take(&mut history.joins);
+        for NodeRecord { node, state, .. } in self.context.membership.nodes() {
+            let is_joining = state == NodeState::Joining;
+            let known = before.get(&node).filter(|(was_joining, _)| *was_joining == is_joining);
+            history.joins.insert(node, known.copied().unwrap_or((is_joining, now)));
+            let disk = self.context.heartbeats.disk_health(node);
+            if matches!(disk, Some(DiskHealth::LowSpace | DiskHealth::Full)) {
+                history.short_of_space_at.insert(node, now);
+            }
+        }
+    }
+
+    async fn commit_plan(&self) {
+        let committed = self.changes.transact(|table| {
+            let plan = self.plan_for(table);
+            let count = |one: &NodeRecord| (one.node, one.assigned_slots().len());
+            let assigned: Vec<_> = plan.records.iter().map(count).collect();
+            Ok((plan.writes(table), assigned))
+        });
+        match committed.await {
+            Ok(assigned) => tracing::info!(?assigned, "changed the placement"),
+            Err(reason) => tracing::info!(%reason, "could not change the placement; retrying"),
+        }
+    }
+
+    /// Runs until the process ends. Sleeps while the cluster has only this node.
+    pub(crate) async fn run(self: Arc<Self>) {
+        let Context { membership, journals, .. } = &*self.context;
+        // The wait cannot fail, because `membership` owns the channel's sender.
+        let _ = membership.subscribe().wait_for(|_| membership.is_multi_node()).await;
+        let mut observed_at = Instant::now();
+        loop {
+            let now = Instant::now();
+            self.record_history(now - std::mem::replace(&mut observed_at, now));
+            if journals.leader(JournalId(0)) == Some(membership.node_id().into())
+                && self.changes.is_enabled()
+                && !self.plan_for(&membership.snapshot()).is_empty()
+            {
+                self.commit_plan().await;
+            }
+            tokio::time::sleep(INTERVAL).await;
+        }
+    }
+}

@@ -1,0 +1,322 @@
+//! Tests of the placer against nodes that copy and drop as they are told.
+//!
+//! Checks: P2, P4, P5
+
+use protocol::slots::HeldSlots;
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+
+use super::*;
+use crate::{Locality, PlacementMode, Role};
+
+impl Cluster {
+    /// A cluster whose nodes hold every slot. `zones` has one letter for each node.
+    fn of(zones: &str, copies: usize) -> Cluster {
+        let mut cluster = Cluster {
+            nodes: Vec::new(),
+            copies,
+            journals: 4,
+            voters: Vec::new(),
+            is_growing: false,
+            mutation: None,
+        };
+        zones.chars().for_each(|zone| cluster.join("r", zone, None));
+        cluster
+    }
+
+    fn join(&mut self, region: &str, zone: char, wanted: Option<SlotSet>) {
+        let node = self.nodes.last().map_or(1, |last| last.record.node + 1);
+        let locality = Locality { region: region.to_owned(), zone: zone.to_string() };
+        let held = wanted.map(|_| HeldSlots::default());
+        let record = NodeRecord { node, locality, wanted, held, ..NodeRecord::default() };
+        let health = Health::Live;
+        self.nodes.push(Node {
+            record,
+            health,
+            is_reachable: true,
+            has_room: true,
+            has_history: true,
+        });
+    }
+
+    fn grown(mut self, zones: &str) -> Cluster {
+        zones.chars().for_each(|zone| self.join("r", zone, Some(SlotSet::NONE)));
+        self
+    }
+
+    /// Commits one plan, and checks that each copy that it drops has enough live copies elsewhere.
+    fn step(&mut self) -> bool {
+        let (plan, mut dropped) = (self.plan(), SlotSet::NONE);
+        for record in &plan.records {
+            let node = self.nodes.iter_mut().find(|node| node.record.node == record.node);
+            let old = std::mem::replace(&mut node.expect("a known node").record, record.clone());
+            dropped |= old.kept_slots() - record.wanted_slots();
+        }
+        for slot in dropped.iter() {
+            let left = self.nodes.iter().filter(|node| {
+                node.is_live() && node.has_history && node.record.kept_slots().contains(slot)
+            });
+            assert!(left.count() >= self.copies, "slot {slot} was dropped too early");
+        }
+        self.voters = plan.voters.clone().unwrap_or(self.voters.clone());
+        !plan.is_empty()
+    }
+
+    /// Lets a live node finish its moves. Returns the number of slots that it copied.
+    fn converge(&mut self, index: usize) -> usize {
+        let node = &mut self.nodes[index];
+        let slots = node.record.wanted_slots();
+        if !node.is_live() || slots == node.record.held_slots() {
+            return 0;
+        }
+        let copied = (slots - node.record.held_slots()).len();
+        node.record.held = Some(HeldSlots { slots, since: Timestamp::ZERO });
+        copied
+    }
+
+    /// Runs to a fixed point. Returns the number of slots copied.
+    fn settle(&mut self) -> usize {
+        let mut copied = 0;
+        for _ in 0..20 {
+            copied += (0..self.nodes.len()).map(|index| self.converge(index)).sum::<usize>();
+            if !self.step() {
+                return copied;
+            }
+        }
+        panic!("no fixed point");
+    }
+
+    fn loads(&self) -> Vec<usize> {
+        self.nodes.iter().map(|node| node.record.wanted_slots().len()).collect()
+    }
+}
+
+#[test]
+fn nothing_changes_with_no_more_nodes_than_copies() {
+    for zones in ["a", "ab", "aaa", "abc"] {
+        let mut cluster = Cluster::of(zones, 3);
+        assert!(cluster.plan().is_empty(), "{zones}");
+        cluster.nodes[0].health = Health::Dead;
+        assert!(cluster.plan().is_empty(), "{zones}");
+    }
+}
+
+#[test]
+fn growing_to_nine_nodes_copies_only_what_the_new_nodes_keep() {
+    for (first, later) in [("abc", "abcabc"), ("aaa", "aaaaaa")] {
+        let mut cluster = Cluster { is_growing: true, ..Cluster::of(first, 3).grown(later) };
+        assert!(cluster.plan().is_empty(), "nothing moves while nodes join");
+        cluster.is_growing = false;
+        let copied = cluster.settle();
+        let loads = cluster.loads();
+        assert!(loads.iter().all(|load| (85..=86).contains(load)), "{loads:?}");
+        assert_eq!(copied, loads[3..].iter().sum::<usize>());
+        assert_eq!(cluster.voters, [[1, 2, 3], [1, 2, 3], [4, 5, 6], [4, 5, 6]]);
+    }
+}
+
+#[test]
+fn full_copies_are_divided_without_copying() {
+    let mut cluster = Cluster::of("abcabc", 3);
+    assert_eq!((cluster.settle(), cluster.loads()), (0, vec![128; 6]));
+}
+
+#[test]
+fn copy_is_kept_until_the_new_one_has_its_history() {
+    let mut cluster = Cluster::of("abc", 3).grown("a");
+    cluster.nodes[3].has_history = false;
+    cluster.settle();
+    assert_eq!((cluster.loads(), cluster.has_moves()), (vec![256, 256, 256, 128], true));
+    cluster.nodes[3].has_history = true;
+    cluster.settle();
+    assert_eq!((cluster.loads(), cluster.has_moves()), (vec![128, 256, 256, 128], false));
+}
+
+#[test]
+fn dead_node_is_replaced_but_a_dead_zone_is_not() {
+    let mut cluster = Cluster::of("abcabc", 3);
+    cluster.settle();
+    (cluster.nodes[0].health, cluster.nodes[3].health) = (Health::Dead, Health::Dead);
+    assert_eq!((cluster.settle(), cluster.loads()), (0, vec![128; 6]));
+    cluster.nodes[3].health = Health::Live;
+    assert_eq!((cluster.settle(), cluster.loads()), (128, vec![0, 128, 128, 256, 128, 128]));
+}
+
+#[test]
+fn node_without_room_gets_no_slots() {
+    let mut cluster = Cluster::of("abc", 3).grown("a");
+    cluster.step();
+    cluster.nodes[3].has_room = false;
+    cluster.step();
+    assert_eq!((cluster.settle(), cluster.loads()), (0, vec![256, 256, 256, 0]));
+}
+
+#[test]
+fn leaving_node_is_removed_only_after_its_slots_were_copied() {
+    let mut cluster = Cluster::of("abca", 3);
+    cluster.settle();
+    cluster.nodes[0].record.state = NodeState::Leaving;
+    cluster.step();
+    assert!(!cluster.may_remove(&cluster.nodes[0]));
+    assert_eq!(cluster.settle(), 128);
+    assert!(cluster.may_remove(&cluster.nodes[0]));
+}
+
+#[test]
+fn leaving_node_waits_for_a_receiver_that_is_down() {
+    for is_reachable in [true, false] {
+        let mut cluster = Cluster::of("abc", 3).grown("a");
+        cluster.nodes[0].record.state = NodeState::Leaving;
+        cluster.nodes[0].is_reachable = is_reachable;
+        (cluster.nodes[3].health, cluster.nodes[3].is_reachable) = (Health::Late, false);
+        cluster.settle();
+        assert!(!cluster.may_remove(&cluster.nodes[0]));
+    }
+}
+
+#[test]
+fn node_with_a_share_keeps_it_and_does_not_count_as_a_copy() {
+    let mut cluster = Cluster::of("abca", 3);
+    cluster.nodes[3].record.role = Role::Storage;
+    cluster.nodes[3].record.share = "1/2".parse().expect("a share");
+    assert!(cluster.plan().is_empty());
+    assert_eq!(cluster.loads(), [256, 256, 256, 128]);
+}
+
+#[test]
+fn journals_come_together_again_when_one_group_of_voters_is_left() {
+    let mut cluster = Cluster::of("abcabc", 3);
+    cluster.settle();
+    cluster.nodes[0].record.state = NodeState::Leaving;
+    cluster.settle();
+    assert_eq!(cluster.voters, [[2, 3, 4]; 4]);
+    (4..6).for_each(|index| cluster.nodes[index].record.state = NodeState::Leaving);
+    cluster.settle();
+    assert!(cluster.voters.is_empty());
+}
+
+#[test]
+fn joining_node_copies_all_rows_only_while_copies_are_missing() {
+    let record =
+        |node: u32| NodeRecord { node, node_addr: node.to_string(), ..NodeRecord::default() };
+    let mut table =
+        MembershipSnapshot { nodes: (1..=3).map(record).collect(), ..Default::default() };
+    assert_eq!(slots_at_join(&table, &record(4)), None, "placement is manual");
+    table.settings.placement = PlacementMode::Auto;
+    assert_eq!(slots_at_join(&table, &record(4)), Some(SlotSet::NONE));
+    assert_eq!(slots_at_join(&table, &NodeRecord { role: Role::Reader, ..record(4) }), None);
+    let successor = NodeRecord { node: 9, ..record(3) };
+    assert_eq!(slots_at_join(&table, &successor), None, "two other nodes are too few");
+    table.nodes.push(record(4));
+    table.nodes[2].wanted = Some(SlotSet::single(7));
+    assert_eq!(slots_at_join(&table, &successor), Some(SlotSet::single(7)));
+}
+
+fn join_anywhere(cluster: &mut Cluster, regions: &[&str], random: &mut StdRng) {
+    let region = regions[random.random_range(0..regions.len())];
+    cluster.join(region, random.random_range('a'..='c'), Some(SlotSet::NONE));
+}
+
+fn disturb(cluster: &mut Cluster, regions: &[&str], random: &mut StdRng) {
+    let index = random.random_range(0..cluster.nodes.len());
+    let can_lose = cluster.staying().count() > cluster.copies;
+    let node = &mut cluster.nodes[index];
+    match random.random_range(0..12) {
+        0 => (node.health, node.is_reachable) = (Health::Late, random.random()),
+        1 => (node.health, node.is_reachable) = (Health::Dead, false),
+        2 => (node.health, node.is_reachable) = (Health::Live, true),
+        3 => node.has_room ^= true,
+        4 => node.has_history ^= true,
+        5 if can_lose => node.record.state = NodeState::Leaving,
+        6 => join_anywhere(cluster, regions, random),
+        7 => cluster.is_growing ^= true,
+        _ => (0..=index).for_each(|index| _ = cluster.converge(index)),
+    }
+}
+
+/// Removes a leaving node if the placer allows it, and checks that no slot lacks a copy afterwards.
+fn remove_leaving(cluster: &mut Cluster) {
+    let may_go = |node: &Node| !node.stays() && cluster.may_remove(node);
+    let Some(index) = cluster.nodes.iter().position(may_go) else { return };
+    for slot in cluster.nodes.remove(index).record.kept_slots().iter() {
+        let left = cluster.staying().filter(|node| node.record.kept_slots().contains(slot));
+        assert!(left.count() >= cluster.copies, "slot {slot} was removed too early");
+    }
+}
+
+/// Runs a random cluster through faults and then without. Returns whether every check held.
+fn holds(seed: u64, mutation: Option<Mutation>) -> bool {
+    let mut random = StdRng::seed_from_u64(seed);
+    let copies = [3, 3, 5, 6][random.random_range(0..4)];
+    let mut cluster = Cluster { mutation, ..Cluster::of(&"abcabc"[..copies], copies) };
+    let regions = &["r", "s", "t"][..random.random_range(1..=3)];
+    for _ in copies..if seed % 50 == 49 { 64 } else { random.random_range(4..16) } {
+        join_anywhere(&mut cluster, regions, &mut random);
+    }
+    let run = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
+        for _ in 0..25 {
+            cluster.step();
+            disturb(&mut cluster, regions, &mut random);
+            remove_leaving(&mut cluster);
+        }
+        cluster.is_growing = false;
+        for node in &mut cluster.nodes {
+            (node.health, node.is_reachable) = (Health::Live, true);
+            (node.has_room, node.has_history) = (true, true);
+        }
+        cluster.settle();
+        check_fixed_point(&cluster);
+    }));
+    run.is_ok()
+}
+
+#[test]
+fn placement_is_safe_under_faults_and_then_reaches_a_spread_and_balanced_fixed_point() {
+    let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
+    for seed in number("SEED").map_or(0..number("SEEDS").unwrap_or(50), |seed| seed..seed + 1) {
+        assert!(holds(seed, None), "replay: SEED={seed} cargo test -p membership --lib placer");
+    }
+}
+
+#[test]
+fn placement_model_detects_copies_that_are_given_up_too_early() {
+    for mutation in [Mutation::DropBeforeCopy, Mutation::LeaveBeforeCopy] {
+        assert!((0..20).any(|seed| !holds(seed, Some(mutation))), "{mutation:?}");
+    }
+}
+
+/// Checks that no node outside `chosen` would improve the spread over regions, or else over zones.
+fn check_spread(cluster: &Cluster, is_chosen: impl Fn(&NodeRecord) -> bool) {
+    let records = cluster.staying().map(|node| &node.record);
+    let (chosen, spare): (Vec<&NodeRecord>, Vec<_>) = records.partition(|one| is_chosen(one));
+    assert_eq!(chosen.len(), cluster.copies);
+    for one in &chosen {
+        let crowding = |at: &Locality| {
+            let others = || chosen.iter().filter(|other| other.node != one.node);
+            (
+                others().filter(|other| other.locality.region == at.region).count(),
+                others().filter(|other| other.locality == *at).count(),
+            )
+        };
+        let own = crowding(&one.locality);
+        assert!(spare.iter().all(|other| crowding(&other.locality).0 >= own.0), "{chosen:?}");
+        let mut nearby = spare.iter().filter(|other| other.locality.region == one.locality.region);
+        assert!(nearby.all(|other| crowding(&other.locality) >= own), "{chosen:?}");
+    }
+}
+
+fn check_fixed_point(cluster: &Cluster) {
+    for slot in SlotSet::ALL.iter() {
+        check_spread(cluster, |record| record.held_slots().contains(slot));
+    }
+    for voters in &cluster.voters {
+        check_spread(cluster, |record| voters.contains(&record.node));
+    }
+    for one in cluster.staying().map(|node| &node.record) {
+        for other in cluster.staying().filter(|other| other.record.locality == one.locality) {
+            assert!(one.held_slots().len() <= other.record.held_slots().len() + 1);
+        }
+    }
+    let mut leaving = cluster.nodes.iter().filter(|node| !node.stays());
+    assert!(leaving.all(|node| cluster.may_remove(node)));
+}
