@@ -39,6 +39,7 @@ mod hooks;
 pub mod net;
 mod node;
 pub mod operator;
+mod placement;
 pub mod plan;
 mod platform;
 mod remote_scan;

@@ -9,8 +9,9 @@ use std::collections::{BTreeSet, VecDeque};
 
 use futures::FutureExt;
 use journal::GroupStatus;
-use membership::{Command, NodeState, Role};
+use membership::{Command, NodeRecord, NodeState, Role};
 use protocol::JournalId;
+use protocol::slots::SlotSet;
 use serde::Deserialize;
 use simulation_core::plan::{MILLI, SECOND};
 use simulation_core::random::Random;
@@ -20,7 +21,7 @@ use crate::delivered::Positions;
 use crate::node::{Node, ZONES};
 use crate::plan::Plan;
 use crate::world::{Provision, World};
-use crate::{repair, sick_leader};
+use crate::{placement, repair, sick_leader};
 
 /// The longest time for which the simulated operator keeps a node stopped. The operator waits for
 /// the other nodes to trim log entries that the node needs, but restarts the node after this time
@@ -30,6 +31,8 @@ const MAXIMUM_OUTAGE: u64 = 15 * SECOND;
 /// The other nodes must have trimmed this many entries beyond the node's position. The margin is
 /// needed because logs are not trimmed at exactly the requested position.
 const TRIM_MARGIN: u64 = 12;
+/// The longest wait for slots to move. Under faults they may have moved while nodes were joining.
+const MOVE_TIMEOUT: u64 = 8 * SECOND;
 
 /// One operation in the simulated operator's script, as written in a plan file. The numbers in it
 /// identify machines, counting from 1.
@@ -54,6 +57,13 @@ pub enum Operation {
     /// A zone stays down until the cluster has repaired itself, and then comes back. The operator
     /// gives no command.
     ZoneOutage,
+    /// A node that copies or hands over slots is destroyed, and the cluster repairs itself.
+    LoseDuringMove,
+    /// A zone goes down while slots move, and comes back after its nodes have counted as dead.
+    ZoneOutageDuringMove,
+    /// All but this many machines are decommissioned at once. In half of the simulations, one of
+    /// them is destroyed while it leaves.
+    Shrink(usize),
     /// The disk of the first journal's leader is full for a while. That node must give up its
     /// leadership.
     SickLeader,
@@ -66,7 +76,10 @@ impl Operation {
             Self::Join(all) | Self::Drain(all) | Self::Remove(all) | Self::Outage(all) => {
                 !all.is_empty() && all.iter().all(|one| (1..=machines as usize).contains(one))
             }
+            Self::Shrink(count) => (3..machines as usize).contains(count),
             Self::LoseHalf
+            | Self::LoseDuringMove
+            | Self::ZoneOutageDuringMove
             | Self::LoseVoter
             | Self::ZoneOutage
             | Self::SickLeader
@@ -135,6 +148,24 @@ impl Operation {
                     Step::Mark("membership: zone lost and regained"),
                 ]
             }
+            Self::LoseDuringMove => vec![
+                Step::AwaitMove,
+                Step::DestroyMovingNode,
+                Step::AwaitRepair,
+                Step::Mark("placement: node lost and its slots copied"),
+            ],
+            Self::ZoneOutageDuringMove => {
+                let zone = random.below(ZONES);
+                vec![
+                    Step::AwaitMove,
+                    Step::SetZone(zone, Provision::Off),
+                    Step::Wait(plan.repair_after * 2),
+                    Step::SetZone(zone, Provision::InService),
+                    Step::AwaitRepair,
+                    Step::Mark("placement: zone lost and regained"),
+                ]
+            }
+            Self::Shrink(count) => vec![Step::Shrink(*count), Step::Mark("placement: shrunk")],
             Self::SickLeader => vec![
                 Step::Settle,
                 Step::FillLeader,
@@ -159,11 +190,16 @@ enum Step {
     /// Waits until all nodes are ready and agree on the expected members and voter count.
     Settle,
     /// Like `Settle`, but also waits until the journals have as many running voters as possible,
-    /// spread over the zones as evenly as possible.
+    /// spread over the zones as evenly as possible, and until slots have stopped moving.
     AwaitRepair,
-    /// Waits until the cluster is repaired and its voters have stayed the same for twice the repair
-    /// delay.
+    /// Waits until the cluster is repaired and its voters and slots have stayed the same for twice
+    /// the repair delay.
     AwaitFixedPoint,
+    /// Like `Settle`, but also waits until slots have stopped moving.
+    AwaitSlots,
+    AwaitMove,
+    DestroyMovingNode,
+    Shrink(usize),
     DestroyVoter,
     FillLeader,
     WatchSickLeader,
@@ -185,9 +221,10 @@ struct Progress {
     command: Option<JoinHandle<bool>>,
     is_accepted: bool,
     positions: Option<Positions>,
-    /// The voters of each journal at the previous poll. `None` if the cluster was still repairing
-    /// itself at that poll.
-    voters: Option<Vec<BTreeSet<u64>>>,
+    /// The voters of each journal and the slots of each machine at the previous poll. `None` if the
+    /// cluster was still repairing itself at that poll.
+    layout: Option<(Vec<BTreeSet<u64>>, Vec<(u64, SlotSet)>)>,
+    leaving: Option<Vec<usize>>,
 }
 
 pub(crate) struct Operator {
@@ -213,7 +250,11 @@ impl Operator {
     }
 
     pub fn settling(plan: &Plan) -> Operator {
-        Operator::new([if plan.relies_on_repair() { Step::AwaitFixedPoint } else { Step::Settle }])
+        Operator::new([if plan.relies_on_repair() {
+            Step::AwaitFixedPoint
+        } else {
+            Step::AwaitSlots
+        }])
     }
 
     /// Runs steps until one has to wait. Returns whether all are complete.
@@ -234,6 +275,12 @@ impl Operator {
             let states: Vec<_> =
                 node.member.membership().all().iter().map(|one| (one.node, one.state)).collect();
             let (number, ready, journals) = (node.number, node.is_ready(), statuses(node));
+            let slots =
+                |one: &NodeRecord| (one.assigned_slots(), one.wanted_slots(), one.held_slots());
+            let slots: Vec<_> = node.member.membership().nodes().iter().map(slots).collect();
+            world
+                .trace
+                .line(format_args!("stuck: node {number}: assigned, wanted, held {slots:?}"));
             world
                 .trace
                 .line(format_args!("stuck: node {number}, ready {ready}, {states:?} {journals:?}"));
@@ -261,15 +308,12 @@ impl Progress {
             Step::Wait(nanos) => elapsed >= nanos,
             Step::AwaitReady(index) => world.machines[index].opened().is_some_and(Node::is_ready),
             Step::Settle => is_settled(world),
-            Step::AwaitRepair => is_settled(world) && repair::repaired_voters(world).is_some(),
-            Step::AwaitFixedPoint => {
-                let voters = repair::repaired_voters(world).filter(|_| is_settled(world));
-                if voters.is_none() || voters != self.voters {
-                    (self.voters, self.started) = (voters, None);
-                    return false;
-                }
-                elapsed >= 2 * world.plan.repair_after
-            }
+            Step::AwaitSlots => is_settled(world) && placement::is_repaired(world),
+            Step::AwaitRepair => is_repaired(world),
+            Step::AwaitFixedPoint => self.stays_in_place(world, elapsed),
+            Step::AwaitMove => placement::is_copying(world) || elapsed >= MOVE_TIMEOUT,
+            Step::DestroyMovingNode => placement::destroy_moving_node(world),
+            Step::Shrink(count) => self.shrink(world, count),
             Step::DestroyVoter => repair::destroy_voter(world),
             Step::FillLeader => sick_leader::begin(world),
             Step::WatchSickLeader => sick_leader::watch(world, elapsed),
@@ -329,6 +373,36 @@ impl Progress {
         }
     }
 
+    fn stays_in_place(&mut self, world: &World, elapsed: u64) -> bool {
+        let voters = repair::repaired_voters(world).filter(|_| is_settled(world));
+        let slots =
+            placement::settled_slots(world).filter(|slots| placement::is_even(world, slots));
+        let layout = voters.zip(slots);
+        if layout.is_none() || layout != self.layout {
+            (self.layout, self.started) = (layout, None);
+            return false;
+        }
+        elapsed >= 2 * world.plan.repair_after
+    }
+
+    fn shrink(&mut self, world: &mut World, count: usize) -> bool {
+        let leaving =
+            self.leaving.get_or_insert_with(|| placement::choose_leaving(world, count)).clone();
+        for index in &leaving {
+            (world.machines[*index].may_leave, world.machines[*index].is_absent) = (true, false);
+        }
+        let nodes: Vec<u32> = leaving.iter().map(|index| world.machines[*index].id()).collect();
+        let was_accepted = self.is_accepted;
+        if !self.submit(world, Command::Decommission { nodes: nodes.clone(), force: false }) {
+            return false;
+        }
+        if !was_accepted && world.random.per_mille(500) {
+            world.provision(leaving[0], Provision::Off);
+        }
+        nodes.iter().all(|node| is_decommissioned(world, *node))
+            && leaving.iter().all(|index| world.machines[*index].provision == Provision::Off)
+    }
+
     /// Sends the command, unless a node has already accepted it or an attempt is in flight. Returns
     /// whether a node has accepted it.
     fn submit(&mut self, world: &mut World, command: Command) -> bool {
@@ -376,6 +450,10 @@ fn members(world: &World, wanted: fn(Role) -> bool) -> BTreeSet<u64> {
 pub(crate) fn voter_count(world: &World) -> usize {
     let (may_vote, configured) = (members(world, Role::votes).len(), world.plan.voters as usize);
     if may_vote >= configured { configured } else { may_vote.saturating_sub(1) | 1 }
+}
+
+fn is_repaired(world: &World) -> bool {
+    is_settled(world) && repair::repaired_voters(world).is_some() && placement::is_repaired(world)
 }
 
 fn is_settled(world: &World) -> bool {

@@ -35,6 +35,12 @@ const STANDBYS: (&str, &str) = ("standbys", include_str!("../../plans/standbys.t
 /// The fault mix (a named set of fault rates) in which a leader's disk fills up. It is not in
 /// [`MIXES`], because it injects no other faults.
 const SICK: (&str, &str) = ("sick", include_str!("../../plans/sick.toml"));
+/// The fault mixes in which the cluster grows and shrinks. They are not in [`MIXES`], because one
+/// simulation takes as long as several others.
+pub const SCALING: [(&str, &str); 2] = [
+    ("grow", include_str!("../../plans/grow.toml")),
+    ("moves", include_str!("../../plans/moves.toml")),
+];
 
 /// An inclusive range from which the seed draws a value.
 type Range = [u64; 2];
@@ -183,7 +189,7 @@ pub enum Mutant {
 /// treats a lost commit decision as an abort. The second returns the result of a read while the
 /// read's snapshot timestamp may still be in the future. This simulator does not detect these two
 /// within a few hundred seeds. The third lets a deposed leader append, which openraft prevents.
-pub const MUTANTS: [(&str, Mutant); 25] = [
+pub const MUTANTS: [(&str, Mutant); 27] = [
     (
         "commit acknowledged before it is durable",
         Mutant::Adjudicator(Mutation::AcknowledgeBeforeDurable),
@@ -220,6 +226,14 @@ pub const MUTANTS: [(&str, Mutant); 25] = [
     (
         "a silent voter is removed before its replacement is added",
         Mutant::Membership(membership::hooks::Mutation::RemoveVoterFirst),
+    ),
+    (
+        "a slot is dropped before it has been copied",
+        Mutant::Membership(membership::hooks::Mutation::DropBeforeCopy),
+    ),
+    (
+        "a leaving node is removed before its slots have been copied",
+        Mutant::Membership(membership::hooks::Mutation::LeaveBeforeCopy),
     ),
 ];
 
@@ -299,7 +313,12 @@ impl Plan {
                 (name.to_owned(), text.to_owned())
             }
             Some(wanted) => {
-                match MIXES.iter().chain([&STANDBYS, &SICK]).find(|(name, _)| *name == wanted) {
+                match MIXES
+                    .iter()
+                    .chain([&STANDBYS, &SICK])
+                    .chain(&SCALING)
+                    .find(|(name, _)| *name == wanted)
+                {
                     Some((name, text)) => ((*name).to_owned(), (*text).to_owned()),
                     None => {
                         let text = std::fs::read_to_string(wanted)
@@ -420,7 +439,10 @@ impl Plan {
 
     /// Whether the script destroys nodes and leaves the repair to the cluster.
     pub fn relies_on_repair(&self) -> bool {
-        self.script.iter().any(|one| matches!(one, Operation::LoseVoter | Operation::ZoneOutage))
+        use Operation::{LoseDuringMove, LoseVoter, ZoneOutage, ZoneOutageDuringMove};
+        self.script.iter().any(|one| {
+            matches!(one, LoseVoter | ZoneOutage | LoseDuringMove | ZoneOutageDuringMove)
+        })
     }
 
     /// The machines' numbers.
@@ -435,7 +457,7 @@ mod tests {
 
     #[test]
     fn every_fault_mix_yields_valid_simulation_parameters() {
-        for (name, _) in MIXES {
+        for (name, _) in MIXES.into_iter().chain(SCALING) {
             for seed in 0..50 {
                 let plan = Plan::new(seed, Some(name), None).expect("a plan");
                 assert!((1..=9).contains(&plan.node_count) && plan.clients > 0, "{plan:?}");

@@ -14,7 +14,7 @@ fn voters(status: &GroupStatus) -> BTreeSet<u64> {
     status.members.iter().filter(|member| member.is_voter).map(|member| member.node).collect()
 }
 
-fn set_machine(world: &mut World, index: usize, provision: Provision) {
+pub fn set_machine(world: &mut World, index: usize, provision: Provision) {
     world.machines[index].is_absent = provision == Provision::Off;
     world.provision(index, provision);
 }
@@ -36,6 +36,7 @@ pub fn destroy_voter(world: &mut World) -> bool {
 }
 
 pub fn set_zone(world: &mut World, zone: u64, provision: Provision) {
+    world.zone_down = (provision == Provision::Off).then_some(zone);
     for node in world.plan.nodes().filter(|node| node % ZONES == zone) {
         set_machine(world, node as usize - 1, provision);
     }

@@ -41,6 +41,7 @@ use crate::faults::Action;
 use crate::net::Net;
 use crate::node::{self, Exit, Node, Setup};
 use crate::operator::Operator;
+use crate::placement::Copies;
 use crate::plan::Plan;
 use crate::platform::DataDirectory;
 use crate::trace::Trace;
@@ -109,6 +110,13 @@ impl Machine {
         self.directory.lock().identity.as_ref().expect("the node has joined").node_id
     }
 
+    /// Calls `read` inside the machine's process, so that it sees that process's time. Returns `None`
+    /// if the node is down or has not finished starting.
+    pub fn inspect<T>(&self, read: impl FnOnce(&Node) -> T) -> Option<T> {
+        let _entered = self.running.as_ref()?.runtime.enter();
+        self.opened().map(read)
+    }
+
     /// Spawns a task in the machine's process. Returns `None` if the node is down or has not
     /// finished starting.
     pub fn spawn<F>(&self, task: impl FnOnce(Arc<Node>) -> F) -> Option<JoinHandle<F::Output>>
@@ -133,6 +141,8 @@ pub struct World {
     pub(crate) delivered: Delivered,
     /// The minimum number of voters that every journal must keep.
     pub(crate) least_voters: usize,
+    pub(crate) zone_down: Option<u64>,
+    copies: Copies,
     tick: u64,
     clients: Running,
     pub(crate) record: Arc<Mutex<Record>>,
@@ -265,6 +275,8 @@ impl World {
             machines,
             delivered: Delivered::new(trace.clone()),
             least_voters: 0,
+            zone_down: None,
+            copies: Copies::default(),
             tick: IDLE_TICK,
             trace,
             due: BTreeMap::new(),
@@ -471,8 +483,14 @@ impl World {
         for panic in self.panics.lock().drain(..) {
             self.trace.fault(format!("Panic: {panic}"));
         }
-        if self.now.is_multiple_of(LEADER_CHECK) && !self.plan.has_standbys {
-            self.check_leaders();
+        if !self.plan.has_standbys {
+            let is_due = self.now.is_multiple_of(LEADER_CHECK);
+            let mut copies = std::mem::take(&mut self.copies);
+            copies.observe(self, is_due);
+            self.copies = copies;
+            if is_due {
+                self.check_leaders();
+            }
         }
     }
 

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use simulation_cluster::campaign::{
     Campaign, CampaignOptions, MEMBERSHIP_MARKS, campaign, run_in_child,
 };
-use simulation_cluster::plan::{MIXES, MUTANTS};
+use simulation_cluster::plan::{MIXES, MUTANTS, SCALING};
 
 fn options(seeds: u64) -> CampaignOptions {
     CampaignOptions {
@@ -78,6 +78,29 @@ fn simulator_detects_a_repair_that_removes_a_voter_before_adding_one() {
     let failed = campaign(&broken, |_| {}).failed;
     let is_detected = failed.iter().any(|run| run.faults[0].starts_with("Redundancy"));
     assert!(is_detected, "{failed:#?}\nreplay: {}", broken.replay_command(0));
+}
+
+/// Checks: P2, P4, P5
+#[test]
+fn cluster_grows_and_shrinks_and_survives_losses_during_moves() {
+    for (plan, _) in SCALING {
+        let done = assert_passes(&CampaignOptions { plan: Some(plan.to_owned()), ..options(1) });
+        assert!(done.marks.contains_key("placement: copy given up"), "{plan}: {:?}", done.marks);
+    }
+}
+
+#[test]
+fn simulator_detects_copies_that_are_given_up_too_early() {
+    for name in [
+        "a slot is dropped before it has been copied",
+        "a leaving node is removed before its slots have been copied",
+    ] {
+        let plan = Some("replace".to_owned());
+        let broken = CampaignOptions { plan, mutant: mutant(name), ..options(12) };
+        let failed = campaign(&broken, |_| {}).failed;
+        let is_detected = failed.iter().any(|run| run.faults[0].starts_with("Copies"));
+        assert!(is_detected, "{name}: {failed:#?}");
+    }
 }
 
 #[test]
