@@ -7,6 +7,7 @@ use crate::server::{Options, Server, http_get};
 use crate::wait::poll;
 
 const FORMED_LIMIT: Duration = Duration::from_secs(60);
+pub const PLACED_LIMIT: Duration = Duration::from_secs(180);
 
 /// Lengthens the election timeout and the lock leases, so that a machine stall of up to ten seconds
 /// causes no election and no lock expiry. Use it in tests that do not depend on elections or on
@@ -93,4 +94,18 @@ pub fn wait_formed(server: &Server, voters: usize) {
         (!journals.is_empty() && journals.iter().all(complete)).then_some(())
     });
     assert!(formed.is_some(), "{voters} do not vote; log:\n{}", server.log());
+}
+
+/// Waits until no slot is moving, and every slot has its copies on working nodes. Returns the number
+/// of slots that each node holds, in the order of their ids.
+pub fn wait_placed(server: &Server) -> Vec<u64> {
+    let placed = poll(PLACED_LIMIT, || {
+        let status = status(server);
+        let (nodes, redundancy) = (status["nodes"].as_array()?, &status["redundancy"]);
+        let is_placed = status["is_rebalancing"] == false
+            && nodes.iter().all(|node| node["standing"] != "joining")
+            && redundancy["copies_available"].as_u64() >= redundancy["copies_wanted"].as_u64();
+        is_placed.then(|| nodes.iter().filter_map(|node| node["slots"].as_u64()).collect())
+    });
+    placed.unwrap_or_else(|| panic!("{:#}\nlog:\n{}", status(server), server.log()))
 }

@@ -9,6 +9,7 @@ mod events;
 mod handover;
 mod home_regions;
 mod membership;
+mod placement;
 mod readers;
 mod recovery;
 mod rejoin;

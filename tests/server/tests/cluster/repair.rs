@@ -13,7 +13,7 @@ use tests::{Options, Server};
 const LIMIT: Duration = Duration::from_secs(120);
 
 fn options() -> Options {
-    Options::default().with(&["--cache=16MiB", "--repair-after=3s"])
+    Options::default().with(&["--cache=16MiB", "--repair-after=3s", "--copy-after=3s"])
 }
 
 fn ids(list: &serde_json::Value, id: fn(&serde_json::Value) -> Option<u64>) -> Vec<u64> {
@@ -25,7 +25,7 @@ fn wait_for_members(server: &Server, expected: &[u64]) {
     assert!(poll(LIMIT, || (members() == expected).then_some(())).is_some(), "{:?}", members());
 }
 
-/// Waits until three nodes vote in every journal, and none of `dead` does.
+/// Waits until three nodes vote in every journal, none of `dead` does, and the rows have their copies.
 fn wait_for_repair(server: &Server, dead: &[u64]) {
     let is_whole = |journal: &serde_json::Value| {
         let voters = ids(&journal["voters"], serde_json::Value::as_u64);
@@ -37,6 +37,7 @@ fn wait_for_repair(server: &Server, dead: &[u64]) {
         forming::status(server)["journals"].as_array()?.iter().all(is_whole).then_some(())
     });
     assert!(repaired.is_some(), "{}\n{}", forming::status(server), server.log());
+    forming::wait_placed(server);
 }
 
 /// Runs `statement`, and retries until it succeeds. The statement must be idempotent, because an
@@ -52,6 +53,7 @@ async fn write(server: &Server, statement: &str) {
 async fn automatic_voter_replacement_lets_five_nodes_survive_three_successive_losses() {
     let mut servers = forming::nodes(5, &Options { adjudicators: Some(2), ..options() });
     write(&servers[4], "create table if not exists t (id int primary key)").await;
+    wait_for_repair(&servers[4], &[]);
     for lost in 0..3 {
         // Freeze one of the nodes instead of killing it. Unlike a killed process, a frozen one
         // leaves its connections hanging.

@@ -47,6 +47,25 @@ async fn three_nodes_of_release_0_2_0_recover_with_every_kind_of_sql_object() {
 }
 
 #[tokio::test]
+async fn cluster_of_0_2_0_keeps_its_layout_until_placement_is_made_automatic() {
+    let deployment = Deployment::unpack("0.2.0-cluster", &[]);
+    let nodes = deployment.open(["one", "two", "three"]);
+    let automatic = ["cluster", "set", "--placement", "auto"];
+    deployment.run(&nodes[0], &["cluster", "hold"]);
+    let early = deployment.command(&nodes[0], &automatic);
+    assert!(early.stderr.contains("needs cluster version 3"), "{early:?}");
+    deployment.run(&nodes[0], &["cluster", "finalize"]);
+    let fourth = deployment.options().with(&["--locality", "region=west,zone=a"]);
+    let fourth = forming::join(&nodes[0], vec![fourth]).remove(0);
+    assert_eq!(forming::status(&fourth)["placement"], "manual");
+    assert_eq!(forming::wait_placed(&fourth), [256; 4]);
+    deployment.run(&fourth, &automatic);
+    assert_eq!(forming::wait_placed(&fourth), [256, 256, 128, 128]);
+    assert_answers(&fourth, &CRASH).await;
+    assert_answers(&nodes[0], &OBJECTS).await;
+}
+
+#[tokio::test]
 async fn nodes_of_0_2_0_keep_their_roles_and_storage_shards() {
     let deployment = Deployment::unpack("0.2.0-roles", &[]);
     let mut nodes = deployment.spawn(["full", "lower", "upper", "witness", "gateway", "reader"]);

@@ -65,6 +65,28 @@ async fn clients_keep_working_and_can_query_transaction_outcomes_after_a_switcho
     assert_eq!(seeded_bytes(&first), 0.0, "the old primary continues from the marker");
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn switchover_changes_the_number_of_adjudicators() {
+    let mut old = Server::start(Options::adjudicators(1));
+    bank::create(&old).await.expect("created");
+    let next = Arc::new(AtomicU64::new(1));
+    let load = bank::Load::start(&[&old], &next).await;
+    let new = global::standby(&old, Options::adjudicators(3));
+    load.progress("beside the standby", &[&old]).await;
+    let mut acknowledged = load.end_without_errors().await;
+    global::switchover(&new);
+    assert_eq!(forming::leaders(&new), [1; 3]);
+    let load = bank::Load::start(&[&new], &next).await;
+    load.progress("on three adjudicators", &[&new]).await;
+    acknowledged.extend(load.end_without_errors().await);
+    // The old cluster follows, so the change can be undone until it is removed.
+    catch_up(&new, &old).await;
+    assert_eq!(bank::violations(&old, &acknowledged).await, [""; 0]);
+    assert!(old.stop().success());
+    assert_eq!(bank::violations(&new, &acknowledged).await, [""; 0]);
+    command::assert_intact(&new);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn switchover_timeout_or_interruption_leaves_one_primary() {
     let first = Server::start(small());
