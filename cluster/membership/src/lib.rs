@@ -16,8 +16,10 @@
 //! | starting and stopping a node's roles | [`member`], [`identity`], [`platform`] |
 //! | the membership table | [`record`], [`view`], [`changes`], [`commands`] |
 //! | adding a node | [`join`], `snapshot` |
+//! | gaining and dropping slots | `moves` |
 //! | replacing a node that has lost its data | [`replacement`] |
 //! | choosing voters and leaders | `placement`, `witness` |
+//! | choosing the nodes that store each slot | [`placer`] |
 //! | failure detection | [`heartbeat`], [`quorum`], [`fault_tolerance`], `stale_data_check`, [`disk`] |
 //! | log compaction | [`trimming`], [`resync`] |
 //! | loss of quorum | [`recovery`] |
@@ -51,7 +53,9 @@ pub mod hooks;
 pub mod identity;
 pub mod join;
 pub mod member;
+mod moves;
 mod placement;
+pub mod placer;
 pub mod platform;
 pub mod quorum;
 pub mod record;
@@ -72,5 +76,5 @@ pub use identity::Identity;
 pub use member::Member;
 pub use placement::wanted_voters;
 pub use platform::Platform;
-pub use record::{ClusterSettings, Locality, NodeRecord, NodeState, Role};
+pub use record::{ClusterSettings, Locality, NodeRecord, NodeState, PlacementMode, Role};
 pub use view::Membership;

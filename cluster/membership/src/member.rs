@@ -11,7 +11,7 @@
 mod routing;
 mod startup;
 
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use adjudicator::Cluster;
@@ -23,7 +23,6 @@ use protocol::JournalId;
 use protocol::adjudication::Commit;
 use protocol::key::ShardMap;
 use protocol::storage::ReadStorage;
-use protocol::storage_shard::StorageShard;
 use runtime::Clock;
 use storage::scattered::Scattered;
 use storage::{Storage, StorageOptions};
@@ -39,7 +38,9 @@ use crate::disk::monitor::DiskMonitor;
 use crate::heartbeat::Heartbeats;
 use crate::hooks::Hooks;
 use crate::join::JoinRequest;
+use crate::moves::Mover;
 use crate::placement::succession::successor_at_stop;
+use crate::placer::{self, Placer};
 use crate::platform::blocking;
 use crate::quorum::QuorumMonitor;
 use crate::remote_reads::RemoteReplicas;
@@ -90,6 +91,8 @@ pub struct MemberConfig {
     /// How long a node may be unresponsive before another node replaces it as a voter. An ephemeral
     /// node is removed from the cluster after this time.
     pub repair_after: Duration,
+    /// How long a node may be unresponsive before its slots are copied to other nodes.
+    pub copy_after: Duration,
     pub is_ephemeral: bool,
     pub finalize_after: Option<Duration>,
     pub max_journal_retention: Option<u64>,
@@ -122,6 +125,11 @@ impl Context {
         (0..self.shards.shard_count()).map(JournalId)
     }
 
+    /// Whether the leaving node `node` is needed neither as a voter nor for its rows.
+    pub fn can_do_without(&self, node: u32) -> bool {
+        self.is_non_voter(node) && placer::may_remove(self, &self.membership.snapshot(), node)
+    }
+
     /// Whether `node` is a non-voter in the committed Raft configuration of every journal, as far
     /// as this node knows.
     pub fn is_non_voter(&self, node: u32) -> bool {
@@ -143,12 +151,14 @@ pub struct Member {
     commits: Arc<dyn Commit>,
     changes: Arc<MembershipChanges>,
     versions: Arc<Versions>,
+    placer: Arc<Placer>,
     quorum: Arc<QuorumMonitor>,
     disk: Arc<DiskMonitor>,
     clock_sync: Option<Arc<ClockSync>>,
     is_ephemeral: bool,
     network: Network,
     failure: FailureSignal,
+    mover_started: Once,
 }
 
 impl Member {
@@ -194,6 +204,10 @@ impl Member {
         &self.versions
     }
 
+    pub fn placer(&self) -> &Placer {
+        &self.placer
+    }
+
     pub fn quorum(&self) -> &Arc<QuorumMonitor> {
         &self.quorum
     }
@@ -221,9 +235,6 @@ impl Member {
     /// A reader of all rows, local or remote.
     pub fn rows(&self) -> Arc<dyn ReadStorage> {
         let here = self.storage().clone();
-        if here.options().share == StorageShard::ALL {
-            return here;
-        }
         let replicas = RemoteReplicas::new(self.membership().clone(), self.heartbeats().clone());
         Arc::new(Scattered { here, replicas: Arc::new(replicas) })
     }
@@ -262,7 +273,8 @@ impl Member {
         Ok(())
     }
 
-    /// Publishes this node's addresses in the membership table, which also completes a join.
+    /// Publishes this node's addresses in the membership table, which also completes a join. From
+    /// then on, the node gains and drops slots.
     pub async fn register(&self, description: &JoinRequest) -> Result<(), NodeError> {
         let mut own = description.record(self.membership().node_id());
         own.is_ephemeral =
@@ -284,6 +296,9 @@ impl Member {
             tracing::warn!(reason = %error, "not ready yet: catching up, or waiting for a quorum");
             tokio::time::sleep(REGISTER_RETRY).await;
         };
+        self.mover_started.call_once(|| {
+            runtime::spawn(Mover::new(self.context.clone(), self.changes.clone()).run());
+        });
         // Delay this node's readiness until the node that it replaces is no longer a Raft voter.
         // This matters when an operator replaces disks one by one, and takes readiness as the
         // signal to replace the next disk.
@@ -298,15 +313,15 @@ impl Member {
         Ok(())
     }
 
-    /// Completes this node's decommissioning: once the node no longer votes, it commits its own
-    /// removal. Returns whether the node has left.
+    /// Completes this node's decommissioning: once the node no longer votes and its rows have been
+    /// copied, it commits its own removal. Returns whether the node has left.
     ///
     /// Peers reject a node as soon as they apply its removal, so the node may never learn that the
     /// removal has committed. A timeout therefore counts as success. If the removal did not commit,
     /// the placement reconciler removes the node after the node has stopped.
     pub async fn try_leave(&self) -> bool {
         let (node, state) = (self.membership().node_id(), self.membership().own_state());
-        if state != NodeState::Leaving || !self.context.is_non_voter(node) {
+        if state != NodeState::Leaving || !self.context.can_do_without(node) {
             return state == NodeState::Gone;
         }
         match tokio::time::timeout(LEAVE_TIMEOUT, self.changes.finish_removal(node)).await {

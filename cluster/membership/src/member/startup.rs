@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use adjudicator::Cluster;
@@ -37,7 +37,9 @@ use crate::disk::monitor::DiskMonitor;
 use crate::handover::HandoverService;
 use crate::heartbeat::Heartbeats;
 use crate::join::JoinService;
+use crate::moves::TransferService;
 use crate::placement::reconciler::Reconciler;
+use crate::placer::Placer;
 use crate::platform::{Folder, open_storage};
 use crate::quorum::QuorumMonitor;
 use crate::recovery::RecoveryService;
@@ -267,12 +269,14 @@ impl Startup {
                 identity,
                 config.finalize_after,
             ),
+            placer: Placer::new(context.clone(), changes.clone(), config.copy_after),
             quorum: QuorumMonitor::new(context.clone()),
             disk: DiskMonitor::new(context.clone(), config.min_election_timeout),
             clock_sync: self.clock_sync.clone(),
             is_ephemeral: config.is_ephemeral,
             network: config.network.clone(),
             failure: self.failure.clone(),
+            mover_started: Once::new(),
             context,
             adjudicators,
             crossbar,
@@ -327,12 +331,14 @@ impl Startup {
         let release = ReleaseService { context: context.clone(), changes: changes.clone() };
         rpc.register(ServiceId::Replacement, Arc::new(release));
         rpc.register(ServiceId::RemoteRead, Arc::new(reads));
+        rpc.register(ServiceId::SlotTransfer, Arc::new(TransferService(context.clone())));
         rpc.register(ServiceId::StaleDataCheck, Arc::new(stale_data));
     }
 
     fn spawn_tasks(&self, member: &Member) {
         runtime::spawn(member.versions.clone().run());
         runtime::spawn(self.heartbeats.clone().run());
+        runtime::spawn(member.placer.clone().run());
         runtime::spawn(member.disk.clone().run());
         if let Some(sync) = self.clock_sync.clone() {
             sync.connect(member.journals().clone());

@@ -11,6 +11,7 @@ mod handover;
 mod home_regions;
 mod import;
 mod membership;
+mod placement;
 mod readers;
 mod recovery;
 mod rejoin;
