@@ -8,7 +8,7 @@
 //! The state is stored in the same batches as the rows and the watermark. Storage that has never
 //! moved a slot stores none, and holds [`StorageOptions::share`](crate::StorageOptions::share).
 //!
-//! Upholds: I2.
+//! Upholds: I2, P1.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -87,7 +87,7 @@ impl Slots {
         self.dropping
     }
 
-    /// The slots whose writes must be delivered to this replica.
+    /// The slots that are held or being gained.
     pub fn needed(&self) -> SlotSet {
         self.held | self.gaining()
     }

@@ -83,11 +83,14 @@ impl Donor<'_> {
         let newest = (written_at <= tau).then_some((written_at, value));
         let (mut versions, mut bytes, view) = (Versions::new(), 0, self.view);
         let mut add = |at: Timestamp, value: Option<&[u8]>| {
-            bytes += if versions.is_empty() { 0 } else { size_of(value) };
-            versions.push((at, value.map(Bytes::copy_from_slice)));
-            if bytes >= history_bytes {
-                self.since = self.since.max(at);
+            if let Some((oldest, _)) = versions.last() {
+                bytes += size_of(value);
+                if bytes > history_bytes {
+                    self.since = *oldest;
+                    return ControlFlow::Break(());
+                }
             }
+            versions.push((at, value.map(Bytes::copy_from_slice)));
             if at <= self.since { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         };
         if deleted.into_iter().chain(newest).all(|(at, value)| add(at, value).is_continue()) {

@@ -5,7 +5,7 @@
 //! garbage is collected and replicas lose power. Every read is compared with a model that keeps all
 //! versions, and one scan with an outdated map stays open across all that.
 //!
-//! Checks: I2
+//! Checks: I2, P1
 
 mod history;
 mod replica;
@@ -284,11 +284,8 @@ impl World<'_> {
             let history = &self.shared.lock().history;
             assert_eq!(value, history.get(key, before));
             let is_listed = changed.iter().any(|one| one.position == position);
-            assert_eq!(
-                is_listed,
-                history.has_changed(key, before, after),
-                "{key:?} {before} {after}"
-            );
+            let has_changed = history.has_changed(key, before, after);
+            assert_ne!(Some(!is_listed), has_changed, "{key:?} from {before} to {after}");
         }
         let Some(mut cursor) = reader.cursors.pop() else {
             assert_eq!(reader.found, reader.expected, "the scan at {before}");

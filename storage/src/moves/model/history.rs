@@ -31,6 +31,7 @@ type Round = (Timestamp, Vec<DecidedTransaction>);
 pub struct History {
     rounds: Vec<Round>,
     versions: BTreeMap<Bytes, Vec<(Timestamp, Option<Bytes>)>>,
+    truncations: Vec<(Timestamp, TableId)>,
 }
 
 /// Four adjacent keys share a slot.
@@ -64,9 +65,14 @@ impl History {
         self.versions.get(key)?.iter().rev().find(|(at, _)| *at <= tau)?.1.clone()
     }
 
-    pub fn has_changed(&self, key: &[u8], before: Timestamp, after: Timestamp) -> bool {
+    /// `None` if a range tombstone covers the key meanwhile, which storage need not report as a change.
+    pub fn has_changed(&self, key: &[u8], before: Timestamp, after: Timestamp) -> Option<bool> {
+        let covers = |(at, table): &(Timestamp, TableId)| {
+            before < *at && *at <= after && key.starts_with(&prefix(*table, 1))
+        };
         let (old, versions) = (self.get(key, before), self.versions.get(key).into_iter().flatten());
-        versions.filter(|(at, _)| before < *at && *at <= after).any(|(_, value)| *value != old)
+        let mut newer = versions.filter(|(at, _)| before < *at && *at <= after);
+        (!self.truncations.iter().any(covers)).then(|| newer.any(|(_, value)| *value != old))
     }
 
     pub fn rows(&self, tau: Timestamp) -> Vec<StoredRow> {
@@ -97,6 +103,7 @@ impl History {
         }
         let is_truncated = random.random_ratio(1, 20);
         if is_truncated {
+            self.truncations.push((tau, table));
             let covered = self.rows(tau).into_iter().map(|row| row.key);
             for key in covered.filter(|key| key.starts_with(&prefix(table, 1))) {
                 self.set(key, tau, None);
@@ -136,28 +143,16 @@ impl History {
         self.rounds.push((tau, commits));
     }
 
-    /// Delivers the next `count` rounds. Like a filtered subscription, it omits the rows of the slots
-    /// that the replica does not need.
+    /// Delivers the next `count` rounds.
     pub fn deliver(&self, storage: &Storage, count: usize) {
         let next = self.rounds.partition_point(|(tau, _)| *tau <= storage.watermark());
-        let (rounds, needed) = (self.rounds[next..].iter().take(count), storage.slots().needed());
+        let rounds = self.rounds[next..].iter().take(count);
         let Some((watermark, _)) = rounds.clone().next_back() else { return };
-        let filtered = |commit: &DecidedTransaction| {
-            let writes = commit.writes.iter().filter(|write| needed.has(write.key));
-            let row_deltas = commit.row_deltas.iter().filter(|one| needed.has(&one.key)).cloned();
-            let (writes, row_deltas) = (writes.collect(), row_deltas.collect());
-            // Whole bulk runs are delivered, because a filtered one would be too short.
-            let kept = match commit.writes.len() >= BULK_ROWS as usize {
-                true => commit.clone(),
-                false => DecidedTransaction { writes, row_deltas, ..*commit },
-            };
-            DeliveredTransaction::new(
-                JournalId(0),
-                Arc::new(JournalEntry::Transactions(vec![kept])),
-                0,
-            )
+        let delivered = |commit: &DecidedTransaction| {
+            let entry = Arc::new(JournalEntry::Transactions(vec![commit.clone()]));
+            DeliveredTransaction::new(JournalId(0), entry, 0)
         };
-        let transactions = rounds.flat_map(|(_, commits)| commits).filter_map(filtered).collect();
+        let transactions = rounds.flat_map(|(_, commits)| commits).filter_map(delivered).collect();
         let delivery = Delivery { transactions, watermark: *watermark, positions: Vec::new() };
         storage.apply(&delivery).expect("applied");
     }
