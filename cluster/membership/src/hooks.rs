@@ -56,6 +56,11 @@ pub trait Hooks: Send + Sync {
         adjudicators
     }
 
+    /// The size of a page of slots that this node gains, and of a step of deleting dropped ones.
+    fn slot_page_bytes(&self, normal: usize) -> usize {
+        normal
+    }
+
     fn mutation(&self) -> Option<Mutation> {
         None
     }

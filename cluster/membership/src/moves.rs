@@ -128,6 +128,10 @@ impl Mover {
         membership.get(membership.node_id()).filter(|own| own.state != NodeState::Gone)
     }
 
+    fn page_bytes(&self) -> usize {
+        self.context.hooks.slot_page_bytes(PAGE_BYTES.get())
+    }
+
     fn is_settled(&self) -> bool {
         let stored = self.context.storage.slots();
         self.own_row().is_none_or(|own| {
@@ -198,9 +202,10 @@ impl Mover {
 
     async fn delete(&self) -> Result<(), String> {
         let (storage, turn) = (&self.context.storage, Instant::now());
+        let bytes = self.page_bytes();
         while !storage.slots().dropping().is_empty() && turn.elapsed() < TURN {
             let begun = Instant::now();
-            self.on_disk(|storage| storage.delete_dropped(PAGE_BYTES.get())).await?;
+            self.on_disk(move |storage| storage.delete_dropped(bytes)).await?;
             sleep(pause_after(begun.elapsed(), 0)).await;
         }
         Ok(())
@@ -238,7 +243,7 @@ impl Mover {
         let response = self.context.heartbeats.last_response(donor);
         let round_trip = response.map(|response| response.round_trip).unwrap_or_default();
         let factor = if round_trip > DISTANT_ROUND_TRIP { DISTANT_PAGE_FACTOR } else { 1 };
-        let (bytes, begun) = ((PAGE_BYTES.get() * factor) as u32, Instant::now());
+        let (bytes, begun) = ((self.page_bytes() * factor) as u32, Instant::now());
         let request =
             move |storage: &Storage| storage.request_page(slots, bytes).ok_or(PageError::Outdated);
         let request = self.on_disk(request).await?;

@@ -2,16 +2,19 @@
 //! checkers.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use checkers::Counters;
-use protocol::Timestamp;
+use protocol::delivery::{DeliveredTransaction, Delivery, DeliverySink};
+use protocol::journal::JournalEntry;
 use protocol::storage::{Direction, ReadStorage, ScanRequest};
+use protocol::{JournalId, Timestamp};
 use simulation_core::verdict::{Evidence, Fault, check_snapshot};
 use simulation_core::work;
-use storage::Storage;
+use storage::{MemoryEngine, Storage, StorageOptions};
 
 use crate::plan::Plan;
-use crate::world::{INITIAL_COMMIT, World};
+use crate::world::{INITIAL_COMMIT, World, initial_rows};
 
 /// The result of simulating one seed.
 #[derive(Clone, Debug, Default)]
@@ -59,7 +62,7 @@ pub fn run(plan: Plan, print: bool) -> Outcome {
     for fault in faults {
         world.trace.fault(fault.to_string());
     }
-    compare_replicas(&world);
+    compare_replicas(&world, entries);
     outcome(&world, seed, mix, &counters)
 }
 
@@ -97,27 +100,44 @@ fn contents(storage: &Storage, tau: Timestamp) -> Result<Vec<(u64, u64)>, String
     Ok(rows.map(|(key, value)| (key, work::decode(key, value))).collect())
 }
 
-fn compare_replicas(world: &World) {
+/// A replica of all slots that has applied the transactions of `entries` up to `tau`, without faults.
+fn reference(entries: Vec<JournalEntry>, tau: Timestamp) -> Result<Arc<Storage>, String> {
+    let mut transactions = initial_rows().transactions;
+    for entry in entries.into_iter().map(Arc::new) {
+        let delivered = |index| DeliveredTransaction::new(JournalId(0), entry.clone(), index);
+        transactions.extend((0..).map_while(delivered).filter(|one| one.tau_commit <= tau));
+    }
+    transactions.sort_by_key(|one| one.tau_commit);
+    let storage = Storage::open(Arc::new(MemoryEngine::default()), StorageOptions::default());
+    let storage = storage.map_err(|error| error.to_string())?;
+    let delivery = Delivery { transactions, watermark: tau, positions: Vec::new() };
+    storage.apply(&delivery).map_err(|error| error.to_string())?;
+    Ok(storage)
+}
+
+/// Each replica must hold exactly those rows of the journals that are in its slots.
+///
+/// Checks: P1
+fn compare_replicas(world: &World, entries: Vec<JournalEntry>) {
     let storages = world.storages();
     let Some(tau) = storages.iter().map(|(_, storage)| storage.watermark()).min() else { return };
-    let mut replicas = Vec::new();
+    let all = match reference(entries, tau).and_then(|storage| contents(&storage, tau)) {
+        Ok(rows) => rows,
+        Err(error) => {
+            return world.trace.fault(format!("Replicas: the journals at {tau}: {error}"));
+        }
+    };
     for (node, storage) in &storages {
+        let slots = storage.slots().held_at(tau);
+        let expected = all.iter().filter(|(key, _)| slots.has(&work::encode_key(*key)));
         match contents(storage, tau) {
-            Ok(rows) => replicas.push((node, storage.slots().held_at(tau), rows)),
+            Ok(rows) if expected.eq(&rows) => {}
+            Ok(_) => world
+                .trace
+                .fault(format!("Replicas: node {node} differs from the journals at {tau}")),
             Err(error) => {
                 world.trace.fault(format!("Replicas: node {node} cannot be read at {tau}: {error}"))
             }
-        }
-    }
-    // Take the union of all replicas' rows. Each replica must hold exactly the part of it that is
-    // in its slots.
-    let union: BTreeMap<u64, u64> =
-        replicas.iter().flat_map(|(_, _, rows)| rows).copied().collect();
-    for (node, slots, rows) in replicas {
-        let expected =
-            union.clone().into_iter().filter(|(key, _)| slots.has(&work::encode_key(*key)));
-        if !expected.eq(rows) {
-            world.trace.fault(format!("Replicas: node {node} differs from the others at {tau}"));
         }
     }
 }

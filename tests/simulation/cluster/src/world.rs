@@ -187,7 +187,7 @@ impl Running {
 }
 
 /// The rows that exist when a simulation starts, as a delivery for storage.
-fn initial_rows() -> Delivery {
+pub(crate) fn initial_rows() -> Delivery {
     let rows = work::opening_rows().into_iter();
     let writes = rows
         .map(|(key, value)| DecidedWrite { key: work::encode_key(key), value: Some(value) })
