@@ -11,6 +11,7 @@ mod handover;
 mod home_regions;
 mod import;
 mod membership;
+mod moves;
 mod placement;
 mod readers;
 mod recovery;
