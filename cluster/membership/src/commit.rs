@@ -21,6 +21,7 @@ use adjudicator::Cluster;
 use adjudicator::{InDoubtCommit, RoutedCommit};
 use protocol::adjudication::Commit;
 use protocol::journal::BoxFuture;
+use protocol::key::{NODE_TABLE, table_of};
 use protocol::storage::ReadStorage;
 use protocol::transaction::{
     CommitRequest, Outcome, Refusal, TransactionStatus, size_of_row_deltas,
@@ -191,7 +192,14 @@ impl Commit for CommitService {
         }
         let bytes = request.writes.size_bytes() + size_of_row_deltas(&request.row_deltas);
         let now_ms = self.context.clock.now().latest.0 / 1_000_000;
-        if !self.context.platform.has_space(bytes as u64, now_ms) {
+        // A membership change may use the reserve, because a full node needs one to drop slots.
+        let changes_membership = || {
+            self.context.membership.is_multi_node()
+                && request.row_deltas.is_empty()
+                && request.writes.iter().all(|write| table_of(write.key) == Some(NODE_TABLE))
+                && !request.writes.is_empty()
+        };
+        if !self.context.platform.has_space(bytes as u64, now_ms) && !changes_membership() {
             let refused = Outcome::Refused(Refusal::DiskFull);
             return Box::pin(std::future::ready(refused));
         }

@@ -61,6 +61,10 @@ pub struct Identity {
     /// their removal has been committed.
     #[serde(default, skip_serializing_if = "is_default")]
     pub lost_nodes: BTreeSet<u32>,
+    /// Whether the node has joined or resynced, and may still lack some of its slots. It is not ready
+    /// until it has gained them. Set only from cluster version 3 on.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub may_lack_slots: bool,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -113,6 +117,7 @@ impl Identity {
             hold_version: false,
             standby_of: None,
             lost_nodes: BTreeSet::new(),
+            may_lack_slots: false,
         };
         identity.activate(version);
         identity

@@ -7,7 +7,7 @@
 //! 3. The node stores its identity and fetches a storage snapshot that is newer than step 2.
 //! 4. It opens its journals at the snapshot's positions, catches up, and commits its state as
 //!    *member*.
-//! 5. It gains those of its slots that the snapshot lacked, while it serves.
+//! 5. It gains those of its slots that the snapshot lacked, and is then ready.
 //!
 //! The node id comes from the certificate, if that has one; otherwise the member assigns it. A
 //! member that returns without its data gets a new id, a [successor](protocol::node_id) of the id
@@ -28,7 +28,7 @@ pub use self::messages::{JoinRequest, JoinResponse};
 pub(crate) use self::service::JoinService;
 use crate::identity::{ClusterConfig, JoinProgress};
 use crate::platform::Folder;
-use crate::snapshot::{FetchError, Fetcher};
+use crate::snapshot::{FetchError, Fetcher, may_gain};
 use crate::{Identity, NodeError, NodeRecord, Platform};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -145,8 +145,10 @@ impl Admission {
         fetcher.prefer_unfinished(&mut self.sources).await;
         for &source in self.sources.iter().cycle().take(SNAPSHOT_ATTEMPTS) {
             let Err(error) = fetcher.fetch(source).await else {
-                return platform
-                    .update_identity(&|identity| identity.joined = Some(JoinProgress::Complete));
+                return platform.update_identity(&|identity| {
+                    identity.joined = Some(JoinProgress::Complete);
+                    identity.may_lack_slots = may_gain(identity);
+                });
             };
             let record = self.nodes.iter().find(|record| u64::from(record.node) == source);
             let address = record.map_or("", |record| &record.node_addr);
@@ -165,15 +167,16 @@ impl Admission {
 
 /// The nodes from which the joining node `new` can copy rows, in order of preference. First comes
 /// `member`, the node that admitted `new`. Then come the nodes in the same region as `new`, and
-/// then the rest. Nodes that have only some of the rows are listed only if none has all.
+/// then the rest. Nodes that have only some of the rows are listed only if none has all, and then
+/// those with the most come first.
 fn snapshot_sources(member: u64, nodes: &[NodeRecord], new: &NodeRecord) -> Vec<u64> {
     let mut sources: Vec<_> =
         nodes.iter().filter_map(|one| Some((one.missing_for(new)?.len(), one))).collect();
     if sources.iter().any(|(missing, _)| *missing == 0) {
         sources.retain(|(missing, _)| *missing == 0);
     }
-    sources.sort_by_key(|(_, one)| {
-        (u64::from(one.node) != member, one.locality.region != new.locality.region)
+    sources.sort_by_key(|(missing, one)| {
+        (*missing, u64::from(one.node) != member, one.locality.region != new.locality.region)
     });
     sources.into_iter().map(|(_, one)| u64::from(one.node)).collect()
 }

@@ -38,7 +38,7 @@ use crate::disk::monitor::DiskMonitor;
 use crate::heartbeat::Heartbeats;
 use crate::hooks::Hooks;
 use crate::join::JoinRequest;
-use crate::moves::Mover;
+use crate::moves::{self, Mover};
 use crate::placement::succession::successor_at_stop;
 use crate::placer::{self, Placer};
 use crate::platform::blocking;
@@ -159,6 +159,7 @@ pub struct Member {
     network: Network,
     failure: FailureSignal,
     mover_started: Once,
+    may_lack_slots: bool,
 }
 
 impl Member {
@@ -269,7 +270,11 @@ impl Member {
             NodeError::Failed(format!("storage did not catch up with the journals: {reason}"))
         })?;
         self.changes.enable();
-        self.heartbeats().set_in_service(true);
+        // After a resync, the row may list slots that are gone. Peers must not count on them, so the
+        // node is then in service only once `register` has corrected the row.
+        let listed = self.membership().get(self.membership().node_id()).map(|own| own.held_slots());
+        let stored = self.storage().slots().held();
+        self.heartbeats().set_in_service(stored.includes(listed.unwrap_or_default()));
         Ok(())
     }
 
@@ -296,18 +301,22 @@ impl Member {
             tracing::warn!(reason = %error, "not ready yet: catching up, or waiting for a quorum");
             tokio::time::sleep(REGISTER_RETRY).await;
         };
+        self.heartbeats().set_in_service(true);
         self.mover_started.call_once(|| {
             runtime::spawn(Mover::new(self.context.clone(), self.changes.clone()).run());
         });
-        // Delay this node's readiness until the node that it replaces is no longer a Raft voter.
-        // This matters when an operator replaces disks one by one, and takes readiness as the
-        // signal to replace the next disk.
+        // Delay this node's readiness until the node that it replaces is no longer a Raft voter, and
+        // until this node has its rows. This matters when an operator replaces disks one by one, and
+        // takes readiness as the signal to replace the next disk.
         let begun = tokio::time::Instant::now();
         for node in replaced {
             tracing::warn!(node, "decommissioning the node that had this address before");
             while !self.context.is_non_voter(node) && begun.elapsed() < REPLACE_TIMEOUT {
                 tokio::time::sleep(REPLACE_POLL).await;
             }
+        }
+        if self.may_lack_slots {
+            moves::wait_for_first_slots(&self.context).await;
         }
         runtime::spawn(self.quorum.clone().run());
         Ok(())

@@ -87,6 +87,37 @@ fn pause_after(busy: Duration, bytes: usize) -> Duration {
     busy.min(RETRY_INTERVAL).max(at_full_rate.saturating_sub(busy))
 }
 
+/// The wanted slots that `own` has not both `stored` and reported yet, and that one of `nodes` holds.
+fn slots_to_gain(own: &NodeRecord, stored: SlotSet, nodes: &[NodeRecord]) -> SlotSet {
+    let available = nodes.iter().fold(SlotSet::NONE, |all, one| all | one.held_slots());
+    (own.wanted_slots() - (own.held_slots() & stored)) & available
+}
+
+/// Waits until a node that has joined or resynced has the slots that its snapshot lacked. Slots that it
+/// is given meanwhile do not count, and a leaving node does not wait.
+pub(crate) async fn wait_for_first_slots(context: &Context) {
+    let Context { membership, storage, platform, .. } = context;
+    let (mut changed, mut awaited) = (membership.subscribe(), SlotSet::ALL);
+    while let Some(own) = membership.get(membership.node_id())
+        && own.state != NodeState::Leaving
+    {
+        let left = awaited & slots_to_gain(&own, storage.slots().held(), &membership.nodes());
+        if left.is_empty() {
+            break;
+        }
+        if std::mem::replace(&mut awaited, left) != left {
+            tracing::warn!(slots = left.len(), "not ready yet: copying rows from other nodes");
+        }
+        // The wait cannot fail, because `membership` owns the channel's sender.
+        let _ = changed.changed().await;
+    }
+    let owned = platform.clone();
+    let clear = move || owned.update_identity(&|own| own.may_lack_slots = false).map(drop);
+    if let Ok(Err(error)) = blocking(&**platform, clear).await {
+        tracing::warn!(%error, "could not record that this node has its slots");
+    }
+}
+
 pub(crate) struct Mover {
     context: Arc<Context>,
     changes: Arc<MembershipChanges>,
@@ -151,12 +182,14 @@ impl Mover {
         result.map_err(|error| error.to_string())
     }
 
-    /// Reports the held slots, then deletes and copies for a while.
+    /// Deletes for a while, reports the held slots, and copies for a while.
     async fn advance(&self) -> Result<(), String> {
         let Context { storage, membership, .. } = &*self.context;
         if !membership.version().allows(ClusterVersion::V3) {
             return Err("cluster version 3 is not active on this node yet".to_owned());
         }
+        // Deletion comes first, because it frees space even while no report can commit.
+        self.delete().await?;
         let (before, kept) = (storage.slots(), self.report().await?);
         self.on_disk(move |storage| storage.set_slots(kept)).await?;
         let slots = storage.slots();
@@ -168,7 +201,6 @@ impl Mover {
             // An unwanted slot has no other copy.
             sleep(RETRY_INTERVAL).await;
         }
-        self.delete().await?;
         self.copy().await
     }
 
@@ -188,7 +220,8 @@ impl Mover {
             let Some(own) = table.present().find(|one| one.node == membership.node_id()) else {
                 return Ok((Vec::new(), stored.needed()));
             };
-            let answers = |node| heartbeats.last_response(node).is_some();
+            // A node that is still starting may list slots that it has lost in a resync.
+            let answers = |node| heartbeats.may_lead(node);
             let kept = slots_to_keep(own, stored.held(), &table.nodes, answers);
             let held = held_field(own, &stored, durable, kept);
             // A drop is always written, because an earlier report may still be in flight.
@@ -322,6 +355,13 @@ mod tests {
         let kept = |silent| slots_to_keep(&own, slots(0..10), &nodes, |node| node != silent);
         assert_eq!(kept(0), slots(0..2) | slots(4..8));
         assert_eq!(kept(5), slots(0..2) | slots(4..10));
+    }
+
+    #[test]
+    fn readiness_waits_only_for_slots_that_some_node_holds() {
+        let nodes = [row(1, slots(0..8), slots(0..2)), row(2, SlotSet::NONE, slots(1..5))];
+        assert_eq!(slots_to_gain(&nodes[0], slots(0..3), &nodes), slots(2..5));
+        assert_eq!(slots_to_gain(&nodes[0], slots(0..1), &nodes), slots(1..5));
     }
 
     #[test]

@@ -9,7 +9,7 @@
 //!    process restarts again.
 //! 4. At startup `storage.new` replaces `storage`.
 //! 5. If the source held only some of the node's slots, the node corrects its membership row when it
-//!    registers, and gains the others while it serves.
+//!    registers, and gains the others before it is ready.
 //!
 //! Each step is determined by what is on disk, so after a crash the node repeats the interrupted
 //! step. The node keeps its Raft log and votes, and therefore its id. The old rows stay until the
@@ -63,6 +63,7 @@ impl Resync {
                 tracing::warn!(source, "storage is behind the journals; fetching a snapshot");
                 match fetcher.fetch(source).await {
                     Ok(()) if self.is_recent(partial).await? => {
+                        platform.update_identity(&|own| own.may_lack_slots = may_gain(own))?;
                         return platform.rename(partial, Folder::CompleteSnapshot);
                     }
                     Ok(()) => tracing::warn!(source, "that node's storage is behind too"),

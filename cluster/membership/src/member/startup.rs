@@ -277,6 +277,7 @@ impl Startup {
             network: config.network.clone(),
             failure: self.failure.clone(),
             mover_started: Once::new(),
+            may_lack_slots: config.identity.may_lack_slots,
             context,
             adjudicators,
             crossbar,

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
+use protocol::ClusterVersion;
 use protocol::key::NODE_TABLE;
 use protocol::slots::SlotSet;
 use protocol::storage::ReadStorage;
@@ -168,6 +169,10 @@ fn wanted_slots(context: &Context, caller: Caller) -> Result<SlotSet, String> {
         ![receiver.node, membership.node_id()].contains(&one.node)
             && heartbeats.last_response(one.node).is_some()
     });
+    let is_complete = storage.slots().held().includes(receiver.wanted_slots());
+    if !is_complete && !membership.version().allows(ClusterVersion::V3) {
+        return Err(NOT_STORED.to_owned());
+    }
     let lacking = receiver.kept_slots() - storage.slots().held();
     match donors.iter().fold(lacking, |rest, one| rest - one.held_slots()).len() {
         0 => Ok(receiver.wanted_slots()),

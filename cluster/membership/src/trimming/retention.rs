@@ -8,6 +8,8 @@
 //!
 //! From cluster version 3 on, a member can also copy its slots from several nodes. For that, a majority
 //! of each slot's holders must have applied the entry durably.
+//!
+//! Upholds: P3
 
 use std::cmp::Reverse;
 
@@ -123,6 +125,7 @@ mod tests {
         }
     }
 
+    /// Checks: P3
     #[test]
     fn lagging_node_is_left_behind_once_a_majority_holds_each_of_its_slots() {
         let halves = [("1/2", 90), ("2/2", 40), ("full", 10)];

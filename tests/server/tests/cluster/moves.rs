@@ -72,6 +72,13 @@ async fn assert_has_rows(server: &Server) {
     assert_eq!(found.unwrap_or_default(), EXPECTED, "{}", server.log());
 }
 
+/// The node has just become ready. It must have gained half of the slots before that.
+async fn assert_complete_when_ready(server: &Server) {
+    assert_eq!(metric(server, "quorate_slots_held"), Some(256.0), "{}", server.log());
+    assert!(metric(server, COPIED) > Some(4e6));
+    assert_has_rows(server).await;
+}
+
 /// Rewrites the bank's tables and commits a large update, in turn, until `stop` is set and each has
 /// succeeded. Returns how many updates were acknowledged, and how many were tried.
 async fn rewrite_and_update(client: Client, stop: Arc<AtomicBool>) -> (u64, u64) {
@@ -171,9 +178,7 @@ async fn full_node_joins_and_resyncs_from_two_halves() {
     succeed(&servers[1], &["node", "decommission", "1", "--force"]);
     assert!(servers.remove(0).wait_exit().success());
     let mut full = forming::join(&servers[0], vec![in_zone('a')]).remove(0);
-    assert_has_rows(&full).await;
-    wait_for_slots(&full, 256.0);
-    assert!(metric(&full, COPIED) > Some(4e6));
+    assert_complete_when_ready(&full).await;
     forming::wait_formed(&full, 3);
 
     // The journal of a joined node lacks the first entries, so empty storage needs a resync.
@@ -181,9 +186,7 @@ async fn full_node_joins_and_resyncs_from_two_halves() {
     std::fs::remove_dir_all(full.data_directory().join("storage")).expect("removed");
     full.restart();
     assert!(full.log().contains("fetching a snapshot"), "{}", full.log());
-    assert_has_rows(&full).await;
-    wait_for_slots(&full, 256.0);
-    assert!(metric(&full, COPIED) > Some(4e6));
+    assert_complete_when_ready(&full).await;
     for half in &mut servers {
         half.kill();
         assert_has_rows(&full).await;
