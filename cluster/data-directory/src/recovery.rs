@@ -15,6 +15,7 @@
 
 pub mod detach;
 pub mod preview;
+mod slots;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -28,7 +29,7 @@ use futures::future::{BoxFuture, join_all};
 use journal::JournalConfig;
 use journal::recovery::{StoppedLog, Tail};
 use membership::recovery::plan::{Plan, Survey};
-use membership::{Identity, Member, NodeRecord, NodeState};
+use membership::{ChangeError, Identity, Member, NodeRecord, NodeState};
 use parking_lot::Mutex;
 use protocol::{JournalId, ServiceId, Timestamp};
 use runtime::files::SystemFiles;
@@ -315,7 +316,10 @@ impl Recovery {
                 snapshot.nodes.iter().any(|one| one.node == *node && one.state == NodeState::Gone)
             };
             let lost = directory.identity.lost_nodes.iter().copied().filter(|node| !is_gone(node));
-            Ok((lost.map(|node| NodeRecord::gone(node).write()).collect(), ()))
+            let mut writes: Vec<_> = lost.map(|node| NodeRecord::gone(node).write()).collect();
+            let slots = slots::deletions(&**member.storage());
+            writes.extend(slots.map_err(|error| ChangeError::Unavailable(error.to_string()))?);
+            Ok((writes, ()))
         };
         while let Err(error) = member.changes().transact(remove).await {
             tracing::info!(%error, "could not remove the lost nodes; retrying");

@@ -38,6 +38,8 @@ async fn recovery_from_one_surviving_voter_requires_accepting_data_loss() {
     let mut servers = forming::nodes(3, &Options::adjudicators(2));
     create_table(&servers[2]).await;
     assert_eq!(rows(&bank::connect_soon(&servers[2]).await, "table later").await, ["1"]);
+    let slot = "select pg_create_logical_replication_slot('s', 'pgoutput')";
+    rows(&bank::connect_soon(&servers[2]).await, slot).await;
     servers[1].kill();
     assert_eq!(plan(&servers[2], "2")["plan"]["data_loss"], Value::Null);
     servers[0].kill();
@@ -53,6 +55,9 @@ async fn recovery_from_one_surviving_voter_requires_accepting_data_loss() {
     assert_eq!(done.code, Some(0), "{done:?}\n{}", servers[2].log());
     assert_eq!(forming::voters(&servers[2]), [3]);
     assert_eq!(rows(&bank::connect_soon(&servers[2]).await, "table later").await, ["1"]);
+    // The slot's consumer may have received commits that are lost.
+    let slots = rows(&bank::connect_soon(&servers[2]).await, "table pg_replication_slots").await;
+    assert_eq!(slots, [""; 0]);
     servers[2].kill();
     servers[2].restart();
     servers[..2].iter_mut().for_each(Server::spawn);
