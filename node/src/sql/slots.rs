@@ -9,6 +9,7 @@ use archive::Source;
 use archive::stream::{CommitStream, Holder, Positions, Retention, StreamPosition, earliest};
 use data_directory::disk_space::SpaceGuard;
 use membership::Member;
+use membership::disk::DiskHealth;
 use metrics::gauge;
 use parking_lot::Mutex;
 use protocol::storage::ReadStorage;
@@ -26,6 +27,9 @@ const BATCH_BYTES: usize = 4 << 20;
 /// The journal entries that a node with little free space keeps for slots. This is enough for
 /// consumers that keep up.
 const LOW_SPACE_BYTES: u64 = 64 << 20;
+/// How far a slot may be behind while any node that stores rows has little free space. The old
+/// versions that it retains, such as the rows of a dropped table, take no room in the journals.
+const LOW_SPACE_AGE: Duration = Duration::from_secs(900);
 /// The status names a slot that is further behind than this, or than half of `--max-slot-age`.
 const WARNING_AGE: Duration = Duration::from_secs(600);
 
@@ -178,12 +182,27 @@ impl SlotKeeper {
         History { cluster: self.config.cluster, epoch: self.config.replication.epoch() }
     }
 
+    fn is_any_disk_low(&self) -> bool {
+        let member = &self.config.member;
+        let is_low = |node| {
+            let health = member.heartbeats().disk_health(node);
+            matches!(health, Some(DiskHealth::LowSpace | DiskHealth::Full))
+        };
+        self.config.space.is_low()
+            || member
+                .membership()
+                .nodes()
+                .iter()
+                .any(|one| one.role.keeps_rows() && is_low(one.node))
+    }
+
     /// `None` if there are no slots.
     pub fn limits(&self) -> Option<SlotLimits> {
         if self.slots.lock().is_empty() {
             return None;
         }
-        let (history, max_age) = (self.history(), self.config.max_age);
+        let most = if self.is_any_disk_low() { LOW_SPACE_AGE } else { Duration::MAX };
+        let (history, max_age) = (self.history(), self.config.max_age.min(most));
         Some(SlotLimits { history, oldest: self.given_up.lock().clone(), max_age })
     }
 

@@ -101,7 +101,9 @@ impl Invalidation {
             Invalidation::Size => {
                 "it retained more journal entries than --max-slot-retention or the free disk space allows"
             }
-            Invalidation::Age => "it fell further behind than --max-slot-age",
+            Invalidation::Age => {
+                "it fell further behind than --max-slot-age or the free disk space allows"
+            }
             Invalidation::OtherHistory => {
                 "the cluster was copied, or another cluster has been the primary"
             }
