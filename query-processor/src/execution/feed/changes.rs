@@ -14,11 +14,11 @@
 //! it is reused; see also [`Displaced`].
 //! Each kind is one pass over the rows, with one chunk in memory.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use catalog::publications::identity;
+use catalog::publications::{Operations, identity};
 use catalog::{Catalog, Descriptor, ReplicaIdentity};
 use parking_lot::Mutex;
 use protocol::key::{
@@ -29,18 +29,21 @@ use protocol::storage::{Direction, ReadStorage, ScanRequest};
 use protocol::threshold::Threshold;
 use protocol::transaction::DecidedTransaction;
 use protocol::{TableId, Timestamp};
-use types::{Oid, SqlResult};
+use types::{Oid, SqlError, SqlResult, sqlstate};
 
 use super::displaced::Displaced;
 use super::tables::{IdentityKind, Table, Tables};
 use crate::errors;
 use crate::services::commit::export_markers;
+use crate::services::slots::lsn;
 use crate::services::staged::blocks::BlockReader;
 use crate::services::staged::state::{Phase, State, is_block};
 
-/// The limits on the rows of one chunk, and on the bytes of their new values.
+/// The limits on the rows of one chunk, and on the bytes of their new or of their old values.
 const CHUNK_ROWS: Threshold = Threshold::new(256, 1..=8);
 const CHUNK_BYTES: usize = 1 << 20;
+/// The rows that one request reads from another process. Their size is not known in advance.
+const REMOTE_ROWS: usize = 16;
 
 pub enum Change {
     Truncate(Vec<Arc<Table>>),
@@ -111,7 +114,7 @@ enum Source {
     Writes(Arc<[Write]>),
     Staged(Arc<Table>, State),
     Loaded(Arc<Table>),
-    Rewritten { old: Arc<Table>, new: Arc<Table> },
+    Rewritten { old: Arc<Table>, new: Arc<Table>, is_matched: bool },
 }
 
 /// Reads rows just before and at one commit timestamp.
@@ -152,12 +155,30 @@ fn has_same_keys(old: &Table, new: &Table) -> bool {
     key(old) == key(new) && old.sent_as.oid == new.sent_as.oid
 }
 
-/// Whether a consumer can match the rows of two copies of a table by their keys.
-fn is_matched_by_key(old: &Table, new: &Table) -> bool {
+/// Whether to send the differences between the two copies of a rewritten table, instead of deleting
+/// and inserting all rows. Fails if the publications permit neither.
+fn is_matched_by_key(old: &Table, new: &Table, tau: Timestamp) -> SqlResult<bool> {
     let by_primary_key = old.identity == IdentityKind::Key
         && new.sent_as.marks.replica_identity == ReplicaIdentity::Default
         && identity(&old.sent_as) == identity(&new.sent_as);
-    has_same_keys(old, new) && (by_primary_key || old.identity == IdentityKind::Nothing)
+    let Operations { insert, update, delete, .. } = new.operations;
+    let may_replace = insert && delete && old.operations.delete;
+    if has_same_keys(old, new) && (by_primary_key || !may_replace && !update) {
+        return Ok(true);
+    }
+    if may_replace || !(insert || update || delete) {
+        return Ok(false);
+    }
+    let message = format!(
+        "cannot send a transaction that both rewrites and changes table \"{}\"",
+        new.stored().name
+    );
+    Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message)
+        .detail("Its rows cannot be matched by key, and inserts or deletes are not published.")
+        .hint(format!(
+            "Advancing the slot to {} skips the whole transaction. Then copy its tables again.",
+            lsn::end(tau)
+        )))
 }
 
 /// The truncations to send. A partition that is sent as its ancestor counts only if all partitions
@@ -190,6 +211,7 @@ impl NewStorage {
         commits: &[DecidedTransaction],
         before: &mut Tables,
         after: &mut Tables,
+        tau: Timestamp,
     ) -> SqlResult<NewStorage> {
         let mut found = NewStorage::default();
         let marked = |read: fn(&DecidedTransaction) -> Vec<Oid>| -> HashSet<Oid> {
@@ -212,34 +234,30 @@ impl NewStorage {
                 found.sources.push(Source::Loaded(new));
                 continue;
             };
-            let is_truncated = truncated.contains(&relation.oid);
-            if !is_truncated && !written.contains(&relation.oid) {
-                continue;
-            }
-            let is_comparable = |old: &Arc<Table>| {
-                !is_truncated && (old.identity != IdentityKind::Nothing || has_same_keys(old, &new))
-            };
-            if let Some(old) = before.get(old_id)?.filter(is_comparable) {
-                found.sources.push(Source::Rewritten { old, new });
-            } else {
+            if truncated.contains(&relation.oid) {
                 found.truncated.push(Arc::clone(&new));
                 found.sources.push(Source::Loaded(new));
+            } else if written.contains(&relation.oid) {
+                found.sources.push(match before.get(old_id)? {
+                    Some(old) => {
+                        let is_matched = is_matched_by_key(&old, &new, tau)?;
+                        Source::Rewritten { old: old.identified(), new, is_matched }
+                    }
+                    None => Source::Loaded(new),
+                });
             }
         }
         Ok(found)
     }
 }
 
-/// The rows and the unique index entries that `commits` write themselves, except to the tables in
-/// `skipped`.
+/// The rows and the unique index entries that `commits` write themselves, to the tables that
+/// `table_of_id` returns.
 fn direct_writes(
     commits: &[DecidedTransaction],
-    tables: &mut Tables,
-    skipped: &BTreeSet<TableId>,
+    mut table_of_id: impl FnMut(TableId) -> SqlResult<Option<Arc<Table>>>,
 ) -> SqlResult<(Vec<Write>, Vec<Write>)> {
-    let mut sent = |key: &[u8]| {
-        table_of(key).filter(|id| !skipped.contains(id)).map_or(Ok(None), |id| tables.get(id))
-    };
+    let mut sent = |key: &[u8]| table_of(key).map_or(Ok(None), &mut table_of_id);
     // Commits with equal timestamps may both have a delta on one row.
     let (mut rows, mut entries, mut incremented) = (Vec::new(), Vec::new(), BTreeMap::new());
     for commit in commits {
@@ -296,23 +314,31 @@ impl Reader {
         before: Option<&mut Tables>,
         after: &mut Tables,
     ) -> SqlResult<Changes> {
+        let earlier = before.as_ref().map(|tables| Arc::clone(&tables.catalog));
         let NewStorage { ids, truncated, mut sources } = match before {
-            Some(before) => NewStorage::find(commits, before, after)?,
+            Some(before) => NewStorage::find(commits, before, after, self.tau)?,
             None => NewStorage::default(),
         };
+        let mut table_of_id = |id: TableId| -> SqlResult<Option<Arc<Table>>> {
+            let table = after.get(id)?.filter(|_| !ids.contains(&id));
+            Ok(table.map(|table| table.since(earlier.as_deref())))
+        };
         for state in self.published(commits)? {
-            for id in state.tables.iter().filter(|id| !ids.contains(id)) {
-                sources.extend(after.get(*id)?.map(|table| Source::Staged(table, state.clone())));
+            for id in &state.tables {
+                sources.extend(table_of_id(*id)?.map(|table| Source::Staged(table, state.clone())));
             }
         }
-        let (writes, entries) = direct_writes(commits, after, &ids)?;
+        let (writes, mut entries) = direct_writes(commits, table_of_id)?;
         let mut most = 2 * writes.len() as u64;
         if sources.is_empty() && writes.len() <= CHUNK_ROWS.get() {
-            self.find_displaced(entries)?;
-            let mut changes = self.compare(writes)?;
-            changes.retain(Change::is_published);
-            changes.sort_by_key(Change::pass);
-            return Ok(Changes { chunks: Box::new(std::iter::once(Ok(changes))), most });
+            self.find_displaced(std::mem::take(&mut entries))?;
+            let mut left = VecDeque::from(writes.clone());
+            let mut changes = self.compare(&mut left)?;
+            if left.is_empty() {
+                changes.retain(Change::is_published);
+                changes.sort_by_key(Change::pass);
+                return Ok(Changes { chunks: Box::new(std::iter::once(Ok(changes))), most });
+            }
         }
         if !sources.is_empty() {
             // The rows are not counted yet, but writing each took more than a nanosecond.
@@ -387,7 +413,7 @@ impl Reader {
     }
 
     fn pass(&self, source: Source, pass: Pass) -> Chunks<Change> {
-        let writes = match source {
+        let mut writes = match source {
             Source::Writes(writes) => {
                 chunked((0..writes.len()).map(move |index| Ok(writes[index].clone())))
             }
@@ -401,18 +427,26 @@ impl Reader {
                 return Box::new(rows.map(move |rows| Ok(inserts(rows?, &table))));
             }
             Source::Loaded(_) => return Box::new(std::iter::empty()),
-            Source::Rewritten { old, new } => return self.rewritten(old, new, pass),
+            Source::Rewritten { old, new, is_matched } => {
+                return self.rewritten(old, new, is_matched, pass);
+            }
         };
-        let reader = self.clone();
-        Box::new(writes.map(move |writes| {
-            let mut writes = writes?;
-            writes.retain(|write| {
-                matches!(write.new, NewRow::Deleted) == (pass == Pass::Deletes)
-                    || reader.is_displaced(write)
-            });
-            let mut changes = reader.compare(writes)?;
-            changes.retain(|change| change.pass() == pass);
-            Ok(changes)
+        let (reader, mut left) = (self.clone(), VecDeque::new());
+        Box::new(std::iter::from_fn(move || {
+            if left.is_empty() {
+                left = match writes.next()? {
+                    Ok(chunk) => VecDeque::from(chunk),
+                    Err(error) => return Some(Err(error)),
+                };
+                left.retain(|write| {
+                    matches!(write.new, NewRow::Deleted) == (pass == Pass::Deletes)
+                        || reader.is_displaced(write)
+                });
+            }
+            Some(reader.compare(&mut left).map(|mut changes| {
+                changes.retain(|change| change.pass() == pass);
+                changes
+            }))
         }))
     }
 
@@ -423,14 +457,30 @@ impl Reader {
         }
     }
 
-    /// Compares each write with the row that it replaced.
-    fn compare(&self, writes: Vec<Write>) -> SqlResult<Vec<Change>> {
+    /// How many rows to read at once.
+    fn group_size(&self) -> usize {
+        if self.storage.is_remote() { REMOTE_ROWS } else { 1 }
+    }
+
+    /// Takes writes from the front of `left`, and compares each with the row that it replaced. Stops
+    /// once it has read [`CHUNK_BYTES`].
+    fn compare(&self, left: &mut VecDeque<Write>) -> SqlResult<Vec<Change>> {
+        let (mut changes, mut bytes) = (Vec::with_capacity(left.len()), 0);
+        while !left.is_empty() && bytes < CHUNK_BYTES {
+            let group = left.drain(..left.len().min(self.group_size())).collect();
+            bytes += self.compare_group(group, &mut changes)?;
+        }
+        Ok(changes)
+    }
+
+    /// Returns the size of the old rows.
+    fn compare_group(&self, writes: Vec<Write>, changes: &mut Vec<Change>) -> SqlResult<usize> {
         let keys: Vec<Bytes> = writes.iter().map(|write| write.key.clone()).collect();
         let old_rows = self.get(&keys, self.tau.previous())?;
+        let bytes = old_rows.iter().flatten().map(Bytes::len).sum();
         let counters = writes.iter().filter(|write| matches!(write.new, NewRow::Incremented));
         let counters: Vec<Bytes> = counters.map(|write| write.key.clone()).collect();
         let mut sums = self.get(&counters, self.tau)?.into_iter();
-        let mut changes = Vec::with_capacity(writes.len());
         for (write, old) in writes.into_iter().zip(old_rows) {
             let (is_displaced, table) = (self.is_displaced(&write), write.table);
             let new = match write.new {
@@ -443,13 +493,13 @@ impl Reader {
                     changes.push(Change::Update { table, old, new });
                 }
                 (old, new) => {
-                    changes
-                        .extend(old.map(|old| Change::Delete { table: Arc::clone(&table), old }));
+                    let delete = |old| Change::Delete { table: Arc::clone(&table), old };
+                    changes.extend(old.map(delete));
                     changes.extend(new.map(|new| Change::Insert { table, new }));
                 }
             }
         }
-        Ok(changes)
+        Ok(bytes)
     }
 
     /// The keys and rows of `table` at `tau`. Each chunk is a new scan, so that a slow consumer
@@ -470,37 +520,45 @@ impl Reader {
         }))
     }
 
-    /// The differences between the two copies of a rewritten table. Rows that a consumer cannot
-    /// match by key are deleted and inserted again.
-    fn rewritten(&self, old: Arc<Table>, new: Arc<Table>, pass: Pass) -> Chunks<Change> {
-        let (reader, is_matched) = (self.clone(), is_matched_by_key(&old, &new));
-        let (before, at) = (self.tau.previous(), self.tau);
+    /// The changes that turn the old copy of a rewritten table into the new one.
+    fn rewritten(
+        &self,
+        old: Arc<Table>,
+        new: Arc<Table>,
+        is_matched: bool,
+        pass: Pass,
+    ) -> Chunks<Change> {
+        let (reader, before, at) = (self.clone(), self.tau.previous(), self.tau);
         let (rows, other, other_tau) = match pass == Pass::Deletes {
             true => (self.rows(&old, before), new.codec.row_prefix(), at),
             false => (self.rows(&new, at), old.codec.row_prefix(), before),
         };
+        let change = move |row: &Bytes, counterpart: Option<Bytes>| match (pass, counterpart) {
+            (Pass::Deletes, None) => {
+                Some(Change::Delete { table: Arc::clone(&old), old: row.clone() })
+            }
+            (Pass::Inserts, None) => {
+                Some(Change::Insert { table: Arc::clone(&new), new: row.clone() })
+            }
+            (Pass::Updates, Some(earlier)) if earlier != *row => {
+                Some(Change::Update { table: Arc::clone(&new), old: None, new: row.clone() })
+            }
+            (Pass::Truncates | Pass::Deletes | Pass::Updates | Pass::Inserts, _) => None,
+        };
         Box::new(rows.map(move |rows| {
-            let rows = rows?;
-            let key = |(key, _): &(Bytes, _)| [&other[..], &key[PREFIX_BYTES..]].concat().into();
-            let counterparts = match is_matched {
-                true => reader.get(&rows.iter().map(key).collect::<Vec<_>>(), other_tau)?,
-                false => vec![None; rows.len()],
+            let key = |(key, _): &(Bytes, Bytes)| -> Bytes {
+                [&other[..], &key[PREFIX_BYTES..]].concat().into()
             };
-            let change = |((_, row), counterpart): ((Bytes, Bytes), Option<Bytes>)| {
-                Some(match (pass, counterpart) {
-                    (Pass::Deletes, None) => Change::Delete { table: Arc::clone(&old), old: row },
-                    (Pass::Inserts, None) => Change::Insert { table: Arc::clone(&new), new: row },
-                    (Pass::Updates, Some(earlier))
-                        if earlier != row && old.identity != IdentityKind::Nothing =>
-                    {
-                        Change::Update { table: Arc::clone(&new), old: None, new: row }
-                    }
-                    (Pass::Truncates | Pass::Deletes | Pass::Updates | Pass::Inserts, _) => {
-                        return None;
-                    }
-                })
-            };
-            Ok(rows.into_iter().zip(counterparts).filter_map(change).collect())
+            let mut changes = Vec::new();
+            for group in rows?.chunks(reader.group_size()) {
+                let counterparts = match is_matched {
+                    true => reader.get(&group.iter().map(key).collect::<Vec<_>>(), other_tau)?,
+                    false => vec![None; group.len()],
+                };
+                let pairs = group.iter().zip(counterparts);
+                changes.extend(pairs.filter_map(|((_, row), other)| change(row, other)));
+            }
+            Ok(changes)
         }))
     }
 }

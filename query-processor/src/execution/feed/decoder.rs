@@ -1,6 +1,6 @@
 //! Decodes the commits after a slot's position, in small steps. All methods block.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -14,6 +14,7 @@ use types::{SqlResult, sqlstate};
 use super::changes::{Change, Changes, Reader, changes_catalog, resolves_blocks};
 use super::plugin::{self, Header, Options, Output, Record};
 use super::tables::Tables;
+use crate::errors::warning;
 use crate::execution::environment::{StatementEnvironment, StatementScope};
 use crate::execution::session_cell::SessionCell;
 use crate::services::outcome::{Xid, records};
@@ -119,6 +120,8 @@ pub struct Decoder {
     waiting: VecDeque<DecidedTransaction>,
     open: Option<OpenTransaction>,
     decoded: Timestamp,
+    /// The publications whose absence was reported.
+    reported: BTreeSet<String>,
     /// The context in which values are formatted. It pins a snapshot, so it lasts for one batch.
     environment: Option<Arc<StatementEnvironment>>,
 }
@@ -149,8 +152,9 @@ impl Decoder {
         let output = plugin::open(slot.plugin, options)?;
         interruptible::block_on(services, services.wait_for_storage(decoded))?;
         let catalog = services.catalog_of(slot.database, decoded)?;
-        let tables = Tables::new(services, output.selection(), catalog);
+        let mut tables = Tables::new(services, output.selection(), catalog);
         tables.publications()?;
+        tables.missing.clear();
         let waiting = VecDeque::new();
         Ok(Decoder {
             cursor,
@@ -160,6 +164,7 @@ impl Decoder {
             waiting,
             open: None,
             decoded,
+            reported: BTreeSet::new(),
             environment: None,
         })
     }
@@ -212,7 +217,18 @@ impl Decoder {
         commits.retain(|one| !(resolves_blocks(one) || is_local_only && is_from_subscription(one)));
         let reader = Reader::new(&services.storage, tau);
         let changes = reader.changes(&commits, before.as_mut(), &mut self.tables)?;
+        self.report_missing_publications();
         Ok(OpenTransaction { header: Header { tau, xid: xid_of(&commits, tau) }, changes, sent: 0 })
+    }
+
+    fn report_missing_publications(&mut self) {
+        for name in std::mem::take(&mut self.tables.missing) {
+            let message = format!("skipped changes from before publication \"{name}\" was created");
+            if self.reported.insert(name) {
+                tracing::warn!("a replication slot {message}");
+                self.session.0.notice(warning(sqlstate::WARNING, &message));
+            }
+        }
     }
 
     /// Sends one chunk of changes, or the commit. A transaction without changes is left out.
@@ -244,7 +260,6 @@ impl Decoder {
         let Some(table) = plugin::table_of(change) else { return Ok(()) };
         let environment = self.environment(&table.catalog);
         let encoded = self.output.change(change, &environment)?;
-        let Some(data) = encoded.change else { return Ok(()) };
         let (lsn, xid) =
             (lsn::change(open.header.tau, open.changes.most, open.sent), open.header.xid);
         let record = |is_definition, data| Record { lsn, xid, is_definition, data };
@@ -252,7 +267,7 @@ impl Decoder {
             records.push(record(false, self.output.begin(open.header)));
         }
         records.extend(encoded.definitions.into_iter().map(|data| record(true, data)));
-        records.push(record(false, data));
+        records.push(record(false, encoded.change));
         open.sent += 1;
         Ok(())
     }

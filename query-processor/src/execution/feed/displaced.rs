@@ -40,18 +40,14 @@ impl Displaced {
         earlier: impl Fn(&[Bytes]) -> SqlResult<Vec<Option<Bytes>>>,
     ) -> SqlResult<()> {
         let keys: Vec<Bytes> = entries.iter().map(|(_, key, _)| key.clone()).collect();
-        let (mut givers, mut takers) = (Vec::new(), Vec::new());
         for ((table, _, new), old) in entries.iter().zip(earlier(&keys)?) {
             let Some(old) = old else { continue };
             let (giver, taker) = (split_entry(&old)?.0, split_entry(new)?.0);
-            if giver != taker {
-                givers.push(table.codec.row_key_from_suffix(giver));
-                takers.push(table.codec.row_key_from_suffix(taker));
+            // An inserted row can take the value, because inserts are sent last.
+            if giver == taker || earlier(&[table.codec.row_key_from_suffix(taker)])? == [None] {
+                continue;
             }
-        }
-        // An inserted row can take the value, because inserts are sent last.
-        let pairs = givers.into_iter().zip(earlier(&takers)?);
-        for (giver, _) in pairs.filter(|(_, taker)| taker.is_some()) {
+            let giver = table.codec.row_key_from_suffix(giver);
             self.key_bytes += giver.len();
             if self.key_bytes > MAXIMUM_KEY_BYTES.get() {
                 self.whole_tables.extend(table_of(&giver));

@@ -258,6 +258,7 @@ impl Output for PgOutput {
         let values = |table: &Table, row: &[u8], only_key: bool| {
             Values::new((table, row), only_key, format, environment)
         };
+        let identified;
         let (tables, data) = match change {
             Change::Truncate(tables) => {
                 let relations = tables.iter().map(|table| table.sent_as.oid).collect();
@@ -265,17 +266,16 @@ impl Output for PgOutput {
                     Message::Truncate { relations, cascade: false, restart_identity: false };
                 (&tables[..], encoded(&message))
             }
-            // A consumer cannot find the row. Such a delete commits only if it began before the
-            // table was published, and PostgreSQL leaves it out too.
-            Change::Delete { table, .. } if table.identity == IdentityKind::Nothing => {
-                return Ok(Encoded::default());
-            }
             Change::Delete { table, old } => {
+                identified = [table.identified()];
+                let table = &identified[0];
                 let (relation, old) = (table.sent_as.oid, values(table, old, true)?);
                 let message = Message::Delete { relation, old: old.as_old(table) };
-                (std::slice::from_ref(table), encoded(&message))
+                (&identified[..], encoded(&message))
             }
             Change::Update { table, old, new } => {
+                identified = [table.identified()];
+                let table = &identified[0];
                 let old = match old {
                     Some(old) if sends_old_row(table, old, new)? => Some(values(table, old, true)?),
                     Some(_) | None => None,
@@ -283,7 +283,7 @@ impl Output for PgOutput {
                 let (relation, new) = (table.sent_as.oid, values(table, new, false)?);
                 let old = old.as_ref().map(|old| old.as_old(table));
                 let message = Message::Update { relation, old, new: new.tuple() };
-                (std::slice::from_ref(table), encoded(&message))
+                (&identified[..], encoded(&message))
             }
             Change::Insert { table, new } => {
                 let (relation, new) = (table.sent_as.oid, values(table, new, false)?);
@@ -296,7 +296,7 @@ impl Output for PgOutput {
         if !definitions.is_empty() {
             tables.iter().try_for_each(|table| check_names(table, charset_of(environment)))?;
         }
-        Ok(Encoded { definitions, change: Some(data) })
+        Ok(Encoded { definitions, change: data })
     }
 
     fn commit(&self, Header { tau, .. }: Header, _: &StatementEnvironment) -> SqlResult<Vec<u8>> {

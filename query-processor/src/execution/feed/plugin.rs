@@ -33,11 +33,9 @@ pub(super) struct Header {
 }
 
 /// The messages for one change.
-#[derive(Default)]
 pub(super) struct Encoded {
     pub definitions: Vec<Vec<u8>>,
-    /// `None` if the plugin leaves the change out.
-    pub change: Option<Vec<u8>>,
+    pub change: Vec<u8>,
 }
 
 pub(super) trait Output: Send {

@@ -1,7 +1,7 @@
 //! Which tables a consumer receives, and in which form, as of one catalog.
 
-use std::collections::HashMap;
-use std::sync::Arc;
+use std::collections::{BTreeSet, HashMap};
+use std::sync::{Arc, OnceLock};
 
 use catalog::publications::{self, Identity, Operations, Publication, Published};
 use catalog::{Catalog, Column, Generated, Relation};
@@ -26,6 +26,7 @@ pub enum IdentityKind {
     Full,
 }
 
+#[derive(Clone)]
 pub struct SentColumn {
     pub definition: Column,
     /// The column's position in the stored row.
@@ -37,7 +38,7 @@ pub struct SentColumn {
 pub struct Table {
     pub catalog: Arc<Catalog>,
     /// Decodes the stored rows.
-    pub codec: RowCodec,
+    pub codec: Arc<RowCodec>,
     /// The table itself, or the partitioned table under which it is sent.
     pub sent_as: Arc<Relation>,
     pub operations: Operations,
@@ -46,6 +47,7 @@ pub struct Table {
     /// The numbers of the secondary unique indexes. Empty unless an update can be sent as a delete
     /// and an insert.
     pub unique_indexes: Vec<u16>,
+    full: OnceLock<Arc<Table>>,
 }
 
 impl Table {
@@ -68,7 +70,7 @@ impl Table {
         };
         let Operations { insert, update, delete, .. } = sent.operations;
         let may_split = insert && update && delete && identity != Identity::Nothing;
-        let codec = RowCodec::new(stored)?;
+        let codec = Arc::new(RowCodec::new(stored)?);
         let unique = codec.indexes().iter().filter(|one| may_split && one.unique && !one.primary);
         Ok(Table {
             unique_indexes: unique.map(|index| index.number).collect(),
@@ -82,7 +84,48 @@ impl Table {
                 Identity::Full => IdentityKind::Full,
             },
             sent_as: sent.relation,
+            full: OnceLock::new(),
         })
+    }
+
+    /// The same table with the replica identity FULL.
+    fn with_full_identity(&self) -> Arc<Table> {
+        let as_key = |column: &SentColumn| SentColumn { is_key: true, ..column.clone() };
+        Arc::clone(self.full.get_or_init(|| {
+            Arc::new(Table {
+                catalog: Arc::clone(&self.catalog),
+                codec: Arc::clone(&self.codec),
+                sent_as: Arc::clone(&self.sent_as),
+                operations: self.operations,
+                columns: self.columns.iter().map(as_key).collect(),
+                identity: IdentityKind::Full,
+                unique_indexes: self.unique_indexes.clone(),
+                full: OnceLock::new(),
+            })
+        }))
+    }
+
+    /// The form in which to send an update or a delete. These can commit without a replica
+    /// identity, for example if the transaction began before the table was published. The whole old
+    /// row then identifies them.
+    pub fn identified(self: &Arc<Table>) -> Arc<Table> {
+        match self.identity {
+            IdentityKind::Nothing => self.with_full_identity(),
+            IdentityKind::Key | IdentityKind::Full => Arc::clone(self),
+        }
+    }
+
+    /// The form in which to send the changes of a transaction that began with the catalog `before`.
+    /// If it changed the replica identity, the old rows may have no values for the new one.
+    pub fn since(self: Arc<Table>, before: Option<&Catalog>) -> Arc<Table> {
+        let has_changed = |now: &Arc<Relation>| {
+            let earlier = before.and_then(|catalog| catalog.relation(now.oid));
+            earlier.is_some_and(|one| publications::identity(one) != publications::identity(now))
+        };
+        match has_changed(&self.sent_as) || has_changed(self.stored()) {
+            true => self.with_full_identity(),
+            false => self,
+        }
     }
 
     pub fn stored(&self) -> &Arc<Relation> {
@@ -99,11 +142,14 @@ pub struct Tables {
     selection: Selection,
     pub catalog: Arc<Catalog>,
     known: HashMap<TableId, Option<Arc<Table>>>,
+    /// The selected publications that did not exist yet when a table was looked up.
+    pub missing: BTreeSet<String>,
 }
 
 impl Tables {
     pub fn new(services: &Arc<Services>, selection: Selection, catalog: Arc<Catalog>) -> Tables {
-        Tables { services: Arc::clone(services), selection, catalog, known: HashMap::new() }
+        let (services, known, missing) = (Arc::clone(services), HashMap::new(), BTreeSet::new());
+        Tables { services, selection, catalog, known, missing }
     }
 
     /// The same selection in another catalog.
@@ -111,16 +157,21 @@ impl Tables {
         Tables::new(&self.services, self.selection.clone(), catalog)
     }
 
-    /// The selected publications. One that is created later is left out, so that a slot can be
-    /// older than its publication. One that does not exist now either is an error.
-    pub fn publications(&self) -> SqlResult<Vec<Arc<Publication>>> {
+    /// The selected publications, each under its present name or its name in this catalog. One that
+    /// is created later is left out, so that a slot can be older than its publication. One that does
+    /// not exist now either is an error.
+    pub fn publications(&mut self) -> SqlResult<Vec<Arc<Publication>>> {
         let Selection::Publications(names) = &self.selection else { return Ok(Vec::new()) };
         let mut found = Vec::new();
         for name in names {
             if let Some(publication) = self.catalog.publication_by_name(name) {
                 found.push(Arc::clone(publication));
-            } else {
-                publications::find(&*self.services.latest_catalog(self.catalog.database)?, name)?;
+                continue;
+            }
+            let latest = self.services.latest_catalog(self.catalog.database)?;
+            match self.catalog.publication(publications::find(&latest, name)?.oid) {
+                Some(renamed) => found.push(Arc::clone(renamed)),
+                None => drop(self.missing.insert(name.clone())),
             }
         }
         Ok(found)
@@ -134,7 +185,7 @@ impl Tables {
         if let Some(known) = self.known.get(&id) {
             return Ok(known.clone());
         }
-        let Some(stored) = self.catalog.relation_of_table(id) else {
+        let Some(stored) = &self.catalog.relation_of_table(id).cloned() else {
             // An unreadable descriptor could be this table's, whose changes must not be left out.
             return match self.catalog.unreadable().is_empty() {
                 true => Ok(None),
@@ -145,7 +196,8 @@ impl Tables {
             _ if stored.is_partitioned() => None,
             Selection::All => publications::is_publishable(stored).then(|| whole(stored)),
             Selection::Publications(_) => {
-                publications::published(&self.catalog, &self.publications()?, stored)?
+                let selected = self.publications()?;
+                publications::published(&self.catalog, &selected, stored)?
             }
         };
         let table = sent.map(|sent| Table::new(&self.catalog, stored, sent)).transpose()?;

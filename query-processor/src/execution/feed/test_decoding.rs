@@ -125,7 +125,7 @@ impl Output for TestDecoding {
                 format!("table {}: INSERT:{}", name_of(table), row(table, new, false)?)
             }
         };
-        Ok(Encoded { definitions: Vec::new(), change: Some(line.into_bytes()) })
+        Ok(Encoded { definitions: Vec::new(), change: line.into_bytes() })
     }
 
     fn commit(&self, header: Header, environment: &StatementEnvironment) -> SqlResult<Vec<u8>> {

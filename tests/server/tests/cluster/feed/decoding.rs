@@ -89,6 +89,77 @@ async fn each_kind_of_transaction_is_decoded_to_its_net_changes() {
     }
 }
 
+/// Each case has a preparation, a transaction, and the types of its pgoutput messages. An update or
+/// a delete is followed by `o` if it has the whole old row, and by `k` if it has the old key.
+const PUBLISHED_CASES: &[(&str, &str, &str)] = &[
+    (
+        "create table k (a int, b int); insert into k values (1, 1), (2, 2), (3, 3)",
+        "alter table k replica identity full; delete from k where a = 1; update k set b = 0 where a = 2;
+         alter table k replica identity default",
+        "BRDoUoC",
+    ),
+    ("", "alter table k replica identity full; update k set b = 9; alter table k alter b type bigint", "BRDoDoRIIC"),
+    (
+        "create table m (id int primary key); insert into m values (1)",
+        "alter table m add u int; update m set u = 7; alter table m alter u set not null;
+         create unique index mu on m (u); alter table m replica identity using index mu",
+        "BRUoC",
+    ),
+    ("", "update m set u = 8", "BRUkC"),
+    (
+        "create table r (id int, v int) partition by list (id); create table r1 partition of r for values in (1);
+         create table r2 partition of r default; insert into r values (1, 1);
+         alter publication p set (publish_via_partition_root)",
+        "insert into r values (1, 2); alter table r1 add primary key (v)",
+        "BRDoRIIC",
+    ),
+    (
+        "alter publication p set (publish = 'insert')",
+        "alter table k alter b type numeric; insert into k values (4, 4)",
+        "BRIC",
+    ),
+    (
+        "create table wide (id int primary key, v text); alter publication p set (publish = 'delete');
+         insert into wide select g, repeat('x', 600000) from generate_series(1, 5) g",
+        "delete from wide",
+        "BRDkDkDkDkDkC",
+    ),
+];
+
+async fn message_types(client: &Client, publication: &str) -> String {
+    let sql = format!(
+        "select chr(get_byte(data, 0)) || case when get_byte(data, 0) in (68, 85) and get_byte(data, 5) <> 78
+             then lower(chr(get_byte(data, 5))) else '' end
+         from pg_logical_slot_get_binary_changes(
+             's', null, null, 'proto_version', '1', 'publication_names', '{publication}')"
+    );
+    rows(client, &sql).await.concat()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn changes_beside_ddl_stay_applicable_for_a_subscriber() {
+    let server = Server::start(Options::default());
+    let client = connect(&server).await;
+    rows(&client, "create publication p for all tables").await;
+    rows(&client, "select pg_create_logical_replication_slot('s', 'pgoutput')").await;
+    for (preparation, sql, expected) in PUBLISHED_CASES {
+        rows(&client, preparation).await;
+        message_types(&client, "p").await;
+        rows(&client, sql).await;
+        assert_eq!(message_types(&client, "p").await, *expected, "{sql}");
+    }
+    rows(&client, "alter publication p set (publish = 'insert'); insert into k values (5, 5)")
+        .await;
+    rows(&client, "alter publication p rename to q").await;
+    assert_eq!(message_types(&client, "q").await, "BRIC");
+
+    // Without deletes, rows that get new keys could only be sent twice.
+    rows(&client, "insert into k values (6, 6); alter table k add primary key (a)").await;
+    let read = "select pg_logical_slot_get_binary_changes(
+        's', null, null, 'proto_version', '1', 'publication_names', 'q')";
+    assert_eq!(failure(&client, read).await, "0A000");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn large_transactions_are_sent_once_and_rolled_back_loads_never() {
     let options = ["--tiny-thresholds=1", "--large-commit-lease=1min"];

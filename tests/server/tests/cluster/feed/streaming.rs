@@ -136,10 +136,13 @@ async fn replication_connection_needs_the_attribute_and_survives_bad_commands() 
     ] {
         assert_eq!(errors(&feed.query(command)), code, "{command}");
     }
+    sql.run("create table early as select 1");
     sql.run(SCHEMA);
     sql.run("insert into t values (1, 'é')");
     feed.run("SET wal_sender_timeout = '2s'");
     start(&mut feed, Lsn::INVALID);
+    let warning = feed.until('N').pop().expect("a notice").fields();
+    assert_eq!(warning[&'M'], "skipped changes from before publication \"p\" was created");
     assert_eq!(transaction(&mut feed).0, [0xE9]);
     // The consumer stays silent, and so loses the connection.
     assert!(feed.until_ready().iter().all(|message| message.kind == 'd'));
