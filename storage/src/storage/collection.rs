@@ -18,9 +18,11 @@ use crate::range_deletions::RangeDeletion;
 impl Storage {
     /// Collects garbage until none is due or `most` items are removed. Returns the number removed.
     pub fn collect(&self, most: u64) -> Result<u64, EngineError> {
-        let limit = match self.needed_by_slots() {
+        // A replication slot that is not applied yet starts above this watermark.
+        let watermark = ReadStorage::watermark(self);
+        let limit = match self.needed_by_replication_slots() {
             Err(EngineError::Unavailable(_)) => return Ok(0),
-            other => other.inspect_err(|error| self.note(error))?,
+            other => other.inspect_err(|error| self.note(error))?.min(watermark),
         };
         let mut removed = 0;
         while removed < most {
@@ -36,13 +38,12 @@ impl Storage {
         Ok(removed)
     }
 
-    /// The oldest timestamp at which a replication slot may read. A slot that is not applied yet
-    /// starts above the watermark.
-    fn needed_by_slots(&self) -> Result<Timestamp, EngineError> {
-        let mut oldest = ReadStorage::watermark(self);
+    /// The oldest timestamp at which a replication slot may read; [`Timestamp::MAX`] without one.
+    pub fn needed_by_replication_slots(&self) -> Result<Timestamp, EngineError> {
+        let (mut oldest, tau) = (Timestamp::MAX, ReadStorage::watermark(self));
         let [start, end] =
             [PRIMARY_INDEX, PRIMARY_INDEX + 1].map(|index| prefix(SLOT_TABLE, index));
-        let mut slots = self.engine.view().live_range(&start, &end, Direction::Ascending, oldest);
+        let mut slots = self.engine.view().live_range(&start, &end, Direction::Ascending, tau);
         while let Some((_, stored)) = slots.next()? {
             if let Some(needed) = split_latest(stored)?.1.and_then(<[u8]>::first_chunk) {
                 oldest = oldest.min(Timestamp(u64::from_be_bytes(*needed)));

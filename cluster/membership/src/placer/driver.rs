@@ -50,7 +50,8 @@ fn oldest_read(context: &Context, snapshot: &MembershipSnapshot) -> Timestamp {
     let retention = context.storage.options().retention_nanos;
     let responses = snapshot.present().filter_map(|one| context.heartbeats.last_response(one.node));
     let pins = responses.filter_map(|response| response.heartbeat.oldest_snapshot);
-    pins.fold(context.clock.now().earliest.minus_nanos(retention), Timestamp::min)
+    let feed = context.storage.needed_by_replication_slots().unwrap_or(Timestamp::ZERO);
+    pins.chain([feed]).fold(context.clock.now().earliest.minus_nanos(retention), Timestamp::min)
 }
 
 /// The cluster according to the last heartbeats alone, in which no node counts as dead.

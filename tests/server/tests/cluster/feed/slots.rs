@@ -89,6 +89,26 @@ async fn abandoned_slot_is_invalidated_when_the_journal_outgrows_its_limit() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn slot_finds_its_old_rows_after_they_have_moved_to_a_new_node() {
+    let options = Options::default().with(&["--version-retention=3s"]);
+    let nodes = forming::nodes(3, &options);
+    let client = connect(&nodes[0]).await;
+    let schema =
+        "create table t (id bigint primary key, v text); alter table t replica identity full;
+                  insert into t select g * 4096, 'old' from generate_series(1, 500) g";
+    rows(&client, schema).await;
+    create_slot(&client, "s").await;
+    rows(&client, "update t set v = 'new'").await;
+    let added = forming::join(&nodes[0], vec![options.with(&["--locality=region=here,zone=z0"])]);
+    assert!(forming::wait_placed(&added[0]).iter().any(|held| *held < 256));
+    let updates = "select count(*) from pg_logical_slot_peek_changes('s', null, null)
+                   where data like '%UPDATE: old-key:%old%new%'";
+    for node in [&nodes[0], &added[0]] {
+        wait_for(node, updates, "500").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn slots_end_with_their_session_or_database() {
     let server = Server::start(Options::default());
     let (client, owner) = (connect(&server).await, connect(&server).await);
