@@ -78,6 +78,15 @@ pub(crate) fn decide(
         }
         Command::Recover { lost } => decommission(snapshot, lost, true, is_reachable)?,
         Command::Set { journal_replicas, leader_regions, placement } => {
+            let is_leaving = |one: &&NodeRecord| one.is_placed() && one.state == NodeState::Leaving;
+            if let Some(NodeRecord { node, .. }) = snapshot.present().find(is_leaving)
+                && settings.is_automatic()
+                && *placement == Some(PlacementMode::Manual)
+            {
+                return Err(refused(format!(
+                    "node {node} is leaving; wait until its rows are copied"
+                )));
+            }
             settings.placement = placement.unwrap_or(settings.placement);
             if let Some(replicas) = journal_replicas {
                 if !REPLICAS.contains(replicas) {
@@ -275,6 +284,11 @@ mod tests {
         assert_eq!(after(&six, &leave, 0).map(|leaving| leaving.len()), Ok(3));
         six.nodes[3..5].iter_mut().for_each(|record| record.wanted = Some(SlotSet::NONE));
         assert!(after(&six, &leave, 6).is_err(), "the only copy of some rows is unreachable");
+        let placement = Some(PlacementMode::Manual);
+        let manual = Command::Set { journal_replicas: None, leader_regions: None, placement };
+        assert!(after(&six, &manual, 0).is_ok());
+        six.nodes[3].state = NodeState::Leaving;
+        assert!(after(&six, &manual, 0).is_err_and(|reason| reason.contains("node 4 is leaving")));
     }
 
     #[test]

@@ -169,17 +169,18 @@ impl Cluster {
     /// Whether the cluster can do without the rows of the leaving node `leaving`.
     ///
     /// Each of its slots needs the configured number of copies on nodes that stay, or a copy on
-    /// each of them if they are fewer. One copy must be reachable. While `leaving` is reachable
-    /// and nodes are left to copy to, only reliable copies count.
+    /// each of them if they are fewer. One copy must be reachable. While `leaving` is reachable, only
+    /// reliable copies count.
     fn may_remove(&self, leaving: &Node) -> bool {
         let kept = |node: &Node| node.record.kept_slots();
         let counted =
             |node| if leaving.is_reachable { Node::reliable_slots(node) } else { kept(node) };
         let replicated = slots_in(self.copies, self.staying().map(counted));
-        let everywhere = self.staying().map(kept).fold(SlotSet::ALL, |all, one| all & one);
+        let everywhere = self.staying().map(counted).fold(SlotSet::ALL, |all, one| all & one);
         let serves = |node: &&Node| node.record.state.is_established() && node.is_reachable;
         let reachable = slots_in(1, self.nodes.iter().filter(serves).map(kept));
-        ((replicated | everywhere) & reachable).includes(kept(leaving))
+        (replicated | everywhere).includes(kept(leaving))
+            && reachable.includes(leaving.record.held_slots())
             || self.mutation == Some(Mutation::LeaveBeforeCopy)
     }
 }

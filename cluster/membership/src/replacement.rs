@@ -78,8 +78,9 @@ fn release(
         return refused("the other nodes that are running and not drained have no quorum");
     }
     let only_here = others.iter().fold(own.kept_slots(), |rest, one| rest - one.kept_slots());
+    // Once slots have moved, a node can take its rows from several others.
     let has_source =
-        own.wanted.is_some() || others.iter().any(|one| one.can_seed(own.role, own.share));
+        snapshot.has_moved_slots() || others.iter().any(|one| one.can_seed(own.role, own.share));
     if !only_here.is_empty() || !has_source {
         return refused("no other node that is running and not drained has this node's rows");
     }
@@ -146,6 +147,8 @@ pub struct Claim {
 
 #[cfg(test)]
 mod tests {
+    use protocol::slots::HeldSlots;
+
     use super::*;
     use crate::Role;
 
@@ -191,5 +194,13 @@ mod tests {
         let mut only_copy = three();
         (only_copy.nodes[1].role, only_copy.nodes[2].role) = (Role::Witness, Role::Witness);
         assert!(!may(&only_copy, &[1, 2, 3], 0));
+        let mut divided = three();
+        for (node, half) in divided.nodes[1..].iter_mut().zip([0..=127, 128..=255]) {
+            let slots = half.collect();
+            (node.wanted, node.held) =
+                (Some(slots), Some(HeldSlots { slots, ..HeldSlots::default() }));
+        }
+        assert!(may(&divided, &[1, 2, 3], 0), "two nodes together have its rows");
+        assert!(!may(&divided, &[2], 3));
     }
 }

@@ -74,6 +74,12 @@ impl MembershipSnapshot {
         NodeRecord::decode(value).map(|record| self.nodes.push(record)).is_some()
     }
 
+    /// Whether the placer has chosen the slots of any node. A node that has kept all of its slots
+    /// does not show that in its own row.
+    pub fn has_moved_slots(&self) -> bool {
+        self.present().any(|record| record.wanted.is_some())
+    }
+
     /// The nodes that have not been removed.
     pub fn present(&self) -> impl Iterator<Item = &NodeRecord> {
         self.nodes.iter().filter(|record| record.state != NodeState::Gone)

@@ -244,7 +244,8 @@ impl NodeStatus {
     }
 
     fn sole_slots(&self, running: &[NodeRecord]) -> usize {
-        let own = running.iter().find(|one| one.node == self.node_id && one.wanted.is_some());
+        let is_divided = self.member.membership().snapshot().has_moved_slots();
+        let own = running.iter().find(|one| one.node == self.node_id && is_divided);
         let others = running.iter().filter(|one| one.node != self.node_id);
         own.map_or(0, |own| {
             others.fold(own.kept_slots(), |rest, one| rest - one.kept_slots()).len()

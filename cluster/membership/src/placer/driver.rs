@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use protocol::storage::ReadStorage;
 use protocol::{JournalId, Timestamp};
 use tokio::time::Instant;
 
@@ -46,17 +47,16 @@ struct History {
 }
 
 /// The oldest timestamp at which any node may still read.
-fn oldest_read(context: &Context, snapshot: &MembershipSnapshot) -> Timestamp {
+fn oldest_read(context: &Context) -> Timestamp {
     let retention = context.storage.options().retention_nanos;
-    let responses = snapshot.present().filter_map(|one| context.heartbeats.last_response(one.node));
-    let pins = responses.filter_map(|response| response.heartbeat.oldest_snapshot);
+    let retained = context.clock.now().earliest.minus_nanos(retention);
     let feed = context.storage.needed_by_replication_slots().unwrap_or(Timestamp::ZERO);
-    pins.chain([feed]).fold(context.clock.now().earliest.minus_nanos(retention), Timestamp::min)
+    context.storage.oldest_snapshot().into_iter().fold(retained.min(feed), Timestamp::min)
 }
 
 /// The cluster according to the last heartbeats alone, in which no node counts as dead.
 fn observe(context: &Context, snapshot: &MembershipSnapshot) -> Cluster {
-    let oldest_read = oldest_read(context, snapshot);
+    let oldest_read = oldest_read(context);
     // A node that is starting may list slots that it has lost in a resync. A slow disk also keeps
     // a node from leading, but does not put its slots in doubt.
     let is_in_service = |node| {
@@ -96,7 +96,7 @@ pub(crate) fn may_remove(context: &Context, snapshot: &MembershipSnapshot, node:
     // dropped since the node began to leave.
     let others = snapshot.present().filter(|one| one.state.is_established());
     others.fold(leaving.record.kept_slots(), |rest, one| rest - one.kept_slots()).is_empty()
-        || leaving.record.wanted.is_none() && snapshot.present().all(|one| one.wanted.is_none())
+        || !snapshot.has_moved_slots()
 }
 
 impl Placer {

@@ -160,6 +160,8 @@ fn leaving_node_is_removed_only_after_its_slots_were_copied() {
     assert!(!cluster.may_remove(&cluster.nodes[0]));
     assert_eq!(cluster.settle(), 128);
     assert!(cluster.may_remove(&cluster.nodes[0]));
+    cluster.nodes[3].has_history = false;
+    assert!(!cluster.may_remove(&cluster.nodes[0]), "also if only three nodes stay");
 }
 
 #[test]

@@ -137,3 +137,17 @@ async fn manual_placement_keeps_full_copies_and_automatic_placement_leaves_other
     assert_eq!(forming::status(&servers[0])["nodes"][4]["share"], "1/2");
     assert_has_rows(&servers[0]).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn only_node_of_a_zone_keeps_all_rows_and_reports_when_it_has_the_last_copy() {
+    let mut servers = start("a", in_zone).await;
+    for zone in ['b', 'c', 'b', 'c'] {
+        let joined = forming::join(&servers[0], vec![in_zone(zone)]);
+        servers.extend(joined);
+    }
+    assert_eq!(wait_placed(&servers[0]), [256, 128, 128, 128, 128]);
+    run(&servers[0], &["node", "safe-to-stop", "--wait=1min"]);
+    servers[1..4].iter_mut().for_each(Server::kill);
+    let is_last = || (forming::status(&servers[0])["sole_slots"] == 128).then_some(());
+    assert!(poll(PLACED_LIMIT, is_last).is_some(), "{}", forming::status(&servers[0]));
+}

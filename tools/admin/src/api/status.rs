@@ -56,7 +56,8 @@ pub struct StatusDocument {
     /// Whether slots are moving between nodes, or are about to.
     #[serde(default)]
     pub is_rebalancing: bool,
-    /// The number of slots that the placer gave to this node and that no other reachable node holds.
+    /// The number of this node's slots that no other reachable node holds. Zero until the placer has
+    /// divided the rows.
     #[serde(default)]
     pub sole_slots: usize,
     /// This node's view of the membership table.
