@@ -95,8 +95,8 @@ fn simulator_detects_copies_that_are_given_up_too_early() {
         "a slot is dropped before it has been copied",
         "a leaving node is removed before its slots have been copied",
     ] {
-        let plan = Some("replace".to_owned());
-        let broken = CampaignOptions { plan, mutant: mutant(name), ..options(12) };
+        let plan = Some("grow".to_owned());
+        let broken = CampaignOptions { plan, mutant: mutant(name), ..options(1) };
         let failed = campaign(&broken, |_| {}).failed;
         let is_detected = failed.iter().any(|run| run.faults[0].starts_with("Copies"));
         assert!(is_detected, "{name}: {failed:#?}");
