@@ -26,6 +26,7 @@ const PARAMETERS: &[(&str, &str)] = &[
     ("DateStyle", "ISO"),
     ("IntervalStyle", "postgres"),
     ("extra_float_digits", "3"),
+    ("lc_monetary", "C"),
     ("search_path", ""),
     ("row_security", "off"),
     ("statement_timeout", "0"),
@@ -92,8 +93,12 @@ impl Address {
         let version = connection.state().parameter("server_version").unwrap_or_default();
         let version = version.split(|letter: char| !letter.is_ascii_digit()).next();
         let version = version.and_then(|digits| digits.parse().ok()).unwrap_or(0);
-        let publisher = Publisher { connection, host, version };
-        publisher.require_version(OLDEST_VERSION, "a subscription").map(|()| publisher)
+        let mut publisher = Publisher { connection, host, version };
+        publisher.require_version(OLDEST_VERSION, "a subscription")?;
+        if version >= 17 {
+            publisher.query("SET transaction_timeout = 0").await?;
+        }
+        Ok(publisher)
     }
 }
 

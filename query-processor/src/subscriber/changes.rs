@@ -1,11 +1,11 @@
 //! Applies the messages of `pgoutput` to the open transaction. Runs on a worker thread.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use catalog::Relation;
 use catalog::subscriptions::{Position, Subscription};
+use catalog::{Catalog, Relation};
 use executor::modify::replicated::{self, SearchStart};
 use pgoutput::{Lsn, Message, OldRow, Value};
 use types::{Oid, SqlError, SqlResult};
@@ -224,7 +224,23 @@ impl Applier {
             check_privilege(&environment.catalog, self.subscription.owner, mapping.table(), 'D')?;
             tables.push(Arc::clone(mapping.table()));
         }
+        tables.extend(referencing_parents(&environment.catalog, &tables));
         let switches_role = !self.subscription.run_as_owner;
         Ok((!tables.is_empty()).then_some(Truncation { tables, restarts_identity, switches_role }))
     }
+}
+
+/// The partitioned tables that reference one of `tables`, and whose partitions are all among them.
+/// The publisher names only the partitions, but TRUNCATE needs every referencing table.
+fn referencing_parents(catalog: &Catalog, tables: &[Arc<Relation>]) -> Vec<Arc<Relation>> {
+    let named: BTreeSet<Oid> = tables.iter().map(|table| table.oid).collect();
+    let keys = named.iter().flat_map(|table| catalog.foreign_keys_into(*table));
+    let referencing: BTreeMap<Oid, _> = keys.map(|(table, _)| (table.oid, table)).collect();
+    let is_emptied = |part: &Oid| {
+        named.contains(part) || catalog.relation(*part).is_some_and(|part| part.is_partitioned())
+    };
+    let is_wanted = |table: &Arc<Relation>| {
+        !named.contains(&table.oid) && catalog.with_descendants(table.oid).iter().all(is_emptied)
+    };
+    referencing.into_values().filter(is_wanted).collect()
 }

@@ -90,6 +90,15 @@ fn unfit(catalog: &Catalog, table: &Relation, problem: &str) -> SqlError {
     SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
 }
 
+/// A row filter turns an update into an insert, which then lacks the unchanged TOAST values.
+fn incomplete_row() -> SqlError {
+    let message = "the publisher did not send all values of an inserted row";
+    SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message).hint(
+        "With a row filter, the table needs REPLICA IDENTITY FULL on the publisher. Apply this \
+         transaction by hand, and SKIP it.",
+    )
+}
+
 /// The local column that receives the remote column `name`.
 pub fn local_column<'t>(
     catalog: &Catalog,
@@ -209,7 +218,7 @@ impl Mapping {
             (None, assigned) => {
                 self.may_insert.clone()?;
                 let assigned = assigned.filter(|values| values.len() == self.columns.len());
-                let assigned = assigned.ok_or_else(|| protocol_error("a new row lacks a value"))?;
+                let assigned = assigned.ok_or_else(incomplete_row)?;
                 let mut row = vec![Datum::Null; self.table().columns.len()];
                 for (position, default) in &self.defaults {
                     row[*position] = expressions::value(default, &[], environment)?;

@@ -10,9 +10,11 @@ CREATE TABLE keyless (a int, b json, c numeric, body text);
 CREATE TABLE by_index (code text NOT NULL UNIQUE, value int);
 CREATE TABLE ranks (id int PRIMARY KEY, rank int UNIQUE DEFERRABLE);
 CREATE TABLE shifted (id int PRIMARY KEY DEFERRABLE, value int);
-CREATE TABLE events (id int, day int, note text, PRIMARY KEY (id, day)) PARTITION BY RANGE (day);
+CREATE TABLE events (
+    id int, day int, note text, document int REFERENCES documents, PRIMARY KEY (id, day)
+) PARTITION BY RANGE (day);
 CREATE TABLE events_early PARTITION OF events FOR VALUES FROM (0) TO (10);
-CREATE TABLE events_late (note text, day int NOT NULL, id int NOT NULL);
+CREATE TABLE events_late (note text, day int NOT NULL, id int NOT NULL, document int);
 ALTER TABLE events ATTACH PARTITION events_late DEFAULT;
 CREATE TABLE bulk (id int PRIMARY KEY, pad text);
 ALTER TABLE keyless REPLICA IDENTITY FULL;
