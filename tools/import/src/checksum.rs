@@ -12,13 +12,14 @@ use std::time::Duration;
 
 use futures::TryStreamExt;
 use serde::{Serialize, Serializer};
+use sql_text::quote_literal;
 use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
-use crate::Import;
-use crate::database::{Session, Side};
+use crate::database::{LOCK_TIMEOUT, Session, Side, with_backoff};
 use crate::error::Error;
 use crate::inventory::{self, Tables};
 use crate::stream::Stream;
+use crate::{Import, fence};
 
 /// A table of up to this size is first compared without a lock.
 const SMALL_TABLE_BYTES: u64 = 4 << 20;
@@ -135,6 +136,14 @@ async fn read_both(
 ) -> Result<(Checksum, Checksum), Error> {
     if let Some(stream) = locking {
         stream.catch_up().await?;
+        if stream.publisher.side == Side::Source {
+            // Wait for long transactions first, so that no writer queues behind the lock meanwhile.
+            let oid = format!("{}::regclass", quote_literal(table));
+            let waiting = fence::wait_for_source_writers(&import.source, &oid, import.report);
+            tokio::time::timeout(import.options.timeout, waiting).await.map_err(|_| {
+                Error::Failed(format!("a transaction that has written {table} does not end"))
+            })??;
+        }
     }
     let (source, target) = (import.source.session().await?, import.target.session().await?);
     let begin = format!(
@@ -147,7 +156,7 @@ async fn read_both(
         tokio::try_join!(source.execute(&begin), target.execute(&begin)).map(drop)
     };
     match locking {
-        Some(stream) => while_locked(import, stream, table, take_snapshots).await?,
+        Some(stream) => with_backoff(while_locked(import, stream, table, take_snapshots)).await?,
         None => take_snapshots.await?,
     }
     let show = |rows| import.report.progress(&format!("comparing {table}: {rows} rows"));
@@ -167,9 +176,11 @@ async fn while_locked(
     work: impl Future<Output = Result<(), Error>>,
 ) -> Result<(), Error> {
     let (session, limit) = (stream.publisher.session().await?, import.options.max_pause);
+    let wait = if stream.publisher.side == Side::Source { LOCK_TIMEOUT.min(limit) } else { limit };
     let lock = format!(
-        "BEGIN; SET LOCAL lock_timeout = {0}; SET LOCAL idle_in_transaction_session_timeout = {0};
+        "BEGIN; SET LOCAL lock_timeout = {}; SET LOCAL idle_in_transaction_session_timeout = {};
          LOCK TABLE ONLY {table} IN SHARE MODE",
+        wait.as_millis(),
         limit.as_millis()
     );
     let locked = async {

@@ -32,6 +32,11 @@ const TARGET_SETTINGS: &str = "SET role = none; SET quorate.max_staleness = 0";
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a new session may take to apply its settings.
 const SETUP_TIMEOUT: Duration = Duration::from_secs(20);
+/// Other sessions queue behind a waiting lock, so a request waits only a little longer than
+/// PostgreSQL takes to cancel an autovacuum.
+pub const LOCK_TIMEOUT: Duration = Duration::from_millis(1_500);
+const BACKOFF_FACTOR: u32 = 4;
+const MAX_BACKOFF: Duration = Duration::from_secs(20);
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(20);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// An operation is tried at least this often, however long its attempts take.
@@ -219,11 +224,22 @@ impl<'a> Database<'a> {
         self.retry(async || self.session().await?.transaction(sql).await).await
     }
 
-    /// Runs DDL that locks a table which is in use. Other sessions queue behind a waiting lock, so
-    /// each attempt waits only a little longer than PostgreSQL takes to cancel an autovacuum.
+    /// Runs DDL that locks a table which is in use.
     pub async fn alter(&self, sql: &str) -> Result<(), Error> {
-        self.transaction(&format!("SET LOCAL lock_timeout = '1500ms'; {sql}")).await
+        let sql = format!("SET LOCAL lock_timeout = {}; {sql}", LOCK_TIMEOUT.as_millis());
+        self.retry(async || with_backoff(self.session().await?.transaction(&sql)).await).await
     }
+}
+
+/// Runs an attempt that blocks other sessions, and releases its locks when it ends. If it is to be
+/// repeated, first leaves those sessions several times as long as it has taken.
+pub async fn with_backoff(attempt: impl Future<Output = Result<(), Error>>) -> Result<(), Error> {
+    let begun = Instant::now();
+    let outcome = attempt.await;
+    if matches!(outcome, Err(Error::Unavailable(_))) {
+        tokio::time::sleep((begun.elapsed() * BACKOFF_FACTOR).min(MAX_BACKOFF)).await;
+    }
+    outcome
 }
 
 fn conninfo<'a>(parameters: impl Iterator<Item = (&'a &'static str, &'a String)>) -> String {

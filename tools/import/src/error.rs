@@ -18,6 +18,8 @@ pub enum Error {
     /// A server refused a statement, and would refuse it again.
     #[error("{side}: {message}")]
     Sql { side: Side, message: String },
+    #[error("another quorate import has taken over; see --status")]
+    Superseded,
     #[error("{0}")]
     Failed(String),
 }

@@ -14,8 +14,8 @@ use crate::inventory::{self, Tables};
 use crate::report::Report;
 
 const FUNCTION: &str = "quorate_import_fence.refuse_writes()";
-const HAS_TRIGGER: &str =
-    "c.oid IN (SELECT tgrelid FROM pg_trigger WHERE tgname = 'quorate_import_fence')";
+/// A query for the OIDs of the tables that have the trigger.
+pub const FENCED: &str = "SELECT tgrelid FROM pg_trigger WHERE tgname = 'quorate_import_fence'";
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 fn function(body: &str) -> String {
@@ -32,6 +32,11 @@ fn trigger(table: &str) -> String {
     )
 }
 
+/// The tables that have the trigger.
+pub async fn tables(database: &Database<'_>) -> Result<BTreeSet<String>, Error> {
+    inventory::names(database, &format!("c.oid IN ({FENCED})")).await
+}
+
 /// Allows writes.
 pub async fn open(database: &Database<'_>) -> Result<(), Error> {
     database.transaction(&function("RETURN NULL")).await
@@ -40,12 +45,11 @@ pub async fn open(database: &Database<'_>) -> Result<(), Error> {
 /// Installs an open fence on the source. Each table is locked on its own, which cannot deadlock.
 pub async fn prepare_source(source: &Database<'_>, tables: &Tables) -> Result<(), Error> {
     open(source).await?;
-    let fenced = inventory::names(source, HAS_TRIGGER).await?;
+    let fenced = self::tables(source).await?;
     for table in tables.keys().filter(|table| !fenced.contains(*table)) {
         match source.alter(&trigger(table)).await {
             // The commit of an earlier attempt has succeeded.
-            Err(Error::Sql { .. })
-                if inventory::names(source, HAS_TRIGGER).await?.contains(table) => {}
+            Err(Error::Sql { .. }) if self::tables(source).await?.contains(table) => {}
             outcome => outcome?,
         }
     }
@@ -70,14 +74,19 @@ pub async fn close(database: &Database<'_>, tables: &Tables) -> Result<(), Error
     database.transaction(&sql).await
 }
 
-/// Waits for the transactions that had begun to write before the fence was closed, prepared ones
-/// included. A transaction that locks a table later sees the new function, because PostgreSQL reads
-/// catalog changes whenever it grants a lock.
-pub async fn wait_for_source_writers(source: &Database<'_>, report: &Report) -> Result<(), Error> {
-    let query = "SELECT DISTINCT virtualtransaction, pid FROM pg_locks
+/// Waits for the transactions that have begun to write to the tables with these `oids`, prepared
+/// ones included. A transaction that locks a table later sees a fence that is closed by now, because
+/// PostgreSQL reads catalog changes whenever it grants a lock.
+pub async fn wait_for_source_writers(
+    source: &Database<'_>,
+    oids: &str,
+    report: &Report,
+) -> Result<(), Error> {
+    let query = &format!(
+        "SELECT DISTINCT virtualtransaction, pid FROM pg_locks
         WHERE database = (SELECT oid FROM pg_database WHERE datname = current_database())
-        AND relation IN (SELECT tgrelid FROM pg_trigger WHERE tgname = 'quorate_import_fence')
-        AND mode IN ('RowExclusiveLock', 'AccessExclusiveLock')";
+        AND relation IN ({oids}) AND mode IN ('RowExclusiveLock', 'AccessExclusiveLock')"
+    );
     let mut writers: BTreeSet<[String; 2]> = source.rows(query).await?.into_iter().collect();
     while let Some([_, pid]) = writers.first() {
         let holder = if pid.is_empty() { "a prepared transaction" } else { "process " };
@@ -99,7 +108,7 @@ pub async fn is_closed(database: &Database<'_>) -> Result<bool, Error> {
 
 /// Drops the triggers, one table at a time, and then the function.
 pub async fn remove(database: &Database<'_>) -> Result<(), Error> {
-    for table in inventory::names(database, HAS_TRIGGER).await? {
+    for table in tables(database).await? {
         database.alter(&format!("DROP TRIGGER IF EXISTS quorate_import_fence ON {table}")).await?;
     }
     database.alter("DROP SCHEMA IF EXISTS quorate_import_fence CASCADE").await

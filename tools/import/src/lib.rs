@@ -132,7 +132,7 @@ pub async fn run(options: ImportOptions, target: ConnectOptions) -> Result<(), E
         let code = match error {
             Error::Usage(_) | Error::NoDatabase(_) => Code::Usage,
             Error::Unavailable(_) => Code::NotReady,
-            Error::Failed(_) | Error::Sql { .. } => Code::Failure,
+            Error::Failed(_) | Error::Sql { .. } | Error::Superseded => Code::Failure,
         };
         Exit::new(code, error.to_string())
     })

@@ -7,7 +7,7 @@ use sql_text::quote_always;
 use crate::Import;
 use crate::database::Database;
 use crate::error::Error;
-use crate::inventory::{self, RELATIONS, qualified};
+use crate::inventory::{self, RELATIONS, Tables, qualified};
 use crate::report::Severity;
 
 /// The checks of the source as a whole. Each has a condition under which it is reported.
@@ -207,6 +207,36 @@ pub async fn tables_with_unsupported_values(
         }
     }
     Ok(tables)
+}
+
+/// Fails if the source could not apply updates that are streamed back. PostgreSQL finds a row without
+/// a key by comparing all its columns, and some types have no equality.
+pub async fn require_comparable_rows(import: &Import<'_>, tables: &Tables) -> Result<(), Error> {
+    let Import { options, report, source, .. } = import;
+    let is_keyless = "c.relkind = 'r' AND c.relreplident = 'f' AND NOT EXISTS
+        (SELECT FROM pg_index i WHERE i.indrelid = c.oid AND i.indisprimary AND i.indimmediate)";
+    let mut found = false;
+    for table in inventory::names(source, is_keyless).await? {
+        if tables.get(&table).is_none_or(|table| table.columns.is_empty()) {
+            continue;
+        }
+        match source.execute(&format!("SELECT DISTINCT * FROM ONLY {table} LIMIT 0")).await {
+            Err(Error::Sql { message, .. }) => {
+                let message = format!(
+                    "has no primary key, so an update or delete would stop the stream back: {message}"
+                );
+                report.finding(Severity::Unsupported, &format!("table {table}"), &message);
+                found = true;
+            }
+            outcome => outcome?,
+        }
+    }
+    if found && !options.skip_unsupported {
+        let message = "add primary keys on both databases, or use --skip-unsupported if these \
+                       tables get only inserts";
+        return Err(Error::Failed(message.to_owned()));
+    }
+    Ok(())
 }
 
 /// Reports the tables without a replica identity, or returns them as the value of

@@ -27,6 +27,20 @@ const MEMBERSHIPS: &str = "
       'SET ' || bool_or((to_jsonb(m) ->> 'set_option')::bool))
     FROM pg_auth_members m GROUP BY 1, 2 ORDER BY 1, 2";
 
+/// Each role with the attributes and memberships that give it access beyond its own objects.
+const POWERS: &str = "
+    SELECT rolname::text, power FROM pg_roles, LATERAL (VALUES ('SUPERUSER', rolsuper),
+      ('CREATEROLE', rolcreaterole), ('REPLICATION', rolreplication), ('BYPASSRLS', rolbypassrls))
+      v (power, has) WHERE has
+    UNION SELECT pg_get_userbyid(member)::text, 'membership in ' || pg_get_userbyid(roleid)::text
+    FROM pg_auth_members";
+
+/// The roles whose privileges others can use: through membership, or a view or function that they own.
+const SHARED_ROLES: &str = "
+    SELECT pg_get_userbyid(roleid) FROM pg_auth_members
+    UNION SELECT pg_get_userbyid(refobjid) FROM pg_shdepend WHERE deptype = 'o'
+      AND dbid = (SELECT oid FROM pg_database WHERE datname = current_database())";
+
 const SETTINGS: &str = "
     SELECT r.rolname, s.setdatabase <> 0, unnest(s.setconfig)
     FROM pg_db_role_setting s LEFT JOIN pg_roles r ON r.oid = s.setrole
@@ -62,6 +76,7 @@ pub async fn missing(import: &Import<'_>, cluster: &Database<'_>) -> Result<Role
         let rows = source.rows("SELECT rolname, rolpassword FROM pg_authid").await?;
         verifiers.extend(rows.into_iter().map(|[name, verifier]| (name, verifier)));
     }
+    report_gained_powers(import, cluster).await?;
     let mut roles = Roles { statements: Vec::new(), created: BTreeSet::new() };
     for [name, can_login, comment, attributes] in source.rows(ROLES).await? {
         let (object, role) = (format!("role {name}"), quote_always(&name));
@@ -101,6 +116,26 @@ pub async fn missing(import: &Import<'_>, cluster: &Database<'_>) -> Result<Role
         }
     }
     Ok(roles)
+}
+
+/// Reports the roles whose members or objects would gain privileges, because the cluster has a more
+/// powerful role of the same name.
+async fn report_gained_powers(import: &Import<'_>, cluster: &Database<'_>) -> Result<(), Error> {
+    let own: BTreeSet<[String; 2]> = import.source.rows(POWERS).await?.into_iter().collect();
+    let mut shared: BTreeSet<[String; 1]> =
+        import.source.rows(SHARED_ROLES).await?.into_iter().collect();
+    let all: BTreeSet<[String; 2]> = cluster.rows(POWERS).await?.into_iter().collect();
+    for [name, power] in all.difference(&own) {
+        let is_superuser = own.contains(&[name.clone(), "SUPERUSER".to_owned()]);
+        if !is_superuser && !name.starts_with("pg_") && shared.remove(std::array::from_ref(name)) {
+            let message = format!(
+                "the cluster's role of this name has {power}, which its members and objects would \
+                 gain; rename one of the two roles"
+            );
+            import.report.finding(Severity::Error, &format!("role {name}"), &message);
+        }
+    }
+    Ok(())
 }
 
 /// The statements that give the database `name` the properties of the source's, and the created

@@ -76,6 +76,7 @@ pub async fn plan(import: &Import<'_>, target_exists: bool) -> Result<Plan, Erro
     let dumped = done.chain(after.into_iter().zip(accepted)).collect();
     let [id] = scratch.row("SELECT gen_random_uuid()").await?;
     let state = State {
+        run: id.clone(),
         id,
         source: state::source_identity(import).await?,
         writer: Side::Source,

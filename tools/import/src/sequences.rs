@@ -13,16 +13,13 @@ const SEQUENCES_PER_STATEMENT: usize = 100;
 /// The sequences that both databases have.
 pub struct Sequences {
     writer: Side,
-    /// The arguments of the last `setval` on each sequence; empty before the first.
+    /// The arguments of the last `setval` on each sequence.
     copied: BTreeMap<String, String>,
 }
 
 impl Sequences {
-    pub async fn list(import: &Import<'_>, writer: Side) -> Result<Sequences, Error> {
-        let on_source = inventory::names(&import.source, "c.relkind = 'S'").await?;
-        let on_target = inventory::names(&import.target, "c.relkind = 'S'").await?;
-        let shared = on_source.intersection(&on_target);
-        Ok(Sequences { writer, copied: shared.map(|name| (name.clone(), String::new())).collect() })
+    pub fn new(writer: Side) -> Sequences {
+        Sequences { writer, copied: BTreeMap::new() }
     }
 
     /// Sets the sequences that have changed since the last call. A call before the pause leaves only
@@ -34,7 +31,9 @@ impl Sequences {
             Side::Source => " FROM quorate_import.state WHERE writer = 'source'",
             Side::Target => "",
         };
-        let names: Vec<String> = self.copied.keys().cloned().collect();
+        let list = |database| inventory::names(database, "c.relkind = 'S'");
+        let (written, followed) = tokio::try_join!(list(from), list(to))?;
+        let names: Vec<&String> = written.intersection(&followed).collect();
         for names in names.chunks(SEQUENCES_PER_STATEMENT) {
             let reads = names.iter().map(|name| {
                 format!(

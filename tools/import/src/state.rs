@@ -9,8 +9,8 @@ use crate::Import;
 use crate::database::Side;
 use crate::error::Error;
 
-pub const CREATE_TABLE: &str =
-    "CREATE TABLE quorate_import.state (writer text NOT NULL, document text NOT NULL)";
+pub const CREATE_TABLE: &str = "CREATE TABLE quorate_import.state
+    (writer text NOT NULL, document text NOT NULL, run text NOT NULL)";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -43,6 +43,9 @@ pub struct State {
     pub skipped_tables: BTreeSet<String>,
     /// The tables that get REPLICA IDENTITY FULL, each with the keyword of its own identity.
     pub changed_identities: BTreeMap<String, String>,
+    /// A random id of this run of the command. Only the run that started last can store the state.
+    #[serde(skip)]
+    pub run: String,
 }
 
 /// Identifies the source's database. The value does not change with its address or in a failover.
@@ -58,15 +61,17 @@ pub async fn source_identity(import: &Import<'_>) -> Result<String, Error> {
 }
 
 impl State {
-    /// Reads the state, and checks that it belongs to the source. With `claim`, also writes the row,
-    /// so that a commit which an earlier run has left in flight can no longer succeed.
+    /// Reads the state, and checks that it belongs to the source. With `claim`, also makes this run
+    /// the state's only writer, so that neither an earlier run that has lost its lock nor a commit
+    /// that one has left in flight can change it.
     pub async fn load(import: &Import<'_>, claim: bool) -> Result<Option<State>, Error> {
         let Import { source, target, .. } = import;
         if !target.any("SELECT WHERE to_regclass('quorate_import.state') IS NOT NULL").await? {
             return Ok(None);
         }
+        let [run] = target.row("SELECT gen_random_uuid()").await?;
         if claim {
-            target.transaction("UPDATE quorate_import.state SET document = document").await?;
+            target.transaction(&format!("UPDATE quorate_import.state SET run = '{run}'")).await?;
         }
         let [document] = target.row("SELECT document FROM quorate_import.state").await?;
         let state: State = serde_json::from_str(&document).map_err(|error| {
@@ -83,12 +88,12 @@ impl State {
             return Err(Error::Usage(message));
         }
         state.show(import);
-        Ok(Some(state))
+        Ok(Some(State { run, ..state }))
     }
 
     fn values(&self) -> String {
         let document = serde_json::to_string(self).expect("all keys are strings");
-        format!("('{}', {})", self.writer, quote_literal(&document))
+        format!("('{}', {}, '{}')", self.writer, quote_literal(&document), self.run)
     }
 
     pub fn insert_statement(&self) -> String {
@@ -98,11 +103,24 @@ impl State {
     /// Stores the state with this stage.
     pub async fn enter(&mut self, import: &Import<'_>, stage: Stage) -> Result<(), Error> {
         self.stage = stage;
-        let update =
-            format!("UPDATE quorate_import.state SET (writer, document) = {}", self.values());
+        let (values, run) = (self.values(), &self.run);
+        let update = format!(
+            "UPDATE quorate_import.state SET (writer, document, run) = {values} WHERE run = '{run}'"
+        );
         import.target.transaction(&update).await?;
+        self.require_own(import).await?;
         self.show(import);
         Ok(())
+    }
+
+    /// Fails with [`Error::Superseded`] if a later run has claimed the state.
+    pub async fn require_own(&self, import: &Import<'_>) -> Result<(), Error> {
+        match import.target.row("SELECT run FROM quorate_import.state").await {
+            Ok([run]) if run == self.run => Ok(()),
+            // The table is missing if the later run has ended the import.
+            Ok(_) | Err(Error::Sql { .. }) => Err(Error::Superseded),
+            Err(error) => Err(error),
+        }
     }
 
     pub fn show(&self, import: &Import<'_>) {

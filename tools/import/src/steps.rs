@@ -114,13 +114,21 @@ async fn follow(import: &Import<'_>, state: &mut State) -> Result<(), Error> {
     let tables = inventory::imported(import, state).await?;
     let stream = Stream::out_of(import, state.writer).await?;
     stream.publish(&tables).await?;
-    stream.subscribe_and_copy().await?;
+    if is_copying {
+        stream.subscribe_and_copy(&tables).await?;
+    }
+    stream.refresh().await?;
     stream.wait_for_copy().await?;
     if is_copying {
         report.line("copied the rows");
         schema::complete(import).await?;
         fence::close(target, &tables).await?;
         state.enter(import, Stage::Streaming).await?;
+    } else if state.writer == Side::Source {
+        let fenced = fence::tables(target).await?;
+        if !tables.keys().all(|table| fenced.contains(table)) {
+            fence::close(target, &tables).await?;
+        }
     }
     let lag = stream.catch_up().await?.as_secs_f64();
     let (writer, follower) = (state.writer, state.writer.other());
@@ -229,6 +237,6 @@ async fn clean_source(import: &Import<'_>) -> Result<(), Error> {
     stream.unpublish().await?;
     fence::remove(source).await?;
     source.transaction("DROP SCHEMA IF EXISTS quorate_import CASCADE").await?;
-    report.line("aborted; the source's slot and publication are dropped");
+    report.line("aborted; the source's slot and publication are dropped, and its replica identities are left as they are");
     Ok(())
 }

@@ -74,12 +74,8 @@ impl<'a> Stream<'a> {
             )));
         }
         let exists = format!("SELECT FROM pg_publication WHERE pubname = '{name}'");
-        let members = format!(
-            "SELECT schemaname, tablename FROM pg_publication_tables WHERE pubname = '{name}'"
-        );
         let attempt = async || {
-            let members = publisher.rows(&members).await?;
-            let members: BTreeSet<_> = members.iter().map(|[n, c]| qualified(n, c)).collect();
+            let members = self.published().await?;
             let wanted = inventory::replicated(tables).map(String::as_str).chain([MARKER]);
             let missing = wanted.filter(|table| !members.contains(*table));
             let missing =
@@ -130,16 +126,7 @@ impl<'a> Stream<'a> {
             }
             // An attempt that was interrupted may have left its slot.
             self.drop_slot().await?;
-            let session = subscriber.session().await?;
-            if subscriber.side == Side::Source {
-                // Keep the password out of PostgreSQL's log, as far as this role may.
-                let quiet = "SELECT set_config('log_statement', 'none', false),
-                    set_config('log_min_error_statement', 'panic', false),
-                    set_config('log_min_duration_statement', '-1', false)
-                    WHERE current_setting('is_superuser')::bool";
-                session.execute(quiet).await?;
-            }
-            match session.execute(&create).await {
+            match self.execute_secret(&create).await {
                 // The subscriber cannot reach the publisher, although this program can.
                 Err(Error::Unavailable(reason)) if reason.contains("connect to the publisher") => {
                     let (from, to) = (subscriber.side, publisher.side);
@@ -154,30 +141,82 @@ impl<'a> Stream<'a> {
         subscriber.retry(attempt).await
     }
 
-    /// Subscribes with a copy of the rows. An existing subscription gets the current connection
-    /// parameters, and copies the tables that were added to the publication.
-    pub async fn subscribe_and_copy(&self) -> Result<(), Error> {
-        let Stream { publisher, subscriber, name, .. } = self;
+    /// Subscribes with a copy of the rows, unless the subscription exists.
+    pub async fn subscribe_and_copy(&self, tables: &Tables) -> Result<(), Error> {
+        if self.is_subscribed().await? {
+            return Ok(());
+        }
+        for table in inventory::replicated(tables).map(String::as_str).chain([MARKER]) {
+            if self.subscriber.any(&format!("SELECT FROM ONLY {table}")).await? {
+                return Err(self.missing());
+            }
+        }
+        self.import.report.progress("creating the slot, after the source's open transactions");
+        self.subscribe("copy_data = true").await
+    }
+
+    /// A new subscription would copy rows that the subscriber has already.
+    fn missing(&self) -> Error {
+        let (name, side) = (&self.name, self.subscriber.side);
+        let step = if side == Side::Target { "--abort, and start again" } else { "--finish" };
+        Error::Failed(format!(
+            "the {side} has rows, but no subscription {name}; end the import with {step}"
+        ))
+    }
+
+    /// Enables the subscription, and makes it copy the tables that were added to the publication. If
+    /// it does not work, it gets the current connection parameters.
+    pub async fn refresh(&self) -> Result<(), Error> {
+        let Stream { subscriber, name, .. } = self;
         if !self.is_subscribed().await? {
-            self.import.report.progress("creating the slot, after the source's open transactions");
-            return self.subscribe("copy_data = true").await;
+            return Err(self.missing());
         }
         let status = self.status().await?;
-        if status.last_error.is_some() {
-            let connection = self.connection();
-            subscriber
-                .execute(&format!("ALTER SUBSCRIPTION {name} CONNECTION {connection}"))
-                .await?;
+        // PostgreSQL does not show why its worker is not running.
+        let is_stopped = subscriber.side == Side::Source && status.state != "streaming";
+        if status.last_error.is_some() || is_stopped {
+            let alter = format!("ALTER SUBSCRIPTION {name} CONNECTION {}", self.connection());
+            subscriber.retry(async || self.execute_secret(&alter).await).await?;
         }
         if status.state == "disabled" {
             self.enable().await?;
         }
-        let published =
-            format!("SELECT count(*) FROM pg_publication_tables WHERE pubname = '{name}'");
-        if publisher.row(&published).await? != [status.tables.to_string()] {
+        if self.published().await? != self.subscribed().await? {
             subscriber.execute(&format!("ALTER SUBSCRIPTION {name} REFRESH PUBLICATION")).await?;
         }
         Ok(())
+    }
+
+    pub async fn published(&self) -> Result<BTreeSet<String>, Error> {
+        let query = format!(
+            "SELECT schemaname, tablename FROM pg_publication_tables WHERE pubname = '{}'",
+            self.name
+        );
+        Ok(self.publisher.rows(&query).await?.iter().map(|[n, c]| qualified(n, c)).collect())
+    }
+
+    pub async fn subscribed(&self) -> Result<BTreeSet<String>, Error> {
+        let query = format!(
+            "SELECT n.nspname, c.relname FROM {} JOIN pg_subscription_rel r ON r.srsubid = s.oid
+             JOIN pg_class c ON c.oid = r.srrelid JOIN pg_namespace n ON n.oid = c.relnamespace",
+            self.subscription()
+        );
+        Ok(self.subscriber.rows(&query).await?.iter().map(|[n, c]| qualified(n, c)).collect())
+    }
+
+    /// Runs a statement that has a password on the subscriber. Keeps it out of PostgreSQL's log and
+    /// statistics, as far as this role may.
+    async fn execute_secret(&self, sql: &str) -> Result<(), Error> {
+        let session = self.subscriber.session().await?;
+        if self.subscriber.side == Side::Source {
+            let quiet = "SELECT set_config(name, quiet, false) FROM pg_settings JOIN (VALUES
+                  ('log_statement', 'none'), ('log_min_error_statement', 'panic'),
+                  ('log_min_duration_statement', '-1'), ('log_min_duration_sample', '-1'),
+                  ('log_transaction_sample_rate', '0'), ('pg_stat_statements.track_utility', 'off'))
+                v (name, quiet) USING (name) WHERE current_setting('is_superuser')::bool";
+            session.execute(quiet).await?;
+        }
+        session.execute(sql).await
     }
 
     /// Creates a disabled subscription without a slot, for databases that have the same rows.
@@ -214,8 +253,14 @@ impl<'a> Stream<'a> {
         )
     }
 
+    /// Whether a subscriber streams from the slot, or copies a table through a temporary one.
     pub async fn is_slot_active(&self) -> Result<bool, Error> {
-        self.publisher.any(&format!("SELECT FROM {} AND active", self.slot())).await
+        let query = format!(
+            "SELECT FROM pg_replication_slots WHERE active AND database = current_database()
+             AND (slot_name = '{}' OR slot_name ~ '^pg_[0-9]+_sync_')",
+            self.name
+        );
+        self.publisher.any(&query).await
     }
 
     async fn drop_slot(&self) -> Result<(), Error> {
@@ -275,8 +320,11 @@ impl<'a> Stream<'a> {
                 self.subscription()
             ),
         };
-        let [state, mut applied_lsn, tables, copied, ready, bytes, error] =
+        let [state, mut applied_lsn, tables, copied, ready, bytes, mut error] =
             self.subscriber.row(&query).await?;
+        if self.subscriber.side == Side::Source && state == "starting" {
+            error = self.source_errors().await?;
+        }
         let mut retained_bytes = None;
         match self.publisher.side {
             Side::Source => {
@@ -301,6 +349,20 @@ impl<'a> Stream<'a> {
             retained_bytes,
             last_error: Some(error).filter(|error| !error.is_empty()),
         })
+    }
+
+    /// What PostgreSQL shows of the errors of its subscription, from version 15 on; empty if nothing.
+    async fn source_errors(&self) -> Result<String, Error> {
+        let has_view = "SELECT WHERE to_regclass('pg_stat_subscription_stats') IS NOT NULL";
+        if !self.subscriber.any(has_view).await? {
+            return Ok(String::new());
+        }
+        let query = format!(
+            "SELECT 'it has failed ' || apply_error_count || ' times; see the source''s log'
+             FROM {} JOIN pg_stat_subscription_stats ON subid = s.oid WHERE apply_error_count > 0",
+            self.subscription()
+        );
+        self.subscriber.row(&query).await.map(|[text]| text)
     }
 
     /// Polls the status until `is_done` accepts it. Fails if the subscription makes no progress.

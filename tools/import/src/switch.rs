@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | 1. compare the checksums | `Streaming` |
 //! | 2. prepare the fence and the stream in the other direction | `Switching` |
-//! | 3. close the old writer's fence, drain the stream, set the sequences, create the new slot | `Switching` |
+//! | 3. close the old writer's fence, drain the stream, check the tables, set the sequences, create the new slot | `Switching` |
 //! | 4. store the new writer; this is the commit point | `Switched` |
 //! | 5. open the new writer's fence, remove the old stream, and then enable the new one | `Switched` |
 //!
@@ -16,7 +16,7 @@
 //! there, both databases refuse writes until [`settle`] reads the stage and undoes or completes the
 //! switch.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use crate::database::Side;
 use crate::error::Error;
@@ -24,7 +24,10 @@ use crate::inventory::{self, Tables};
 use crate::sequences::Sequences;
 use crate::state::{Stage, State};
 use crate::stream::Stream;
-use crate::{Import, checksum, fence, schema};
+use crate::{Import, checksum, fence, preflight, schema};
+
+/// How long a failed switch waits for the target before it opens the old writer's fence regardless.
+const OWNERSHIP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Undoes or completes a switch that was interrupted.
 pub async fn settle(import: &Import<'_>, state: &mut State) -> Result<(), Error> {
@@ -45,19 +48,27 @@ pub async fn run(import: &Import<'_>, state: &mut State) -> Result<(), Error> {
     let tables = inventory::imported(import, state).await?;
     let stream = Stream::out_of(import, old).await?;
     stream.publish(&tables).await?;
-    stream.subscribe_and_copy().await?;
+    stream.refresh().await?;
     stream.wait_for_copy().await?;
     if old == Side::Source {
         schema::warn_of_changes(import).await?;
+        if options.stream_back {
+            preflight::require_comparable_rows(import, &tables).await?;
+        }
     }
     stream.catch_up().await?;
     if !options.no_verify {
         checksum::verify(import, &tables, Some(&stream)).await?;
     }
     state.enter(import, Stage::Switching).await?;
-    let paused = match Box::pin(stop_writes(import, &stream, &tables)).await {
+    let paused = match Box::pin(stop_writes(import, state, &stream, &tables)).await {
         Ok(paused) => paused,
         Err(error) => {
+            // A later run has undone this switch itself, and may have made its own since.
+            let is_own = tokio::time::timeout(OWNERSHIP_TIMEOUT, state.require_own(import)).await;
+            if let Ok(Err(Error::Superseded)) = is_own {
+                return Err(Error::Superseded);
+            }
             if let Err(second) = undo(import, state).await {
                 let message = format!("{error}; then {second}; run the command again");
                 return Err(Error::Failed(message));
@@ -71,10 +82,11 @@ pub async fn run(import: &Import<'_>, state: &mut State) -> Result<(), Error> {
         state.enter(import, Stage::Switched).await?;
         fence::open(import.database(new)).await
     };
-    switched.await.map_err(|error| {
-        Error::Failed(format!(
+    switched.await.map_err(|error| match error {
+        Error::Superseded => error,
+        _ => Error::Failed(format!(
             "{error}; both databases may refuse writes until the command is run again"
-        ))
+        )),
     })?;
     import.is_pausing.set(false);
     let pause = paused.elapsed().as_secs_f64();
@@ -88,6 +100,7 @@ pub async fn run(import: &Import<'_>, state: &mut State) -> Result<(), Error> {
 /// Steps 2 and 3. Returns when the pause began.
 async fn stop_writes(
     import: &Import<'_>,
+    state: &State,
     stream: &Stream<'_>,
     tables: &Tables,
 ) -> Result<Instant, Error> {
@@ -102,10 +115,11 @@ async fn stop_writes(
     if old == Side::Source {
         fence::prepare_source(source, tables).await?;
     }
-    let mut sequences = Sequences::list(import, old).await?;
+    let mut sequences = Sequences::new(old);
     sequences.copy(import).await?;
     stream.catch_up().await?;
 
+    state.require_own(import).await?;
     import.is_pausing.set(true);
     let paused = Instant::now();
     // This is not cancelled, so that it cannot overtake the statement that undoes it.
@@ -113,10 +127,12 @@ async fn stop_writes(
     let mut awaited = "the open transactions that have written";
     let work = async {
         if old == Side::Source {
-            fence::wait_for_source_writers(source, report).await?;
+            fence::wait_for_source_writers(source, fence::FENCED, report).await?;
         }
         awaited = "the last changes";
         stream.drain().await?;
+        awaited = "the list of tables";
+        require_all_streamed(import, state, stream).await?;
         awaited = "the sequences";
         sequences.copy(import).await?;
         if options.stream_back {
@@ -131,6 +147,28 @@ async fn stop_writes(
         () = import.interrupt.notified() => "interrupted",
     };
     Err(Error::Failed(format!("{reason} while waiting for {awaited}")))
+}
+
+/// Fails if the writer has a table that was created, or created again, since the switch began.
+async fn require_all_streamed(
+    import: &Import<'_>,
+    state: &State,
+    stream: &Stream<'_>,
+) -> Result<(), Error> {
+    let (tables, fenced, published, subscribed) = tokio::try_join!(
+        inventory::imported(import, state),
+        fence::tables(stream.publisher),
+        stream.published(),
+        stream.subscribed(),
+    )?;
+    let is_streamed = |name: &String| published.contains(name) && subscribed.contains(name);
+    let unfenced = tables.keys().filter(|name| !fenced.contains(*name));
+    match unfenced.chain(inventory::replicated(&tables).filter(|name| !is_streamed(name))).next() {
+        None => Ok(()),
+        Some(name) => Err(Error::Failed(format!(
+            "table {name} was created during the switch; run the command again"
+        ))),
+    }
 }
 
 async fn undo(import: &Import<'_>, state: &mut State) -> Result<(), Error> {

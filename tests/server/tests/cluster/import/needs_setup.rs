@@ -274,3 +274,62 @@ async fn import_reports_obstacles_first_and_undoes_a_blocked_cut_over() {
     assert_eq!(failure(&postgres, "TRUNCATE history").await, READ_ONLY);
     quorate.batch_execute(PAY).await.expect("the target is writable, and its sequence is set");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn import_refuses_to_lose_tables_to_gain_privileges_or_to_have_two_writers() {
+    let source = Postgres::start("-c wal_level=logical");
+    let nodes = [Server::start(Options::default())];
+    let (postgres, quorate) = (connect(&source.server).await, connect(&nodes[0]).await);
+    let import = Importer::new(&source, &nodes);
+    let schema = "CREATE TABLE t (id int PRIMARY KEY); CREATE TABLE old (id int PRIMARY KEY);
+        CREATE TABLE notes (note json); CREATE ROLE ops; CREATE ROLE alice IN ROLE ops";
+    rows(&postgres, schema).await;
+    rows(&quorate, "CREATE ROLE ops SUPERUSER").await;
+    assert_eq!(obstacles(&import.run(&["--replica-identity-full"], 1)), ["error role ops"]);
+    rows(&quorate, "ALTER ROLE ops RENAME TO operators").await;
+    import.run(&["--replica-identity-full"], 0);
+    let refused = import.run(&["--cut-over", "--stream-back"], 1);
+    assert_eq!(obstacles(&refused), ["unsupported table public.notes"]);
+
+    // One table replaces another, so their number stays the same.
+    let create = |name: &str| format!("CREATE TABLE {name} (id int PRIMARY KEY)");
+    rows(&quorate, &create("new")).await;
+    rows(&postgres, &format!("DROP TABLE old; {}; INSERT INTO new VALUES (1)", create("new")))
+        .await;
+    import.run(&[], 0);
+    assert_eq!(failure(&quorate, "DELETE FROM new").await, READ_ONLY);
+    rows(&quorate, "DROP TABLE old").await;
+
+    // A table appears during the pause. A first switch installs the triggers, which needs locks.
+    let is_closed = "SELECT 1 FROM pg_proc WHERE proname = 'refuse_writes' AND prosrc ~ 'RAISE'";
+    let cut_over = ["--cut-over", "--no-verify"];
+    let open = connect(&source.server).await;
+    import.run(&["--cut-over", "--stream-back", "--skip-unsupported"], 0);
+    import.run(&["--retreat", "--stream-back", "--no-verify"], 0);
+    rows(&quorate, &create("late")).await;
+    rows(&open, &format!("BEGIN; INSERT INTO t VALUES (1); {}", create("late"))).await;
+    let switch = import.spawn(&cut_over);
+    wait_for_row(&postgres, is_closed).await;
+    rows(&open, "INSERT INTO late VALUES (1); COMMIT").await;
+    assert!(import.wait(switch, 1)["error"].to_string().contains("public.late"));
+    import.run(&cut_over[1..], 0);
+    assert_eq!(rows(&quorate, "TABLE late").await, ["1"]);
+
+    // A cut-over loses its lock, and a second command undoes it.
+    rows(&open, "BEGIN; INSERT INTO t VALUES (2)").await;
+    let switch = import.spawn(&cut_over);
+    wait_for_row(&postgres, is_closed).await;
+    rows(&postgres, "SELECT pg_terminate_backend(pid) FROM pg_locks WHERE locktype = 'advisory'")
+        .await;
+    import.run(&cut_over[1..], 0);
+    rows(&open, "COMMIT").await;
+    assert!(import.wait(switch, 1)["error"].to_string().contains("taken over"));
+    assert_eq!(failure(&quorate, "DELETE FROM t").await, READ_ONLY);
+
+    // Without its subscription, the import does not copy the rows a second time.
+    let name = rows(&quorate, "SELECT subname FROM pg_subscription").await.remove(0);
+    rows(&quorate, &format!("DROP SUBSCRIPTION {name}")).await;
+    assert!(import.run(&[], 1)["error"].to_string().contains("--abort"));
+    import.run(&["--abort"], 0);
+    assert_eq!(rows(&postgres, LEFTOVERS).await, [""; 0]);
+}
