@@ -13,8 +13,8 @@ const USAGE: &str =
 /// Node options that the SQL scripts in `golden/` depend on.
 const LIMITS: [&str; 4] = ["--version-retention", "20s", "--transaction-memory", "4MiB"];
 const HOMES: [&str; 2] = ["--home-regions", "east,west"];
-const OBJECTS: [&str; 7] =
-    ["homes", "objects", "objects-5", "options", "expressions", "bulk", "spread"];
+const OBJECTS: [&str; 8] =
+    ["homes", "objects", "objects-5", "objects-6", "options", "expressions", "bulk", "spread"];
 const CRASH: [&str; 2] = ["open-work", "large-commits"];
 /// A pause that is long enough for a node to make storage durable and to archive its commits.
 const SETTLE: Duration = Duration::from_secs(3);
