@@ -347,9 +347,16 @@ impl Reader {
         }
         let mut entries = vec![chunked(entries.into_iter().map(Ok))];
         for source in &sources {
-            if let Source::Staged(table, state) = source {
-                let staged = |index: &u16| self.staged(Arc::clone(table), state, *index);
-                entries.extend(table.unique_indexes.iter().map(staged));
+            match source {
+                Source::Staged(table, state) => {
+                    let staged = |index: &u16| self.staged(Arc::clone(table), state, *index);
+                    entries.extend(table.unique_indexes.iter().map(staged));
+                }
+                Source::Rewritten { old, new, is_matched: true } => {
+                    let copied = |index: &u16| self.copied_entries(old, new, *index);
+                    entries.extend(new.unique_indexes.iter().filter_map(copied));
+                }
+                Source::Rewritten { .. } | Source::Writes(_) | Source::Loaded(_) => {}
             }
         }
         let reader = self.clone();
@@ -400,6 +407,22 @@ impl Reader {
         }))
     }
 
+    /// The entries of one index of a rewritten table, as if they were writes to its old copy. `None`
+    /// if the index is new.
+    fn copied_entries(&self, old: &Arc<Table>, new: &Table, index: u16) -> Option<Chunks<Write>> {
+        let name = &new.stored().indexes.iter().find(|one| one.number == index)?.name;
+        let number = old.stored().indexes.iter().find(|one| one.name == *name)?.number;
+        let (start, old) = (prefix(old.stored().table_id, number), Arc::clone(old));
+        Some(Box::new(self.scan(new, index, self.tau).map(move |entries| {
+            let write = |(key, value): (Bytes, Bytes)| Write {
+                table: Arc::clone(&old),
+                key: [&start[..], &key[PREFIX_BYTES..]].concat().into(),
+                new: NewRow::Written(value),
+            };
+            Ok(entries?.into_iter().map(write).collect())
+        })))
+    }
+
     fn find_displaced(&self, entries: Vec<Write>) -> SqlResult<()> {
         let written = entries.into_iter().filter_map(|Write { table, key, new }| match new {
             NewRow::Written(value) => Some((table, key, value)),
@@ -423,7 +446,7 @@ impl Reader {
                     let insert = |(_, new)| Change::Insert { table: Arc::clone(table), new };
                     rows.into_iter().map(insert).collect()
                 };
-                let rows = self.rows(&table, self.tau);
+                let rows = self.scan(&table, PRIMARY_INDEX, self.tau);
                 return Box::new(rows.map(move |rows| Ok(inserts(rows?, &table))));
             }
             Source::Loaded(_) => return Box::new(std::iter::empty()),
@@ -502,11 +525,10 @@ impl Reader {
         Ok(bytes)
     }
 
-    /// The keys and rows of `table` at `tau`. Each chunk is a new scan, so that a slow consumer
+    /// The keys and values of an index at `tau`. Each chunk is a new scan, so that a slow consumer
     /// does not keep the storage engine from deleting old files.
-    fn rows(&self, table: &Table, tau: Timestamp) -> Chunks<(Bytes, Bytes)> {
-        let (storage, (start, end)) =
-            (Arc::clone(&self.storage), index_range(table, PRIMARY_INDEX));
+    fn scan(&self, table: &Table, index: u16, tau: Timestamp) -> Chunks<(Bytes, Bytes)> {
+        let (storage, (start, end)) = (Arc::clone(&self.storage), index_range(table, index));
         let mut next = Some(start);
         Box::new(std::iter::from_fn(move || {
             let (start, end, direction) = (next.take()?, end.clone(), Direction::Ascending);
@@ -530,8 +552,8 @@ impl Reader {
     ) -> Chunks<Change> {
         let (reader, before, at) = (self.clone(), self.tau.previous(), self.tau);
         let (rows, other, other_tau) = match pass == Pass::Deletes {
-            true => (self.rows(&old, before), new.codec.row_prefix(), at),
-            false => (self.rows(&new, at), old.codec.row_prefix(), before),
+            true => (self.scan(&old, PRIMARY_INDEX, before), new.codec.row_prefix(), at),
+            false => (self.scan(&new, PRIMARY_INDEX, at), old.codec.row_prefix(), before),
         };
         let change = move |row: &Bytes, counterpart: Option<Bytes>| match (pass, counterpart) {
             (Pass::Deletes, None) => {
@@ -551,12 +573,18 @@ impl Reader {
             };
             let mut changes = Vec::new();
             for group in rows?.chunks(reader.group_size()) {
+                let keys: Vec<Bytes> = group.iter().map(key).collect();
                 let counterparts = match is_matched {
-                    true => reader.get(&group.iter().map(key).collect::<Vec<_>>(), other_tau)?,
+                    true => reader.get(&keys, other_tau)?,
                     false => vec![None; group.len()],
                 };
-                let pairs = group.iter().zip(counterparts);
-                changes.extend(pairs.filter_map(|((_, row), other)| change(row, other)));
+                let displaced = reader.displaced.lock();
+                for (((own, row), other), counterpart) in group.iter().zip(&keys).zip(counterparts)
+                {
+                    let old_key = if pass == Pass::Deletes { own } else { other };
+                    changes
+                        .extend(change(row, counterpart.filter(|_| !displaced.contains(old_key))));
+                }
             }
             Ok(changes)
         }))

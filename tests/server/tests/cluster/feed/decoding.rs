@@ -59,8 +59,13 @@ const CASES: &[(&str, &[&str])] = &[
         &["t: DELETE: id:3", "t: UPDATE: id:1 u:'b' n:5 c:'7'", "t: INSERT: id:4 u:'e' n:0 c:'7'"],
     ),
     (
+        "alter table t alter c type varchar(9) using c || '';
+         update t set u = 'x' where id = 4; update t set u = 'e' where id = 1",
+        &["t: DELETE: id:4", "t: UPDATE: id:1 u:'e' n:5 c:'7'", "t: INSERT: id:4 u:'x' n:0 c:'7'"],
+    ),
+    (
         "alter table t drop c, replica identity full; update t set u = null where id = 4",
-        &["t: UPDATE: old-key: id:4 u:'e' n:0 new-tuple: id:4 u:null n:0"],
+        &["t: UPDATE: old-key: id:4 u:'x' n:0 new-tuple: id:4 u:null n:0"],
     ),
     (
         "insert into t values (5, 'f', 0); truncate t; insert into t values (6, 'g', 0)",
