@@ -80,7 +80,7 @@ fn layer(folder: &str) -> Option<Layer> {
 fn may_import(importer: Layer, imported: Layer) -> bool {
     match importer {
         Layer::Library | Layer::Role => imported == Layer::Library,
-        Layer::BlackBox => matches!(imported, Layer::Library | Layer::Driver),
+        Layer::BlackBox => matches!(imported, Layer::Library | Layer::Driver | Layer::Launch),
         // Clients may share code with each other.
         Layer::Client => matches!(imported, Layer::Library | Layer::Client),
         Layer::Engine => matches!(imported, Layer::Library | Layer::Engine),
