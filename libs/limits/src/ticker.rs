@@ -6,7 +6,7 @@
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::Thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const PERIOD: Duration = Duration::from_millis(10);
 /// The count advances at least this often after a call of [`observe`].
@@ -47,11 +47,8 @@ pub(crate) fn start() {
                 std::thread::park();
             }
             for _ in 0..TICKS_PER_REQUEST {
-                // A request unparks this thread early.
-                let began = Instant::now();
-                while let Some(left) = PERIOD.checked_sub(began.elapsed()) {
-                    std::thread::park_timeout(left);
-                }
+                // A request can shorten one tick of each round, which only brings a check forward.
+                std::thread::park_timeout(PERIOD);
                 TICKS.fetch_add(1, Ordering::SeqCst);
             }
         }

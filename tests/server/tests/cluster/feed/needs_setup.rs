@@ -151,7 +151,7 @@ impl Run {
 #[tokio::test(flavor = "multi_thread")]
 async fn postgres_subscriber_ends_with_equal_rows_after_ddl_large_transactions_and_kills() {
     let seed = std::env::var("SEED").map_or(1, |seed| seed.parse().expect("a number"));
-    println!("replay: SEED={seed} cargo test -p tests --test cluster postgres_subscriber_ends");
+    eprintln!("replay: SEED={seed} cargo test -p tests --test cluster postgres_subscriber_ends");
     let tiny = format!("--tiny-thresholds={seed}");
     let options = [tiny.as_str(), "--version-retention=3s", "--large-commit-lease=20s"];
     let nodes = forming::nodes(3, &Options::adjudicators(2).with(&options));

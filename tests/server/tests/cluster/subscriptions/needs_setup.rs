@@ -256,7 +256,8 @@ async fn subscription_applies_each_transaction_once_through_kills_of_both_sides(
     catch_up(&nodes[0], &postgres).await;
 
     let worker = wait_for(&nodes[0], "SELECT node FROM sys.subscriptions WHERE node > 0").await;
-    let is_worker = |node: &Server| forming::status(node)["node_id"].to_string() == worker;
+    let worker: u64 = worker.parse().expect("a node id");
+    let is_worker = |node: &Server| forming::status(node)["node_id"] == worker;
     let killed = nodes.iter().position(is_worker).expect("a node runs the subscription");
     nodes[killed].kill();
     catch_up(&nodes[(killed + 1) % 3], &postgres).await;
