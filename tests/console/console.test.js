@@ -53,6 +53,7 @@ test("the topology shows regions, leaders, round trips, clocks and query process
     const times = (await trips.getByRole("cell").allInnerTexts()).filter((text) => text.endsWith(" ms"));
     assert.ok(times.every((time) => parseFloat(time) >= 20), `${times}`);
     await admin.row("Clocks", region, /ms/);
+    await admin.row("Placement", region, "all");
     await admin.row("Query processors", region, "serving");
   }
   await admin.row("Journals", /eu-west|us-east|ap-south/, "1, 2, 3");
