@@ -11,6 +11,7 @@ pub(crate) mod revalidation;
 pub(crate) mod submit;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use protocol::key::{JOB_TABLE, table_of};
 use protocol::transaction::{CommitRequest, Refusal, SchemaUse, Write};
@@ -163,8 +164,15 @@ impl Services {
         /// After this many tries, each retry first waits for storage to catch up, since the
         /// conflicting commit may not have been applied on this node yet.
         const QUICK_TRIES: usize = 8;
+        /// The later tries also pause, so that they outlast another transaction's undecided vote,
+        /// which fences its keys for over a second after a leader change.
+        const UNPAUSED_TRIES: usize = 100;
+        const PAUSE: Duration = Duration::from_millis(50);
         let mut last = None;
         for attempt in 0..TRIES {
+            if attempt >= UNPAUSED_TRIES {
+                tokio::time::sleep(PAUSE).await;
+            }
             if attempt >= QUICK_TRIES {
                 Box::pin(self.wait_for_storage(self.clock.now().latest)).await?;
             }
