@@ -28,15 +28,18 @@ insert into rewritten table indexed;
 create table locked (id int primary key);
 insert into locked values (1);
 select from locked for update;
--- The jobs stop at one row until a time at which their node has long been killed.
-do $$ begin execute format('create function held(n int) returns int immutable language plpgsql as %L', format(
+-- The jobs stop at one row until a time at which their node has long been killed. The rewrite stops in a
+-- constraint, because a function in USING would keep it from running as a job.
+create function held(n int) returns int immutable language plpgsql as 'begin return n; end';
+alter table rewritten add check (held(id) > 0);
+do $$ begin execute format('create or replace function held(n int) returns int immutable language plpgsql as %L', format(
     'begin if n = 1050 then perform pg_sleep_until(%L); end if; return n; end', now() + interval '60 s')); end $$;
 \connect open_work index
 \background create index resumed on indexed (held(v));
 \connect open_work check
 \background alter table checked add constraint resumed check (held(v) > 0);
 \connect open_work rewrite
-\background alter table rewritten alter v type bigint using held(v) + 1;
+\background alter table rewritten alter v type bigint using v + 1;
 \connect open_work
 \until select count(*) = 3 from sys.jobs where finished_at is null;
 select pg_sleep(2);

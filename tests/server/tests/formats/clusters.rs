@@ -1,5 +1,5 @@
 //! Tests that the current binary can open the data directories left by single nodes, clusters and
-//! standbys that ran release 0.2.0 and were then killed.
+//! standbys that ran release 0.2.0, or a later build, and were then killed.
 
 use tests::connect::{config, connect_as, rows, sqlstate};
 use tests::golden::{Deployment, assert_answers};
@@ -21,6 +21,17 @@ async fn data_directory_of_release_0_2_0_recovers_with_every_kind_of_sql_object(
     assert_eq!(rows(&clerk.expect("the password holds"), "show statement_timeout").await, ["1h"]);
     let refused = connect_as(node, config(node).user("clerk").password("wrong")).await;
     assert_eq!(refused.err().as_ref().map(sqlstate).as_deref(), Some("28P01"));
+}
+
+#[tokio::test]
+async fn data_directory_of_format_6_recovers_with_every_kind_of_sql_object() {
+    let deployment = Deployment::unpack("format-6-node", &[]);
+    let mut nodes = deployment.open(["node"]);
+    assert_answers(&nodes[0], &CRASH).await;
+    assert_answers(&nodes[0], &OBJECTS).await;
+    assert_answers(&nodes[0], &["objects-6"]).await;
+    crash(&mut nodes);
+    assert!(assert_keeps_new_rows(&nodes[0]).await > 0, "the node has an SSTable");
 }
 
 #[tokio::test]
