@@ -109,3 +109,11 @@ pub fn wait_placed(server: &Server) -> Vec<u64> {
     });
     placed.unwrap_or_else(|| panic!("{:#}\nlog:\n{}", status(server), server.log()))
 }
+
+/// Waits until the nodes hold `expected` slots and none is moving. One [`wait_placed`] is not enough,
+/// because the placer pauses while a node answers late.
+#[track_caller]
+pub fn assert_placed<const N: usize>(server: &Server, expected: [u64; N]) {
+    let placed = poll(PLACED_LIMIT, || (wait_placed(server) == expected).then_some(()));
+    assert!(placed.is_some(), "expected {expected:?}: {:#}", status(server));
+}

@@ -11,7 +11,7 @@ use std::time::Duration;
 use tests::bank::{self, Load};
 use tests::command::{self, Finished, assert_intact};
 use tests::connect::{connect, rows};
-use tests::forming::{self, PLACED_LIMIT, wait_placed};
+use tests::forming::{self, PLACED_LIMIT};
 use tests::global::try_rows;
 use tests::server::metric;
 use tests::wait::{poll, poll_async};
@@ -148,7 +148,7 @@ async fn slots_move_under_transfers_rewrites_large_commits_a_backup_and_kills() 
     servers[0].kill();
     servers[0].options_mut().more.extend(["--archive".to_owned(), archive.display().to_string()]);
     servers[0].restart();
-    assert_eq!(wait_placed(&servers[1]), [128; 6]);
+    forming::assert_placed(&servers[1], [128; 6]);
     servers.iter().for_each(|server| wait_for_slots(server, 128.0));
     assert!(metric(&servers[1], "quorate_slots_deleted_bytes_total") > Some(4e6));
     load.progress("after the moves", &[&servers[1]]).await;
@@ -200,7 +200,7 @@ async fn quorum_recovery_needs_survivors_that_together_hold_all_slots() {
     let mut servers = start(vec![in_zone('b'), in_zone('c')]).await;
     let fourth = forming::join(&servers[0], vec![in_zone('a')]);
     servers.extend(fourth);
-    assert_eq!(wait_placed(&servers[0]), [128, 256, 256, 128]);
+    forming::assert_placed(&servers[0], [128, 256, 256, 128]);
     [0, 3].into_iter().for_each(|index| wait_for_slots(&servers[index], 128.0));
     assert!(servers[3].stop().success());
     let detached = run(&servers[3], &["cluster", "detach", "--force"]);

@@ -54,7 +54,7 @@ async fn assert_has_rows(server: &Server) {
 async fn rows_and_votes_spread_over_six_nodes_and_return_to_three_under_load() {
     let mut servers = start("abc", in_zone).await;
     forming::wait_formed(&servers[0], 3);
-    assert_eq!(wait_placed(&servers[0]), [256; 3]);
+    forming::assert_placed(&servers[0], [256; 3]);
     bank::create(&servers[0]).await.expect("the bank tables are created");
     let load = Load::start(&[&servers[1]], &Arc::new(AtomicU64::new(1))).await;
     let old_snapshot = connect(&servers[1]).await;
@@ -64,7 +64,7 @@ async fn rows_and_votes_spread_over_six_nodes_and_return_to_three_under_load() {
 
     let joined = forming::join(&servers[0], ['a', 'b', 'c'].map(in_zone).to_vec());
     servers.extend(joined);
-    assert_eq!(wait_placed(&servers[5]), [128; 6]);
+    forming::assert_placed(&servers[5], [128; 6]);
     assert_eq!(rows(&old_snapshot, &format!("{SUM}; commit")).await, EXPECTED);
     let divided = poll(PLACED_LIMIT, || {
         let journals = forming::status(&servers[1])["journals"].take();
@@ -85,7 +85,7 @@ async fn rows_and_votes_spread_over_six_nodes_and_return_to_three_under_load() {
         let mut gone = servers.remove(index);
         assert!(gone.wait_exit().success(), "{}", gone.log());
     }
-    assert_eq!(wait_placed(&servers[0]), [256; 3]);
+    forming::assert_placed(&servers[0], [256; 3]);
     load.progress("on three nodes", &[&servers[0]]).await;
     let mut acknowledged = Vec::new();
     load.end(&mut acknowledged).await;
@@ -129,11 +129,11 @@ async fn manual_placement_keeps_full_copies_and_automatic_placement_leaves_other
         let joined = forming::join(&servers[0], vec![options]);
         servers.extend(joined);
     }
-    assert_eq!(wait_placed(&servers[0]), [256, 256, 256, 256, 128, 256]);
+    forming::assert_placed(&servers[0], [256, 256, 256, 256, 128, 256]);
     let refused = command::run(&servers[0].data_directory(), &["cluster", "set", "--placement=on"]);
     assert!(refused.stderr.contains("expected auto or manual"), "{refused:?}");
     assert!(run(&servers[0], &["cluster", "set", "--placement", "auto"]).ends_with("done\n"));
-    assert_eq!(wait_placed(&servers[0]), [128, 256, 256, 128, 128, 256]);
+    forming::assert_placed(&servers[0], [128, 256, 256, 128, 128, 256]);
     assert_eq!(forming::status(&servers[0])["nodes"][4]["share"], "1/2");
     assert_has_rows(&servers[0]).await;
 }
@@ -145,7 +145,7 @@ async fn only_node_of_a_zone_keeps_all_rows_and_reports_when_it_has_the_last_cop
         let joined = forming::join(&servers[0], vec![in_zone(zone)]);
         servers.extend(joined);
     }
-    assert_eq!(wait_placed(&servers[0]), [256, 128, 128, 128, 128]);
+    forming::assert_placed(&servers[0], [256, 128, 128, 128, 128]);
     run(&servers[0], &["node", "safe-to-stop", "--wait=1min"]);
     servers[1..4].iter_mut().for_each(Server::kill);
     let is_last = || (forming::status(&servers[0])["sole_slots"] == 128).then_some(());

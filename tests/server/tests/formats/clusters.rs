@@ -69,9 +69,9 @@ async fn cluster_of_0_2_0_keeps_its_layout_until_placement_is_made_automatic() {
     let fourth = deployment.options().with(&["--locality", "region=west,zone=a"]);
     let fourth = forming::join(&nodes[0], vec![fourth]).remove(0);
     assert_eq!(forming::status(&fourth)["placement"], "manual");
-    assert_eq!(forming::wait_placed(&fourth), [256; 4]);
+    forming::assert_placed(&fourth, [256; 4]);
     deployment.run(&fourth, &automatic);
-    assert_eq!(forming::wait_placed(&fourth), [256, 256, 128, 128]);
+    forming::assert_placed(&fourth, [256, 256, 128, 128]);
     assert_answers(&fourth, &CRASH).await;
     assert_answers(&nodes[0], &OBJECTS).await;
 }

@@ -100,7 +100,8 @@ async fn slot_finds_its_old_rows_after_they_have_moved_to_a_new_node() {
     create_slot(&client, "s").await;
     rows(&client, "update t set v = 'new'").await;
     let added = forming::join(&nodes[0], vec![options.with(&["--locality=region=here,zone=z0"])]);
-    assert!(forming::wait_placed(&added[0]).iter().any(|held| *held < 256));
+    let divided = || forming::wait_placed(&added[0]).into_iter().find(|held| *held < 256);
+    assert!(tests::wait::poll(forming::PLACED_LIMIT, divided).is_some());
     let updates = "select count(*) from pg_logical_slot_peek_changes('s', null, null)
                    where data like '%UPDATE: old-key:%old%new%'";
     for node in [&nodes[0], &added[0]] {
