@@ -137,7 +137,10 @@ impl PagedEngine {
                 break;
             }
         }
-        self.write_through(&batch, stage, checkpointing).map(|()| true)
+        self.write_through(&batch, stage, checkpointing)?;
+        metrics::counter!("quorate_storage_converted_bytes_total")
+            .increment(batch.size_bytes() as u64);
+        Ok(true)
     }
 
     /// Adds rows of the base engine to `batch`, beginning at the key `from`, until the batch has
