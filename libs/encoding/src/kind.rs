@@ -89,6 +89,7 @@ impl Kind {
             | oid::JSONPATH
             | oid::LQUERY
             | oid::LTXTQUERY
+            | oid::QUERY_INT
             | oid::TSVECTOR
             | oid::TSQUERY => Kind::Text,
             oid::BYTEA => Kind::Bytea,

@@ -5,6 +5,7 @@
 //! crate does not depend on tables, plans or sessions.
 
 pub mod bits;
+pub mod boolean_query;
 pub mod builtin;
 pub mod charset;
 pub mod citext;
@@ -23,6 +24,7 @@ mod nesting;
 pub mod network;
 pub mod numeric;
 pub mod oid;
+pub mod query_int;
 pub mod range;
 pub mod snapshot;
 pub mod sqlstate;

@@ -41,6 +41,7 @@ pub fn of_type(type_oid: Oid) -> Option<&'static str> {
         oid::VECTOR | oid::VECTOR_ARRAY => Some(VECTOR),
         oid::HSTORE | oid::HSTORE_ARRAY => Some(HSTORE),
         oid::LTREE..=oid::LTXTQUERY_ARRAY => Some(LTREE),
+        oid::QUERY_INT | oid::QUERY_INT_ARRAY => Some(INTARRAY),
         _ => None,
     }
 }
@@ -49,7 +50,7 @@ pub fn of_type(type_oid: Oid) -> Option<&'static str> {
 /// ranges of OIDs.
 pub fn of_function(function: Oid) -> Option<&'static str> {
     match function {
-        9_710..=9_719 | 15_680..=15_699 => Some("pgcrypto"),
+        9_710..=9_719 | 15_680..=15_709 => Some("pgcrypto"),
         // 9001 is uuid_generate_v4.
         9_001 | 9_720..=9_729 => Some("uuid-ossp"),
         9_730..=9_739 | 15_480..=15_489 => Some(TRIGRAMS),

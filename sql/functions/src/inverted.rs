@@ -7,7 +7,7 @@
 //!
 //! | class | entries of a value | operators |
 //! | --- | --- | --- |
-//! | `array_ops` | its elements, including NULL, or an empty-array marker | `@>` `<@` `&&` `=` |
+//! | `array_ops` | its elements, including NULL, or an empty-array marker | `@>` `<@` `&&` `=` `@@` |
 //! | `jsonb_ops` | keys and scalars, as separate entries | `@>` `?` `?|` `?&` `@?` `@@` |
 //! | `jsonb_path_ops` | a hash of each scalar with its path | `@>` `@?` `@@` |
 //! | `tsvector_ops` | its words | `@@` |
@@ -26,6 +26,7 @@ mod json;
 mod tests;
 
 use encoding::{KeyColumn, key};
+use types::boolean_query::Condition;
 use types::text_search::{Query, Vector};
 use types::{Array, Datum, Oid, SqlResult, oid};
 
@@ -156,7 +157,7 @@ impl InvertedClass {
     /// Whether the class supports this operator, with the indexed value on the left.
     pub fn has_operator(self, name: &str) -> bool {
         let names: &[&str] = match self {
-            InvertedClass::Array => &["@>", "<@", "&&", "="],
+            InvertedClass::Array => &["@>", "<@", "&&", "=", "@@"],
             InvertedClass::Jsonb => &["@>", "?", "?|", "?&", "@?", "@@"],
             InvertedClass::JsonbPath => &["@>", "@?", "@@"],
             InvertedClass::TextSearch => &["@@", "@@@"],
@@ -212,6 +213,9 @@ impl InvertedClass {
                 Ok(intervals::query(operator, argument))
             }
             (InvertedClass::Array, Datum::Array(array)) => array_query(operator, array),
+            (InvertedClass::Array, Datum::Text(text)) => {
+                integers_query(&types::query_int::parse(text)?)
+            }
             (InvertedClass::Jsonb, _) => json::query(operator, argument),
             (InvertedClass::JsonbPath, _) => json::path_query(operator, argument),
             (InvertedClass::TextSearch, Datum::Text(text)) => Ok(words_query(&Query::parse(text)?)),
@@ -258,6 +262,21 @@ fn array_query(operator: &str, array: &Array) -> SqlResult<EntryQuery> {
             EntryQuery::and(present.into_iter().chain(null))
         }
         _ => EntryQuery::All,
+    })
+}
+
+fn integers_query(query: &Condition<i32>) -> SqlResult<EntryQuery> {
+    limits::check();
+    let both = |[left, right]: &[Condition<i32>; 2]| -> SqlResult<[EntryQuery; 2]> {
+        Ok([integers_query(left)?, integers_query(right)?])
+    };
+    Ok(match query {
+        Condition::Operand(value) => {
+            EntryQuery::entry(element_entry(&Datum::Int4(*value), oid::INT4)?)
+        }
+        Condition::Not(_) => EntryQuery::All,
+        Condition::And(sides) => EntryQuery::and(both(sides)?),
+        Condition::Or(sides) => EntryQuery::or(both(sides)?),
     })
 }
 

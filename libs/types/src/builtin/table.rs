@@ -239,4 +239,6 @@ pub static TYPE_INFO: &[TypeInfo] = &[
     row(15009, "_lquery", 0, 15008, (-1, false, 'A', false, 'i', 'x', 'b')),
     row(15010, "ltxtquery", 15011, 0, (-1, false, 'U', false, 'i', 'x', 'b')),
     row(15011, "_ltxtquery", 0, 15010, (-1, false, 'A', false, 'i', 'x', 'b')),
+    row(15012, "query_int", 15013, 0, (-1, false, 'U', false, 'i', 'p', 'b')),
+    row(15013, "_query_int", 0, 15012, (-1, false, 'A', false, 'i', 'x', 'b')),
 ];

@@ -105,6 +105,7 @@ pub fn input(
         oid::LTREE => ltree::validate(text).map(|()| Datum::Ltree(text.into()))?,
         oid::LQUERY => Datum::text(ltree::PathQuery::parse(text)?.to_string()),
         oid::LTXTQUERY => Datum::text(ltree::TextQuery::parse(text)?.to_string()),
+        oid::QUERY_INT => Datum::text(crate::query_int::parse(text)?.to_string()),
         oid::VECTOR => Datum::Vector(vector::parse(text)?.into()),
         oid::MONEY => Datum::Money(money::parse_money(text)?),
         oid::BIT | oid::VARBIT => Datum::Bits(Arc::new(BitString::parse(text)?)),

@@ -1,36 +1,26 @@
 //! The raw encryption functions of pgcrypto: `encrypt`, `decrypt` and their forms with an
 //! initialization vector.
 
-use aes::cipher::generic_array::GenericArray;
-use aes::cipher::{BlockDecrypt, BlockEncrypt, KeyInit};
-use aes::{Aes128, Aes192, Aes256};
-use blowfish::Blowfish;
 use limits::Checked;
-use types::{Datum, SqlError, SqlResult, sqlstate};
+use types::{Datum, SqlError, SqlResult};
 
 use crate::bodies::arguments::{bytes, invalid_parameter, reserve_length, text};
+use crate::bodies::block_cipher::{Algorithm, Direction, cfb, resized};
 use crate::context::EvalContext;
 
-const EXTERNAL_ROUTINE_INVOCATION_EXCEPTION: &str = "39000";
-const BLOWFISH_KEY_BYTES: usize = 56;
+pub(crate) const EXTERNAL_ROUTINE_INVOCATION_EXCEPTION: &str = "39000";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Algorithm {
-    Aes,
-    Blowfish,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Direction {
-    Encrypt,
-    Decrypt,
+enum Mode {
+    Cbc,
+    Cfb,
+    Ecb,
 }
 
 /// A cipher as the last argument names it: `algorithm[-mode][/pad:padding]`.
 struct Scheme {
     algorithm: Algorithm,
-    /// Whether the mode is CBC. The other mode is ECB.
-    is_chained: bool,
+    mode: Mode,
     is_padded: bool,
 }
 
@@ -50,45 +40,35 @@ impl Scheme {
         }
         let unknown = || invalid("No such cipher algorithm");
         let (algorithm, mode) = cipher.split_once('-').unwrap_or((cipher, "cbc"));
-        let algorithm = match (algorithm, mode) {
-            ("aes" | "rijndael", "cbc" | "ecb") => Algorithm::Aes,
-            ("bf" | "blowfish", "cbc" | "ecb") => Algorithm::Blowfish,
-            ("des" | "3des" | "des3" | "cast5", "cbc" | "ecb") | ("bf" | "blowfish", "cfb") => {
-                let message = format!("cipher \"{cipher}\" is not supported");
-                return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message)
-                    .hint("Use \"aes\" or \"bf\", in the mode \"cbc\" or \"ecb\"."));
-            }
+        let (algorithm, mode) = match (algorithm, mode) {
+            ("aes" | "rijndael", "cbc") => (Algorithm::Aes, Mode::Cbc),
+            ("aes" | "rijndael", "ecb") => (Algorithm::Aes, Mode::Ecb),
+            ("bf" | "blowfish", "cbc") => (Algorithm::Blowfish, Mode::Cbc),
+            ("bf" | "blowfish", "cfb") => (Algorithm::Blowfish, Mode::Cfb),
+            ("bf" | "blowfish", "ecb") => (Algorithm::Blowfish, Mode::Ecb),
+            ("cast5", "cbc") => (Algorithm::Cast5, Mode::Cbc),
+            ("cast5", "ecb") => (Algorithm::Cast5, Mode::Ecb),
+            ("des", "cbc") => (Algorithm::Des, Mode::Cbc),
+            ("des", "ecb") => (Algorithm::Des, Mode::Ecb),
+            ("3des" | "des3", "cbc") => (Algorithm::TripleDes, Mode::Cbc),
+            ("3des" | "des3", "ecb") => (Algorithm::TripleDes, Mode::Ecb),
             _ => return Err(unknown()),
         };
         if !matches!(padding, "pkcs" | "none") {
             return Err(unknown());
         }
-        Ok(Scheme { algorithm, is_chained: mode == "cbc", is_padded: padding == "pkcs" })
+        Ok(Scheme { algorithm, mode, is_padded: padding == "pkcs" })
     }
 
     /// Encrypts or decrypts `data`. Returns `None` if the key, length or padding is invalid.
-    /// As in PostgreSQL, a long key is truncated, and an AES key is extended with zeros.
     fn apply(&self, direction: Direction, data: &[u8], key: &[u8], iv: &[u8]) -> Option<Vec<u8>> {
-        let input = (direction, data, iv);
-        match (self.algorithm, key.len()) {
-            (Algorithm::Aes, ..=16) => self.run::<Aes128>(&resized(key, 16), input),
-            (Algorithm::Aes, 17..=24) => self.run::<Aes192>(&resized(key, 24), input),
-            (Algorithm::Aes, 25..) => self.run::<Aes256>(&resized(key, 32), input),
-            // The library needs 4 bytes. Blowfish repeats its key, so a repeated key is equivalent.
-            (Algorithm::Blowfish, ..=3) => self.run::<Blowfish>(&key.repeat(4), input),
-            (Algorithm::Blowfish, length @ 4..) => {
-                self.run::<Blowfish>(&key[..length.min(BLOWFISH_KEY_BYTES)], input)
-            }
-        }
-    }
-
-    fn run<C: KeyInit + BlockEncrypt + BlockDecrypt>(
-        &self,
-        key: &[u8],
-        (direction, data, iv): (Direction, &[u8], &[u8]),
-    ) -> Option<Vec<u8>> {
-        let (cipher, size) = (C::new_from_slice(key).ok()?, C::block_size());
+        let cipher = self.algorithm.with_key(key)?;
+        let size = cipher.block_bytes();
         let mut result = data.to_vec();
+        if self.mode == Mode::Cfb {
+            cfb(&*cipher, direction, iv, &mut result);
+            return Some(result);
+        }
         if self.is_padded && direction == Direction::Encrypt {
             let padding = size - data.len() % size;
             result.resize(data.len() + padding, padding as u8);
@@ -99,17 +79,17 @@ impl Scheme {
         // CBC combines each block with the previous encrypted block.
         let mut previous = resized(iv, size);
         let chain = |block: &mut [u8], previous: &[u8]| {
-            if self.is_chained {
+            if self.mode == Mode::Cbc {
                 block.iter_mut().zip(previous).for_each(|(byte, mask)| *byte ^= mask);
             }
         };
         for (number, block) in result.chunks_mut(size).enumerate().checked() {
             if direction == Direction::Encrypt {
                 chain(block, &previous);
-                cipher.encrypt_block(GenericArray::from_mut_slice(block));
+                cipher.apply(direction, block);
                 previous.copy_from_slice(block);
             } else {
-                cipher.decrypt_block(GenericArray::from_mut_slice(block));
+                cipher.apply(direction, block);
                 chain(block, &previous);
                 previous.copy_from_slice(&data[number * size..][..size]);
             }
@@ -124,11 +104,6 @@ impl Scheme {
         }
         Some(result)
     }
-}
-
-/// Truncates `bytes` to `length`, or extends them with zeros.
-fn resized(bytes: &[u8], length: usize) -> Vec<u8> {
-    bytes.iter().copied().chain(std::iter::repeat(0)).take(length).collect()
 }
 
 /// The arguments are the data, the key, an optional initialization vector and the cipher's name.
@@ -154,12 +129,4 @@ pub(crate) fn encrypt(context: &dyn EvalContext, arguments: &[Datum]) -> SqlResu
 
 pub(crate) fn decrypt(context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     call(context, arguments, Direction::Decrypt)
-}
-
-/// The body of the OpenPGP functions. They are declared so that a schema that calls them can be
-/// restored.
-pub(crate) fn refuse_pgp(_: &dyn EvalContext, _: &[Datum]) -> SqlResult<Datum> {
-    let message = "the OpenPGP functions of pgcrypto are not supported";
-    Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message)
-        .hint("Use encrypt_iv and decrypt_iv, or encrypt in the application."))
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use limits::Checked;
-use types::{Array, Datum, SqlError, SqlResult, oid, sqlstate};
+use types::{Array, Datum, SqlError, SqlResult, oid, query_int, sqlstate};
 
 use crate::bodies::arguments::{
     array, int4, int4_result, invalid_parameter, scalar_functions, text, wrong_kind,
@@ -59,7 +59,13 @@ fn sort_in_order(arguments: &[Datum], is_descending: bool) -> SqlResult<Datum> {
     Ok(with_bounds_of(array(arguments, 0)?, values))
 }
 
+fn satisfies(values: &[i32], query: &str) -> SqlResult<Datum> {
+    Ok(Datum::Bool(query_int::parse(query)?.holds(&|value| values.binary_search(value).is_ok())))
+}
+
 scalar_functions! {
+    matches_query(arguments) => satisfies(&sorted(arguments, 0)?, text(arguments, 1)?)?;
+    query_matches(arguments) => satisfies(&sorted(arguments, 1)?, text(arguments, 0)?)?;
     contains(arguments) => Datum::Bool(set(arguments, 0)?.is_superset(&set(arguments, 1)?));
     contained(arguments) => Datum::Bool(set(arguments, 0)?.is_subset(&set(arguments, 1)?));
     overlap(arguments) => Datum::Bool(!set(arguments, 0)?.is_disjoint(&set(arguments, 1)?));

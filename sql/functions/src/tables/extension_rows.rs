@@ -3,9 +3,10 @@
 
 use types::oid::*;
 
+use crate::bodies::openpgp::{self, armor};
 use crate::bodies::{ciphers, extensions as bodies, fuzzy};
 use crate::definition::FunctionBody::*;
-use crate::definition::FunctionRow;
+use crate::definition::{FunctionKind, FunctionRow};
 use crate::tables::row::{I, S, STRICT, V, row};
 
 #[rustfmt::skip]
@@ -22,14 +23,29 @@ pub(super) static ROWS: &[FunctionRow] = &[
     row(15681, "decrypt", &[BYTEA, BYTEA, TEXT], BYTEA, STRICT, I, Scalar(ciphers::decrypt)),
     row(15682, "encrypt_iv", &[BYTEA, BYTEA, BYTEA, TEXT], BYTEA, STRICT, I, Scalar(ciphers::encrypt)),
     row(15683, "decrypt_iv", &[BYTEA, BYTEA, BYTEA, TEXT], BYTEA, STRICT, I, Scalar(ciphers::decrypt)),
-    row(15684, "pgp_sym_encrypt", &[TEXT, TEXT], BYTEA, STRICT, V, Scalar(ciphers::refuse_pgp)),
-    row(15685, "pgp_sym_encrypt", &[TEXT, TEXT, TEXT], BYTEA, STRICT, V, Scalar(ciphers::refuse_pgp)),
-    row(15686, "pgp_sym_encrypt_bytea", &[BYTEA, TEXT], BYTEA, STRICT, V, Scalar(ciphers::refuse_pgp)),
-    row(15687, "pgp_sym_encrypt_bytea", &[BYTEA, TEXT, TEXT], BYTEA, STRICT, V, Scalar(ciphers::refuse_pgp)),
-    row(15688, "pgp_sym_decrypt", &[BYTEA, TEXT], TEXT, STRICT, I, Scalar(ciphers::refuse_pgp)),
-    row(15689, "pgp_sym_decrypt", &[BYTEA, TEXT, TEXT], TEXT, STRICT, I, Scalar(ciphers::refuse_pgp)),
-    row(15690, "pgp_sym_decrypt_bytea", &[BYTEA, TEXT], BYTEA, STRICT, I, Scalar(ciphers::refuse_pgp)),
-    row(15691, "pgp_sym_decrypt_bytea", &[BYTEA, TEXT, TEXT], BYTEA, STRICT, I, Scalar(ciphers::refuse_pgp)),
+    row(15684, "pgp_sym_encrypt", &[TEXT, TEXT], BYTEA, STRICT, V, Scalar(openpgp::encrypt_text)),
+    row(15685, "pgp_sym_encrypt", &[TEXT, TEXT, TEXT], BYTEA, STRICT, V, Scalar(openpgp::encrypt_text)),
+    row(15686, "pgp_sym_encrypt_bytea", &[BYTEA, TEXT], BYTEA, STRICT, V, Scalar(openpgp::encrypt_bytes)),
+    row(15687, "pgp_sym_encrypt_bytea", &[BYTEA, TEXT, TEXT], BYTEA, STRICT, V, Scalar(openpgp::encrypt_bytes)),
+    row(15688, "pgp_sym_decrypt", &[BYTEA, TEXT], TEXT, STRICT, I, Scalar(openpgp::decrypt_text)),
+    row(15689, "pgp_sym_decrypt", &[BYTEA, TEXT, TEXT], TEXT, STRICT, I, Scalar(openpgp::decrypt_text)),
+    row(15690, "pgp_sym_decrypt_bytea", &[BYTEA, TEXT], BYTEA, STRICT, I, Scalar(openpgp::decrypt_bytes)),
+    row(15691, "pgp_sym_decrypt_bytea", &[BYTEA, TEXT, TEXT], BYTEA, STRICT, I, Scalar(openpgp::decrypt_bytes)),
+    row(15692, "armor", &[BYTEA], TEXT, STRICT, I, Scalar(armor::armor)),
+    row(15693, "armor", &[BYTEA, TEXT_ARRAY, TEXT_ARRAY], TEXT, STRICT, I, Scalar(armor::armor)),
+    row(15694, "dearmor", &[TEXT], BYTEA, STRICT, I, Scalar(armor::dearmor)),
+    FunctionRow { columns: &[("key", TEXT), ("value", TEXT)], kind: FunctionKind::SetReturning, ..row(15695, "pgp_armor_headers", &[TEXT], RECORD, STRICT, I, Set(armor::headers)) },
+    row(15696, "pgp_key_id", &[BYTEA], TEXT, STRICT, I, Scalar(openpgp::refuse_public_key)),
+    row(15697, "pgp_pub_encrypt", &[TEXT, BYTEA], BYTEA, STRICT, V, Scalar(openpgp::refuse_public_key)),
+    row(15698, "pgp_pub_encrypt", &[TEXT, BYTEA, TEXT], BYTEA, STRICT, V, Scalar(openpgp::refuse_public_key)),
+    row(15699, "pgp_pub_encrypt_bytea", &[BYTEA, BYTEA], BYTEA, STRICT, V, Scalar(openpgp::refuse_public_key)),
+    row(15700, "pgp_pub_encrypt_bytea", &[BYTEA, BYTEA, TEXT], BYTEA, STRICT, V, Scalar(openpgp::refuse_public_key)),
+    row(15701, "pgp_pub_decrypt", &[BYTEA, BYTEA], TEXT, STRICT, I, Scalar(openpgp::refuse_public_key)),
+    row(15702, "pgp_pub_decrypt", &[BYTEA, BYTEA, TEXT], TEXT, STRICT, I, Scalar(openpgp::refuse_public_key)),
+    row(15703, "pgp_pub_decrypt", &[BYTEA, BYTEA, TEXT, TEXT], TEXT, STRICT, I, Scalar(openpgp::refuse_public_key)),
+    row(15704, "pgp_pub_decrypt_bytea", &[BYTEA, BYTEA], BYTEA, STRICT, I, Scalar(openpgp::refuse_public_key)),
+    row(15705, "pgp_pub_decrypt_bytea", &[BYTEA, BYTEA, TEXT], BYTEA, STRICT, I, Scalar(openpgp::refuse_public_key)),
+    row(15706, "pgp_pub_decrypt_bytea", &[BYTEA, BYTEA, TEXT, TEXT], BYTEA, STRICT, I, Scalar(openpgp::refuse_public_key)),
     row(9720, "uuid_nil", &[], UUID, STRICT, I, Scalar(bodies::uuid_nil)),
     row(9721, "uuid_ns_dns", &[], UUID, STRICT, I, Scalar(bodies::uuid_ns_dns)),
     row(9722, "uuid_ns_url", &[], UUID, STRICT, I, Scalar(bodies::uuid_ns_url)),

@@ -2,8 +2,8 @@
 
 use types::oid::*;
 
-use crate::bodies::intarray as bodies;
-use crate::definition::FunctionBody::Scalar;
+use crate::bodies::{intarray as bodies, type_support as support};
+use crate::definition::FunctionBody::{Scalar, TypedScalar};
 use crate::definition::{FunctionRow, OperatorDef};
 use crate::tables::operator_rows::operator;
 use crate::tables::row::{I, STRICT, row};
@@ -32,6 +32,10 @@ pub(super) static ROWS: &[FunctionRow] = &[
     row(15619, "intarray_del_elem", &[INT4_ARRAY, INT4], INT4_ARRAY, STRICT, I, Scalar(bodies::delete_element)),
     row(15620, "intset_union_elem", &[INT4_ARRAY, INT4], INT4_ARRAY, STRICT, I, Scalar(bodies::union_element)),
     row(15621, "intset_subtract", &[INT4_ARRAY, INT4_ARRAY], INT4_ARRAY, STRICT, I, Scalar(bodies::subtract)),
+    row(15622, "bqarr_in", &[CSTRING], QUERY_INT, STRICT, I, TypedScalar(support::input)),
+    row(15623, "bqarr_out", &[QUERY_INT], CSTRING, STRICT, I, TypedScalar(support::output)),
+    row(15624, "boolop", &[INT4_ARRAY, QUERY_INT], BOOL, STRICT, I, Scalar(bodies::matches_query)),
+    row(15625, "rboolop", &[QUERY_INT, INT4_ARRAY], BOOL, STRICT, I, Scalar(bodies::query_matches)),
 ];
 
 #[rustfmt::skip]
@@ -48,4 +52,6 @@ pub(super) static OPERATORS: &[OperatorDef] = &[
     operator(15609, "-", INT4_ARRAY, INT4, INT4_ARRAY, 15619, 0, 0, false, false),
     operator(15610, "|", INT4_ARRAY, INT4, INT4_ARRAY, 15620, 0, 0, false, false),
     operator(15611, "-", INT4_ARRAY, INT4_ARRAY, INT4_ARRAY, 15621, 0, 0, false, false),
+    operator(15612, "@@", INT4_ARRAY, QUERY_INT, BOOL, 15624, 15613, 0, false, false),
+    operator(15613, "~~", QUERY_INT, INT4_ARRAY, BOOL, 15625, 15612, 0, false, false),
 ];

@@ -50,6 +50,7 @@ pub(super) fn send_text(type_oid: Oid, text: &str, out: &mut BytesMut) -> SqlRes
             out.put_i32(query.nodes() as i32);
             send_query(&query, out);
         }
+        oid::QUERY_INT => return Err(super::unsupported(type_oid, "send")),
         _ => out.put_slice(text.as_bytes()),
     }
     Ok(())
