@@ -10,6 +10,7 @@
 //! | `Meta` | `range deletion`, timestamp (8), prefix | a range tombstone, with a flag (1): whether the range was written after the deletion |
 //! | `Meta` | `snapshot position` | how much of a snapshot from another node is stored |
 //! | `Meta` | `slots` | the [slots](crate::slots) that are held, gained and dropped; only from cluster version 3 on |
+//! | `Meta` | `heads` | the [last applied commit](crate::heads) of each journal; only after a journal stream |
 //! | `Meta` | `undo` | empty; present once superseded versions are stored in `Undo` |
 //! | `Latest` | the key | `tau_commit` (8 bytes), kind (1), value |
 //! | `History` | escaped key, inverted `tau_commit` (8) | kind (1), value |
@@ -39,6 +40,7 @@ pub const LOADED_KEY: &[u8] = b"loaded";
 pub const HORIZON_KEY: &[u8] = b"horizon";
 pub const RANGE_DELETION_KEY: &[u8] = b"range deletion";
 pub const BULK_GARBAGE_KEY: &[u8] = b"garbage";
+pub const HEADS_KEY: &[u8] = b"heads";
 pub const SLOTS_KEY: &[u8] = b"slots";
 pub const UNDO_KEY: &[u8] = b"undo";
 pub const SNAPSHOT_POSITION_KEY: &[u8] = b"snapshot position";

@@ -62,6 +62,7 @@ mod config;
 pub mod copy;
 mod cursor;
 pub mod engine;
+mod heads;
 mod horizon;
 mod layout;
 pub mod load;

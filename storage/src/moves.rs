@@ -27,6 +27,8 @@ pub(crate) mod donor;
 mod model;
 pub(crate) mod receiver;
 
+use std::cell::Cell;
+
 use bytes::Bytes;
 use protocol::Timestamp;
 use protocol::slots::SlotSet;
@@ -70,9 +72,9 @@ pub enum PageError {
     Engine(#[from] EngineError),
 }
 
-/// A deliberate bug, to show that the model test catches it. None is active outside this crate's tests.
+/// A deliberate bug, to show that the model test and the cluster simulator catch it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Mutation {
+pub enum Mutation {
     AppliesBeyondCursor,
     DiscardsBelowCursor,
     ReadsAtDonorTime,
@@ -85,13 +87,18 @@ pub(crate) enum Mutation {
     LeavesRangeUnmixed,
 }
 
+thread_local! {
+    static MUTATION: Cell<Option<Mutation>> = const { Cell::new(None) };
+}
+
 impl Mutation {
+    /// Sets the bug of the calling thread. Has no effect in a build without debug assertions.
+    pub fn inject(mutation: Option<Mutation>) {
+        MUTATION.set(mutation);
+    }
+
     #[inline]
-    pub fn is_active(self) -> bool {
-        #[cfg(test)]
-        let active = model::MUTATION.get();
-        #[cfg(not(test))]
-        let active = None;
-        active == Some(self)
+    pub(crate) fn is_active(self) -> bool {
+        cfg!(any(test, debug_assertions)) && MUTATION.get() == Some(self)
     }
 }

@@ -6,6 +6,7 @@ mod collection;
 mod moves;
 mod upgrade;
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -14,12 +15,13 @@ use parking_lot::{Mutex, RwLock};
 use protocol::delivery::{ApplyError, Delivery, DeliverySink, WatermarkWait};
 use protocol::journal::BoxFuture;
 use protocol::key::FIRST_USER_TABLE;
+use protocol::row_filter::RowFilter;
 use protocol::slots::SlotSet;
 use protocol::storage::{
     ChangeWatch, Changed, ReadError, ReadStorage, ScanCursor, ScanRequest, SnapshotPin,
 };
 use protocol::threshold::Threshold;
-use protocol::{ActiveVersion, Timestamp, TransactionId};
+use protocol::{ActiveVersion, JournalId, Timestamp, TransactionId};
 use runtime::fault_injection::{Mark, Site, fires, reached};
 
 use self::bulk_garbage::BulkGarbage;
@@ -28,10 +30,11 @@ use crate::collect::Queue;
 use crate::config::StorageOptions;
 use crate::cursor::{Cursor, as_of};
 use crate::engine::{EngineError, KvEngine, KvView, Space};
+use crate::heads::{self, Heads};
 use crate::horizon::{Horizon, PinOwner};
 use crate::layout::{
-    APPLIED_KEY, Applied, HORIZON_KEY, LATEST_HEADER_BYTES, LOADED_KEY, SLOTS_KEY, UNDO_KEY,
-    decode_timestamp, outcome_key, split_latest,
+    APPLIED_KEY, Applied, HEADS_KEY, HORIZON_KEY, LATEST_HEADER_BYTES, LOADED_KEY, SLOTS_KEY,
+    UNDO_KEY, decode_timestamp, outcome_key, split_latest,
 };
 use crate::maintenance::DirtyFlag;
 use crate::moves::deletion::Deletion;
@@ -71,6 +74,8 @@ struct Writer {
     bulk_garbage: BulkGarbage,
     slots: Arc<Slots>,
     pending_page: Option<PendingPage>,
+    /// `None` until the node has followed a journal by stream.
+    heads: Option<Heads>,
 }
 
 /// Whether storage can take writes.
@@ -146,6 +151,8 @@ impl Storage {
             Some(bytes) => Slots::decode(&bytes)?,
             None => Slots::fixed(options.share.into()),
         });
+        let heads = engine.get(Space::Meta, HEADS_KEY)?;
+        let heads = heads.map(|bytes| heads::decode(&bytes)).transpose()?;
         let metrics = Arc::new(StorageMetrics::new());
         metrics.report_slots(&slots);
         Ok(Arc::new(Storage {
@@ -175,6 +182,7 @@ impl Storage {
                 bulk_garbage,
                 slots,
                 pending_page: None,
+                heads,
             }),
             crossbar: OnceLock::new(),
             version: OnceLock::new(),
@@ -197,6 +205,29 @@ impl Storage {
     /// positions.
     pub fn applied(&self) -> Applied {
         self.writer.lock().applied.clone()
+    }
+
+    /// [`Storage::applied`], and the last applied commit of each journal. The commits are recorded
+    /// only from the time when the node first followed a journal by stream, and are `None` before.
+    pub fn applied_with_heads(&self) -> (Applied, Option<BTreeMap<JournalId, Timestamp>>) {
+        let writer = self.writer.lock();
+        (writer.applied.clone(), writer.heads.clone())
+    }
+
+    /// The rows that a journal stream must carry: the held, gaining and watched ones.
+    pub fn row_filter(&self) -> RowFilter {
+        self.watches.filter(self.slots().needed())
+    }
+
+    /// Whether entries that were filtered by `used` may be delivered. They may not if more rows are
+    /// needed by now. `last_commit` is the latest commit in the entries.
+    pub fn admit_filtered(&self, used: &RowFilter, last_commit: Timestamp) -> bool {
+        self.watches.admit(used, last_commit, || self.slots().needed())
+    }
+
+    /// Every commit after this timestamp will arrive with the rows of [`Storage::row_filter`].
+    pub fn filtered_up_to(&self) -> Timestamp {
+        self.watches.filtered_up_to().unwrap_or_default()
     }
 
     /// An engine view, with the [`Applied`] record and the slots that match it.
@@ -437,6 +468,9 @@ impl Storage {
             let superseded_bytes = builder.superseded_bytes();
             let (mut batch, deletions) = builder.finish(&mut applied);
             writer.bulk_garbage.note_batch(superseded_bytes, last, &mut batch);
+            if let Some(heads) = &writer.heads {
+                batch.put(Space::Meta, HEADS_KEY, &[&heads::encode(heads)]);
+            }
             self.engine.write(&batch)?;
             deletions.into_iter().for_each(|set| self.deletions.replace(set));
             self.mark_dirty();
@@ -472,6 +506,9 @@ impl Storage {
         if !delivery.transactions.is_empty() {
             self.upgrade(writer)?;
         }
+        if writer.heads.is_none() && self.watches.filtered_up_to().is_some() {
+            writer.heads = Some(Heads::new());
+        }
         let mut builder = self.builder(writer);
         let (mut last, mut was_bulk) = (done, false);
         let mut transactions = delivery.transactions.iter().peekable();
@@ -503,6 +540,9 @@ impl Storage {
                 false => builder.add(transaction, &writer.slots)?,
             }
             self.watches.note(transaction);
+            if let Some(heads) = &mut writer.heads {
+                heads.insert(transaction.journal, tau);
+            }
             (last, was_bulk) = (tau, is_bulk);
         }
         let mut applied = Applied { watermark: delivery.watermark, ..writer.applied.clone() };

@@ -1,5 +1,9 @@
 //! Watches, which record the keys that change within a key range. Background jobs use them to
 //! rewrite a table's rows while clients keep writing.
+//!
+//! A journal stream carries only the rows that pass the node's [`RowFilter`], so a watch adds its
+//! range to that filter. Commits that have already arrived stay as they are, and the watch starts
+//! after them.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,6 +12,9 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use protocol::Timestamp;
+use protocol::key::FIRST_USER_TABLE;
+use protocol::row_filter::RowFilter;
+use protocol::slots::SlotSet;
 use protocol::storage::ChangeWatch;
 use protocol::transaction::DecidedTransaction;
 
@@ -21,11 +28,30 @@ const WATCHED_KEYS_MAX: usize = 4_000_000;
 pub struct Watches {
     any: AtomicBool,
     live: Mutex<Vec<Weak<Watch>>>,
+    filtering: Mutex<Filtering>,
+}
+
+#[derive(Default)]
+struct Filtering {
+    /// The watches on user rows.
+    watches: Vec<Weak<Watch>>,
+    /// The last commit that has arrived through a filter; `None` if nothing has.
+    filtered_up_to: Option<Timestamp>,
+}
+
+impl Filtering {
+    fn filter(&mut self, slots: SlotSet) -> RowFilter {
+        self.watches.retain(|watch| watch.strong_count() > 0);
+        let watches = self.watches.iter().filter_map(Weak::upgrade);
+        let ranges = watches.map(|watch| (watch.start.clone(), watch.end.clone())).collect();
+        RowFilter { slots, ranges }
+    }
 }
 
 struct Watch {
     start: Bytes,
     end: Bytes,
+    starts_after: Timestamp,
     /// The last commit timestamp of each changed key. `None` once the watch has failed because too
     /// many keys changed.
     changed: Mutex<Option<HashMap<Box<[u8]>, Timestamp>>>,
@@ -35,10 +61,43 @@ impl Watches {
     /// Starts a watch that records which keys in `start..end` change. The caller must hold
     /// storage's writer lock, so that the watch does not miss a transaction that is being applied.
     pub fn begin(&self, start: Bytes, end: Bytes) -> Arc<dyn ChangeWatch> {
-        let watch = Arc::new(Watch { start, end, changed: Mutex::new(Some(HashMap::new())) });
+        let mut filtering = self.filtering.lock();
+        let starts_after = filtering.filtered_up_to.unwrap_or_default();
+        let changed = Mutex::new(Some(HashMap::new()));
+        let watch = Arc::new(Watch { start, end, starts_after, changed });
+        if watch.end[..] > FIRST_USER_TABLE.to_be_bytes()[..] {
+            filtering.watches.retain(|watch| watch.strong_count() > 0);
+            filtering.watches.push(Arc::downgrade(&watch));
+        }
+        drop(filtering);
         self.live.lock().push(Arc::downgrade(&watch));
         self.any.store(true, Ordering::Release);
         watch
+    }
+
+    /// The filter that passes `slots` and the watched rows.
+    pub fn filter(&self, slots: SlotSet) -> RowFilter {
+        self.filtering.lock().filter(slots)
+    }
+
+    /// See [`crate::Storage::admit_filtered`]. `slots` is read under the lock, so whoever widens
+    /// the slots and then calls [`Watches::filtered_up_to`] sees every admission of a narrower filter.
+    pub fn admit(
+        &self,
+        used: &RowFilter,
+        last_commit: Timestamp,
+        slots: impl FnOnce() -> SlotSet,
+    ) -> bool {
+        let mut filtering = self.filtering.lock();
+        let is_enough = used.includes(&filtering.filter(slots()));
+        if is_enough {
+            filtering.filtered_up_to = filtering.filtered_up_to.max(Some(last_commit));
+        }
+        is_enough
+    }
+
+    pub fn filtered_up_to(&self) -> Option<Timestamp> {
+        self.filtering.lock().filtered_up_to
     }
 
     /// Records the transaction's changed keys in all live watches. It must be called before the
@@ -74,6 +133,10 @@ impl Watch {
 }
 
 impl ChangeWatch for Watch {
+    fn starts_after(&self) -> Timestamp {
+        self.starts_after
+    }
+
     fn take(&self, up_to: Timestamp) -> Option<Vec<Bytes>> {
         let mut guard = self.changed.lock();
         let changed = guard.as_mut()?;

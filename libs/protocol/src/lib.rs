@@ -13,6 +13,7 @@ pub mod key;
 pub mod node_id;
 pub mod paging;
 mod refusal;
+pub mod row_filter;
 pub mod run;
 mod services;
 pub mod slots;

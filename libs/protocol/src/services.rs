@@ -61,6 +61,8 @@ pub enum ServiceId {
     RecoveryPreview = 52,
     /// Copies the rows of hash slots to a running node.
     SlotTransfer = 60,
+    /// Announcements, journal streams and reads for the nodes that keep no log of a journal.
+    JournalStream = 65,
     /// Replication between clusters. A node of another cluster reaches no other service.
     OtherClusters = 0xFFFE,
     /// Relays traffic between two nodes that cannot reach each other.

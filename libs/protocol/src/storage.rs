@@ -260,6 +260,9 @@ pub trait ReadStorage: Send + Sync {
 
 /// Records which keys of a range change. Recording stops when the watch is dropped.
 pub trait ChangeWatch: Send + Sync {
+    /// Changes up to this timestamp may be missing. It can be above the watermark.
+    fn starts_after(&self) -> Timestamp;
+
     /// The keys that changed between the previous call and the timestamp `up_to`, in key order.
     /// Storage must have reached `up_to`. The result may also include keys that changed after
     /// `up_to`; the next call returns these keys again. Returns `None` if too many keys changed.

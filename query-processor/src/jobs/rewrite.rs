@@ -148,8 +148,10 @@ impl<'a> Rewrite<'a> {
         // `watch` reports only the row changes that storage applies from now on. So the snapshot
         // that the rewrite copies must include all commits that storage has already applied. The
         // timestamps of those commits may be ahead of this node's clock, so ask for a snapshot no
-        // older than the watermark.
-        let copied_until = services.fresh_snapshot(services.storage.watermark()).await?;
+        // older than the watermark. It must also include the commits that have already arrived
+        // without the rows of other nodes.
+        let oldest = services.storage.watermark().max(watch.starts_after());
+        let copied_until = services.fresh_snapshot(oldest).await?;
         let pin = services.storage.pin_snapshot(copied_until);
         let definitions =
             Arc::new(Definitions { old: Arc::new(old), new: Arc::new(new), columns: plan.columns });

@@ -10,7 +10,6 @@
 mod history;
 mod replica;
 
-use std::cell::Cell;
 use std::panic::catch_unwind;
 use std::sync::Arc;
 
@@ -36,10 +35,6 @@ const STEPS: usize = 1_500;
 const SEEDS: u64 = 40;
 /// The most seeds that a mutation may survive.
 const MUTATION_SEEDS: u64 = 300;
-
-thread_local! {
-    pub static MUTATION: Cell<Option<Mutation>> = const { Cell::new(None) };
-}
 
 /// What a scan needs of the cluster.
 struct Shared {
@@ -364,10 +359,10 @@ fn model_catches_every_mutation_of_moves() {
         Mutation::CopiesUnderRangeTombstone,
         Mutation::LeavesRangeUnmixed,
     ] {
-        MUTATION.set(Some(mutation));
+        Mutation::inject(Some(mutation));
         let fails = |seed: &u64| catch_unwind(|| run(*seed, &mut Coverage::default())).is_err();
         let caught = (0..MUTATION_SEEDS).find(fails);
-        MUTATION.set(None);
+        Mutation::inject(None);
         let seed = caught.unwrap_or_else(|| panic!("{mutation:?} was not caught"));
         eprintln!("{mutation:?} was caught by seed {seed}");
         run(seed, &mut Coverage::default());

@@ -259,6 +259,10 @@ struct Watch {
 }
 
 impl ChangeWatch for Watch {
+    fn starts_after(&self) -> Timestamp {
+        self.resolved.starts_after()
+    }
+
     fn take(&self, up_to: Timestamp) -> Option<Vec<Bytes>> {
         let (mut keys, Watch { start, end, .. }) = (self.resolved.take(up_to)?, self);
         for reader in self.storage.published(up_to, |state| overlaps(state, start, end)).ok()? {
