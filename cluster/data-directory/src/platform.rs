@@ -117,6 +117,12 @@ impl Platform for SystemPlatform {
         }
     }
 
+    fn spare_bytes(&self) -> Option<i64> {
+        let disk = self.space.usage()?;
+        let spare = i128::from(disk.free_bytes) - 2 * i128::from(disk.reserve_bytes);
+        Some(spare.clamp(i64::MIN.into(), i64::MAX.into()) as i64)
+    }
+
     fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>) {
         tokio::task::spawn_blocking(work);
     }

@@ -10,8 +10,9 @@
 //! | its disk's health and longest wait | judging this node's disk; choosing leaders |
 //! | its watermark | avoiding lagging replicas |
 //! | its view of the polling node's membership state | telling the polling node that it is being drained, even if its disk cannot apply that change |
+//! | the size of its storage, and how many slots its disk can hold | [placing slots](crate::placer) |
 //!
-//! The last three items follow the [`Heartbeat`] as trailing bytes, which older releases neither
+//! The last four items follow the [`Heartbeat`] as trailing bytes, which older releases neither
 //! send nor read.
 
 use std::collections::BTreeMap;
@@ -35,6 +36,7 @@ use crate::clocks::ClockSync;
 use crate::disk::DiskHealth;
 use crate::disk::detector::DiskReport;
 use crate::placement::write_locality::WriteLocality;
+use crate::placer::Space;
 use crate::{Membership, NodeRecord, NodeState, wire};
 
 /// The interval between heartbeat rounds, and the timeout of a heartbeat request.
@@ -62,9 +64,12 @@ pub(crate) struct Progress {
 
 /// Decodes a heartbeat response. Undecodable trailing fields are ignored, because the response
 /// still proves that the node is alive.
-fn decode(body: &[u8]) -> Option<(Heartbeat, Option<Progress>)> {
+fn decode(body: &[u8]) -> Option<(Heartbeat, Option<Progress>, Option<Space>)> {
     let (heartbeat, mut trailing) = wire::decode_prefix(body).ok()?;
-    Some((heartbeat, wire::take_optional(&mut trailing).unwrap_or_default()))
+    let Ok(progress) = wire::take_optional(&mut trailing) else {
+        return Some((heartbeat, None, None));
+    };
+    Some((heartbeat, progress, wire::take_optional(&mut trailing).unwrap_or_default()))
 }
 
 /// A heartbeat with its measured round trip.
@@ -79,6 +84,7 @@ pub struct HeartbeatResponse {
     /// membership state. `None` if the responding node runs an older release, which does not send
     /// them.
     pub(crate) progress: Option<Progress>,
+    pub(crate) space: Option<Space>,
 }
 
 /// Sends and answers heartbeats.
@@ -88,6 +94,7 @@ pub struct Heartbeats {
     clock: Option<Arc<ClockSync>>,
     storage: Arc<Storage>,
     disk: Mutex<DiskReport>,
+    space: Mutex<Option<Space>>,
     /// Whether this node is fully running. False while it starts or stops.
     is_in_service: AtomicBool,
     rounds: AtomicU64,
@@ -116,6 +123,7 @@ impl Heartbeats {
             clock,
             storage,
             disk: Mutex::default(),
+            space: Mutex::default(),
             is_in_service: AtomicBool::new(false),
             rounds: AtomicU64::new(0),
             changed_at: AtomicU64::new(0),
@@ -142,6 +150,7 @@ impl Heartbeats {
                 round_trip: Duration::ZERO,
                 is_lagging: false,
                 progress,
+                space: *self.space.lock(),
             });
         }
         self.responses.lock().get(&node).copied()
@@ -168,6 +177,10 @@ impl Heartbeats {
 
     pub(crate) fn set_disk(&self, disk: DiskReport) {
         *self.disk.lock() = disk;
+    }
+
+    pub(crate) fn set_space(&self, space: Space) {
+        *self.space.lock() = Some(space);
     }
 
     /// The number of finished heartbeat rounds.
@@ -211,14 +224,14 @@ impl Heartbeats {
         self.membership.connect(Route { class: Class::Journal, ..route });
         let begun = Instant::now();
         let body = self.network.request(route, wire::encode(&()), INTERVAL).await.ok()?;
-        let (heartbeat, progress) = decode(&body)?;
+        let (heartbeat, progress, space) = decode(&body)?;
         let round_trip = begun.elapsed();
         let is_lagging = progress.is_some_and(|progress| {
             progress.watermark < applied || progress.disk.health == DiskHealth::Stalled
         });
         Some((
             u32::try_from(node).ok()?,
-            HeartbeatResponse { heartbeat, round_trip, is_lagging, progress },
+            HeartbeatResponse { heartbeat, round_trip, is_lagging, progress, space },
         ))
     }
 
@@ -285,7 +298,8 @@ impl Heartbeats {
 
 impl Service for Heartbeats {
     fn request(&self, caller: Caller, _body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
-        let body = wire::encode(&(self.own(), Some(self.progress(caller.node))));
+        let space = *self.space.lock();
+        let body = wire::encode(&(self.own(), Some(self.progress(caller.node)), space));
         Box::pin(std::future::ready(Ok(body)))
     }
 }
@@ -306,10 +320,14 @@ mod tests {
         let progress = Progress { disk, watermark: Timestamp(9), caller_state: None };
         let (old, new) = (wire::encode(&heartbeat), wire::encode(&(heartbeat, Some(progress))));
         assert_eq!(new[old.len()..], [1, 3, 1, 2, 0, 9, 0], "the encoding must not change");
-        let read = |body: &[u8]| decode(body).map(|(one, progress)| (one.commits, progress));
+        let read = |body: &[u8]| decode(body).map(|(one, progress, _)| (one.commits, progress));
         assert_eq!(read(&old), Some((7, None)));
         assert_eq!(read(&new), Some((7, Some(progress))));
         assert_eq!(read(&new[..new.len() - 1]), Some((7, None)));
         assert_eq!(wire::decode::<Heartbeat>(&new).map(|one| one.commits), Ok(7));
+        let space = Some(Space { stored_bytes: 5, capacity: Some(3) });
+        let newest = wire::encode(&(heartbeat, Some(progress), space));
+        assert_eq!(newest[new.len()..], [1, 5, 1, 3], "the encoding must not change");
+        assert_eq!(decode(&newest).and_then(|(.., space)| space), space);
     }
 }

@@ -316,7 +316,7 @@ impl Member {
             }
         }
         if self.may_lack_slots {
-            moves::wait_for_first_slots(&self.context).await;
+            moves::wait_for_first_slots(&self.context, &self.placer).await;
         }
         runtime::spawn(self.quorum.clone().run());
         Ok(())

@@ -34,6 +34,7 @@ pub(crate) use self::service::TransferService;
 use crate::changes::MembershipChanges;
 use crate::disk::FreeSpace;
 use crate::member::Context;
+use crate::placer::Placer;
 use crate::platform::blocking;
 use crate::remote_reads::RemoteReplicas;
 use crate::view::MembershipSnapshot;
@@ -94,22 +95,28 @@ fn slots_to_gain(own: &NodeRecord, stored: SlotSet, nodes: &[NodeRecord]) -> Slo
 }
 
 /// Waits until a node that has joined or resynced has the slots that its snapshot lacked. Slots that it
-/// is given meanwhile do not count, and a leaving node does not wait.
-pub(crate) async fn wait_for_first_slots(context: &Context) {
+/// is given meanwhile do not count, nor do those whose holders are all dead. A leaving node does not wait.
+pub(crate) async fn wait_for_first_slots(context: &Context, placer: &Placer) {
     let Context { membership, storage, platform, .. } = context;
     let (mut changed, mut awaited) = (membership.subscribe(), SlotSet::ALL);
     while let Some(own) = membership.get(membership.node_id())
         && own.state != NodeState::Leaving
     {
-        let left = awaited & slots_to_gain(&own, storage.slots().held(), &membership.nodes());
+        let (stored, mut holders) = (storage.slots().held(), membership.nodes());
+        let left = awaited & slots_to_gain(&own, stored, &holders);
         if left.is_empty() {
+            break;
+        }
+        holders.retain(|one| !placer.is_dead(one.node));
+        if (left & slots_to_gain(&own, stored, &holders)).is_empty() {
+            tracing::warn!(slots = left.len(), "starting without slots whose holders are dead");
             break;
         }
         if std::mem::replace(&mut awaited, left) != left {
             tracing::warn!(slots = left.len(), "not ready yet: copying rows from other nodes");
         }
-        // The wait cannot fail, because `membership` owns the channel's sender.
-        let _ = changed.changed().await;
+        // The timeout is normal: a holder's death does not change the table.
+        let _ = tokio::time::timeout(RETRY_INTERVAL, changed.changed()).await;
     }
     let owned = platform.clone();
     let clear = move || owned.update_identity(&|own| own.may_lack_slots = false).map(drop);

@@ -18,6 +18,8 @@
 
 mod assignment;
 mod driver;
+mod progress;
+mod space;
 #[cfg(test)]
 mod tests;
 mod voters;
@@ -28,6 +30,7 @@ use protocol::transaction::Write;
 
 pub use self::driver::Placer;
 pub(crate) use self::driver::may_remove;
+pub(crate) use self::space::Space;
 use crate::hooks::Mutation;
 use crate::view::MembershipSnapshot;
 use crate::{NodeRecord, NodeState};
@@ -48,7 +51,12 @@ struct Node {
     record: NodeRecord,
     health: Health,
     is_reachable: bool,
+    /// Whether the node has answered the last heartbeat.
+    answers: bool,
+    /// False while the node is low on space, and for some time afterwards.
     has_room: bool,
+    /// The number of slots that would fill the node's disk.
+    capacity: usize,
     /// Whether the node's slots are known to have every row version that may still be read.
     has_history: bool,
 }
@@ -153,17 +161,6 @@ impl Cluster {
         });
         let voters = (!self.is_growing).then(|| voters::prefer(self));
         Plan { records: changed.collect(), voters: voters.filter(|voters| *voters != self.voters) }
-    }
-
-    /// Whether a node still has to copy or drop slots that have already been assigned.
-    fn has_moves(&self) -> bool {
-        self.nodes.iter().any(|node| {
-            let record = &node.record;
-            let (wanted, held) = (record.wanted_slots(), record.held_slots());
-            record.is_placed()
-                && record.state != NodeState::Joining
-                && (wanted != record.assigned_slots() || node.is_live() && wanted != held)
-        })
     }
 
     /// Whether the cluster can do without the rows of the leaving node `leaving`.

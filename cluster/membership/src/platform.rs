@@ -56,6 +56,12 @@ pub trait Platform: Send + Sync {
     /// Whether the data directory's disk has enough free space. Called several times a second.
     fn free_space(&self) -> FreeSpace;
 
+    /// The bytes that can be written before the free space is [`FreeSpace::Low`]; negative once it
+    /// is. `None` if the size of the disk is unknown.
+    fn spare_bytes(&self) -> Option<i64> {
+        None
+    }
+
     /// Runs `work` in the background, where it is allowed to block.
     fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>);
 

@@ -308,6 +308,8 @@ impl NodeStatus {
         let replication = self.replication.status();
         messages.extend(replication.warnings());
         messages.extend(self.slots.warnings());
+        let placement_waits = self.member.placer().waits();
+        messages.extend_from_slice(&placement_waits);
         StatusDocument {
             state: self.not_ready().unwrap_or_else(|| "ready".to_owned()),
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -338,6 +340,7 @@ impl NodeStatus {
             placement: self.member.membership().settings().placement,
             sole_slots: self.sole_slots(&running),
             is_rebalancing: self.member.placer().is_rebalancing(),
+            placement_waits,
             nodes,
             journals,
             messages,
@@ -390,7 +393,14 @@ async fn readyz(State(status): State<Arc<NodeStatus>>) -> Response {
             let warnings = status.warnings().into_iter().map(|text| format!("warning: {text}\n"));
             format!("ready\n{}", warnings.collect::<String>()).into_response()
         }
-        Some(reason) => not_ready(&reason),
+        Some(reason) => {
+            let mut body = serde_json::json!({ "ready": false, "reason": reason });
+            let waits = status.member.placer().waits();
+            if status.phase() == Phase::Starting && !waits.is_empty() {
+                body["placement_waits"] = waits.into();
+            }
+            (StatusCode::SERVICE_UNAVAILABLE, axum::Json(body)).into_response()
+        }
     }
 }
 

@@ -110,10 +110,10 @@ pub fn wait_placed(server: &Server) -> Vec<u64> {
     placed.unwrap_or_else(|| panic!("{:#}\nlog:\n{}", status(server), server.log()))
 }
 
-/// Waits until the nodes hold `expected` slots and none is moving. One [`wait_placed`] is not enough,
-/// because the placer pauses while a node answers late.
+/// Waits until `server` knows `N` nodes and no slot is moving. The nodes must then hold `expected` slots.
 #[track_caller]
 pub fn assert_placed<const N: usize>(server: &Server, expected: [u64; N]) {
-    let placed = poll(PLACED_LIMIT, || (wait_placed(server) == expected).then_some(()));
-    assert!(placed.is_some(), "expected {expected:?}: {:#}", status(server));
+    let known = || status(server)["nodes"].as_array().map(Vec::len);
+    poll(PLACED_LIMIT, || (known() == Some(N)).then_some(()));
+    assert_eq!(wait_placed(server), expected, "{:#}", status(server));
 }

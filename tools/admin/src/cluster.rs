@@ -256,6 +256,16 @@ fn pending_work(command: &Command, document: &StatusDocument) -> Vec<String> {
     }
 }
 
+/// Like [`pending_work`], followed by what holds up the slots that the command waits for.
+fn pending_work_with_causes(command: &Command, document: &StatusDocument) -> Vec<String> {
+    let mut left = pending_work(command, document);
+    if !left.is_empty() && !matches!(command, Command::Drain { .. }) {
+        let causes = document.placement_waits.iter();
+        left.extend(causes.map(|cause| cause.trim_end_matches('.').to_owned()));
+    }
+    left
+}
+
 #[expect(clippy::print_stdout, reason = "progress is this command's output")]
 pub(super) fn print(line: &str) {
     println!("{line}");
@@ -308,7 +318,7 @@ pub(super) async fn run(
     let mut shown = BTreeSet::new();
     loop {
         let left = match status::fetch(&running.http_addr).await {
-            Ok(document) => pending_work(command, &document),
+            Ok(document) => pending_work_with_causes(command, &document),
             // The node has decommissioned itself.
             Err(_) if data_directory::is_decommissioned(data_dir) => Vec::new(),
             Err(exit) => vec![exit.message],

@@ -3,10 +3,13 @@
 //! | order | goal | change |
 //! | --- | --- | --- |
 //! | 1 | repair | a slot with too few copies gets more, and a dead node's copies go to live nodes |
-//! | 2 | spread | a copy goes to a region, or else a zone, that has fewer copies of the slot |
-//! | 3 | balance | a copy goes to a node with at least two slots fewer, if the spread is no worse |
+//! | 2 | relieve | a copy leaves a disk that is nearly full, if the spread is no worse or the disk is full |
+//! | 3 | spread | a copy goes to a region, or else a zone, that has fewer copies of the slot |
+//! | 4 | balance | a copy goes to a node with at least two slots fewer, if the spread is no worse |
 //!
-//! Each change improves one goal and harms no earlier one, so the process ends.
+//! Each change improves one goal and harms no earlier one, so the process ends. Only a repair may fill
+//! a disk. The other goals fill it to `FILL_PERCENT`, well below the level at which it is relieved, so
+//! that a changing estimate of its capacity does not move slots back and forth.
 
 use std::cmp::Reverse;
 
@@ -14,6 +17,10 @@ use protocol::slots::SlotSet;
 use protocol::storage_shard::SLOTS;
 
 use super::{Health, Node};
+
+/// The parts of a node's capacity up to which it gets slots, and above which it gives some away.
+const FILL_PERCENT: usize = 70;
+const RELIEVE_PERCENT: usize = 85;
 
 struct Candidate {
     /// The indexes of the first nodes in the same region and in the same zone.
@@ -25,6 +32,14 @@ struct Candidate {
     accepts: SlotSet,
     assigned: SlotSet,
     load: usize,
+    capacity: usize,
+}
+
+impl Candidate {
+    /// Whether one more slot leaves the node's disk comfortably empty.
+    fn is_roomy(&self) -> bool {
+        (self.load + 1) * 100 <= self.capacity * FILL_PERCENT
+    }
 }
 
 struct Assignment {
@@ -35,19 +50,20 @@ struct Assignment {
 
 /// Whether `node` is one of several nodes with slots in a zone that has failed as a whole. Such a
 /// zone usually returns, and the other zones may have no room for its rows.
-fn is_in_failed_zone(node: &Node, nodes: &[&Node]) -> bool {
+pub(super) fn is_in_failed_zone(node: &Node, nodes: &[&Node]) -> bool {
     let zone = || nodes.iter().filter(|other| other.record.locality == node.record.locality);
     zone().all(|other| !other.is_live())
         && zone().filter(|other| !other.record.assigned_slots().is_empty()).count() > 1
 }
 
-/// Returns the slots of each of `nodes`. Spreads and balances only if `may_optimize` is set.
+/// Returns the slots of each of `nodes`. Only repairs unless `may_optimize` is set.
 pub(super) fn assign(nodes: &[&Node], copies: usize, may_optimize: bool) -> Vec<SlotSet> {
     let mut assignment = Assignment::current(nodes);
     for slot in SlotSet::ALL.iter() {
         assignment.repair(slot, copies);
     }
     if may_optimize {
+        (0..nodes.len()).for_each(|node| while assignment.relieve(node) {});
         SlotSet::ALL.iter().for_each(|slot| while assignment.spread(slot) {});
         while assignment.balance() {}
     }
@@ -70,6 +86,7 @@ impl Assignment {
                 accepts: if node.is_live() { fits } else { SlotSet::NONE },
                 assigned: SlotSet::NONE,
                 load: 0,
+                capacity: node.capacity,
             });
             (node.record.assigned_slots() & fits)
                 .iter()
@@ -113,14 +130,19 @@ impl Assignment {
         })
     }
 
-    /// The best node for another copy of `slot`, if it replaces the copy on `replaced`.
+    /// The best node for another copy of `slot`, if it replaces the copy on `replaced`. Without
+    /// that, the copy is a repair.
     fn receiver(&self, slot: u8, replaced: Option<usize>) -> Option<usize> {
         let can = |(_, node): &(usize, &Candidate)| {
-            node.accepts.contains(slot) && !node.assigned.contains(slot)
+            let fits = match replaced {
+                Some(_) => node.is_roomy(),
+                None => node.load < node.capacity || node.held.contains(slot),
+            };
+            fits && node.accepts.contains(slot) && !node.assigned.contains(slot)
         };
         let best = self.nodes.iter().enumerate().filter(can).min_by_key(|(index, node)| {
             let neighbours = self.neighbours(slot, *index, replaced.unwrap_or(*index));
-            (neighbours, !node.held.contains(slot), node.load)
+            (neighbours, !node.held.contains(slot), !node.is_roomy(), node.load)
         });
         best.map(|(index, _)| index)
     }
@@ -148,6 +170,23 @@ impl Assignment {
         {
             self.remove(slot, worst);
         }
+    }
+
+    /// Moves one copy away from `from` if its disk is nearly full. Returns whether it did.
+    fn relieve(&mut self, from: usize) -> bool {
+        let donor = &self.nodes[from];
+        if donor.load * 100 <= donor.capacity * RELIEVE_PERCENT {
+            return false;
+        }
+        let offer = |slot: u8| {
+            let to = self.receiver(slot, Some(from))?;
+            let harms = self.neighbours(slot, to, from) > self.neighbours(slot, from, from);
+            let receiver = &self.nodes[to];
+            let cost = (!receiver.held.contains(slot), donor.held.contains(slot), receiver.load);
+            (!harms || donor.load > donor.capacity).then_some((harms, cost, slot, to))
+        };
+        let best = donor.assigned.iter().filter_map(offer).min();
+        best.map(|(.., slot, to)| self.transfer(slot, from, to)).is_some()
     }
 
     /// Moves one copy of `slot` if that improves its spread. Returns whether it did.
@@ -187,7 +226,8 @@ impl Assignment {
         {
             receivers.sort_by_key(|node| (self.nodes[*node].load, *node));
             let is_emptier = |to: &&usize| self.nodes[**to].load + 1 < self.nodes[from].load;
-            let mut emptier = receivers.iter().take_while(is_emptier);
+            let mut emptier =
+                receivers.iter().take_while(is_emptier).filter(|to| self.nodes[**to].is_roomy());
             match emptier.find_map(|to| Some((self.movable(from, *to)?, *to))) {
                 Some((slot, to)) => {
                     self.transfer(slot, from, to);

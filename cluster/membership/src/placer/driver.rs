@@ -11,6 +11,7 @@ use protocol::storage::ReadStorage;
 use protocol::{JournalId, Timestamp};
 use tokio::time::Instant;
 
+use super::space::{self, AMPLE};
 use super::{Cluster, Health, Node, Plan, has_history};
 use crate::changes::MembershipChanges;
 use crate::disk::DiskHealth;
@@ -35,8 +36,25 @@ pub struct Placer {
     changes: Arc<MembershipChanges>,
     space_backoff: Duration,
     history: Mutex<History>,
-    /// The last plan and its inputs, which rarely change.
-    last_plan: Mutex<Option<(Cluster, Plan)>>,
+    last_plan: LastPlan,
+    /// The plan for the time when no more nodes join and the late ones have returned.
+    last_eventual_plan: LastPlan,
+}
+
+/// A plan and its inputs, which rarely change.
+#[derive(Default)]
+struct LastPlan(Mutex<Option<(Cluster, Plan)>>);
+
+impl LastPlan {
+    fn of(&self, cluster: Cluster) -> Plan {
+        let mut last = self.0.lock();
+        last.take_if(|(inputs, _)| *inputs != cluster);
+        let (_, plan) = last.get_or_insert_with(|| {
+            let plan = cluster.plan();
+            (cluster, plan)
+        });
+        plan.clone()
+    }
 }
 
 struct History {
@@ -44,6 +62,8 @@ struct History {
     /// For each node: whether it is still joining, and since when that has been so.
     joins: BTreeMap<u32, (bool, Instant)>,
     short_of_space_at: BTreeMap<u32, Instant>,
+    /// The capacity that each node has last reported.
+    capacities: BTreeMap<u32, u16>,
 }
 
 /// The oldest timestamp at which any node may still read.
@@ -70,7 +90,9 @@ fn observe(context: &Context, snapshot: &MembershipSnapshot) -> Cluster {
             Answer::CannotWrite | Answer::Missing => Health::Late,
         },
         is_reachable: context.membership.is_reachable(record.node),
+        answers: context.heartbeats.last_response(record.node).is_some(),
         has_room: true,
+        capacity: AMPLE.into(),
         has_history: has_history(record, oldest_read) && is_in_service(record.node),
     };
     Cluster {
@@ -109,18 +131,44 @@ impl Placer {
             detector: FailureDetector::new(copy_after),
             joins: BTreeMap::new(),
             short_of_space_at: BTreeMap::new(),
+            capacities: BTreeMap::new(),
         });
         let space_backoff = copy_after.min(SPACE_BACKOFF);
-        Arc::new(Placer { context, changes, space_backoff, history, last_plan: Mutex::default() })
+        let (last_plan, last_eventual_plan) = Default::default();
+        Arc::new(Placer { context, changes, space_backoff, history, last_plan, last_eventual_plan })
     }
 
-    /// Whether slots are moving, or will move once the joins pause.
+    /// Whether the placement is not yet the final one: slots are moving, or will move once the joins
+    /// pause and the late nodes answer again.
     pub fn is_rebalancing(&self) -> bool {
         let snapshot = self.context.membership.snapshot();
-        snapshot.settings.is_automatic() && {
-            let cluster = Cluster { is_growing: false, ..self.cluster(&snapshot) };
-            cluster.has_moves() || !self.plan(cluster).is_empty()
+        snapshot.settings.is_automatic() && self.has_work(&self.cluster(&snapshot))
+    }
+
+    fn has_work(&self, cluster: &Cluster) -> bool {
+        let eventual = cluster.eventual();
+        eventual.has_moves()
+            || !self.last_eventual_plan.of(eventual).is_empty()
+            || !self.last_plan.of(cluster.clone()).is_empty()
+    }
+
+    /// Says what keeps slots from moving, in one sentence for each cause.
+    pub fn waits(&self) -> Vec<String> {
+        let snapshot = self.context.membership.snapshot();
+        let cluster = self.cluster(&snapshot);
+        let mut waits = cluster.missing_donors();
+        if snapshot.settings.is_automatic() {
+            waits.extend(cluster.lack_of_room());
+            if self.has_work(&cluster) {
+                waits.extend(cluster.awaited_nodes());
+            }
         }
+        waits
+    }
+
+    /// Whether `node` has answered no heartbeat for `--copy-after`.
+    pub(crate) fn is_dead(&self, node: u32) -> bool {
+        self.history.lock().detector.is_dead(node)
     }
 
     fn cluster(&self, snapshot: &MembershipSnapshot) -> Cluster {
@@ -128,6 +176,7 @@ impl Placer {
         for node in &mut cluster.nodes {
             let id = node.record.node;
             node.has_room = !history.short_of_space_at.contains_key(&id);
+            node.capacity = history.capacities.get(&id).copied().unwrap_or(AMPLE).into();
             node.health = match (history.detector.liveness(id), node.health) {
                 (Liveness::Silent | Liveness::Recovering, Health::Late) => Health::Dead,
                 (Liveness::Silent | Liveness::Recovering, _) => Health::Late,
@@ -142,19 +191,9 @@ impl Placer {
         cluster
     }
 
-    fn plan(&self, cluster: Cluster) -> Plan {
-        let mut last = self.last_plan.lock();
-        last.take_if(|(inputs, _)| *inputs != cluster);
-        let (_, plan) = last.get_or_insert_with(|| {
-            let plan = cluster.plan();
-            (cluster, plan)
-        });
-        plan.clone()
-    }
-
     fn plan_for(&self, snapshot: &MembershipSnapshot) -> Plan {
         match snapshot.settings.is_automatic() {
-            true => self.plan(self.cluster(snapshot)),
+            true => self.last_plan.of(self.cluster(snapshot)),
             false => Plan::default(),
         }
     }
@@ -164,10 +203,13 @@ impl Placer {
         observe_heartbeats(&self.context, &mut history.detector, elapsed);
         history.short_of_space_at.retain(|_, at| now - *at < self.space_backoff);
         let before = std::mem::take(&mut history.joins);
+        history.capacities.retain(|node, _| before.contains_key(node));
         for NodeRecord { node, state, .. } in self.context.membership.nodes() {
             let is_joining = state == NodeState::Joining;
             let known = before.get(&node).filter(|(was_joining, _)| *was_joining == is_joining);
             history.joins.insert(node, known.copied().unwrap_or((is_joining, now)));
+            let space = self.context.heartbeats.last_response(node).and_then(|one| one.space);
+            history.capacities.extend(space.and_then(|space| Some((node, space.capacity?))));
             let disk = self.context.heartbeats.disk_health(node);
             if matches!(disk, Some(DiskHealth::LowSpace | DiskHealth::Full)) {
                 history.short_of_space_at.insert(node, now);
@@ -193,6 +235,7 @@ impl Placer {
         let Context { membership, journals, .. } = &*self.context;
         // The wait cannot fail, because `membership` owns the channel's sender.
         let _ = membership.subscribe().wait_for(|_| membership.is_multi_node()).await;
+        runtime::spawn(space::report(self.context.clone(), self.space_backoff));
         let mut observed_at = Instant::now();
         loop {
             let now = Instant::now();

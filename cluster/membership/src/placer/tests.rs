@@ -34,7 +34,9 @@ impl Cluster {
             record,
             health,
             is_reachable: true,
+            answers: true,
             has_room: true,
+            capacity: space::AMPLE.into(),
             has_history: true,
         });
     }
@@ -84,6 +86,16 @@ impl Cluster {
             }
         }
         panic!("no fixed point");
+    }
+
+    fn is_rebalancing(&self) -> bool {
+        let eventual = self.eventual();
+        eventual.has_moves() || !eventual.plan().is_empty() || !self.plan().is_empty()
+    }
+
+    fn stop(&mut self, index: usize, health: Health) {
+        let node = &mut self.nodes[index];
+        (node.health, node.answers, node.is_reachable) = (health, false, false);
     }
 
     fn loads(&self) -> Vec<usize> {
@@ -149,6 +161,90 @@ fn node_without_room_gets_no_slots() {
     cluster.nodes[3].has_room = false;
     cluster.step();
     assert_eq!((cluster.settle(), cluster.loads()), (0, vec![256, 256, 256, 0]));
+}
+
+#[test]
+fn small_disk_gets_only_what_fits_and_is_relieved_as_the_rows_grow() {
+    let mut cluster = Cluster::of("abc", 3).grown("a");
+    let mut with_capacity = |capacity| {
+        cluster.nodes[3].capacity = capacity;
+        (cluster.settle(), cluster.loads()[3])
+    };
+    assert_eq!(with_capacity(100), (70, 70));
+    assert_eq!(with_capacity(85), (0, 70), "a slightly lower estimate moves nothing");
+    assert_eq!(with_capacity(60), (19, 51));
+    assert_eq!(with_capacity(70), (0, 51), "nor does a slightly higher one");
+    assert_eq!(with_capacity(1_000), (77, 128));
+}
+
+#[test]
+fn slots_leave_their_zone_only_when_its_disks_are_full() {
+    let mut cluster = Cluster::of("abca", 3);
+    cluster.settle();
+    cluster.nodes[1].capacity = 260;
+    assert_eq!((cluster.settle(), cluster.loads()), (0, vec![128, 256, 256, 128]));
+    cluster.nodes[1].capacity = 200;
+    assert_eq!((cluster.settle(), cluster.loads()[1]), (56, 200));
+}
+
+#[test]
+fn repair_that_does_not_fit_in_the_zone_goes_to_other_zones_and_stays_there() {
+    let mut cluster = Cluster::of("abcabc", 3);
+    cluster.settle();
+    cluster.nodes[3].capacity = 160;
+    cluster.stop(0, Health::Dead);
+    cluster.settle();
+    assert_eq!(cluster.loads(), [0, 152, 152, 160, 152, 152]);
+    assert_eq!((cluster.is_rebalancing(), cluster.lack_of_room()), (false, None));
+}
+
+#[test]
+fn cluster_is_rebalancing_while_the_placer_pauses_for_a_late_node() {
+    for late in [0, 3] {
+        let mut cluster = Cluster::of("abc", 3).grown("a");
+        cluster.stop(late, Health::Late);
+        cluster.settle();
+        assert!(cluster.is_rebalancing(), "node {late} is late");
+        let awaited = format!("node {}, which is down", late + 1);
+        assert!(matches!(&cluster.awaited_nodes()[..], [one] if one.contains(&awaited)));
+        cluster.nodes[late].health = Health::Live;
+        cluster.settle();
+        assert_eq!((cluster.is_rebalancing(), cluster.loads()), (false, vec![128, 256, 256, 128]));
+        cluster.stop(late, Health::Late);
+        assert!(!cluster.is_rebalancing(), "nothing is left to move");
+    }
+}
+
+#[test]
+fn cluster_is_rebalancing_until_a_late_node_has_dropped_its_slots_or_is_dead() {
+    let mut cluster = Cluster::of("abca", 3);
+    cluster.step();
+    cluster.stop(0, Health::Late);
+    cluster.settle();
+    assert!(cluster.is_rebalancing());
+    cluster.stop(0, Health::Dead);
+    cluster.settle();
+    assert!(!cluster.is_rebalancing());
+    cluster.stop(0, Health::Late);
+    assert!(!cluster.is_rebalancing(), "a restarted observer takes the dead node for a late one");
+}
+
+#[test]
+fn waits_name_the_nodes_that_hold_up_a_decommission() {
+    let mut cluster = Cluster::of("abca", 3);
+    cluster.settle();
+    cluster.nodes[0].record.state = NodeState::Leaving;
+    cluster.nodes[3].capacity = 200;
+    cluster.settle();
+    let room = cluster.lack_of_room().unwrap_or_default();
+    assert!(room.starts_with("56 slots lack a copy, because node 4 has no room"), "{room}");
+    cluster.nodes[3].capacity = 1_000;
+    cluster.step();
+    assert_eq!((cluster.lack_of_room(), cluster.missing_donors()), (None, Vec::new()));
+    (0..3).for_each(|index| cluster.stop(index, Health::Late));
+    let donors = cluster.missing_donors().concat();
+    assert!(donors.starts_with("Node 4 cannot copy 56 slots") && donors.contains("1, 2, 3"));
+    assert_eq!(cluster.awaited_nodes().len(), 2);
 }
 
 #[test]
@@ -223,7 +319,7 @@ fn disturb(cluster: &mut Cluster, regions: &[&str], random: &mut StdRng) {
     let index = random.random_range(0..cluster.nodes.len());
     let can_lose = cluster.staying().count() > cluster.copies;
     let node = &mut cluster.nodes[index];
-    match random.random_range(0..12) {
+    match random.random_range(0..13) {
         0 => (node.health, node.is_reachable) = (Health::Late, random.random()),
         1 => (node.health, node.is_reachable) = (Health::Dead, false),
         2 => (node.health, node.is_reachable) = (Health::Live, true),
@@ -232,6 +328,7 @@ fn disturb(cluster: &mut Cluster, regions: &[&str], random: &mut StdRng) {
         5 if can_lose => node.record.state = NodeState::Leaving,
         6 => join_anywhere(cluster, regions, random),
         7 => cluster.is_growing ^= true,
+        8 => node.capacity = random.random_range(0..400),
         _ => (0..=index).for_each(|index| _ = cluster.converge(index)),
     }
 }
@@ -267,6 +364,9 @@ fn holds(seed: u64, mutation: Option<Mutation>) -> bool {
             (node.has_room, node.has_history) = (true, true);
         }
         cluster.settle();
+        cluster.nodes.iter_mut().for_each(|node| node.capacity = space::AMPLE.into());
+        cluster.settle();
+        assert!(!cluster.is_rebalancing());
         check_fixed_point(&cluster);
     }));
     run.is_ok()

@@ -151,3 +151,55 @@ async fn only_node_of_a_zone_keeps_all_rows_and_reports_when_it_has_the_last_cop
     let is_last = || (forming::status(&servers[0])["sole_slots"] == 128).then_some(());
     assert!(poll(PLACED_LIMIT, is_last).is_some(), "{}", forming::status(&servers[0]));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn decommission_names_the_node_that_it_waits_for_and_finishes_when_that_returns() {
+    let mut servers = start("a", in_zone).await;
+    for zone in ['b', 'c', 'a'] {
+        let joined = forming::join(&servers[0], vec![in_zone(zone)]);
+        servers.extend(joined);
+    }
+    forming::assert_placed(&servers[1], [128, 256, 256, 128]);
+    servers[3].kill();
+    let leave = ["node", "decommission", "1", "--force", "--wait=1s"];
+    let names_it = || {
+        let finished = command::run(&servers[1].data_directory(), &leave);
+        assert_ne!(finished.code, Some(0), "{finished:?}");
+        finished.stderr.contains("Slots wait for node 4, which is down").then_some(())
+    };
+    assert!(poll(PLACED_LIMIT, names_it).is_some(), "{:#}", forming::status(&servers[1]));
+    assert_eq!(forming::status(&servers[1])["is_rebalancing"], true);
+    servers[3].restart();
+    run(&servers[1], &leave[..4]);
+    forming::assert_placed(&servers[1], [256; 3]);
+    assert_has_rows(&servers[3]).await;
+}
+
+mod needs_setup {
+    use tests::disk::Disk;
+    use tests::setup::as_root;
+
+    use super::*;
+
+    #[tokio::main(flavor = "current_thread")]
+    async fn fill_the_disk_of_the_fourth_node() {
+        let disk = Disk::mount(600).expect("a tmpfs can be mounted");
+        let mut servers = start("a", in_zone).await;
+        let small = Options { folder: Some(disk.path().to_owned()), ..in_zone('a') };
+        for options in [in_zone('b'), in_zone('c'), small.with(&["--disk-reserve=64MiB"])] {
+            let joined = forming::join(&servers[0], vec![options]);
+            servers.extend(joined);
+        }
+        forming::assert_placed(&servers[0], [128, 256, 256, 128]);
+        disk.fill(127 << 20);
+        let relieved = || Some(wait_placed(&servers[0])).filter(|slots| slots[3] < 128);
+        let slots = poll(PLACED_LIMIT, relieved).expect("the fourth node gives up slots");
+        assert_eq!(slots[0] + slots[3], 256, "they stay in its zone");
+        assert_has_rows(&servers[3]).await;
+    }
+
+    #[test]
+    fn node_that_runs_low_on_space_hands_over_slots() {
+        as_root(fill_the_disk_of_the_fourth_node);
+    }
+}

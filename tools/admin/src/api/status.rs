@@ -53,9 +53,12 @@ pub struct StatusDocument {
     /// Who decides which node stores which rows.
     #[serde(default)]
     pub placement: PlacementMode,
-    /// Whether slots are moving between nodes, or are about to.
+    /// Whether slots have yet to move between nodes.
     #[serde(default)]
     pub is_rebalancing: bool,
+    /// What keeps slots from moving, in one sentence for each cause. They are also in `messages`.
+    #[serde(default)]
+    pub placement_waits: Vec<String>,
     /// The number of this node's slots that no other reachable node holds. Zero until the placer has
     /// divided the rows.
     #[serde(default)]

@@ -1,0 +1,156 @@
+//! Estimates how many slots this node's disk can hold, and reports that in heartbeats. Each node makes
+//! its own estimate, so all nodes see the same figures, and a new leader knows of earlier shortages.
+//!
+//! The *usable* space is the size of storage plus the free space above the low-space level. The size of
+//! a slot is the median of what the nodes store per slot. Both stay the same while a node copies or
+//! deletes slots, also if the space of deleted rows is reclaimed late.
+//!
+//! The estimate can be too high, because slots differ in size. A node that runs low on space therefore
+//! lowers it to the slots that it holds and half of those that it was copying. So it never repeats a gain
+//! that did not fit, unless its disk grows or the rows shrink.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use protocol::ClusterVersion;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use crate::NodeRecord;
+use crate::member::Context;
+use crate::platform::blocking;
+
+/// The highest capacity. It is so far above 256 slots that it limits nothing.
+pub(super) const AMPLE: u16 = 1_024;
+const INTERVAL: Duration = Duration::from_millis(250);
+
+/// What a node reports about its disk, from cluster version 3 on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Space {
+    pub stored_bytes: u64,
+    /// The number of slots at which the disk would be low on space. `None` until the node knows the
+    /// size of a slot.
+    pub capacity: Option<u16>,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Sample {
+    stored_bytes: u64,
+    spare_bytes: i64,
+    held: usize,
+    gaining: usize,
+    /// The cluster's bytes per slot; `None` while all nodes that have slots are copying more.
+    slot_bytes: Option<u64>,
+}
+
+/// What a shortage of space has shown.
+#[derive(Clone, Copy)]
+struct Shortage {
+    at: Instant,
+    /// The bytes per slot that this node assumes at least, and the cluster's figure at that time.
+    own_slot_bytes: u64,
+    slot_bytes: u64,
+}
+
+#[derive(Default)]
+struct Estimator {
+    last: Sample,
+    shortage: Option<Shortage>,
+}
+
+impl Estimator {
+    /// Returns the capacity. A shortage lowers it at most once per `backoff`, because the slots that
+    /// the node then gives up take some time to free their space.
+    fn observe(&mut self, sample: Sample, now: Instant, backoff: Duration) -> Option<u16> {
+        // The placer may already have cancelled the gain that caused a shortage.
+        let gaining = sample.gaining.max(self.last.gaining);
+        self.last = Sample { slot_bytes: sample.slot_bytes.or(self.last.slot_bytes), ..sample };
+        let slot_bytes = self.last.slot_bytes?.max(1);
+        let usable = sample.stored_bytes.saturating_add_signed(sample.spare_bytes);
+        self.shortage.take_if(|known| slot_bytes < known.slot_bytes / 2);
+        let is_new = self.shortage.is_none_or(|known| now - known.at >= backoff);
+        if sample.spare_bytes < 0 && is_new && sample.held + gaining > 0 {
+            let fitting = (sample.held + gaining / 2).max(1) as u64;
+            let known = self.shortage.map_or(0, |known| known.own_slot_bytes);
+            let own_slot_bytes = known.max(usable / fitting);
+            self.shortage = Some(Shortage { at: now, own_slot_bytes, slot_bytes });
+        }
+        let own_slot_bytes = self.shortage.map_or(0, |known| known.own_slot_bytes);
+        Some((usable / slot_bytes.max(own_slot_bytes)).min(AMPLE.into()) as u16)
+    }
+}
+
+/// The lower median of the bytes per slot on the nodes that are not copying slots.
+fn slot_bytes(context: &Context) -> Option<u64> {
+    let of_node = |one: NodeRecord| {
+        let held = Some(one.held_slots()).filter(|held| held.includes(one.wanted_slots()))?;
+        let space = context.heartbeats.last_response(one.node)?.space?;
+        space.stored_bytes.checked_div(held.len() as u64)
+    };
+    let mut sizes: Vec<u64> = context.membership.nodes().into_iter().filter_map(of_node).collect();
+    sizes.sort_unstable();
+    sizes.get(sizes.len().checked_sub(1)? / 2).copied()
+}
+
+/// Runs until the process ends, unless the size of the disk is unknown.
+pub(super) async fn report(context: Arc<Context>, backoff: Duration) {
+    let mut estimator = Estimator::default();
+    if context.platform.spare_bytes().is_none() {
+        return;
+    }
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        if !context.membership.version().allows(ClusterVersion::V3) {
+            continue;
+        }
+        let (storage, platform) = (context.storage.clone(), context.platform.clone());
+        let measure = move || Some((storage.approximate_bytes(), platform.spare_bytes()?));
+        let Ok(Some((stored_bytes, spare_bytes))) = blocking(&*context.platform, measure).await
+        else {
+            continue;
+        };
+        let (slots, slot_bytes) = (context.storage.slots(), slot_bytes(&context));
+        let (held, gaining) = (slots.held().len(), slots.gaining().len());
+        let sample = Sample { stored_bytes, spare_bytes, held, gaining, slot_bytes };
+        let capacity = estimator.observe(sample, Instant::now(), backoff);
+        context.heartbeats.set_space(Space { stored_bytes, capacity });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const BACKOFF: Duration = Duration::from_secs(300);
+
+    fn sample(stored_bytes: u64, spare_bytes: i64, held: usize, gaining: usize) -> Sample {
+        Sample { stored_bytes, spare_bytes, held, gaining, slot_bytes: Some(100) }
+    }
+
+    #[test]
+    fn capacity_does_not_change_while_slots_are_copied_or_deleted() {
+        let mut estimator = Estimator::default();
+        let mut capacity = |sample| estimator.observe(sample, Instant::now(), BACKOFF);
+        assert_eq!(capacity(Sample { slot_bytes: None, ..sample(0, 10_000, 0, 0) }), None);
+        assert_eq!(capacity(sample(0, 10_000, 0, 70)), Some(100));
+        assert_eq!(capacity(Sample { slot_bytes: None, ..sample(5_000, 5_000, 0, 70) }), Some(100));
+        assert_eq!(capacity(sample(7_000, 3_000, 10, 0)), Some(100));
+        assert_eq!(capacity(sample(0, -1, 0, 0)), Some(0));
+        assert_eq!(capacity(sample(0, i64::MAX, 0, 0)), Some(AMPLE));
+    }
+
+    #[test]
+    fn gain_that_did_not_fit_is_not_repeated_until_the_disk_grows_or_the_rows_shrink() {
+        let (mut estimator, begun) = (Estimator::default(), Instant::now());
+        let mut capacity =
+            |sample, backoffs: u32| estimator.observe(sample, begun + BACKOFF * backoffs, BACKOFF);
+        assert_eq!(capacity(sample(9_000, 1_000, 20, 40), 0), Some(100));
+        assert_eq!(capacity(sample(10_100, -100, 20, 0), 0), Some(40));
+        assert_eq!(capacity(sample(10_100, -100, 20, 0), 0), Some(40), "the space is not back yet");
+        assert_eq!(capacity(sample(4_000, 6_000, 20, 0), 9), Some(40));
+        assert_eq!(capacity(sample(4_000, 16_000, 20, 0), 9), Some(80));
+        assert_eq!(capacity(sample(20_100, -100, 50, 0), 9), Some(50), "its own slots fill it");
+        let shrunk = Sample { slot_bytes: Some(40), ..sample(4_000, 16_000, 50, 0) };
+        assert_eq!(capacity(shrunk, 9), Some(500));
+    }
+}
