@@ -8,6 +8,7 @@
 //! | [`server`] | a node: start, kill, restart, stop, its log, its memory |
 //! | [`forming`] | several nodes that form one cluster |
 //! | [`global`] | standby clusters, switchover and failover |
+//! | [`copies`] | comparison of a database with a standby or a restore |
 //! | [`connect`] | connections of tokio-postgres, plain and with TLS |
 //! | [`wire`] | raw protocol messages, including those that no driver sends |
 //! | [`script`] | interleaved steps of several sessions as a table |
@@ -37,6 +38,7 @@ pub mod bank;
 pub mod changes;
 pub mod command;
 pub mod connect;
+pub mod copies;
 pub mod disk;
 pub mod endpoint;
 pub mod forming;

@@ -3,10 +3,8 @@
 //!
 //! Checks: D1, I2, P1
 
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Duration;
 
 use tests::bank::{self, Load};
 use tests::command::{self, Finished, assert_intact};
@@ -15,7 +13,7 @@ use tests::forming::{self, PLACED_LIMIT};
 use tests::global::try_rows;
 use tests::server::metric;
 use tests::wait::{poll, poll_async};
-use tests::{Options, Server};
+use tests::{Options, Server, copies};
 use tokio_postgres::Client;
 
 /// Each row is in a stripe of its own, so the rows cover all slots. They fill many pages.
@@ -108,23 +106,6 @@ async fn rewrite_and_update(client: Client, stop: Arc<AtomicBool>) -> (u64, u64)
     (succeeded[0], rounds)
 }
 
-/// Restores everything that `source` has committed so far.
-async fn restore(source: &Server, archive: &Path) -> Server {
-    let now = rows(&connect(source).await, "select now()").await.remove(0);
-    let query =
-        format!("select 1 from sys.backups where kind = 'continuous' and latest >= '{now}'");
-    let is_archived = || async {
-        tokio::time::sleep(Duration::from_millis(100)).await;
-        try_rows(source, &query).await?.pop()
-    };
-    let archived = poll_async(PLACED_LIMIT, is_archived).await;
-    assert!(archived.is_some(), "{:#}", forming::status(source)["backup"]);
-    let mut restored = Server::prepare(Options::default());
-    succeed(&restored, &["restore", "--archive", &archive.display().to_string()]);
-    restored.restart();
-    restored
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn slots_move_under_transfers_rewrites_large_commits_a_backup_and_kills() {
     let mut servers = start(vec![in_zone('b'), in_zone('c')]).await;
@@ -157,7 +138,7 @@ async fn slots_move_under_transfers_rewrites_large_commits_a_backup_and_kills() 
     let (acknowledged_rounds, rounds) = changes.await.expect("the statements work");
     let mut acknowledged = Vec::new();
     load.end(&mut acknowledged).await;
-    let restored = restore(&servers[1], &archive).await;
+    let restored = copies::restore_latest(&servers[1], &archive).await.expect("restored");
     // Each node reads its own copies, so all of them are compared.
     for server in servers.iter().chain([&restored]) {
         assert_eq!(bank::violations(server, &acknowledged).await, [""; 0]);

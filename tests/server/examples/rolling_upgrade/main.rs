@@ -1,5 +1,5 @@
-//! Upgrades three nodes one by one under pgbench and bank transfers, rolls one back, and finalizes
-//! the cluster version.
+//! Upgrades three nodes one by one under pgbench and bank transfers, rolls one back, finalizes the
+//! cluster version, and scales out to six nodes.
 //!
 //! `cargo xtask rolling-upgrade` runs it, with the old release's binary as the argument and the new
 //! one in `QUORATE_BIN`.
@@ -10,6 +10,8 @@
 //! and all nodes must be able to go back to it at the end.
 
 #![expect(clippy::print_stdout, reason = "the figures are what it is for")]
+
+mod dependents;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -22,7 +24,16 @@ use tests::pgbench::{self, Pgbench};
 use tests::wait::{poll, poll_async};
 use tests::{Options, Server, command, forming};
 
-const TIMEOUT: Duration = Duration::from_secs(60);
+use self::dependents::Dependents;
+
+const TIMEOUT: Duration = Duration::from_secs(120);
+/// 12 MB of rows in all slots, so that their conversion and their moves take many steps.
+const BALLAST: &str = "create table ballast (id bigint primary key, n int, pad text);
+    insert into ballast select i * 4096, i, repeat(md5(i::text), 125) from generate_series(1, 3000) i";
+const INTACT_BALLAST: &str =
+    "select count(*), sum(n) from ballast where pad = repeat(md5(n::text), 125)";
+/// The cluster version from which rows are stored in pages, and placement can be automatic.
+const VERSION_WITH_PAGES: u64 = 3;
 const EXIT_DATA_DIRECTORY: i32 = 6;
 
 struct Cluster {
@@ -32,6 +43,8 @@ struct Cluster {
     next_transfer: Arc<AtomicU64>,
     transfers: Vec<i64>,
     migrations: usize,
+    /// `None` if the old release has no standbys.
+    dependents: Option<Dependents>,
 }
 
 #[tokio::main]
@@ -44,14 +57,20 @@ async fn main() {
     }
     let after = version(&cluster.servers[0], "supported");
     println!("cluster version {before} before the upgrade, {after} after it");
+    cluster.dependents.iter_mut().for_each(Dependents::upgrade_standby);
     cluster.restart(0, Some(&old)).await;
     if before == after {
         return without_new_version(cluster, &old).await;
     }
-    assert!(!cluster.try_finalize(), "finalized although a node runs the old binary");
+    assert!(!try_finalize(&cluster.servers[1]), "finalized although a node runs the old binary");
     cluster.restart(0, None).await;
     assert!(cluster.servers.iter().all(|one| version(one, "active") == before), "finalized early");
     cluster.finalize().await;
+    if let Some(dependents) = &mut cluster.dependents {
+        dependents.finalize().await;
+    }
+    cluster.scale_out().await;
+    cluster.servers[..3].iter().filter(|_| before < VERSION_WITH_PAGES).for_each(await_pages);
     let mut servers = cluster.verify().await;
     servers[0].stop();
     servers[0].options_mut().program = Some(old);
@@ -78,18 +97,44 @@ fn version(server: &Server, field: &str) -> u64 {
     status["cluster_version"][field].as_u64().unwrap_or(1)
 }
 
+fn old_options(old: &Path) -> Options {
+    Options {
+        program: Some(old.to_owned()),
+        environment: vec![("QUORATE_FINALIZE_AFTER".into(), "never".into())],
+        ..Options::default()
+    }
+}
+
+fn try_finalize(server: &Server) -> bool {
+    command::run(&server.data_directory(), &["cluster", "finalize"]).code == Some(0)
+}
+
+fn await_pages(server: &Server) {
+    let has_pages = || server.log().contains("storage has converted its rows to pages");
+    poll(TIMEOUT, || has_pages().then_some(())).expect("the rows are converted");
+}
+
+/// Finalizes the upgrade of a cluster that has one node.
+fn finalize_alone(server: &Server) {
+    let converts = version(server, "active") < VERSION_WITH_PAGES;
+    poll(TIMEOUT, || try_finalize(server).then_some(())).expect("the version is finalized");
+    if converts {
+        await_pages(server);
+    }
+}
+
 impl Cluster {
     async fn start(old: &Path) -> Cluster {
-        let options = Options {
-            program: Some(old.to_owned()),
-            environment: vec![("QUORATE_FINALIZE_AFTER".into(), "never".into())],
-            ..Options::adjudicators(4)
-        };
-        let servers = forming::nodes(3, &options);
+        let servers = forming::nodes(3, &Options { adjudicators: Some(4), ..old_options(old) });
         bank::create(&servers[0]).await.expect("the bank tables are created");
         pgbench::create_tables(&servers[0]);
         execute(&servers[0], pgbench::ROWS).await;
         execute(&servers[0], "create table migrated (id serial primary key)").await;
+        execute(&servers[0], BALLAST).await;
+        let dependents = match version(&servers[0], "active") {
+            1 => None,
+            _ => Some(Dependents::start(old, &servers[0]).await),
+        };
         let next_transfer = Arc::new(AtomicU64::new(1));
         let mut loads = Vec::new();
         for server in &servers {
@@ -103,6 +148,7 @@ impl Cluster {
             next_transfer,
             transfers: Vec::new(),
             migrations: 0,
+            dependents,
         };
         cluster.exercise().await;
         cluster
@@ -141,20 +187,35 @@ impl Cluster {
             );
             execute(server, &migration).await;
             self.loads[index].progress("during the upgrade", &[server]).await;
-            self.pgbenches[index].progress();
+            if let Some(pgbench) = self.pgbenches.get(index) {
+                pgbench.progress();
+            }
         }
-    }
-
-    fn try_finalize(&self) -> bool {
-        command::run(&self.servers[1].data_directory(), &["cluster", "finalize"]).code == Some(0)
     }
 
     async fn finalize(&mut self) {
         let is_final = |server: &Server| version(server, "active") == version(server, "supported");
-        poll(TIMEOUT, || self.try_finalize().then_some(())).expect("the version is finalized");
+        let finalized = poll(TIMEOUT, || try_finalize(&self.servers[1]).then_some(()));
+        finalized.expect("the version is finalized");
         poll(TIMEOUT, || self.servers.iter().all(is_final).then_some(()))
             .expect("all nodes see the new version");
         println!("cluster version finalized");
+        self.exercise().await;
+    }
+
+    /// Makes placement automatic and adds a node to each zone, under load.
+    async fn scale_out(&mut self) {
+        let automatic = ["cluster", "set", "--placement", "auto"];
+        let finished = command::run(&self.servers[0].data_directory(), &automatic);
+        assert_eq!(finished.code, Some(0), "{finished:?}");
+        let in_zone =
+            |zone| Options::default().with(&[&format!("--locality=region=here,zone=z{zone}")]);
+        for server in forming::join(&self.servers[0], (0..3).map(in_zone).collect()) {
+            self.loads.push(Load::start(&[&server], &self.next_transfer).await);
+            self.servers.push(server);
+        }
+        forming::assert_placed(&self.servers[0], [128; 6]);
+        println!("six nodes hold half of the slots each");
         self.exercise().await;
     }
 
@@ -168,6 +229,7 @@ impl Cluster {
             assert!(found.is_empty(), "{}", found.join("\n"));
             pgbench::verify(server, &runs).await;
             assert_eq!(rows(&connect(server).await, "table migrated").await.len(), self.migrations);
+            assert_eq!(rows(&connect(server).await, INTACT_BALLAST).await, ["3000|4501500"]);
             command::assert_intact(server);
         }
         println!(
@@ -176,6 +238,9 @@ impl Cluster {
             self.transfers.len(),
             self.migrations
         );
+        if let Some(dependents) = self.dependents {
+            dependents.verify(&self.servers[0]).await;
+        }
         self.servers
     }
 }
