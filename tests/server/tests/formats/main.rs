@@ -5,6 +5,7 @@
 
 mod backups;
 mod clusters;
+mod conversion;
 mod directories;
 
 use tests::Server;
