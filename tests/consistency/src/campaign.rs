@@ -19,6 +19,7 @@ use crate::network::Wiring;
 use crate::page;
 use crate::progress::Length;
 use crate::run::{Plan, run};
+use crate::scaling::ScalingPlan;
 use crate::scenarios::Availability;
 use crate::verdict::{Report, name};
 use crate::workload::Workload;
@@ -133,6 +134,9 @@ impl Campaign {
             (Some(layout), None) if plan.nemesis == Nemesis::Switchover => {
                 Cluster::for_switchovers(layout, self.switchovers)
             }
+            (Some(_), None) if plan.nemesis == Nemesis::Scale => {
+                Cluster::for_scaling(ScalingPlan { nodes: 9, calm_rounds: 1, rounds_with_kills: 1 })
+            }
             (Some(layout), None) => Cluster::start(layout, plan.nemesis),
             (None, _) => Cluster::foreign(&self.nodes),
         };
@@ -141,7 +145,8 @@ impl Campaign {
             report.findings.extend(self.keep(layout, &report, &cluster).err());
         }
         let has_figures = plan.nemesis.cuts_links() || plan.concurrency != Concurrency::Optimistic;
-        if !report.is_valid() || has_figures || cluster.pair.is_some() {
+        if !report.is_valid() || has_figures || cluster.pair.is_some() || cluster.scaling.is_some()
+        {
             println!("{report}");
         }
         Entry {

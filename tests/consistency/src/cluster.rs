@@ -4,6 +4,8 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use rand::Rng;
@@ -22,6 +24,7 @@ use crate::gauges::{self, Gauge};
 use crate::layout::{Layout, NodeSpec};
 use crate::nemesis::Nemesis;
 use crate::network::{Links, Network, Wiring};
+use crate::scaling::Scaling;
 use crate::session::{SqlTarget, force_write};
 use crate::switchovers::Pair;
 
@@ -84,6 +87,8 @@ pub struct Cluster {
     pub(crate) folder: Option<TempDir>,
     /// The state of the primary and standby clusters. Present only in a switchover run.
     pub(crate) pair: Option<Pair>,
+    /// The state of a run in which the cluster grows and shrinks.
+    pub(crate) scaling: Option<Scaling>,
 }
 
 impl Cluster {
@@ -125,6 +130,7 @@ impl Cluster {
             next: 0,
             folder: Some(folder),
             pair: None,
+            scaling: None,
         };
         for (place, spec) in specs.iter().enumerate() {
             let node = cluster.start_node(*spec, place, cluster.nodes.first());
@@ -192,6 +198,7 @@ impl Cluster {
             next: 0,
             folder: None,
             pair: None,
+            scaling: None,
         }
     }
 
@@ -221,9 +228,16 @@ impl Cluster {
         self.nodes.iter().filter_map(LocalNode::sql_target).chain(foreign).collect()
     }
 
+    /// The number of switchovers or changes of size that are still to be made.
+    pub(crate) fn remaining_steps(&self) -> Arc<AtomicU64> {
+        let changes = self.scaling.as_ref().map(|scaling| &scaling.remaining);
+        self.pair.as_ref().map(|pair| &pair.remaining).or(changes).cloned().unwrap_or_default()
+    }
+
     /// The log of each node.
     pub fn logs(&self) -> Vec<String> {
-        self.nodes.iter().map(|node| node.server.log()).collect()
+        let others = self.scaling.iter().flat_map(Scaling::other_servers);
+        self.nodes.iter().map(|node| &*node.server).chain(others).map(Server::log).collect()
     }
 
     /// The log lines that report a panic. A panic fails the test, whatever fault was injected.

@@ -106,6 +106,7 @@ impl FaultLog {
                     .then(|| format!("only {} kinds of faults", kinds.len()))
             }
             Nemesis::Switchover => (done == 0).then(|| "no switchover completed".to_owned()),
+            Nemesis::Scale => (done == 0).then(|| "the cluster never changed its size".to_owned()),
             _ => (done < 1 + minutes).then(|| format!("only {done} faults completed")),
         }
     }
@@ -171,10 +172,8 @@ pub(crate) fn inject_faults(
             false => once(kind, &mut random, &mut cluster, controls, &mut fault_log.availability),
         };
         // The fault may have replaced a node, so point each proxy at the current address.
-        for (controls, node) in controls.iter().zip(cluster.sql_targets()) {
-            controls.redirect_to(node.address);
-        }
-        let is_over = kind == Nemesis::Switchover && outcome == Ok(false);
+        redirect(controls, &cluster);
+        let is_over = matches!(kind, Nemesis::Switchover | Nemesis::Scale) && outcome == Ok(false);
         match outcome {
             Ok(true) => fault_log.timeline.push(Fault { kind, from, to: begun.elapsed() }),
             // The node did not hit its file size limit in time, so it was killed without a torn
@@ -208,6 +207,13 @@ pub(crate) fn inject_faults(
         fault_log.findings.push("a node exited unexpectedly".to_owned());
     }
     (fault_log, cluster)
+}
+
+/// Divides the proxies among the nodes that now serve SQL.
+pub(crate) fn redirect(controls: &[ProxyControl], cluster: &Cluster) {
+    for (controls, node) in controls.iter().zip(cluster.sql_targets().iter().cycle()) {
+        controls.redirect_to(node.address);
+    }
 }
 
 /// The kinds of faults that `nemesis` chooses from. It injects one fault at a time.
@@ -255,6 +261,7 @@ fn once(
         Nemesis::Upgrade => cluster.upgrade(random)?,
         Nemesis::Rolling => cluster.maintain_next()?,
         Nemesis::Switchover => return cluster.switch_over(),
+        Nemesis::Scale => return cluster.change_size(random, controls, availability),
         Nemesis::Members => cluster.replace(random)?,
         Nemesis::Cut | Nemesis::Stall => network(kind, random, controls),
         Nemesis::Part | Nemesis::OneWay | Nemesis::Bridge | Nemesis::Slow | Nemesis::Loss => {

@@ -32,10 +32,11 @@
 //! | [`scenarios`] | lasting faults, each with a required reaction |
 //! | `link_cuts` | a cut link between two leaders, during which writes must resume |
 //! | `switchovers` | a primary and a standby behind an endpoint, which swap roles |
+//! | `scaling` | a cluster that grows and shrinks under a backup and a standby |
 //! | `authority` | node certificates, including short-lived ones |
 //! | [`concurrency`] | which sessions are optimistic and which lock |
 //! | [`session`] | one client's connection, and the outcomes of its transactions |
-//! | [`lists`], [`registers`], [`bank`], [`unique`], [`indexes`], [`migrations`], [`advisory`], [`sequences`], [`row_locks`] | the workloads, each with its checker |
+//! | [`lists`], [`registers`], [`bank`], [`unique`], [`indexes`], [`migrations`], [`advisory`], [`sequences`], [`row_locks`], [`bulk_updates`] | the workloads, each with its checker |
 //! | [`workload`], [`mod@run`] | concurrent workloads under one kind of fault |
 //! | [`progress`] | when a run ends: after a time, or once required counts are reached |
 //! | [`stale_reads`] | the negative control: stale reads that the checkers must find |
@@ -52,6 +53,7 @@
 pub mod advisory;
 mod authority;
 pub mod bank;
+pub mod bulk_updates;
 pub mod campaign;
 pub mod cluster;
 pub mod concurrency;
@@ -73,6 +75,7 @@ pub mod proxy;
 pub mod registers;
 pub mod row_locks;
 pub mod run;
+mod scaling;
 pub mod scenarios;
 pub mod sequences;
 pub mod session;
@@ -90,5 +93,6 @@ pub use nemesis::Nemesis;
 pub use network::Wiring;
 pub use progress::Length;
 pub use run::{Plan, run};
+pub use scaling::ScalingPlan;
 pub use verdict::Report;
 pub use workload::Workload;

@@ -22,7 +22,7 @@ struct Arguments {
     /// Run the failure scenarios behind loopback proxies even if network namespaces are available.
     #[arg(long, requires = "bad_days")]
     loopback: bool,
-    /// Workloads to run; all by default.
+    /// Workloads to run; all by default, or four of them with `--nemeses scale`.
     #[arg(long, value_delimiter = ',')]
     workloads: Vec<Workload>,
     /// Faults to inject; by default all that the layout supports.
@@ -71,6 +71,9 @@ fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let (nemeses, workloads) = match arguments.bad_days {
         true => (scenarios::nemeses(), vec![Workload::Bank, Workload::Append]),
+        false if arguments.nemeses == [Nemesis::Scale] => {
+            (vec![Nemesis::Scale], Workload::SCALING.to_vec())
+        }
         false => (Nemesis::ALL.to_vec(), Workload::value_variants().to_vec()),
     };
     if let Some(other) = arguments.nemeses.iter().find(|one| !nemeses.contains(one)) {

@@ -138,7 +138,7 @@ impl LocalNode {
 
 /// Runs an operator command on a node's data directory, and retries until it succeeds. The commands
 /// are idempotent, and fail if a node is lost while they run.
-fn run_command(server: &Server, arguments: &[&str]) -> Result<(), String> {
+pub(crate) fn run_command(server: &Server, arguments: &[&str]) -> Result<(), String> {
     let mut stderr = String::new();
     let done = poll(COMMAND_LIMIT, || {
         let mut command = Command::new("timeout");

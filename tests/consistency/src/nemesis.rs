@@ -77,6 +77,8 @@ pub enum Nemesis {
     MixedLinks,
     /// A primary and its standby swap roles, behind `quorate endpoint`.
     Switchover,
+    /// The cluster grows and shrinks under a backup and a standby, without and with kills.
+    Scale,
     /// A node restarts with an older copy of its data directory.
     OldData,
     /// A node of another cluster takes a member's address and tries to join.
@@ -103,7 +105,7 @@ pub enum Nemesis {
 
 impl Nemesis {
     /// All kinds of faults, except those that are injected only by the failure [`scenarios`].
-    pub const ALL: [Nemesis; 28] = [
+    pub const ALL: [Nemesis; 29] = [
         Nemesis::None,
         Nemesis::Kill,
         Nemesis::Torn,
@@ -132,6 +134,7 @@ impl Nemesis {
         Nemesis::OneWayLink,
         Nemesis::MixedLinks,
         Nemesis::Switchover,
+        Nemesis::Scale,
     ];
 
     /// The reason why the nemesis cannot run on `layout`, if there is one. A `layout` of `None`
@@ -151,6 +154,7 @@ impl Nemesis {
             {
                 Some("needs several nodes")
             }
+            (Nemesis::Scale, Some(layout)) if layout != Layout::Three => Some("needs three zones"),
             (FullDisk, _) if !tests::disk::can_mount() => Some("needs the right to mount"),
             _ => None,
         }
@@ -201,6 +205,11 @@ impl Nemesis {
         )
     }
 
+    /// How long a client pauses after each step. Many nodes on one machine need a light load.
+    pub fn think_time(self) -> Option<Duration> {
+        (self == Nemesis::Scale).then_some(Duration::from_millis(150))
+    }
+
     pub fn cancels(self) -> bool {
         matches!(self, Nemesis::Cancel | Nemesis::Mixed)
     }
@@ -222,6 +231,11 @@ impl Nemesis {
         if let Some(bound) = self.clock_bound(place) {
             let bound = format!("{}ms", bound.as_millis());
             options = options.with(&["--max-clock-offset", &bound]);
+        }
+        if self == Nemesis::Scale {
+            // With so little memory, each bulk update is a large transaction.
+            let small = ["--cache=16MiB", "--transaction-memory=48KiB"];
+            options = options.with(&small).with(&["--min-election-timeout=2s"]);
         }
         if self.fills_disks() {
             options = options.with(&["--disk-reserve", "128MiB"]);

@@ -68,7 +68,8 @@ pub(crate) struct Progress {
     workloads: Vec<WorkloadProgress>,
     /// Each workload's commit count at the time when the last fault was healed.
     commits_when_healed: OnceLock<Vec<u64>>,
-    remaining_switchovers: Arc<AtomicU64>,
+    /// The switchovers, or changes of the cluster's size, that a timed run still waits for.
+    remaining_steps: Arc<AtomicU64>,
     have_clients_ended: AtomicBool,
 }
 
@@ -86,7 +87,7 @@ impl Progress {
         length: Length,
         nemesis: Nemesis,
         workloads: usize,
-        remaining_switchovers: Arc<AtomicU64>,
+        remaining_steps: Arc<AtomicU64>,
     ) -> Progress {
         Progress {
             length,
@@ -94,7 +95,7 @@ impl Progress {
             begun: Instant::now(),
             workloads: (0..workloads).map(|_| WorkloadProgress::default()).collect(),
             commits_when_healed: OnceLock::new(),
-            remaining_switchovers,
+            remaining_steps,
             have_clients_ended: AtomicBool::new(false),
         }
     }
@@ -124,7 +125,7 @@ impl Progress {
                     false => work.has_enough(seconds),
                 };
                 elapsed >= time
-                    && self.remaining_switchovers.load(Ordering::Relaxed) == 0
+                    && self.remaining_steps.load(Ordering::Relaxed) == 0
                     && (elapsed >= time + MAX_OVERTIME || has_enough())
             }
             Length::Counts { commits, .. } => {

@@ -81,7 +81,7 @@ pub(crate) fn block_on(clients: impl Future<Output = FinishedRun>) -> FinishedRu
 }
 
 pub(crate) fn evaluate(plan: &Plan, done: FinishedRun) -> (Report, Cluster) {
-    let FinishedRun { works, timeline, took: time, fault_log, cluster } = done;
+    let FinishedRun { works, timeline, took: time, fault_log, mut cluster } = done;
     let seconds = plan.length.undisturbed_seconds(plan.nemesis);
     let evaluated = plan.workloads.iter().zip(works).map(|(workload, (work, transactions))| {
         Verdict { workload: *workload, transactions, evaluation: work.evaluate(seconds) }
@@ -89,6 +89,7 @@ pub(crate) fn evaluate(plan: &Plan, done: FinishedRun) -> (Report, Cluster) {
     let verdicts = evaluated.collect();
     let mut findings = fault_log.findings.clone();
     findings.extend(timeline.unexpected_errors(plan.nemesis, &plan.conflicts()));
+    findings.extend(cluster.differences_between_copies());
     findings.extend(cluster.damage());
     findings.extend(cluster.panics());
     findings.extend(gauges::findings(&fault_log.gauges, time));
@@ -108,7 +109,10 @@ async fn drive(plan: &Plan, cluster: Cluster) -> FinishedRun {
     // Each workload has one extra session, for its setup and its final reads.
     let tokens: CancelTokens = Rc::new(RefCell::new(vec![None; working + works.len()]));
     let (mut proxies, mut controls) = (Vec::new(), Vec::new());
-    for node in cluster.sql_targets() {
+    // A cluster that will grow gets a proxy for each future node too.
+    let targets = cluster.sql_targets();
+    let count = cluster.scaling.as_ref().map_or(targets.len(), |scaling| scaling.plan.nodes);
+    for node in targets.into_iter().cycle().take(count) {
         let (address, control) = proxy::start(node.address).await.expect("a port is free");
         proxies.push(SqlTarget { address, ..node });
         controls.push(control);
@@ -120,8 +124,8 @@ async fn drive(plan: &Plan, cluster: Cluster) -> FinishedRun {
     let begun = Instant::now();
     let end = begun + plan.length.minimum_time();
     let log: Log = Rc::new(RefCell::new(Timeline::new(begun)));
-    let switchovers = cluster.pair.as_ref().map(|pair| pair.remaining.clone()).unwrap_or_default();
-    let progress = Arc::new(Progress::new(plan.length, plan.nemesis, works.len(), switchovers));
+    let steps = cluster.remaining_steps();
+    let progress = Arc::new(Progress::new(plan.length, plan.nemesis, works.len(), steps));
     let mut random = StdRng::seed_from_u64(plan.seed);
     let clients: Vec<_> = (0..working)
         .map(|slot| {
@@ -129,9 +133,9 @@ async fn drive(plan: &Plan, cluster: Cluster) -> FinishedRun {
             session.mode = plan.concurrency.mode(slot % plan.clients);
             let workload = slot / plan.clients;
             let (work, progress) = (works[workload].clone(), progress.clone());
-            let seed = random.random();
+            let (seed, think_time) = (random.random(), plan.nemesis.think_time());
             tokio::task::spawn_local(async move {
-                client(&work, workload, session, &progress, seed).await
+                client(&work, workload, session, &progress, seed, think_time).await
             })
         })
         .collect();
@@ -202,6 +206,7 @@ async fn client(
     mut session: Session,
     progress: &Progress,
     seed: u64,
+    think_time: Option<Duration>,
 ) -> u64 {
     let mut random = StdRng::seed_from_u64(seed);
     let mut tried = 0;
@@ -212,6 +217,9 @@ async fn client(
             work.step(&mut session, &mut random).await;
             progress.add_commits(workload, session.committed - before);
             tried += 1;
+            if let Some(mean) = think_time {
+                tokio::time::sleep(mean.mul_f64(random.random_range(0.0..2.0))).await;
+            }
         }
     }
     tried

@@ -84,12 +84,22 @@ pub struct Availability {
     pub longest: Option<Duration>,
     /// How many times a node failed to commit while one of its links to another node was cut.
     pub stopped_ends: u64,
+    /// The COMMITs that were timed while slots moved without faults, and the longest of them.
+    pub commits_in_moves: u64,
+    pub longest_in_moves: Duration,
 }
 
 impl Availability {
     /// Describes how soon writes resumed during the faults. Returns `None` if no commit was timed
     /// during a fault.
     pub fn summary(&self) -> Option<String> {
+        if self.commits_in_moves > 0 {
+            return Some(format!(
+                "the longest of {} COMMITs during moves without faults took {:.3} s",
+                self.commits_in_moves,
+                self.longest_in_moves.as_secs_f64()
+            ));
+        }
         let resumed = format!("writes resumed within {:.2} s", self.longest?.as_secs_f64());
         Some(match self.stopped_ends {
             0 => resumed,

@@ -236,7 +236,7 @@ impl From<Error> for Failure {
     }
 }
 
-async fn connect(node: &SqlTarget, mode: Mode) -> Result<Client, Error> {
+pub(crate) async fn connect(node: &SqlTarget, mode: Mode) -> Result<Client, Error> {
     let mut config = Config::new();
     config.host(HOST).hostaddr(node.address.ip()).port(node.address.port());
     config.user("admin").dbname("postgres");

@@ -5,6 +5,7 @@ use rand::rngs::StdRng;
 
 use crate::advisory::{self, Advisory};
 use crate::bank::{self, Bank};
+use crate::bulk_updates::{self, BulkUpdates};
 use crate::edn;
 use crate::indexes::{self, Indexes};
 use crate::lists::{self, Isolation, Lists};
@@ -39,6 +40,8 @@ pub enum Workload {
     Sequence,
     /// Increments counters under row and table locks, at each isolation level.
     RowLock,
+    /// Updates all rows of a table that covers all slots, while other clients read it.
+    BulkUpdate,
 }
 
 impl Workload {
@@ -51,6 +54,10 @@ impl Workload {
         Workload::Advisory,
         Workload::Sequence,
     ];
+
+    /// The workloads for a cluster that grows and shrinks.
+    pub const SCALING: [Workload; 4] =
+        [Workload::Bank, Workload::Append, Workload::AlterType, Workload::BulkUpdate];
 
     /// The workloads that only read and write rows.
     pub const TRANSACTIONS: [Workload; 6] = [
@@ -78,6 +85,7 @@ impl Workload {
             Workload::Advisory => advisory::SCHEMA.to_owned(),
             Workload::Sequence => sequences::SCHEMA.to_owned(),
             Workload::RowLock => row_locks::SCHEMA.to_owned(),
+            Workload::BulkUpdate => bulk_updates::schema(),
         }
     }
 }
@@ -93,6 +101,7 @@ pub enum Work {
     Advisory(Advisory),
     Sequences(Sequences),
     RowLocks(RowLocks),
+    BulkUpdates(BulkUpdates),
 }
 
 /// The result of a workload's checker.
@@ -121,6 +130,7 @@ impl Work {
             Workload::Advisory => Work::Advisory(Advisory::default()),
             Workload::Sequence => Work::Sequences(Sequences::default()),
             Workload::RowLock => Work::RowLocks(RowLocks::default()),
+            Workload::BulkUpdate => Work::BulkUpdates(BulkUpdates::default()),
         }
     }
 
@@ -135,6 +145,7 @@ impl Work {
             Work::Migrations(work) => work.step(session, random).await,
             Work::Advisory(work) => work.step(session, random).await,
             Work::RowLocks(work) => work.step(session, random).await,
+            Work::BulkUpdates(work) => work.step(session).await,
             Work::Sequences(work) => work.step(session, random).await,
         }
     }
@@ -153,6 +164,7 @@ impl Work {
             Work::Migrations(work) => work.finish(session).await,
             Work::Advisory(work) => work.finish(session).await,
             Work::RowLocks(work) => work.finish(session).await,
+            Work::BulkUpdates(work) => work.finish(session).await,
             // This workload needs no final read, because each result was checked when it arrived.
             Work::Sequences(_) => Ok(()),
         }
@@ -177,6 +189,7 @@ impl Work {
             Work::Migrations(work) => work.has_enough(seconds),
             Work::Advisory(work) => work.has_enough(seconds),
             Work::RowLocks(work) => work.has_enough(seconds),
+            Work::BulkUpdates(work) => work.has_enough(),
             Work::Sequences(work) => work.has_enough(seconds),
         }
     }
@@ -194,6 +207,7 @@ impl Work {
             Work::Migrations(work) => return without_history(work.evaluate(seconds)),
             Work::Advisory(work) => return without_history(work.evaluate(seconds)),
             Work::RowLocks(work) => return without_history(work.evaluate(seconds)),
+            Work::BulkUpdates(work) => return without_history(work.evaluate()),
             Work::Sequences(work) => return without_history(work.evaluate(seconds)),
         };
         let mut findings: Vec<String> = report.findings.iter().map(ToString::to_string).collect();

@@ -8,7 +8,9 @@
 
 use std::time::Duration;
 
-use consistency::{Cluster, Concurrency, Layout, Length, Nemesis, Plan, Report, Wiring, Workload};
+use consistency::{
+    Cluster, Concurrency, Layout, Length, Nemesis, Plan, Report, ScalingPlan, Wiring, Workload,
+};
 
 /// The minimum number of commits that each workload makes in a test run. On a fast machine the
 /// workloads make more, because they keep running until all faults are injected.
@@ -106,6 +108,17 @@ fn endpoint_clients_are_consistent_across_switchovers() {
     let plan = plan(Nemesis::Switchover, 3, &[Workload::Append, Workload::Bank]);
     let (report, _cluster) = run_valid(&plan, Cluster::for_switchovers(Layout::One, 3));
     assert_eq!(report.faults.1.len(), 3);
+}
+
+/// `cargo xtask blackbox --layouts three --nemeses scale` grows to nine nodes.
+#[test]
+fn cluster_with_a_backup_and_a_standby_is_consistent_while_it_grows_and_shrinks_under_kills() {
+    // The run lasts until the cluster has shrunk. Its time only sets the minimum coverage.
+    let length = Length::Time(Duration::from_secs(8));
+    let plan = Plan { length, clients: 3, ..plan(Nemesis::Scale, 2, &Workload::SCALING) };
+    let scaling = ScalingPlan { nodes: 5, calm_rounds: 0, rounds_with_kills: 1 };
+    let (report, _cluster) = run_valid(&plan, Cluster::for_scaling(scaling));
+    assert_eq!(report.faults.1.len(), 2);
 }
 
 /// Runs workloads in which optimistic and locking sessions access the same rows.
