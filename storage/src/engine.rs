@@ -329,9 +329,9 @@ pub trait KvEngine: Send + Sync + 'static {
         Ok(false)
     }
 
-    /// Runs a full compaction if it is worthwhile. `garbage_bytes` is the size of the key-value
-    /// pairs that have been removed. Returns whether a compaction ran. The call may be slow, and
-    /// may run concurrently with the writer.
+    /// Rewrites the stored data if that is worthwhile, at once or in later calls of `compact`.
+    /// `garbage_bytes` is the size of the key-value pairs that have been removed. Returns whether it
+    /// does. The call may be slow, and may run concurrently with the writer.
     fn reclaim(&self, _garbage_bytes: u64) -> Result<bool, EngineError> {
         Ok(false)
     }

@@ -51,9 +51,10 @@ impl<'a> BatchBuilder<'a> {
         }
         self.is_bulk = true;
         metrics::counter!("quorate_storage_ingested_writes_total").increment(count as u64);
-        // Each write may also store an old version of about its size. Unused room is never touched.
+        // Each write may also store an old version of about its size, and a deletion a garbage
+        // record. Unused room is never touched.
         let bytes = self.size_bytes + count * 2 * LATEST_HEADER_BYTES;
-        self.batch.reserve(2 * count + 8, 2 * bytes + 1_024);
+        self.batch.reserve(3 * count + 8, 3 * bytes + 1_024);
         let mut writes = keys.iter().copied().zip(values);
         sorted_reads::visit(self.engine, &keys, |stored| {
             let (key, value) = writes.next().expect("each key is visited once");

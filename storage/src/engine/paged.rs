@@ -29,6 +29,7 @@ mod node;
 mod page;
 mod records;
 mod release;
+mod relocation;
 mod scan;
 #[cfg(test)]
 mod tests;
@@ -46,6 +47,7 @@ use self::cache::Cache;
 use self::node::{Child, Epoch, Node, Tree};
 use self::records::Loader;
 use self::release::{FileDrop, Released};
+use self::relocation::Areas;
 use self::update::{Changes, Updater};
 use self::view::{PagedView, Snapshot};
 use super::{Dropped, EngineError, KvEngine, KvView, Space, WriteBatch};
@@ -132,6 +134,7 @@ impl Stage {
 struct Roots {
     trees: [Option<Tree>; Space::ALL.len()],
     stage: Stage,
+    areas: Areas,
     /// The last checkpoint that the state includes.
     stored: Epoch,
 }
@@ -152,7 +155,7 @@ struct Shared {
 
 impl Shared {
     fn loader(&self, roots: &Roots) -> Loader<'_> {
-        Loader { shared: self, stored: roots.stored, view: None }
+        Loader { shared: self, stored: roots.stored, areas: roots.areas.clone(), view: None }
     }
 }
 
@@ -368,16 +371,16 @@ impl KvEngine for PagedEngine {
     }
 
     fn compact(&self) -> Result<bool, EngineError> {
-        let is_converting = self.convert()?;
+        let has_more = self.convert()? || self.relocate()?;
         self.release_files()?;
-        Ok(self.shared.base.compact()? || is_converting)
+        Ok(self.shared.base.compact()? || has_more)
     }
 
     fn reclaim(&self, garbage_bytes: u64) -> Result<bool, EngineError> {
         self.checkpoint(&self.checkpointing.lock())?;
         self.release_unused_files()?;
         self.release_files()?;
-        self.shared.base.reclaim(garbage_bytes)
+        Ok(self.shared.base.reclaim(garbage_bytes)? || self.begin_relocation(garbage_bytes)?)
     }
 
     fn approximate_bytes(&self) -> u64 {

@@ -9,7 +9,7 @@ use super::DiskEngine;
 use crate::engine::{KvEngine, Space};
 
 /// The size of the largest LSM tree that gets a full compaction. A full compaction delays flushes
-/// and shutdown, so larger trees are left to leveled compaction.
+/// and shutdown, so the paged engine relocates its leaves instead in a larger tree.
 const FULL_COMPACTION_BYTES_MAX: u64 = 4 << 30;
 /// The two conditions for a full compaction. The garbage must amount to at least
 /// `GARBAGE_BYTES_MIN` bytes, and to at least the LSM tree's size divided by

@@ -9,11 +9,14 @@ use std::sync::{Arc, Weak};
 use parking_lot::MutexGuard;
 
 use super::cache::{Cache, Slot};
-use super::node::{Child, Epoch, Place};
+use super::node::{Child, Epoch, Node, Place};
 use super::records::{delta_key, page_key, put_root};
 use super::update::Changes;
 use super::{PagedEngine, Roots};
 use crate::engine::{EngineError, Space, WriteBatch};
+
+/// The room that a batch reserves for the root record.
+const ROOT_RECORD_BYTES: usize = 256;
 
 /// The proof that the caller holds `PagedEngine::checkpointing`.
 pub(super) type Checkpointing<'a> = MutexGuard<'a, ()>;
@@ -33,7 +36,6 @@ impl PagedEngine {
         drop(writer);
 
         let mut batch = WriteBatch::new();
-        batch.reserve(0, written_bytes);
         encode(&roots, &freed, epoch, &mut batch);
         self.file_drop.wait_if_written(&batch);
         let written = self.shared.base.write(&batch);
@@ -60,40 +62,50 @@ impl PagedEngine {
 
 /// Adds the checkpoint of `roots` to `batch`. A new node may have the name of a freed one. No key is
 /// written twice, because a reader could find the key's old value between the two writes.
+///
+/// A delta is removed only after its page is replaced or removed; see `Loader::read`.
 pub(super) fn encode(roots: &Roots, freed: &[Vec<u8>], epoch: Epoch, batch: &mut WriteBatch) {
+    let mut dirty = Vec::new();
     for (space, tree) in Space::ALL.into_iter().zip(&roots.trees) {
         if let Some(tree) = tree {
-            encode_node(&tree.root, tree.place(space), (roots.stored, epoch), batch);
+            list_dirty(&tree.root, tree.place(space), &mut dirty);
         }
     }
-    if !freed.is_empty() {
-        let records = batch.writes().filter(|write| write.space == Space::Pages);
-        let mut written: HashSet<&[u8]> = records.map(|write| write.key).collect();
-        let unused: Vec<usize> =
-            (0..freed.len()).filter(|at| written.insert(&freed[*at])).collect();
-        unused.into_iter().for_each(|at| batch.remove(Space::Pages, &freed[at]));
+    let (mut records, mut merged) = (Vec::with_capacity(dirty.len()), Vec::new());
+    for (place, node) in dirty {
+        if node.packed > roots.stored {
+            records.push((page_key(roots.areas.of(place), place), node.page.bytes()));
+        }
+        if !node.delta.is_empty() {
+            records.push((delta_key(place), node.delta.bytes()));
+        } else if node.may_have_stored_delta {
+            merged.push(delta_key(place));
+        }
     }
+    let mut written: HashSet<&[u8]> = HashSet::new();
+    if !freed.is_empty() {
+        written.extend(
+            records.iter().map(|(key, _)| &key[..]).chain(merged.iter().map(|key| &key[..])),
+        );
+    }
+    let removed: Vec<_> =
+        freed.iter().filter(|key| written.insert(&key[..])).chain(&merged).collect();
+    let sizes = records.iter().map(|(key, page)| key.len() + page.len() + size_of::<Epoch>());
+    let bytes: usize = sizes.chain(removed.iter().map(|key| key.len())).sum();
+    batch.reserve(records.len() + removed.len() + 1, bytes + ROOT_RECORD_BYTES);
+    for (key, page) in &records {
+        batch.put(Space::Pages, key, &[page, &epoch.to_le_bytes()]);
+    }
+    removed.into_iter().for_each(|key| batch.remove(Space::Pages, key));
     put_root(roots, epoch, batch);
 }
 
-fn encode_node(
-    child: &Child,
-    place: Place<'_>,
-    (stored, epoch): (Epoch, Epoch),
-    batch: &mut WriteBatch,
-) {
+fn list_dirty<'a>(child: &'a Child, place: Place<'a>, dirty: &mut Vec<(Place<'a>, &'a Node)>) {
     let Child::Dirty(node) = child else { return };
-    if node.packed > stored {
-        batch.put(Space::Pages, &page_key(place), &[node.page.bytes(), &epoch.to_le_bytes()]);
-    }
-    if !node.delta.is_empty() {
-        batch.put(Space::Pages, &delta_key(place), &[node.delta.bytes(), &epoch.to_le_bytes()]);
-    } else if node.may_have_stored_delta {
-        batch.remove(Space::Pages, &delta_key(place));
-    }
+    dirty.push((place, node));
     for (index, child) in node.children.iter().enumerate() {
         if matches!(child, Child::Dirty(_)) {
-            encode_node(child, place.child(node.page.key(index)), (stored, epoch), batch);
+            list_dirty(child, place.child(node.page.key(index)), dirty);
         }
     }
 }

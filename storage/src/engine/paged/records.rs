@@ -2,9 +2,14 @@
 //!
 //! | space | key | value |
 //! | --- | --- | --- |
-//! | `Meta` | `applied` | format 2, epoch (8), each tree's height, stage (1), boundary space (1) and key |
+//! | `Meta` | `applied` | format 2, epoch (8), each tree's height, stage (1), the stage's fields |
 //! | `Pages` | space (1), 0, name | a leaf's delta, epoch (8) |
 //! | `Pages` | space (1), 1 + height, name | a node's page, epoch (8) |
+//! | `Pages` | space (1), 255, name | a leaf's page in the [second area](super::relocation), epoch (8) |
+//!
+//! During the conversion, the stage's fields are the boundary's space (1) and key. Afterwards they
+//! are the target area (1), and during a relocation a zero (1) and the boundary. Without these fields,
+//! all leaves are in the first area.
 //!
 //! The first record is the *root record*. It takes the key of the row layout's first record, so code
 //! that knows only that layout refuses the engine instead of finding it empty. The epoch in a
@@ -17,6 +22,7 @@ use bytes::Bytes;
 
 use super::node::{Child, Epoch, Node, Place, Tree};
 use super::page::Page;
+use super::relocation::{Area, Areas};
 use super::{Roots, Shared, Stage};
 use crate::engine::{EngineError, KvEngine, KvView, Space, WriteBatch};
 use crate::layout::APPLIED_KEY;
@@ -26,9 +32,14 @@ const NO_TREE: u8 = u8::MAX;
 const STAGE_CONVERTING: u8 = 0;
 const STAGE_CLEANING: u8 = 1;
 const STAGE_PAGES: u8 = 2;
+const SECOND_AREA: u8 = u8::MAX;
 
-pub(super) fn page_key(place: Place<'_>) -> Vec<u8> {
-    [&[place.space as u8, 1 + place.height], place.name].concat()
+pub(super) fn page_key(area: Area, place: Place<'_>) -> Vec<u8> {
+    let kind = match area {
+        Area::First => 1 + place.height,
+        Area::Second => SECOND_AREA,
+    };
+    [&[place.space as u8, kind], place.name].concat()
 }
 
 pub(super) fn delta_key(place: Place<'_>) -> Vec<u8> {
@@ -41,7 +52,12 @@ pub(super) fn put_root(roots: &Roots, epoch: Epoch, batch: &mut WriteBatch) {
         Stage::Rows => unreachable!("the row layout has no checkpoints"),
         Stage::Converting { space, key } => [&[STAGE_CONVERTING, *space as u8], &key[..]].concat(),
         Stage::Cleaning => vec![STAGE_CLEANING],
-        Stage::Pages => vec![STAGE_PAGES],
+        Stage::Pages => match &roots.areas {
+            Areas { target, boundary: None } => vec![STAGE_PAGES, *target as u8],
+            Areas { target, boundary: Some(name) } => {
+                [&[STAGE_PAGES, *target as u8, 0], &name[..]].concat()
+            }
+        },
     };
     batch.put(Space::Meta, APPLIED_KEY, &[&[FORMAT], &epoch.to_le_bytes(), &heights, &stage]);
 }
@@ -53,6 +69,7 @@ pub(super) fn read_root(base: &dyn KvEngine) -> Result<Roots, EngineError> {
     let invalid = || EngineError::Corrupt("invalid root record".to_owned());
     let (epoch, rest) = rest.split_first_chunk().ok_or_else(invalid)?;
     let (heights, rest) = rest.split_first_chunk().ok_or_else(invalid)?;
+    let mut areas = Areas::default();
     let stage = match rest {
         [STAGE_CONVERTING, space, key @ ..] => Stage::Converting {
             space: Space::from_byte(*space).ok_or_else(invalid)?,
@@ -60,19 +77,24 @@ pub(super) fn read_root(base: &dyn KvEngine) -> Result<Roots, EngineError> {
         },
         [STAGE_CLEANING] => Stage::Cleaning,
         [STAGE_PAGES] => Stage::Pages,
+        [STAGE_PAGES, target @ (0 | 1), boundary @ ..] => {
+            areas.target = if *target == 0 { Area::First } else { Area::Second };
+            areas.boundary = boundary.get(1..).map(Bytes::copy_from_slice);
+            Stage::Pages
+        }
         _ => return Err(invalid()),
     };
     let tree =
         |height| (height != NO_TREE).then(|| Tree { height, root: Child::Clean(Arc::default()) });
-    Ok(Roots { trees: heights.map(tree), stage, stored: Epoch::from_le_bytes(*epoch) })
+    Ok(Roots { trees: heights.map(tree), stage, areas, stored: Epoch::from_le_bytes(*epoch) })
 }
 
 /// Loads the clean nodes of one state of the trees.
-#[derive(Clone, Copy)]
 pub(super) struct Loader<'a> {
     pub shared: &'a Shared,
     /// The last checkpoint that the state includes.
     pub stored: Epoch,
+    pub areas: Areas,
     /// A view of the base engine that was opened with the state, and `Shared::file_drops` at that
     /// time. The writer needs none, because no checkpoint changes the records of a clean node in the
     /// current state.
@@ -115,7 +137,8 @@ impl Loader<'_> {
             Some(record) => self.page_of(record)?,
             None => Some(Page::default()),
         };
-        let page = get(&page_key(place))?.map(|record| self.page_of(record)).transpose()?;
+        let page = get(&page_key(self.areas.of(place), place))?;
+        let page = page.map(|record| self.page_of(record)).transpose()?;
         let Some((page, delta)) = page.flatten().zip(delta) else { return Ok(None) };
         let count = if place.height == 0 { 0 } else { page.len() };
         let children = (0..count).map(|_| Child::Clean(Arc::default())).collect();

@@ -8,6 +8,7 @@ use protocol::threshold::Threshold;
 
 use super::node::{Child, Place};
 use super::records::{Loader, page_key};
+use super::relocation::Area;
 use super::update::Pruning;
 use super::{PagedEngine, Roots};
 use crate::engine::{Dropped, EngineError, Space, WriteBatch};
@@ -20,6 +21,7 @@ const RELEASED_LEAVES: Threshold = Threshold::new(256, 4..=64);
 /// A key range from which leaves were dropped.
 pub(super) struct Released {
     space: Space,
+    area: Area,
     start: Bytes,
     end: Bytes,
     leaves: usize,
@@ -74,15 +76,29 @@ impl PagedEngine {
             MutexGuard::unlock_fair(writer);
         }
         let bytes = (leaves * self.options.page_bytes * 3 / 4) as u64;
-        // A range with the start of an earlier one continues it, as the ranges of `Undo` do.
-        let mut released = self.released.lock();
-        let is_continued = |one: &mut Released| one.space == space && one.start == start;
-        leaves += released.extract_if(.., is_continued).map(|one| one.leaves).sum::<usize>();
-        if leaves >= RELEASED_LEAVES.get() || start.is_empty() {
-            let (start, end) = (Bytes::copy_from_slice(start), Bytes::copy_from_slice(end));
-            released.push(Released { space, start, end, leaves });
+        for area in self.roots().areas.in_use(space) {
+            self.note_released((space, area), start, end, leaves);
         }
         Ok(Dropped { pairs: pruning.pairs, bytes })
+    }
+
+    /// Marks the files of a range that has lost its leaves, to be dropped by
+    /// [`PagedEngine::release_files`].
+    pub(super) fn release(&self, space: Space, area: Area, start: &[u8], end: &[u8]) {
+        self.note_released((space, area), start, end, RELEASED_LEAVES.get());
+    }
+
+    fn note_released(&self, (space, area): (Space, Area), start: &[u8], end: &[u8], lost: usize) {
+        // A range with the start of an earlier one continues it, as the ranges of `Undo` do.
+        let mut released = self.released.lock();
+        let is_continued =
+            |one: &mut Released| (one.space, one.area) == (space, area) && one.start == start;
+        let leaves =
+            lost + released.extract_if(.., is_continued).map(|one| one.leaves).sum::<usize>();
+        if leaves >= RELEASED_LEAVES.get() || start.is_empty() {
+            let (start, end) = (Bytes::copy_from_slice(start), Bytes::copy_from_slice(end));
+            released.push(Released { space, area, start, end, leaves });
+        }
     }
 
     /// Marks the base engine's files whose range has no leaf any more, as after a large DELETE, to be
@@ -92,28 +108,26 @@ impl PagedEngine {
         if snapshot.roots.stage.has_rows() {
             return Ok(());
         }
-        let mut files = self.shared.base.file_ranges(Space::Pages);
+        let (loader, mut files) = (snapshot.loader(), self.shared.base.file_ranges(Space::Pages));
         files.sort();
         let mut unused: Vec<Released> = Vec::new();
-        for space in Space::ALL {
-            let prefix = page_key(Place { space, height: 0, name: &[] });
-            let first_leaf = |start: &[u8]| match &snapshot.roots.trees[space.index()] {
-                Some(tree) => {
-                    first_leaf_from(snapshot.loader(), &tree.root, tree.place(space), start)
-                }
-                None => Ok(None),
-            };
+        let first_areas = Space::ALL.into_iter().map(|space| (space, Area::First));
+        for (space, area) in first_areas.chain([(Space::Latest, Area::Second)]) {
+            let prefix = page_key(area, Place { space, height: 0, name: &[] });
             for (first, last) in &files {
                 let names = first.strip_prefix(&prefix[..]).zip(last.strip_prefix(&prefix[..]));
                 let Some((start, last)) = names else { continue };
-                if unused.last().is_some_and(|one| one.space == space && last < &one.end[..]) {
+                let covers =
+                    |one: &Released| (one.space, one.area) == (space, area) && last < &one.end[..];
+                if unused.last().is_some_and(covers) {
                     continue;
                 }
                 // The range extends to the next leaf, so that one drop covers adjacent files.
-                let end = first_leaf(start)?.unwrap_or_else(|| [last, &[u8::MAX]].concat());
+                let end = first_leaf_in(&loader, &snapshot.roots, (space, area), start)?;
+                let end = end.unwrap_or_else(|| [last, &[u8::MAX]].concat());
                 if last < &end[..] {
                     let (start, leaves) = (Bytes::copy_from_slice(start), RELEASED_LEAVES.get());
-                    unused.push(Released { space, start, end: end.into(), leaves });
+                    unused.push(Released { space, area, start, end: end.into(), leaves });
                 }
             }
         }
@@ -136,14 +150,11 @@ impl PagedEngine {
         let checkpointing = self.checkpointing.lock();
         let stored = self.checkpoint(&checkpointing)?;
         let mut unused = Vec::new();
-        for Released { space, start, end, .. } in due {
-            let loader = self.shared.loader(&stored);
-            let first = match &stored.trees[space.index()] {
-                Some(tree) => first_leaf_from(loader, &tree.root, tree.place(space), &start)?,
-                None => None,
-            };
+        for Released { space, area, start, end, .. } in due {
+            let first =
+                first_leaf_in(&self.shared.loader(&stored), &stored, (space, area), &start)?;
             let end = first.as_deref().map_or(&end[..], |first| first.min(&end));
-            let key = |name| page_key(Place { space, height: 0, name });
+            let key = |name| page_key(area, Place { space, height: 0, name });
             unused.extend((start[..] < *end).then(|| (key(&start), key(end))));
         }
         // No further checkpoint may store a page in these ranges before the files are dropped.
@@ -161,9 +172,29 @@ impl PagedEngine {
     }
 }
 
+/// The lowest name at or above `start` among the leaves that are stored in `area`.
+fn first_leaf_in(
+    loader: &Loader<'_>,
+    roots: &Roots,
+    (space, area): (Space, Area),
+    start: &[u8],
+) -> Result<Option<Vec<u8>>, EngineError> {
+    let Some(tree) = &roots.trees[space.index()] else { return Ok(None) };
+    // An area has either the leaves below the boundary, or those from the boundary on.
+    let boundary = roots.areas.boundary.as_deref().filter(|boundary| start < *boundary);
+    for start in std::iter::once(start).chain(boundary) {
+        let first = first_leaf_from(loader, &tree.root, tree.place(space), start)?;
+        let is_in_area = |name: &Vec<u8>| roots.areas.of(Place { space, height: 0, name }) == area;
+        if let Some(name) = first.filter(is_in_area) {
+            return Ok(Some(name));
+        }
+    }
+    Ok(None)
+}
+
 /// The lowest name at or above `start` among the leaves below `child`.
 fn first_leaf_from(
-    loader: Loader<'_>,
+    loader: &Loader<'_>,
     child: &Child,
     place: Place<'_>,
     start: &[u8],

@@ -13,8 +13,10 @@ use rand::{Rng, SeedableRng};
 
 use super::node::Place;
 use super::records::{delta_key, page_key};
+use super::relocation::Area;
 use super::*;
 use crate::engine::Pairs;
+use crate::engine::disk::{DiskEngine, DiskOptions};
 use crate::engine::memory::MemoryEngine;
 use crate::layout::latest_header;
 
@@ -140,9 +142,14 @@ fn random_space(random: &mut StdRng) -> Space {
 }
 
 /// Adds the keys of the records of `child` and of all nodes below it.
-fn used_records(loader: Loader<'_>, child: &Child, place: Place<'_>, keys: &mut BTreeSet<Vec<u8>>) {
+fn used_records(
+    loader: &Loader<'_>,
+    child: &Child,
+    place: Place<'_>,
+    keys: &mut BTreeSet<Vec<u8>>,
+) {
     let node = loader.node(child, place).expect("loads");
-    assert!(keys.insert(page_key(place)), "two nodes have one name");
+    assert!(keys.insert(page_key(loader.areas.of(place), place)), "two nodes have one name");
     keys.extend((!node.delta.is_empty()).then(|| delta_key(place)));
     for (index, child) in node.children.iter().enumerate() {
         used_records(loader, child, place.child(node.page.key(index)), keys);
@@ -250,7 +257,7 @@ impl World {
         for (space, tree) in Space::ALL.into_iter().zip(&roots.trees) {
             if let Some(tree) = tree {
                 used_records(
-                    self.engine.shared.loader(&roots),
+                    &self.engine.shared.loader(&roots),
                     &tree.root,
                     tree.place(space),
                     &mut used,
@@ -288,6 +295,10 @@ impl World {
                 let (space, key) = (random_space(&mut self.random), random_key(&mut self.random));
                 assert_eq!(self.engine.get(space, &key), self.oracle.get(space, &key));
                 self.compare(self.engine.view().as_ref(), self.oracle.view().as_ref());
+            }
+            90..92 => _ = self.engine.begin_relocation(u64::MAX).expect("begins"),
+            92..104 if !is_full => {
+                self.engine.relocate_step(self.random.random_range(1..4)).expect("relocates");
             }
             _ => self.random_write(removals),
         }
@@ -428,11 +439,10 @@ fn reclaim_drops_the_files_whose_rows_were_all_removed() {
     fill(&engine, 0..30_000, 1, Some(b"row"));
     engine.persist().expect("persists");
     let name = |number: u32| {
-        Bytes::from(page_key(Place {
-            space: Space::Latest,
-            height: 0,
-            name: &number.to_be_bytes(),
-        }))
+        Bytes::from(page_key(
+            Area::First,
+            Place { space: Space::Latest, height: 0, name: &number.to_be_bytes() },
+        ))
     };
     *base.files.lock() =
         (0..30).map(|file| (name(file * 1_000), name(file * 1_000 + 999))).collect();
@@ -452,6 +462,74 @@ fn reclaim_drops_the_files_whose_rows_were_all_removed() {
     let reopened = PagedEngine::open(base, &PageOptions::tiny()).expect("opens");
     let left = collect(reopened.view().range(Space::Latest, ALL, ALL, Direction::Ascending));
     assert_eq!(left.len(), 7_001);
+}
+
+#[test]
+fn relocation_resumes_after_a_restart_and_drops_the_area_that_it_leaves() {
+    let (base, engine) = paged(&PageOptions::tiny());
+    fill(&engine, 0..30_000, 1, Some(b"row"));
+    let mut removals = WriteBatch::new();
+    let removed = (0..30_000_u32).filter(|number| number % 10 > 0);
+    removed.for_each(|number| removals.remove(Space::Latest, &number.to_be_bytes()));
+    engine.write(&removals).expect("writes");
+    assert!(!engine.reclaim(1).expect("declines"));
+    assert!(engine.reclaim(1 << 20).expect("begins"));
+    assert!(engine.relocate_step(100).expect("relocates"));
+    engine.persist().expect("persists");
+    let expected = contents(engine.view().as_ref());
+    drop(engine);
+
+    let engine = PagedEngine::open(base.clone(), &PageOptions::tiny()).expect("opens");
+    let earlier = engine.view();
+    while engine.compact().expect("relocates") {}
+    let key = |name: &[u8]| page_key(Area::First, Place { space: Space::Latest, height: 0, name });
+    assert_eq!(base.drops.lock().last(), Some(&(key(&[])..key(&[u8::MAX; 8]))));
+    assert_eq!(contents(earlier.as_ref()), expected);
+    let reopened = PagedEngine::open(base, &PageOptions::tiny()).expect("opens");
+    assert_eq!(contents(reopened.view().as_ref()), expected);
+}
+
+/// Every page keeps a few rows, so no file is unused before the relocation.
+#[test]
+fn relocation_frees_the_files_of_thinned_pages_on_disk() {
+    const ROWS: u32 = 200_000;
+    let folder = tempfile::tempdir().expect("a temporary directory can be made");
+    let options = DiskOptions { reserve_bytes: 0, ..DiskOptions::default() };
+    let base = Arc::new(DiskEngine::open(folder.path(), &options).expect("opens"));
+    let engine = PagedEngine::open(base.clone(), &PageOptions::default()).expect("opens");
+    engine.enable_pages().expect("converts");
+    while engine.compact().expect("converts") {}
+    let mut noise = vec![0; 1 << 20];
+    StdRng::seed_from_u64(1).fill(&mut noise[..]);
+    let row = |number: u32| &noise[number as usize % 800 * 1_300..][..1_300];
+    for first in (0..ROWS).step_by(5_000) {
+        let mut batch = WriteBatch::new();
+        (first..first + 5_000)
+            .for_each(|at| batch.put(Space::Latest, &at.to_be_bytes(), &[row(at)]));
+        engine.write(&batch).expect("writes");
+    }
+    engine.persist().expect("persists");
+    assert!(base.reclaim(u64::MAX).expect("compacts"));
+    let mut removals = WriteBatch::new();
+    let removed = (0..ROWS).filter(|number| number % 10 > 0);
+    removed.for_each(|number| removals.remove(Space::Latest, &number.to_be_bytes()));
+    engine.write(&removals).expect("writes");
+    engine.reclaim(1).expect("finds no unused file");
+    let old_files = || {
+        let files = base.file_ranges(Space::Pages).into_iter();
+        let prefix = page_key(Area::First, Place { space: Space::Latest, height: 0, name: &[] });
+        files
+            .filter(|(first, last)| first.starts_with(&prefix) && last.starts_with(&prefix))
+            .count()
+    };
+    assert!(old_files() >= 2);
+    assert!(engine.begin_relocation(u64::MAX).expect("begins"));
+    while engine.compact().expect("relocates") {}
+    assert_eq!(old_files(), 0);
+    let reopened = PagedEngine::open(base.clone(), &PageOptions::default()).expect("opens");
+    let left = collect(reopened.view().range(Space::Latest, ALL, ALL, Direction::Ascending));
+    let expected = (0..ROWS).step_by(10).map(|at| (at.to_be_bytes().to_vec(), row(at).to_vec()));
+    assert!(left.into_iter().eq(expected));
 }
 
 #[test]

@@ -2,11 +2,17 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
+use protocol::threshold::Threshold;
+
 use super::node::{Child, Deleted, Epoch, Node, Place, Tree};
 use super::page::{Entry, Page, entry_bytes, merge};
 use super::records::{Loader, delta_key, page_key};
 use super::{PageOptions, Roots};
 use crate::engine::{BatchWrite, EngineError, Space};
+
+/// If a batch begins with this many ascending writes to a key space, only the others are sorted.
+const ASCENDING_WRITES: Threshold = Threshold::new(128, 2..=8);
 
 /// A child of an inner node.
 struct Named {
@@ -58,24 +64,83 @@ impl Updater<'_> {
         let mut spaces: [Vec<Entry<'a>>; Space::ALL.len()] = Default::default();
         writes.for_each(|write| spaces[write.space.index()].push((write.key, write.value)));
         for (space, mut entries) in Space::ALL.into_iter().zip(spaces).rev() {
-            if !entries.is_sorted_by(|left, right| left.0 < right.0) {
-                entries.reverse();
-                entries.sort_by_key(|(key, _)| *key);
-                entries.dedup_by_key(|(key, _)| *key);
-            }
-            if entries.is_empty() {
+            // A bulk change is one long ascending part, followed by a few system rows.
+            let ascending = 1 + entries.windows(2).take_while(|two| two[0].0 < two[1].0).count();
+            if ascending < entries.len() && ascending >= ASCENDING_WRITES.get() {
+                self.write_sorted(roots, space, &entries[..ascending])?;
+                entries.drain(..ascending);
+            } else if ascending >= entries.len() {
+                self.write_sorted(roots, space, &entries)?;
                 continue;
             }
-            self.changes.written_bytes += entries.iter().map(entry_bytes).sum::<usize>();
-            let stored = &mut roots.trees[space.index()];
-            let tree = stored
-                .get_or_insert_with(|| Tree { height: 0, root: Child::Dirty(Arc::default()) });
-            let place = tree.place(space);
-            if let Some(nodes) = self.apply(&mut tree.root, place, &entries)? {
-                *stored = self.tree_of(nodes, place);
-            }
+            entries.reverse();
+            entries.sort_by_key(|(key, _)| *key);
+            entries.dedup_by_key(|(key, _)| *key);
+            self.write_sorted(roots, space, &entries)?;
         }
         Ok(())
+    }
+
+    fn write_sorted(
+        &mut self,
+        roots: &mut Roots,
+        space: Space,
+        entries: &[Entry<'_>],
+    ) -> Result<(), EngineError> {
+        if entries.is_empty() {
+            return Ok(());
+        }
+        self.changes.written_bytes += entries.iter().map(entry_bytes).sum::<usize>();
+        let stored = &mut roots.trees[space.index()];
+        let tree =
+            stored.get_or_insert_with(|| Tree { height: 0, root: Child::Dirty(Arc::default()) });
+        let place = tree.place(space);
+        if let Some(nodes) = self.apply(&mut tree.root, place, entries)? {
+            *stored = self.tree_of(nodes, place);
+        }
+        Ok(())
+    }
+
+    /// Makes the next checkpoint store the pages of `count` leaves of `Latest` again, from the name
+    /// `first` on, and remove their present records. Returns the name of the next leaf, if any.
+    pub fn repack(
+        &mut self,
+        roots: &mut Roots,
+        first: &[u8],
+        mut count: usize,
+    ) -> Result<Option<Bytes>, EngineError> {
+        let Some(tree) = &mut roots.trees[Space::Latest.index()] else { return Ok(None) };
+        let place = tree.place(Space::Latest);
+        self.repack_below(&mut tree.root, place, first, &mut count)
+    }
+
+    fn repack_below(
+        &mut self,
+        child: &mut Child,
+        place: Place<'_>,
+        first: &[u8],
+        left: &mut usize,
+    ) -> Result<Option<Bytes>, EngineError> {
+        if place.height == 0 && place.name < first {
+            return Ok(None);
+        }
+        if place.height == 0 && *left == 0 {
+            return Ok(Some(Bytes::copy_from_slice(place.name)));
+        }
+        let node = self.make_dirty(child, place)?;
+        if place.height == 0 {
+            (node.packed, *left) = (self.epoch, *left - 1);
+            self.changes.freed.push(page_key(self.loader.areas.of(place), place));
+            self.changes.written_bytes += node.page.bytes().len();
+            return Ok(None);
+        }
+        for index in node.child_at(first)..node.children.len() {
+            let below = place.child(node.page.key(index));
+            if let Some(next) = self.repack_below(&mut node.children[index], below, first, left)? {
+                return Ok(Some(next));
+            }
+        }
+        Ok(None)
     }
 
     /// Removes leaves whose whole range lies within that of `pruning`, without loading them.
@@ -270,7 +335,7 @@ impl Updater<'_> {
 
     /// Queues the removal of a node's records. The page goes first; see `Loader::read`.
     fn free(&mut self, place: Place<'_>) {
-        self.changes.freed.push(page_key(place));
+        self.changes.freed.push(page_key(self.loader.areas.of(place), place));
         if place.height == 0 {
             self.changes.freed.push(delta_key(place));
         }
