@@ -64,18 +64,18 @@ impl Cluster {
         assert_eq!(journals.len(), map.shard_count() as usize, "one journal per shard");
         let (senders, receivers): (Vec<_>, Vec<_>) =
             map.shards().map(|_| mpsc::channel(INBOX)).unzip();
-        let local = senders.iter().map(mpsc::Sender::downgrade).collect();
-        let peers: Arc<dyn Peers> = Arc::new(Inboxes { local, remote: remote.clone() });
         let config = Arc::new(config);
+        let publish =
+            |shard| Published::new(Adjudicator::new(shard, config.clone()), clock.clone());
+        let all: Vec<Arc<Published>> = map.shards().map(publish).map(Arc::new).collect();
+        let local = senders.iter().map(mpsc::Sender::downgrade).zip(all.clone()).collect();
+        let peers: Arc<dyn Peers> = Arc::new(Inboxes { local, remote: remote.clone() });
         let mut shards = Vec::new();
-        for (((shard, journal), inbox), receiver) in
-            map.shards().zip(journals).zip(senders).zip(receivers)
+        for ((((shard, journal), inbox), receiver), published) in
+            map.shards().zip(journals).zip(senders).zip(receivers).zip(all)
         {
             assert_eq!(journal.id(), JournalId(shard.0), "shard n leads journal n");
-            let published = Arc::new(Published::default());
-            let machine = Adjudicator::new(shard, config.clone());
             let task = ShardTask::new(
-                machine,
                 shard,
                 journal,
                 clock.clone(),
@@ -181,8 +181,7 @@ impl Cluster {
         let Some(shard) = self.router.shards.get(journal.0 as usize) else {
             return Box::pin(std::future::ready(Err(CloseTimestampError::UnknownJournal)));
         };
-        let known = *shard.published.closed.lock();
-        if let Some(closed) = known.filter(|closed| closed.up_to >= at_least) {
+        if let Some(closed) = shard.published.close_directly(at_least) {
             return Box::pin(std::future::ready(Ok(closed)));
         }
         let (reply, answer) = oneshot::channel();

@@ -35,7 +35,7 @@ const LEADER_CHANGE_POLL: Duration = Duration::from_millis(50);
 /// Delivers messages between shards: to a local shard's inbox, or by RPC. A message to a full inbox
 /// is dropped, which the protocol allows; the transaction then times out.
 pub(crate) struct Inboxes {
-    pub local: Vec<mpsc::WeakSender<Request>>,
+    pub local: Vec<(mpsc::WeakSender<Request>, Arc<Published>)>,
     pub remote: Option<Arc<dyn RemoteShards>>,
 }
 
@@ -48,7 +48,7 @@ impl Peers for Inboxes {
                 ShardLeader::Unknown => return,
             }
         }
-        let inbox = self.local.get(to.0 as usize).and_then(mpsc::WeakSender::upgrade);
+        let inbox = self.local.get(to.0 as usize).and_then(|(inbox, _)| inbox.upgrade());
         if let Some(inbox) = inbox {
             // If the inbox is full or closed, the message is dropped.
             let _ = inbox.try_send(Request::Message(message));
@@ -56,10 +56,14 @@ impl Peers for Inboxes {
     }
 
     fn close_others(&self, from: ShardId, tau: Timestamp) {
-        for (shard, inbox) in (0..).map(ShardId).zip(&self.local) {
+        for (shard, (inbox, published)) in (0..).map(ShardId).zip(&self.local) {
             let is_local =
                 self.remote.as_ref().is_none_or(|all| all.leader(shard) == ShardLeader::Local);
-            if let Some(inbox) = inbox.upgrade().filter(|_| is_local && shard != from) {
+            if is_local
+                && shard != from
+                && published.close_directly(tau).is_none()
+                && let Some(inbox) = inbox.upgrade()
+            {
                 // If the inbox is full, this request is dropped. That is safe, because the crossbar
                 // later sends the shard its own request to close the timestamp.
                 let _ = inbox.try_send(Request::CloseTimestamp {

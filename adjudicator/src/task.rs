@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use protocol::adjudication::{
     CloseTimestampError, ClosedTimestamp, PushedClosedTimestamp, ShardMessage, ShardStatus,
 };
@@ -132,24 +132,54 @@ impl Request {
 
 /// The state that a shard's task shares with other tasks, so that they can read it without sending
 /// it a request.
-#[derive(Default)]
 pub(crate) struct Published {
+    /// Other tasks use it only in [`Published::close_directly`].
+    machine: Mutex<Adjudicator>,
+    clock: Arc<dyn Clock>,
+    metrics: Metrics,
     /// The number of transactions that the shard has voted for and whose outcome it does not know
     /// yet. The crossbar's deliveries are passed to the shard only while this is not zero.
     pub open_votes: AtomicUsize,
     /// The highest closed timestamp so far. A closed timestamp stays valid forever, so a request to
     /// close the same or a lower timestamp is answered from this field.
-    pub closed: Mutex<Option<ClosedTimestamp>>,
+    closed: Mutex<Option<ClosedTimestamp>>,
     /// The journal's measured append latency, which determines how far ahead of the clock the shard
     /// chooses commit timestamps. See [`Quantile::append_latency`].
     pub append_nanos: Mutex<Option<u64>>,
+}
+
+impl Published {
+    pub fn new(machine: Adjudicator, clock: Arc<dyn Clock>) -> Published {
+        let (open_votes, closed, append_nanos) = Default::default();
+        let metrics = Metrics::new(ShardId(machine.journal().0));
+        Published { machine: Mutex::new(machine), clock, metrics, open_votes, closed, append_nanos }
+    }
+
+    /// Closes `at_least` on the caller's thread. Returns `None` if the shard's task must do it,
+    /// because the shard is busy or has to append or wait first.
+    pub fn close_directly(&self, at_least: Timestamp) -> Option<ClosedTimestamp> {
+        let known = *self.closed.lock();
+        if known.is_some_and(|closed| closed.up_to >= at_least) {
+            return known;
+        }
+        let closed = self.machine.try_lock()?.close_if_idle(self.clock.now(), at_least)?;
+        self.metrics.closed_timestamp();
+        self.note_closed(closed);
+        Some(closed)
+    }
+
+    fn note_closed(&self, closed: ClosedTimestamp) {
+        let mut furthest = self.closed.lock();
+        if furthest.is_none_or(|known| known.up_to < closed.up_to) {
+            *furthest = Some(closed);
+        }
+    }
 }
 
 /// An append's number, result and latency.
 type AppendResult = (u64, Result<Position, JournalError>, Duration);
 
 pub(crate) struct ShardTask {
-    machine: Adjudicator,
     shard: ShardId,
     journal: Arc<dyn Journal>,
     clock: Arc<dyn Clock>,
@@ -174,7 +204,6 @@ pub(crate) struct ShardTask {
 
 impl ShardTask {
     pub fn new(
-        machine: Adjudicator,
         shard: ShardId,
         journal: Arc<dyn Journal>,
         clock: Arc<dyn Clock>,
@@ -184,7 +213,6 @@ impl ShardTask {
     ) -> ShardTask {
         let leading = Some(journal.lead());
         ShardTask {
-            machine,
             shard,
             journal,
             clock,
@@ -207,11 +235,15 @@ impl ShardTask {
         }
     }
 
+    fn machine(&self) -> MutexGuard<'_, Adjudicator> {
+        self.published.machine.lock()
+    }
+
     /// Runs until all senders of the inbox are dropped.
     pub async fn run(mut self) {
         let mut requests = Vec::with_capacity(BATCH);
         loop {
-            let wake = self.machine.next_wake();
+            let wake = self.machine().next_wake();
             let sleep = wake.map(|at| self.until(at));
             tokio::select! {
                 biased;
@@ -250,7 +282,8 @@ impl ShardTask {
                 self.handle(request);
             }
             self.step(Input::Flush);
-            self.metrics.sizes(self.machine.sizes());
+            let sizes = self.machine().sizes();
+            self.metrics.sizes(sizes);
         }
     }
 
@@ -281,7 +314,7 @@ impl ShardTask {
             self.append_time.add(u64::try_from(took.as_nanos()).unwrap_or(u64::MAX));
             let nanos = self.append_time.append_latency();
             *self.published.append_nanos.lock() = nanos;
-            self.machine.set_append_latency(nanos.unwrap_or_default());
+            self.machine().set_append_latency(nanos.unwrap_or_default());
         }
         self.step(Input::Appended { number, result });
     }
@@ -292,7 +325,7 @@ impl ShardTask {
             Ok(_) if fires(Site::LeadRetried) => self.lead_after(LEAD_RETRY),
             Ok(leadership) => {
                 self.step(Input::LeadershipGained(leadership));
-                if self.machine.has_adopted() {
+                if self.machine().has_adopted() {
                     metrics::counter!("quorate_adjudicator_handovers_total").increment(1);
                 }
             }
@@ -353,11 +386,12 @@ impl ShardTask {
                 let _ = taken.send(());
             }
             Request::State { reply } => {
+                let machine = self.machine();
                 let state = ShardState {
-                    leading: self.machine.is_established(),
-                    floor: self.machine.floor(),
-                    ceiling: self.machine.ceiling(),
-                    keys: self.machine.sizes().keys,
+                    leading: machine.is_established(),
+                    floor: machine.floor(),
+                    ceiling: machine.ceiling(),
+                    keys: machine.sizes().keys,
                 };
                 // Here and below, a send fails only if the caller has stopped waiting.
                 let _ = reply.send(state);
@@ -371,17 +405,17 @@ impl ShardTask {
                 matches!(result, Err(JournalError::NotLeader { .. } | JournalError::Closed { .. }));
         }
         let mut outputs = std::mem::take(&mut self.outputs);
-        self.machine.step(self.clock.now(), input, &mut outputs);
+        self.machine().step(self.clock.now(), input, &mut outputs);
         // Publish the number of this shard's undecided votes before sending any vote. The
         // crossbar's deliveries are forwarded to a shard only while its published number is above
         // zero. If the number were published later, this shard could miss the commit of a
         // transaction that it has voted for.
-        self.published.open_votes.store(self.machine.open_votes(), Ordering::SeqCst);
+        self.published.open_votes.store(self.machine().open_votes(), Ordering::SeqCst);
         for output in outputs.drain(..) {
             self.perform(output);
         }
         self.outputs = outputs;
-        if !self.machine.is_draining() {
+        if !self.machine().is_draining() {
             self.handover = None;
         }
     }
@@ -403,10 +437,7 @@ impl ShardTask {
             Output::Closed { token, answer } => {
                 self.metrics.closed_timestamp();
                 if let Ok(closed) = &answer {
-                    let mut furthest = self.published.closed.lock();
-                    if furthest.is_none_or(|known| known.up_to < closed.up_to) {
-                        *furthest = Some(*closed);
-                    }
+                    self.published.note_closed(*closed);
                 }
                 if let Some(reply) = self.close_requests.remove(&token) {
                     let _ = reply.send(answer);

@@ -33,7 +33,7 @@ use protocol::journal::JournalEntry;
 use protocol::transaction::Unavailability;
 use protocol::{ClockReading, Timestamp};
 
-use super::events::Output;
+use super::events::{Input, Output};
 use super::{Adjudicator, PendingAppend};
 use crate::config::{CLOSING_STRIDE_NANOS, Mutation};
 
@@ -63,6 +63,33 @@ impl Adjudicator {
         }
         self.close_requests.push((token, at_least));
         self.answer_close_requests(now, outputs);
+    }
+
+    /// Processes [`Input::CloseTimestamp`] if its only output is the closed timestamp. Otherwise
+    /// changes nothing and returns `None`. A caller can thus close an idle shard's timestamp without
+    /// being able to append to its journal.
+    pub fn close_if_idle(
+        &mut self,
+        now: ClockReading,
+        at_least: Timestamp,
+    ) -> Option<ClosedTimestamp> {
+        let highest = at_least.max(now.earliest.plus_nanos(self.lead_nanos));
+        let is_idle = self.leading
+            && !self.is_draining()
+            && self.close_requests.is_empty()
+            && self.config.max_close_requests > 0
+            && self.first_not_durable().is_none_or(|first| first > at_least)
+            && highest <= self.ceiling
+            && (self.is_raising_ceiling || !self.is_near_ceiling(highest));
+        if !is_idle {
+            return None;
+        }
+        let mut outputs = Vec::new();
+        self.step(now, Input::CloseTimestamp { token: 0, at_least }, &mut outputs);
+        match outputs[..] {
+            [Output::Closed { answer: Ok(closed), .. }] => Some(closed),
+            _ => unreachable!("an idle shard only answers: {outputs:?}"),
+        }
     }
 
     /// Answers each waiting request to close a timestamp, if that timestamp can now be closed.

@@ -304,6 +304,26 @@ async fn idle_shard_closes_the_timestamp_of_another_shards_pending_commit() {
     assert_eq!(committed(&commit.await), tau_commit);
 }
 
+/// The test does not yield between the request and its answer, so the shard's task cannot run.
+#[tokio::test]
+async fn idle_shard_closes_a_timestamp_without_a_message() {
+    const MILLISECOND: u64 = 1_000_000;
+    let journal = MemoryJournal::new(0);
+    let (start, handle) = (SystemClock::new(0).now().latest, Arc::new(Handle(journal.clone())));
+    let clock = Arc::new(ManualClock::new(start));
+    let cluster = Cluster::start(ShardMap::new(1), vec![handle], clock);
+    cluster.close_timestamp(JournalId(0), start).await.expect("the ceiling is raised");
+    let near = start.plus_nanos(MILLISECOND);
+    let closed = futures::poll!(cluster.close_timestamp(JournalId(0), near));
+    assert!(matches!(closed, Poll::Ready(Ok(closed)) if closed.up_to == near));
+    assert_eq!(journal.entries.lock().len(), 1);
+
+    let ceiling = cluster.shard_state(ShardId(0)).await.expect("the shard runs").ceiling;
+    let mut above = cluster.close_timestamp(JournalId(0), ceiling);
+    assert!(futures::poll!(&mut above).is_pending(), "the task must raise the ceiling");
+    assert_eq!(above.await.expect("a closed timestamp").up_to, ceiling);
+}
+
 #[tokio::test]
 async fn close_timestamp_rejects_the_far_future_and_unknown_journals() {
     let fixture = fixture(1);
