@@ -10,7 +10,7 @@ use protocol::threshold::Threshold;
 use types::SqlResult;
 
 use crate::file::{FileOwner, TemporaryFile};
-use crate::merge::{Merge, reduce_runs};
+use crate::merge::{Cursor, Merge, reduce_runs};
 use crate::prefix_sort::{self, Slot};
 use crate::run::{LENGTH_BYTES, Run, RunReader, RunWriter, decode_length, encode_length};
 
@@ -155,9 +155,40 @@ pub struct SortedPairs(Source);
 enum Source {
     Memory { records: Vec<u8>, slots: std::vec::IntoIter<Slot> },
     Runs(Merge<RunReader>),
+    Parts(Merge<Part>),
+}
+
+/// One input of [`SortedPairs::merge`].
+struct Part {
+    pairs: SortedPairs,
+    is_started: bool,
+}
+
+impl Part {
+    #[inline]
+    fn compare(left: &Part, right: &Part) -> Ordering {
+        left.pairs.peek().map(|(key, _)| key).cmp(&right.pairs.peek().map(|(key, _)| key))
+    }
+}
+
+impl Cursor for Part {
+    fn advance(&mut self) -> SqlResult<bool> {
+        if std::mem::replace(&mut self.is_started, true) {
+            self.pairs.advance()?;
+        }
+        Ok(self.pairs.peek().is_some())
+    }
 }
 
 impl SortedPairs {
+    /// Merges the results of several sorters. Pairs with equal keys keep the order of `parts`.
+    pub fn merge(parts: Vec<SortedPairs>) -> SqlResult<SortedPairs> {
+        let mut merge =
+            Merge::new(parts.into_iter().map(|pairs| Part { pairs, is_started: false }));
+        merge.advance(Part::compare)?;
+        Ok(SortedPairs(Source::Parts(merge)))
+    }
+
     /// The current key and value; `None` at the end, or after [`SortedPairs::advance`] has failed.
     #[inline]
     pub fn peek(&self) -> Option<(&[u8], &[u8])> {
@@ -166,6 +197,7 @@ impl SortedPairs {
                 record_at(records, slots.as_slice().first()?.offset)
             }
             Source::Runs(merge) => merge.current()?.record(),
+            Source::Parts(merge) => return merge.current()?.pairs.peek(),
         }))
     }
 
@@ -175,6 +207,7 @@ impl SortedPairs {
         match &mut self.0 {
             Source::Memory { slots, .. } => _ = slots.next(),
             Source::Runs(merge) => _ = merge.advance(compare_keys)?,
+            Source::Parts(merge) => _ = merge.advance(Part::compare)?,
         }
         Ok(())
     }

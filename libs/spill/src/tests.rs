@@ -157,6 +157,19 @@ fn pair_sorter_handles_pairs_larger_than_its_memory_and_buffers() {
 }
 
 #[test]
+fn merged_sorters_equal_one_stable_sort() {
+    for_each_seed(50, |random| {
+        let pair = |number: u32| (vec![random.random_range(0..40)], number.to_be_bytes().to_vec());
+        let input: Vec<Pair> = (0..300).map(pair).collect();
+        let (first, rest) = input.split_at(random.random_range(0..=input.len()));
+        let (second, third) = rest.split_at(random.random_range(0..=rest.len()));
+        let parts = [(first, 1 << 20), (&[][..], 500), (second, 500), (third, 1 << 20)];
+        let sorted = parts.map(|(part, bytes)| sort_pairs(part, bytes).finish().expect("sorted"));
+        assert_stably_sorted(SortedPairs::merge(sorted.into()).expect("merged"), &input);
+    });
+}
+
+#[test]
 fn external_sort_merges_adjacent_runs_within_the_fan_in_limit() {
     for (count, fan_in) in (0..70).flat_map(|count| (2..6).map(move |fan_in| (count, fan_in))) {
         let runs = (0..count).map(|number| vec![number]).collect();

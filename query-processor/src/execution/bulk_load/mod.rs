@@ -5,13 +5,14 @@
 //! other. Each batch follows the previous one in key order, so storage finds the batch's key range
 //! empty and writes the batch as one file.
 
+mod parallel;
 mod unchanged;
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use catalog::Relation;
-use executor::bulk::{EntryEncoder, duplicate_error};
+use executor::bulk::{EntryEncoder, PlainIndex, duplicate_error};
 use executor::environment::ReadRequest;
 use executor::{Environment, RowCodec};
 use protocol::key::{PRIMARY_INDEX, prefix, prefix_end};
@@ -22,6 +23,7 @@ use protocol::transaction::{ConflictClass, Write};
 use spill::{PairSorter, SortedPairs};
 use types::{SqlError, SqlResult};
 
+use self::parallel::ParallelSort;
 pub use self::unchanged::UnchangedRows;
 use crate::errors;
 use crate::execution::environment::StatementEnvironment;
@@ -35,12 +37,17 @@ const CLUSTER_BATCH_BYTES: Threshold = Threshold::new(2 << 20, 16..=1_024);
 const BATCH_WRITES: usize = 100_000;
 /// Rows scanned between two progress reports.
 const SCAN_ROWS: Threshold = Threshold::new(1_000, 1..=16);
+/// An index build continues on several threads after this many rows.
+const PARALLEL_ROWS: Threshold = Threshold::new(10_000, 1..=32);
 
 pub fn new_sorter(services: &Services) -> PairSorter {
-    PairSorter::new(
-        services.config.spill_directory.clone(),
-        services.config.limits.memory_bytes / 2,
-    )
+    sorter_of(services, 1)
+}
+
+/// One of `count` sorters that share the memory of a bulk load.
+fn sorter_of(services: &Services, count: usize) -> PairSorter {
+    let memory_bytes = services.config.limits.memory_bytes / 2 / count;
+    PairSorter::new(services.config.spill_directory.clone(), memory_bytes)
 }
 
 /// The size of one commit of a bulk load.
@@ -87,8 +94,10 @@ pub fn sort_index(
     let mut encoder =
         EntryEncoder::new(environment, &codec, position, target.indexes.get(position))?;
     let mut cursor = scan_rows(environment, relation)?;
-    let (mut sorter, mut rows) = (new_sorter(&environment.services), 0);
-    loop {
+    let (services, helpers) = (&*environment.services, environment.helpers());
+    let (mut sorter, mut rows) = (new_sorter(services), 0);
+    let plain = PlainIndex::new(&codec, position).filter(|_| helpers > 0);
+    let plain = loop {
         let visited = cursor.visit(SCAN_ROWS.get(), &mut |key, row| {
             rows += 1;
             Ok(encoder.encode(key, row, &mut |key, value| sorter.push(key, value))?)
@@ -98,7 +107,26 @@ pub fn sort_index(
             return Ok(None);
         }
         if !has_more {
-            return Batches::new(&environment.services, relation, sorter).map(Some);
+            return Batches::new(services, relation, sorter).map(Some);
+        }
+        if let Some(plain) = plain.as_ref().filter(|_| rows >= PARALLEL_ROWS.get() as u64) {
+            break plain;
+        }
+    };
+    let sort = ParallelSort::new(services, cursor, plain, helpers)?;
+    loop {
+        let round = sort.round(services)?;
+        for (key, row) in &round.refused {
+            encoder.encode(key, row, &mut |key, value| sorter.push(key, value))?;
+        }
+        rows += round.rows;
+        if !progress(rows)? {
+            return Ok(None);
+        }
+        if !round.has_more {
+            let mut parts = sort.finish(services)?;
+            parts.insert(0, sorter.finish()?);
+            return Ok(Some(Batches::of(services, relation, SortedPairs::merge(parts)?)));
         }
     }
 }
@@ -112,6 +140,8 @@ pub struct Batches {
     /// The total size of the batches returned so far, in bytes.
     done_bytes: usize,
     last_key: Vec<u8>,
+    /// The number of writes and bytes of the previous batch.
+    last_size: (usize, usize),
 }
 
 impl Batches {
@@ -120,15 +150,26 @@ impl Batches {
         relation: &Arc<Relation>,
         sorter: PairSorter,
     ) -> SqlResult<Batches> {
-        let batch_bytes = batch_bytes(services);
-        let (sorted, relation) = (sorter.finish()?, Arc::clone(relation));
-        Ok(Batches { sorted, relation, batch_bytes, done_bytes: 0, last_key: Vec::new() })
+        Ok(Batches::of(services, relation, sorter.finish()?))
+    }
+
+    fn of(services: &Services, relation: &Arc<Relation>, sorted: SortedPairs) -> Batches {
+        let (relation, batch_bytes) = (Arc::clone(relation), batch_bytes(services));
+        Batches {
+            sorted,
+            relation,
+            batch_bytes,
+            done_bytes: 0,
+            last_key: Vec::new(),
+            last_size: (0, 0),
+        }
     }
 
     /// Returns the next batch of writes, or an empty batch at the end. The writes need no conflict
     /// check.
     pub fn next(&mut self) -> SqlResult<Run> {
-        let (mut batch, limit) = (RunBuilder::new(), self.batch_bytes.after(self.done_bytes));
+        let ((writes, bytes), limit) = (self.last_size, self.batch_bytes.after(self.done_bytes));
+        let mut batch = RunBuilder::with_capacity(writes + writes / 16, bytes + bytes / 16);
         while batch.size_bytes() < limit
             && batch.len() < BATCH_WRITES
             && let Some((key, value)) = self.sorted.peek()
@@ -142,6 +183,7 @@ impl Batches {
             self.sorted.advance()?;
         }
         self.done_bytes += batch.size_bytes();
+        self.last_size = (batch.len(), batch.size_bytes());
         Ok(batch.finish())
     }
 

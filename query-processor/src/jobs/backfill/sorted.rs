@@ -3,22 +3,23 @@
 //! table.
 //!
 //! The entries are computed from one snapshot. Each commit checks that the table has not changed
-//! since the previous commit. So every entry is correct when it is committed, and writers maintain
+//! since an earlier commit. So every entry is correct when it is committed, and writers maintain
 //! it from then on. After a conflict, the row-by-row backfill takes over. It tolerates the entries
 //! that are already written.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use catalog::Relation;
 use protocol::key::{PRIMARY_INDEX, prefix, prefix_end};
-use protocol::run::Run;
+use protocol::run::{Run, RunWrite};
 use protocol::transaction::{ConflictClass, RangeCheck, SchemaUse};
 use protocol::{TableId, Timestamp};
 use types::SqlResult;
 
-use crate::execution::bulk_load::{sort_index, with_job_record};
+use crate::execution::bulk_load::{Batches, sort_index, with_job_record};
 use crate::execution::ddl::job_record::Job;
 use crate::execution::ddl::row_work::while_creating;
 use crate::execution::environment::StatementEnvironment;
@@ -32,7 +33,11 @@ use crate::services::commit::submit::{new_commit_id, request_at};
 /// previous commit.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 
-/// A chain of commits, each of which uses the previous commit's timestamp as its snapshot.
+/// The most batches that are being committed at once. With two, the journal syncs one while storage
+/// applies the other.
+const BATCHES_IN_FLIGHT: usize = 2;
+
+/// A chain of commits, each of which uses the timestamp of an earlier one as its snapshot.
 struct Chain<'a> {
     services: &'a Services,
     relation: &'a Relation,
@@ -41,19 +46,52 @@ struct Chain<'a> {
 }
 
 impl Chain<'_> {
-    fn submit(&self, entries: &Run, class: Option<ConflictClass>) -> SqlResult<Acknowledgement> {
-        let writes = with_job_record(&self.job.write(None)?, entries, class);
+    fn submit(&self, writes: Run) -> Acknowledgement {
         let id = new_commit_id(self.services.clock.now().latest);
         let mut request = request_at(id, self.tau, writes);
         let start = prefix(self.relation.table_id, PRIMARY_INDEX);
         let end = prefix_end(&start).expect("not the last table").into();
         request.ranges.push(RangeCheck { start: Bytes::copy_from_slice(&start), end });
         request.schema.push(SchemaUse::Rows(TableId(self.relation.oid)));
-        Ok(self.services.commit_visibly(request))
+        self.services.commit_visibly(request)
     }
 
     fn has_committed(&mut self, submitted: Acknowledgement) -> bool {
-        self.services.block_on(submitted).map(|tau| self.tau = tau).is_ok()
+        self.services.block_on(submitted).map(|tau| self.tau = self.tau.max(tau)).is_ok()
+    }
+
+    /// Submits all batches, unless one fails to commit. The caller must wait for those that remain
+    /// in `in_flight`.
+    fn submit_all(
+        &mut self,
+        batches: &mut Batches,
+        class: Option<ConflictClass>,
+        in_flight: &mut VecDeque<Acknowledgement>,
+    ) -> SqlResult<bool> {
+        for number in 0.. {
+            let writes = batches.next()?;
+            if writes.is_empty() {
+                break;
+            }
+            if in_flight.len() == BATCHES_IN_FLIGHT
+                && in_flight.pop_front().is_some_and(|oldest| !self.has_committed(oldest))
+            {
+                return Ok(false);
+            }
+            // Count each written entry as half a row of progress; scanning the row counted as the
+            // other half. The progress must keep advancing, because other nodes take over a job
+            // whose record stops changing.
+            self.job.rows += writes.len().div_ceil(2) as u64;
+            // Only one batch in flight writes the job's record. That write has no conflict check, so
+            // two journals could otherwise commit it at the same timestamp.
+            let record = (number % BATCHES_IN_FLIGHT == 0).then(|| self.job.write(None));
+            in_flight.push_back(self.submit(match (record.transpose()?, class) {
+                (Some(record), _) => with_job_record(&record, &writes, class),
+                (None, Some(_)) => writes.iter().map(|write| RunWrite { class, ..write }).collect(),
+                (None, None) => writes,
+            }));
+        }
+        Ok(true)
     }
 }
 
@@ -72,27 +110,21 @@ pub fn fill(environment: &Arc<StatementEnvironment>, job: Job) -> SqlResult<Opti
         // The job's progress is a number of rows. The backfill first scans all rows and then writes
         // their index entries, so each of the two phases counts for half of the progress.
         (reported, chain.job.rows) = (Instant::now(), rows / 2);
-        let submitted = chain.submit(&Run::default(), None)?;
+        let submitted = chain.submit(Run::from(vec![chain.job.write(None)?]));
         Ok(chain.has_committed(submitted))
     };
     let Some(mut batches) = sort_index(environment, relation, position, progress)? else {
         return Ok(None);
     };
-    let mut writes = batches.next()?;
-    while !writes.is_empty() {
-        // In a unique index, write the entries with the conflict class `Exclusive`. A concurrent
-        // transaction that inserts the same key then gets a conflict, even though it cannot see the
-        // entry in its snapshot.
-        let class = index.unique.then_some(ConflictClass::Exclusive);
-        // Count each written entry as half a row of progress; scanning the row counted as the other
-        // half. The progress must keep advancing, because other nodes take over a job whose record
-        // stops changing.
-        chain.job.rows += writes.len().div_ceil(2) as u64;
-        let submitted = chain.submit(&writes, class)?;
-        writes = batches.next()?;
-        if !chain.has_committed(submitted) {
-            return Ok(None);
-        }
+    // In a unique index, write the entries with the conflict class `Exclusive`. A concurrent
+    // transaction that inserts the same key then gets a conflict, even though it cannot see the
+    // entry in its snapshot.
+    let (class, mut in_flight) =
+        (index.unique.then_some(ConflictClass::Exclusive), VecDeque::new());
+    let submitted = chain.submit_all(&mut batches, class, &mut in_flight);
+    let failed = in_flight.into_iter().map(|one| chain.has_committed(one)).filter(|done| !done);
+    if failed.count() > 0 || !submitted? {
+        return Ok(None);
     }
     match batches.duplicate(environment)? {
         Some(error) => Err(while_creating(index, error)),

@@ -54,6 +54,29 @@ async fn unique_index_builds_that_spill_report_the_duplicate_key() {
     assert_intact(&server);
 }
 
+/// Rows that are older than an indexed column are encoded by the session's thread, and the others by
+/// the workers.
+#[tokio::test]
+async fn parallel_index_build_has_the_entries_of_a_serial_one() {
+    let server = Server::start(spilling());
+    let client = connect(&server).await;
+    run(&client, &LOAD.replace("1, 20000)", "1, 60000)")).await;
+    run(&client, "alter table t add added int default 7").await;
+    run(&client, "update t set added = nullif(id % 11, 0) where id % 3 > 0").await;
+    let rows = "select md5(string_agg(concat(added, ' ', n, ' ', odd), ',' order by added, n, odd))
+        from (select added, n, odd from t where added >= 0) found";
+    let expected = value(&client, rows).await;
+    run(&client, "set enable_seqscan = off").await;
+    for build in
+        ["", "set max_parallel_workers_per_gather = 4;", "set max_parallel_workers_per_gather = 0;"]
+    {
+        run(&client, &format!("{build} create index i on t (added, n) include (odd)")).await;
+        assert_eq!(value(&client, rows).await, expected, "{build}");
+        assert_intact(&server);
+        run(&client, "drop index i").await;
+    }
+}
+
 /// A writer interrupts each index build, at a different point each time. An interrupted build falls
 /// back from a sorted bulk load to a row-by-row backfill. The test checks only that the indexes are
 /// intact.
