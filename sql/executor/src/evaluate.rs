@@ -23,6 +23,7 @@ use smallvec::SmallVec;
 use types::{Datum, Oid, SqlError, SqlResult, compare, oid, sqlstate};
 
 use self::array_sets::ArraySets;
+pub use self::integers::evaluate_integer;
 use crate::context::{Context, internal};
 use crate::inspect::{expression_type, walk};
 use crate::keys::{FastMap, hash_all, normalize, same};

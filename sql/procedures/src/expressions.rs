@@ -4,7 +4,7 @@
 use std::cell::RefCell;
 use std::sync::Arc;
 
-use types::{Datum, SqlResult, SqlType};
+use types::{Datum, SqlResult, SqlType, oid};
 
 use crate::elements::append;
 use crate::host::Expression;
@@ -116,7 +116,19 @@ impl<'a> Interpreter<'a> {
                 && !variable.not_null
                 && variable.ty == SqlType::new(prepared.result_type.oid)
             {
-                self.values[index] = self.value_of(&*prepared.expression, prepared)?;
+                // Replacing only the number avoids two copies of a whole `Datum`, which would take
+                // longer than the arithmetic.
+                let number = match (&self.values[index], &prepared.buffer) {
+                    (Datum::Int4(_) | Datum::Int8(_), None) => {
+                        prepared.expression.evaluate_integer(&self.values)
+                    }
+                    _ => None,
+                };
+                match (number, &mut self.values[index], prepared.result_type.oid) {
+                    (Some(number), Datum::Int4(stored), oid::INT4) => *stored = number as i32,
+                    (Some(number), Datum::Int8(stored), oid::INT8) => *stored = number,
+                    _ => self.values[index] = self.value_of(&*prepared.expression, prepared)?,
+                }
                 return Ok(());
             }
         }
@@ -165,7 +177,7 @@ impl<'a> Interpreter<'a> {
         let input = |parameter: usize| {
             let slot = scope.slots[parameter];
             let (name, ty) = match slot {
-                Slot::Found => (String::new(), SqlType::new(types::oid::BOOL)),
+                Slot::Found => (String::new(), SqlType::new(oid::BOOL)),
                 Slot::Variable { index, .. } => (String::new(), self.variables[index].ty),
                 Slot::Field { index, field, .. } => {
                     self.variables[index].fields.as_deref().unwrap_or_default()[field].clone()

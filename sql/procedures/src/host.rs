@@ -90,6 +90,12 @@ pub trait Expression {
     /// [`limits::catch`].
     fn evaluate(&self, values: &[Datum]) -> SqlResult<Datum>;
 
+    /// Evaluates plain `integer` or `bigint` arithmetic without making a `Datum`. `None` means that
+    /// the caller must use [`Expression::evaluate`], which also reports all errors.
+    fn evaluate_integer(&self, _values: &[Datum]) -> Option<i64> {
+        None
+    }
+
     /// If this expression is `array_append(a, x)` or `a || x`, where `a` is a parameter, returns a
     /// pair: the position of `a` among the parameters, and the expression `x`.
     fn as_append(&self) -> Option<(usize, Box<dyn Expression>)>;

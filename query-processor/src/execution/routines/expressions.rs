@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use executor::evaluate::{Scope, evaluate};
+use executor::evaluate::{Scope, evaluate, evaluate_integer};
 use planner::expression::Expr;
 use planner::plan::{Operator, Statement, StatementKind};
 use procedures::Expression;
@@ -97,6 +97,10 @@ impl Expression for SimpleExpression {
     fn evaluate(&self, values: &[Datum]) -> SqlResult<Datum> {
         let scope = Scope::detached(&*self.environment, values, &[]);
         evaluate(self.expression(), &[], &scope).map_err(without_position)
+    }
+
+    fn evaluate_integer(&self, values: &[Datum]) -> Option<i64> {
+        evaluate_integer(self.expression(), values)
     }
 
     fn as_append(&self) -> Option<(usize, Box<dyn Expression>)> {

@@ -41,6 +41,14 @@ pub(super) fn evaluate(call: &Call, row: &[Datum], parameters: &[Datum]) -> Opti
     Some(if is_wide { Datum::Int8(value) } else { Datum::Int4(value as i32) })
 }
 
+/// The value of `expression`, if it is arithmetic over constants and `parameters` to which the fast
+/// path applies.
+#[inline]
+pub fn evaluate_integer(expression: &Expr, parameters: &[Datum]) -> Option<i64> {
+    let Expr::Call(call) = expression else { return None };
+    result(call, &[], parameters, 0)
+}
+
 fn result(call: &Call, row: &[Datum], parameters: &[Datum], depth: u32) -> Option<i64> {
     let (operation, is_wide) = operation_of(call.function.oid)?;
     let operand = |expression: &Expr| {
