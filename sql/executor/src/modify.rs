@@ -382,7 +382,7 @@ impl<'a> Modification<'a> {
                 let old = row[..width].to_vec();
                 let mut new = old.clone();
                 for (position, expression) in &update.assignments {
-                    assign(&mut new, *position, evaluate(expression, &row, &scope)?)?;
+                    assign(&mut new, *position, evaluate(expression, row, &scope)?)?;
                 }
                 if self.changed_by_cte(&key) {
                     return Ok(());
@@ -403,7 +403,7 @@ impl<'a> Modification<'a> {
                 self.check_view(&update.view_checks, &update.target, &new)?;
                 self.affected += 1;
                 if let Some(returning) = &update.returning {
-                    new.extend(row);
+                    new.extend_from_slice(row);
                     self.add_system_columns(returning, &mut new, &writers, &key)?;
                     self.emit_returning(update.returning.as_deref(), &new)?;
                 }
@@ -431,7 +431,7 @@ impl<'a> Modification<'a> {
             self.affected += 1;
             if delete.returning.is_some() {
                 let mut both = row[..width].to_vec();
-                both.extend(row);
+                both.extend_from_slice(row);
                 self.emit_returning(delete.returning.as_deref(), &both)?;
             }
             Ok(())

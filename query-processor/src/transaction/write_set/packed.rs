@@ -251,6 +251,11 @@ impl PackedMap {
 
     /// The leaf of `key`, and the key's position in it, or the position at which it belongs.
     fn search(&self, key: &[u8]) -> (usize, Result<usize, usize>) {
+        if let Some(last) = self.leaves.last()
+            && last.slots.last().is_some_and(|slot| &last.buffer[slot.key()] < key)
+        {
+            return (self.leaves.len() - 1, Err(last.slots.len()));
+        }
         let number = self.leaf_of(key);
         (number, self.leaves.get(number).map_or(Err(0), |leaf| leaf.search(key)))
     }

@@ -4,10 +4,10 @@
 use bytes::Bytes;
 use planner::plan::{IndexRange, LockWait, Operator, Plan, Scan};
 use planner::walk::has_subplan;
-use types::{Row, SqlResult};
+use types::{Datum, SqlResult};
 
-use super::key_at;
-use crate::context::Context;
+use crate::batch::Batch;
+use crate::context::{Context, internal};
 use crate::locking::{self, Locked, Locks, Mode};
 use crate::node::Node;
 
@@ -32,7 +32,7 @@ impl<'a> TargetRows<'a> {
     pub fn for_each(
         mut self,
         context: &Context,
-        mut change: impl FnMut(Row, Bytes) -> SqlResult<()>,
+        mut change: impl FnMut(&[Datum], Bytes) -> SqlResult<()>,
     ) -> SqlResult<()> {
         let locks = locking::for_writes(context.env());
         let candidates = locks.filter(|locks| {
@@ -41,13 +41,13 @@ impl<'a> TargetRows<'a> {
                 && filters_one_table(self.plan)
         });
         let (mode, mut is_outdated) = (self.mode, false);
-        let mut change_batch = |rows: Vec<Row>, keys: Vec<Bytes>| -> SqlResult<()> {
+        let mut change_batch = |rows: Batch, keys: Vec<Bytes>| -> SqlResult<()> {
             if let Some(locks) = locks {
                 is_outdated |= locks.lock_rows(&keys, mode, LockWait::Block)? == Locked::Outdated;
             }
             match is_outdated {
                 true => Ok(()),
-                false => rows.into_iter().zip(keys).try_for_each(|(row, key)| change(row, key)),
+                false => rows.iter().zip(keys).try_for_each(|(row, key)| change(row, key)),
             }
         };
         while let Some((rows, keys)) = self.next_batch(context, candidates)? {
@@ -71,24 +71,34 @@ impl<'a> TargetRows<'a> {
         &mut self,
         context: &Context,
         candidates: Option<&dyn Locks>,
-    ) -> SqlResult<Option<(Vec<Row>, Vec<Bytes>)>> {
-        let Some(batch) = self.node.next(self.plan, context)? else {
+    ) -> SqlResult<Option<(Batch, Vec<Bytes>)>> {
+        let Some(mut rows) = self.node.next(self.plan, context)? else {
             if let Some(locks) = candidates {
                 locks.end_candidates();
             }
             return Ok(None);
         };
-        let (mut rows, mut keys) =
-            (Vec::with_capacity(batch.len()), Vec::with_capacity(batch.len()));
-        for row in batch {
-            if let Some(key) = key_at(&row, self.key_column)?
-                && candidates.map_or(Ok(true), |locks| locks.is_candidate(&key))?
+        // The keys of a batch share one buffer.
+        let (mut buffer, mut ends) = (Vec::new(), Vec::with_capacity(rows.len()));
+        rows.retain(|row| {
+            let key = match row.get(self.key_column) {
+                Some(Datum::Null) => return Ok(false),
+                Some(Datum::Bytea(key)) => key,
+                _ => return Err(internal("a modified row has no row key")),
+            };
+            if let Some(locks) = candidates
+                && !locks.is_candidate(&Bytes::copy_from_slice(key))?
             {
-                keys.push(key);
-                rows.push(row);
+                return Ok(false);
             }
-        }
-        Ok(Some((rows, keys)))
+            buffer.extend_from_slice(key);
+            ends.push(buffer.len());
+            Ok(true)
+        })?;
+        let (buffer, mut start) = (Bytes::from(buffer), 0);
+        let keys =
+            ends.into_iter().map(|end| buffer.slice(std::mem::replace(&mut start, end)..end));
+        Ok(Some((rows, keys.collect())))
     }
 }
 
