@@ -68,7 +68,16 @@ pub struct Proposal {
 
 impl Proposal {
     pub fn new(entry: Arc<JournalEntry>) -> Result<Proposal, postcard::Error> {
-        let encoded = postcard::to_extend(&*entry, vec![PAYLOAD_VERSION, NORMAL])?;
+        // The room for lengths, ids and timestamps spares a large entry the copies of a growing buffer.
+        let bytes = match &*entry {
+            JournalEntry::Transactions(all) => {
+                all.iter().map(|one| one.size_bytes() + 4 * one.writes.len() + 64).sum()
+            }
+            JournalEntry::Ceiling(_) => 16,
+        };
+        let mut encoded = Vec::with_capacity(bytes);
+        encoded.extend([PAYLOAD_VERSION, NORMAL]);
+        let encoded = postcard::to_extend(&*entry, encoded)?;
         Ok(Proposal { entry, encoded: encoded.into(), reservation: None })
     }
 
