@@ -21,6 +21,7 @@
 mod candidates;
 mod merged_scan;
 mod pushdown;
+mod ranges;
 mod serve;
 
 use std::collections::BTreeMap;
@@ -29,6 +30,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use protocol::journal::BoxFuture;
 use protocol::paging::{Page, PagedCursor};
+use protocol::pushdown::{EvaluatedPage, Pushdown, RangeReads, RangeRows};
 use protocol::slots::{SlotSet, slot_of};
 use protocol::storage::{
     ChangeWatch, Changed, ColumnTest, Direction, ReadError, ReadStorage, ScanCursor, ScanRequest,
@@ -77,6 +79,12 @@ pub enum ReplicaRequest {
         keys: Vec<Bytes>,
         before: Timestamp,
     },
+    /// Like `Scan`, but the replica runs a program on the rows if it can. This request exists since
+    /// cluster version 3.
+    Evaluate(SlotScan, Pushdown),
+    /// Requests the rows that some slots have in short ranges. This request exists since cluster
+    /// version 3.
+    Ranges(RangeReads, SlotSet),
 }
 
 impl ReplicaRequest {
@@ -88,7 +96,8 @@ impl ReplicaRequest {
             }
             ReplicaRequest::Range { share, .. } => (*share).into(),
             ReplicaRequest::Filtered { range, .. } => range.share.into(),
-            ReplicaRequest::Scan(scan) => scan.slots,
+            ReplicaRequest::Scan(scan) | ReplicaRequest::Evaluate(scan, _) => scan.slots,
+            ReplicaRequest::Ranges(_, slots) => *slots,
         }
     }
 }
@@ -135,6 +144,9 @@ pub enum ReplicaResponse {
         /// The timestamp from which it can read those of the requested slots that it holds.
         since: Timestamp,
     },
+    Evaluated(EvaluatedPage),
+    /// The rows of the first requested ranges, encoded as in a [`Page`]; `None` for a long range.
+    Ranges(Vec<Option<Bytes>>),
 }
 
 /// The client for the replicas on other nodes.
@@ -309,6 +321,14 @@ impl ReadStorage for Scattered {
 
     fn is_remote(&self) -> bool {
         !self.here.holds_all_slots()
+    }
+
+    fn is_scattered(&self) -> bool {
+        self.is_remote() && self.replicas.version() >= ClusterVersion::V3
+    }
+
+    fn read_ranges(&self, reads: &RangeReads, tau: Timestamp) -> Result<RangeRows, ReadError> {
+        if self.is_scattered() { ranges::read(self, reads, tau) } else { Ok(Vec::new()) }
     }
 
     fn oldest_snapshot(&self) -> Option<Timestamp> {

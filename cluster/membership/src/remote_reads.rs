@@ -270,6 +270,7 @@ impl Replicas for RemoteReplicas {
         tau: Timestamp,
         requests: Vec<(u32, ReplicaRequest)>,
     ) -> Vec<Result<ReplicaResponse, ReadError>> {
+        metrics::counter!("quorate_replica_round_trips_total").increment(1);
         let asked = requests.into_iter().map(|(node, wanted)| self.read(node, tau, wanted));
         tokio::task::block_in_place(|| self.runtime.block_on(join_all(asked)))
     }
@@ -293,7 +294,9 @@ impl Service for ReadService {
             storage.wait_for(tau).await.map_err(|error| error.to_string())?;
             let find =
                 move || wire::encode(&storage.find(tau, wanted).map_err(RemoteReadError::from));
-            blocking(&*platform, find).await
+            let response = blocking(&*platform, find).await?;
+            metrics::counter!("quorate_replica_sent_bytes_total").increment(response.len() as u64);
+            Ok(response)
         })
     }
 }

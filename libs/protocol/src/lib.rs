@@ -12,6 +12,7 @@ pub mod journal;
 pub mod key;
 pub mod node_id;
 pub mod paging;
+pub mod pushdown;
 mod refusal;
 pub mod row_filter;
 pub mod run;

@@ -9,6 +9,7 @@ use std::collections::VecDeque;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
+use crate::pushdown::Pushdown;
 use crate::storage::{
     Direction, Filtered, ReadError, ReadStorage, RowFilter, ScanCursor, ScanRequest, StoredRow,
     Visited, Visitor,
@@ -74,8 +75,8 @@ pub struct Page {
     pub rows: Bytes,
 }
 
-/// One page of a scan's rows. It has at least one row, unless no rows are left in the scanned
-/// range.
+/// One page of a scan's rows. It may be empty although `more` is set, if its source remembers how far
+/// it has read.
 #[derive(Debug)]
 pub struct Rows {
     pub more: bool,
@@ -146,6 +147,9 @@ pub trait PageSource: Send + Sized + 'static {
     /// Fetches about `rows` rows from the start of `rest`, the unread part of the range.
     fn next(&mut self, rest: &ScanRequest, rows: u32) -> Result<Rows, ReadError>;
 
+    /// See [`ScanCursor::push_down`].
+    fn push_down(&mut self, pushdown: Pushdown) -> bool;
+
     /// Returns ascending keys that split the unread range `rest` into at most `parts` parts.
     /// Returns no keys if the range should not be split.
     fn cut(&self, rest: &ScanRequest, parts: u32) -> Result<Vec<Bytes>, ReadError>;
@@ -196,7 +200,7 @@ impl<S: PageSource> PagedCursor<S> {
     }
 
     /// Returns the next row, without applying the scan's filter. The row shares the page's buffer
-    /// instead of being copied.
+    /// instead of being copied. Returns `None` at the end of the scan, and after an empty page.
     fn next_row(&mut self) -> Result<Option<StoredRow>, ReadError> {
         if self.is_exhausted() {
             return Ok(None);
@@ -237,7 +241,12 @@ impl<S: PageSource> ScanCursor for PagedCursor<S> {
         let filter = self.request.filter.clone();
         let mut taken = 0;
         while taken < limit {
-            let Some(StoredRow { key, value }) = self.next_row()? else { return Ok(false) };
+            let Some(StoredRow { key, value }) = self.next_row()? else {
+                if taken > 0 || self.is_exhausted() {
+                    break;
+                }
+                continue;
+            };
             if let Some(value) = Self::apply(filter.as_deref(), &key, value)? {
                 // Copy the row, so that it does not keep the whole page alive.
                 let (key, value) = (Bytes::copy_from_slice(&key), Bytes::copy_from_slice(&value));
@@ -253,9 +262,7 @@ impl<S: PageSource> ScanCursor for PagedCursor<S> {
         let filter = self.request.filter.clone();
         let (mut taken, mut looked_at) = (0, 0);
         while taken < limit && looked_at < LOOKED_AT_MAX.get() {
-            let Some(StoredRow { key, value }) = self.next_row()? else {
-                return Ok(Visited { more: false, looked_at });
-            };
+            let Some(StoredRow { key, value }) = self.next_row()? else { break };
             looked_at += 1;
             if let Some(value) = Self::apply(filter.as_deref(), &key, value)? {
                 visitor(&key, &value).map_err(ReadError::Filter)?;
@@ -266,12 +273,24 @@ impl<S: PageSource> ScanCursor for PagedCursor<S> {
         Ok(Visited { more: !self.is_exhausted(), looked_at })
     }
 
+    fn push_down(&mut self, pushdown: Pushdown) -> bool {
+        let expected = pushdown.expected_rows.filter(|_| !pushdown.reduces);
+        let is_accepted = self.source.push_down(pushdown);
+        if let Some(rows) = expected.filter(|_| is_accepted) {
+            self.next_rows = self.next_rows.min(rows.max(1));
+        }
+        is_accepted
+    }
+
     fn split(self: Box<Self>, parts: usize) -> Result<Vec<Box<dyn ScanCursor>>, ReadError> {
         if !self.page.more || self.remaining.is_some() || parts < 2 {
             return Ok(vec![self]);
         }
         let mut bounds = vec![self.request.start.clone()];
         bounds.extend(self.source.cut(&self.request, u32::try_from(parts).unwrap_or(u32::MAX))?);
+        if bounds.len() == 1 {
+            return Ok(vec![self]);
+        }
         bounds.push(self.request.end.clone());
         let part = |pair: &[Bytes]| {
             let (start, end) = (pair[0].clone(), pair[1].clone());

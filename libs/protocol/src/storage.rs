@@ -8,6 +8,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::journal::BoxFuture;
+use crate::pushdown::{Pushdown, RangeReads, RangeRows};
 use crate::threshold::Threshold;
 use crate::time::Timestamp;
 
@@ -134,6 +135,12 @@ pub trait ScanCursor: Send {
         Ok(Visited { more, looked_at: rows.len() })
     }
 
+    /// Offers a program to the nodes that hold the rows, before the first row is read. Returns
+    /// `false` if the scan will return all rows as they are stored.
+    fn push_down(&mut self, _pushdown: Pushdown) -> bool {
+        false
+    }
+
     /// Splits the rest of the scan into at most `parts` consecutive scans that can run in parallel.
     /// A scan that has a limit or cannot be split is returned whole.
     fn split(self: Box<Self>, parts: usize) -> Result<Vec<Box<dyn ScanCursor>>, ReadError>;
@@ -234,6 +241,17 @@ pub trait ReadStorage: Send + Sync {
     /// batching.
     fn is_remote(&self) -> bool {
         false
+    }
+
+    /// Whether some rows are on other nodes, which can run programs and answer
+    /// [`ReadStorage::read_ranges`].
+    fn is_scattered(&self) -> bool {
+        false
+    }
+
+    /// Reads several short ranges in one round trip. The result may end before the last range.
+    fn read_ranges(&self, _reads: &RangeReads, _tau: Timestamp) -> Result<RangeRows, ReadError> {
+        Ok(Vec::new())
     }
 
     /// The oldest snapshot that is protected from garbage collection. It may be pinned on this

@@ -70,6 +70,7 @@ impl Server {
                 };
             }
         };
+        member.storage().evaluate_with(query_processor::services::pushdown::evaluate);
         recovery::preview::register(&member, &rpc);
         let mut sql_addresses = listeners.sql.iter().map(|(sql, _)| sql.address.to_string());
         let retention = Retention::new(member.journals().clone());

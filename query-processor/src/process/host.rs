@@ -129,6 +129,7 @@ pub struct Child {
     /// The snapshots that the node has pinned for this process's historical reads, keyed by a
     /// number that the process chose for each pin.
     pub pins: DashMap<u64, protocol::storage::SnapshotPin>,
+    pub scans: crate::process::pushed_scans::PushedScans,
     pub draining: watch::Sender<bool>,
     pub ended: watch::Sender<bool>,
     /// Set when the process has exited and all of its requests have been served.
@@ -413,6 +414,7 @@ impl Launcher {
             sessions: DashMap::new(),
             attempts: DashMap::new(),
             pins: DashMap::new(),
+            scans: Default::default(),
             draining: watch::Sender::new(false),
             ended: watch::Sender::new(false),
             requests_done: watch::Sender::new(false),

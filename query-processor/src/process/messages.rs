@@ -10,6 +10,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use catalog::{AdvisoryKey, Sequence, SessionActivity};
+use protocol::pushdown::{Pushdown, RangeReads};
+use protocol::storage::Direction;
 use protocol::transaction::{
     Check, CommitRequest, ConflictClass, Delta, Outcome, RangeCheck, Refusal, RowDelta, SchemaUse,
     Write,
@@ -30,7 +32,7 @@ use crate::session::handover::MAXIMUM_MOVED_CURSOR_BYTES;
 use crate::statistics::usage::Counted;
 
 /// The version of the messages in this file.
-const NUMBER: u32 = 12;
+const NUMBER: u32 = 13;
 /// The maximum size of a message. It leaves room to commit a row of the maximum size, or to read
 /// several such rows.
 pub const MAXIMUM_MESSAGE_BYTES: usize = 1 << 30;
@@ -111,7 +113,8 @@ impl NodeFlags {
     pub const OTHERS_COMMIT: u64 = 1;
     pub const IS_STANDBY: u64 = 2;
     pub const COMMITS_ARE_PAUSED: u64 = 4;
-    const FLAG_BITS: u32 = 3;
+    pub const IS_SCATTERED: u64 = 8;
+    const FLAG_BITS: u32 = 4;
 
     pub fn new(sequence: u64, flags: u64) -> NodeFlags {
         NodeFlags((sequence << NodeFlags::FLAG_BITS) | flags)
@@ -124,6 +127,7 @@ impl NodeFlags {
         let sequence = READINGS.fetch_add(1, Ordering::AcqRel);
         let flag = |is_set: bool, flag: u64| if is_set { flag } else { 0 };
         let flags = flag(services.node.others_commit(), NodeFlags::OTHERS_COMMIT)
+            | flag(services.storage.is_scattered(), NodeFlags::IS_SCATTERED)
             | flag(services.node.is_standby(), NodeFlags::IS_STANDBY)
             | flag(services.node.commits_are_paused(), NodeFlags::COMMITS_ARE_PAUSED);
         NodeFlags::new(sequence, flags)
@@ -265,6 +269,22 @@ pub enum Request {
     /// Reads the first `rows` rows of the key range, or fewer, in the direction of the scan.
     /// Response: `Result<Page, RemoteReadError>`.
     Scan { start: Bytes, end: Bytes, tau: Timestamp, is_descending: bool, rows: u32 },
+    /// Opens a scan with a program, which the node keeps until its last page or `CloseScan`.
+    /// Response: `Result<PushedPage, RemoteReadError>`.
+    OpenScan {
+        number: u64,
+        range: (Bytes, Bytes),
+        tau: Timestamp,
+        direction: Direction,
+        pushdown: Pushdown,
+        rows: u32,
+    },
+    /// Continues the scan `number`. Response: `Result<PushedPage, RemoteReadError>`.
+    NextPage { number: u64, rows: u32 },
+    /// Response: `()`.
+    CloseScan { number: u64 },
+    /// Reads short ranges. Response: `Result<Vec<Option<Page>>, RemoteReadError>`.
+    Ranges { reads: RangeReads, tau: Timestamp },
     /// Finds keys that cut the range into parts of about the same size. Response:
     /// `Result<Vec<Bytes>, RemoteReadError>`, in ascending order.
     Split { start: Bytes, end: Bytes, tau: Timestamp, parts: u32 },
@@ -360,6 +380,7 @@ impl Request {
                 | ChangedKeys { .. }
                 | Scan { .. }
                 | Split { .. }
+                | Request::Ranges { .. }
                 | StoredBytes { .. }
                 | SystemRows { .. }
                 | Sessions

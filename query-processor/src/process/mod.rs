@@ -35,6 +35,7 @@ pub mod host;
 mod interrupts;
 mod messages;
 mod metrics_buffer;
+mod pushed_scans;
 mod relay;
 mod remote_commit;
 mod remote_locks;

@@ -7,11 +7,13 @@ use bytes::Bytes;
 use protocol::Timestamp;
 use protocol::journal::BoxFuture;
 use protocol::paging::{Page, PageSource, PagedCursor, RemoteReadError, Rows};
+use protocol::pushdown::{Pushdown, RangeReads, RangeRows};
 use protocol::storage::{
     Changed, Direction, ReadError, ReadStorage, ScanCursor, ScanRequest, SnapshotPin,
 };
 
 use crate::process::messages::{AsyncRequest, Request};
+use crate::process::pushed_scans::PushedPage;
 use crate::process::rpc::RpcClient;
 
 pub struct RemoteStorage {
@@ -51,7 +53,7 @@ impl ReadStorage for RemoteStorage {
     }
 
     fn scan(&self, request: ScanRequest) -> Result<Box<dyn ScanCursor>, ReadError> {
-        Ok(Box::new(PagedCursor::new(self.duplicate(), request)))
+        Ok(Box::new(PagedCursor::new(RemoteScan::new(&self.rpc, None), request)))
     }
 
     fn catalog_changed_at(&self) -> Timestamp {
@@ -80,6 +82,17 @@ impl ReadStorage for RemoteStorage {
         true
     }
 
+    fn is_scattered(&self) -> bool {
+        self.rpc.known.is_scattered()
+    }
+
+    fn read_ranges(&self, reads: &RangeReads, tau: Timestamp) -> Result<RangeRows, ReadError> {
+        let request = Request::Ranges { reads: reads.clone(), tau };
+        let pages: Result<Vec<Option<Page>>, RemoteReadError> = self.rpc.call(&request)?;
+        let rows = |page: Page| page.unpack().map(|page| Vec::from(page.rows));
+        pages?.into_iter().map(|page| page.map(rows).transpose()).collect()
+    }
+
     /// Does nothing, because the parent node process already pins a snapshot for each session that
     /// it relays to this query processor. The node holds that pin from before the session's first
     /// statement until the session is idle.
@@ -96,9 +109,56 @@ impl ReadStorage for RemoteStorage {
     }
 }
 
-/// The node keeps no cursor: each page is a separate request.
-impl PageSource for RemoteStorage {
+/// The pages of one scan. The node keeps a cursor only if the scan has a program.
+struct RemoteScan {
+    rpc: Arc<RpcClient>,
+    pushdown: Option<Pushdown>,
+    /// The number of the node's cursor, while it has one.
+    open: Option<u64>,
+}
+
+impl RemoteScan {
+    fn new(rpc: &Arc<RpcClient>, pushdown: Option<Pushdown>) -> RemoteScan {
+        RemoteScan { rpc: Arc::clone(rpc), pushdown, open: None }
+    }
+}
+
+/// Errors are ignored: if the node is unreachable, this process is about to exit.
+impl Drop for RemoteScan {
+    fn drop(&mut self) {
+        if let Some(number) = self.open {
+            let _ = self.rpc.call::<()>(&Request::CloseScan { number });
+        }
+    }
+}
+
+impl PageSource for RemoteScan {
+    fn push_down(&mut self, pushdown: Pushdown) -> bool {
+        self.pushdown = self.rpc.known.is_scattered().then_some(pushdown);
+        self.pushdown.is_some()
+    }
+
     fn next(&mut self, rest: &ScanRequest, rows: u32) -> Result<Rows, ReadError> {
+        static NEXT: AtomicU64 = AtomicU64::new(0);
+        if let Some(pushdown) = &self.pushdown {
+            limits::check();
+            let request = match self.open {
+                Some(number) => Request::NextPage { number, rows },
+                None => Request::OpenScan {
+                    number: *self.open.insert(NEXT.fetch_add(1, Ordering::Relaxed)),
+                    range: (rest.start.clone(), rest.end.clone()),
+                    tau: rest.tau,
+                    direction: rest.direction,
+                    pushdown: pushdown.clone(),
+                    rows,
+                },
+            };
+            let page: Result<PushedPage, RemoteReadError> = self.rpc.call(&request)?;
+            let PushedPage { rows, more, removed } = page?;
+            pushdown.removed.fetch_add(removed, Ordering::Relaxed);
+            self.open.take_if(|_| !more);
+            return Ok(Rows { more, rows: Page { more: false, rows }.unpack()?.rows });
+        }
         let request = Request::Scan {
             start: rest.start.clone(),
             end: rest.end.clone(),
@@ -111,13 +171,16 @@ impl PageSource for RemoteStorage {
     }
 
     fn cut(&self, rest: &ScanRequest, parts: u32) -> Result<Vec<Bytes>, ReadError> {
+        if self.pushdown.as_ref().is_some_and(|pushdown| pushdown.reduces) {
+            return Ok(Vec::new());
+        }
         let ScanRequest { start, end, tau, .. } = rest.clone();
         let request = Request::Split { start, end, tau, parts };
         let cuts: Result<Vec<Bytes>, RemoteReadError> = self.rpc.call(&request)?;
         Ok(cuts?)
     }
 
-    fn duplicate(&self) -> RemoteStorage {
-        RemoteStorage { rpc: Arc::clone(&self.rpc) }
+    fn duplicate(&self) -> RemoteScan {
+        RemoteScan::new(&self.rpc, self.pushdown.clone())
     }
 }

@@ -222,6 +222,10 @@ impl KnownProgress {
         self.flags().has(NodeFlags::COMMITS_ARE_PAUSED)
     }
 
+    pub fn is_scattered(&self) -> bool {
+        self.flags().has(NodeFlags::IS_SCATTERED)
+    }
+
     pub fn others_commit(&self) -> bool {
         self.flags().has(NodeFlags::OTHERS_COMMIT)
     }

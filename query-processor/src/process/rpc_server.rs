@@ -18,7 +18,7 @@ use types::SqlResult;
 use crate::process::host::{Attempt, Child};
 use crate::process::messages::{AsyncRequest, NodeProgress, Request, WireError, WireLockRow};
 use crate::process::rpc::{RpcSocket, encode, receive};
-use crate::process::{interrupts, metrics_buffer};
+use crate::process::{interrupts, metrics_buffer, pushed_scans};
 use crate::services::Services;
 use crate::services::advisory::Waiter;
 use crate::services::commit::CommitFailure;
@@ -81,6 +81,18 @@ fn answer(child: &Arc<Child>, socket: &RpcSocket, request: Request) -> io::Resul
                 if is_descending { Direction::Descending } else { Direction::Ascending };
             let request = ScanRequest { start, end, tau, direction, filter: None, limit: None };
             respond(services, &to_wire(Page::read(&**storage, request, rows as usize)))
+        }
+        Request::OpenScan { number, range: (start, end), tau, direction, pushdown, rows } => {
+            let request = ScanRequest { start, end, tau, direction, filter: None, limit: None };
+            let opened = storage.scan(request).map(|scan| child.scans.open(number, scan, pushdown));
+            respond(services, &to_wire(opened.and_then(|()| child.scans.next(number, rows))))
+        }
+        Request::NextPage { number, rows } => {
+            respond(services, &to_wire(child.scans.next(number, rows)))
+        }
+        Request::CloseScan { number } => respond(services, &child.scans.close(number)),
+        Request::Ranges { reads, tau } => {
+            respond(services, &to_wire(storage.read_ranges(&reads, tau).map(pushed_scans::pages)))
         }
         Request::Split { start, end, tau, parts } => {
             respond(services, &to_wire(split_points(&**storage, (start, end), tau, parts as usize)))

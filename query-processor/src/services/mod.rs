@@ -22,6 +22,7 @@ pub(crate) mod outcome;
 pub(crate) mod overlay;
 pub mod peers;
 pub(crate) mod publisher;
+pub mod pushdown;
 pub mod scram;
 pub(crate) mod sequences;
 pub mod slots;

@@ -4,7 +4,9 @@
 use std::cmp::Ordering;
 
 use bytes::Bytes;
+use protocol::pushdown::Pushdown;
 use protocol::storage::{Direction, Filtered, ReadError, ScanCursor, ScanRequest, StoredRow};
+use protocol::threshold::Threshold;
 
 /// A key with its new value; `None` deletes.
 pub type Change = (Bytes, Option<Bytes>);
@@ -15,6 +17,10 @@ pub type Changes = Box<dyn Iterator<Item = Result<Change, ReadError>> + Send>;
 /// The upper limit of the read-ahead, in rows per read from storage. A scan increases its
 /// read-ahead as it skips stored rows that pending writes have deleted.
 const READ_AHEAD_MAX: usize = 256;
+
+/// Other nodes can aggregate the stored rows only if they are told which rows the changes replace.
+/// They are told if the changes have at most this many bytes.
+const SKIPPED_BYTES_MAX: Threshold = Threshold::new(512 << 10, 32..=512);
 
 pub struct Empty;
 
@@ -79,6 +85,24 @@ impl Overlay {
         Ok(())
     }
 
+    /// Returns the keys of all changes without consuming them; `None` if there are too many.
+    fn changed_keys(&mut self) -> Option<Vec<Bytes>> {
+        let (mut taken, mut bytes) = (Vec::new(), 0);
+        while bytes < SKIPPED_BYTES_MAX.get()
+            && let Some(Ok((key, value))) = self.changes.next_if(Result::is_ok)
+        {
+            bytes += key.len() + value.as_ref().map_or(0, Bytes::len);
+            taken.push((key, value));
+        }
+        let is_all = self.changes.peek().is_none();
+        let keys = is_all.then(|| taken.iter().map(|(key, _)| key.clone()).collect());
+        let none: Changes = Box::new(std::iter::empty());
+        let rest = std::mem::replace(&mut self.changes, none.peekable());
+        let changes: Changes = Box::new(taken.into_iter().map(Ok).chain(rest));
+        self.changes = changes.peekable();
+        keys
+    }
+
     fn changed_row(&self, key: Bytes, value: Bytes) -> Result<Option<StoredRow>, ReadError> {
         let Some(filter) = &self.request.filter else { return Ok(Some(StoredRow { key, value })) };
         Ok(match filter.apply(&key, &value).map_err(ReadError::Filter)? {
@@ -128,6 +152,14 @@ impl ScanCursor for Overlay {
             }
         }
         Ok(true)
+    }
+
+    fn push_down(&mut self, mut pushdown: Pushdown) -> bool {
+        match pushdown.reduces.then(|| self.changed_keys()).flatten() {
+            Some(keys) => pushdown.skipped.extend(keys),
+            None => (pushdown.reduces, pushdown.skipped) = (false, Vec::new()),
+        }
+        self.stored.push_down(pushdown)
     }
 
     /// Returns the scan unsplit, because the changes that it merges with the stored rows come from

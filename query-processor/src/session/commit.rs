@@ -299,10 +299,7 @@ async fn prepare_commit(
 /// Runs deferred constraint checks and triggers on a worker thread.
 async fn run_deferred_checks(session: &mut Session, checks: Vec<DeferredCheck>) -> SqlResult<()> {
     let environment = statement_environment(session).await?;
-    run_blocking(session, move || {
-        checks.iter().try_for_each(|check| executor::run_deferred(&*environment, check))
-    })
-    .await
+    run_blocking(session, move || executor::run_all_deferred(&*environment, &checks)).await
 }
 
 /// Handles a refused commit: counts it in the statistics, records its cause for a later retry, and

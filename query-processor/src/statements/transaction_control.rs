@@ -273,10 +273,7 @@ pub async fn set_constraints(
         let due = environment
             .transaction
             .take_immediate(|check| all || chosen.iter().any(|(oid, _)| *oid == check.constraint));
-        run_blocking(session, move || {
-            due.iter().try_for_each(|check| executor::run_deferred(&*environment, check))
-        })
-        .await?;
+        run_blocking(session, move || executor::run_all_deferred(&*environment, &due)).await?;
     }
     tag("SET CONSTRAINTS")
 }

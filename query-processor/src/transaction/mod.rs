@@ -42,7 +42,8 @@ use bytes::Bytes;
 use executor::environment::{DeferredCheck, ReadRequest};
 use parking_lot::Mutex;
 use protocol::key::{PREFIX_BYTES, PRIMARY_INDEX};
-use protocol::storage::{ReadStorage, ScanCursor, ScanRequest, SnapshotPin};
+use protocol::pushdown::RangeReads;
+use protocol::storage::{ReadStorage, ScanCursor, ScanRequest, SnapshotPin, StoredRow};
 use protocol::threshold::{self, Threshold};
 use protocol::transaction::{Check, ConflictClass, RangeCheck, RowDelta, SchemaUse, Write};
 use protocol::{ClusterVersion, TableId, Timestamp, TransactionId};
@@ -60,7 +61,7 @@ use crate::transaction::fresh::{Fresh, is_fresh};
 use crate::transaction::guards::{GuardMark, Guards};
 use crate::transaction::held_locks::{HeldLocks, LockMark};
 use crate::transaction::lock_horizon::LockHorizon;
-use crate::transaction::prefetch::AbsentKeys;
+use crate::transaction::prefetch::{AbsentKeys, Prefetched};
 use crate::transaction::read_set::ReadSet;
 use crate::transaction::read_timestamps::ReadTimestamps;
 use crate::transaction::read_view::{ReadView, View};
@@ -120,6 +121,7 @@ struct Inner {
     reads: ReadSet,
     /// The result of the last [`Transaction::prefetch`].
     absent: AbsentKeys,
+    prefetched: Prefetched,
     /// Transaction-level advisory locks.
     locks: Vec<HeldLock>,
     /// Whether LOCK TABLE has requested a newer snapshot, so that the transaction sees the commits
@@ -142,6 +144,7 @@ impl Inner {
         self.bytes += std::mem::take(&mut self.statement_bytes);
         self.bulk_bytes = 0;
         self.reads.finish_statement();
+        self.prefetched.clear();
         for check in std::mem::take(&mut self.statement_deferred) {
             self.deferred.push(check);
             self.undo.push(Undo::Deferred);
@@ -280,6 +283,7 @@ impl Transaction {
                 largest_write: 0,
                 reads: ReadSet::new(long),
                 absent: AbsentKeys::default(),
+                prefetched: Prefetched::default(),
                 locks: Vec::new(),
                 refreshes: false,
                 hot_keys: None,
@@ -403,6 +407,9 @@ impl Transaction {
                 if inner.absent.contains(key, tau) {
                     return Ok(None);
                 }
+                if let Some(value) = inner.prefetched.value(key, tau) {
+                    return Ok(Some(value));
+                }
                 drop(inner);
                 self.storage.get(key, tau).map_err(errors::from_read)
             }
@@ -440,6 +447,7 @@ impl Transaction {
         let mut inner = self.inner.lock();
         if inner.writes.is_empty()
             && inner.fresh.is_empty()
+            && !inner.prefetched.has_values()
             && !self.serializable
             && self.lock_horizon.beyond(self.tau_start()).is_none()
         {
@@ -453,7 +461,10 @@ impl Transaction {
         for (position, key) in keys.iter().enumerate() {
             match self.begin_read(&mut inner, view, key, false)? {
                 Source::Written(value) => values[position] = value,
-                Source::Storage(tau) => stored.push((tau, position)),
+                Source::Storage(tau) => match inner.prefetched.value(key, tau) {
+                    None => stored.push((tau, position)),
+                    known => values[position] = known,
+                },
             }
         }
         drop(inner);
@@ -467,21 +478,42 @@ impl Transaction {
         Ok(values)
     }
 
-    /// Looks up `keys` in storage in one batch and remembers which are absent, replacing the result
-    /// of the previous call. The lookup is not recorded in the read set.
+    /// Looks up `keys` in storage in one batch, for [`Transaction::get_latest`]. Remembers which are
+    /// absent, replacing the result of the previous call. If storage is remote, it also remembers the
+    /// values of the others. The lookup is not recorded in the read set.
     pub fn prefetch(&self, keys: &[Bytes]) -> SqlResult<()> {
+        self.prefetch_in(View::current(self), keys, true)
+    }
+
+    /// Like [`Transaction::prefetch`], for reads in `view`.
+    pub fn prefetch_in(&self, view: View<'_>, keys: &[Bytes], latest: bool) -> SqlResult<()> {
         if keys.len() < 2 {
             return Ok(());
         }
         let timestamps: Vec<_> = {
             let inner = self.inner.lock();
-            keys.iter()
-                .map(|key| self.read_at(&inner, key, Step::MAX, self.tau_start()).0)
-                .collect()
+            let below = |key: &[u8]| inner.visible_below(view.cursor, key, latest);
+            keys.iter().map(|key| self.read_at(&inner, key, below(key), view.snapshot).0).collect()
         };
-        let absent = AbsentKeys::look_up(&*self.storage, keys, &timestamps)?;
-        self.inner.lock().absent = absent;
+        let (absent, present) = AbsentKeys::look_up(&*self.storage, keys, &timestamps)?;
+        let mut inner = self.inner.lock();
+        inner.absent = absent;
+        inner.prefetched.add_values(present);
         Ok(())
+    }
+
+    /// Reads short ranges of one index in one batch, for the scans that follow, and returns their
+    /// stored rows. The ranges are not recorded in the read set.
+    pub fn prefetch_ranges(&self, view: View<'_>, reads: RangeReads) -> SqlResult<Vec<StoredRow>> {
+        let Some((start, _)) = reads.ranges.first() else { return Ok(Vec::new()) };
+        let inner = self.inner.lock();
+        let below = inner.visible_below(view.cursor, start, false);
+        let (tau, _) = self.read_at(&inner, start, below, view.snapshot);
+        drop(inner);
+        let found = self.storage.read_ranges(&reads, tau).map_err(errors::from_read)?;
+        let rows = found.iter().flatten().flatten().cloned().collect();
+        self.inner.lock().prefetched.add_ranges(reads, tau, found);
+        Ok(rows)
     }
 
     pub fn get_latest(&self, key: &[u8]) -> SqlResult<Option<Bytes>> {
@@ -546,9 +578,13 @@ impl Transaction {
             }
         }
         let own = inner.writes.changes((&request.start, &request.end), direction, below);
+        let known = horizon.is_none().then(|| inner.prefetched.rows(&request, own.is_none()));
         drop(inner);
-        let scan = |request| {
-            checked_reads::scan(&*self.storage, request, horizon).map_err(errors::from_read)
+        let scan = |request| match known.flatten() {
+            Some(rows) => Ok(prefetch::cursor(rows, request)),
+            None => {
+                checked_reads::scan(&*self.storage, request, horizon).map_err(errors::from_read)
+            }
         };
         match own {
             None => scan(request),

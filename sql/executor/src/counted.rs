@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
+use protocol::pushdown::Pushdown;
 use protocol::storage::{
     ColumnTest, Filtered, ReadError, RowFilter, ScanCursor, StoredRow, Visited, Visitor,
 };
@@ -15,6 +16,7 @@ use types::SqlResult;
 
 use crate::context::Context;
 use crate::environment::ReadRequest;
+use crate::operators::pushdown::is_summary;
 
 /// The I/O counters of one plan node. The helper threads of a parallel scan share them.
 #[derive(Default)]
@@ -27,7 +29,7 @@ pub struct Reads {
 
 impl Reads {
     fn add(&self, key: &[u8], value: &[u8]) {
-        self.rows.fetch_add(1, Ordering::Relaxed);
+        self.rows.fetch_add(u64::from(!is_summary(value)), Ordering::Relaxed);
         self.bytes.fetch_add((key.len() + value.len()) as u64, Ordering::Relaxed);
     }
 
@@ -108,6 +110,15 @@ impl Context {
         }
     }
 
+    /// Counts `rows` that other nodes have read for the running node and not returned. `removed` of
+    /// them have failed its filter.
+    pub(crate) fn count_unseen(&self, rows: u64, removed: u64) {
+        if let Some(reads) = self.reads() {
+            reads.rows.fetch_add(rows, Ordering::Relaxed);
+            reads.removed.fetch_add(removed, Ordering::Relaxed);
+        }
+    }
+
     /// Counts rows that the running node's filter has dropped.
     pub(crate) fn count_removed(&self, rows: usize) {
         if rows > 0
@@ -159,6 +170,10 @@ impl ScanCursor for CountedCursor {
             reads.add(key, value);
             visitor(key, value)
         })
+    }
+
+    fn push_down(&mut self, pushdown: Pushdown) -> bool {
+        self.inner.push_down(pushdown)
     }
 
     fn split(self: Box<Self>, parts: usize) -> Result<Vec<Box<dyn ScanCursor>>, ReadError> {

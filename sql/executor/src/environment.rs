@@ -8,7 +8,8 @@ use catalog::Relation;
 use functions::EvalContext;
 use planner::plan::Target;
 use protocol::key::prefix;
-use protocol::storage::{Direction, RowFilter, ScanCursor};
+use protocol::pushdown::RangeReads;
+use protocol::storage::{Direction, RowFilter, ScanCursor, StoredRow};
 use protocol::transaction::{Check, Gap, RowDelta, Write};
 use types::{Datum, Row, SqlResult};
 
@@ -65,9 +66,25 @@ pub trait Environment: EvalContext {
     }
 
     /// Hints that [`Environment::get_latest`] will soon be called for these keys, so that they can
-    /// be read ahead. The keys probably do not exist.
+    /// be read ahead.
     fn prefetch(&self, _keys: Vec<Bytes>) -> SqlResult<()> {
         Ok(())
+    }
+
+    /// Like [`Environment::prefetch`], for [`Environment::multi_get`].
+    fn prefetch_rows(&self, _keys: Vec<Bytes>) -> SqlResult<()> {
+        Ok(())
+    }
+
+    /// Whether rows are on other nodes, which can run programs and read several ranges at once.
+    fn reads_other_nodes(&self) -> bool {
+        false
+    }
+
+    /// Hints that these ranges of one index will soon be scanned. Returns the stored rows that were
+    /// read ahead, which the transaction may not see.
+    fn prefetch_ranges(&self, _reads: RangeReads) -> SqlResult<Vec<StoredRow>> {
+        Ok(Vec::new())
     }
 
     /// Whether this statement has already written `key`. This detects a second UPDATE or ON

@@ -43,5 +43,5 @@ pub use context::NodeActuals;
 pub use counted::Reads;
 pub use environment::Environment;
 pub use execution::{Execution, Outcome, execute_trivial};
-pub use modify::foreign_keys::run_deferred;
+pub use modify::foreign_keys::{run_all_deferred, run_deferred};
 pub use rows::RowCodec;

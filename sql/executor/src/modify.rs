@@ -372,44 +372,36 @@ impl<'a> Modification<'a> {
         let width = update.target.relation.columns.len();
         self.check_constants(update.assignments.iter().map(|assignment| &assignment.1))?;
         let context = self.context;
-        TargetRows::new(&update.input, width, Mode::NoKeyUpdate).for_each(
-            context,
-            |row, key| {
-                // A join can produce a target row more than once. Only the first match updates it.
-                if self.context.env().written_by_statement(&key) {
-                    return Ok(());
-                }
-                let old = row[..width].to_vec();
-                let mut new = old.clone();
-                for (position, expression) in &update.assignments {
-                    assign(&mut new, *position, evaluate(expression, row, &scope)?)?;
-                }
-                if self.changed_by_cte(&key) {
-                    return Ok(());
-                }
-                let destination = writers.of_key(&key)?;
-                let allowed = |new: &[Datum]| {
-                    let checks = &update.policy_checks;
-                    self.check_policies(checks, CheckedRow::Updated, &update.target, new)
-                };
-                let new = writers.update(
-                    &destination,
-                    &key,
-                    (&old, new),
-                    &update.delta_columns,
-                    &allowed,
-                )?;
-                let Some((mut new, key)) = new else { return Ok(()) };
-                self.check_view(&update.view_checks, &update.target, &new)?;
-                self.affected += 1;
-                if let Some(returning) = &update.returning {
-                    new.extend_from_slice(row);
-                    self.add_system_columns(returning, &mut new, &writers, &key)?;
-                    self.emit_returning(update.returning.as_deref(), &new)?;
-                }
-                Ok(())
-            },
-        )?;
+        TargetRows::of_update(update, width).for_each(context, |row, key| {
+            // A join can produce a target row more than once. Only the first match updates it.
+            if self.context.env().written_by_statement(&key) {
+                return Ok(());
+            }
+            let old = row[..width].to_vec();
+            let mut new = old.clone();
+            for (position, expression) in &update.assignments {
+                assign(&mut new, *position, evaluate(expression, row, &scope)?)?;
+            }
+            if self.changed_by_cte(&key) {
+                return Ok(());
+            }
+            let destination = writers.of_key(&key)?;
+            let allowed = |new: &[Datum]| {
+                let checks = &update.policy_checks;
+                self.check_policies(checks, CheckedRow::Updated, &update.target, new)
+            };
+            let new =
+                writers.update(&destination, &key, (&old, new), &update.delta_columns, &allowed)?;
+            let Some((mut new, key)) = new else { return Ok(()) };
+            self.check_view(&update.view_checks, &update.target, &new)?;
+            self.affected += 1;
+            if let Some(returning) = &update.returning {
+                new.extend_from_slice(row);
+                self.add_system_columns(returning, &mut new, &writers, &key)?;
+                self.emit_returning(update.returning.as_deref(), &new)?;
+            }
+            Ok(())
+        })?;
         self.move_behind_ctes(first, own);
         Ok(())
     }

@@ -19,6 +19,7 @@ pub mod paged;
 pub mod parallel_scan;
 pub mod partial_aggregate;
 pub mod pipeline;
+pub mod pushdown;
 pub mod pushed;
 pub mod recursive;
 pub mod row_set;

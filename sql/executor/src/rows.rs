@@ -476,7 +476,11 @@ pub fn entry_prefix_bytes(column: usize, beginning: &[u8]) -> SqlResult<Vec<u8>>
     Ok(bytes)
 }
 
-fn nth_column(mut bytes: &[u8], columns: &[KeyColumn], place: usize) -> SqlResult<Datum> {
+pub(crate) fn nth_column(
+    mut bytes: &[u8],
+    columns: &[KeyColumn],
+    place: usize,
+) -> SqlResult<Datum> {
     let mut value = Datum::Null;
     for column in &columns[..=place] {
         value = key::decode_column(&mut bytes, column)?;

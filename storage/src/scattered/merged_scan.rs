@@ -2,13 +2,18 @@
 //!
 //! The slots are divided into parts, each with its own position in the key range. A row is returned
 //! once every other part has been read up to its key. A part's next page may come from any holder.
+//!
+//! With a program, a page stands for exactly the rows of its slots up to its last examined key. A
+//! page is taken whole or asked for again, so a failover neither repeats nor misses a row.
 
 use std::cmp::Ordering;
 use std::collections::VecDeque;
+use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use protocol::ClusterVersion;
 use protocol::paging::{Page, PageSource, Rows};
+use protocol::pushdown::{EvaluatedPage, Pushdown};
 use protocol::slots::SlotSet;
 use protocol::storage::{Direction, ReadError, ScanRequest, StoredRow};
 
@@ -35,6 +40,12 @@ pub struct MergedScan {
     /// The slots whose next page must be fetched, each with the last key examined, if any.
     unfetched: Vec<(SlotSet, Option<Bytes>)>,
     parts: Vec<Part>,
+    /// The scan's program, until a holder declines it.
+    pushdown: Option<Pushdown>,
+    /// Whether returned rows may stand for rows after them.
+    is_reduced: bool,
+    /// The least number of rows to request. It grows while pages are empty.
+    sparse_rows: u32,
 }
 
 impl Part {
@@ -49,7 +60,8 @@ impl Part {
                 let last = rows.back().filter(|_| more).map(|row| Bytes::copy_from_slice(&row.key));
                 (rows, last)
             }
-            ReplicaResponse::Scanned { rows, last } => {
+            ReplicaResponse::Scanned { rows, last }
+            | ReplicaResponse::Evaluated(EvaluatedPage { rows, last, .. }) => {
                 (Page { more: false, rows }.unpack().map_err(Err)?.rows, last)
             }
             other => return Err(Ok(other)),
@@ -65,11 +77,22 @@ impl Part {
 
 impl MergedScan {
     pub fn new(source: Scattered) -> MergedScan {
-        MergedScan { source, start: None, unfetched: vec![(SlotSet::ALL, None)], parts: Vec::new() }
+        MergedScan {
+            source,
+            start: None,
+            unfetched: vec![(SlotSet::ALL, None)],
+            parts: Vec::new(),
+            pushdown: None,
+            is_reduced: false,
+            sparse_rows: 0,
+        }
     }
 
     /// The requests by which `node` is asked for `scan`. Below cluster version 3, each is for adjacent slots.
     fn requests(&self, node: u32, scan: SlotScan) -> Vec<ReplicaRequest> {
+        if let Some(pushdown) = &self.pushdown {
+            return vec![ReplicaRequest::Evaluate(scan, pushdown.clone())];
+        }
         let version = self.source.replicas.version();
         if node == HERE || version >= ClusterVersion::V3 {
             return vec![ReplicaRequest::Scan(scan)];
@@ -93,6 +116,7 @@ impl MergedScan {
         let start = self.start.get_or_insert_with(|| rest.start.clone());
         let mut candidates = Candidates::new(&source, rest.tau, start);
         let tests = rest.filter.as_ref().map(|filter| filter.column_tests()).unwrap_or_default();
+        let mut is_declined = false;
         while !self.unfetched.is_empty() {
             let (mut asked, mut requests) = (Vec::new(), Vec::new());
             for (slots, last) in &self.unfetched {
@@ -115,6 +139,13 @@ impl MergedScan {
             let responses = source.ask(rest.tau, requests)?;
             self.unfetched.clear();
             for ((node, slots, last), response) in asked.into_iter().zip(responses) {
+                match (&response, &self.pushdown) {
+                    (Ok(ReplicaResponse::Evaluated(page)), Some(pushdown)) => {
+                        pushdown.removed.fetch_add(page.removed, Relaxed);
+                    }
+                    (Ok(ReplicaResponse::Scanned { .. }), _) => is_declined = true,
+                    _ => {}
+                }
                 match response.map_or_else(|error| Err(Err(error)), |found| Part::new(slots, found))
                 {
                     Ok(part) => self.parts.push(part),
@@ -125,6 +156,7 @@ impl MergedScan {
                 }
             }
         }
+        self.pushdown.take_if(|_| is_declined);
         Ok(())
     }
 
@@ -149,22 +181,31 @@ impl MergedScan {
 }
 
 impl PageSource for MergedScan {
-    fn next(&mut self, rest: &ScanRequest, mut rows: u32) -> Result<Rows, ReadError> {
-        loop {
-            self.refill(rest, rows)?;
-            let merged = self.merge(rest.direction);
-            if !merged.is_empty() || self.parts.is_empty() {
-                return Ok(Rows { more: !self.parts.is_empty(), rows: merged });
-            }
+    fn next(&mut self, rest: &ScanRequest, rows: u32) -> Result<Rows, ReadError> {
+        if self.sparse_rows > 0 {
             limits::check();
-            rows = rows.saturating_mul(4).min(SPARSE_ROWS_MAX);
         }
+        let rows = rows.max(self.sparse_rows);
+        self.refill(rest, rows)?;
+        let merged = self.merge(rest.direction);
+        self.sparse_rows =
+            if merged.is_empty() { rows.saturating_mul(4).min(SPARSE_ROWS_MAX) } else { 0 };
+        Ok(Rows { more: !self.parts.is_empty(), rows: merged })
+    }
+
+    fn push_down(&mut self, pushdown: Pushdown) -> bool {
+        if self.start.is_some() || self.source.replicas.version() < ClusterVersion::V3 {
+            return false;
+        }
+        self.is_reduced = pushdown.reduces;
+        self.pushdown = Some(pushdown);
+        true
     }
 
     /// Slots are interleaved, so the local rows are a sample of the range. Without any, it is not split.
     fn cut(&self, rest: &ScanRequest, parts: u32) -> Result<Vec<Bytes>, ReadError> {
         let here = &self.source.here;
-        if here.slots().held().is_empty() {
+        if self.is_reduced || here.slots().held().is_empty() {
             return Ok(Vec::new());
         }
         here.open_scan(rest.clone(), SlotSet::NONE)?.split_keys(
@@ -175,6 +216,6 @@ impl PageSource for MergedScan {
     }
 
     fn duplicate(&self) -> MergedScan {
-        MergedScan::new(self.source.clone())
+        MergedScan { pushdown: self.pushdown.clone(), ..MergedScan::new(self.source.clone()) }
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use protocol::Timestamp;
 use protocol::paging::{PAGE_BYTES, Page};
+use protocol::pushdown::{Evaluator, PageBounds, Pushdown};
 use protocol::slots::SlotSet;
 use protocol::storage::{ColumnTest, ReadError, ReadStorage, ScanCursor, ScanRequest};
 use protocol::threshold::Threshold;
@@ -17,10 +18,23 @@ use crate::storage::Storage;
 /// `EXAMINED_MIN`. A request thus ends soon, even if the range has only rows of other slots.
 const EXAMINED_PER_ROW: Threshold = Threshold::new(16, 1..=4);
 const EXAMINED_MIN: Threshold = Threshold::new(8_192, 1..=16);
+/// The most rows that a program examines for one request.
+const EVALUATED_MAX: Threshold = Threshold::new(1 << 20, 1..=32);
 /// How many rows are read between two checks of the response's size.
 const STEP: usize = 64;
 
+impl SlotScan {
+    fn examined_max(&self) -> usize {
+        (self.rows as usize * EXAMINED_PER_ROW.get()).max(EXAMINED_MIN.get())
+    }
+}
+
 impl Storage {
+    /// Sets the function that runs the programs of scans. Until then, rows are returned as stored.
+    pub fn evaluate_with(&self, evaluator: Evaluator) {
+        self.evaluator.get_or_init(|| evaluator);
+    }
+
     /// Serves another node's request. The watermark must have reached `tau`.
     pub fn find(
         &self,
@@ -56,6 +70,8 @@ impl Storage {
             }
             ReplicaRequest::Filtered { range, tests } => self.page(tau, range, tests),
             ReplicaRequest::Scan(scan) => self.scanned(tau, scan),
+            ReplicaRequest::Evaluate(scan, pushdown) => self.evaluated(tau, scan, &pushdown),
+            ReplicaRequest::Ranges(reads, slots) => self.ranges(tau, reads, slots),
             ReplicaRequest::Changes { keys, before } => {
                 oldest = before;
                 self.changed_keys(&keys, before, tau).map(ReplicaResponse::Changes)
@@ -95,13 +111,35 @@ impl Storage {
     }
 
     fn scanned(&self, tau: Timestamp, scan: SlotScan) -> Result<ReplicaResponse, ReadError> {
-        let examined_max = (scan.rows as usize * EXAMINED_PER_ROW.get()).max(EXAMINED_MIN.get());
+        let examined_max = scan.examined_max();
         let (rows, last) = self.scan_page(tau, scan, examined_max)?;
         Ok(ReplicaResponse::Scanned { rows, last })
     }
 
+    fn evaluated(
+        &self,
+        tau: Timestamp,
+        scan: SlotScan,
+        pushdown: &Pushdown,
+    ) -> Result<ReplicaResponse, ReadError> {
+        let Some(evaluate) = self.evaluator.get() else { return self.scanned(tau, scan) };
+        // A reader that stops early should not wait for a holder that has none of its rows.
+        let examined = pushdown.expected_rows.map_or(EVALUATED_MAX.get(), |_| scan.examined_max());
+        let SlotScan { start, end, direction, slots, rows, .. } = scan.clone();
+        let request = ScanRequest { start, end, tau, direction, filter: None, limit: None };
+        let bounds = PageBounds { slots, rows: (rows as usize).max(1), examined };
+        let page = evaluate(pushdown, &mut self.open_scan(request, slots)?, bounds)?;
+        match page {
+            Some(page) => Ok(ReplicaResponse::Evaluated(page)),
+            None => {
+                metrics::counter!("quorate_replica_declined_programs_total").increment(1);
+                self.scanned(tau, scan)
+            }
+        }
+    }
+
     /// Returns the encoded rows, and the last key examined unless the range has ended.
-    fn scan_page(
+    pub(super) fn scan_page(
         &self,
         tau: Timestamp,
         scan: SlotScan,

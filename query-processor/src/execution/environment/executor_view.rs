@@ -13,7 +13,8 @@ use executor::vector_lists::Lists;
 use planner::plan::Target;
 use protocol::TableId;
 use protocol::key::is_temporary;
-use protocol::storage::ScanCursor;
+use protocol::pushdown::RangeReads;
+use protocol::storage::{ScanCursor, StoredRow};
 use protocol::transaction::{Check, Gap, RowDelta, SchemaUse, Write};
 use types::{Datum, Oid, Row, SqlResult};
 
@@ -55,6 +56,18 @@ impl Environment for StatementEnvironment {
 
     fn reads_remotely(&self) -> bool {
         self.services.storage.is_remote()
+    }
+
+    fn reads_other_nodes(&self) -> bool {
+        self.services.storage.is_scattered()
+    }
+
+    fn prefetch_ranges(&self, reads: RangeReads) -> SqlResult<Vec<StoredRow>> {
+        self.transaction.prefetch_ranges(self.visible(), reads)
+    }
+
+    fn prefetch_rows(&self, keys: Vec<Bytes>) -> SqlResult<()> {
+        self.transaction.prefetch_in(self.visible(), &keys, false)
     }
 
     fn prefetch(&self, keys: Vec<Bytes>) -> SqlResult<()> {

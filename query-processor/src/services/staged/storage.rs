@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use protocol::Timestamp;
 use protocol::journal::BoxFuture;
 use protocol::key::{FIRST_USER_TABLE, table_of};
+use protocol::pushdown::{RangeReads, RangeRows};
 use protocol::storage::{
     ChangeWatch, Changed, Direction, ReadError, ReadStorage, ScanCursor, ScanRequest, SnapshotPin,
     compare_values,
@@ -232,6 +233,19 @@ impl ReadStorage for StagedStorage {
 
     fn is_remote(&self) -> bool {
         self.tables.is_remote()
+    }
+
+    fn is_scattered(&self) -> bool {
+        self.tables.is_scattered()
+    }
+
+    fn read_ranges(&self, reads: &RangeReads, tau: Timestamp) -> Result<RangeRows, ReadError> {
+        let is_affected =
+            |state: &State| reads.ranges.iter().any(|(start, end)| overlaps(state, start, end));
+        match self.published(tau, is_affected)?.is_empty() {
+            true => self.tables.read_ranges(reads, tau),
+            false => Ok(Vec::new()),
+        }
     }
 
     fn oldest_snapshot(&self) -> Option<Timestamp> {

@@ -7,6 +7,7 @@
 //! a concurrent transaction cannot remove the parent.
 
 mod children;
+mod prefetch;
 mod values;
 
 use std::cell::RefCell;
@@ -22,6 +23,7 @@ use types::{Datum, Oid, Row, SqlError, SqlResult, compare, sqlstate};
 use self::children::{find_children, has_children, lock_children};
 use self::values::convert;
 use super::partitions::Writers;
+use super::prefetch::{KEYS, RANGES};
 use super::triggers::{self, Event, TriggerQueue};
 use super::{errors, exclusion, partitions};
 use crate::context::internal;
@@ -168,10 +170,21 @@ impl EventQueue {
 /// Runs all queued actions, checks and AFTER triggers. Afterwards only deferred constraints can be
 /// violated.
 pub fn run_events(env: &dyn Environment, queue: &RefCell<EventQueue>) -> SqlResult<()> {
+    // The number of queued changes whose child rows have been prefetched.
+    let mut prefetched: usize = 0;
     loop {
         env.check_interrupts()?;
+        if prefetched == 0 && queue.borrow().changes.len() > 1 && env.reads_other_nodes() {
+            let changes = &queue.borrow().changes;
+            prefetched = changes.len().min(RANGES.get());
+            let acts = |change: &&ParentChange| {
+                action_of(change).is_ok_and(|action| action != ReferentialAction::NoAction)
+            };
+            prefetch::children(env, changes.iter().take(prefetched).filter(acts))?;
+        }
         let change = queue.borrow_mut().changes.pop_front();
         if let Some(change) = change {
+            prefetched = prefetched.saturating_sub(1);
             run_action(env, queue, change)?;
             continue;
         }
@@ -185,12 +198,25 @@ pub fn run_events(env: &dyn Environment, queue: &RefCell<EventQueue>) -> SqlResu
                 false => triggers::after_statement(env, pending),
             };
         }
-        for (values, check) in parents.into_values().flatten() {
-            let rows = (check.rows, &check.row_key);
-            require_parent(env, &check.child, &check.key, &values.values, rows)?;
+        let mut parents = parents.into_values().flatten().peekable();
+        while parents.peek().is_some() {
+            let batch: Vec<_> = parents.by_ref().take(KEYS.get()).collect();
+            if batch.len() > 1 && env.reads_remotely() {
+                let keys = batch.iter().filter_map(|(values, check)| {
+                    prefetch::parent_key(env, &check.child, &check.key, &values.values)
+                });
+                env.prefetch(keys.collect())?;
+            }
+            for (values, check) in batch {
+                let rows = (check.rows, &check.row_key);
+                require_parent(env, &check.child, &check.key, &values.values, rows)?;
+            }
         }
-        for change in last {
-            run_no_action(env, &change)?;
+        for changes in last.chunks(RANGES.get()) {
+            if changes.len() > 1 && env.reads_other_nodes() {
+                prefetch::children(env, changes.iter())?;
+            }
+            changes.iter().try_for_each(|change| run_no_action(env, change))?;
         }
         for row in rows {
             run_deferred(env, &row)?;
@@ -344,6 +370,17 @@ fn run_no_action(env: &dyn Environment, change: &ParentChange) -> SqlResult<()> 
     Ok(())
 }
 
+/// Runs deferred constraint checks and triggers in order.
+pub fn run_all_deferred(env: &dyn Environment, checks: &[DeferredCheck]) -> SqlResult<()> {
+    for checks in checks.chunks(KEYS.get()) {
+        if checks.len() > 1 && env.reads_remotely() {
+            prefetch::deferred_parents(env, checks)?;
+        }
+        checks.iter().try_for_each(|check| run_deferred(env, check))?;
+    }
+    Ok(())
+}
+
 /// Runs a deferred constraint check or trigger.
 pub fn run_deferred(env: &dyn Environment, check: &DeferredCheck) -> SqlResult<()> {
     let target = env.target(check.child)?;
@@ -406,6 +443,21 @@ fn mark_parent(
     key: &OutgoingKey,
     values: &[Datum],
 ) -> SqlResult<bool> {
+    let Some(values) = &parent_values(env, child, key, values) else { return Ok(false) };
+    if key.parent.is_partitioned() {
+        return mark_in_partition(env, key, values);
+    }
+    mark_in(env, &key.parent, key.parent_index, values)
+}
+
+/// Converts the `values` of a child row to the types of the referenced columns. Returns `None` if no
+/// parent can have them.
+fn parent_values(
+    env: &dyn Environment,
+    child: &Relation,
+    key: &OutgoingKey,
+    values: &[Datum],
+) -> Option<Row> {
     let columns = key.columns.iter().zip(&key.parent.indexes[key.parent_index].columns);
     let converted = columns.zip(values).map(|((own, referenced), value)| {
         let catalog::IndexKey::Column(number) = referenced.key else { return None };
@@ -416,11 +468,7 @@ fn mark_parent(
             key.parent.column_by_number(number)?.type_oid,
         )
     });
-    let Some(values) = &converted.collect::<Option<Row>>() else { return Ok(false) };
-    if key.parent.is_partitioned() {
-        return mark_in_partition(env, key, values);
-    }
-    mark_in(env, &key.parent, key.parent_index, values)
+    converted.collect()
 }
 
 /// Like [`mark_parent`], finds the referenced row and protects it from concurrent removal, but for

@@ -2,10 +2,11 @@
 //! locks.
 
 use bytes::Bytes;
-use planner::plan::{IndexRange, LockWait, Operator, Plan, Scan};
+use planner::plan::{IndexRange, LockWait, Operator, Plan, Scan, Update};
 use planner::walk::has_subplan;
 use types::{Datum, SqlResult};
 
+use super::prefetch;
 use crate::batch::Batch;
 use crate::context::{Context, internal};
 use crate::locking::{self, Locked, Locks, Mode};
@@ -16,11 +17,17 @@ pub(super) struct TargetRows<'a> {
     node: Node,
     key_column: usize,
     mode: Mode,
+    update: Option<&'a Update>,
 }
 
 impl<'a> TargetRows<'a> {
     pub fn new(plan: &'a Plan, key_column: usize, mode: Mode) -> TargetRows<'a> {
-        TargetRows { plan, node: Node::new(plan), key_column, mode }
+        TargetRows { plan, node: Node::new(plan), key_column, mode, update: None }
+    }
+
+    pub fn of_update(update: &'a Update, key_column: usize) -> TargetRows<'a> {
+        let rows = TargetRows::new(&update.input, key_column, Mode::NoKeyUpdate);
+        TargetRows { update: Some(update), ..rows }
     }
 
     /// Calls `change` with each row to update or delete, and with the row's key.
@@ -40,10 +47,13 @@ impl<'a> TargetRows<'a> {
                 && context.statement().ctes.is_empty()
                 && filters_one_table(self.plan)
         });
-        let (mode, mut is_outdated) = (self.mode, false);
+        let (mode, update, mut is_outdated) = (self.mode, self.update, false);
         let mut change_batch = |rows: Batch, keys: Vec<Bytes>| -> SqlResult<()> {
             if let Some(locks) = locks {
                 is_outdated |= locks.lock_rows(&keys, mode, LockWait::Block)? == Locked::Outdated;
+            }
+            if let Some(update) = update.filter(|_| !is_outdated) {
+                prefetch::updated_keys(update, &rows, context)?;
             }
             match is_outdated {
                 true => Ok(()),

@@ -7,6 +7,8 @@
 //! DISTINCT. The statement fails with 53200 only if the aggregate states themselves are too large,
 //! as for a huge `array_agg`.
 
+mod sorted_parts;
+
 use std::sync::Arc;
 
 use hashbrown::HashTable;
@@ -14,9 +16,11 @@ use planner::expression::{Aggregate, Expr};
 use planner::plan::{AggregateNode, Plan};
 use types::{Datum, Row, SqlError, SqlResult};
 
+use self::sorted_parts::SortedParts;
 use super::aggregate_call::AggregateCall;
 use super::partial_aggregate::{PartialGroup, PartialProgram};
-use super::pipeline::Pipeline;
+use super::pipeline::{Pipeline, scan_below};
+use super::pushdown::Reduction;
 use crate::batch::Batch;
 use crate::context::{Context, internal};
 use crate::evaluate::Scope;
@@ -31,6 +35,8 @@ pub struct AggregateState {
     /// Whether the helper threads of a parallel scan below this node may partially aggregate the
     /// rows that they read.
     is_partial: bool,
+    /// Set if the input is sorted, and other nodes may aggregate parts of it.
+    parts: Option<Box<SortedParts>>,
     groups: std::vec::IntoIter<Group>,
     reservation: Option<Reservation>,
     work: Vec<(SpillFile, u32)>,
@@ -403,6 +409,7 @@ impl AggregateState {
         AggregateState {
             input: Input::new(input),
             is_partial: false,
+            parts: None,
             groups: Vec::new().into_iter(),
             reservation: None,
             work: Vec::new(),
@@ -425,6 +432,15 @@ impl AggregateState {
             // use it only if it has no grouping keys.
             self.is_partial = (!node.sorted || node.sets[0].is_empty())
                 && PartialProgram::is_useful(node, context);
+            if context.env().reads_other_nodes() {
+                self.push_down(node, context)?;
+            }
+        }
+        if let Some(mut parts) = self.parts.take() {
+            self.started = true;
+            let batch = self.next_of_parts(&mut parts, node, context);
+            self.parts = Some(parts);
+            return batch;
         }
         if node.sorted && node.sets.len() == 1 && !self.is_partial {
             self.started = true;
@@ -448,6 +464,27 @@ impl AggregateState {
                 return Ok(None);
             }
         }
+    }
+
+    /// Lets the nodes that hold the rows aggregate them, or at least drop those that change nothing.
+    fn push_down(&mut self, node: &AggregateNode, context: &Context) -> SqlResult<()> {
+        let groups =
+            scan_below(&node.input, context).and_then(|_| Reduction::groups(node, context));
+        let has_groups = groups.is_some();
+        let reduction = groups.or_else(|| Reduction::distinct(node, context));
+        let (Some(reduction), Some(scan)) = (reduction, self.input.node.streamed_scan(&node.input))
+        else {
+            return Ok(());
+        };
+        scan.set_reduction(reduction);
+        if has_groups && node.sorted && node.sets.len() == 1 && !node.sets[0].is_empty() {
+            let pipeline = self.input.node.open_pipeline(&node.input, &mut Vec::new(), context)?;
+            let pipeline = pipeline.ok_or_else(|| internal("a reduction has no pipeline"))?;
+            self.parts = Some(Box::new(SortedParts::new(pipeline)));
+        } else {
+            self.is_partial |= has_groups;
+        }
+        Ok(())
     }
 
     fn hash_input(&mut self, node: &AggregateNode, context: &Context) -> SqlResult<()> {

@@ -2,7 +2,9 @@
 //! rows in an index.
 
 use bytes::Bytes;
-use planner::plan::{IndexJoin, JoinKind, Plan};
+use planner::expression::Expr;
+use planner::plan::{EqualTo, IndexJoin, IndexRange, JoinKind, Plan};
+use protocol::pushdown::RangeReads;
 use protocol::storage::{ScanCursor, StoredRow};
 use protocol::threshold::Threshold;
 use types::{Datum, Row, SqlResult};
@@ -12,7 +14,9 @@ use crate::batch::{Batch, BatchReader};
 use crate::context::{Context, internal, read_error};
 use crate::environment::ReadRequest;
 use crate::evaluate::holds;
+use crate::inspect::is_pushable;
 use crate::memory::Reservation;
+use crate::modify::prefetch::{self, RANGES};
 use crate::node::{BATCH_ROWS, BatchSize, Input, Node};
 use crate::ranges::{KeyRange, scan_ranges};
 
@@ -32,6 +36,8 @@ pub struct IndexJoinState {
     /// The unfinished lookup for the last left row of the previous batch. It is set if some of that
     /// row's matches are still unread.
     unfinished: Option<Probe>,
+    /// The number of the next left rows whose ranges have been prefetched.
+    prefetched: usize,
 }
 
 /// The index lookup for one left row.
@@ -71,6 +77,7 @@ impl IndexJoinState {
             done: false,
             size: BatchSize::default(),
             unfinished: None,
+            prefetched: 0,
         }
     }
 
@@ -110,8 +117,19 @@ impl IndexJoinState {
                         self.done = true;
                         break;
                     };
-                    let ranges = scan_ranges(&join.scan, &codec, &row, &scope)?.into_iter();
-                    Probe { row, ranges, cursor: None, read: 0, has_matched: false }
+                    let ranges = scan_ranges(&join.scan, &codec, &row, &scope)?;
+                    if self.prefetched > 0 {
+                        self.prefetched -= 1;
+                    } else if matches!(ranges.first(), Some(KeyRange::Range { .. })) {
+                        self.prefetch(join, &ranges, size - round.lefts.len() - 1, context)?;
+                    }
+                    Probe {
+                        row,
+                        ranges: ranges.into_iter(),
+                        cursor: None,
+                        read: 0,
+                        has_matched: false,
+                    }
                 }
             };
             if probe.read_more(join, &mut round, entries, context)? {
@@ -159,6 +177,46 @@ impl IndexJoinState {
         Ok(output)
     }
 
+    /// If rows are on other nodes, reads the ranges of the current left row together with those of up
+    /// to `rows` further ones.
+    fn prefetch(
+        &mut self,
+        join: &IndexJoin,
+        current: &[KeyRange],
+        rows: usize,
+        context: &Context,
+    ) -> SqlResult<()> {
+        if !context.env().reads_other_nodes() {
+            return Ok(());
+        }
+        // The ranges are computed again when their row is joined.
+        let is_repeatable = |range: &IndexRange| {
+            let is_pure = |value: &Expr| {
+                is_pushable(value)
+                    && (context.statement().routines.is_empty()
+                        || matches!(value, Expr::Column { .. } | Expr::Constant { .. }))
+            };
+            range.values().all(is_pure) && !range.equal.iter().any(|to| matches!(to, EqualTo::Each))
+        };
+        let rows = if join.scan.ranges.iter().all(is_repeatable) { rows } else { 0 };
+        let (codec, mut ranges) = (context.codec(&join.scan.relation)?, current.to_vec());
+        for row in self.left.buffered().take(rows) {
+            if ranges.len() >= RANGES.get() {
+                break;
+            }
+            ranges
+                .extend(scan_ranges(&join.scan, &codec, row, &context.scope()).unwrap_or_default());
+            self.prefetched += 1;
+        }
+        let bounds = |range| match range {
+            KeyRange::Range { start, end } => Some((start, end)),
+            KeyRange::Point(_) => None,
+        };
+        let ranges = ranges.into_iter().filter_map(bounds).take(RANGES.get()).collect();
+        let (direction, limit) = (join.scan.direction, is_any_enough(join).then_some(1));
+        prefetch::ranges(context.env(), RangeReads { ranges, direction, limit }, None).map(drop)
+    }
+
     fn read_points(
         &self,
         points: &[(usize, Bytes)],
@@ -183,6 +241,11 @@ fn needs_one_match(join: &IndexJoin) -> bool {
     matches!(join.kind, JoinKind::Semi | JoinKind::Anti)
 }
 
+/// Whether the first index entry of a left row decides the join.
+fn is_any_enough(join: &IndexJoin) -> bool {
+    needs_one_match(join) && join.scan.filter.is_none() && join.condition.is_none()
+}
+
 impl Probe {
     /// Continues the index lookup for one left row, and adds the entries that it finds to `round`,
     /// the current batch of lookups. Returns `true` if the lookup is complete.
@@ -197,8 +260,7 @@ impl Probe {
         context: &Context,
     ) -> SqlResult<bool> {
         let left = round.lefts.len();
-        let is_any_enough =
-            needs_one_match(join) && join.scan.filter.is_none() && join.condition.is_none();
+        let is_any_enough = is_any_enough(join);
         let mut room = match needs_one_match(join) {
             true if is_any_enough => 1,
             true => self.read.max(FIRST_CANDIDATES.get()).min(MAXIMUM_ROUND_ENTRIES.get()),

@@ -25,6 +25,7 @@ use crate::inspect::{is_pushable, mark_columns};
 use crate::keys::{FastMap, normalize};
 use crate::operators::integer_filter::IntegerComparison;
 use crate::operators::parallel_scan::boxed;
+use crate::operators::pushdown::is_summary;
 use crate::operators::scan::column_of;
 use crate::rows::RowCodec;
 
@@ -162,6 +163,11 @@ impl PushedProgram {
         steps.sort_by_key(|step| step.comparison.is_none());
         let sets = constant_sets(steps.iter().map(|step| &step.condition));
         Some(PushedProgram { steps, columns: scan.columns.clone(), sets, codec: Arc::clone(codec) })
+    }
+
+    /// The conditions, in the order in which they are evaluated.
+    pub fn conditions(&self) -> impl Iterator<Item = &Expr> {
+        self.steps.iter().map(|step| &step.condition)
     }
 }
 
@@ -379,10 +385,13 @@ impl OperandValue<'_> {
 
 impl RowFilter for PushedFilter {
     fn apply(&self, key: &[u8], value: &[u8]) -> Result<Filtered, Box<dyn Error + Send + Sync>> {
-        Ok(match self.holds(key, value).map_err(boxed)? {
-            true => Filtered::Keep,
-            false => Filtered::Drop,
-        })
+        match self.holds(key, value) {
+            Ok(true) => Ok(Filtered::Keep),
+            Ok(false) => Ok(Filtered::Drop),
+            // Another node has already filtered the rows that a summary stands for.
+            Err(_) if is_summary(value) => Ok(Filtered::Keep),
+            Err(error) => Err(boxed(error)),
+        }
     }
 
     fn column_tests(&self) -> Vec<ColumnTest> {

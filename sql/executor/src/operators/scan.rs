@@ -7,6 +7,8 @@
 //!   index-only;
 //! - the candidate rows of a bitmap ([`super::bitmap`]).
 
+mod remote;
+
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -19,6 +21,7 @@ use protocol::storage::{RowFilter, ScanCursor, StoredRow};
 use protocol::threshold::Threshold;
 use types::{Datum, Row, SqlError, SqlResult, sqlstate};
 
+use self::remote::RemoteScan;
 use crate::batch::Batch;
 use crate::context::{Context, internal, read_error};
 use crate::environment::ReadRequest;
@@ -29,6 +32,7 @@ use crate::operators::bitmap::bitmap_ranges;
 use crate::operators::key_filter::KeyFilter;
 use crate::operators::parallel_scan::{ParallelScan, PartBatch, RowReader};
 use crate::operators::partial_aggregate::{PartialGroup, PartialProgram};
+use crate::operators::pushdown::Reduction;
 use crate::operators::pushed::{PushedFilter, PushedProgram};
 use crate::operators::top_bound::TopBound;
 use crate::operators::vector_search::Search;
@@ -59,6 +63,9 @@ pub struct ScanState {
     key_filters: Vec<KeyFilter>,
     partial: Option<Arc<PartialProgram>>,
     top_bound: Option<Arc<TopBound>>,
+    reduction: Option<Box<Reduction>>,
+    /// Set if rows are on other nodes.
+    remote: Option<Box<RemoteScan>>,
     groups: Vec<PartialGroup>,
     /// The number of input rows that were aggregated into `groups`.
     grouped: usize,
@@ -91,6 +98,8 @@ impl ScanState {
         self.key_filters.clear();
         self.partial = None;
         self.top_bound = None;
+        self.reduction = None;
+        self.remote = None;
         self.groups.clear();
         self.held = None;
         self.search = None;
@@ -114,6 +123,13 @@ impl ScanState {
     pub fn set_top_bound(&mut self, bound: &Arc<TopBound>) {
         if !self.started {
             self.top_bound = Some(Arc::clone(bound));
+        }
+    }
+
+    /// Lets the nodes that hold the rows do a part of the work of the operators above this scan.
+    pub(crate) fn set_reduction(&mut self, reduction: Reduction) {
+        if !self.started {
+            self.reduction = Some(Box::new(reduction));
         }
     }
 
@@ -172,6 +188,13 @@ impl ScanState {
                     scan_ranges(scan, &prepared.reader.codec, &[], &context.scope())?.into();
             }
         }
+        let has_range = self.ranges.iter().any(|range| matches!(range, KeyRange::Range { .. }));
+        if has_range && context.env().reads_other_nodes() {
+            let limit = scan.limit.and_then(|limit| usize::try_from(limit).ok());
+            let reduction = self.reduction.take().map(|reduction| *reduction);
+            let expected = expected.min(limit.unwrap_or(usize::MAX));
+            self.remote = Some(Box::new(RemoteScan::new(reduction, expected)));
+        }
         Ok(())
     }
 
@@ -188,7 +211,8 @@ impl ScanState {
             // tables of its joins.
             prepared.reader.partial = None;
         }
-        let rows = std::mem::take(&mut self.unreported_rows);
+        let unseen = self.remote.as_mut().map_or(0, |remote| remote.take_unseen(context));
+        let rows = std::mem::take(&mut self.unreported_rows) + unseen;
         if (begins || rows > 0)
             && let Some(prepared) = &self.prepared
         {
@@ -231,7 +255,19 @@ impl ScanState {
                 self.is_beyond_lists = true;
                 self.ranges = VecDeque::from([whole(&reader.codec, PRIMARY_INDEX)]);
             }
-            if let Some(parallel) = &mut self.parallel {
+            if let Some(remote) = &mut self.remote
+                && let Some(part) = remote.pending.pop_front()
+            {
+                match part? {
+                    PartBatch::Rows(rows) => batch = rows,
+                    PartBatch::Groups(groups, _) => {
+                        self.groups.extend(groups);
+                        if !matches!(remote.pending.front(), Some(Ok(_))) {
+                            return Ok(Some(batch));
+                        }
+                    }
+                }
+            } else if let Some(parallel) = &mut self.parallel {
                 let next = parallel.next(context)?;
                 self.unreported_rows += parallel.take_looked_at();
                 match next {
@@ -287,6 +323,14 @@ impl ScanState {
         let Some(mut cursor) = self.cursor.take() else {
             return Ok(());
         };
+        if let (Some(remote), Some(prepared)) = (&mut self.remote, &self.prepared)
+            && remote.is_reduced
+        {
+            let (more, rows) = remote.read(&mut *cursor, scan, (prepared, from_rows), context);
+            self.unreported_rows += rows;
+            self.cursor = more.then_some(cursor);
+            return Ok(());
+        }
         let wanted = self.batch_rows;
         self.batch_rows = (wanted * 2).min(BATCH_ROWS.get());
         if !from_rows {
@@ -346,6 +390,9 @@ impl ScanState {
         from_rows: bool,
         context: &Context,
     ) -> SqlResult<()> {
+        if let (Some(remote), Some(prepared)) = (&mut self.remote, &self.prepared) {
+            remote.prefetch(&self.ranges, scan, prepared, context)?;
+        }
         let Some(KeyRange::Range { start, end }) = self.ranges.pop_front() else {
             return Ok(());
         };
@@ -361,7 +408,10 @@ impl ScanState {
         };
         let request = ReadRequest { start, end, direction: scan.direction, filter, limit };
         self.looked_at = request.limit.is_none().then_some(0);
-        self.cursor = Some(context.scan(request)?);
+        let cursor = self.cursor.insert(context.scan(request)?);
+        if let (Some(remote), Some(prepared)) = (&mut self.remote, &self.prepared) {
+            remote.push_down(&mut **cursor, scan, (prepared, from_rows), context);
+        }
         Ok(())
     }
 }

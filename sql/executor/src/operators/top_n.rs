@@ -14,6 +14,7 @@ use protocol::threshold::Threshold;
 use types::{Row, SqlResult};
 
 use super::limit::row_count;
+use super::pushdown::Reduction;
 use super::sort::{Keyed, RowMerge, merge_runs, write_run};
 use super::top_bound::TopBound;
 use crate::batch::Batch;
@@ -152,6 +153,13 @@ impl TopNState {
         let (mut read, mut last_group): (usize, Option<Row>) = (0, None);
         if presorted > 0 {
             self.input.expect_rows(input, count.saturating_add(1));
+        }
+        if presorted == 0
+            && context.env().reads_other_nodes()
+            && let Some(reduction) = Reduction::top(input, keys, (count, with_ties), context)
+            && let Some(scan) = self.input.streamed_scan(input)
+        {
+            scan.set_reduction(reduction);
         }
         let bound = match presorted {
             0 => self.push_bound(input, keys, with_ties),

@@ -140,27 +140,45 @@ pub(super) fn find_children(
 ) -> SqlResult<Children> {
     let (child, columns) = (&change.key.child, &change.key.child_columns[..]);
     let codec = RowCodec::cached(child)?;
-    let mut wanted = Vec::with_capacity(change.old.len());
-    let pairs = columns.iter().zip(&change.key.columns);
-    let types: Vec<(Oid, Oid)> = pairs
-        .map(|(own, referenced)| {
-            (child.columns[*own].type_oid, change.parent.columns[*referenced].type_oid)
-        })
-        .collect();
-    let searchable =
-        types.iter().take_while(|(own, referenced)| is_one_to_one(env, *own, *referenced));
-    for (value, (own, referenced)) in change.old.iter().zip(searchable) {
-        match convert(env, value, *referenced, *own) {
-            Some(value) => wanted.push(value),
-            None => return Ok(Vec::new()),
-        }
-    }
+    let types = column_types(change);
+    let Some(wanted) = wanted_values(env, change, &types) else { return Ok(Vec::new()) };
     let search = Search { codec: &codec, index: change.key.child_index, columns, wanted: &wanted };
     search.run(env, limit, |row, _| {
         Ok(columns.iter().zip(&change.old).zip(&types).all(|((column, old), (own, referenced))| {
             references(env, (&row[*column], *own), (old, *referenced))
         }))
     })
+}
+
+/// The types of each referencing column and of the column that it references.
+fn column_types(change: &ParentChange) -> Vec<(Oid, Oid)> {
+    let pairs = change.key.child_columns.iter().zip(&change.key.columns);
+    let types = |(own, referenced): (&usize, &usize)| {
+        (change.key.child.columns[*own].type_oid, change.parent.columns[*referenced].type_oid)
+    };
+    pairs.map(types).collect()
+}
+
+/// The values by which the children can be searched; `None` if no row can have them.
+fn wanted_values(
+    env: &dyn Environment,
+    change: &ParentChange,
+    types: &[(Oid, Oid)],
+) -> Option<Row> {
+    let searchable =
+        types.iter().take_while(|(own, referenced)| is_one_to_one(env, *own, *referenced));
+    let pairs = change.old.iter().zip(searchable);
+    pairs.map(|(value, (own, referenced))| convert(env, value, *referenced, *own)).collect()
+}
+
+/// The index range that [`find_children`] scans, if it uses an index.
+pub(super) fn index_range(env: &dyn Environment, change: &ParentChange) -> Option<(Bytes, Bytes)> {
+    let (index, columns) = (Some(change.key.child_index?), &change.key.child_columns[..]);
+    let codec = RowCodec::cached(&change.key.child).ok()?;
+    let wanted = wanted_values(env, change, &column_types(change))?;
+    let search = Search { codec: &codec, index, columns, wanted: &wanted };
+    let KeyRange::Range { start, end } = search.range().ok()?.0 else { return None };
+    Some((start, end))
 }
 
 impl Search<'_> {

@@ -1,0 +1,50 @@
+//! Runs the programs of scans on this node's rows, within limits of time and memory.
+//!
+//! A page has the memory budget of a statement. If it exceeds a limit or panics, the program is
+//! declined, and the reading node does the work under the limits of its own session.
+
+use std::error::Error;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use limits::{Account, Exceeded, Supervisor, ThreadKind};
+use protocol::pushdown::{EvaluatedPage, PageBounds, Pushdown};
+use protocol::storage::{ReadError, ScanCursor};
+
+/// After this long, a page ends with the current row. The reading node checks for cancellation
+/// between pages.
+const PAGE_TIME: Duration = Duration::from_millis(250);
+/// After this long, the current row is interrupted. This is before the reading node asks another
+/// holder.
+const TIME_MAX: Duration = Duration::from_millis(1_500);
+
+struct Deadline(Instant);
+
+impl Supervisor for Deadline {
+    fn poll(&self) -> Result<(), Box<dyn Error + Send + Sync>> {
+        if self.0.elapsed() < TIME_MAX { Ok(()) } else { Err("the page takes too long".into()) }
+    }
+
+    /// The thread serves nothing else.
+    fn unblock_thread(&self) {}
+}
+
+/// The [`protocol::pushdown::Evaluator`] of a node.
+pub fn evaluate(
+    pushdown: &Pushdown,
+    cursor: &mut dyn ScanCursor,
+    bounds: PageBounds,
+) -> Result<Option<EvaluatedPage>, ReadError> {
+    let begun = Instant::now();
+    let is_late = || begun.elapsed() >= PAGE_TIME;
+    let page = || {
+        Ok::<_, Exceeded>(executor::operators::pushdown::serve(pushdown, cursor, bounds, &is_late))
+    };
+    let account = Account::new(Arc::new(Deadline(begun)));
+    let limited = || account.enter(ThreadKind::Dedicated, || limits::catch(page));
+    match catch_unwind(AssertUnwindSafe(limited)) {
+        Ok(Ok(page)) => page,
+        Ok(Err(_)) | Err(_) => Ok(None),
+    }
+}

@@ -1,0 +1,63 @@
+//! Reads the rows that a batch of foreign key checks will need, if they are on other nodes.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use catalog::Relation;
+use planner::plan::OutgoingKey;
+use protocol::pushdown::RangeReads;
+use protocol::storage::Direction;
+use types::{Datum, SqlResult};
+
+use super::children::index_range;
+use super::{ParentChange, parent_values};
+use crate::environment::{DeferredCheck, Environment};
+use crate::modify::prefetch;
+use crate::rows::RowCodec;
+
+/// The key that proves that the parent of a child row with these `values` exists.
+pub(super) fn parent_key(
+    env: &dyn Environment,
+    child: &Relation,
+    key: &OutgoingKey,
+    values: &[Datum],
+) -> Option<Bytes> {
+    let values = parent_values(env, child, key, values).filter(|_| !key.parent.is_partitioned())?;
+    RowCodec::cached(&key.parent).ok()?.unique_key(key.parent_index, &values).ok()
+}
+
+pub(super) fn deferred_parents(env: &dyn Environment, checks: &[DeferredCheck]) -> SqlResult<()> {
+    let key_of = |check: &DeferredCheck| {
+        let target = env.target(check.child).ok().filter(|_| check.trigger.is_none())?;
+        let key = target.outgoing.iter().find(|key| key.constraint.oid == check.constraint)?;
+        parent_key(env, &target.relation, key, &check.values)
+    };
+    let mut keys: Vec<Bytes> = checks.iter().filter_map(key_of).collect();
+    keys.sort_unstable();
+    keys.dedup();
+    env.prefetch(keys)
+}
+
+/// Reads the child rows of changed parents, for the foreign keys that have an index.
+pub(super) fn children<'a>(
+    env: &dyn Environment,
+    changes: impl Iterator<Item = &'a ParentChange>,
+) -> SqlResult<()> {
+    let mut searches: Vec<(&ParentChange, Vec<(Bytes, Bytes)>)> = Vec::new();
+    for change in changes {
+        let Some(range) = index_range(env, change) else { continue };
+        match searches.iter_mut().find(|(known, _)| Arc::ptr_eq(&known.key, &change.key)) {
+            Some((_, ranges)) => ranges.push(range),
+            None => searches.push((change, vec![range])),
+        }
+    }
+    let mut keys = Vec::new();
+    for (change, ranges) in searches {
+        let codec = RowCodec::cached(&change.key.child)?;
+        let index = change.key.child_index.map(|index| codec.index(index)).transpose()?;
+        let entries_of = index.filter(|index| !index.primary).map(|_| &*codec);
+        let reads = RangeReads { ranges, direction: Direction::Ascending, limit: None };
+        keys.extend(prefetch::ranges(env, reads, entries_of)?);
+    }
+    env.prefetch(keys)
+}

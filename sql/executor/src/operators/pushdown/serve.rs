@@ -1,0 +1,281 @@
+//! Runs a program on a holder, for one page of a scan.
+
+use std::collections::HashSet;
+
+use bytes::{Bytes, BytesMut};
+use encoding::{KeyColumn, RowView, encode_row, read_datum};
+use planner::expression::Expr;
+use protocol::key::PREFIX_BYTES;
+use protocol::paging::{PAGE_BYTES, Page};
+use protocol::pushdown::{EvaluatedPage, PageBounds, Pushdown};
+use protocol::slots::{SlotSet, slot_of};
+use protocol::storage::{ReadError, ScanCursor};
+use protocol::threshold::Threshold;
+use types::{Datum, Oid, Row, SqlResult};
+
+use super::expression::Portable;
+use super::program::{Program, Source, Stage};
+use super::reducers::{Input, Place, Reducer};
+use super::session::HolderSession;
+use crate::context::internal;
+use crate::evaluate::array_sets::ArraySets;
+use crate::evaluate::{Scope, constant_sets, evaluate, is_true};
+use crate::inspect::{expression_type, mark_columns};
+use crate::keys::normalize;
+use crate::rows::{nth_column, split_entry};
+
+/// A page ends when its groups or selected rows take this much memory.
+const REDUCED_BYTES: Threshold = Threshold::new(8 << 20, 256..=4_096);
+/// How many rows are read between two checks of the time.
+const STEP_ROWS: usize = 16;
+
+/// The columns of a scan, and how to read them from stored rows or index entries.
+struct Columns {
+    sources: Vec<Source>,
+    missing: Row,
+    keys: [Vec<KeyColumn>; 2],
+    /// If rows are trimmed, the types of a returned row's columns.
+    trimmed: Option<Vec<Oid>>,
+}
+
+enum Step {
+    Filter(Expr),
+    Project(Vec<Expr>),
+}
+
+/// A [`Program`] whose functions have been looked up.
+struct Resolved {
+    columns: Columns,
+    conditions: Vec<Expr>,
+    /// Whether the conditions read each column.
+    is_tested: Vec<bool>,
+    steps: Vec<Step>,
+    values: Vec<Expr>,
+    /// The types of the first `values`, which are compared.
+    key_types: Vec<Oid>,
+}
+
+/// What becomes of a row.
+enum Verdict {
+    /// It fails the scan's filter.
+    Removed,
+    /// It fails the filter of this stage of the reduction.
+    Dropped(usize),
+    Passed,
+}
+
+/// Buffers for the row that is being evaluated.
+#[derive(Default)]
+struct Buffers {
+    row: Row,
+    values: Row,
+}
+
+impl Columns {
+    fn read(&self, column: usize, key: &[u8], value: &[u8]) -> SqlResult<Datum> {
+        match self.sources[column] {
+            Source::Attribute { position, type_oid, .. } => match RowView::new(value)? {
+                view if view.has(position) => Ok(view.get(position, type_oid)?),
+                _ => Ok(self.missing[column].clone()),
+            },
+            Source::RowKey => Ok(Datum::Bytea(key.into())),
+            Source::IndexKey(position) => {
+                nth_column(key.get(PREFIX_BYTES..).unwrap_or_default(), &self.keys[0], position)
+            }
+            Source::PrimaryKey(position) => {
+                nth_column(split_entry(value)?.0, &self.keys[1], position)
+            }
+            Source::Included { position, type_oid } => {
+                Ok(RowView::new(split_entry(value)?.1)?.get(position, type_oid)?)
+            }
+            Source::Unavailable => Err(internal("only the reading node has this column")),
+        }
+    }
+
+    /// Encodes the scan's `row` as a stored row whose other columns are NULL. Returns `None` if the
+    /// stored row is to be returned.
+    fn trim(&self, row: &[Datum]) -> Option<Vec<u8>> {
+        let types = self.trimmed.as_ref()?;
+        let (mut values, mut bytes) = (vec![Datum::Null; types.len()], Vec::new());
+        for (source, value) in self.sources.iter().zip(row) {
+            if let Source::Attribute { position, .. } = source {
+                values[*position] = value.clone();
+            }
+        }
+        encode_row(&values, types, &mut bytes).ok().map(|()| bytes)
+    }
+}
+
+impl Resolved {
+    fn new(program: Program) -> Option<(Resolved, Option<Reducer>)> {
+        let (mut missing, mut types) = (vec![Datum::Null; program.columns.len()], Vec::new());
+        for (source, value) in program.columns.iter().zip(&mut missing) {
+            if let Source::Attribute { position, type_oid, missing } = source {
+                *value = read_datum(&mut missing.as_slice()).ok()?;
+                types.resize(types.len().max(position + 1), 0);
+                types[*position] = *type_oid;
+            }
+        }
+        let conditions = Portable::resolve_all(&program.conditions)?;
+        let mut is_tested = vec![false; program.columns.len()];
+        conditions.iter().for_each(|condition| mark_columns(condition, &mut is_tested));
+        let (keys, trimmed) = (program.key_columns(), program.trims.then_some(types));
+        let columns = Columns { sources: program.columns, missing, keys, trimmed };
+        let (steps, values, key_types) = Default::default();
+        let mut resolved = Resolved { columns, conditions, is_tested, steps, values, key_types };
+        let Some(reduction) = program.reduction else { return Some((resolved, None)) };
+        for stage in &reduction.stages {
+            resolved.steps.push(match stage {
+                Stage::Filter(condition) => Step::Filter(condition.resolve()?),
+                Stage::Project(values) => Step::Project(Portable::resolve_all(values)?),
+            });
+        }
+        resolved.values = Portable::resolve_all(&reduction.values)?;
+        let keys = resolved.values.iter().take(reduction.keys);
+        resolved.key_types = keys.map(|key| expression_type(key).oid).collect();
+        Some((resolved, Some(Reducer::new(reduction)?)))
+    }
+
+    fn expressions(&self) -> impl Iterator<Item = &Expr> {
+        let steps = self.steps.iter().flat_map(|step| match step {
+            Step::Filter(condition) => std::slice::from_ref(condition),
+            Step::Project(values) => values.as_slice(),
+        });
+        self.conditions.iter().chain(steps).chain(&self.values)
+    }
+
+    fn evaluate(
+        &self,
+        (key, value): (&[u8], &[u8]),
+        Buffers { row, values }: &mut Buffers,
+        scope: &Scope<'_>,
+    ) -> SqlResult<Verdict> {
+        row.resize(self.is_tested.len(), Datum::Null);
+        for column in (0..row.len()).filter(|column| self.is_tested[*column]) {
+            row[column] = self.columns.read(column, key, value)?;
+        }
+        for condition in &self.conditions {
+            if !is_true(condition, row, scope)? {
+                return Ok(Verdict::Removed);
+            }
+        }
+        if self.columns.trimmed.is_none() && self.steps.is_empty() && self.values.is_empty() {
+            return Ok(Verdict::Passed);
+        }
+        for column in (0..row.len()).filter(|column| !self.is_tested[*column]) {
+            row[column] = self.columns.read(column, key, value)?;
+        }
+        let mut projected: Option<Row> = None;
+        for (number, step) in self.steps.iter().enumerate() {
+            let input = projected.as_deref().unwrap_or(row);
+            match step {
+                Step::Filter(condition) if is_true(condition, input, scope)? => {}
+                Step::Filter(_) => return Ok(Verdict::Dropped(number)),
+                Step::Project(outputs) => {
+                    let outputs = outputs.iter().map(|output| evaluate(output, input, scope));
+                    projected = Some(outputs.collect::<SqlResult<_>>()?);
+                }
+            }
+        }
+        values.clear();
+        for (number, expression) in self.values.iter().enumerate() {
+            let value = evaluate(expression, projected.as_deref().unwrap_or(row), scope)?;
+            values.push(match self.key_types.get(number) {
+                Some(type_oid) => normalize(value, *type_oid),
+                None => value,
+            });
+        }
+        Ok(Verdict::Passed)
+    }
+}
+
+/// The page that is being built.
+struct Builder<'a> {
+    program: &'a Resolved,
+    scope: Scope<'a>,
+    buffers: Buffers,
+    reducer: Option<Reducer>,
+    page: BytesMut,
+    rows: usize,
+    removed: u64,
+}
+
+impl Builder<'_> {
+    /// `number` grows with each row. Returns `None` if the page must be declined.
+    fn add(&mut self, number: usize, key: &[u8], value: &[u8]) -> Option<()> {
+        let verdict = self.program.evaluate((key, value), &mut self.buffers, &self.scope);
+        let place = || Place { number, key: key.to_vec() };
+        let trimmed = || self.program.columns.trim(&self.buffers.row);
+        match (verdict, &mut self.reducer) {
+            (Ok(Verdict::Removed), _) => self.removed += 1,
+            (Ok(Verdict::Dropped(stage)), Some(reducer)) => reducer.absorb(stage, place),
+            (Ok(Verdict::Passed), Some(reducer)) => {
+                let value = || trimmed().unwrap_or_else(|| value.to_vec());
+                let row = Input { place: &place, value: &value };
+                reducer.add(&self.buffers.values, row, self.scope.session)?;
+            }
+            (Err(_), Some(reducer)) => reducer.keep(place(), value.to_vec()),
+            (verdict, None) => {
+                let trimmed = verdict.ok().and_then(|_| trimmed());
+                Page::encode_row(key, trimmed.as_deref().unwrap_or(value), &mut self.page);
+                self.rows += 1;
+            }
+        }
+        Some(())
+    }
+
+    fn is_full(&self, bounds: &PageBounds) -> bool {
+        match &self.reducer {
+            Some(reducer) => reducer.size_bytes() >= REDUCED_BYTES.get(),
+            None => self.rows >= bounds.rows || self.page.len() >= PAGE_BYTES.get(),
+        }
+    }
+}
+
+/// Runs a program on the first rows of `cursor`. The page also ends once `is_late` says so. Returns
+/// `None` if this node cannot run the program.
+pub fn serve(
+    pushdown: &Pushdown,
+    cursor: &mut dyn ScanCursor,
+    bounds: PageBounds,
+    is_late: &dyn Fn() -> bool,
+) -> Result<Option<EvaluatedPage>, ReadError> {
+    let resolved = Program::decode(&pushdown.program).and_then(|mut program| {
+        program.reduction.take_if(|_| !pushdown.reduces);
+        Resolved::new(program)
+    });
+    let Some((program, reducer)) = resolved else { return Ok(None) };
+    let (session, arrays) = (HolderSession::default(), ArraySets::default());
+    let sets = constant_sets(program.expressions());
+    let scope = Scope::detached(&session, &[], &[]).with_sets(&sets, &arrays);
+    let (buffers, page) = Default::default();
+    let mut builder =
+        Builder { program: &program, scope, buffers, reducer, page, rows: 0, removed: 0 };
+    let skipped: HashSet<&[u8]> = pushdown.skipped.iter().map(|key| &key[..]).collect();
+    let is_wanted = |key: &[u8]| {
+        (bounds.slots == SlotSet::ALL || bounds.slots.contains(slot_of(key).unwrap_or(0)))
+            && (skipped.is_empty() || !skipped.contains(key))
+    };
+    let (mut last, mut examined, mut is_declined, mut more) = (None, 0, false, true);
+    while more && last.is_none() {
+        let mut ends = examined > 0 && is_late();
+        let visited = cursor.visit(STEP_ROWS, &mut |key, value| {
+            if last.is_none() {
+                examined += 1;
+                if is_wanted(key) {
+                    is_declined = builder.add(examined, key, value).is_none();
+                    is_declined |= session.was_consulted();
+                    ends |= is_declined || builder.is_full(&bounds);
+                }
+                last = (ends || examined >= bounds.examined).then(|| Bytes::copy_from_slice(key));
+            }
+            Ok(())
+        })?;
+        more = visited.more;
+    }
+    let Builder { reducer, mut page, removed, .. } = builder;
+    if is_declined || reducer.is_some_and(|reducer| reducer.finish(&mut page).is_none()) {
+        return Ok(None);
+    }
+    Ok(Some(EvaluatedPage { rows: page.freeze(), last, removed }))
+}
