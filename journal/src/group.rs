@@ -17,7 +17,7 @@
 mod commit_updates;
 pub mod early_commit;
 pub(crate) mod fast_failover;
-mod feed;
+pub(crate) mod feed;
 mod heartbeats;
 pub(crate) mod lost_voters;
 pub mod network;

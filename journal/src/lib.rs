@@ -15,6 +15,7 @@
 //!   [`protocol::journal::Journal`] of one group, which `handle` implements.
 //! - [`log`] is the WAL: its format, group commit and crash recovery.
 //! - [`group`] runs openraft on the WAL: log storage, state machine and RPCs.
+//! - [`following`] serves a node that is outside a group and receives its entries by stream.
 //! - [`membership`] changes voters and learners, and [`recovery`] rewrites the log after a quorum
 //!   is lost.
 //!
@@ -23,6 +24,7 @@
 //! the effect of each failure.
 
 pub mod error;
+pub mod following;
 pub mod group;
 mod handle;
 pub mod log;
@@ -46,4 +48,5 @@ pub use group::wire::{JournalService, WireTransport};
 pub use log::{DiskLatency, LogProgress};
 pub use membership::{GroupStatus, Member, MembershipError, Remainder};
 pub use node::{JournalConfig, Node};
+pub use reader::{Entries, ReadError, RemoteJournals};
 pub use transfer::{LeaderState, TransferGuard};

@@ -13,6 +13,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 use protocol::JournalId;
 
+use crate::following::View;
 use crate::group::types::JournalTypes;
 use crate::node::{Node, RunningGroup};
 
@@ -197,7 +198,9 @@ impl Node {
         journal: JournalId,
         lost: &BTreeSet<u64>,
     ) -> Result<(), MembershipError> {
-        if let Some(half) = self.lost_half(journal, lost)? {
+        // The local configuration of a node outside the group is outdated, and a stand-in could
+        // elect the node under it.
+        if let Some(half) = self.lost_half(journal, lost)?.filter(|_| !self.is_following(journal)) {
             self.group(journal)?.lost_voters.declare(half);
         }
         Ok(())
@@ -230,9 +233,15 @@ impl Node {
         lost: &BTreeSet<u64>,
     ) -> Result<Option<BTreeSet<u64>>, MembershipError> {
         let group = self.group(journal)?;
-        let membership = group.raft.server_metrics().borrow_watched().membership_config.clone();
         let refuse = |reason: String| Err(MembershipError::Refused { reason });
-        let mut affected = membership.membership().get_joint_config().clone();
+        let mut affected = group.followed(View::voter_sets).unwrap_or_else(|| {
+            let metrics = group.raft.server_metrics();
+            let metrics = metrics.borrow_watched();
+            metrics.membership_config.membership().get_joint_config().clone()
+        });
+        if !lost.is_empty() && affected.iter().all(BTreeSet::is_empty) {
+            return refuse(format!("no voter of journal {journal} has contacted this node"));
+        }
         affected.retain(|voters| !voters.is_disjoint(lost));
         for voters in &affected {
             let (lost_voters, all) = (voters & lost, voters.len());
@@ -281,9 +290,14 @@ impl Node {
         purged.max(last).map(|id| id.index).max(snapshot.map(|id| id.index))
     }
 
-    /// The journal's leader, voters and learners, and their lag.
+    /// The journal's leader, voters and learners, and their lag. A node that follows the journal by
+    /// stream is not among them.
     pub fn status(&self, journal: JournalId) -> Result<GroupStatus, MembershipError> {
-        let RunningGroup { raft, lost_voters, .. } = self.group(journal)?;
+        let group = self.group(journal)?;
+        if let Some(status) = group.followed(View::status) {
+            return Ok(status);
+        }
+        let RunningGroup { raft, lost_voters, .. } = group;
         let metrics = raft.metrics();
         let metrics = metrics.borrow_watched();
         let membership = metrics.membership_config.membership();

@@ -6,8 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
@@ -19,8 +19,10 @@ use runtime::files::Files;
 use tokio::sync::watch;
 
 use crate::error::{LogFailure, OpenError};
+use crate::following::View;
 use crate::group::early_commit::{self, EarlyCommit};
 use crate::group::fast_failover::{self, Candidacy};
+use crate::group::feed::Feed;
 use crate::group::lost_voters::LostVoters;
 use crate::group::network::{GroupNetwork, InProcessTransport, Receiver, Transport};
 use crate::group::state_machine::{StateMachine, StateMachineShared};
@@ -28,6 +30,7 @@ use crate::group::storage::GroupLog;
 use crate::group::types::JournalTypes;
 use crate::handle::{JournalHandle, Limits, Submitter};
 use crate::log::{DiskLatency, Log, LogConfig, LogProgress};
+use crate::reader::RemoteJournals;
 use crate::transfer::Transfers;
 
 pub(crate) type RaftGroup = Raft<JournalTypes, StateMachine>;
@@ -103,6 +106,9 @@ pub(crate) struct RunningGroup {
     pub raft: RaftGroup,
     pub lost_voters: LostVoters,
     pub machine: Arc<StateMachineShared>,
+    pub feed: Arc<Feed>,
+    /// What the members have announced; `None` if this process was never outside the group.
+    pub view: Mutex<Option<View>>,
     handle: Arc<JournalHandle>,
     may_campaign: Arc<AtomicBool>,
 }
@@ -112,6 +118,9 @@ pub struct Node {
     pub(crate) log: Log,
     pub(crate) running: HashMap<JournalId, RunningGroup>,
     pub(crate) transfers: Transfers,
+    pub(crate) remote: OnceLock<Arc<dyn RemoteJournals>>,
+    /// Changes with the leader, term or effective configuration of any group.
+    pub(crate) changes: watch::Sender<()>,
     receiver: Receiver,
     closing: watch::Sender<bool>,
 }
@@ -155,6 +164,8 @@ impl Node {
             log,
             running: HashMap::new(),
             transfers: Transfers::default(),
+            remote: OnceLock::new(),
+            changes: watch::Sender::new(()),
             receiver,
             closing,
         };
@@ -187,7 +198,7 @@ impl Node {
             return Err(OpenError::Trimmed { journal: journal.0, asked, trimmed });
         }
         machine.replay().await.map_err(|error| consensus(error.to_string()))?;
-        let shared = machine.shared.clone();
+        let (shared, feed) = (machine.shared.clone(), machine.feed.clone());
         let is_new =
             self.log.bounds(journal.0) == (None, None) && self.log.vote(journal.0).is_none();
         if is_new && config.voters.contains(&config.node) {
@@ -217,6 +228,7 @@ impl Node {
             config.node,
             self.log.clone(),
             self.closing.subscribe(),
+            self.changes.clone(),
         ));
         let heartbeat = Duration::from_millis(config.heartbeat_ms);
         let may_campaign = Arc::new(AtomicBool::new(true));
@@ -244,6 +256,8 @@ impl Node {
             raft,
             lost_voters,
             machine: shared,
+            feed,
+            view: Mutex::default(),
             handle: Arc::new(handle),
             may_campaign,
         };
@@ -276,20 +290,28 @@ impl Node {
 
     /// Returns the position to which each journal must be trimmed so that the WAL shrinks to
     /// `bytes`, plus at most a few segments. The result is empty if the WAL is already within that
-    /// size.
+    /// size. For a journal that this node follows by stream, the WAL of its leader counts too.
     pub fn positions_to_keep(&self, bytes: u64) -> BTreeMap<JournalId, Position> {
-        let Some(segment) = self.log.oldest_segment_within(bytes) else { return BTreeMap::new() };
+        let sizes = self.log.segment_sizes();
+        let segment = sizes.iter().find(|(total, _)| *total >= bytes).map(|(_, segment)| *segment);
         let positions = self.running.iter().filter_map(|(journal, running)| {
-            let index = self.log.first_index_from(journal.0, segment)?;
-            Some((*journal, running.machine.trim_point_at(index)?))
+            let local = segment.and_then(|segment| self.position_at_segment(*journal, segment));
+            let remote = running.followed(|view| view.position_to_keep(bytes)).flatten();
+            Some((*journal, local.max(remote)?))
         });
         positions.collect()
+    }
+
+    /// The position to which the journal must be trimmed to need no segment before `segment`.
+    pub(crate) fn position_at_segment(&self, journal: JournalId, segment: u64) -> Option<Position> {
+        let index = self.log.first_index_from(journal.0, segment)?;
+        self.running.get(&journal)?.machine.trim_point_at(index)
     }
 
     /// The journal's leader, as far as this node knows.
     pub fn leader(&self, journal: JournalId) -> Option<u64> {
         let running = self.running.get(&journal)?;
-        running.raft.server_metrics().borrow_watched().current_leader
+        running.followed(View::leader).unwrap_or_else(|| running.raft_leader()).1
     }
 
     /// The term and leader of the newest heartbeat received. Unlike [`Node::leader`], this result
@@ -397,6 +419,7 @@ async fn follow_membership(
     node: u64,
     log: Log,
     closing: watch::Receiver<bool>,
+    changes: watch::Sender<()>,
 ) {
     let mut metrics = raft.server_metrics();
     let mut asked = false;
@@ -410,6 +433,7 @@ async fn follow_membership(
             (members, alone, metrics.current_leader.is_none())
         };
         raft.runtime_config().tick(members > 1);
+        changes.send_replace(());
         if alone && leaderless && !asked {
             asked = true;
             if raft.trigger().elect(false).await.is_err() {

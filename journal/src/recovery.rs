@@ -52,6 +52,20 @@ pub struct LogSummary {
     pub trimmed: Position,
     /// The number of commits above the timestamp that the caller passed to `Node::summary`.
     pub later_commits: u64,
+    /// Older releases do not report this.
+    #[serde(default)]
+    pub extent: Extent,
+}
+
+/// How far a log reaches, for comparison with the storage of a node that keeps no log.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Extent {
+    /// The position of the last entry.
+    pub end: Position,
+    /// The last commit in the entries that are known to be committed.
+    pub last_committed: Timestamp,
+    /// The commits in the later entries. Another leader may have replaced them.
+    pub uncommitted: Vec<(Position, Timestamp)>,
 }
 
 /// The original entries at the end of a journal, starting with the first one that
@@ -88,12 +102,48 @@ fn read_entry(log: &Log, group: u32, index: u64) -> io::Result<Option<LogEntry>>
     Ok(log.read(group, index, index + 1, u64::MAX)?.pop())
 }
 
-/// Summarizes a Raft group's log. Also returns the index of the first entry that contains a commit
-/// with a timestamp greater than `above`. The log is read from its end, and only as far as needed
-/// to find that entry.
-fn summarize(log: &Log, group: u32, above: Timestamp) -> io::Result<(LogSummary, Option<u64>)> {
+fn stored_snapshot(log: &Log, group: u32) -> io::Result<MachineState> {
     let snapshot = log.snapshot(group).map(|bytes| MachineState::decode(&bytes));
-    let snapshot = snapshot.transpose()?.unwrap_or_default();
+    Ok(snapshot.transpose()?.unwrap_or_default())
+}
+
+/// Reads the log from `base`, the state at a committed entry, to its end.
+fn extent(log: &Log, group: u32, base: &MachineState) -> io::Result<Extent> {
+    const READ_BYTES: u64 = 4 << 20;
+    let (end, last_committed) = (base.position, base.last_commit);
+    let mut extent = Extent { end, last_committed, uncommitted: Vec::new() };
+    let committed = log.committed(group).map(|id| id.index);
+    let mut next = base.applied.map_or(0, |id| id.index + 1);
+    loop {
+        let read = log.read(group, next, u64::MAX, READ_BYTES)?;
+        if read.is_empty() {
+            return Ok(extent);
+        }
+        for stored in read {
+            if stored.id.index != next {
+                return Err(io::Error::other(format!("entry {next} was trimmed during the read")));
+            }
+            let is_committed = Some(next) <= committed;
+            next += 1;
+            let entry = from_log_entry(stored).map_err(io::Error::other)?;
+            let EntryPayload::Normal(proposal) = entry.payload else { continue };
+            extent.end.0 += 1;
+            let JournalEntry::Transactions(all) = &*proposal.entry else { continue };
+            for one in all {
+                match is_committed {
+                    true => extent.last_committed = one.tau_commit,
+                    false => extent.uncommitted.push((extent.end, one.tau_commit)),
+                }
+            }
+        }
+    }
+}
+
+/// Summarizes a Raft group's log, without its extent. Also returns the index of the first entry
+/// that contains a commit with a timestamp greater than `above`. The log is read from its end, and
+/// only as far as needed to find that entry.
+fn summarize(log: &Log, group: u32, above: Timestamp) -> io::Result<(LogSummary, Option<u64>)> {
+    let snapshot = stored_snapshot(log, group)?;
     let last = log.bounds(group).1;
     let vote_term = log.vote(group).map_or(0, |vote| vote.term);
     let mut summary = LogSummary {
@@ -101,7 +151,7 @@ fn summarize(log: &Log, group: u32, above: Timestamp) -> io::Result<(LogSummary,
         term: vote_term.max(last.map_or(0, |id| id.term)),
         last_commit: snapshot.last_commit,
         trimmed: snapshot.position,
-        later_commits: 0,
+        ..LogSummary::default()
     };
     let mut first_later = None;
     for index in (0..last.map_or(0, |id| id.index + 1)).rev() {
@@ -151,7 +201,10 @@ fn durably(request: impl FnOnce(Completion)) -> io::Result<()> {
 impl Node {
     /// Summarizes the journal's local log. Blocks on the disk.
     pub fn summary(&self, journal: JournalId, above: Timestamp) -> io::Result<LogSummary> {
-        Ok(summarize(&self.log, journal.0, above)?.0)
+        let group = self.running.get(&journal).ok_or(io::ErrorKind::NotFound)?;
+        let base = group.machine.state_near(Position(u64::MAX)).unwrap_or_default();
+        let extent = extent(&self.log, journal.0, &base)?;
+        Ok(LogSummary { extent, ..summarize(&self.log, journal.0, above)?.0 })
     }
 }
 
@@ -185,7 +238,8 @@ impl StoppedLog {
     }
 
     pub fn summary(&self, journal: JournalId, above: Timestamp) -> io::Result<LogSummary> {
-        Ok(summarize(&self.0, journal.0, above)?.0)
+        let extent = extent(&self.0, journal.0, &stored_snapshot(&self.0, journal.0)?)?;
+        Ok(LogSummary { extent, ..summarize(&self.0, journal.0, above)?.0 })
     }
 
     pub fn tail(&self, journal: JournalId, cut: Timestamp) -> io::Result<Tail> {

@@ -19,7 +19,7 @@ use protocol::{JournalId, Timestamp};
 pub use self::position::{JournalHeads, StreamPosition};
 use crate::error::{Error, Result};
 
-/// A node's committed journal entries.
+/// The committed journal entries that a node has received. Reads block on the disk or the network.
 pub trait JournalReader: Send + Sync {
     fn journals(&self) -> Vec<JournalId>;
 
@@ -52,15 +52,7 @@ impl JournalReader for journal::Node {
         journal: JournalId,
         after: Position,
     ) -> Result<Vec<(Position, Arc<JournalEntry>)>> {
-        if self.end(journal).is_some_and(|end| end < after) {
-            return Err(Error::NotReady(format!(
-                "journal {journal} on this node ends before position {}",
-                after.0
-            )));
-        }
-        let read = self.read_after(journal, after);
-        read.map_err(|error| Error::NotReady(format!("could not read journal {journal}: {error}")))?
-            .ok_or(Error::Trimmed)
+        self.block_on(self.read_committed(journal, after)).map_err(Error::from)
     }
 
     fn trim_point_before(
@@ -68,7 +60,16 @@ impl JournalReader for journal::Node {
         journal: JournalId,
         position: Position,
     ) -> Result<(Position, Timestamp)> {
-        journal::Node::trim_point_before(self, journal, position).ok_or(Error::Trimmed)
+        self.block_on(self.find_trim_point(journal, position)).map_err(Error::from)
+    }
+}
+
+impl From<journal::ReadError> for Error {
+    fn from(error: journal::ReadError) -> Error {
+        match error {
+            journal::ReadError::Trimmed => Error::Trimmed,
+            journal::ReadError::NotReady(reason) => Error::NotReady(reason),
+        }
     }
 }
 

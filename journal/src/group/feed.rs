@@ -7,6 +7,9 @@
 //!
 //! The Raft state machine must not wait for the sink. The sink drains only when every journal has a
 //! leader that can append, and an append completes only when the state machine has applied it.
+//!
+//! A [journal stream](crate::following) enters the same feed. Each position is delivered once, from
+//! whichever source has it first, so a node can change between stream and Raft log at any time.
 
 use std::io;
 use std::sync::Arc;
@@ -14,14 +17,15 @@ use std::sync::Arc;
 use openraft::{EntryPayload, RaftLogReader};
 use parking_lot::Mutex;
 use protocol::JournalId;
-use protocol::journal::{JournalEntry, JournalSink, Position};
+use protocol::journal::{BoxFuture, JournalEntry, JournalSink, Position};
 
 use super::storage::GroupLog;
 use super::types::Entry;
 use crate::error::LogFailure;
+use crate::reader::Entries;
 
 /// A committed journal entry.
-pub(super) struct Committed {
+pub(crate) struct Committed {
     pub index: u64,
     pub position: Position,
     pub entry: Arc<JournalEntry>,
@@ -39,7 +43,7 @@ struct State {
     backlog: Option<Backlog>,
 }
 
-pub(super) struct Feed {
+pub(crate) struct Feed {
     journal: JournalId,
     log: GroupLog,
     sink: Arc<dyn JournalSink>,
@@ -77,6 +81,28 @@ impl Feed {
             let entries = entries.into_iter().map(|one| (one.position, one.entry));
             self.sink.deliver(self.journal, entries.collect());
         }
+    }
+
+    /// Delivers consecutive entries from a stream. Returns `false` and delivers nothing if the local
+    /// log has the next entries, or if entries are missing before these.
+    pub fn push_streamed(&self, mut entries: Entries) -> bool {
+        let mut state = self.state.lock();
+        entries.retain(|(position, _)| *position > state.delivered);
+        let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return true };
+        if state.backlog.is_some() || first.0.0 != state.delivered.0 + 1 {
+            return false;
+        }
+        state.delivered = last.0;
+        self.sink.deliver(self.journal, entries);
+        true
+    }
+
+    pub fn delivered(&self) -> Position {
+        self.state.lock().delivered
+    }
+
+    pub fn back_pressure(&self) -> Option<BoxFuture<()>> {
+        self.sink.back_pressure(self.journal)
     }
 
     /// Skips the entries up to `position`, which a Raft snapshot has replaced. The snapshot

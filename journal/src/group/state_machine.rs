@@ -28,7 +28,7 @@ use parking_lot::Mutex;
 use protocol::journal::{JournalEntry, JournalSink, Leadership, Position};
 use protocol::{JournalId, Timestamp};
 use serde::{Deserialize, Serialize};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use super::feed::{Committed, Feed};
 use super::storage::GroupLog;
@@ -70,7 +70,9 @@ impl MachineState {
         }
     }
 
-    fn snapshot(&self) -> Result<Snapshot<CommittedLeader, u64, (), Vec<u8>>, io::Error> {
+    pub(crate) fn snapshot(
+        &self,
+    ) -> Result<Snapshot<CommittedLeader, u64, (), Vec<u8>>, io::Error> {
         let meta =
             SnapshotMeta { last_log_id: self.applied, last_membership: self.membership.clone() };
         Ok(Snapshot { meta, snapshot: self.encode()? })
@@ -85,6 +87,8 @@ pub(crate) struct StateMachineShared {
     /// The journal's state at the start of the latest Raft term. It is published once the term's
     /// first entry has been applied.
     pub leadership: watch::Sender<Option<Leadership>>,
+    /// Notified after entries have been applied.
+    pub applied: Notify,
 }
 
 #[derive(Default)]
@@ -106,6 +110,8 @@ struct TrimPoints {
     /// it.
     limit: Option<Position>,
     positions: PositionIndex,
+    /// The last applied configuration.
+    membership: StoredMembership,
 }
 
 impl StateMachineShared {
@@ -155,6 +161,33 @@ impl StateMachineShared {
         self.trim_points.lock().positions.end()
     }
 
+    /// The last applied configuration. Unlike the effective one, it is never rolled back.
+    pub fn membership(&self) -> StoredMembership {
+        self.trim_points.lock().membership.clone()
+    }
+
+    /// The log index of the applied configuration, if that has `node` as a voter or learner.
+    pub fn member_since(&self, node: u64) -> Option<u64> {
+        let membership = &self.trim_points.lock().membership;
+        membership.membership().get_node(&node)?;
+        membership.log_id().as_ref().map(|id| id.index)
+    }
+
+    pub fn trim_limit(&self) -> Option<Position> {
+        self.trim_points.lock().limit
+    }
+
+    /// The position up to which the journal may be trimmed.
+    pub fn trim_position(&self) -> Position {
+        self.trim_points.lock().trim
+    }
+
+    /// The state at the newest trim point at or before `position`, or else at the oldest one.
+    pub fn state_near(&self, position: Position) -> Option<MachineState> {
+        let states = &self.trim_points.lock().states;
+        states.iter().rfind(|state| state.position <= position).or(states.front()).cloned()
+    }
+
     /// Finds the newest point at or before `position` at which the log can be trimmed. Returns its
     /// position and the timestamp of the last commit up to it.
     pub fn trim_point_before(&self, position: Position) -> Option<(Position, Timestamp)> {
@@ -188,6 +221,9 @@ impl TrimPoints {
         if let Some(id) = state.applied {
             self.positions.applied(state.position, id.index);
         }
+        if self.membership.log_id() != state.membership.log_id() {
+            self.membership.clone_from(&state.membership);
+        }
         let is_new_segment = segment > self.segment;
         self.segment = self.segment.max(segment);
         let last = self.states.back().map_or(0, |last| last.position.0);
@@ -216,7 +252,7 @@ impl TrimPoints {
 
 pub(crate) struct StateMachine {
     log: GroupLog,
-    feed: Arc<Feed>,
+    pub feed: Arc<Feed>,
     /// The journal's state at the start of a new Raft term. It is set when the term's first entry
     /// is applied, and kept here until it is published in `shared.leadership`.
     term_start: Option<Leadership>,
@@ -247,6 +283,7 @@ impl StateMachine {
             trim_points: Mutex::new(trim_points),
             saved: tokio::sync::Mutex::new(state.applied),
             leadership: watch::Sender::new(None),
+            applied: Notify::new(),
         };
         let feed = Feed::new(journal, log.clone(), sink, persisted);
         Ok(StateMachine { log, feed, term_start: None, state, shared: Arc::new(shared) })
@@ -357,6 +394,7 @@ impl RaftStateMachine<JournalTypes> for StateMachine {
             for (responder, position) in responses {
                 responder.send(position);
             }
+            self.shared.applied.notify_waiters();
             if is_full {
                 runtime::inline::yield_now().await;
             }

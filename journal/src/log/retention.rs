@@ -11,21 +11,21 @@ impl Log {
         (segment != 0).then_some(segment)
     }
 
-    /// The oldest segment that must be kept in order to retain `bytes` of WAL. Returns `None` if
-    /// all segments must be kept.
-    pub(crate) fn oldest_segment_within(&self, bytes: u64) -> Option<u64> {
+    /// The segments that could become the oldest one, newest first, each with the bytes of WAL that
+    /// would then be retained.
+    pub(crate) fn segment_sizes(&self) -> Vec<(u64, u64)> {
         let newest_first: Vec<_> = {
             let state = self.shared.state.lock();
             state.segments.iter().rev().map(|(number, live)| (*number, live.file.clone())).collect()
         };
-        let (_oldest, newer) = newest_first.split_last()?;
+        let Some((_oldest, newer)) = newest_first.split_last() else { return Vec::new() };
         let mut total = 0;
         // Do not count the newest segment, because it is preallocated and may be nearly empty.
-        let enough = newer.iter().skip(1).find(|(_, file)| {
+        let sizes = newer.iter().skip(1).map(|(number, file)| {
             total += file.size().unwrap_or(self.shared.config.segment_bytes);
-            total >= bytes
+            (total, *number)
         });
-        enough.map(|(number, _)| *number)
+        sizes.collect()
     }
 
     /// The index of the Raft group's first entry that is not stored in a segment older than

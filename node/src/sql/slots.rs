@@ -2,7 +2,6 @@
 //! slots need, and reports slots in the status and the metrics.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use archive::Source;
@@ -53,8 +52,6 @@ pub struct SlotKeeper {
     /// The positions up to which entries may have been trimmed regardless of the slots. They are
     /// remembered, because the journals are within their limit again after the trim.
     given_up: Mutex<Positions>,
-    /// Whether the journals can be read up to what storage had applied when the node started.
-    has_caught_up: AtomicBool,
 }
 
 fn read_error(error: archive::Error) -> SqlError {
@@ -81,7 +78,6 @@ impl SlotKeeper {
             source,
             slots: Mutex::default(),
             given_up: Mutex::default(),
-            has_caught_up: AtomicBool::new(false),
         });
         if !keeper.config.serves_sql {
             return keeper;
@@ -206,22 +202,6 @@ impl SlotKeeper {
         Some(SlotLimits { history, oldest: self.given_up.lock().clone(), max_age })
     }
 
-    /// After a restart, storage may be ahead of the journals until their leaders have sent the
-    /// commit index. A read would take the missing entries for the end of a journal.
-    fn check_caught_up(&self) -> SqlResult<()> {
-        let has_entries = |(journal, applied)| {
-            self.config.member.journals().end(journal).is_some_and(|end| end >= applied)
-        };
-        if !self.has_caught_up.load(Ordering::Relaxed) {
-            if !self.source.position().positions.into_iter().all(has_entries) {
-                let message = "this node's journals are still catching up";
-                return Err(SqlError::new(sqlstate::CANNOT_CONNECT_NOW, message));
-            }
-            self.has_caught_up.store(true, Ordering::Relaxed);
-        }
-        Ok(())
-    }
-
     pub fn position(&self) -> CommitPosition {
         let StreamPosition { watermark, positions, .. } = self.source.position();
         CommitPosition { history: self.history(), watermark, journals: positions }
@@ -232,7 +212,6 @@ impl SlotKeeper {
             let message = "the cluster's role has changed since the replication slot was created";
             return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
         }
-        self.check_caught_up()?;
         let up_to = self.source.storage.watermark();
         let mut stream = CommitStream::new(StreamPosition {
             watermark: after.watermark,
