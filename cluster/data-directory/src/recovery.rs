@@ -28,7 +28,7 @@ use exit::{Code, Exit, from_io};
 use futures::future::{BoxFuture, join_all};
 use journal::JournalConfig;
 use journal::recovery::{StoppedLog, Tail};
-use membership::recovery::plan::{Plan, Survey};
+use membership::recovery::plan::{AppliedEntries, Plan, Survey};
 use membership::{ChangeError, Identity, Member, NodeRecord, NodeState};
 use parking_lot::Mutex;
 use protocol::{JournalId, ServiceId, Timestamp};
@@ -81,6 +81,9 @@ pub struct Record {
     pub progress: Progress,
     /// The storage watermark when the node stopped.
     watermark: Timestamp,
+    /// See [`Survey::applied`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    applied: Vec<AppliedEntries>,
     survey: Option<Survey>,
     pub plan: Option<Plan>,
     /// The survivors that have not answered yet.
@@ -154,11 +157,15 @@ async fn blocking<T: Send + 'static>(
     runtime::spawn_blocking(work).await.map_err(log_failed)?
 }
 
-fn survey(directory: &Path, identity: &Identity, watermark: Timestamp) -> Result<Survey, Exit> {
+fn survey(
+    directory: &Path,
+    identity: &Identity,
+    (watermark, applied): (Timestamp, Vec<AppliedEntries>),
+) -> Result<Survey, Exit> {
     let log = open_log(directory, identity).map_err(log_failed)?;
     let logs = (0..identity.shards().shard_count())
         .map(|journal| log.summary(JournalId(journal), Timestamp::MAX).map_err(log_failed));
-    Ok(Survey { role: identity.role, watermark, logs: logs.collect::<Result<_, _>>()? })
+    Ok(Survey { role: identity.role, watermark, logs: logs.collect::<Result<_, _>>()?, applied })
 }
 
 fn edit_log(directory: &Path, identity: &Identity, plan: &Plan) -> Result<(), Exit> {
@@ -199,8 +206,8 @@ impl Recovery {
         };
         if record.survey.is_none() {
             let (path, identity) = (directory.path.clone(), directory.identity.clone());
-            let watermark = record.watermark;
-            record.survey = Some(blocking(move || survey(&path, &identity, watermark)).await?);
+            let stored = (record.watermark, record.applied.clone());
+            record.survey = Some(blocking(move || survey(&path, &identity, stored)).await?);
             recovery.store(&directory.path, &record)?;
         }
         let plan = match record.plan.clone() {
@@ -249,6 +256,13 @@ impl Recovery {
             let missing: Vec<u32> = missing.copied().collect();
             if missing.is_empty() {
                 let plan = Plan::new(&surveys);
+                // The preview has passed this check, but a node may have applied more since.
+                plan.check(&surveys).map_err(|reason| {
+                    Exit::failure(format!(
+                        "the recovery has changed nothing and cannot continue: {reason}. First stop \
+                         all survivors, delete {FILE} from their data directories and start them"
+                    ))
+                })?;
                 let cut = if order.keep_later_commits { Timestamp::MAX } else { plan.cut };
                 return Ok(Plan { cut, ..plan });
             }
@@ -334,10 +348,12 @@ impl Recovery {
 /// `Exit` that restarts the process, which then continues with [`Recovery::resume`].
 pub async fn stop(directory: &DataDirectory, member: &Member, order: Order) -> Exit {
     member.shutdown().await;
+    let (watermark, applied) = AppliedEntries::of(member.storage(), member.shards().shard_count());
     let record = Record {
         order,
         progress: Progress::Ordered,
-        watermark: member.storage().applied().watermark,
+        watermark,
+        applied,
         survey: None,
         plan: None,
         waiting_for: Vec::new(),

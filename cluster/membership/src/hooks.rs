@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use crossbar::Crossbar;
-use journal::JournalConfig;
-use protocol::JournalId;
+use journal::{Entries, JournalConfig};
 use protocol::adjudication::TimestampCloser;
 use protocol::journal::{JournalSink, Position};
+use protocol::slots::SlotSet;
+use protocol::{JournalId, Timestamp};
 
 /// An internal event that is reported to the simulator's checkers.
 #[derive(Clone, Copy, Debug)]
@@ -14,7 +15,20 @@ pub enum Event {
     AcknowledgedFromDelivery,
     CommitInDoubt,
     DoubtResolved,
-    Trimmed { journal: JournalId, position: Position },
+    Trimmed {
+        journal: JournalId,
+        position: Position,
+    },
+    /// Entries from a journal stream were delivered.
+    Streamed,
+    /// A former member of a journal has removed its log.
+    LogRemoved,
+    RemoteJournalRead,
+    /// A gain has asked for the rows of `slots` as of `tau`.
+    PageRequested {
+        slots: SlotSet,
+        tau: Timestamp,
+    },
 }
 
 /// A deliberate bug, to show that the checkers catch it.
@@ -30,6 +44,16 @@ pub enum Mutation {
     DropBeforeCopy,
     /// Injected bug: a leaving node is removed before its slots have been copied.
     LeaveBeforeCopy,
+    /// Injected bug: a journal stream leaves out the commits that have no rows for its receiver.
+    OmitFilteredCommits,
+    /// Injected bug: a gain relies on entries that were filtered before it began.
+    KeepNarrowEntries,
+    /// Injected bug: trimming waits only for the members of the Raft group.
+    TrimIgnoresFollowers,
+    /// Injected bug: trimming ignores what the readers on other nodes still need.
+    TrimIgnoresReaders,
+    /// Injected bug: any member's empty answer counts as the end of the journal.
+    TrustEmptyRead,
 }
 
 /// The simulator's hooks. The default implementations leave the node unchanged.
@@ -66,4 +90,7 @@ pub trait Hooks: Send + Sync {
     }
 
     fn observe(&self, _event: Event) {}
+
+    /// Shows the entries that this node is about to filter for a journal stream.
+    fn observe_streamed(&self, _journal: JournalId, _entries: &Entries) {}
 }

@@ -2,8 +2,8 @@
 //!
 //! 1. The node sends a [`JoinRequest`] to any member, which connects back to the node's address
 //!    and commits the node's membership row in state *joining*.
-//! 2. The member waits until every journal has the node as a Raft learner. From then on, the
-//!    journals keep the log entries that the node needs.
+//! 2. The member waits until every journal has the node as a Raft learner, unless the node is to
+//!    follow by [stream](crate::streams). From then on, the journals keep the entries that it needs.
 //! 3. The node stores its identity and fetches a storage snapshot that is newer than step 2.
 //! 4. It opens its journals at the snapshot's positions, catches up, and commits its state as
 //!    *member*.

@@ -19,6 +19,7 @@
 //! | gaining and dropping slots | `moves` |
 //! | replacing a node that has lost its data | [`replacement`] |
 //! | choosing voters and leaders | `placement`, `witness` |
+//! | following a journal without a log | [`streams`] |
 //! | choosing the nodes that store each slot | [`placer`] |
 //! | failure detection | [`heartbeat`], [`quorum`], [`fault_tolerance`], `stale_data_check`, [`disk`] |
 //! | log compaction | [`trimming`], [`resync`] |
@@ -65,6 +66,7 @@ pub mod replacement;
 pub mod resync;
 mod snapshot;
 mod stale_data_check;
+pub mod streams;
 pub mod trimming;
 pub mod view;
 pub mod wire;

@@ -8,6 +8,7 @@
 //!    wanted slots, so a node that replays old membership rows drops nothing because of them.
 //! 3. An unwanted slot is kept while no other responsive node keeps it.
 //! 4. A report also writes the settings row, so it conflicts with every change of the placement.
+//! 5. No page is requested while a commit that arrived without the new slots' rows is unapplied.
 //!
 //! # A worked example, with a crash
 //!
@@ -22,17 +23,18 @@ use std::time::Duration;
 
 use protocol::paging::RemoteReadError;
 use protocol::slots::{HeldSlots, SlotSet};
-use protocol::storage::ReadError;
+use protocol::storage::{ReadError, ReadStorage};
 use protocol::threshold::Threshold;
 use protocol::{ClusterVersion, ServiceId, Timestamp};
 use storage::moves::{PageError, PageRequest, SlotPage};
 use storage::{Slots, Storage};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use transport::{Class, Route};
 
 pub(crate) use self::service::TransferService;
 use crate::changes::MembershipChanges;
 use crate::disk::FreeSpace;
+use crate::hooks::{Event, Mutation};
 use crate::member::Context;
 use crate::placer::Placer;
 use crate::platform::blocking;
@@ -261,6 +263,7 @@ impl Mover {
         let (donor, slots) = self.replicas.donor(&groups).ok_or_else(|| {
             format!("no other node holds the {} missing slots", storage.slots().gaining().len())
         })?;
+        self.pass_filtered_commits().await?;
         let turn = Instant::now();
         while turn.elapsed() < TURN && storage.slots().gaining().includes(slots) {
             if matches!(platform.free_space(), FreeSpace::BelowReserve) {
@@ -278,6 +281,16 @@ impl Mover {
         Ok(())
     }
 
+    /// Waits until all later commits arrive with the rows of the slots that are being gained.
+    async fn pass_filtered_commits(&self) -> Result<(), String> {
+        let Context { storage, hooks, .. } = &*self.context;
+        if hooks.mutation() == Some(Mutation::KeepNarrowEntries) {
+            return Ok(());
+        }
+        let reached = timeout(PAGE_TIMEOUT, storage.wait_for(storage.filtered_up_to())).await;
+        reached.map_err(|_| "a journal has no leader")?.map_err(|error| error.to_string())
+    }
+
     /// Copies the next page of `slots`, and returns the pause before the following one.
     async fn copy_page(&self, donor: u32, slots: SlotSet) -> Result<Duration, String> {
         let response = self.context.heartbeats.last_response(donor);
@@ -287,6 +300,7 @@ impl Mover {
         let request =
             move |storage: &Storage| storage.request_page(slots, bytes).ok_or(PageError::Outdated);
         let request = self.on_disk(request).await?;
+        self.context.hooks.observe(Event::PageRequested { slots, tau: request.tau });
         let avoid = |_: &String| self.replicas.avoid(donor, FAILURE_PENALTY);
         let page = self.fetch(donor, &request).await.inspect_err(avoid)?;
         let stored = self.on_disk(move |storage| storage.store_page(&request, page)).await;

@@ -10,10 +10,13 @@
 //! | two regions and a witness in a third | 3 | loss of a region |
 //!
 //! With fewer nodes than the configured voter count, the number of voters is the largest odd number
-//! that the nodes allow. All other nodes are learners. A voter keeps its vote unless another node
-//! improves the spread. A leaving or [silent](failure_detector) node is chosen last, and keeps its
-//! vote until a replacement has caught up. One configuration change swaps the node and its
-//! replacement, so the number of voters never drops.
+//! that the nodes allow. A voter keeps its vote unless another node improves the spread. A leaving
+//! or [silent](failure_detector) node is chosen last, and keeps its vote until a replacement has
+//! caught up. One configuration change swaps the node and its replacement, so the number of voters
+//! never drops.
+//!
+//! All other nodes are learners, except those that follow by [stream](crate::streams). Such a node
+//! is a learner only while it catches up in order to vote.
 
 pub mod failure_detector;
 pub mod reconciler;
@@ -53,6 +56,7 @@ pub struct Placement<'a> {
     pub may_lead: &'a (dyn Fn(u32) -> bool + Sync),
     pub is_reachable: &'a (dyn Fn(u32) -> bool + Sync),
     pub liveness: &'a (dyn Fn(u32) -> Liveness + Sync),
+    pub follows_by_stream: &'a (dyn Fn(u32) -> bool + Sync),
 }
 
 /// The next change that a journal's Raft group needs in its members or its leader.
@@ -106,25 +110,44 @@ impl Placement<'_> {
         voters.iter().filter(answers).count() * 2 > voters.len()
     }
 
-    /// Whether the node may be chosen as a voter. It must be allowed to vote, and must either be a
-    /// voter already or be caught up and responsive.
-    fn is_eligible(&self, record: &NodeRecord) -> bool {
-        let is_caught_up = || {
-            let lag = self.member(record.node).and_then(|member| member.lag);
-            lag.is_some_and(|lag| lag <= MAX_LAG_TO_VOTE) && self.answers(record.node)
-        };
-        let is_voter = self.is_own(record.node) || self.votes(record.node);
-        record.may_vote() && (is_voter || is_caught_up())
+    fn is_caught_up(&self, node: u32) -> bool {
+        self.member(node).and_then(|member| member.lag).is_some_and(|lag| lag <= MAX_LAG_TO_VOTE)
     }
 
     fn wanted(&self) -> usize {
         wanted_voters(self.nodes, self.settings.journal_replicas as usize)
     }
 
-    /// Chooses the nodes that should be the journal's voters.
+    /// Chooses the nodes that should be the journal's voters now.
     fn voters(&self) -> BTreeSet<u64> {
+        self.best_voters(|node| self.is_caught_up(node))
+    }
+
+    /// The nodes that should get the log, so that they can vote. While a voter must be replaced and
+    /// the best successor has not caught up, the second best is included: the best may never do so.
+    fn future_voters(&self) -> BTreeSet<u64> {
+        let best = self.best_voters(|_| true);
+        let is_sound = |one: &&NodeRecord| {
+            self.votes(one.node) && one.may_vote() && (self.liveness)(one.node).rank() == 0
+        };
+        if self.nodes.iter().filter(is_sound).count() >= self.wanted() {
+            return best;
+        }
+        let is_slow = |node: u32| {
+            best.contains(&node.into()) && self.member(node).is_some() && !self.is_caught_up(node)
+        };
+        &best | &self.best_voters(|node| !is_slow(node))
+    }
+
+    /// The best voters among the current ones and the responsive nodes that pass `is_candidate`.
+    fn best_voters(&self, is_candidate: impl Fn(u32) -> bool) -> BTreeSet<u64> {
         let leaves = |one: &NodeRecord| one.state == NodeState::Leaving;
-        let can = |one: &&NodeRecord| self.is_eligible(one) || leaves(one) && self.votes(one.node);
+        let is_eligible = |node| {
+            self.is_own(node) || self.votes(node) || is_candidate(node) && self.answers(node)
+        };
+        let can = |one: &&NodeRecord| {
+            one.may_vote() && is_eligible(one.node) || leaves(one) && self.votes(one.node)
+        };
         let eligible: Vec<&NodeRecord> = self.nodes.iter().filter(can).collect();
         let voter_count = voter_count(eligible.len(), self.wanted());
         let mut chosen: Vec<&NodeRecord> = Vec::new();
@@ -209,9 +232,15 @@ impl Placement<'_> {
             let can_commit = self.majority_answers(&voters);
             return if can_commit { Step::SetVoters(voters) } else { Step::Wait };
         }
+        let future_voters = self.future_voters();
+        let needs_log = |node: u32| {
+            !(self.follows_by_stream)(node)
+                || self.is_own(node)
+                || future_voters.contains(&node.into())
+        };
         let is_missing = |record: &&NodeRecord| {
             let stays = !matches!(record.state, NodeState::Leaving | NodeState::Gone);
-            stays && self.member(record.node).is_none()
+            stays && self.member(record.node).is_none() && needs_log(record.node)
         };
         if let Some(missing) = self.nodes.iter().find(is_missing) {
             return Step::AddLearner(u64::from(missing.node));
@@ -233,7 +262,7 @@ impl Placement<'_> {
         }
         let is_removed = |record: &&NodeRecord| {
             let is_learner = self.member(record.node).is_some_and(|member| !member.is_voter);
-            record.state == NodeState::Gone && is_learner
+            is_learner && (record.state == NodeState::Gone || !needs_log(record.node))
         };
         if let Some(gone) = self.nodes.iter().find(is_removed) {
             return Step::RemoveLearner(u64::from(gone.node));
@@ -301,6 +330,7 @@ mod tests {
             home: None,
             may_lead: &|_| true,
             liveness: &|_| Liveness::Live,
+            follows_by_stream: &|_| false,
             is_reachable,
         }
         .next_step()
@@ -366,6 +396,7 @@ mod tests {
                 home: None,
                 may_lead: &|_| true,
                 liveness: &|_| Liveness::Live,
+                follows_by_stream: &|_| false,
                 is_reachable: &|node| node != dead,
             };
             (placement.next_step(), placement.group_leader([Some(1), Some(1)]))
@@ -449,6 +480,7 @@ mod tests {
                 home: None,
                 may_lead,
                 liveness: &|_| Liveness::Live,
+                follows_by_stream: &|_| false,
                 is_reachable,
             }
             .next_step()
@@ -476,6 +508,7 @@ mod tests {
                 home,
                 may_lead: &|_| true,
                 liveness: &|_| Liveness::Live,
+                follows_by_stream: &|_| false,
                 is_reachable,
             }
             .next_step()

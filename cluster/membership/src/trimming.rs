@@ -1,16 +1,19 @@
-//! Raft log compaction: trims each journal up to the position that all of its members have flushed
-//! to storage.
+//! Raft log compaction: trims each journal up to the position that all nodes have flushed to storage.
 //!
 //! A journal's Raft snapshot holds no rows, so a member that misses trimmed entries must copy
 //! another node's storage (a [resync](crate::resync)). Each node reports its durable positions to
 //! its peers; a member that has not reported is assumed to need everything. The `retention` module
 //! limits how much is kept for a lagging member.
+//!
+//! A node that follows a journal by [stream](crate::streams) has no log for its backup, standbys and
+//! replication slots to read. Its report therefore also says which entries those still need.
 
 pub mod retention;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -21,9 +24,17 @@ use storage::{Applied, EngineError, MaintenanceEvents};
 use transport::{Caller, Class, Network, Route, Service, Transport};
 
 use self::retention::Progress;
-use crate::hooks::Event;
+use crate::changes::MembershipChanges;
+use crate::disk::FreeSpace;
+use crate::hooks::{Event, Mutation};
 use crate::member::{Context, MemberConfig};
+use crate::streams::follows_by_stream;
 use crate::{FailureSignal, NodeError, wire};
+
+/// How often a node checks whether its readers have advanced since its last report.
+const RETENTION_INTERVAL: Duration = Duration::from_secs(1);
+/// The WAL that a node with little free space keeps for the readers on other nodes.
+const LOW_SPACE_BYTES: u64 = 64 << 20;
 
 type Positions = BTreeMap<JournalId, Position>;
 
@@ -32,14 +43,49 @@ struct DurablePositions {
     positions: Vec<(JournalId, Position)>,
 }
 
+/// What one node needs of the journals.
+#[derive(Clone, Default)]
+struct Report {
+    durable: Positions,
+    /// The node's readers need the entries after these positions. Only from cluster version 3 on.
+    retained: Positions,
+}
+
+impl Report {
+    fn encode(&self) -> Bytes {
+        let positions = DurablePositions { positions: self.durable.clone().into_iter().collect() };
+        match self.retained.is_empty() {
+            true => wire::encode(&positions),
+            false => wire::encode(&(positions, &self.retained)),
+        }
+    }
+
+    fn decode(body: &[u8]) -> Result<Report, String> {
+        let (DurablePositions { positions }, mut trailing) = wire::decode_prefix(body)?;
+        let retained = wire::take_optional(&mut trailing)?;
+        Ok(Report { durable: positions.into_iter().collect(), retained })
+    }
+}
+
+/// The positions up to which the journals must be trimmed to save space.
+#[derive(Default)]
+struct Limits {
+    /// To fit their size limit.
+    size: Positions,
+    /// To keep no more than `LOW_SPACE_BYTES`, if the disk is nearly full.
+    low_space: Positions,
+}
+
 /// Tracks every node's durable positions and trims the local log.
 pub(crate) struct Trimmer {
     context: Arc<Context>,
     network: Network,
+    changes: Arc<MembershipChanges>,
     /// The size limit of the WAL that all journals share, from `--max-journal-retention`.
     retention_bytes: Option<u64>,
-    durable: Mutex<HashMap<u64, Positions>>,
-
+    reports: Mutex<HashMap<u64, Report>>,
+    /// This node's last report. Locked while one is sent, so that reports keep their order.
+    sent: Mutex<Option<Report>>,
     failure: FailureSignal,
     /// Needed to spawn tasks, because storage reports its flushes from a thread outside the tokio
     /// runtime.
@@ -50,13 +96,16 @@ impl Trimmer {
     pub fn new(
         config: &MemberConfig,
         context: Arc<Context>,
+        changes: Arc<MembershipChanges>,
         failure: FailureSignal,
     ) -> Arc<Trimmer> {
         Arc::new(Trimmer {
             context,
             network: config.network.clone(),
             retention_bytes: config.max_journal_retention,
-            durable: Mutex::default(),
+            changes,
+            reports: Mutex::default(),
+            sent: Mutex::default(),
             failure,
             runtime: tokio::runtime::Handle::current(),
         })
@@ -65,12 +114,8 @@ impl Trimmer {
     /// The last position in `journal` that `node` has reported as durable. Reports are kept only in
     /// memory, so those from before the local node started do not count.
     pub fn durable_position(&self, node: u64, journal: JournalId) -> Position {
-        let durable = self.durable.lock();
-        durable
-            .get(&node)
-            .and_then(|positions| positions.get(&journal))
-            .copied()
-            .unwrap_or_default()
+        let reports = self.reports.lock();
+        reports.get(&node).and_then(|one| one.durable.get(&journal)).copied().unwrap_or_default()
     }
 
     /// For each journal, the position up to which it must be trimmed so that all journals together
@@ -89,23 +134,91 @@ impl Trimmer {
         self.context.journals.positions_to_keep(limit)
     }
 
-    fn record(&self, node: u64, positions: Positions, at_limit: &Positions) {
-        self.durable.lock().insert(node, positions.clone());
-        let journals = &self.context.journals;
-        let own = u64::from(self.context.membership.node_id());
-        let may_gain = self.context.membership.version().allows(ClusterVersion::V3);
-        for journal in positions.into_keys() {
+    fn limits(&self) -> Limits {
+        let Context { membership, platform, journals, .. } = &*self.context;
+        let is_low =
+            membership.is_multi_node() && !matches!(platform.free_space(), FreeSpace::Enough);
+        let low_space = is_low.then(|| journals.positions_to_keep(LOW_SPACE_BYTES));
+        Limits { size: self.at_limit(), low_space: low_space.unwrap_or_default() }
+    }
+
+    /// What this node's readers need of the journals whose log it lacks or may soon lack.
+    fn retained(&self) -> Positions {
+        let Context { membership, journals, .. } = &*self.context;
+        if !membership.version().allows(ClusterVersion::V3) {
+            return Positions::new();
+        }
+        let may_follow = follows_by_stream(membership, membership.node_id());
+        let lacks_log = |journal: &JournalId| {
+            may_follow
+                || journals.is_following(*journal)
+                || Some(journals.delivered(*journal)) > journals.end(*journal)
+        };
+        // While the node starts, its readers may not have said yet what they need.
+        let needed = |journal: JournalId| match self.changes.is_enabled() {
+            true => Some((journal, journals.retained_after(journal)?)),
+            false => Some((journal, Position::default())),
+        };
+        self.context.journal_ids().filter(lacks_log).filter_map(needed).collect()
+    }
+
+    fn send(&self, report: &Report) {
+        let body = report.encode();
+        for node in self.context.membership.peers() {
+            let route = Route { node, class: Class::Control, service: ServiceId::Trim };
+            if let Err(error) = self.network.notify(route, body.clone()) {
+                // A failure is harmless, because the positions are reported again after the
+                // next flush of storage.
+                tracing::debug!(node, %error, "could not report durable positions");
+            }
+        }
+    }
+
+    /// Reports the progress of this node's readers, which continues after the last flush. Runs until
+    /// the process ends, and sleeps while the cluster has only this node.
+    pub async fn report_retention(self: Arc<Self>) {
+        let membership = &self.context.membership;
+        // The wait cannot fail, because `membership` owns the channel's sender.
+        let _ = membership.subscribe().wait_for(|_| membership.is_multi_node()).await;
+        loop {
+            tokio::time::sleep(RETENTION_INTERVAL).await;
+            let (mut sent, retained) = (self.sent.lock(), self.retained());
+            if let Some(report) = sent.as_mut().filter(|report| report.retained != retained) {
+                report.retained = retained;
+                self.send(report);
+            }
+        }
+    }
+
+    fn record(&self, node: u64, report: Report, limits: &Limits) {
+        let Context { journals, membership, hooks, .. } = &*self.context;
+        let reported: Vec<JournalId> = report.durable.keys().copied().collect();
+        self.reports.lock().insert(node, report);
+        let own = u64::from(membership.node_id());
+        let is_v3 = membership.version().allows(ClusterVersion::V3);
+        let has_followers = is_v3 && hooks.mutation() != Some(Mutation::TrimIgnoresFollowers);
+        let peers = if has_followers { membership.peers() } else { Vec::new() };
+        for journal in reported {
             let Ok(status) = journals.status(journal) else { continue };
-            let progress = |node| Progress {
-                record: u32::try_from(node).ok().and_then(|node| self.context.membership.get(node)),
-                durable: self.durable_position(node, journal),
+            let limit = |all: &Positions| all.get(&journal).copied().unwrap_or_default();
+            let retained = |node: u64| {
+                let retained = self.reports.lock().get(&node)?.retained.get(&journal).copied();
+                let retained = retained?.max(limit(&limits.low_space));
+                (hooks.mutation() != Some(Mutation::TrimIgnoresReaders)).then_some(retained)
             };
-            let others = status.members.iter().filter(|member| member.node != own);
-            let others: Vec<Progress> = others.map(|member| progress(member.node)).collect();
-            let at_limit = at_limit.get(&journal).copied().unwrap_or_default();
-            let position = retention::trim_position(&progress(own), &others, at_limit, may_gain);
+            let progress = |node: u64| Progress {
+                record: u32::try_from(node).ok().and_then(|node| membership.get(node)),
+                durable: self.durable_position(node, journal),
+                retained: retained(node),
+            };
+            let members = status.members.iter().map(|member| member.node);
+            let mut others: BTreeSet<u64> = members.chain(peers.iter().copied()).collect();
+            others.remove(&own);
+            let others: Vec<Progress> = others.into_iter().map(progress).collect();
+            let position =
+                retention::trim_position(&progress(own), &others, limit(&limits.size), is_v3);
             if position > Position::default() {
-                self.context.hooks.observe(Event::Trimmed { journal, position });
+                hooks.observe(Event::Trimmed { journal, position });
                 journals.trim(journal, position);
             }
         }
@@ -121,24 +234,12 @@ impl MaintenanceEvents for StorageEvents {
     fn durable(&self, applied: &Applied) {
         let trimmer = &self.0;
         let _entered = trimmer.runtime.enter();
-        let others = trimmer.context.membership.peers();
-        if !others.is_empty() {
-            let positions = applied.positions.iter().map(|(journal, at)| (*journal, *at)).collect();
-            let body = wire::encode(&DurablePositions { positions });
-            for node in others {
-                let route = Route { node, class: Class::Control, service: ServiceId::Trim };
-                if let Err(error) = trimmer.network.notify(route, body.clone()) {
-                    // A failure is harmless, because the positions are reported again after the
-                    // next flush of storage.
-                    tracing::debug!(node, %error, "could not report durable positions");
-                }
-            }
-        }
-        trimmer.record(
-            u64::from(trimmer.context.membership.node_id()),
-            applied.positions.clone(),
-            &trimmer.at_limit(),
-        );
+        let mut sent = trimmer.sent.lock();
+        let report = Report { durable: applied.positions.clone(), retained: trimmer.retained() };
+        trimmer.send(&report);
+        *sent = Some(report.clone());
+        drop(sent);
+        trimmer.record(trimmer.context.membership.node_id().into(), report, &trimmer.limits());
     }
 
     fn failed(&self, error: &EngineError) {
@@ -152,13 +253,9 @@ pub(crate) struct TrimService(pub Arc<Trimmer>);
 
 impl Service for TrimService {
     fn notice(&self, caller: Caller, body: Bytes) {
-        match wire::decode::<DurablePositions>(&body).ok() {
-            Some(durable) => self.0.record(
-                caller.node,
-                durable.positions.into_iter().collect(),
-                &Positions::new(),
-            ),
-            None => tracing::warn!(node = caller.node, "could not decode a trim report"),
+        match Report::decode(&body) {
+            Ok(report) => self.0.record(caller.node, report, &Limits::default()),
+            Err(_) => tracing::warn!(node = caller.node, "could not decode a trim report"),
         }
     }
 }

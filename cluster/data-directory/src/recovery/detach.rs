@@ -6,7 +6,7 @@ use std::path::Path;
 
 use exit::Exit;
 use membership::Identity;
-use membership::recovery::plan::Plan;
+use membership::recovery::plan::{AppliedEntries, Plan};
 use protocol::{JournalId, Timestamp};
 use storage::Storage;
 
@@ -42,14 +42,16 @@ impl DetachRecovery {
             Some(_) | None => {}
         }
         let (applied, own) = (storage.applied(), identity.node_id);
-        let watermark = applied.watermark;
-        let surveyed = survey(directory, identity, watermark)?;
-        let cut = Plan::new(&BTreeMap::from([(own, surveyed)])).cut;
+        let (watermark, entries) = AppliedEntries::of(storage, identity.shards().shard_count());
+        let surveyed = survey(directory, identity, (watermark, entries.clone()))?;
+        let surveys = BTreeMap::from([(own, surveyed)]);
+        let plan = Plan::new(&surveys);
+        let (cut, has_logs) = (plan.cut, plan.check(&surveys).is_ok());
         let (log, mut later_commits) = (open_log(directory, identity).map_err(log_failed)?, 0);
         for journal in (0..identity.shards().shard_count()).map(JournalId) {
             let summary = log.summary(journal, cut).map_err(log_failed)?;
             let position = applied.positions.get(&journal).copied().unwrap_or_default();
-            if summary.last.is_none() || position < summary.trimmed {
+            if !has_logs || summary.last.is_none() || position < summary.trimmed {
                 return Err(Exit::failure(
                     "the node had not caught up with its cluster; copy another one",
                 ));
@@ -61,6 +63,7 @@ impl DetachRecovery {
             order: Order { lost: peers, survivors, keep_later_commits },
             progress: Progress::Ordered,
             watermark,
+            applied: entries,
             survey: None,
             plan: None,
             waiting_for: Vec::new(),

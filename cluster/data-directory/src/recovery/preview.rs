@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
 use journal::Remainder;
 use membership::Member;
-use membership::recovery::plan::{Plan, Replica, Survey};
+use membership::recovery::plan::{AppliedEntries, Plan, Replica, Survey};
 use protocol::journal::Position;
 use protocol::slots::SlotSet;
 use protocol::storage_shard::{SLOTS, StorageShard};
@@ -92,6 +92,9 @@ async fn survivor_state(
     let read = move || -> Result<SurvivorState, String> {
         let (membership, applied) = (member.membership(), member.storage().applied());
         let journals = || (0..member.shards().shard_count()).map(JournalId);
+        // Storage is read before the logs, which only grow.
+        let (watermark, entries) =
+            AppliedEntries::of(member.storage(), member.shards().shard_count());
         let logs = journals().map(|journal| member.journals().summary(journal, request.above));
         let logs = logs.collect::<Result<_, _>>().map_err(|error| error.to_string())?;
         let role = membership.get(membership.node_id()).unwrap_or_default().role;
@@ -99,7 +102,7 @@ async fn survivor_state(
         let remainders = remainders(&member, &request.lost);
         let held = member.storage().slots().held();
         Ok(SurvivorState {
-            survey: Survey { role, watermark: applied.watermark, logs },
+            survey: Survey { role, watermark, logs, applied: entries },
             rows: held.as_shard().unwrap_or(StorageShard::NONE),
             slots: held.as_shard().is_none().then_some(held),
             positions: journals().map(position).collect(),
@@ -226,6 +229,7 @@ fn check(
     if plan.sources.iter().enumerate().all(|(journal, node)| all[node].has_majority[journal]) {
         return Err(has_quorum());
     }
+    plan.check(&surveys)?;
     let replica = |one: &SurvivorState| Replica {
         slots: one.slots.unwrap_or(one.rows.into()),
         positions: one.positions.clone(),

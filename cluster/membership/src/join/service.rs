@@ -1,5 +1,5 @@
 //! The part of a join that runs on an existing member. It validates the request, assigns a node id,
-//! and waits until the joining node is a Raft learner.
+//! and waits until the joining node is a Raft learner, unless it is to follow by stream.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,6 +16,7 @@ use crate::changes::MembershipChanges;
 use crate::cluster_version::Versions;
 use crate::identity::FORMAT;
 use crate::member::Context;
+use crate::streams::follows_by_stream;
 use crate::view::{MembershipSnapshot, NODES_MAX};
 use crate::{ChangeError, Identity, NodeRecord, NodeState, Role};
 
@@ -68,7 +69,7 @@ impl JoinService {
             check_sources(snapshot, &request, membership.version().get()).map(|()| assigned)
         });
         let node = assigned.await?;
-        tokio::time::timeout(LEARNER_TIMEOUT, self.wait_until_learner(node.into()))
+        tokio::time::timeout(LEARNER_TIMEOUT, self.wait_until_learner(node))
             .await
             .map_err(|_| ChangeError::Unavailable("a journal has no leader".to_owned()))?;
         Ok(JoinResponse {
@@ -81,13 +82,14 @@ impl JoinService {
         })
     }
 
-    async fn wait_until_learner(&self, node: u64) {
+    async fn wait_until_learner(&self, id: u32) {
+        let node = u64::from(id);
         for journal in self.context.journal_ids() {
             let is_member = || {
                 let status = self.context.journals.status(journal);
                 status.is_ok_and(|status| status.members.iter().any(|member| member.node == node))
             };
-            while !is_member() {
+            while !is_member() && !follows_by_stream(&self.context.membership, id) {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         }

@@ -51,7 +51,7 @@ use crate::stale_data_check::{self, StaleDataService};
 use crate::trimming::{GapGuard, StorageEvents, TrimService, Trimmer};
 use crate::view::{self, AddressService};
 use crate::witness::WitnessSink;
-use crate::{FailureSignal, Identity, Membership, NodeError, Role};
+use crate::{FailureSignal, Identity, Membership, NodeError, Role, streams};
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 const ROUND_TRIPS: usize = 4;
@@ -170,7 +170,10 @@ impl Startup {
             return Err(error);
         }
         let member = self.assemble(crossbar, Arc::new(journals));
-        let trimmer = Trimmer::new(&self.config, member.context.clone(), self.failure.clone());
+        let (context, changes) = (member.context.clone(), member.changes.clone());
+        let trimmer = Trimmer::new(&self.config, context, changes, self.failure.clone());
+        runtime::spawn(trimmer.clone().report_retention());
+        streams::start(&member.context, &self.config, self.reading_nodes.subscribe());
         self.register_services(&member, &trimmer);
         self.spawn_tasks(&member);
         self.config.platform.start_maintenance(self.storage, StorageEvents(trimmer))?;

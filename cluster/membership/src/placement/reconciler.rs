@@ -27,6 +27,7 @@ use crate::disk::DiskHealth;
 use crate::hooks::Mutation;
 use crate::member::Context;
 use crate::quorum;
+use crate::streams::follows_by_stream;
 
 const INTERVAL: Duration = Duration::from_millis(200);
 /// A node that is being decommissioned counts as dead once it has been unreachable for this long.
@@ -155,6 +156,7 @@ impl Reconciler {
             may_lead: &|node| heartbeats.may_lead(node),
             is_reachable: &|node| membership.is_reachable(node),
             liveness: &|node| self.detector.liveness(node),
+            follows_by_stream: &|node| follows_by_stream(membership, node),
         };
         let is_new = self.tenures.lock().is_new(journal, status.term, Instant::now());
         let may_stay = placement.leader_rank(placement.own).is_some();

@@ -103,6 +103,7 @@ mod tests {
             home,
             may_lead: &|node| node != sick,
             liveness: &|_| Liveness::Live,
+            follows_by_stream: &|_| false,
             is_reachable: &|_| true,
         };
         placement.group_leader(lower.iter().copied())

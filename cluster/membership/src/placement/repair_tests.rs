@@ -18,6 +18,7 @@ struct Journal {
     settings: ClusterSettings,
     home: Option<&'static str>,
     liveness: BTreeMap<u32, Liveness>,
+    has_streams: bool,
 }
 
 impl Journal {
@@ -33,7 +34,14 @@ impl Journal {
         let status =
             GroupStatus { leader: Some(1), term: 1, members, is_changing: false, is_joint: false };
         let settings = ClusterSettings { journal_replicas, ..ClusterSettings::default() };
-        Journal { nodes, status, settings, home: None, liveness: BTreeMap::new() }
+        Journal {
+            nodes,
+            status,
+            settings,
+            home: None,
+            liveness: BTreeMap::new(),
+            has_streams: false,
+        }
     }
 
     fn step(&self) -> Step {
@@ -47,6 +55,7 @@ impl Journal {
             may_lead: &|_| true,
             is_reachable: &|_| true,
             liveness: &|node| self.liveness.get(&node).copied().unwrap_or(Live),
+            follows_by_stream: &|_| self.has_streams,
         };
         placement.next_step()
     }
@@ -186,4 +195,21 @@ fn repair_converges_and_never_reduces_voters() {
             assert!(answering(&voters) >= answering(&before), "seed {seed}");
         }
     }
+}
+
+#[test]
+fn follower_is_a_learner_only_while_it_catches_up_to_vote() {
+    let mut journal = Journal { has_streams: true, ..Journal::new("abcac", 3, &[1, 2, 3]) };
+    assert_eq!(journal.step(), Step::RemoveLearner(4));
+    journal.status.members.truncate(3);
+    assert_eq!(journal.step(), Step::Done);
+    journal.liveness.insert(3, Silent);
+    assert_eq!(journal.step(), Step::AddLearner(5), "from the same zone");
+    journal.status.members.push(Member { node: 5, is_voter: false, lag: None });
+    assert_eq!(journal.step(), Step::AddLearner(4), "node 5 may never catch up");
+    journal.status.members.push(Member { node: 4, is_voter: false, lag: Some(0) });
+    assert_eq!(journal.after(&[], Live), [1, 2, 4]);
+    assert_eq!(journal.step(), Step::RemoveLearner(3));
+    journal.status.members[3].lag = Some(0);
+    assert_eq!(journal.after(&[], Live), [1, 2, 5]);
 }

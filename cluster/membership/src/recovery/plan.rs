@@ -1,8 +1,11 @@
 //! Plans how the survivors continue after the loss of a majority, as a pure function of their logs
 //! and storage.
 //!
-//! Each journal continues from its most advanced log, which has every entry that any survivor has
-//! applied. The logs end at different times, and a commit at the end of one may have read a commit
+//! Each journal continues from its most advanced log, which must have every entry that any survivor
+//! has applied. A node that follows by stream may be ahead of it; [`Plan::check`] then refuses the
+//! recovery, because that node would keep commits that the others never get.
+//!
+//! The logs end at different times, and a commit at the end of one may have read a commit
 //! that is missing from another. So all journals are cut at one timestamp, up to which all of them
 //! are known to be complete. That timestamp is the later of:
 //!
@@ -14,11 +17,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use journal::recovery::{LogSummary, Takeover};
-use protocol::Timestamp;
+use journal::recovery::{Extent, LogSummary, Takeover};
 use protocol::journal::Position;
 use protocol::slots::SlotSet;
+use protocol::{JournalId, Timestamp};
 use serde::{Deserialize, Serialize};
+use storage::Storage;
 
 use crate::Role;
 
@@ -29,6 +33,44 @@ pub struct Survey {
     pub watermark: Timestamp,
     /// A summary of each journal's log, indexed by journal.
     pub logs: Vec<LogSummary>,
+    /// Indexed by journal. Empty unless the survivor has followed a journal by stream.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub applied: Vec<AppliedEntries>,
+}
+
+/// What a survivor's storage has applied of one journal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AppliedEntries {
+    /// The last entry that was applied whole.
+    pub position: Position,
+    pub last_commit: Timestamp,
+}
+
+impl AppliedEntries {
+    /// The watermark of `storage` and the matching value of [`Survey::applied`].
+    pub fn of(storage: &Storage, journals: u32) -> (Timestamp, Vec<AppliedEntries>) {
+        let (applied, heads) = storage.applied_with_heads();
+        let Some(heads) = heads else { return (applied.watermark, Vec::new()) };
+        let entries = (0..journals).map(JournalId).map(|journal| AppliedEntries {
+            position: applied.positions.get(&journal).copied().unwrap_or_default(),
+            last_commit: heads.get(&journal).copied().unwrap_or_default(),
+        });
+        (applied.watermark, entries.collect())
+    }
+
+    /// Whether `survey`'s node has applied exactly a prefix of `log`.
+    fn is_prefix_of(self, log: &Extent, survey: &Survey) -> bool {
+        let has_last = self.last_commit <= log.last_committed
+            || log.uncommitted.iter().any(|(_, tau)| *tau == self.last_commit);
+        // The log of a deposed leader may end in commits that this node has passed without getting
+        // them. A witness passes nearly all commits.
+        let is_passed = |&(position, tau): &(Position, Timestamp)| {
+            tau > self.last_commit && (position <= self.position || tau <= survey.watermark)
+        };
+        self.position <= log.end
+            && has_last
+            && (survey.role == Role::Witness || !log.uncommitted.iter().any(is_passed))
+    }
 }
 
 /// The rows that one surviving node stores, and how far its storage has applied each journal.
@@ -74,6 +116,35 @@ impl Plan {
         }
     }
 
+    /// Fails unless the chosen logs have everything that the survivors have applied. The error tells
+    /// the operator what to do instead.
+    pub fn check(&self, surveys: &BTreeMap<u32, Survey>) -> Result<(), String> {
+        for (journal, source) in self.sources.iter().enumerate() {
+            let log = &surveys[source].logs[journal];
+            let is_ahead = |survey: &Survey| {
+                let applied = survey.applied.get(journal);
+                applied.is_some_and(|applied| !applied.is_prefix_of(&log.extent, survey))
+            };
+            let ahead = surveys.iter().filter(|(_, survey)| is_ahead(survey));
+            let ahead: Vec<String> = ahead.map(|(node, _)| node.to_string()).collect();
+            let follows = surveys.values().any(|survey| !survey.applied.is_empty());
+            if ahead.len() == surveys.len() || log.last.is_none() && follows {
+                return Err(format!(
+                    "no survivor has a current log of journal {journal}; start one of its voters, \
+                     restore a backup or fail over to a standby"
+                ));
+            }
+            if !ahead.is_empty() {
+                return Err(format!(
+                    "no surviving log of journal {journal} has all entries that these nodes have \
+                     applied: {}; stop them and add them to --lost, or restore a backup",
+                    ahead.join(", ")
+                ));
+            }
+        }
+        Ok(())
+    }
+
     /// The Raft configuration entry that the surviving node `own` appends to its copy of `journal`
     /// during the recovery. Each survivor gets a different term.
     pub fn takeover(&self, journal: usize, own: u32) -> Takeover {
@@ -116,7 +187,39 @@ mod tests {
             last_commit: Timestamp(commit),
             ..LogSummary::default()
         };
-        Survey { role, watermark: Timestamp(watermark), logs: logs.iter().map(log).collect() }
+        let (watermark, logs) = (Timestamp(watermark), logs.iter().map(log).collect());
+        Survey { role, watermark, logs, applied: Vec::new() }
+    }
+
+    #[test]
+    fn quorum_recovery_refuses_a_follower_that_has_applied_what_the_log_lacks() {
+        let mut voter = survey(Role::Full, 30, &[(2, 12, 60)]);
+        let uncommitted =
+            [(9, 50), (9, 55), (10, 60)].map(|(at, tau)| (Position(at), Timestamp(tau)));
+        let (end, last_committed) = (Position(10), Timestamp(40));
+        voter.logs[0].extent = Extent { end, last_committed, uncommitted: uncommitted.into() };
+        for (position, last_commit, watermark, is_accepted, case) in [
+            (7, 35, 36, true, "behind"),
+            (8, 50, 52, true, "in the middle of an entry"),
+            (10, 60, 90, true, "at the end"),
+            (11, 60, 90, false, "one more entry"),
+            (10, 70, 70, false, "a part of one more entry"),
+            (8, 45, 45, false, "a commit of a later leader"),
+            (9, 40, 45, false, "an empty entry of a later leader"),
+            (8, 40, 58, false, "a closed timestamp of a later leader"),
+        ] {
+            let (position, last_commit) = (Position(position), Timestamp(last_commit));
+            let mut follower = survey(Role::Gateway, watermark, &[(0, 0, 0)]);
+            follower.logs[0].last = None;
+            follower.applied = vec![AppliedEntries { position, last_commit }];
+            let mut surveys = BTreeMap::from([(1, voter.clone()), (7, follower)]);
+            let checked = Plan::new(&surveys).check(&surveys);
+            assert_eq!(checked.is_ok(), is_accepted, "{case}");
+            assert!(checked.err().is_none_or(|reason| reason.contains(": 7; stop them")), "{case}");
+            surveys.remove(&1);
+            let reason = Plan::new(&surveys).check(&surveys).expect_err("there is no log");
+            assert!(reason.contains("restore a backup"), "{reason}");
+        }
     }
 
     /// The plan also chooses one cutoff timestamp for all journals.

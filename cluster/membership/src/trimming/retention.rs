@@ -9,6 +9,9 @@
 //! From cluster version 3 on, a member can also copy its slots from several nodes. For that, a majority
 //! of each slot's holders must have applied the entry durably.
 //!
+//! A node that keeps no log reports what its backup, standbys and replication slots need. It applies
+//! their size limits itself, so its report counts in full unless the node itself lags beyond the limit.
+//!
 //! Upholds: P3
 
 use std::cmp::Reverse;
@@ -34,6 +37,8 @@ pub struct Progress {
     /// yet.
     pub record: Option<NodeRecord>,
     pub durable: Position,
+    /// The node's readers need the entries after this position.
+    pub retained: Option<Position>,
 }
 
 /// The position that a majority of the holders of each of `slots` have reached. Of two holders, one
@@ -70,11 +75,12 @@ pub fn trim_position(
         if member.wanted.is_some() { from_several.or(from_one) } else { from_several.max(from_one) }
     };
     let needs_after = |member: &Progress| {
+        let needed = member.retained.map_or(member.durable, |at| at.min(member.durable));
         if member.durable >= at_limit {
-            return member.durable;
+            return needed;
         }
         let in_snapshot = member.record.as_ref().and_then(in_snapshot).unwrap_or_default();
-        member.durable.max(at_limit.min(in_snapshot))
+        needed.max(at_limit.min(in_snapshot))
     };
     others.iter().map(needs_after).fold(own.durable, Position::min)
 }
@@ -97,7 +103,7 @@ mod tests {
                 ..full
             }),
         };
-        Progress { record, durable: Position(durable) }
+        Progress { record, durable: Position(durable), retained: None }
     }
 
     /// The journal entries that a lagging node needs are trimmed only if that node can copy storage
@@ -122,6 +128,17 @@ mod tests {
             let [own, others @ ..] = members.map(progress);
             let found = trim_position(&own, &others, Position(at_limit), false);
             assert_eq!(found, Position(expected), "{members:?} with the limit at {at_limit}");
+        }
+    }
+
+    #[test]
+    fn readers_on_a_follower_hold_the_log_unless_the_follower_itself_lags_too_far() {
+        for (durable, at_limit, expected) in [(80, 0, 20), (80, 50, 20), (40, 0, 20), (40, 50, 50)]
+        {
+            let follower = Progress { retained: Some(Position(20)), ..progress(("1/2", durable)) };
+            let (own, other) = (progress(("full", 90)), progress(("full", 90)));
+            let found = trim_position(&own, &[other, follower], Position(at_limit), true);
+            assert_eq!(found, Position(expected), "at {durable} with the limit at {at_limit}");
         }
     }
 
