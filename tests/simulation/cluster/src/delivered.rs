@@ -1,13 +1,16 @@
 //! Records the entries that journals deliver on every node, and checks that all nodes get the same
-//! sequence.
+//! sequence. A node that follows by stream may lack user rows, but no commit and no system row.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use protocol::JournalId;
 use protocol::journal::{JournalEntry, Position};
 use protocol::key::{NODE_TABLE, table_of};
+use protocol::row_filter::RowFilter;
+use protocol::slots::{SlotSet, slot_of};
+use protocol::transaction::DecidedTransaction;
+use protocol::{JournalId, Timestamp};
 
 use crate::trace::Trace;
 
@@ -27,6 +30,18 @@ struct State {
     leaders: BTreeMap<(JournalId, u64), u64>,
 }
 
+fn transactions(entry: &JournalEntry) -> &[DecidedTransaction] {
+    match entry {
+        JournalEntry::Transactions(all) => all,
+        JournalEntry::Ceiling(_) => &[],
+    }
+}
+
+fn slots_of(transaction: &DecidedTransaction) -> SlotSet {
+    let added = transaction.row_deltas.iter().map(|row| &row.key[..]);
+    transaction.writes.iter().map(|write| write.key).chain(added).filter_map(slot_of).collect()
+}
+
 impl Delivered {
     pub fn new(trace: Trace) -> Delivered {
         let (entries, last, leaders) = Default::default();
@@ -34,20 +49,17 @@ impl Delivered {
     }
 
     /// Records delivered entries. Positions must be consecutive, and every node must get the same
-    /// entry at a position.
+    /// entry at a position. Returns the commits that lack rows, with the slots of those rows.
     pub fn take(
         &self,
         node: u64,
         incarnation: u64,
         journal: JournalId,
         entries: &[(Position, Arc<JournalEntry>)],
-    ) {
-        let state = &mut *self.0.lock();
+    ) -> Vec<(Timestamp, SlotSet)> {
+        let (state, mut omitted) = (&mut *self.0.lock(), Vec::new());
         for (position, entry) in entries {
-            let count = match &**entry {
-                JournalEntry::Transactions(all) => all.len(),
-                JournalEntry::Ceiling(_) => 0,
-            };
+            let count = transactions(entry).len();
             let at = position.0;
             state
                 .trace
@@ -60,12 +72,52 @@ impl Delivered {
                 ));
             }
             let first = state.entries.entry((journal, *position)).or_insert_with(|| entry.clone());
-            if first != entry {
+            if first == entry {
+                continue;
+            }
+            let slots =
+                transactions(entry).iter().fold(SlotSet::NONE, |all, one| all | slots_of(one));
+            if (RowFilter { slots, ranges: Vec::new() }).apply(first) != *entry {
                 state.trace.fault(format!(
                     "Logs: node {node} has another entry {at} of journal {journal} than others"
                 ));
             }
+            let whole = transactions(first).iter();
+            omitted.extend(whole.map(|one| (one.tau_commit, slots_of(one) - slots)));
         }
+        omitted
+    }
+
+    /// Records the whole entries that a member streams, which it may not have delivered itself yet.
+    pub fn streamed(&self, journal: JournalId, entries: &[(Position, Arc<JournalEntry>)]) {
+        let state = &mut *self.0.lock();
+        for (position, entry) in entries {
+            if state.entries.entry((journal, *position)).or_insert_with(|| entry.clone()) != entry {
+                let at = position.0;
+                state
+                    .trace
+                    .fault(format!("Logs: entry {at} of journal {journal} has two versions"));
+            }
+        }
+    }
+
+    /// The commits after `positions` with timestamps in `range`, in the order of the crossbar.
+    pub fn commits(
+        &self,
+        positions: &Positions,
+        range: std::ops::RangeInclusive<Timestamp>,
+    ) -> Vec<DecidedTransaction> {
+        let (state, mut commits) = (self.0.lock(), Vec::new());
+        for (&journal, &after) in positions {
+            for (_, entry) in state.entries.range((journal, after)..=(journal, Position(u64::MAX)))
+            {
+                let within =
+                    transactions(entry).iter().filter(|one| range.contains(&one.tau_commit));
+                commits.extend(within.cloned());
+            }
+        }
+        commits.sort_by_key(|one| one.tau_commit);
+        commits
     }
 
     /// Records that a node leads a journal. A term must have only one leader.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crossbar::Crossbar;
-use journal::JournalConfig;
+use journal::{Entries, JournalConfig};
 use membership::Role;
 use membership::hooks::{Event, Hooks, Mutation};
 use protocol::adjudication::{CloseTimestampError, ClosedTimestamp, TimestampCloser};
@@ -62,11 +62,19 @@ impl Hooks for Setup {
         }
     }
 
+    fn observe_streamed(&self, journal: JournalId, entries: &Entries) {
+        self.delivered.streamed(journal, entries);
+    }
+
     fn observe(&self, event: Event) {
         match event {
             Event::AcknowledgedFromDelivery => self.trace.mark("acknowledged from a delivery"),
             Event::CommitInDoubt => self.trace.mark("commit in doubt"),
             Event::DoubtResolved => self.trace.mark("doubt settled"),
+            Event::Streamed => self.trace.mark("streams: entries received"),
+            Event::LogRemoved => self.trace.mark("streams: log of a former member removed"),
+            Event::RemoteJournalRead => self.trace.mark("streams: whole entries read remotely"),
+            Event::PageRequested { slots, tau } => self.omissions.check_page(self, slots, tau),
             Event::Trimmed { journal, position } => {
                 let mut trimmed = self.trimmed.lock();
                 if trimmed.get(&journal) < Some(&position) {
@@ -116,7 +124,8 @@ struct RecordingSink {
 impl JournalSink for RecordingSink {
     fn deliver(&self, journal: JournalId, mut entries: Vec<(Position, Arc<JournalEntry>)>) {
         let Setup { node, incarnation, delivered, .. } = &self.setup;
-        delivered.take(*node, *incarnation, journal, &entries);
+        let omitted = delivered.take(*node, *incarnation, journal, &entries);
+        self.setup.omissions.record(&self.setup, &omitted);
         if self.setup.plan.is(Mutant::SkipAfterRestart) && *incarnation > 1 && entries.len() > 1 {
             // Inject the deliberate bug: after a restart, lose the second delivered entry by
             // replacing it with one that has no effect.

@@ -46,6 +46,7 @@ mod remote_scan;
 mod repair;
 mod session;
 mod sick_leader;
+mod streams;
 pub mod trace;
 mod verdict;
 pub mod world;

@@ -26,6 +26,7 @@ use crate::net::{Net, NodeSockets};
 use crate::plan::Plan;
 use crate::platform::DataDirectory;
 use crate::session;
+use crate::streams::{self, Omissions};
 use crate::trace::Trace;
 
 pub const ZONES: u64 = 3;
@@ -47,6 +48,7 @@ pub struct Setup {
     pub disk_latency: DiskLatency,
     pub delivered: Delivered,
     pub trimmed: Arc<Mutex<Positions>>,
+    pub omissions: Arc<Omissions>,
     pub trace: Trace,
 }
 
@@ -86,6 +88,7 @@ pub async fn run(setup: Setup, opened: Arc<OnceLock<Arc<Node>>>) -> Exit {
         Ok(Opened::Behind(resync)) => return resync.run().await.into(),
         Err(exit) => return exit,
     };
+    setup.omissions.storage.get_or_init(|| member.storage().clone());
     let node = Node {
         number: setup.node,
         replicas: RemoteReplicas::new(member.membership().clone(), member.heartbeats().clone()),
@@ -201,6 +204,7 @@ impl Node {
     /// Serves until the node has left the cluster.
     async fn serve(self: &Arc<Self>, setup: &Setup) -> Result<(), NodeError> {
         let description = describe(setup);
+        let reads_commits = streams::prepare_reader(self);
         self.member.become_ready().await?;
         let is_joining = self.member.membership().own_state() == NodeState::Joining;
         self.member.register(&description).await?;
@@ -214,6 +218,9 @@ impl Node {
             });
         }
         self.is_ready.store(true, Ordering::SeqCst);
+        if reads_commits {
+            tokio::spawn(streams::read_commits(self.clone(), setup.clone()));
+        }
         if description.role.serves_sql() {
             tokio::spawn(session::listen(self.clone(), setup.net.clone()));
         }

@@ -9,6 +9,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use futures::FutureExt;
 use journal::GroupStatus;
+use membership::streams::follows_by_stream;
 use membership::{Command, NodeRecord, NodeState, Role};
 use protocol::JournalId;
 use protocol::slots::SlotSet;
@@ -463,13 +464,18 @@ fn is_settled(world: &World) -> bool {
     let (all, may_vote, may_lead) =
         (members(world, |_| true), members(world, Role::votes), members(world, Role::keeps_rows));
     let voter_count = voter_count(world);
-    let is_placed = |status: &GroupStatus| {
+    let is_placed = |node: &Node, status: &GroupStatus| {
         let voters: BTreeSet<u64> =
             status.members.iter().filter(|one| one.is_voter).map(|one| one.node).collect();
+        let has_log = |id: &&u64| {
+            voters.contains(*id)
+                || status.leader == Some(**id)
+                || !follows_by_stream(node.member.membership(), **id as u32)
+        };
         !status.is_changing
             && !status.is_joint
             && status.leader.is_some_and(|leader| may_lead.contains(&leader))
-            && status.members.iter().map(|one| &one.node).eq(&all)
+            && status.members.iter().map(|one| &one.node).eq(all.iter().filter(has_log))
             && voters.len() == voter_count
             && voters.is_subset(&may_vote)
     };
@@ -481,6 +487,6 @@ fn is_settled(world: &World) -> bool {
             .into_iter()
             .map(|one| (u64::from(one.node), one.state));
         table.eq(all.iter().map(|id| (*id, NodeState::Member)))
-            && statuses(node).iter().all(is_placed)
+            && statuses(node).iter().all(|status| is_placed(node, status))
     })
 }

@@ -35,6 +35,8 @@ const STANDBYS: (&str, &str) = ("standbys", include_str!("../../plans/standbys.t
 /// The fault mix (a named set of fault rates) in which a leader's disk fills up. It is not in
 /// [`MIXES`], because it injects no other faults.
 const SICK: (&str, &str) = ("sick", include_str!("../../plans/sick.toml"));
+/// The fault mix in which the logs are trimmed past a node that follows by stream.
+const FOLLOWERS: (&str, &str) = ("followers", include_str!("../../plans/followers.toml"));
 /// The fault mixes in which the cluster grows and shrinks. They are not in [`MIXES`], because one
 /// simulation takes as long as several others.
 pub const SCALING: [(&str, &str); 2] = [
@@ -181,6 +183,20 @@ pub enum Mutant {
     ApplyAgain,
     Replication(replication::simulated::Mutation),
     Membership(membership::hooks::Mutation),
+    Moves(storage::moves::Mutation),
+}
+
+impl Mutant {
+    /// The fault mix that reaches the mutated code, if the rotation seldom does.
+    fn mix(self) -> Option<&'static str> {
+        use membership::hooks::Mutation::{RemoveVoterFirst, WitnessSkipsPositions};
+        match self {
+            Mutant::Replication(_) => Some(STANDBYS.0),
+            Mutant::Membership(WitnessSkipsPositions | RemoveVoterFirst) => None,
+            Mutant::Membership(_) | Mutant::Moves(_) => Some("grow"),
+            _ => None,
+        }
+    }
 }
 
 /// The mutants (deliberate bugs) that this simulator is tested with, each with its description.
@@ -189,7 +205,7 @@ pub enum Mutant {
 /// treats a lost commit decision as an abort. The second returns the result of a read while the
 /// read's snapshot timestamp may still be in the future. This simulator does not detect these two
 /// within a few hundred seeds. The third lets a deposed leader append, which openraft prevents.
-pub const MUTANTS: [(&str, Mutant); 27] = [
+pub const MUTANTS: [(&str, Mutant); 39] = [
     (
         "commit acknowledged before it is durable",
         Mutant::Adjudicator(Mutation::AcknowledgeBeforeDurable),
@@ -234,6 +250,54 @@ pub const MUTANTS: [(&str, Mutant); 27] = [
     (
         "a leaving node is removed before its slots have been copied",
         Mutant::Membership(membership::hooks::Mutation::LeaveBeforeCopy),
+    ),
+    (
+        "a stream omits the commits that have no rows for its node",
+        Mutant::Membership(membership::hooks::Mutation::OmitFilteredCommits),
+    ),
+    (
+        "a gain relies on entries that were filtered before it began",
+        Mutant::Membership(membership::hooks::Mutation::KeepNarrowEntries),
+    ),
+    (
+        "trimming ignores the nodes that follow by stream",
+        Mutant::Membership(membership::hooks::Mutation::TrimIgnoresFollowers),
+    ),
+    (
+        "trimming ignores the readers on nodes without a log",
+        Mutant::Membership(membership::hooks::Mutation::TrimIgnoresReaders),
+    ),
+    (
+        "an empty remote read counts as the end of the journal",
+        Mutant::Membership(membership::hooks::Mutation::TrustEmptyRead),
+    ),
+    (
+        "a gain applies writes beyond its cursor",
+        Mutant::Moves(storage::moves::Mutation::AppliesBeyondCursor),
+    ),
+    (
+        "a gain discards writes below its cursor",
+        Mutant::Moves(storage::moves::Mutation::DiscardsBelowCursor),
+    ),
+    (
+        "a page is read at the donor's watermark",
+        Mutant::Moves(storage::moves::Mutation::ReadsAtDonorTime),
+    ),
+    (
+        "the commits that arrive during a page are not replayed",
+        Mutant::Moves(storage::moves::Mutation::SkipsReplay),
+    ),
+    (
+        "a cursor is stored apart from its page",
+        Mutant::Moves(storage::moves::Mutation::StoresCursorApart),
+    ),
+    (
+        "a gained slot is read below its first complete timestamp",
+        Mutant::Moves(storage::moves::Mutation::ReadsBelowSince),
+    ),
+    (
+        "a gained slot is reported before it is durable",
+        Mutant::Moves(storage::moves::Mutation::ReportsBeforeDurable),
     ),
 ];
 
@@ -306,7 +370,7 @@ impl Plan {
     /// set of fault rates) allows. `mix` is the name of a built-in mix or the path of a file. If it
     /// is `None`, the seed selects a built-in mix.
     pub fn new(seed: u64, mix: Option<&str>, mutant: Option<Mutant>) -> Result<Plan, String> {
-        let mix = mix.or(matches!(mutant, Some(Mutant::Replication(_))).then_some(STANDBYS.0));
+        let mix = mix.or(mutant.and_then(Mutant::mix));
         let (name, text) = match mix {
             None => {
                 let (name, text) = MIXES[(seed % MIXES.len() as u64) as usize];
@@ -315,7 +379,7 @@ impl Plan {
             Some(wanted) => {
                 match MIXES
                     .iter()
-                    .chain([&STANDBYS, &SICK])
+                    .chain([&STANDBYS, &SICK, &FOLLOWERS])
                     .chain(&SCALING)
                     .find(|(name, _)| *name == wanted)
                 {

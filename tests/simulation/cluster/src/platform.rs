@@ -27,6 +27,8 @@ pub struct DataDirectory {
     pub address_cache: Option<Vec<u8>>,
     pub is_below_reserve: bool,
     pub engines: BTreeMap<Folder, SimulatedEngine>,
+    /// How far this machine has read the commit stream. It stands for the end of an archive.
+    pub read_up_to: Option<archive::stream::StreamPosition>,
 }
 
 impl Platform for Setup {

@@ -13,7 +13,7 @@ use simulation_core::verdict::{Evidence, Fault, check_snapshot};
 use simulation_core::work;
 use storage::{MemoryEngine, Storage, StorageOptions};
 
-use crate::plan::Plan;
+use crate::plan::{Mutant, Plan};
 use crate::world::{INITIAL_COMMIT, World, initial_rows};
 
 /// The result of simulating one seed.
@@ -35,6 +35,9 @@ pub struct Outcome {
 /// static state in libraries would make a second simulation nondeterministic.
 pub fn run(plan: Plan, print: bool) -> Outcome {
     crate::entropy::seed(plan.seed);
+    if let Some(Mutant::Moves(mutation)) = plan.mutant {
+        storage::moves::Mutation::inject(Some(mutation));
+    }
     let (seed, mix, strong) = (plan.seed, plan.mix.clone(), !plan.clocks_beyond);
     let mut world = World::new(plan, print);
     if world.plan.has_standbys {

@@ -221,9 +221,8 @@ fn first_directory(plan: &Plan) -> DataDirectory {
     let cluster_id = Uuid::from_bytes(*b"simulated quorum");
     DataDirectory {
         identity: Some(Identity { cluster_id, ..Identity::new_cluster(&config) }),
-        address_cache: None,
-        is_below_reserve: false,
         engines: BTreeMap::from([(Folder::Storage, engine)]),
+        ..DataDirectory::default()
     }
 }
 
@@ -585,6 +584,7 @@ impl World {
                 false => self.delivered.clone(),
             },
             trimmed: machine.trimmed.clone(),
+            omissions: Arc::default(),
             trace: self.trace.clone(),
         };
         let running = Running::new(self.now);
