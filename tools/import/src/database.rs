@@ -284,6 +284,11 @@ impl Session<'_> {
     /// a stalled node that reads it late then conflicts with what was committed meanwhile.
     pub async fn transaction(self, sql: &str) -> Result<(), Error> {
         self.execute(&format!("BEGIN; {sql}")).await?;
+        self.commit().await
+    }
+
+    /// Commits the open transaction, and releases the session.
+    pub async fn commit(self) -> Result<(), Error> {
         self.execute("COMMIT").await?;
         self.release();
         Ok(())

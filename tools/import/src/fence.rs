@@ -3,7 +3,8 @@
 //! Each table gets a statement trigger, and all of them call one function. Replacing that function
 //! closes or opens the *fence* for all tables at once, without locking any. A session cannot turn
 //! this off as it can `default_transaction_read_only`. A subscription does not fire ordinary
-//! triggers, so it still writes.
+//! triggers, so it still writes. Only the run that has [claimed](crate::state) a database can open or
+//! close its fence.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,6 +13,7 @@ use crate::database::{Database, Side};
 use crate::error::Error;
 use crate::inventory::{self, Tables};
 use crate::report::Report;
+use crate::state::State;
 
 const FUNCTION: &str = "quorate_import_fence.refuse_writes()";
 /// A query for the OIDs of the tables that have the trigger.
@@ -38,13 +40,17 @@ pub async fn tables(database: &Database<'_>) -> Result<BTreeSet<String>, Error> 
 }
 
 /// Allows writes.
-pub async fn open(database: &Database<'_>) -> Result<(), Error> {
-    database.transaction(&function("RETURN NULL")).await
+pub async fn open(database: &Database<'_>, state: &State) -> Result<(), Error> {
+    state.transaction(database, &function("RETURN NULL")).await
 }
 
 /// Installs an open fence on the source. Each table is locked on its own, which cannot deadlock.
-pub async fn prepare_source(source: &Database<'_>, tables: &Tables) -> Result<(), Error> {
-    open(source).await?;
+pub async fn prepare_source(
+    source: &Database<'_>,
+    state: &State,
+    tables: &Tables,
+) -> Result<(), Error> {
+    open(source, state).await?;
     let fenced = self::tables(source).await?;
     for table in tables.keys().filter(|table| !fenced.contains(*table)) {
         match source.alter(&trigger(table)).await {
@@ -58,7 +64,7 @@ pub async fn prepare_source(source: &Database<'_>, tables: &Tables) -> Result<()
 
 /// Refuses new writes. On the source this needs [`prepare_source`] before it, and
 /// [`wait_for_source_writers`] after it.
-pub async fn close(database: &Database<'_>, tables: &Tables) -> Result<(), Error> {
+pub async fn close(database: &Database<'_>, state: &State, tables: &Tables) -> Result<(), Error> {
     let reason = match database.side {
         Side::Source => "this database has moved to Quorate",
         Side::Target => "this database is a copy of a PostgreSQL database that is being imported",
@@ -71,7 +77,7 @@ pub async fn close(database: &Database<'_>, tables: &Tables) -> Result<(), Error
         sql = format!("DROP SCHEMA IF EXISTS quorate_import_fence CASCADE; {sql}");
         sql.extend(tables.keys().map(|table| format!("; {}", trigger(table))));
     }
-    database.transaction(&sql).await
+    state.transaction(database, &sql).await
 }
 
 /// Waits for the transactions that have begun to write to the tables with these `oids`, prepared

@@ -6,6 +6,7 @@ use sql_text::quote_literal;
 
 use crate::database::Side;
 use crate::error::Error;
+use crate::state::State;
 use crate::{Import, inventory};
 
 const SEQUENCES_PER_STATEMENT: usize = 100;
@@ -24,12 +25,12 @@ impl Sequences {
 
     /// Sets the sequences that have changed since the last call. A call before the pause leaves only
     /// the busy sequences for the call during it.
-    pub async fn copy(&mut self, import: &Import<'_>) -> Result<(), Error> {
+    pub async fn copy(&mut self, import: &Import<'_>, state: &State) -> Result<(), Error> {
         let (from, to) = (import.database(self.writer), import.database(self.writer.other()));
         // `setval` is not transactional, so a node that runs it late must not undo later draws.
-        let guard = match self.writer {
-            Side::Source => " FROM quorate_import.state WHERE writer = 'source'",
-            Side::Target => "",
+        let guard = match to.side {
+            Side::Target => " FROM quorate_import.state WHERE writer = 'source'".to_owned(),
+            Side::Source => format!(" FROM quorate_import.claim WHERE run = '{}'", state.run),
         };
         let list = |database| inventory::names(database, "c.relkind = 'S'");
         let (written, followed) = tokio::try_join!(list(from), list(to))?;

@@ -1,4 +1,10 @@
 //! The state of an import: one row of the schema `quorate_import` in the target.
+//!
+//! A run of the command can lose its advisory lock without noticing, so each run also *claims* both
+//! databases: it stores a random id, first in the source and then in the target, and only then reads
+//! the state. A transaction that changes the state or a fence checks the claim in its own database.
+//! A later run must close the old writer's fence before it changes the writer, which needs its own
+//! claim there. So an earlier run cannot open that fence again, even if it cannot read the state.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,11 +12,15 @@ use serde::{Deserialize, Serialize};
 use sql_text::quote_literal;
 
 use crate::Import;
-use crate::database::Side;
+use crate::database::{Database, Side};
 use crate::error::Error;
 
 pub const CREATE_TABLE: &str = "CREATE TABLE quorate_import.state
     (writer text NOT NULL, document text NOT NULL, run text NOT NULL)";
+
+/// The source's copy of the column `run`.
+const CREATE_CLAIM: &str = "CREATE SCHEMA IF NOT EXISTS quorate_import;
+    CREATE TABLE IF NOT EXISTS quorate_import.claim (id int PRIMARY KEY, run text NOT NULL)";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -62,17 +72,30 @@ pub async fn source_identity(import: &Import<'_>) -> Result<String, Error> {
 
 impl State {
     /// Reads the state, and checks that it belongs to the source. With `claim`, also makes this run
-    /// the state's only writer, so that neither an earlier run that has lost its lock nor a commit
-    /// that one has left in flight can change it.
+    /// the only one that can change the state and the fences: neither an earlier run that has lost its
+    /// lock nor a commit that one has left in flight can.
     pub async fn load(import: &Import<'_>, claim: bool) -> Result<Option<State>, Error> {
         let Import { source, target, .. } = import;
         if !target.any("SELECT WHERE to_regclass('quorate_import.state') IS NOT NULL").await? {
             return Ok(None);
         }
-        let [run] = target.row("SELECT gen_random_uuid()").await?;
+        let mut state = State::read(import).await?;
         if claim {
+            let [run] = target.row("SELECT gen_random_uuid()").await?;
+            let store = format!(
+                "{CREATE_CLAIM}; INSERT INTO quorate_import.claim VALUES (1, '{run}')
+                 ON CONFLICT (id) DO UPDATE SET run = excluded.run"
+            );
+            source.transaction(&store).await?;
             target.transaction(&format!("UPDATE quorate_import.state SET run = '{run}'")).await?;
+            state = State { run, ..State::read(import).await? };
         }
+        state.show(import);
+        Ok(Some(state))
+    }
+
+    async fn read(import: &Import<'_>) -> Result<State, Error> {
+        let Import { source, target, .. } = import;
         let [document] = target.row("SELECT document FROM quorate_import.state").await?;
         let state: State = serde_json::from_str(&document).map_err(|error| {
             Error::Failed(format!("target: quorate_import.state cannot be read: {error}"))
@@ -87,8 +110,7 @@ impl State {
             let message = format!("the source is being imported into another database than {name}");
             return Err(Error::Usage(message));
         }
-        state.show(import);
-        Ok(Some(State { run, ..state }))
+        Ok(state)
     }
 
     fn values(&self) -> String {
@@ -111,6 +133,30 @@ impl State {
         self.require_own(import).await?;
         self.show(import);
         Ok(())
+    }
+
+    /// Like [`Database::transaction`], but fails with [`Error::Superseded`] if a later run has claimed
+    /// `database`. The check writes the claim, so that a concurrent claim waits or conflicts.
+    pub async fn transaction(&self, database: &Database<'_>, sql: &str) -> Result<(), Error> {
+        let table = match database.side {
+            Side::Source => "quorate_import.claim",
+            Side::Target => "quorate_import.state",
+        };
+        // The table is missing if the later run has ended the import.
+        let is_missing = format!("SELECT 1 WHERE to_regclass('{table}') IS NULL");
+        let check =
+            format!("BEGIN; UPDATE {table} SET run = run WHERE run = '{}' RETURNING 1", self.run);
+        let attempt = async || {
+            let session = database.session().await?;
+            if !session.rows::<1>(&is_missing).await?.is_empty()
+                || session.rows::<1>(&check).await?.is_empty()
+            {
+                return Err(Error::Superseded);
+            }
+            session.execute(sql).await?;
+            session.commit().await
+        };
+        database.retry(attempt).await
     }
 
     /// Fails with [`Error::Superseded`] if a later run has claimed the state.

@@ -122,12 +122,12 @@ async fn follow(import: &Import<'_>, state: &mut State) -> Result<(), Error> {
     if is_copying {
         report.line("copied the rows");
         schema::complete(import).await?;
-        fence::close(target, &tables).await?;
+        fence::close(target, state, &tables).await?;
         state.enter(import, Stage::Streaming).await?;
     } else if state.writer == Side::Source {
         let fenced = fence::tables(target).await?;
         if !tables.keys().all(|table| fenced.contains(table)) {
-            fence::close(target, &tables).await?;
+            fence::close(target, state, &tables).await?;
         }
     }
     let lag = stream.catch_up().await?.as_secs_f64();
@@ -192,7 +192,7 @@ async fn end(import: &Import<'_>, state: &mut State) -> Result<(), Error> {
         (Side::Source, false) | (Side::Target, true) => {}
     }
     state.enter(import, Stage::Ending).await?;
-    fence::open(import.database(state.writer)).await?;
+    fence::open(import.database(state.writer), state).await?;
     for side in [Side::Source, Side::Target] {
         Stream::out_of(import, side).await?.remove().await?;
     }
@@ -223,7 +223,7 @@ async fn end(import: &Import<'_>, state: &mut State) -> Result<(), Error> {
 /// Ends an import whose target has lost its state, for example because its cluster was replaced.
 async fn clean_source(import: &Import<'_>) -> Result<(), Error> {
     let Import { options, report, source, target, .. } = import;
-    if !source.any("SELECT WHERE to_regclass('quorate_import.marker') IS NOT NULL").await? {
+    if !source.any("SELECT WHERE to_regnamespace('quorate_import') IS NOT NULL").await? {
         report.line("no import is in progress");
         return Ok(());
     }

@@ -11,12 +11,13 @@
 //! Writes pause from step 3 until the fence opens. Only one stream is enabled at a time, so no change
 //! returns to where it came from.
 //!
-//! A failure before step 4 opens the old writer's fence again. Once the commit of step 4 has been
-//! sent, that fence stays closed, because the commit may have succeeded. If the command is killed
+//! A failure before step 4 opens the old writer's fence again, unless a later run has claimed that
+//! database. The other database need not be reachable. Once the commit of step 4 has been sent, that
+//! fence stays closed, because the commit may have succeeded. If the command is killed
 //! there, both databases refuse writes until [`settle`] reads the stage and undoes or completes the
 //! switch.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use crate::database::Side;
 use crate::error::Error;
@@ -26,15 +27,12 @@ use crate::state::{Stage, State};
 use crate::stream::Stream;
 use crate::{Import, checksum, fence, preflight, schema};
 
-/// How long a failed switch waits for the target before it opens the old writer's fence regardless.
-const OWNERSHIP_TIMEOUT: Duration = Duration::from_secs(3);
-
 /// Undoes or completes a switch that was interrupted.
 pub async fn settle(import: &Import<'_>, state: &mut State) -> Result<(), Error> {
     match state.stage {
         Stage::Switching => undo(import, state).await,
         Stage::Switched => {
-            fence::open(import.database(state.writer)).await?;
+            fence::open(import.database(state.writer), state).await?;
             complete(import, state).await
         }
         Stage::Copying | Stage::Streaming | Stage::Detached | Stage::Ending => Ok(()),
@@ -64,23 +62,23 @@ pub async fn run(import: &Import<'_>, state: &mut State) -> Result<(), Error> {
     let paused = match Box::pin(stop_writes(import, state, &stream, &tables)).await {
         Ok(paused) => paused,
         Err(error) => {
-            // A later run has undone this switch itself, and may have made its own since.
-            let is_own = tokio::time::timeout(OWNERSHIP_TIMEOUT, state.require_own(import)).await;
-            if let Ok(Err(Error::Superseded)) = is_own {
-                return Err(Error::Superseded);
-            }
-            if let Err(second) = undo(import, state).await {
-                let message = format!("{error}; then {second}; run the command again");
-                return Err(Error::Failed(message));
-            }
-            import.is_pausing.set(false);
-            return Err(error);
+            return Err(match undo(import, state).await {
+                Ok(()) => {
+                    import.is_pausing.set(false);
+                    error
+                }
+                // A later run has undone this switch itself, and may have made its own since.
+                Err(Error::Superseded) => Error::Superseded,
+                Err(second) => {
+                    Error::Failed(format!("{error}; then {second}; run the command again"))
+                }
+            });
         }
     };
     (state.writer, state.streams_back) = (new, options.stream_back);
     let switched = async {
         state.enter(import, Stage::Switched).await?;
-        fence::open(import.database(new)).await
+        fence::open(import.database(new), state).await
     };
     switched.await.map_err(|error| match error {
         Error::Superseded => error,
@@ -113,17 +111,16 @@ async fn stop_writes(
         back.subscribe_disabled().await?;
     }
     if old == Side::Source {
-        fence::prepare_source(source, tables).await?;
+        fence::prepare_source(source, state, tables).await?;
     }
     let mut sequences = Sequences::new(old);
-    sequences.copy(import).await?;
+    sequences.copy(import, state).await?;
     stream.catch_up().await?;
 
-    state.require_own(import).await?;
     import.is_pausing.set(true);
     let paused = Instant::now();
     // This is not cancelled, so that it cannot overtake the statement that undoes it.
-    fence::close(stream.publisher, tables).await?;
+    fence::close(stream.publisher, state, tables).await?;
     let mut awaited = "the open transactions that have written";
     let work = async {
         if old == Side::Source {
@@ -134,7 +131,7 @@ async fn stop_writes(
         awaited = "the list of tables";
         require_all_streamed(import, state, stream).await?;
         awaited = "the sequences";
-        sequences.copy(import).await?;
+        sequences.copy(import, state).await?;
         if options.stream_back {
             awaited = "the new replication slot";
             back.create_slot().await?;
@@ -173,8 +170,9 @@ async fn require_all_streamed(
 
 async fn undo(import: &Import<'_>, state: &mut State) -> Result<(), Error> {
     let writer = state.writer;
-    fence::open(import.database(writer)).await?;
+    fence::open(import.database(writer), state).await?;
     import.report.line(&format!("the switch is undone: the {writer} accepts writes"));
+    state.require_own(import).await?;
     Stream::out_of(import, writer.other()).await?.remove().await?;
     state.enter(import, Stage::Streaming).await
 }
@@ -182,6 +180,7 @@ async fn undo(import: &Import<'_>, state: &mut State) -> Result<(), Error> {
 /// The rest of step 5, after the fence is open.
 async fn complete(import: &Import<'_>, state: &mut State) -> Result<(), Error> {
     let (new, old) = (state.writer, state.writer.other());
+    state.require_own(import).await?;
     Stream::out_of(import, old).await?.remove().await?;
     if !state.streams_back {
         return state.enter(import, Stage::Detached).await;

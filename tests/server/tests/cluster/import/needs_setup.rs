@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tempfile::TempDir;
 use tests::connect::{connect, failure, rows, sqlstate, try_connect};
@@ -22,6 +23,9 @@ const READ_ONLY: &str = "25006";
 const PAY: &str =
     "WITH paid AS (UPDATE accounts SET balance = balance + 1 WHERE id = 7 RETURNING id)
                    INSERT INTO payments (account) SELECT id FROM paid";
+/// Has a row if the fence is closed.
+const IS_CLOSED: &str =
+    "SELECT 1 FROM pg_proc WHERE proname = 'refuse_writes' AND prosrc ~ 'RAISE'";
 /// What an import adds to a database, apart from the fence.
 const LEFTOVERS: &str = "SELECT slot_name::text FROM pg_replication_slots
     UNION ALL SELECT pubname::text FROM pg_publication UNION ALL SELECT subname::text FROM pg_subscription
@@ -254,8 +258,7 @@ async fn import_reports_obstacles_first_and_undoes_a_blocked_cut_over() {
     let open = connect(&source.server).await;
     open.batch_execute(&format!("BEGIN; {PAY}")).await.expect("the fence is open");
     let mut killed = import.spawn(&["--cut-over", "--no-verify"]);
-    let is_closed = "SELECT 1 FROM pg_proc WHERE proname = 'refuse_writes' AND prosrc ~ 'RAISE'";
-    wait_for_row(&postgres, is_closed).await;
+    wait_for_row(&postgres, IS_CLOSED).await;
     killed.kill().and_then(|()| killed.wait()).expect("our child");
     assert_eq!(import.run(&["--status"], 0)["stage"], "switching");
     let undone = import.run(&["--cut-over", "--no-verify", "--max-pause", "2s"], 1);
@@ -264,7 +267,7 @@ async fn import_reports_obstacles_first_and_undoes_a_blocked_cut_over() {
 
     // A transaction that commits during the pause reaches the target.
     let last = import.spawn(&["--cut-over", "--no-verify"]);
-    wait_for_row(&postgres, is_closed).await;
+    wait_for_row(&postgres, IS_CLOSED).await;
     open.batch_execute("COMMIT").await.expect("the fence lets it commit");
     assert_eq!(import.wait(last, 0)["stage"], "detached");
     assert_payments(&quorate, 3).await;
@@ -301,7 +304,6 @@ async fn import_refuses_to_lose_tables_to_gain_privileges_or_to_have_two_writers
     rows(&quorate, "DROP TABLE old").await;
 
     // A table appears during the pause. A first switch installs the triggers, which needs locks.
-    let is_closed = "SELECT 1 FROM pg_proc WHERE proname = 'refuse_writes' AND prosrc ~ 'RAISE'";
     let cut_over = ["--cut-over", "--no-verify"];
     let open = connect(&source.server).await;
     import.run(&["--cut-over", "--stream-back", "--skip-unsupported"], 0);
@@ -309,7 +311,7 @@ async fn import_refuses_to_lose_tables_to_gain_privileges_or_to_have_two_writers
     rows(&quorate, &create("late")).await;
     rows(&open, &format!("BEGIN; INSERT INTO t VALUES (1); {}", create("late"))).await;
     let switch = import.spawn(&cut_over);
-    wait_for_row(&postgres, is_closed).await;
+    wait_for_row(&postgres, IS_CLOSED).await;
     rows(&open, "INSERT INTO late VALUES (1); COMMIT").await;
     assert!(import.wait(switch, 1)["error"].to_string().contains("public.late"));
     import.run(&cut_over[1..], 0);
@@ -318,7 +320,7 @@ async fn import_refuses_to_lose_tables_to_gain_privileges_or_to_have_two_writers
     // A cut-over loses its lock, and a second command undoes it.
     rows(&open, "BEGIN; INSERT INTO t VALUES (2)").await;
     let switch = import.spawn(&cut_over);
-    wait_for_row(&postgres, is_closed).await;
+    wait_for_row(&postgres, IS_CLOSED).await;
     rows(&postgres, "SELECT pg_terminate_backend(pid) FROM pg_locks WHERE locktype = 'advisory'")
         .await;
     import.run(&cut_over[1..], 0);
@@ -332,4 +334,50 @@ async fn import_refuses_to_lose_tables_to_gain_privileges_or_to_have_two_writers
     assert!(import.run(&[], 1)["error"].to_string().contains("--abort"));
     import.run(&["--abort"], 0);
     assert_eq!(rows(&postgres, LEFTOVERS).await, [""; 0]);
+}
+
+fn signal(child: &Child, signal: Signal) {
+    kill_process(Pid::from_child(child), signal).expect("our child");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn failed_switch_without_the_cluster_reopens_the_source_unless_another_has_cut_over() {
+    let source = Postgres::start("-c wal_level=logical");
+    let mut nodes = [Server::start(Options::default())];
+    let (postgres, open) = (connect(&source.server).await, connect(&source.server).await);
+    let import = Importer::new(&source, &nodes);
+    rows(&postgres, "CREATE TABLE t (id int PRIMARY KEY)").await;
+    import.run(&["--no-verify"], 0);
+    // A first switch installs the triggers, which an open transaction would block.
+    import.run(&["--cut-over", "--stream-back", "--no-verify"], 0);
+    import.run(&["--retreat", "--stream-back", "--no-verify"], 0);
+    let cut_over = ["--cut-over", "--no-verify"];
+    rows(&open, "BEGIN; INSERT INTO t VALUES (1)").await;
+
+    let switch = import.spawn(&cut_over);
+    wait_for_row(&postgres, IS_CLOSED).await;
+    nodes[0].kill();
+    signal(&switch, Signal::INT);
+    wait_for_row(&postgres, &format!("SELECT 1 WHERE NOT EXISTS ({IS_CLOSED})")).await;
+    rows(&postgres, "INSERT INTO t VALUES (2)").await;
+    nodes[0].restart();
+    assert_eq!(import.wait(switch, 1)["stage"], "streaming");
+
+    // The command stalls and loses its lock, and a second one cuts over.
+    let stalled = import.spawn(&cut_over);
+    wait_for_row(&postgres, IS_CLOSED).await;
+    signal(&stalled, Signal::STOP);
+    rows(&postgres, "SELECT pg_terminate_backend(pid) FROM pg_locks WHERE locktype = 'advisory'")
+        .await;
+    rows(&open, "COMMIT").await;
+    let second = import.spawn(&cut_over).wait_with_output().expect("the program ends");
+    nodes[0].kill();
+    signal(&stalled, Signal::INT);
+    signal(&stalled, Signal::CONT);
+    assert!(second.status.success(), "{second:?}");
+    assert!(import.wait(stalled, 1)["error"].to_string().contains("taken over"));
+    assert_eq!(failure(&postgres, "INSERT INTO t VALUES (3)").await, READ_ONLY);
+    nodes[0].restart();
+    let quorate = connect(&nodes[0]).await;
+    assert_eq!(rows(&quorate, "INSERT INTO t VALUES (3); SELECT count(*) FROM t").await, ["3"]);
 }
