@@ -2,7 +2,7 @@
 
 mod changes;
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -31,6 +31,7 @@ const KEPT_CATALOGS: Threshold = Threshold::new(4, 1..=2);
 const MAXIMUM_KEPT_CATALOGS: Threshold = Threshold::new(256, 4..=8);
 
 /// A catalog with the descriptor rows that it was built from.
+#[derive(Clone)]
 struct Source {
     catalog: Arc<Catalog>,
     rows: BTreeMap<Bytes, Bytes>,
@@ -41,7 +42,7 @@ struct Source {
 struct Sources {
     /// The most recently loaded catalog of each database. The next load of that database starts
     /// from it.
-    last: HashMap<Oid, Source>,
+    last: HashMap<Oid, Option<Source>>,
     changes: DescriptorChanges,
 }
 
@@ -52,6 +53,39 @@ pub struct CatalogCache {
     /// Locked while a catalog is loaded, so that concurrent sessions wait for that load instead of
     /// repeating it.
     sources: Mutex<Sources>,
+}
+
+/// The successive catalogs of one database, for a reader of commits. While that reader is behind,
+/// they are built apart from the cache, so that they neither block nor displace the sessions' loads.
+#[derive(Default)]
+pub struct CatalogHistory(Option<Source>);
+
+impl CatalogHistory {
+    /// The catalog as of `tau`. `written` has the descriptor keys that have changed since the
+    /// previous call.
+    pub fn advance(
+        &mut self,
+        services: &Services,
+        database: Oid,
+        tau: Timestamp,
+        written: BTreeSet<Bytes>,
+    ) -> SqlResult<Arc<Catalog>> {
+        if services.storage.catalog_changed_at() <= tau {
+            self.0 = None;
+            return services.catalog_of(database, tau);
+        }
+        let mut changed = Some(written);
+        if self.0.is_none() {
+            let mut sources = crate::services::interruptible::lock(&services.catalogs.sources)?;
+            sources.changes.update(&*services.storage);
+            self.0 = sources.last.get(&database).cloned().flatten();
+            let keys =
+                self.0.as_ref().and_then(|last| sources.changes.since(last.read_at.min(tau)));
+            changed = keys.map(|keys| keys.into_iter().cloned().collect());
+        }
+        let changed = changed.as_ref().map(|keys| keys.iter().collect());
+        services.rebuild(&mut self.0, changed, database, tau, tau)
+    }
 }
 
 impl Services {
@@ -121,14 +155,31 @@ impl Services {
     ) -> SqlResult<Arc<Catalog>> {
         let mut sources = crate::services::interruptible::lock(&self.catalogs.sources)?;
         let Sources { last, changes } = &mut *sources;
-        let source = last.get(&database);
-        if let Some(source) = source.filter(|source| source.catalog.version == version) {
+        if last.len() >= MAXIMUM_KEPT_CATALOGS.get() && !last.contains_key(&database) {
+            last.clear();
+        }
+        let source = last.entry(database).or_default();
+        if let Some(source) = source.as_ref().filter(|source| source.catalog.version == version) {
             return Ok(Arc::clone(&source.catalog));
         }
+        changes.update(&*self.storage);
+        let changed = source.as_ref().and_then(|source| changes.since(source.read_at.min(tau)));
+        self.rebuild(source, changed, database, tau, version)
+    }
+
+    /// Replaces `last` by the catalog as of `tau`. `changed` includes the descriptor keys in which the
+    /// two differ; without it, all descriptors are read.
+    fn rebuild(
+        &self,
+        last: &mut Option<Source>,
+        changed: Option<BTreeSet<&Bytes>>,
+        database: Oid,
+        tau: Timestamp,
+        version: Timestamp,
+    ) -> SqlResult<Arc<Catalog>> {
+        let source = last.as_ref();
         let mut prefixes = vec![cluster_descriptors()];
         prefixes.extend((database != BOOTSTRAP_DATABASE).then(|| own_rows(database)[0].clone()));
-        changes.update(&*self.storage);
-        let changed = source.and_then(|source| changes.since(source.read_at.min(tau)));
         let (mut before, mut after) = (Vec::new(), Vec::new());
         let stored =
             |(key, value): (&Bytes, &Bytes)| StoredRow { key: key.clone(), value: value.clone() };
@@ -156,13 +207,10 @@ impl Services {
         if !catalog.unreadable().is_empty() {
             tracing::error!(database, objects = ?catalog.unreadable(), "catalog entries are unreadable");
         }
-        let mut rows = last.remove(&database).map(|source| source.rows).unwrap_or_default();
+        let mut rows = last.take().map(|source| source.rows).unwrap_or_default();
         before.iter().for_each(|row| drop(rows.remove(&row.key)));
         rows.extend(after.into_iter().map(|row| (row.key, row.value)));
-        if last.len() >= MAXIMUM_KEPT_CATALOGS.get() {
-            last.clear();
-        }
-        last.insert(database, Source { catalog: Arc::clone(&catalog), rows, read_at: tau });
+        *last = Some(Source { catalog: Arc::clone(&catalog), rows, read_at: tau });
         Ok(catalog)
     }
 

@@ -6,7 +6,7 @@
 //! clients instead. Callers do not know which implementation they use.
 
 pub(crate) mod advisory;
-mod catalogs;
+pub(crate) mod catalogs;
 pub(crate) mod claim;
 pub mod commit;
 mod demotion;

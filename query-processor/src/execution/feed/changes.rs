@@ -142,8 +142,10 @@ pub fn resolves_blocks(commit: &DecidedTransaction) -> bool {
     commit.writes.system_writes().any(|write| write.value.is_none() && is_block(write.key))
 }
 
-pub fn changes_catalog(commit: &DecidedTransaction) -> bool {
-    commit.writes.system_writes().any(|write| table_of(write.key) == Some(DESCRIPTOR_TABLE))
+pub fn written_descriptors(commits: &[DecidedTransaction]) -> BTreeSet<Bytes> {
+    let writes = commits.iter().flat_map(|commit| commit.writes.system_writes());
+    let descriptors = writes.filter(|write| table_of(write.key) == Some(DESCRIPTOR_TABLE));
+    descriptors.map(|write| Bytes::copy_from_slice(write.key)).collect()
 }
 
 /// Whether two copies of a table store the same row under the same key.

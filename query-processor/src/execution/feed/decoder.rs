@@ -11,12 +11,13 @@ use protocol::transaction::DecidedTransaction;
 use session::SessionHandle;
 use types::{SqlResult, sqlstate};
 
-use super::changes::{Change, Changes, Reader, changes_catalog, resolves_blocks};
+use super::changes::{Change, Changes, Reader, resolves_blocks, written_descriptors};
 use super::plugin::{self, Header, Options, Output, Record};
 use super::tables::Tables;
 use crate::errors::warning;
 use crate::execution::environment::{StatementEnvironment, StatementScope};
 use crate::execution::session_cell::SessionCell;
+use crate::services::catalogs::CatalogHistory;
 use crate::services::outcome::{Xid, records};
 use crate::services::slots::record::{CommitPosition, Slot};
 use crate::services::slots::{CommitBatch, HeldSlot, lsn};
@@ -116,6 +117,7 @@ pub struct Decoder {
     pub cursor: Cursor,
     session: (Arc<SessionCell>, SessionHandle),
     output: Box<dyn Output>,
+    catalogs: CatalogHistory,
     tables: Tables,
     waiting: VecDeque<DecidedTransaction>,
     open: Option<OpenTransaction>,
@@ -160,6 +162,7 @@ impl Decoder {
             cursor,
             session,
             output,
+            catalogs: CatalogHistory::default(),
             tables,
             waiting,
             open: None,
@@ -208,8 +211,10 @@ impl Decoder {
         let mut commits: Vec<DecidedTransaction> = self.waiting.drain(..count).collect();
         let services = &self.cursor.services;
         let mut before = None;
-        if commits.iter().any(changes_catalog) {
-            let catalog = services.catalog_of(self.tables.catalog.database, tau)?;
+        let written = written_descriptors(&commits);
+        if !written.is_empty() {
+            let database = self.tables.catalog.database;
+            let catalog = self.catalogs.advance(services, database, tau, written)?;
             let after = self.tables.with_catalog(catalog);
             before = Some(std::mem::replace(&mut self.tables, after));
         }
