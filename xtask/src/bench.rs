@@ -27,6 +27,9 @@ pub enum Benchmark {
     Steadiness(Forwarded),
     /// Measure the lag, overhead and memory use of backup, and the time to restore and to clone.
     Backup(Forwarded),
+    /// Measure logical replication: initial copy, lag, the pause of a cut-over, and commits with a
+    /// feed.
+    Logical(Forwarded),
     /// Run a benchmark of clusters on this machine: latency, failover, shards, standby or peers.
     #[command(subcommand)]
     Cluster(Measurement),
@@ -68,6 +71,7 @@ pub fn run(benchmark: &Benchmark) -> Result<(), String> {
         Benchmark::Tpcc(forwarded) => forwarded.exec(program.arg("tpcc")),
         Benchmark::Steadiness(forwarded) => forwarded.exec(program.arg("steadiness")),
         Benchmark::Backup(forwarded) => forwarded.exec(program.arg("backup")),
+        Benchmark::Logical(forwarded) => forwarded.exec(program.arg("logical")),
         Benchmark::Cluster(measurement) => measure_cluster(measurement, program.arg("cluster")),
     }
 }

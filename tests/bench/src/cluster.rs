@@ -15,7 +15,7 @@ mod cores;
 mod failover;
 mod latency;
 mod nodes;
-mod report;
+pub mod report;
 mod round_trip;
 mod shards;
 mod standby;

@@ -1,15 +1,16 @@
 //! The benchmarks behind `docs/reference/benchmarks.md`. `cargo xtask bench` builds and runs this
 //! program.
 //!
-//! [`versus_postgres`], [`counts`], [`tpcc`], [`steadiness`], [`backup`], [`cluster`] and [`peers`]
-//! each describe their method. Progress goes to stderr, so that stdout holds only the report.
-//! [`page`] copies the reports into the page.
+//! [`versus_postgres`], [`counts`], [`tpcc`], [`steadiness`], [`backup`], [`logical`], [`cluster`] and
+//! [`peers`] each describe their method. Progress goes to stderr, so that stdout holds only the
+//! report. [`page`] copies the reports into the page.
 #![expect(clippy::print_stdout, reason = "the figures are the program's output")]
 
 mod backup;
 mod cluster;
 mod counts;
 mod disk;
+mod logical;
 mod page;
 mod peers;
 mod replicas;
@@ -38,6 +39,8 @@ enum Benchmark {
     Steadiness(steadiness::Options),
     /// Backup lag, overhead and memory, and the time to restore and to clone.
     Backup(backup::Options),
+    /// Logical replication: initial copy, lag, the pause of a cut-over, and commits with a feed.
+    Logical(logical::Options),
     /// Clusters on this machine: latency, failover, shards, standby, peers.
     #[command(subcommand)]
     Cluster(cluster::Measurement),
@@ -54,6 +57,7 @@ fn main() -> ExitCode {
         Benchmark::Tpcc(options) => tpcc::run(&options),
         Benchmark::Steadiness(options) => steadiness::run(&options),
         Benchmark::Backup(options) => backup::run(&options),
+        Benchmark::Logical(options) => logical::run(&options),
         Benchmark::Cluster(measurement) => cluster::run(&measurement),
         Benchmark::Exchange(options) => exchange::serve(&options),
     };

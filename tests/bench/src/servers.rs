@@ -201,6 +201,15 @@ pub struct PostgresServer {
 
 impl PostgresServer {
     pub fn start(binaries: &Binaries, folder: &Path) -> Result<PostgresServer, String> {
+        PostgresServer::start_with(binaries, folder, &[])
+    }
+
+    /// Each of the `settings` is `name=value`.
+    pub fn start_with(
+        binaries: &Binaries,
+        folder: &Path,
+        settings: &[&str],
+    ) -> Result<PostgresServer, String> {
         let base = folder.join("postgres");
         let failed = |error: std::io::Error| format!("{}: {error}", base.display());
         fs::create_dir(&base).map_err(failed)?;
@@ -217,6 +226,7 @@ impl PostgresServer {
         let mut command = binaries.server_command("postgres");
         command.arg("-D").arg(&cluster).arg("-k").arg(&base);
         command.args(["-h", "127.0.0.1", "-p", &target.port.to_string()]).current_dir(&base);
+        command.args(settings.iter().flat_map(|setting| ["-c", *setting]));
         // SIGINT is PostgreSQL's fast shutdown.
         let mut server = Server::spawn(&mut command, &folder.join("postgres.log"), Signal::INT)?;
         target.process = server.id();

@@ -12,7 +12,7 @@
 //! behind that would slow the others down.
 
 pub mod exchange;
-mod pgbench;
+pub mod pgbench;
 pub mod report;
 mod workloads;
 

@@ -28,6 +28,7 @@ pub const SECTIONS: &[Section] = &[
         "backup",
         &["backup --scale 10 --rounds 3 --seconds 8", "backup --scale 100 --rounds 3 --seconds 8"],
     ),
+    section("logical", &["logical"]),
     section("everyday-100", &["vs-postgres --scale 100 --rounds 3 --seconds 2"]),
     section("cluster-load", &["vs-postgres --replicated --scale 100 --rounds 1 --only load"]),
     section("steadiness", &["steadiness"]),

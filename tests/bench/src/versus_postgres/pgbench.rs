@@ -145,7 +145,7 @@ fn logged_millis(folder: &Path) -> Result<Vec<f64>, String> {
 }
 
 /// Parses pgbench's final summary. Also returns the number of transactions.
-fn parse(text: &str) -> Result<(Measurement, f64), String> {
+pub fn parse(text: &str) -> Result<(Measurement, f64), String> {
     let number_after = |label: &str| {
         text.lines().find_map(|line| {
             let rest = line.trim_start().strip_prefix(label)?.trim_start();
