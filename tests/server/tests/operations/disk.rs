@@ -67,6 +67,40 @@ async fn fill_and_free_the_disk() {
         .expect("writes work after the restart");
 }
 
+#[tokio::main(flavor = "current_thread")]
+async fn abandon_a_slot_on_a_low_disk() {
+    // The free space is below twice the reserve from the start, and stays above the reserve.
+    let disk = Disk::mount(1_900).expect("a tmpfs can be mounted");
+    let options = Options { folder: Some(disk.path().to_owned()), ..Options::default() };
+    let server = Server::start(options.with(&["--disk-reserve", "1GiB"]));
+    let client = connect(&server).await;
+    rows(&client, "create table t (v text)").await;
+    for name in ["abandoned", "read"] {
+        rows(&client, &format!("select pg_create_logical_replication_slot('{name}', 'pgoutput')"))
+            .await;
+    }
+    let lost = "select slot_name from pg_replication_slots where wal_status = 'lost'";
+    let mut written_mib = 0;
+    while rows(&client, lost).await.is_empty() {
+        // This is far below `--max-slot-retention`.
+        if written_mib < 256 {
+            rows(&client, "insert into t values (repeat('x', 4 << 20))").await;
+        }
+        written_mib += 4;
+        assert!(written_mib < 4_000, "no slot is invalidated");
+        rows(
+            &client,
+            "select pg_replication_slot_advance('read', pg_current_wal_lsn()), pg_sleep(0.1)",
+        )
+        .await;
+    }
+    assert!(written_mib >= 64, "a slot is invalidated after {written_mib} MiB");
+    assert_eq!(rows(&client, lost).await, ["abandoned"]);
+    let advance = "select pg_replication_slot_advance('abandoned', pg_current_wal_lsn())";
+    assert_eq!(failure(&client, advance).await, "55000");
+    rows(&client, "insert into t values ('the node still accepts writes')").await;
+}
+
 fn start_on_a_read_only_disk() {
     let disk = Disk::mount(64).expect("a tmpfs can be mounted");
     disk.make_read_only();
@@ -90,6 +124,11 @@ mod needs_setup {
     #[test]
     fn full_disk_rejects_writes_serves_reads_and_recovers() {
         as_root(fill_and_free_the_disk);
+    }
+
+    #[test]
+    fn low_disk_invalidates_only_the_slot_that_is_behind() {
+        as_root(abandon_a_slot_on_a_low_disk);
     }
 
     #[test]

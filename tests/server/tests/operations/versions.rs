@@ -4,7 +4,7 @@
 use std::process::{Command, Output};
 
 use serde_json::Value;
-use tests::connect::{connect, rows};
+use tests::connect::{connect, failure, rows};
 use tests::server::program;
 use tests::wait::poll;
 use tests::{Options, Server, forming};
@@ -86,4 +86,35 @@ fn upgrade_is_finalized_automatically_once_every_node_allows_it() {
     wait_for(&others[0], 3, "null");
     let late = forming::join(&first, vec![Options::default().with(&["--finalize-after=never"])]);
     assert_eq!(marker(&late[0])["cluster_version"], 3);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn logical_replication_and_new_extensions_are_refused_until_version_3() {
+    let mut node = Server::start(Options::default().with(&["--finalize-after=never"]));
+    node.kill();
+    let mut marker = marker(&node);
+    (marker["format"], marker["cluster_version"]) = (5.into(), 2.into());
+    std::fs::write(node.data_directory().join("quorate.json"), marker.to_string())
+        .expect("writable");
+    node.restart();
+    let client = connect(&node).await;
+    assert_eq!(rows(&client, "SELECT active FROM sys.cluster_version").await, ["2"]);
+    let statements = [
+        "CREATE PUBLICATION p FOR ALL TABLES",
+        "SELECT pg_create_logical_replication_slot('s', 'pgoutput')",
+        "SELECT pg_create_logical_replication_slot('t', 'pgoutput', true)",
+        "CREATE SUBSCRIPTION s CONNECTION 'dbname=none' PUBLICATION p WITH (connect = false)",
+        "SELECT lo_create(0)",
+        "CREATE EXTENSION intarray",
+        "CREATE EXTENSION moddatetime",
+        "CREATE EXTENSION tablefunc",
+    ];
+    for statement in statements {
+        assert_eq!(failure(&client, statement).await, "55000", "{statement}");
+    }
+    assert_eq!(failure(&client, "CREATE TABLE t (q query_int)").await, "42704");
+    assert!(cluster(&node, "finalize").status.success());
+    for statement in statements {
+        rows(&client, statement).await;
+    }
 }

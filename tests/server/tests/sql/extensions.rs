@@ -25,6 +25,21 @@ const INTARRAY: &[Case] = &[
     ("set enable_seqscan = off", ""),
     ("select id from tagged where tags operator(public.@>) array[7, 1]", "7"),
     ("select count(*) from tagged where tags && array[0, 29]", "11"),
+    ("select '1&(2|!3)'::query_int, ' 1|2|3 '::query_int, '!(1&2)|!!-010'::query_int, '-2147483648&(2&3)'::query_int, array['1|2'::query_int]", "1 & ( 2 | !3 )|( 1 | 2 ) | 3|!( 1 & 2 ) | !( !-8 )|-2147483648 & 2 & 3|{\"1 | 2\"}"),
+    ("select ''::query_int", "ERROR 42601"),
+    ("select '1 2'::query_int", "ERROR 42601"),
+    ("select '1&'::query_int", "ERROR 42601"),
+    ("select '(1'::query_int", "ERROR 42601"),
+    ("select 'a'::query_int", "ERROR 42601"),
+    ("select '2147483648'::query_int", "ERROR 42601"),
+    ("select '- 1'::query_int", "ERROR 42601"),
+    ("select a @@ '1&(2|3)', a @@ '!1|4', '!5'::query_int ~~ a, '{}'::int[] @@ '!1' from (select '{3,1}'::int[] as a) t", "t|f|t|t"),
+    ("select '{1,null}'::int[] @@ '1'", "ERROR 22004"),
+    ("select id from tagged where tags @@ '(7|8|9)&!2' order by id", "7 ; 9"),
+    ("select count(*) from tagged where tags @@ '!0'", "20"),
+    ("select count(*) from tagged where '4|!1'::query_int ~~ tags", "21"),
+    ("create table saved as select '1 |2'::query_int as q", ""),
+    ("select q, (select count(*) from tagged where tags @@ q) from saved", "1 | 2|20"),
 ];
 
 #[tokio::test(flavor = "multi_thread")]

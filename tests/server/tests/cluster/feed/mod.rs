@@ -2,6 +2,7 @@
 
 mod decoding;
 mod needs_setup;
+mod shares;
 mod slots;
 mod streaming;
 
