@@ -190,6 +190,8 @@ pub struct PagedEngine {
     file_drop: FileDrop,
     /// Whether this process has begun to remove the converted rows that remain.
     is_removing_rows: AtomicBool,
+    /// Whether enough garbage for another relocation has become due during the running one.
+    relocates_again: AtomicBool,
 }
 
 impl PagedEngine {
@@ -216,6 +218,7 @@ impl PagedEngine {
             released: Mutex::default(),
             file_drop: FileDrop::default(),
             is_removing_rows: AtomicBool::new(false),
+            relocates_again: AtomicBool::new(false),
         })
     }
 

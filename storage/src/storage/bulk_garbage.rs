@@ -10,6 +10,9 @@ use crate::layout::{BULK_GARBAGE_KEY, decode_timestamp, encode_timestamp};
 /// A batch that supersedes at least this many bytes counts as a bulk change. Ordinary compaction
 /// keeps up with the garbage of smaller batches.
 const BULK_BYTES: Threshold = Threshold::new(128 << 10, 256..=8_192);
+/// The size of the files at the two ends of a dropped range. The files between them are dropped too,
+/// and leave no garbage.
+const END_FILES_BYTES: u64 = 128 << 20;
 
 #[derive(Default)]
 pub(super) struct BulkGarbage {
@@ -52,9 +55,9 @@ impl BulkGarbage {
         }
     }
 
-    /// Counts dropped pages, whose files may remain. The purge's next step stores the count.
+    /// Counts the dropped pages of one key range. The purge's next step stores the count.
     pub(super) fn note_dropped(&mut self, bytes: u64) {
-        self.bytes += bytes;
+        self.bytes += bytes.min(END_FILES_BYTES);
     }
 
     pub(super) fn note_purge(&mut self, bytes: u64, batch: &mut WriteBatch) {

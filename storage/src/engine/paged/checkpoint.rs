@@ -43,7 +43,8 @@ impl PagedEngine {
 
         let mut writer = self.writer.lock();
         if let Err(error) = written {
-            writer.changes.freed.extend(freed);
+            // The removal of a page must stay before that of its delta.
+            writer.changes.freed.splice(0..0, freed);
             return Err(error);
         }
         writer.changes.pinned_bytes -= pinned_bytes;

@@ -53,6 +53,7 @@ pub(super) fn put_root(roots: &Roots, epoch: Epoch, batch: &mut WriteBatch) {
         Stage::Converting { space, key } => [&[STAGE_CONVERTING, *space as u8], &key[..]].concat(),
         Stage::Cleaning => vec![STAGE_CLEANING],
         Stage::Pages => match &roots.areas {
+            Areas { target: Area::First, boundary: None } => vec![STAGE_PAGES],
             Areas { target, boundary: None } => vec![STAGE_PAGES, *target as u8],
             Areas { target, boundary: Some(name) } => {
                 [&[STAGE_PAGES, *target as u8, 0], &name[..]].concat()

@@ -3,7 +3,9 @@
 //! The base engine cannot compact a chosen key range, but it can drop the files within one. So the
 //! leaves of `Latest` have two [`Area`]s of record keys. A *relocation* stores all leaves in the
 //! other area, in the order of their names, and drops the files of the area that it leaves. Its
-//! boundary is in the root record, so it resumes after a crash, and it needs little free space.
+//! boundary is in the root record, so it resumes after a crash.
+
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use parking_lot::MutexGuard;
@@ -19,6 +21,9 @@ const STEP_LEAVES: Threshold = Threshold::new(32, 1..=8);
 const STEPS: usize = 128;
 /// A relocation begins if at least one in this many stored bytes is garbage.
 const BYTES_PER_GARBAGE_BYTE: u64 = 5;
+/// A relocation pauses below this much free space, long before commits are refused. Dropped files
+/// are deleted with some delay.
+const FREE_BYTES_MIN: u64 = 1 << 30;
 /// A name above those of all leaves that hold rows of tables.
 const LAST_NAME: &[u8] = &[u8::MAX; 8];
 
@@ -66,21 +71,26 @@ impl Areas {
 }
 
 impl PagedEngine {
-    /// Begins a relocation if `garbage_bytes` make it worthwhile. Returns whether it has.
+    /// Begins a relocation if `garbage_bytes` make it worthwhile, or has one follow the running
+    /// relocation. Returns whether it does.
     pub(super) fn begin_relocation(&self, garbage_bytes: u64) -> Result<bool, EngineError> {
         let share = self.shared.base.approximate_bytes() / BYTES_PER_GARBAGE_BYTE;
         let writer = self.writer.lock();
         writer.check()?;
         let mut roots = Roots::clone(&self.roots());
-        let is_due = garbage_bytes >= share.max(self.options.checkpoint_bytes as u64 / 4)
-            && roots.stage == Stage::Pages
-            && roots.areas.boundary.is_none();
-        if is_due {
+        if garbage_bytes < share.max(self.options.checkpoint_bytes as u64 / 4)
+            || roots.stage != Stage::Pages
+        {
+            return Ok(false);
+        }
+        if roots.areas.boundary.is_some() {
+            self.relocates_again.store(true, Ordering::Relaxed);
+        } else {
             roots.areas =
                 Areas { target: roots.areas.target.other(), boundary: Some(Bytes::new()) };
             self.publish(roots);
         }
-        Ok(is_due)
+        Ok(true)
     }
 
     /// Continues the relocation for a while. Returns whether it should be called again soon.
@@ -88,7 +98,8 @@ impl PagedEngine {
     /// The relocation stops at a corrupt block, so that the other rows stay available.
     pub(super) fn relocate(&self) -> Result<bool, EngineError> {
         let base = &self.shared.base;
-        if self.roots().areas.boundary.is_none() || base.corruption().is_some() {
+        let has_room = || base.free_bytes().is_none_or(|free| free >= FREE_BYTES_MIN);
+        if self.roots().areas.boundary.is_none() || base.corruption().is_some() || !has_room() {
             return Ok(false);
         }
         for _ in 0..STEPS {
@@ -103,11 +114,13 @@ impl PagedEngine {
         let Areas { target, boundary } = self.roots().areas.clone();
         self.release(Space::Latest, target.other(), &[], boundary.as_deref().unwrap_or(LAST_NAME));
         self.release_files()?;
-        if boundary.is_none() {
+        if boundary.is_none() || !has_room() {
             // The base engine deletes dropped files when it is asked to reclaim space.
             base.reclaim(0)?;
         }
-        Ok(boundary.is_some())
+        Ok(boundary.is_some()
+            || self.relocates_again.swap(false, Ordering::Relaxed)
+                && self.begin_relocation(u64::MAX)?)
     }
 
     /// Moves the boundary past `leaves` leaves. Returns whether there is still a boundary.
