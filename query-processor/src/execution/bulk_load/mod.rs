@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use catalog::Relation;
+use encoding::RowView;
 use executor::bulk::{EntryEncoder, PlainIndex, duplicate_error};
 use executor::environment::ReadRequest;
 use executor::{Environment, RowCodec};
@@ -96,10 +97,14 @@ pub fn sort_index(
     let mut cursor = scan_rows(environment, relation)?;
     let (services, helpers) = (&*environment.services, environment.helpers());
     let (mut sorter, mut rows) = (new_sorter(services), 0);
-    let plain = PlainIndex::new(&codec, position).filter(|_| helpers > 0);
+    let (mut plain, mut refused) = (PlainIndex::new(&codec, position).filter(|_| helpers > 0), 0);
     let plain = loop {
         let visited = cursor.visit(SCAN_ROWS.get(), &mut |key, row| {
             rows += 1;
+            if let Some(plain) = &mut plain {
+                let is_plain = RowView::new(row).is_ok_and(|row| plain.encode(&row, key).is_some());
+                refused += u64::from(!is_plain);
+            }
             Ok(encoder.encode(key, row, &mut |key, value| sorter.push(key, value))?)
         });
         let has_more = visited.map_err(errors::from_read)?.more;
@@ -109,11 +114,14 @@ pub fn sort_index(
         if !has_more {
             return Batches::new(services, relation, sorter).map(Some);
         }
-        if let Some(plain) = plain.as_ref().filter(|_| rows >= PARALLEL_ROWS.get() as u64) {
+        // The workers cannot encode rows that are older than an indexed column.
+        if rows >= PARALLEL_ROWS.get() as u64
+            && let Some(plain) = plain.take().filter(|_| 2 * refused <= rows)
+        {
             break plain;
         }
     };
-    let sort = ParallelSort::new(services, cursor, plain, helpers)?;
+    let sort = ParallelSort::new(services, cursor, &plain, helpers)?;
     loop {
         let round = sort.round(services)?;
         for (key, row) in &round.refused {

@@ -89,7 +89,7 @@ impl ParallelSort {
             }
             let Some(cursor) = part else { return Ok(round) };
             // Rows can be large, so few are read between two checks of the limits.
-            let visited = cursor.visit(SCAN_ROWS.get().div_ceil(16), &mut |key, row| {
+            let visited = cursor.visit(SCAN_ROWS.get().div_ceil(32), &mut |key, row| {
                 round.rows += 1;
                 bytes += row.len();
                 match RowView::new(row).ok().and_then(|view| plain.encode(&view, key)) {

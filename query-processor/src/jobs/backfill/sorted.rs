@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use catalog::Relation;
 use protocol::key::{PRIMARY_INDEX, prefix, prefix_end};
-use protocol::run::{Run, RunWrite};
+use protocol::run::Run;
 use protocol::transaction::{ConflictClass, RangeCheck, SchemaUse};
 use protocol::{TableId, Timestamp};
 use types::SqlResult;
@@ -68,12 +68,14 @@ impl Chain<'_> {
         class: Option<ConflictClass>,
         in_flight: &mut VecDeque<Acknowledgement>,
     ) -> SqlResult<bool> {
+        // Checked keys can raise a shard's floor above the snapshot of another batch in flight.
+        let most = if class.is_some() { 1 } else { BATCHES_IN_FLIGHT };
         for number in 0.. {
             let writes = batches.next()?;
             if writes.is_empty() {
                 break;
             }
-            if in_flight.len() == BATCHES_IN_FLIGHT
+            if in_flight.len() == most
                 && in_flight.pop_front().is_some_and(|oldest| !self.has_committed(oldest))
             {
                 return Ok(false);
@@ -84,11 +86,9 @@ impl Chain<'_> {
             self.job.rows += writes.len().div_ceil(2) as u64;
             // Only one batch in flight writes the job's record. That write has no conflict check, so
             // two journals could otherwise commit it at the same timestamp.
-            let record = (number % BATCHES_IN_FLIGHT == 0).then(|| self.job.write(None));
-            in_flight.push_back(self.submit(match (record.transpose()?, class) {
-                (Some(record), _) => with_job_record(&record, &writes, class),
-                (None, Some(_)) => writes.iter().map(|write| RunWrite { class, ..write }).collect(),
-                (None, None) => writes,
+            in_flight.push_back(self.submit(match number % most {
+                0 => with_job_record(&self.job.write(None)?, &writes, class),
+                _ => writes,
             }));
         }
         Ok(true)
