@@ -8,7 +8,7 @@ use crate::descriptor::AttributeNumber;
 use crate::facts::text;
 use crate::names::{qualified, quote_identifier, quote_literal};
 use crate::objects;
-use crate::scope::{Scope, int2_vector, letter, opt_text};
+use crate::scope::{Scope, int2_vector, letter, opt_text, part_oid};
 
 /// The bits of `pg_trigger.tgtype`.
 pub const ROW: i16 = 1;
@@ -49,6 +49,11 @@ pub struct Trigger {
 }
 
 impl Trigger {
+    /// The OID of a constraint trigger's row in `pg_constraint`.
+    pub fn constraint_oid(&self) -> Option<Oid> {
+        self.constraint.then(|| part_oid(self.oid, 0))
+    }
+
     /// Whether the trigger fires for this event, timing and level. INSTEAD OF triggers never match.
     pub fn is_for(&self, event: i16, before: bool, row: bool) -> bool {
         self.enabled != 'D'
@@ -110,7 +115,7 @@ pub fn pg_trigger(scope: &Scope<'_>) -> Vec<Row> {
                 Datum::Bool(false),
                 Datum::Oid(trigger.other_table),
                 Datum::Oid(0),
-                Datum::Oid(0),
+                Datum::Oid(trigger.constraint_oid().unwrap_or(0)),
                 Datum::Bool(trigger.deferrable),
                 Datum::Bool(trigger.initially_deferred()),
                 Datum::Int2(trigger.arguments.len() as i16),

@@ -155,6 +155,12 @@ fn constraint(scope: &Scope<'_>, oid: Oid, pretty: bool) -> Datum {
         if let Some(found) = relation.constraints.iter().find(|found| found.oid == oid) {
             return text(&definitions::constraint(scope, relation, found, pretty));
         }
+        if let Some(found) = relation.triggers.iter().find(|one| one.constraint_oid() == Some(oid))
+        {
+            let deferrable = if found.deferrable { " DEFERRABLE" } else { "" };
+            let initially = if found.initially_deferred() { " INITIALLY DEFERRED" } else { "" };
+            return text(&format!("TRIGGER{deferrable}{initially}"));
+        }
     }
     for user_type in scope.catalog.user_types() {
         let UserTypeKind::Domain { checks, base, .. } = &user_type.kind else { continue };

@@ -3,6 +3,7 @@
 use syntax::ast::Expr;
 use types::{Datum, Oid, Row, oid};
 
+use crate::bound::Tree;
 use crate::descriptor::{
     Column, ConstraintKind, Generated, Grant, Index, IndexColumn, IndexKey, IndexState, Relation,
     RelationKind, ReplicaIdentity, Schema,
@@ -544,6 +545,17 @@ fn key_type(relation: &Relation, column: &IndexColumn) -> (Oid, Option<String>) 
     }
 }
 
+/// The collation that an index expression takes from the columns that it reads, unless it is the
+/// default.
+fn inherited_collation(catalog: &Catalog, relation: &Relation, key: &IndexKey) -> Option<Oid> {
+    let IndexKey::Expression { sql, type_oid, .. } = key else { return None };
+    let tree = Tree::decode(sql).filter(|_| type_collation(catalog, *type_oid) != 0)?;
+    let columns = tree.own_columns().filter_map(|name| relation.column(name));
+    let collations: Vec<Oid> = columns.map(|column| column_collation(catalog, column)).collect();
+    let default = type_collation(catalog, oid::TEXT);
+    collations.into_iter().find(|collation| ![0, default].contains(collation))
+}
+
 pub fn pg_index(scope: &Scope<'_>) -> Vec<Row> {
     let mut rows = Vec::new();
     let wanted = scope.equal_oid("indexrelid");
@@ -568,7 +580,8 @@ fn pg_index_row(scope: &Scope<'_>, relation: &Relation, index: &Index) -> Row {
         let (type_oid, own) = key_type(relation, column);
         match column.collation.as_ref().or(own.as_ref()) {
             Some(name) => collation_oid(name),
-            None => type_collation(catalog, type_oid),
+            None => inherited_collation(catalog, relation, &column.key)
+                .unwrap_or_else(|| type_collation(catalog, type_oid)),
         }
     };
     let class = |column: &IndexColumn| match &column.operator_class {

@@ -8,6 +8,7 @@ use crate::descriptor::{
 use crate::facts::text;
 use crate::pg_catalog::routines::{AVAILABLE_EXTENSIONS, PLPGSQL_EXTENSION};
 use crate::scope::{Scope, array, int2_array, letter, opt_text, part_oid};
+use crate::triggers::Trigger;
 
 /// The OIDs of system catalogs, by which `pg_depend` and `pg_description` classify objects.
 const ACCESS_METHOD_CATALOG: Oid = 2_601;
@@ -184,6 +185,25 @@ fn constraint_row(scope: &Scope<'_>, relation: &Relation, constraint: &Constrain
     ]
 }
 
+fn trigger_constraint_row(relation: &Relation, trigger: &Trigger, oid: Oid) -> Row {
+    let mut row = vec![
+        Datum::Oid(oid),
+        text(&trigger.name),
+        Datum::Oid(relation.schema),
+        letter('t'),
+        Datum::Bool(trigger.deferrable),
+        Datum::Bool(trigger.initially_deferred()),
+        Datum::Bool(true),
+        Datum::Oid(relation.oid),
+    ];
+    // It has no domain, index, parent, referenced table, actions, columns or expression.
+    row.extend(vec![Datum::Oid(0); 4]);
+    row.extend(vec![letter(' '); 3]);
+    row.extend([Datum::Bool(true), Datum::Int2(0), Datum::Bool(true)]);
+    row.extend(vec![Datum::Null; 8]);
+    row
+}
+
 pub fn pg_constraint(scope: &Scope<'_>) -> Vec<Row> {
     let mut rows = Vec::new();
     let wanted = scope.equal_oid("oid");
@@ -192,6 +212,10 @@ pub fn pg_constraint(scope: &Scope<'_>) -> Vec<Row> {
             if wanted.is_none_or(|wanted| wanted == constraint.oid) {
                 rows.push(constraint_row(scope, relation, constraint));
             }
+        }
+        for trigger in &relation.triggers {
+            let oid = trigger.constraint_oid().filter(|oid| wanted.is_none_or(|one| one == *oid));
+            rows.extend(oid.map(|oid| trigger_constraint_row(relation, trigger, oid)));
         }
     }
     for user_type in scope.catalog.user_types() {

@@ -16,7 +16,7 @@ use crate::descriptor::{
 };
 use crate::partitions::Partition;
 use crate::scope::{Scope, letter, part_oid};
-use crate::snapshot::SYS;
+use crate::snapshot::{PG_CATALOG, SYS};
 
 /// An object address as in `pg_depend`: the OID of a system catalog, the OID of an object in it,
 /// and a sub-id such as a column number, or 0.
@@ -37,7 +37,8 @@ pub(super) fn dependency(object: Object, on: Object, kind: char) -> Row {
 }
 
 fn on_type(object: Object, type_oid: Oid, rows: &mut Vec<Row>) {
-    if type_oid >= oid::FIRST_USER_OID && types::builtin::type_info(type_oid).is_none() {
+    let is_users = type_oid >= oid::FIRST_USER_OID && types::builtin::type_info(type_oid).is_none();
+    if is_users || functions::extensions::of_type(type_oid).is_some() {
         rows.push(dependency(object, (TYPE_CATALOG, type_oid, 0), 'n'));
     }
 }
@@ -111,6 +112,10 @@ pub fn pg_depend(scope: &Scope<'_>) -> Vec<Row> {
     for collation in scope.catalog.collations() {
         let on = (NAMESPACE_CATALOG, collation.schema, 0);
         rows.push(dependency((COLLATION_CATALOG, collation.oid, 0), on, 'n'));
+    }
+    for extension in scope.catalog.extensions().filter(|one| one.schema != PG_CATALOG) {
+        let on = (NAMESPACE_CATALOG, extension.schema, 0);
+        rows.push(dependency((EXTENSION_CATALOG, extension.oid, 0), on, 'n'));
     }
     for statistics in scope.catalog.extended_statistics() {
         let object = (STATISTICS_CATALOG, statistics.oid, 0);
@@ -226,6 +231,10 @@ fn of_relation(scope: &Scope<'_>, relation: &Relation, rows: &mut Vec<Row>) {
     for trigger in &relation.triggers {
         let trigger_object = (TRIGGER_CATALOG, trigger.oid, 0);
         rows.push(dependency(trigger_object, own, 'a'));
+        for number in &trigger.columns {
+            let column = (CLASS_CATALOG, relation.oid, i32::from(*number));
+            rows.push(dependency(trigger_object, column, 'n'));
+        }
         if scope.catalog.routine(trigger.function).is_some() {
             rows.push(dependency(trigger_object, (PROC_CATALOG, trigger.function, 0), 'n'));
         }
@@ -285,6 +294,9 @@ fn of_indexes(relation: &Relation, rows: &mut Vec<Row>) {
             if let IndexKey::Column(number) = column.key {
                 rows.push(dependency(own, (CLASS_CATALOG, relation.oid, i32::from(number)), 'a'));
             }
+        }
+        for number in &index.include {
+            rows.push(dependency(own, (CLASS_CATALOG, relation.oid, i32::from(*number)), 'a'));
         }
     }
 }

@@ -59,12 +59,12 @@ pub(crate) fn btoidvectorcmp(_: &dyn EvalContext, arguments: &[Datum]) -> SqlRes
     Ok(Datum::Int4(order as i32))
 }
 
-pub(crate) fn oidvectortypes(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
-    let names: SqlResult<Vec<String>> = array(arguments, 0)?
-        .elements
-        .iter()
-        .map(|number| Ok(types::builtin::type_name(integer(number)? as u32)))
-        .collect();
+pub(crate) fn oidvectortypes(context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
+    let name = |number: &Datum| -> SqlResult<String> {
+        let name = super::system::format_type(context, &[number.clone(), Datum::Null])?;
+        text(&[name], 0).map(str::to_owned)
+    };
+    let names: SqlResult<Vec<String>> = array(arguments, 0)?.elements.iter().map(name).collect();
     Ok(Datum::text(names?.join(", ")))
 }
 

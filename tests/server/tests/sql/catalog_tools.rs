@@ -4,6 +4,8 @@
 use tests::connect::{connect, failure, rows};
 use tests::{Options, Server};
 
+use crate::cases::{Case, check_cases};
+
 /// The origin of each column of the view `v`, as `table.column number`.
 const ORIGINS: &str = r"select string_agg(found[1]::oid::regclass || '.' || found[2], ' ' order by n)
     from pg_rewrite, regexp_matches(
@@ -162,4 +164,29 @@ async fn index_cannot_be_paused_through_pg_index() {
     let error = error.as_db_error().expect("a server error");
     assert_eq!(error.code().code(), "42501");
     assert!(error.hint().is_some_and(|hint| hint.starts_with("An index cannot be paused")));
+}
+
+/// pgAdmin builds the SQL of functions, triggers and indexes, and its lists of dependencies, from these.
+#[rustfmt::skip]
+const OBJECT_TREE: &[Case] = &[
+    ("create schema s; create extension hstore schema s", ""),
+    ("create table s.t (a text collate \"C\", b text, h s.hstore)", ""),
+    ("create function f(s.t, s.t[], s.hstore, char) returns int language sql as 'select 1'", ""),
+    ("select oidvectortypes(proargtypes) from pg_proc where proname = 'f'", "s.t, s.t[], s.hstore, character"),
+    ("create index i on s.t (lower(b || a), lower(b), length(a)) include (h)", ""),
+    ("select indcollation from pg_index where indexrelid = 's.i'::regclass", "950 100 0"),
+    ("create function g() returns trigger language plpgsql as 'begin return new; end'", ""),
+    ("create constraint trigger c after update of b on s.t initially deferred for each row execute function g()", ""),
+    ("select conname, contype, condeferrable, condeferred, conrelid::regclass, connoinherit, conkey, pg_get_constraintdef(c.oid) from pg_trigger join pg_constraint c on c.oid = tgconstraint", "c|t|t|t|s.t|t||TRIGGER DEFERRABLE INITIALLY DEFERRED"),
+    ("select count(*) from information_schema.table_constraints where table_name = 't'", "0"),
+    ("select refobjsubid, deptype from pg_depend where classid = 'pg_trigger'::regclass and refobjid = 's.t'::regclass order by 1", "0|a ; 2|n"),
+    ("select distinct refobjsubid from pg_depend where objid = 's.i'::regclass and refobjsubid > 0 order by 1", "1 ; 2 ; 3"),
+    ("select refobjid::regtype from pg_depend where objid = 's.t'::regclass and objsubid = 3", "s.hstore"),
+    ("select extname from pg_depend join pg_extension e on e.oid = objid where refobjid = 's'::regnamespace", "hstore"),
+];
+
+#[tokio::test]
+async fn catalogs_describe_argument_types_constraint_triggers_and_index_expressions() {
+    let server = Server::start(Options::default());
+    check_cases(&connect(&server).await, OBJECT_TREE).await;
 }
