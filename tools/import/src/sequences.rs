@@ -28,9 +28,12 @@ impl Sequences {
     pub async fn copy(&mut self, import: &Import<'_>, state: &State) -> Result<(), Error> {
         let (from, to) = (import.database(self.writer), import.database(self.writer.other()));
         // `setval` is not transactional, so a node that runs it late must not undo later draws.
+        let run = &state.run;
         let guard = match to.side {
-            Side::Target => " FROM quorate_import.state WHERE writer = 'source'".to_owned(),
-            Side::Source => format!(" FROM quorate_import.claim WHERE run = '{}'", state.run),
+            Side::Target => {
+                format!(" FROM quorate_import.state WHERE writer = 'source' AND run = '{run}'")
+            }
+            Side::Source => format!(" FROM quorate_import.claim WHERE run = '{run}'"),
         };
         let list = |database| inventory::names(database, "c.relkind = 'S'");
         let (written, followed) = tokio::try_join!(list(from), list(to))?;

@@ -194,7 +194,7 @@ async fn end(import: &Import<'_>, state: &mut State) -> Result<(), Error> {
     state.enter(import, Stage::Ending).await?;
     fence::open(import.database(state.writer), state).await?;
     for side in [Side::Source, Side::Target] {
-        Stream::out_of(import, side).await?.remove().await?;
+        Stream::out_of(import, side).await?.remove(state).await?;
     }
     if options.abort {
         fence::remove(source).await?;

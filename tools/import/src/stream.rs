@@ -16,6 +16,7 @@ use crate::Import;
 use crate::database::{Database, Side};
 use crate::error::Error;
 use crate::inventory::{self, Tables, qualified};
+use crate::state::State;
 
 pub const CREATE_MARKER: &str =
     "CREATE TABLE IF NOT EXISTS quorate_import.marker (id text PRIMARY KEY, value bigint NOT NULL)";
@@ -280,19 +281,23 @@ impl<'a> Stream<'a> {
     }
 
     /// Drops whatever exists of the stream. The slot is dropped directly, so the subscriber need not
-    /// be able to reach the publisher.
-    pub async fn remove(&self) -> Result<(), Error> {
+    /// be able to reach the publisher. The claim is checked after each wait for a server, because a
+    /// later run may have made a stream of the same name meanwhile.
+    pub async fn remove(&self, state: &State) -> Result<(), Error> {
         let Stream { subscriber, name, .. } = self;
         let attempt = async || {
             if !self.is_subscribed().await? {
                 return Ok(());
             }
             let session = subscriber.session().await?;
+            state.require_own(self.import).await?;
             session.execute(&format!("ALTER SUBSCRIPTION {name} DISABLE")).await?;
             session.execute(&format!("ALTER SUBSCRIPTION {name} SET (slot_name = NONE)")).await?;
             session.execute(&format!("DROP SUBSCRIPTION {name}")).await
         };
         subscriber.retry(attempt).await?;
+        self.publisher.execute("SELECT 1").await?;
+        state.require_own(self.import).await?;
         self.unpublish().await
     }
 

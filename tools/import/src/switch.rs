@@ -172,16 +172,14 @@ async fn undo(import: &Import<'_>, state: &mut State) -> Result<(), Error> {
     let writer = state.writer;
     fence::open(import.database(writer), state).await?;
     import.report.line(&format!("the switch is undone: the {writer} accepts writes"));
-    state.require_own(import).await?;
-    Stream::out_of(import, writer.other()).await?.remove().await?;
+    Stream::out_of(import, writer.other()).await?.remove(state).await?;
     state.enter(import, Stage::Streaming).await
 }
 
 /// The rest of step 5, after the fence is open.
 async fn complete(import: &Import<'_>, state: &mut State) -> Result<(), Error> {
     let (new, old) = (state.writer, state.writer.other());
-    state.require_own(import).await?;
-    Stream::out_of(import, old).await?.remove().await?;
+    Stream::out_of(import, old).await?.remove(state).await?;
     if !state.streams_back {
         return state.enter(import, Stage::Detached).await;
     }
