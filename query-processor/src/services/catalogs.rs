@@ -55,7 +55,7 @@ pub struct CatalogCache {
     sources: Mutex<Sources>,
 }
 
-/// The successive catalogs of one database, for a reader of commits. While that reader is behind,
+/// The successive catalogs of one database, for a reader of commits. Once that reader has been behind,
 /// they are built apart from the cache, so that they neither block nor displace the sessions' loads.
 #[derive(Default)]
 pub struct CatalogHistory(Option<Source>);
@@ -70,8 +70,7 @@ impl CatalogHistory {
         tau: Timestamp,
         written: BTreeSet<Bytes>,
     ) -> SqlResult<Arc<Catalog>> {
-        if services.storage.catalog_changed_at() <= tau {
-            self.0 = None;
+        if self.0.is_none() && services.storage.catalog_changed_at() <= tau {
             return services.catalog_of(database, tau);
         }
         let mut changed = Some(written);

@@ -76,6 +76,9 @@ pub(super) fn decompress(context: &dyn EvalContext, body: &[u8]) -> SqlResult<Ve
         |input, _, buffer| inflate(&mut state, input, buffer, MZFlush::None),
         |output| {
             check_length(context, content.len() + output.len())?;
+            if content.capacity() - content.len() < output.len() {
+                limits::reserve(content.capacity());
+            }
             content.extend_from_slice(output);
             Ok(())
         },
