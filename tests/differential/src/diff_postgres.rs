@@ -54,6 +54,9 @@ pub struct Options {
     program: Option<PathBuf>,
     #[command(flatten)]
     tiny: tiny_thresholds::Options,
+    /// Connect through a gateway node, so that all rows are read from another node.
+    #[arg(long, conflicts_with_all = ["quorate", "update_answers", "record", "interleavings"])]
+    gateway: bool,
     /// Print the report as one JSON document instead of text.
     #[arg(long)]
     json: bool,
@@ -125,7 +128,11 @@ pub fn start_quorate(options: &Options, count: usize) -> Result<Vec<Instance>, S
     let arguments = options.tiny.server_arguments();
     let environment =
         options.random.interleavings.map_or(&[][..], |_| random::interleavings::SERVER_ENVIRONMENT);
-    (0..count).map(|_| Instance::start_quorate_with(&program, &arguments, environment)).collect()
+    let start = |_| {
+        let server = Instance::start_quorate_with(&program, &arguments, environment)?;
+        if options.gateway { server.behind_gateway(&program, &arguments) } else { Ok(server) }
+    };
+    (0..count).map(start).collect()
 }
 
 /// Prints the differences, and checks them against `known.toml` and `rates.toml`.

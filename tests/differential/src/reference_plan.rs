@@ -67,6 +67,9 @@ pub struct Options {
     /// inputs take the code paths for large data. The thresholds are derived from this seed.
     #[arg(long, value_name = "SEED")]
     tiny_thresholds: Option<NonZeroU64>,
+    /// Run the normal plans on a gateway node, which reads all rows from another node.
+    #[arg(long, conflicts_with = "normal_program")]
+    gateway: bool,
     /// Print the queries that fail under the reference plan.
     #[arg(long)]
     refused: bool,
@@ -93,7 +96,10 @@ pub fn run(options: &Options) -> Result<(), String> {
     let arguments = Vec::from_iter(options.tiny_argument());
     let start = |program: &Path| Instance::start_quorate(program, &arguments);
     let server = start(&program)?;
-    let other = options.normal_program.as_deref().map(start).transpose()?;
+    let mut other = options.normal_program.as_deref().map(start).transpose()?;
+    if options.gateway {
+        other = Some(start(&program)?.behind_gateway(&program, &arguments)?);
+    }
     let mut counts = Counts::default();
     for number in 0..options.rounds {
         let mut round = Round {
@@ -224,7 +230,8 @@ impl Round<'_> {
         let other = other.map(|path| format!(" --normal-program {}", path.display()));
         let other = other.unwrap_or_default();
         let tiny = self.options.tiny_argument().map(|one| format!(" {one}")).unwrap_or_default();
-        format!("cargo xtask reference-plan --seed {} --rounds 1{other}{tiny}", self.seed)
+        let gateway = if self.options.gateway { " --gateway" } else { "" };
+        format!("cargo xtask reference-plan --seed {} --rounds 1{other}{tiny}{gateway}", self.seed)
     }
 }
 

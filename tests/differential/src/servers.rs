@@ -35,13 +35,17 @@ pub struct Instance {
     // The server process and its folder, if this program started the server. A tuple's fields drop
     // in order, so the process stops before its folder is removed.
     started: Option<(Server, TempDir)>,
+    /// The port at which other nodes reach a Quorate server that this program started.
+    node_port: Option<u16>,
+    /// The node that holds the rows of a gateway.
+    holder: Option<Box<Instance>>,
 }
 
 impl Instance {
     pub fn at(url: &str) -> Result<Instance, String> {
         let address = Address::parse(url)?;
         await_answer(&address)?;
-        Ok(Instance { address, started: None })
+        Ok(Instance { address, started: None, node_port: None, holder: None })
     }
 
     pub fn start_quorate(program: &Path, arguments: &[String]) -> Result<Instance, String> {
@@ -69,7 +73,17 @@ impl Instance {
         for (option, port) in [("--sql-addr", sql), ("--http-addr", http), ("--node-addr", node)] {
             command.args([option, &format!("127.0.0.1:{port}")]);
         }
-        Instance::spawn(command.args(arguments), Signal::TERM, sql, folder)
+        let instance = Instance::spawn(command.args(arguments), Signal::TERM, sql, folder)?;
+        Ok(Instance { node_port: Some(node), ..instance })
+    }
+
+    /// Starts a gateway node that reads the rows of this server, and returns the gateway.
+    pub fn behind_gateway(self, program: &Path, arguments: &[String]) -> Result<Instance, String> {
+        let port = self.node_port.ok_or("a gateway needs a server that this program started")?;
+        let joins = ["--role=gateway".to_owned(), format!("--join=127.0.0.1:{port}")];
+        let mut gateway = Instance::start_quorate(program, &[arguments, &joins[..]].concat())?;
+        gateway.holder = Some(Box::new(self));
+        Ok(gateway)
     }
 
     pub fn start_postgres() -> Result<Instance, String> {
@@ -116,7 +130,8 @@ impl Instance {
     ) -> Result<Instance, String> {
         let log = folder.path().join("log");
         let process = Server::spawn(command, &log, stop)?;
-        let instance = Instance { address: local(port), started: Some((process, folder)) };
+        let started = Some((process, folder));
+        let instance = Instance { address: local(port), started, node_port: None, holder: None };
         await_answer(&instance.address)
             .map_err(|error| format!("{error}\n{}", fs::read_to_string(log).unwrap_or_default()))?;
         Ok(instance)

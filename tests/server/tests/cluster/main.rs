@@ -16,6 +16,7 @@ mod placement;
 mod readers;
 mod recovery;
 mod rejoin;
+mod remote_sql;
 mod repair;
 mod rollout;
 mod rust_driver;
