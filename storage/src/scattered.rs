@@ -165,6 +165,17 @@ pub trait Replicas: Send + Sync {
         tau: Timestamp,
         requests: Vec<(u32, ReplicaRequest)>,
     ) -> Vec<Result<ReplicaResponse, ReadError>>;
+
+    /// Like [`Replicas::ask`], and runs `work` once, if possible while the requests are under way.
+    fn ask_during(
+        &self,
+        tau: Timestamp,
+        requests: Vec<(u32, ReplicaRequest)>,
+        work: &mut dyn FnMut(),
+    ) -> Vec<Result<ReplicaResponse, ReadError>> {
+        work();
+        self.ask(tau, requests)
+    }
 }
 
 /// Reads the rows that this node holds locally, and the others from remote replicas.
@@ -184,13 +195,24 @@ impl Scattered {
         let (mut local, mut remote) = (Vec::new(), Vec::new());
         for (place, (node, request)) in requests.into_iter().enumerate() {
             match node {
-                HERE => local.push((place, self.here.answer(tau, request)?)),
+                HERE => local.push((place, request)),
                 node => remote.push((node, request)),
             }
         }
-        let mut responses =
-            if remote.is_empty() { Vec::new() } else { self.replicas.ask(tau, remote) };
-        local.into_iter().for_each(|(place, response)| responses.insert(place, Ok(response)));
+        let mut answers: Vec<(usize, Result<ReplicaResponse, ReadError>)> = Vec::new();
+        let mut answer = || {
+            let answer = |(place, request)| (place, self.here.answer(tau, request));
+            answers.extend(local.drain(..).map(answer));
+        };
+        let mut responses = if remote.is_empty() {
+            answer();
+            Vec::new()
+        } else {
+            self.replicas.ask_during(tau, remote, &mut answer)
+        };
+        for (place, answer) in answers {
+            responses.insert(place, Ok(answer?));
+        }
         Ok(responses)
     }
 

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use adjudicator::push::ClosedTimestampPusher;
 use bytes::Bytes;
-use futures::future::{BoxFuture, join_all};
+use futures::future::{BoxFuture, join, join_all};
 use parking_lot::Mutex;
 use protocol::paging::RemoteReadError;
 use protocol::slots::SlotSet;
@@ -270,9 +270,20 @@ impl Replicas for RemoteReplicas {
         tau: Timestamp,
         requests: Vec<(u32, ReplicaRequest)>,
     ) -> Vec<Result<ReplicaResponse, ReadError>> {
+        self.ask_during(tau, requests, &mut || {})
+    }
+
+    fn ask_during(
+        &self,
+        tau: Timestamp,
+        requests: Vec<(u32, ReplicaRequest)>,
+        work: &mut dyn FnMut(),
+    ) -> Vec<Result<ReplicaResponse, ReadError>> {
         metrics::counter!("quorate_replica_round_trips_total").increment(1);
         let asked = requests.into_iter().map(|(node, wanted)| self.read(node, tau, wanted));
-        tokio::task::block_in_place(|| self.runtime.block_on(join_all(asked)))
+        // The first poll of the requests sends them.
+        let both = join(join_all(asked), async { work() });
+        tokio::task::block_in_place(|| self.runtime.block_on(both)).0
     }
 }
 

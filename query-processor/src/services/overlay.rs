@@ -5,7 +5,9 @@ use std::cmp::Ordering;
 
 use bytes::Bytes;
 use protocol::pushdown::Pushdown;
-use protocol::storage::{Direction, Filtered, ReadError, ScanCursor, ScanRequest, StoredRow};
+use protocol::storage::{
+    Direction, Filtered, ReadError, ScanCursor, ScanRequest, StoredRow, Visited, Visitor,
+};
 use protocol::threshold::Threshold;
 
 /// A key with its new value; `None` deletes.
@@ -61,6 +63,8 @@ pub struct Overlay {
     yielded: u64,
     /// The number of stored rows that were skipped because a change deletes them.
     hidden: usize,
+    /// Whether other nodes filter the stored rows, so that many of their pages may be empty.
+    is_pushed: bool,
 }
 
 impl Overlay {
@@ -74,15 +78,29 @@ impl Overlay {
             request,
             yielded: 0,
             hidden: 0,
+            is_pushed: false,
         }
     }
 
-    fn fill(&mut self, limit: usize) -> Result<(), ReadError> {
+    /// Reads stored rows if none are pending. With `pauses`, returns `false` after a read that found none.
+    fn fill(&mut self, limit: usize, pauses: bool) -> Result<bool, ReadError> {
         while self.pending.is_empty() && !self.exhausted {
-            self.exhausted = !self.stored.next_batch(&mut self.pending, limit)?;
+            if pauses {
+                let visited = self.stored.visit(limit, &mut |key, value| {
+                    let (key, value) = (Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
+                    self.pending.push(StoredRow { key, value });
+                    Ok(())
+                })?;
+                self.exhausted = !visited.more;
+                if visited.more && self.pending.is_empty() {
+                    return Ok(false);
+                }
+            } else {
+                self.exhausted = !self.stored.next_batch(&mut self.pending, limit)?;
+            }
             self.pending.reverse();
         }
-        Ok(())
+        Ok(true)
     }
 
     /// Returns the keys of all changes without consuming them; `None` if there are too many.
@@ -111,10 +129,13 @@ impl Overlay {
             Filtered::Replace(value) => Some(StoredRow { key, value }),
         })
     }
-}
 
-impl ScanCursor for Overlay {
-    fn next_batch(&mut self, rows: &mut Vec<StoredRow>, limit: usize) -> Result<bool, ReadError> {
+    fn merge(
+        &mut self,
+        rows: &mut Vec<StoredRow>,
+        limit: usize,
+        pauses: bool,
+    ) -> Result<bool, ReadError> {
         let wanted = rows.len() + limit;
         while rows.len() < wanted {
             let left = self.request.limit.map_or(u64::MAX, |limit| limit - self.yielded);
@@ -123,7 +144,9 @@ impl ScanCursor for Overlay {
             }
             limits::check();
             let needed = limit.min(usize::try_from(left).unwrap_or(usize::MAX));
-            self.fill(needed.max(self.hidden.min(READ_AHEAD_MAX)))?;
+            if !self.fill(needed.max(self.hidden.min(READ_AHEAD_MAX)), pauses)? {
+                break;
+            }
             let order = match (self.pending.last(), self.changes.peek()) {
                 (None, None) => return Ok(false),
                 (Some(_), None) => Ordering::Less,
@@ -153,13 +176,30 @@ impl ScanCursor for Overlay {
         }
         Ok(true)
     }
+}
+
+impl ScanCursor for Overlay {
+    fn next_batch(&mut self, rows: &mut Vec<StoredRow>, limit: usize) -> Result<bool, ReadError> {
+        self.merge(rows, limit, false)
+    }
+
+    /// Returns after an empty page, so that the caller can check for cancellation.
+    fn visit(&mut self, limit: usize, visitor: Visitor<'_>) -> Result<Visited, ReadError> {
+        let mut rows = Vec::new();
+        let more = self.merge(&mut rows, limit, self.is_pushed)?;
+        for row in &rows {
+            visitor(&row.key, &row.value).map_err(ReadError::Filter)?;
+        }
+        Ok(Visited { more, looked_at: rows.len() })
+    }
 
     fn push_down(&mut self, mut pushdown: Pushdown) -> bool {
         match pushdown.reduces.then(|| self.changed_keys()).flatten() {
             Some(keys) => pushdown.skipped.extend(keys),
             None => (pushdown.reduces, pushdown.skipped) = (false, Vec::new()),
         }
-        self.stored.push_down(pushdown)
+        self.is_pushed = self.stored.push_down(pushdown);
+        self.is_pushed
     }
 
     /// Returns the scan unsplit, because the changes that it merges with the stored rows come from

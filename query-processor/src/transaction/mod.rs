@@ -61,7 +61,7 @@ use crate::transaction::fresh::{Fresh, is_fresh};
 use crate::transaction::guards::{GuardMark, Guards};
 use crate::transaction::held_locks::{HeldLocks, LockMark};
 use crate::transaction::lock_horizon::LockHorizon;
-use crate::transaction::prefetch::{AbsentKeys, Prefetched};
+use crate::transaction::prefetch::{AbsentKeys, FIRST_ROWS, PREFETCHED_BYTES, Prefetched};
 use crate::transaction::read_set::ReadSet;
 use crate::transaction::read_timestamps::ReadTimestamps;
 use crate::transaction::read_view::{ReadView, View};
@@ -482,24 +482,38 @@ impl Transaction {
     /// absent, replacing the result of the previous call. If storage is remote, it also remembers the
     /// values of the others. The lookup is not recorded in the read set.
     pub fn prefetch(&self, keys: &[Bytes]) -> SqlResult<()> {
-        self.prefetch_in(View::current(self), keys, true)
+        self.prefetch_in(None, keys).map(drop)
     }
 
-    /// Like [`Transaction::prefetch`], for reads in `view`.
-    pub fn prefetch_in(&self, view: View<'_>, keys: &[Bytes], latest: bool) -> SqlResult<()> {
-        if keys.len() < 2 {
-            return Ok(());
+    /// Like [`Transaction::prefetch`], for keys that probably exist, and for reads in `view` if one is
+    /// given. Reads a few keys first, and then as many as their size allows.
+    pub fn prefetch_rows(&self, view: Option<View<'_>>, mut keys: &[Bytes]) -> SqlResult<()> {
+        let (mut count, mut room) = (FIRST_ROWS, PREFETCHED_BYTES.get());
+        while let Some(batch) = keys.split_off(..count.min(keys.len())).filter(|one| one.len() > 1)
+        {
+            let bytes = self.prefetch_in(view, batch)?;
+            room = room.saturating_sub(bytes);
+            count = room / (bytes / batch.len() + 1);
         }
+        Ok(())
+    }
+
+    /// Returns the size of the values that were read.
+    fn prefetch_in(&self, view: Option<View<'_>>, keys: &[Bytes]) -> SqlResult<usize> {
+        if keys.len() < 2 {
+            return Ok(0);
+        }
+        let (latest, view) = (view.is_none(), view.unwrap_or(View::current(self)));
         let timestamps: Vec<_> = {
             let inner = self.inner.lock();
             let below = |key: &[u8]| inner.visible_below(view.cursor, key, latest);
             keys.iter().map(|key| self.read_at(&inner, key, below(key), view.snapshot).0).collect()
         };
-        let (absent, present) = AbsentKeys::look_up(&*self.storage, keys, &timestamps)?;
+        let (absent, present, bytes) = AbsentKeys::look_up(&*self.storage, keys, &timestamps)?;
         let mut inner = self.inner.lock();
         inner.absent = absent;
         inner.prefetched.add_values(present);
-        Ok(())
+        Ok(bytes)
     }
 
     /// Reads short ranges of one index in one batch, for the scans that follow, and returns their

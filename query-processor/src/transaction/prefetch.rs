@@ -17,7 +17,9 @@ use crate::services::overlay::{Empty, Overlay};
 
 /// Prefetched rows are forgotten when a batch arrives and they have this many bytes. A batch's values
 /// are kept up to the same size.
-const PREFETCHED_BYTES: Threshold = Threshold::new(4 << 20, 64..=4_096);
+pub(super) const PREFETCHED_BYTES: Threshold = Threshold::new(4 << 20, 64..=4_096);
+/// The number of rows from which their size is estimated.
+pub(super) const FIRST_ROWS: usize = 16;
 /// The estimated memory for a prefetched key or range, apart from its bytes.
 const ENTRY_BYTES: usize = 128;
 
@@ -113,19 +115,21 @@ pub(super) struct AbsentKeys {
 
 impl AbsentKeys {
     /// Looks up `keys[i]` in storage at `timestamps[i]`, for each `i`, and returns the keys that
-    /// are absent. If storage is remote, also returns the first rows that are present.
+    /// are absent. If storage is remote, also returns the first rows that are present. The last result
+    /// is the size of all values.
     pub(super) fn look_up(
         storage: &dyn ReadStorage,
         keys: &[Bytes],
         timestamps: &[Timestamp],
-    ) -> SqlResult<(AbsentKeys, Values)> {
+    ) -> SqlResult<(AbsentKeys, Values, usize)> {
         let mut room = if storage.is_remote() { PREFETCHED_BYTES.get() } else { 0 };
-        let mut present = Vec::new();
+        let (mut present, mut bytes) = (Vec::new(), 0);
         let (mut absent, mut rest) = (Vec::with_capacity(keys.len()), keys);
         for same in timestamps.chunk_by(|left, right| left == right) {
             let keys = rest.split_off(..same.len()).expect("one timestamp for each key");
             let values = storage.multi_get(keys, same[0]).map_err(errors::from_read)?;
             for (key, value) in keys.iter().zip(values) {
+                bytes += value.as_ref().map_or(0, |value| key.len() + value.len() + ENTRY_BYTES);
                 match value {
                     None => absent.push((key.clone(), same[0])),
                     Some(value) if value.len() < room => {
@@ -138,7 +142,7 @@ impl AbsentKeys {
             }
         }
         absent.sort_unstable();
-        Ok((AbsentKeys { keys: absent, next: 0 }, present))
+        Ok((AbsentKeys { keys: absent, next: 0 }, present, bytes))
     }
 
     pub(super) fn contains(&mut self, key: &[u8], tau: Timestamp) -> bool {

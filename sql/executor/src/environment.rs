@@ -66,13 +66,14 @@ pub trait Environment: EvalContext {
     }
 
     /// Hints that [`Environment::get_latest`] will soon be called for these keys, so that they can
-    /// be read ahead.
+    /// be read ahead. The keys probably do not exist.
     fn prefetch(&self, _keys: Vec<Bytes>) -> SqlResult<()> {
         Ok(())
     }
 
-    /// Like [`Environment::prefetch`], for [`Environment::multi_get`].
-    fn prefetch_rows(&self, _keys: Vec<Bytes>) -> SqlResult<()> {
+    /// Like [`Environment::prefetch`], for keys that probably exist. Stops early if their values are
+    /// large. Without `latest`, the hint is for [`Environment::multi_get`].
+    fn prefetch_rows(&self, _keys: Vec<Bytes>, _latest: bool) -> SqlResult<()> {
         Ok(())
     }
 

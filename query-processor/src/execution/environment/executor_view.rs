@@ -66,8 +66,8 @@ impl Environment for StatementEnvironment {
         self.transaction.prefetch_ranges(self.visible(), reads)
     }
 
-    fn prefetch_rows(&self, keys: Vec<Bytes>) -> SqlResult<()> {
-        self.transaction.prefetch_in(self.visible(), &keys, false)
+    fn prefetch_rows(&self, keys: Vec<Bytes>, latest: bool) -> SqlResult<()> {
+        self.transaction.prefetch_rows((!latest).then(|| self.visible()), &keys)
     }
 
     fn prefetch(&self, keys: Vec<Bytes>) -> SqlResult<()> {

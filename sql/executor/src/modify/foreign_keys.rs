@@ -205,7 +205,7 @@ pub fn run_events(env: &dyn Environment, queue: &RefCell<EventQueue>) -> SqlResu
                 let keys = batch.iter().filter_map(|(values, check)| {
                     prefetch::parent_key(env, &check.child, &check.key, &values.values)
                 });
-                env.prefetch(keys.collect())?;
+                env.prefetch_rows(keys.collect(), true)?;
             }
             for (values, check) in batch {
                 let rows = (check.rows, &check.row_key);

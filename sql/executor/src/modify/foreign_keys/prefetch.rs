@@ -35,7 +35,7 @@ pub(super) fn deferred_parents(env: &dyn Environment, checks: &[DeferredCheck]) 
     let mut keys: Vec<Bytes> = checks.iter().filter_map(key_of).collect();
     keys.sort_unstable();
     keys.dedup();
-    env.prefetch(keys)
+    env.prefetch_rows(keys, true)
 }
 
 /// Reads the child rows of changed parents, for the foreign keys that have an index.
@@ -59,5 +59,5 @@ pub(super) fn children<'a>(
         let reads = RangeReads { ranges, direction: Direction::Ascending, limit: None };
         keys.extend(prefetch::ranges(env, reads, entries_of)?);
     }
-    env.prefetch(keys)
+    env.prefetch_rows(keys, true)
 }

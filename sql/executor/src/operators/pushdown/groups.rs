@@ -136,7 +136,9 @@ impl Groups {
         let states = self.calls.iter().map(|call| (call.start(), None)).collect();
         let group = Group { set, hash, keys: keys_of_set(in_set, keys), first: place(), states };
         let state_bytes: usize = group.states.iter().map(|(state, _)| state.size_bytes()).sum();
-        self.bytes += row_bytes(&group.keys) + group.first.key.len() + state_bytes + 64;
+        // The keys are repeated with each picked value.
+        let copies = 1 + self.calls.iter().filter(|call| call.picks_row).count();
+        self.bytes += copies * row_bytes(&group.keys) + group.first.key.len() + state_bytes + 64;
         groups.push(group);
         groups.len() - 1
     }

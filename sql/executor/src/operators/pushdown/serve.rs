@@ -26,6 +26,8 @@ use crate::rows::{nth_column, split_entry};
 
 /// A page ends when its groups or selected rows take this much memory.
 const REDUCED_BYTES: Threshold = Threshold::new(8 << 20, 256..=4_096);
+/// A page is declined if its last row takes it beyond this size, because computed values can be huge.
+const REDUCED_BYTES_MAX: usize = 32 << 20;
 /// How many rows are read between two checks of the time.
 const STEP_ROWS: usize = 16;
 
@@ -274,6 +276,7 @@ pub fn serve(
         more = visited.more;
     }
     let Builder { reducer, mut page, removed, .. } = builder;
+    is_declined |= reducer.as_ref().is_some_and(|reducer| reducer.size_bytes() > REDUCED_BYTES_MAX);
     if is_declined || reducer.is_some_and(|reducer| reducer.finish(&mut page).is_none()) {
         return Ok(None);
     }

@@ -72,7 +72,7 @@ impl RemoteScan {
             let fetches_rows = !scan.index_only && !reads_rows(scan, codec)?;
             let reads = RangeReads { ranges, direction: scan.direction, limit: None };
             let keys = prefetch::ranges(context.env(), reads, fetches_rows.then_some(codec))?;
-            context.env().prefetch_rows(keys)?;
+            context.env().prefetch_rows(keys, false)?;
         }
         self.prefetched = self.prefetched.saturating_sub(1);
         Ok(())

@@ -21,16 +21,24 @@ const TABLES: &str = "
 const STATEMENTS: &[(&str, u32, u32)] = &[
     ("select * from t where id = 7168", 1, 1),
     ("select * from t where id = any (array(select generate_series(1, 40) * 1024))", 1, 15),
-    ("select * from t where k = any (array(select generate_series(1, 20)))", 2, 15),
+    ("select * from t where k = any (array(select generate_series(1, 20)))", 3, 15),
     ("select * from t where k between 10 and 30", 2, 15),
     ("select t.n, c.id from t join c on c.t = t.id where t.id <= 20480", 3, 10),
     ("select n from t where id <= 20480 and exists (select from c where c.t = t.id)", 3, 10),
-    ("insert into c select -i, i * 1024 from generate_series(1, 100) i", 2, 35),
-    ("insert into d select i, i * 1024 from generate_series(1, 100) i; set constraints all immediate", 2, 35),
+    ("insert into c select -i, i * 1024 from generate_series(1, 100) i", 3, 35),
+    (
+        "insert into d select i, i * 1024 from generate_series(1, 100) i; set constraints all immediate",
+        3,
+        35,
+    ),
     ("insert into t (id, u) select -i, 'x' || i from generate_series(1, 100) i", 1, 1),
-    ("insert into t (id) select i * 1024 from generate_series(1, 100) i on conflict (id) do update set n = 1", 1, 35),
+    (
+        "insert into t (id) select i * 1024 from generate_series(1, 100) i on conflict (id) do update set n = 1",
+        1,
+        35,
+    ),
     ("update t set u = u || 'x' where id <= 51200", 2, 20),
-    ("delete from t where id <= 51200", 4, 25),
+    ("delete from t where id <= 51200", 5, 25),
     ("select id from t where u like '%u123' or n + 1 = 0", 1, 1),
     ("select * from t limit 10", 1, 10),
     ("select * from t where n % 7 = 3 limit 10", 1, 10),
@@ -58,8 +66,11 @@ async fn load(client: &Client, first: u32, last: u32) {
 async fn excesses(cluster: &Cluster, node: &Server) -> Vec<String> {
     let client = connect(node).await;
     // Without these, the planner joins the small tables by reading them whole.
-    run(&client, "set enable_hashjoin = off; set enable_mergejoin = off; set random_page_cost = 0.1")
-        .await;
+    run(
+        &client,
+        "set enable_hashjoin = off; set enable_mergejoin = off; set random_page_cost = 0.1",
+    )
+    .await;
     let counts = || {
         let trips = metric(node, "quorate_replica_round_trips_total").unwrap_or_default();
         let hedges = metric(node, "quorate_replica_hedged_reads_total").unwrap_or_default();
@@ -104,11 +115,15 @@ async fn round_trips_and_bytes_do_not_grow_with_the_table() {
     for node in cluster.remote() {
         let client = connect(node).await;
         // The rows that holders have filtered or aggregated still count.
-        let plan = rows(&client, "explain analyze select sum(n) from t where g = 1").await.join("\n");
+        let plan =
+            rows(&client, "explain analyze select sum(n) from t where g = 1").await.join("\n");
         assert!(plan.contains("rows=1000 loops=1"), "{plan}");
         assert!(plan.contains("Rows Removed by Filter: 4000"), "{plan}");
         // No row passes, and all of them would take minutes.
         let slow = "select id from t where md5(repeat(pad, 20000 + g)) = ''";
-        assert_eq!(failure(&client, &format!("set statement_timeout = 100; {slow}")).await, "57014");
+        assert_eq!(
+            failure(&client, &format!("set statement_timeout = 100; {slow}")).await,
+            "57014"
+        );
     }
 }
