@@ -9,6 +9,7 @@ use crate::context::Context;
 use crate::keys::{HashKey, KeySet, hash_values, key_of, normalize};
 use crate::memory::{Reservation, row_bytes};
 use crate::node::{BatchSize, Input, Node};
+use crate::operators::pushdown::Reduction;
 use crate::spill::{MAXIMUM_PARTITION_DEPTH, Partitions, SpillFile, SpillReader};
 
 /// Returns each row when it is first seen. Once the hash table is full, unseen rows are partitioned
@@ -20,6 +21,7 @@ pub struct DistinctState {
     overflow: Option<Partitions>,
     work: Vec<(SpillFile, u32)>,
     reader: Option<(SpillReader, u32)>,
+    started: bool,
     input_is_done: bool,
 }
 
@@ -32,6 +34,7 @@ impl DistinctState {
             overflow: None,
             work: Vec::new(),
             reader: None,
+            started: false,
             input_is_done: false,
         }
     }
@@ -41,6 +44,13 @@ impl DistinctState {
     }
 
     pub fn next(&mut self, input: &Plan, context: &Context) -> SqlResult<Option<Batch>> {
+        if !std::mem::replace(&mut self.started, true)
+            && context.env().reads_other_nodes()
+            && let Some(reduction) = Reduction::distinct_rows(input, context)
+            && let Some(scan) = self.input.streamed_scan(input)
+        {
+            scan.set_reduction(reduction);
+        }
         loop {
             let Some((mut batch, depth)) = self.read(input, context)? else {
                 self.finish_pass()?;

@@ -171,6 +171,14 @@ impl Reduction {
         Reduction::over(&node.input, values, node.keys.len(), kind, context)
     }
 
+    /// Drops the rows of `input` that repeat an earlier one.
+    pub fn distinct_rows(input: &Plan, context: &Context) -> Option<Reduction> {
+        let columns = input.columns.iter().enumerate();
+        let values: Vec<Expr> =
+            columns.map(|(index, one)| Expr::Column { index, ty: one.ty }).collect();
+        Reduction::over(input, &values, values.len(), Kind::Distinct, context)
+    }
+
     /// Drops the rows that repeat the inputs of an earlier one, if every aggregate has DISTINCT.
     pub fn distinct(node: &AggregateNode, context: &Context) -> Option<Reduction> {
         if !node.aggregates.iter().all(|one| one.distinct && one.order_by.is_empty()) {

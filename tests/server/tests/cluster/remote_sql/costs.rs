@@ -47,6 +47,7 @@ const STATEMENTS: &[(&str, u32, u32)] = &[
     ("select count(*) from t", 1, 1),
     ("select count(*), sum(n), avg(price), min(price), max(g) from t where n <> 5", 1, 1),
     ("select g, count(*), sum(n * price), min(price) from t group by g", 1, 3),
+    ("select distinct g from t", 1, 1),
     ("select count(distinct g) from t", 1, 1),
     ("select k / 100000, count(*) from t group by 1 order by 1", 1, 1),
     ("update t set n = -1 where id = 1024; select g, sum(n) from t group by g", 2, 2),
