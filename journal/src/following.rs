@@ -211,6 +211,13 @@ impl Node {
         }
     }
 
+    /// Whether the committed entries after `position` are in memory, and have at most `bytes`.
+    pub fn has_cached(&self, journal: JournalId, position: Position, bytes: u64) -> bool {
+        let indexes =
+            self.running.get(&journal).and_then(|one| one.machine.indexes_after(position));
+        indexes.is_some_and(|indexes| self.log.has_cached(journal.0, indexes, bytes))
+    }
+
     /// The newest trim point at or before `position`, or else the oldest one.
     pub fn snapshot_near(&self, journal: JournalId, position: Position) -> Option<Snapshot> {
         let group = self.running.get(&journal)?;
@@ -271,13 +278,19 @@ impl Node {
         self.log.vote(journal.0).map_or(0, |vote| vote.term)
     }
 
-    /// If this node has left the group but still has entries or a configuration that includes it,
-    /// returns the position up to which a snapshot may replace them.
-    pub fn obsolete_log(&self, journal: JournalId) -> Option<Position> {
+    /// If this node was once in the group and has left it, returns the position up to which a
+    /// snapshot may replace its log.
+    pub fn replaceable_up_to(&self, journal: JournalId) -> Option<Position> {
         let group = self.running.get(&journal).filter(|_| self.is_following(journal))?;
+        self.last_index(journal).map(|_| group.machine.trim_position())
+    }
+
+    /// Whether the local log has entries, or a configuration that includes this node.
+    pub fn has_log(&self, journal: JournalId) -> bool {
         let (purged, last) = self.log.bounds(journal.0);
-        let is_listed = group.machine.member_since(*group.raft.node_id()).is_some();
-        (last > purged || is_listed).then(|| group.machine.trim_position())
+        let is_listed =
+            |group: &RunningGroup| group.machine.member_since(*group.raft.node_id()).is_some();
+        last > purged || self.running.get(&journal).is_some_and(is_listed)
     }
 
     /// Replaces the log up to the snapshot, unless it is committed further. The sink is told of a

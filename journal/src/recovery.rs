@@ -89,6 +89,8 @@ impl Tail {
 
 /// The Raft configuration with which a journal continues after its quorum was lost.
 pub struct Takeover {
+    /// The node whose log is rewritten.
+    pub node: u64,
     pub voter: u64,
     /// The ids of all survivors.
     pub members: BTreeSet<u64>,
@@ -279,6 +281,13 @@ impl StoppedLog {
         // If the log is empty, there is nothing to rewrite: a node without entries has no Raft
         // configuration, so it cannot vote.
         let Some(last) = entries.last().map(|entry| entry.id).or(after) else { return Ok(()) };
+        // Nor can a former member that has replaced its log by a snapshot.
+        let (purged, end) = log.bounds(group);
+        let snapshot = stored_snapshot(log, group)?;
+        let is_listed = snapshot.membership.membership().get_node(&takeover.node).is_some();
+        if entries.is_empty() && end <= purged && !is_listed && takeover.node != takeover.voter {
+            return Ok(());
+        }
         let voters = vec![BTreeSet::from([takeover.voter])];
         let membership = Membership::new_with_defaults(voters, takeover.members.iter().copied());
         let configuration = Entry {
@@ -345,7 +354,7 @@ mod tests {
         assert_eq!((summary.last_commit, summary.later_commits), (Timestamp(9), 2));
         let tail = log.tail(JOURNAL, cut).expect("read").encode();
         drop(log);
-        let takeover = Takeover { voter: 2, members: BTreeSet::from([2, 3]), term: 7 };
+        let takeover = Takeover { node: 2, voter: 2, members: BTreeSet::from([2, 3]), term: 7 };
         for _ in 0..2 {
             let tail = Tail::decode(&tail).expect("decoded");
             open().rewrite(JOURNAL, tail, cut, &takeover).expect("rewritten");

@@ -168,6 +168,11 @@ fn survey(
     Ok(Survey { role: identity.role, watermark, logs: logs.collect::<Result<_, _>>()?, applied })
 }
 
+fn applied_entries(member: &Member) -> (Timestamp, Vec<AppliedEntries>) {
+    let version = member.membership().version().get();
+    AppliedEntries::of(member.storage(), member.shards().shard_count(), version)
+}
+
 fn edit_log(directory: &Path, identity: &Identity, plan: &Plan) -> Result<(), Exit> {
     let log = open_log(directory, identity).map_err(log_failed)?;
     let folder = directory.join(TAILS);
@@ -348,7 +353,7 @@ impl Recovery {
 /// `Exit` that restarts the process, which then continues with [`Recovery::resume`].
 pub async fn stop(directory: &DataDirectory, member: &Member, order: Order) -> Exit {
     member.shutdown().await;
-    let (watermark, applied) = AppliedEntries::of(member.storage(), member.shards().shard_count());
+    let (watermark, applied) = applied_entries(member);
     let record = Record {
         order,
         progress: Progress::Ordered,

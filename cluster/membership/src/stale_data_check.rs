@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 use transport::{Caller, Class, Route, Service};
 
 use crate::trimming::Trimmer;
-use crate::{Membership, NodeError, wire};
+use crate::{Membership, NodeError, Role, wire};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -68,14 +68,17 @@ pub async fn ask_peers(membership: &Membership) -> Vec<Acknowledged> {
 /// Fails if this node's Raft log or storage is behind what the node has acknowledged to its peers,
 /// which means that the data directory is an old copy or has lost writes.
 pub fn check(
-    own: u32,
+    (own, role): (u32, Role),
     acknowledged: &[Acknowledged],
     journals: &Journals,
     stored: &BTreeMap<JournalId, Position>,
 ) -> Result<(), NodeError> {
     let is_forgotten = |one: &&Acknowledged| {
-        one.log_index > journals.last_index(one.journal)
-            || stored.get(&one.journal).is_some_and(|stored| one.in_storage > *stored)
+        let last_index = journals.last_index(one.journal);
+        // A node that never votes and has no log can catch up by stream, or resync.
+        let must_match = role.votes() || last_index.is_some();
+        one.log_index > last_index
+            || must_match && stored.get(&one.journal).is_some_and(|stored| one.in_storage > *stored)
     };
     let Some(Acknowledged { journal, .. }) = acknowledged.iter().find(is_forgotten) else {
         return Ok(());

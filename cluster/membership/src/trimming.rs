@@ -134,11 +134,14 @@ impl Trimmer {
         self.context.journals.positions_to_keep(limit)
     }
 
+    fn is_low_on_space(&self) -> bool {
+        let Context { membership, platform, .. } = &*self.context;
+        membership.is_multi_node() && !matches!(platform.free_space(), FreeSpace::Enough)
+    }
+
     fn limits(&self) -> Limits {
-        let Context { membership, platform, journals, .. } = &*self.context;
-        let is_low =
-            membership.is_multi_node() && !matches!(platform.free_space(), FreeSpace::Enough);
-        let low_space = is_low.then(|| journals.positions_to_keep(LOW_SPACE_BYTES));
+        let journals = &self.context.journals;
+        let low_space = self.is_low_on_space().then(|| journals.positions_to_keep(LOW_SPACE_BYTES));
         Limits { size: self.at_limit(), low_space: low_space.unwrap_or_default() }
     }
 
@@ -183,9 +186,14 @@ impl Trimmer {
         loop {
             tokio::time::sleep(RETENTION_INTERVAL).await;
             let (mut sent, retained) = (self.sent.lock(), self.retained());
-            if let Some(report) = sent.as_mut().filter(|report| report.retained != retained) {
+            let Some(report) = sent.as_mut() else { continue };
+            if report.retained != retained {
                 report.retained = retained;
                 self.send(report);
+            }
+            // A node with a full disk does not flush, and must still give up its peers' entries.
+            if self.is_low_on_space() {
+                self.record(membership.node_id().into(), report.clone(), &self.limits());
             }
         }
     }

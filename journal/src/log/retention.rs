@@ -1,6 +1,8 @@
 //! Maps log entries to WAL segments. This shows how far each journal must be trimmed before a
 //! segment can be removed.
 
+use std::ops::Range;
+
 use super::Log;
 
 impl Log {
@@ -9,6 +11,17 @@ impl Log {
         let mut state = self.shared.state.lock();
         let segment = state.groups.get_mut(&group)?.slot_mut(index)?.segment;
         (segment != 0).then_some(segment)
+    }
+
+    /// Whether these entries are all in the cache, and have at most `bytes`.
+    pub(crate) fn has_cached(&self, group: u32, mut indexes: Range<u64>, bytes: u64) -> bool {
+        let mut state = self.shared.state.lock();
+        let Some(group) = state.groups.get_mut(&group) else { return false };
+        let left = indexes.try_fold(bytes, |left, index| {
+            let slot = group.slot_mut(index).filter(|slot| slot.cached.is_some())?;
+            left.checked_sub(u64::from(slot.payload_bytes))
+        });
+        left.is_some()
     }
 
     /// The segments that could become the oldest one, newest first, each with the bytes of WAL that

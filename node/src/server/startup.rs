@@ -13,7 +13,7 @@ use data_directory::rejoin::{self, RejoinOptions};
 use exit::Exit;
 use membership::join::{Admission, JoinRequest};
 use membership::member::{ClockSource, MemberConfig, Opened};
-use membership::{Member, NodeError, Platform};
+use membership::{Member, NodeError, Platform, Role};
 use storage::{DiskOptions, PageOptions, StorageOptions};
 use tokio::signal::unix::SignalKind;
 use transport::{Network, TransportConfig};
@@ -146,7 +146,7 @@ fn start_slots(
         retention: retention.clone(),
         max_bytes: options.max_slot_retention,
         max_age: options.max_slot_age,
-        serves_sql: directory.identity.role.serves_sql(),
+        is_witness: directory.identity.role == Role::Witness,
     })
 }
 

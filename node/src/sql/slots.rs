@@ -40,8 +40,9 @@ pub struct SlotConfig {
     pub retention: Arc<Retention>,
     pub max_bytes: u64,
     pub max_age: Duration,
-    /// Other nodes serve no slots, and keep no entries for them.
-    pub serves_sql: bool,
+    /// A witness does not store the slots, and keeps no entries for them. A storage node does, because
+    /// the nodes that serve the slots may read its log.
+    pub is_witness: bool,
 }
 
 pub struct SlotKeeper {
@@ -79,7 +80,7 @@ impl SlotKeeper {
             slots: Mutex::default(),
             given_up: Mutex::default(),
         });
-        if !keeper.config.serves_sql {
+        if keeper.config.is_witness {
             return keeper;
         }
         keeper.config.retention.set(Holder::Slots, Some(&Positions::new()));

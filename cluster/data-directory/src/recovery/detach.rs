@@ -42,7 +42,8 @@ impl DetachRecovery {
             Some(_) | None => {}
         }
         let (applied, own) = (storage.applied(), identity.node_id);
-        let (watermark, entries) = AppliedEntries::of(storage, identity.shards().shard_count());
+        let (watermark, entries) =
+            AppliedEntries::of(storage, identity.shards().shard_count(), identity.cluster_version);
         let surveyed = survey(directory, identity, (watermark, entries.clone()))?;
         let surveys = BTreeMap::from([(own, surveyed)]);
         let plan = Plan::new(&surveys);

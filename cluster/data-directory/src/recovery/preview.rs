@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
 use journal::Remainder;
 use membership::Member;
-use membership::recovery::plan::{AppliedEntries, Plan, Replica, Survey};
+use membership::recovery::plan::{LogsBehind, Plan, Replica, Survey};
 use protocol::journal::Position;
 use protocol::slots::SlotSet;
 use protocol::storage_shard::{SLOTS, StorageShard};
@@ -17,7 +17,7 @@ use protocol::{JournalId, ServiceId, Timestamp};
 use serde::{Deserialize, Serialize};
 use transport::{Caller, Service};
 
-use super::{call, to_json};
+use super::{applied_entries, call, to_json};
 
 /// The plan of a quorum recovery, in the form that is shown to the operator.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -93,8 +93,7 @@ async fn survivor_state(
         let (membership, applied) = (member.membership(), member.storage().applied());
         let journals = || (0..member.shards().shard_count()).map(JournalId);
         // Storage is read before the logs, which only grow.
-        let (watermark, entries) =
-            AppliedEntries::of(member.storage(), member.shards().shard_count());
+        let (watermark, entries) = applied_entries(&member);
         let logs = journals().map(|journal| member.journals().summary(journal, request.above));
         let logs = logs.collect::<Result<_, _>>().map_err(|error| error.to_string())?;
         let role = membership.get(membership.node_id()).unwrap_or_default().role;
@@ -229,11 +228,25 @@ fn check(
     if plan.sources.iter().enumerate().all(|(journal, node)| all[node].has_majority[journal]) {
         return Err(has_quorum());
     }
-    plan.check(&surveys)?;
     let replica = |one: &SurvivorState| Replica {
         slots: one.slots.unwrap_or(one.rows.into()),
         positions: one.positions.clone(),
     };
+    if let Err(behind) = plan.check(&surveys) {
+        let LogsBehind::NodesAhead { journal, nodes } = &behind else {
+            return Err(behind.to_string());
+        };
+        let others = all.iter().filter(|(node, _)| !nodes.contains(node));
+        let others: Vec<Replica> = others.map(|(_, one)| replica(one)).collect();
+        return Err(match plan.missing_slots(&surveys, &others) {
+            0 => behind.to_string(),
+            _ => format!(
+                "nodes {nodes:?} have applied entries of journal {journal} that no surviving log has, \
+                 and hold the last copy of some rows; start another of its voters, restore a backup or \
+                 fail over to a standby"
+            ),
+        });
+    }
     let replicas: Vec<Replica> = all.values().map(replica).collect();
     match plan.missing_slots(&surveys, &replicas) {
         0 => Ok(plan),

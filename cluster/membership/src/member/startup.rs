@@ -162,7 +162,7 @@ impl Startup {
             }
             opened => opened.map_err(|error| open_failed(&error))?,
         };
-        let node = self.membership.node_id();
+        let node = (self.membership.node_id(), self.config.identity.role);
         if let Err(error) = stale_data_check::check(node, &acknowledged, &journals, &self.positions)
         {
             crossbar.stop();

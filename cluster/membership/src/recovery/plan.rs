@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use journal::recovery::{Extent, LogSummary, Takeover};
 use protocol::journal::Position;
 use protocol::slots::SlotSet;
-use protocol::{JournalId, Timestamp};
+use protocol::{ClusterVersion, JournalId, Timestamp};
 use serde::{Deserialize, Serialize};
 use storage::Storage;
 
@@ -33,7 +33,7 @@ pub struct Survey {
     pub watermark: Timestamp,
     /// A summary of each journal's log, indexed by journal.
     pub logs: Vec<LogSummary>,
-    /// Indexed by journal. Empty unless the survivor has followed a journal by stream.
+    /// Indexed by journal. Empty below cluster version 3.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub applied: Vec<AppliedEntries>,
 }
@@ -43,34 +43,55 @@ pub struct Survey {
 pub struct AppliedEntries {
     /// The last entry that was applied whole.
     pub position: Position,
-    pub last_commit: Timestamp,
+    /// `None` unless the survivor has followed a journal by stream.
+    pub last_commit: Option<Timestamp>,
 }
 
 impl AppliedEntries {
     /// The watermark of `storage` and the matching value of [`Survey::applied`].
-    pub fn of(storage: &Storage, journals: u32) -> (Timestamp, Vec<AppliedEntries>) {
+    pub fn of(
+        storage: &Storage,
+        journals: u32,
+        version: ClusterVersion,
+    ) -> (Timestamp, Vec<AppliedEntries>) {
         let (applied, heads) = storage.applied_with_heads();
-        let Some(heads) = heads else { return (applied.watermark, Vec::new()) };
+        let is_reported = version >= ClusterVersion::V3 || heads.is_some();
         let entries = (0..journals).map(JournalId).map(|journal| AppliedEntries {
             position: applied.positions.get(&journal).copied().unwrap_or_default(),
-            last_commit: heads.get(&journal).copied().unwrap_or_default(),
+            last_commit: heads.as_ref().map(|all| all.get(&journal).copied().unwrap_or_default()),
         });
-        (applied.watermark, entries.collect())
+        (applied.watermark, entries.filter(|_| is_reported).collect())
     }
 
     /// Whether `survey`'s node has applied exactly a prefix of `log`.
     fn is_prefix_of(self, log: &Extent, survey: &Survey) -> bool {
-        let has_last = self.last_commit <= log.last_committed
-            || log.uncommitted.iter().any(|(_, tau)| *tau == self.last_commit);
+        let Some(last_commit) = self.last_commit else { return self.position <= log.end };
+        let has_last = last_commit <= log.last_committed
+            || log.uncommitted.iter().any(|(_, tau)| *tau == last_commit);
         // The log of a deposed leader may end in commits that this node has passed without getting
         // them. A witness passes nearly all commits.
         let is_passed = |&(position, tau): &(Position, Timestamp)| {
-            tau > self.last_commit && (position <= self.position || tau <= survey.watermark)
+            tau > last_commit && (position <= self.position || tau <= survey.watermark)
         };
         self.position <= log.end
             && has_last
             && (survey.role == Role::Witness || !log.uncommitted.iter().any(is_passed))
     }
+}
+
+/// Why the surviving logs cannot be continued. The text tells the operator what to do instead.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum LogsBehind {
+    #[error(
+        "no survivor has a current log of journal {journal}; start one of its voters, restore a \
+         backup or fail over to a standby"
+    )]
+    NoLog { journal: usize },
+    #[error(
+        "nodes {nodes:?} have applied entries of journal {journal} that no surviving log has; stop \
+         them and add them to --lost, or restore a backup"
+    )]
+    NodesAhead { journal: usize, nodes: Vec<u32> },
 }
 
 /// The rows that one surviving node stores, and how far its storage has applied each journal.
@@ -116,9 +137,8 @@ impl Plan {
         }
     }
 
-    /// Fails unless the chosen logs have everything that the survivors have applied. The error tells
-    /// the operator what to do instead.
-    pub fn check(&self, surveys: &BTreeMap<u32, Survey>) -> Result<(), String> {
+    /// Fails unless the chosen logs have everything that the survivors have applied.
+    pub fn check(&self, surveys: &BTreeMap<u32, Survey>) -> Result<(), LogsBehind> {
         for (journal, source) in self.sources.iter().enumerate() {
             let log = &surveys[source].logs[journal];
             let is_ahead = |survey: &Survey| {
@@ -126,20 +146,12 @@ impl Plan {
                 applied.is_some_and(|applied| !applied.is_prefix_of(&log.extent, survey))
             };
             let ahead = surveys.iter().filter(|(_, survey)| is_ahead(survey));
-            let ahead: Vec<String> = ahead.map(|(node, _)| node.to_string()).collect();
-            let follows = surveys.values().any(|survey| !survey.applied.is_empty());
-            if ahead.len() == surveys.len() || log.last.is_none() && follows {
-                return Err(format!(
-                    "no survivor has a current log of journal {journal}; start one of its voters, \
-                     restore a backup or fail over to a standby"
-                ));
+            let nodes: Vec<u32> = ahead.map(|(node, _)| *node).collect();
+            if nodes.len() == surveys.len() || log.last.is_none() {
+                return Err(LogsBehind::NoLog { journal });
             }
-            if !ahead.is_empty() {
-                return Err(format!(
-                    "no surviving log of journal {journal} has all entries that these nodes have \
-                     applied: {}; stop them and add them to --lost, or restore a backup",
-                    ahead.join(", ")
-                ));
+            if !nodes.is_empty() {
+                return Err(LogsBehind::NodesAhead { journal, nodes });
             }
         }
         Ok(())
@@ -154,6 +166,7 @@ impl Plan {
             false => self.survivors.range(..own).count(),
         };
         Takeover {
+            node: own.into(),
             voter: voter.into(),
             members: self.survivors.iter().copied().map(u64::from).collect(),
             term: self.term + 1 + rank as u64,
@@ -208,17 +221,16 @@ mod tests {
             (9, 40, 45, false, "an empty entry of a later leader"),
             (8, 40, 58, false, "a closed timestamp of a later leader"),
         ] {
-            let (position, last_commit) = (Position(position), Timestamp(last_commit));
+            let (position, last_commit) = (Position(position), Some(Timestamp(last_commit)));
             let mut follower = survey(Role::Gateway, watermark, &[(0, 0, 0)]);
             follower.logs[0].last = None;
             follower.applied = vec![AppliedEntries { position, last_commit }];
             let mut surveys = BTreeMap::from([(1, voter.clone()), (7, follower)]);
             let checked = Plan::new(&surveys).check(&surveys);
-            assert_eq!(checked.is_ok(), is_accepted, "{case}");
-            assert!(checked.err().is_none_or(|reason| reason.contains(": 7; stop them")), "{case}");
+            let refused = LogsBehind::NodesAhead { journal: 0, nodes: vec![7] };
+            assert_eq!(checked.err(), (!is_accepted).then_some(refused), "{case}");
             surveys.remove(&1);
-            let reason = Plan::new(&surveys).check(&surveys).expect_err("there is no log");
-            assert!(reason.contains("restore a backup"), "{reason}");
+            assert_eq!(Plan::new(&surveys).check(&surveys), Err(LogsBehind::NoLog { journal: 0 }));
         }
     }
 

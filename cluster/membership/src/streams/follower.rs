@@ -21,6 +21,9 @@ use crate::wire;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(1);
+/// A former member installs a snapshot this often even when its log is empty, because a segment with
+/// truncated entries is kept until the snapshot has passed their indexes.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 
 pub struct Follower {
     context: Arc<Context>,
@@ -133,12 +136,14 @@ impl Follower {
         membership.call(route(source, Class::Control), &request, REQUEST_TIMEOUT).await
     }
 
-    /// Installs the oldest snapshot of a member that has trimmed the next entry. That records the gap
-    /// durably, and the node restarts to resync.
+    /// Installs the oldest snapshot of a leader that has trimmed the next entry. That records the gap
+    /// durably, and the node restarts to resync. Another member may have trimmed more than the leader.
     async fn skip_trimmed(&self, source: u64) -> Result<(), String> {
         let journals = &self.context.journals;
         let snapshot = self.snapshot_near(source, journals.delivered(self.journal)).await?;
-        if snapshot.position() > journals.delivered(self.journal) {
+        if snapshot.position() > journals.delivered(self.journal)
+            && journals.leader(self.journal) == Some(source)
+        {
             journals.install(self.journal, snapshot).await?;
         }
         Err("the member has trimmed the next entry".to_owned())
@@ -148,16 +153,19 @@ impl Follower {
     /// the shared WAL. Like any trimming, this waits for the slowest node: this one may vote again.
     async fn clean_up(self: Arc<Self>) {
         let (Context { journals, hooks, .. }, journal) = (&*self.context, self.journal);
-        let (mut heard, mut done) = (self.sources.subscribe(), None);
+        let (mut heard, mut done, mut done_at) = (self.sources.subscribe(), None, Instant::now());
         while heard.changed().await.is_ok() {
-            if let Some(up_to) = journals.obsolete_log(journal).filter(|up_to| Some(*up_to) != done)
+            let has_log = journals.has_log(journal);
+            if (has_log || done_at.elapsed() >= REFRESH_INTERVAL)
+                && let Some(up_to) = journals.replaceable_up_to(journal)
+                && Some(up_to) != done
                 && let Some(source) = self.choose(None)
                 && let Ok(snapshot) = self.snapshot_near(source, up_to).await
                 && snapshot.position() <= up_to
                 && journals.install(journal, snapshot).await.is_ok()
             {
-                done = Some(up_to);
-                if journals.obsolete_log(journal).is_none() {
+                (done, done_at) = (Some(up_to), Instant::now());
+                if has_log && !journals.has_log(journal) {
                     tracing::info!(%journal, "removed the log of a journal that this node has left");
                     hooks.observe(Event::LogRemoved);
                 }

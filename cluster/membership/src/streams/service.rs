@@ -21,8 +21,8 @@ use crate::wire;
 
 /// A follower without open transactions gets the entries of this long in one message.
 const BATCHING_DELAY: Duration = Duration::from_millis(20);
-/// A stream that is at most this many entries behind reads them from the WAL's cache.
-const CACHED_ENTRIES: u64 = 64;
+/// Cached entries up to this size are filtered in the stream's task, and others on a blocking thread.
+const INLINE_BYTES_MAX: u64 = 128 << 10;
 /// A response to [`Request::Read`] joins this many reads of the local log.
 const READS_PER_RESPONSE: usize = 4;
 /// Only a response of one read may be larger.
@@ -102,7 +102,7 @@ async fn send_entries(
     loop {
         journals.wait_for_entry(journal, after).await;
         let end = journals.end(journal).ok_or("there is no such journal")?;
-        let message = if end.0.saturating_sub(after.0) <= CACHED_ENTRIES {
+        let message = if journals.has_cached(journal, after, INLINE_BYTES_MAX) {
             next_message(context, &open, after)
         } else {
             let (owned, open) = (context.clone(), open.clone());

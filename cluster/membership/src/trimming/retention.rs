@@ -9,8 +9,8 @@
 //! From cluster version 3 on, a member can also copy its slots from several nodes. For that, a majority
 //! of each slot's holders must have applied the entry durably.
 //!
-//! A node that keeps no log reports what its backup, standbys and replication slots need. It applies
-//! their size limits itself, so its report counts in full unless the node itself lags beyond the limit.
+//! A node that keeps no log reports what its backup, standbys and replication slots need. That is kept
+//! within the size limit. Replication slots have a limit of their own, which each member applies itself.
 //!
 //! Upholds: P3
 
@@ -75,7 +75,8 @@ pub fn trim_position(
         if member.wanted.is_some() { from_several.or(from_one) } else { from_several.max(from_one) }
     };
     let needs_after = |member: &Progress| {
-        let needed = member.retained.map_or(member.durable, |at| at.min(member.durable));
+        let needed =
+            member.retained.map_or(member.durable, |at| at.max(at_limit).min(member.durable));
         if member.durable >= at_limit {
             return needed;
         }
@@ -132,8 +133,8 @@ mod tests {
     }
 
     #[test]
-    fn readers_on_a_follower_hold_the_log_unless_the_follower_itself_lags_too_far() {
-        for (durable, at_limit, expected) in [(80, 0, 20), (80, 50, 20), (40, 0, 20), (40, 50, 50)]
+    fn readers_on_a_follower_hold_the_log_up_to_its_size_limit() {
+        for (durable, at_limit, expected) in [(80, 0, 20), (80, 50, 50), (10, 0, 10), (40, 50, 50)]
         {
             let follower = Progress { retained: Some(Position(20)), ..progress(("1/2", durable)) };
             let (own, other) = (progress(("full", 90)), progress(("full", 90)));
