@@ -22,5 +22,6 @@ mod rollout;
 mod rust_driver;
 mod shared_state;
 mod standby;
+mod streams;
 mod subscriptions;
 mod three_nodes;
