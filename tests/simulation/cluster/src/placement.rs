@@ -30,7 +30,10 @@ impl Copies {
     pub fn observe(&mut self, world: &World, may_check: bool) {
         for node in world.nodes() {
             let held = node.member.storage().slots().held();
-            self.stored.insert(node.member.membership().node_id(), held);
+            let before = self.stored.insert(node.member.membership().node_id(), held);
+            if before.is_some_and(|before| !before.includes(held)) {
+                crate::verdict::compare_gained(world, node);
+            }
         }
         if !may_check {
             return;

@@ -37,6 +37,8 @@ const STANDBYS: (&str, &str) = ("standbys", include_str!("../../plans/standbys.t
 const SICK: (&str, &str) = ("sick", include_str!("../../plans/sick.toml"));
 /// The fault mix in which the logs are trimmed past a node that follows by stream.
 const FOLLOWERS: (&str, &str) = ("followers", include_str!("../../plans/followers.toml"));
+/// The fault mix in which slots move under many commits.
+const GAINS: (&str, &str) = ("gains", include_str!("../../plans/gains.toml"));
 /// The fault mixes in which the cluster grows and shrinks. They are not in [`MIXES`], because one
 /// simulation takes as long as several others.
 pub const SCALING: [(&str, &str); 2] = [
@@ -189,11 +191,14 @@ pub enum Mutant {
 impl Mutant {
     /// The fault mix that reaches the mutated code, if the rotation seldom does.
     fn mix(self) -> Option<&'static str> {
-        use membership::hooks::Mutation::{RemoveVoterFirst, WitnessSkipsPositions};
+        use membership::hooks::Mutation::{
+            DropBeforeCopy, LeaveBeforeCopy, RemoveVoterFirst, WitnessSkipsPositions,
+        };
         match self {
             Mutant::Replication(_) => Some(STANDBYS.0),
             Mutant::Membership(WitnessSkipsPositions | RemoveVoterFirst) => None,
-            Mutant::Membership(_) | Mutant::Moves(_) => Some("grow"),
+            Mutant::Membership(DropBeforeCopy | LeaveBeforeCopy) => Some("grow"),
+            Mutant::Membership(_) | Mutant::Moves(_) => Some(GAINS.0),
             _ => None,
         }
     }
@@ -379,7 +384,7 @@ impl Plan {
             Some(wanted) => {
                 match MIXES
                     .iter()
-                    .chain([&STANDBYS, &SICK, &FOLLOWERS])
+                    .chain([&STANDBYS, &SICK, &FOLLOWERS, &GAINS])
                     .chain(&SCALING)
                     .find(|(name, _)| *name == wanted)
                 {

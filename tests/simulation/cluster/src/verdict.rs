@@ -7,12 +7,14 @@ use std::sync::Arc;
 use checkers::Counters;
 use protocol::delivery::{DeliveredTransaction, Delivery, DeliverySink};
 use protocol::journal::JournalEntry;
-use protocol::storage::{Direction, ReadStorage, ScanRequest};
+use protocol::key::NODE_TABLE;
+use protocol::storage::{Direction, ReadError, ReadStorage, ScanRequest};
 use protocol::{JournalId, Timestamp};
 use simulation_core::verdict::{Evidence, Fault, check_snapshot};
 use simulation_core::work;
 use storage::{MemoryEngine, Storage, StorageOptions};
 
+use crate::node::Node;
 use crate::plan::{Mutant, Plan};
 use crate::world::{INITIAL_COMMIT, World, initial_rows};
 
@@ -65,7 +67,10 @@ pub fn run(plan: Plan, print: bool) -> Outcome {
     for fault in faults {
         world.trace.fault(fault.to_string());
     }
-    compare_replicas(&world, entries);
+    let storages = world.storages();
+    if let Some(tau) = storages.iter().map(|(_, storage)| storage.watermark()).min() {
+        compare_replicas(&world, &storages, tau);
+    }
     outcome(&world, seed, mix, &counters)
 }
 
@@ -121,16 +126,15 @@ fn reference(entries: Vec<JournalEntry>, tau: Timestamp) -> Result<Arc<Storage>,
 /// Each replica must hold exactly those rows of the journals that are in its slots.
 ///
 /// Checks: P1
-fn compare_replicas(world: &World, entries: Vec<JournalEntry>) {
-    let storages = world.storages();
-    let Some(tau) = storages.iter().map(|(_, storage)| storage.watermark()).min() else { return };
+fn compare_replicas(world: &World, storages: &[(u64, Arc<Storage>)], tau: Timestamp) {
+    let entries = world.delivered.client_entries();
     let all = match reference(entries, tau).and_then(|storage| contents(&storage, tau)) {
         Ok(rows) => rows,
         Err(error) => {
             return world.trace.fault(format!("Replicas: the journals at {tau}: {error}"));
         }
     };
-    for (node, storage) in &storages {
+    for (node, storage) in storages {
         let slots = storage.slots().held_at(tau);
         let expected = all.iter().filter(|(key, _)| slots.has(&work::encode_key(*key)));
         match contents(storage, tau) {
@@ -142,5 +146,18 @@ fn compare_replicas(world: &World, entries: Vec<JournalEntry>) {
                 world.trace.fault(format!("Replicas: node {node} cannot be read at {tau}: {error}"))
             }
         }
+    }
+}
+
+/// Compares a replica that has just gained slots, before later writes hide a wrong row. It is read at
+/// the newest and at the oldest timestamp that it accepts.
+pub fn compare_gained(world: &World, node: &Node) {
+    let storage = node.member.storage();
+    let oldest = match storage.get(&NODE_TABLE.0.to_be_bytes(), INITIAL_COMMIT) {
+        Err(ReadError::TooOld { oldest }) => oldest,
+        _ => INITIAL_COMMIT,
+    };
+    for tau in [oldest, storage.watermark()] {
+        compare_replicas(world, &[(node.number, storage.clone())], tau);
     }
 }
