@@ -16,8 +16,6 @@ use crate::node::Setup;
 use crate::plan::Mutant;
 
 const SMALL_BACKLOG_BYTES: usize = 1 << 10;
-/// A few rows, so that a move has several pages.
-const SLOT_PAGE_BYTES: usize = 256;
 const BACK_PRESSURE_PAUSE: Duration = Duration::from_millis(5);
 
 impl Hooks for Setup {
@@ -52,7 +50,7 @@ impl Hooks for Setup {
     }
 
     fn slot_page_bytes(&self, _normal: usize) -> usize {
-        SLOT_PAGE_BYTES
+        self.plan.slot_page_bytes
     }
 
     fn mutation(&self) -> Option<Mutation> {

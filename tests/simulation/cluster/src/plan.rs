@@ -67,6 +67,8 @@ pub struct Mix {
     /// any, fault injection ends as soon as the last one is complete.
     pub script: Vec<Operation>,
     pub journal_retention_bytes: Option<u64>,
+    /// The default is a few rows, so that a move has several pages.
+    pub slot_page_bytes: usize,
     /// How far simulated time advances in each tick while faults are injected: 1, 2, 5 or 10 ms.
     /// Longer ticks make the simulation faster.
     pub tick_ms: u64,
@@ -125,6 +127,7 @@ impl Default for Mix {
             repair_after_ms: 30_000,
             script: Vec::new(),
             journal_retention_bytes: None,
+            slot_page_bytes: 256,
             tick_ms: 1,
             longest_fault_ms: 10_000,
             shards: [1, 3],
@@ -342,6 +345,7 @@ pub struct Plan {
     pub repair_after: u64,
     pub script: Vec<Operation>,
     pub journal_retention_bytes: Option<u64>,
+    pub slot_page_bytes: usize,
     pub tick: u64,
     pub longest_fault_ms: u64,
     pub shards: u32,
@@ -475,6 +479,7 @@ impl Plan {
             repair_after: mix.repair_after_ms * MILLI,
             script: mix.script.clone(),
             journal_retention_bytes: mix.journal_retention_bytes,
+            slot_page_bytes: mix.slot_page_bytes,
             tick: mix.tick_ms * MILLI,
             longest_fault_ms: mix.longest_fault_ms,
             shards,
