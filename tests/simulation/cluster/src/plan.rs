@@ -67,6 +67,8 @@ pub struct Mix {
     /// any, fault injection ends as soon as the last one is complete.
     pub script: Vec<Operation>,
     pub journal_retention_bytes: Option<u64>,
+    /// How long storage keeps superseded row versions. The seed picks one of these.
+    pub retention_seconds: Vec<u64>,
     /// The default is a few rows, so that a move has several pages.
     pub slot_page_bytes: usize,
     /// How far simulated time advances in each tick while faults are injected: 1, 2, 5 or 10 ms.
@@ -127,6 +129,7 @@ impl Default for Mix {
             repair_after_ms: 30_000,
             script: Vec::new(),
             journal_retention_bytes: None,
+            retention_seconds: vec![2, 330],
             slot_page_bytes: 256,
             tick_ms: 1,
             longest_fault_ms: 10_000,
@@ -494,7 +497,7 @@ impl Plan {
             rates,
             segment_bytes: random.pick(segment_kib) << 10,
             cache_bytes: random.pick(&[2 << 10, 1 << 20]),
-            retention: random.pick(&[2, 330]) * SECOND,
+            retention: random.pick(&mix.retention_seconds) * SECOND,
             config,
         })
     }
