@@ -54,8 +54,7 @@ use crate::member::{Context, MemberConfig};
 /// Raft learner. A node that stores all rows has nothing to filter, and its log lets the cluster
 /// recover from the loss of all voters.
 pub fn follows_by_stream(membership: &Membership, node: u32) -> bool {
-    std::env::var_os("QUORATE_STREAMS").is_some()
-        && membership.version().allows(ClusterVersion::V3)
+    membership.version().allows(ClusterVersion::V3)
         && membership.get(node).is_some_and(|record| record.wanted_slots() != SlotSet::ALL)
         && membership.nodes().len() > membership.settings().journal_replicas as usize
 }
