@@ -142,7 +142,7 @@ impl Cluster {
     fn plan(&self) -> Plan {
         let staying: Vec<&Node> = self.staying().collect();
         let may_optimize = !self.is_growing && self.is_repaired();
-        let assignment = assignment::assign(&staying, self.copies, may_optimize);
+        let assignment = assignment::assign(&staying, self.copies, !self.is_growing, may_optimize);
         let finished =
             staying.iter().zip(&assignment).map(|(node, &assigned)| match self.mutation {
                 Some(Mutation::DropBeforeCopy) => assigned,

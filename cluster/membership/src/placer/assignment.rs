@@ -56,14 +56,22 @@ pub(super) fn is_in_failed_zone(node: &Node, nodes: &[&Node]) -> bool {
         && zone().filter(|other| !other.record.assigned_slots().is_empty()).count() > 1
 }
 
-/// Returns the slots of each of `nodes`. Only repairs unless `may_optimize` is set.
-pub(super) fn assign(nodes: &[&Node], copies: usize, may_optimize: bool) -> Vec<SlotSet> {
+/// Returns the slots of each of `nodes`. Relieves full disks if `may_relieve` is set, which can make
+/// room for a repair. Spreads and balances only if `may_optimize` is set.
+pub(super) fn assign(
+    nodes: &[&Node],
+    copies: usize,
+    may_relieve: bool,
+    may_optimize: bool,
+) -> Vec<SlotSet> {
     let mut assignment = Assignment::current(nodes);
     for slot in SlotSet::ALL.iter() {
         assignment.repair(slot, copies);
     }
+    for node in (0..nodes.len()).filter(|node| may_relieve && nodes[*node].is_live()) {
+        while assignment.relieve(node) {}
+    }
     if may_optimize {
-        (0..nodes.len()).for_each(|node| while assignment.relieve(node) {});
         SlotSet::ALL.iter().for_each(|slot| while assignment.spread(slot) {});
         while assignment.balance() {}
     }

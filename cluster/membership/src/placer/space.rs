@@ -2,13 +2,15 @@
 //! its own estimate, so all nodes see the same figures, and a new leader knows of earlier shortages.
 //!
 //! The *usable* space is the size of storage plus the free space above the low-space level. The size of
-//! a slot is the median of what the nodes store per slot. Both stay the same while a node copies or
-//! deletes slots, also if the space of deleted rows is reclaimed late.
+//! a slot is the median of what the nodes store per slot. Neither changes when a node begins to copy
+//! slots. A lower capacity is reported only once it has lasted for some minutes, so temporary files and
+//! space that is reclaimed late move no slots.
 //!
 //! The estimate can be too high, because slots differ in size. A node that runs low on space therefore
 //! lowers it to the slots that it holds and half of those that it was copying. So it never repeats a gain
 //! that did not fit, unless its disk grows or the rows shrink.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -39,7 +41,7 @@ struct Sample {
     spare_bytes: i64,
     held: usize,
     gaining: usize,
-    /// The cluster's bytes per slot; `None` while all nodes that have slots are copying more.
+    /// The cluster's bytes per slot; `None` until a node with slots has reported its size.
     slot_bytes: Option<u64>,
 }
 
@@ -54,8 +56,10 @@ struct Shortage {
 
 #[derive(Default)]
 struct Estimator {
-    last: Sample,
+    was_gaining: usize,
     shortage: Option<Shortage>,
+    /// The highest capacity in the previous and in the current period, and when the latter began.
+    peaks: Option<([u16; 2], Instant)>,
 }
 
 impl Estimator {
@@ -63,9 +67,8 @@ impl Estimator {
     /// the node then gives up take some time to free their space.
     fn observe(&mut self, sample: Sample, now: Instant, backoff: Duration) -> Option<u16> {
         // The placer may already have cancelled the gain that caused a shortage.
-        let gaining = sample.gaining.max(self.last.gaining);
-        self.last = Sample { slot_bytes: sample.slot_bytes.or(self.last.slot_bytes), ..sample };
-        let slot_bytes = self.last.slot_bytes?.max(1);
+        let gaining = std::mem::replace(&mut self.was_gaining, sample.gaining).max(sample.gaining);
+        let slot_bytes = sample.slot_bytes?.max(1);
         let usable = sample.stored_bytes.saturating_add_signed(sample.spare_bytes);
         self.shortage.take_if(|known| slot_bytes < known.slot_bytes / 2);
         let is_new = self.shortage.is_none_or(|known| now - known.at >= backoff);
@@ -76,25 +79,36 @@ impl Estimator {
             self.shortage = Some(Shortage { at: now, own_slot_bytes, slot_bytes });
         }
         let own_slot_bytes = self.shortage.map_or(0, |known| known.own_slot_bytes);
-        Some((usable / slot_bytes.max(own_slot_bytes)).min(AMPLE.into()) as u16)
+        let capacity = (usable / slot_bytes.max(own_slot_bytes)).min(AMPLE.into()) as u16;
+        let (peaks, since) = match self.peaks.filter(|_| sample.spare_bytes >= 0) {
+            None => ([capacity; 2], now),
+            Some(([_, current], since)) if now - since >= backoff / 2 => ([current, capacity], now),
+            Some(([previous, current], since)) => ([previous, current.max(capacity)], since),
+        };
+        self.peaks = Some((peaks, since));
+        peaks.into_iter().max()
     }
 }
 
-/// The lower median of the bytes per slot on the nodes that are not copying slots.
-fn slot_bytes(context: &Context) -> Option<u64> {
-    let of_node = |one: NodeRecord| {
+/// Updates `sizes`, each node's bytes per slot, and returns their lower median. A node that is copying
+/// slots keeps its last figure.
+fn slot_bytes(context: &Context, sizes: &mut BTreeMap<u32, u64>) -> Option<u64> {
+    let measured = |one: &NodeRecord| {
         let held = Some(one.held_slots()).filter(|held| held.includes(one.wanted_slots()))?;
         let space = context.heartbeats.last_response(one.node)?.space?;
         space.stored_bytes.checked_div(held.len() as u64)
     };
-    let mut sizes: Vec<u64> = context.membership.nodes().into_iter().filter_map(of_node).collect();
-    sizes.sort_unstable();
-    sizes.get(sizes.len().checked_sub(1)? / 2).copied()
+    let size =
+        |one: &NodeRecord| Some((one.node, measured(one).or(sizes.get(&one.node).copied())?));
+    *sizes = context.membership.nodes().iter().filter_map(size).collect();
+    let mut sorted: Vec<u64> = sizes.values().copied().collect();
+    sorted.sort_unstable();
+    sorted.get(sorted.len().checked_sub(1)? / 2).copied()
 }
 
 /// Runs until the process ends, unless the size of the disk is unknown.
 pub(super) async fn report(context: Arc<Context>, backoff: Duration) {
-    let mut estimator = Estimator::default();
+    let (mut estimator, mut sizes) = (Estimator::default(), BTreeMap::new());
     if context.platform.spare_bytes().is_none() {
         return;
     }
@@ -109,7 +123,7 @@ pub(super) async fn report(context: Arc<Context>, backoff: Duration) {
         else {
             continue;
         };
-        let (slots, slot_bytes) = (context.storage.slots(), slot_bytes(&context));
+        let (slots, slot_bytes) = (context.storage.slots(), slot_bytes(&context, &mut sizes));
         let (held, gaining) = (slots.held().len(), slots.gaining().len());
         let sample = Sample { stored_bytes, spare_bytes, held, gaining, slot_bytes };
         let capacity = estimator.observe(sample, Instant::now(), backoff);
@@ -133,10 +147,23 @@ mod tests {
         let mut capacity = |sample| estimator.observe(sample, Instant::now(), BACKOFF);
         assert_eq!(capacity(Sample { slot_bytes: None, ..sample(0, 10_000, 0, 0) }), None);
         assert_eq!(capacity(sample(0, 10_000, 0, 70)), Some(100));
-        assert_eq!(capacity(Sample { slot_bytes: None, ..sample(5_000, 5_000, 0, 70) }), Some(100));
+        assert_eq!(capacity(sample(5_000, 5_000, 0, 70)), Some(100));
         assert_eq!(capacity(sample(7_000, 3_000, 10, 0)), Some(100));
         assert_eq!(capacity(sample(0, -1, 0, 0)), Some(0));
         assert_eq!(capacity(sample(0, i64::MAX, 0, 0)), Some(AMPLE));
+    }
+
+    #[test]
+    fn capacity_falls_only_if_the_space_stays_used() {
+        let (mut estimator, begun) = (Estimator::default(), Instant::now());
+        let mut capacity = |spare, seconds| {
+            let now = begun + Duration::from_secs(seconds);
+            estimator.observe(sample(7_000, spare, 70, 0), now, BACKOFF)
+        };
+        for (spare, seconds) in [(3_000, 0), (500, 100), (500, 200), (3_000, 240), (500, 400)] {
+            assert_eq!(capacity(spare, seconds), Some(100), "after {seconds} s");
+        }
+        assert_eq!(capacity(500, 550), Some(75));
     }
 
     #[test]

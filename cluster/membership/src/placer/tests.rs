@@ -199,6 +199,16 @@ fn repair_that_does_not_fit_in_the_zone_goes_to_other_zones_and_stays_there() {
 }
 
 #[test]
+fn small_disks_hand_over_their_common_slots_to_make_room_for_a_repair() {
+    let mut cluster = Cluster::of("aaa", 3).grown("aa");
+    cluster.nodes[3..].iter_mut().for_each(|node| node.capacity = 135);
+    cluster.settle();
+    cluster.stop(0, Health::Dead);
+    cluster.settle();
+    assert_eq!((cluster.is_repaired(), cluster.lack_of_room()), (true, None));
+}
+
+#[test]
 fn cluster_is_rebalancing_while_the_placer_pauses_for_a_late_node() {
     for late in [0, 3] {
         let mut cluster = Cluster::of("abc", 3).grown("a");
