@@ -100,7 +100,10 @@ fn version(server: &Server, field: &str) -> u64 {
 fn old_options(old: &Path) -> Options {
     Options {
         program: Some(old.to_owned()),
-        environment: vec![("QUORATE_FINALIZE_AFTER".into(), "never".into())],
+        environment: vec![
+            ("QUORATE_FINALIZE_AFTER".into(), "never".into()),
+            ("QUORATE_LOG".into(), "warn,storage=info".into()),
+        ],
         ..Options::default()
     }
 }
