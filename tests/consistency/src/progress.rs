@@ -70,6 +70,8 @@ pub(crate) struct Progress {
     commits_when_healed: OnceLock<Vec<u64>>,
     /// The switchovers, or changes of the cluster's size, that a timed run still waits for.
     remaining_steps: Arc<AtomicU64>,
+    /// The time since the start at which no steps remained.
+    steps_took: OnceLock<Duration>,
     have_clients_ended: AtomicBool,
 }
 
@@ -96,6 +98,7 @@ impl Progress {
             workloads: (0..workloads).map(|_| WorkloadProgress::default()).collect(),
             commits_when_healed: OnceLock::new(),
             remaining_steps,
+            steps_took: OnceLock::new(),
             have_clients_ended: AtomicBool::new(false),
         }
     }
@@ -124,9 +127,11 @@ impl Progress {
                     true => has_commits,
                     false => work.has_enough(seconds),
                 };
-                elapsed >= time
-                    && self.remaining_steps.load(Ordering::Relaxed) == 0
-                    && (elapsed >= time + MAX_OVERTIME || has_enough())
+                if self.remaining_steps.load(Ordering::Relaxed) > 0 {
+                    return false;
+                }
+                let end = time.max(*self.steps_took.get_or_init(|| elapsed));
+                elapsed >= end && (elapsed >= end + MAX_OVERTIME || has_enough())
             }
             Length::Counts { commits, .. } => {
                 let healed = self.commits_when_healed.get();

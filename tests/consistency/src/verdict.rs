@@ -9,7 +9,7 @@ use clap::ValueEnum;
 use crate::gauges::Gauge;
 use crate::nemesis::Nemesis;
 use crate::scenarios::Availability;
-use crate::timeline::{Fault, Timeline};
+use crate::timeline::{ErrorCount, Fault, Timeline};
 use crate::workload::{Evaluation, Workload};
 
 /// The most findings that are shown per workload.
@@ -85,6 +85,9 @@ impl fmt::Display for Report {
                 "  {workload:<20} {said:<9} {:>7} transactions: {summary}",
                 verdict.transactions
             )?;
+        }
+        for (code, ErrorCount { times, message }) in &self.timeline.codes {
+            writeln!(formatter, "  {times} times {code}, first: {message}")?;
         }
         self.availability.summary().iter().try_for_each(|line| writeln!(formatter, "  {line}"))?;
         self.all_findings().try_for_each(|finding| writeln!(formatter, "  ! {finding}"))
