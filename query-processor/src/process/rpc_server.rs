@@ -79,7 +79,9 @@ fn answer(child: &Arc<Child>, socket: &RpcSocket, request: Request) -> io::Resul
         Request::Scan { start, end, tau, is_descending, rows } => {
             let direction =
                 if is_descending { Direction::Descending } else { Direction::Ascending };
-            let request = ScanRequest { start, end, tau, direction, filter: None, limit: None };
+            // The limit keeps other nodes from sending more rows. It must not end the scan.
+            let limit = storage.is_remote().then_some(u64::from(rows) + 1);
+            let request = ScanRequest { start, end, tau, direction, filter: None, limit };
             respond(services, &to_wire(Page::read(&**storage, request, rows as usize)))
         }
         Request::OpenScan { number, range: (start, end), tau, direction, pushdown, rows } => {

@@ -28,8 +28,8 @@ use crate::rows::{nth_column, split_entry};
 const REDUCED_BYTES: Threshold = Threshold::new(8 << 20, 256..=4_096);
 /// A page is declined if its last row takes it beyond this size, because computed values can be huge.
 const REDUCED_BYTES_MAX: usize = 32 << 20;
-/// How many rows are read between two checks of the time.
-const STEP_ROWS: usize = 16;
+/// How many rows are read from the cursor at once.
+const STEP_ROWS: usize = 64;
 
 /// The columns of a scan, and how to read them from stored rows or index entries.
 struct Columns {
@@ -267,7 +267,7 @@ pub fn serve(
                 if is_wanted(key) {
                     is_declined = builder.add(examined, key, value).is_none();
                     is_declined |= session.was_consulted();
-                    ends |= is_declined || builder.is_full(&bounds);
+                    ends |= is_declined || builder.is_full(&bounds) || is_late();
                 }
                 last = (ends || examined >= bounds.examined).then(|| Bytes::copy_from_slice(key));
             }

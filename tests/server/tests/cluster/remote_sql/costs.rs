@@ -23,7 +23,7 @@ const STATEMENTS: &[(&str, u32, u32)] = &[
     ("select * from t where id = any (array(select generate_series(1, 40) * 1024))", 1, 15),
     ("select * from t where k = any (array(select generate_series(1, 20)))", 3, 15),
     ("select * from t where k between 10 and 30", 2, 15),
-    ("select t.n, c.id from t join c on c.t = t.id where t.id <= 20480", 3, 10),
+    ("select t.n, c.id from t left join c on c.t = t.id where t.id <= 20480", 3, 10),
     ("select n from t where id <= 20480 and exists (select from c where c.t = t.id)", 3, 10),
     ("insert into c select -i, i * 1024 from generate_series(1, 100) i", 3, 35),
     (
