@@ -10,7 +10,7 @@ use std::sync::atomic::AtomicU64;
 use serde_json::json;
 use tests::bank::{self, Load};
 use tests::command::{self, Finished, assert_intact};
-use tests::connect::{connect, rows};
+use tests::connect::connect;
 use tests::forming::{self, PLACED_LIMIT};
 use tests::global::{self, try_rows};
 use tests::server::metric;
