@@ -86,10 +86,10 @@ async fn gateway_without_a_log_runs_a_backup_a_standby_a_slot_and_rewrites() {
     let standby = global::standby(&gateway, Options::default());
 
     let (logged, streamed) = (metric(&gateway, WAL_BYTES), metric(&gateway, STREAMED_BYTES));
-    retry(&gateway, "create table if not exists wide as select repeat('x', 2 << 20) pad").await;
+    retry(&gateway, "create table if not exists wide as select repeat('x', 200000) pad").await;
     assert_eq!(metric(&gateway, WAL_BYTES), logged);
     let received = metric(&gateway, STREAMED_BYTES).zip(streamed).map(|(now, then)| now - then);
-    assert!(received.is_some_and(|bytes| bytes > 0.0 && bytes < 1e6), "{received:?}");
+    assert!(received.is_some_and(|bytes| bytes > 0.0 && bytes < 1e5), "{received:?}");
 
     let (next, mut acknowledged) = (Arc::new(AtomicU64::new(1)), Vec::new());
     let load = Load::start(&[&gateway], &next).await;
@@ -123,7 +123,8 @@ async fn gateway_without_a_log_runs_a_backup_a_standby_a_slot_and_rewrites() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn former_voter_removes_its_log_resyncs_behind_the_trimmed_one_and_votes_again() {
-    let options = |zone| in_zone(zone).with(&["--max-journal-retention=1MiB", "--repair-after=5s"]);
+    let more = ["--max-journal-retention=1MiB", "--repair-after=5s", "--log-level=info"];
+    let options = |zone| in_zone(zone).with(&more);
     let mut servers = start(['a', 'a', 'b'].map(options).to_vec());
     wait_for_members(&servers[0], [1, 2, 3]);
     let create = "create table t (id bigint primary key, n int); create table wide (pad text);

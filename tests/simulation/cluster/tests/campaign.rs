@@ -103,6 +103,41 @@ fn simulator_detects_copies_that_are_given_up_too_early() {
     }
 }
 
+/// Checks: P1, P3
+#[test]
+fn followers_gain_slots_remove_old_logs_and_resync_behind_the_trimmed_log() {
+    let run = |plan: &str, seeds| {
+        assert_passes(&CampaignOptions { plan: Some(plan.to_owned()), ..options(seeds) }).marks
+    };
+    let (mut marks, followers) = (run("gains", 2), run("followers", 2));
+    marks.extend(followers);
+    for mark in [
+        "streams: entries received",
+        "streams: whole entries read remotely",
+        "streams: log of a former member removed",
+        "membership: resynced",
+    ] {
+        assert!(marks.contains_key(mark), "never: {mark}");
+    }
+}
+
+#[test]
+fn simulator_detects_bugs_in_streams_and_gains() {
+    for name in [
+        "a stream omits the commits that have no rows for its node",
+        "a gain relies on entries that were filtered before it began",
+        "trimming ignores the nodes that follow by stream",
+        "trimming ignores the readers on nodes without a log",
+        "an empty remote read counts as the end of the journal",
+        "a gain applies writes beyond its cursor",
+        "a gain discards writes below its cursor",
+        "a gained slot is read below its first complete timestamp",
+    ] {
+        let broken = CampaignOptions { mutant: mutant(name), threads: 1, ..options(24) };
+        assert!(!campaign(&broken, |_| {}).failed.is_empty(), "undetected mutant: {name}");
+    }
+}
+
 #[test]
 fn leader_with_full_disk_steps_down_and_stays_down() {
     let done = assert_passes(&CampaignOptions { plan: Some("sick".to_owned()), ..options(1) });
