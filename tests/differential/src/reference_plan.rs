@@ -176,7 +176,8 @@ impl Round<'_> {
     fn take_steps(&mut self, steps: &[Step]) -> Result<(), String> {
         for step in steps {
             let mut sides = vec![&mut self.normal];
-            sides.extend(self.options.normal_program.is_some().then_some(&mut self.reference));
+            let is_separate = self.options.normal_program.is_some() || self.options.gateway;
+            sides.extend(is_separate.then_some(&mut self.reference));
             let mut is_done = false;
             for side in sides {
                 match send(side, &step.sql)?.error {
