@@ -99,13 +99,16 @@ pub fn wait_formed(server: &Server, voters: usize) {
 /// Waits until no slot is moving, and every slot has its copies on working nodes. Returns the number
 /// of slots that each node holds, in the order of their ids.
 pub fn wait_placed(server: &Server) -> Vec<u64> {
+    // A status lists the nodes before it asks the placer, so the last move may end in between.
+    let mut was_placed = false;
     let placed = poll(PLACED_LIMIT, || {
         let status = status(server);
         let (nodes, redundancy) = (status["nodes"].as_array()?, &status["redundancy"]);
         let is_placed = status["is_rebalancing"] == false
             && nodes.iter().all(|node| node["standing"] != "joining")
             && redundancy["copies_available"].as_u64() >= redundancy["copies_wanted"].as_u64();
-        is_placed.then(|| nodes.iter().filter_map(|node| node["slots"].as_u64()).collect())
+        let is_stable = std::mem::replace(&mut was_placed, is_placed) && is_placed;
+        is_stable.then(|| nodes.iter().filter_map(|node| node["slots"].as_u64()).collect())
     });
     placed.unwrap_or_else(|| panic!("{:#}\nlog:\n{}", status(server), server.log()))
 }
