@@ -376,7 +376,8 @@ fn holds(seed: u64, mutation: Option<Mutation>) -> bool {
         cluster.settle();
         cluster.nodes.iter_mut().for_each(|node| node.capacity = space::AMPLE.into());
         cluster.settle();
-        assert!(!cluster.is_rebalancing());
+        let is_leaving = |node: &Node| !node.stays() && !node.record.wanted_slots().is_empty();
+        assert_eq!(cluster.is_rebalancing(), cluster.nodes.iter().any(is_leaving));
         check_fixed_point(&cluster);
     }));
     run.is_ok()
