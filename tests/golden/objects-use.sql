@@ -16,7 +16,7 @@ select relname, relkind, relpersistence, relacl, reloptions from pg_class
     where relnamespace = 'shop'::regnamespace and relkind not in ('i', 'I') order by 1;
 select indexdef from pg_indexes where schemaname = 'shop' order by indexname;
 select conname, pg_get_constraintdef(oid) from pg_constraint
-    where connamespace = 'shop'::regnamespace and contype <> 'n' order by 1, 2;
+    where connamespace = 'shop'::regnamespace and contype not in ('n', 't') order by 1, 2;
 select pg_get_statisticsobjdef(oid) from pg_statistic_ext;
 select n_distinct from pg_stats where tablename = 'orders' and attname = 'customer';
 select obj_description('shop.customers'::regclass), col_description('shop.customers'::regclass, 2);
