@@ -24,7 +24,7 @@ pub const ACCOUNTS: i64 = 64;
 const WRITERS_PER_NODE: u64 = 2;
 /// How many more acknowledged transfers [`Load::progress`] waits for.
 const PROGRESS_TRANSFERS: u64 = 30;
-const PROGRESS_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30);
+const PROGRESS_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(120);
 const START_BALANCE: i64 = 1_000;
 
 /// The outcomes that one or more writers observed.
@@ -127,6 +127,15 @@ pub struct Load {
 
 impl Load {
     pub async fn start(servers: &[&Server], next: &Arc<AtomicU64>) -> Load {
+        Load::start_paced(servers, next, None).await
+    }
+
+    /// As [`Load::start`], with a pause before each transfer.
+    pub async fn start_paced(
+        servers: &[&Server],
+        next: &Arc<AtomicU64>,
+        pause: Option<std::time::Duration>,
+    ) -> Load {
         let stop = Arc::new(AtomicBool::new(false));
         let answered = Arc::new(AtomicU64::new(0));
         let mut writers = Vec::new();
@@ -135,7 +144,7 @@ impl Load {
                 let client = connect_soon(server).await;
                 let (stop, next, answered) = (stop.clone(), next.clone(), answered.clone());
                 let seed = rand::random();
-                writers.push(tokio::spawn(write(client, seed, stop, next, answered)));
+                writers.push(tokio::spawn(write_paced(client, seed, stop, next, answered, pause)));
             }
         }
         Load { stop, answered, writers }

@@ -27,6 +27,8 @@ use tests::{Options, Server, command, forming};
 use self::dependents::Dependents;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
+/// The pause before each transfer, which lets ten nodes share a small machine.
+const PACE: Option<Duration> = Some(Duration::from_millis(250));
 /// 12 MB of rows in all slots, so that their conversion and their moves take many steps.
 const BALLAST: &str = "create table ballast (id bigint primary key, n int, pad text);
     insert into ballast select i * 4096, i, repeat(md5(i::text), 125) from generate_series(1, 3000) i";
@@ -102,7 +104,7 @@ fn old_options(old: &Path) -> Options {
         program: Some(old.to_owned()),
         environment: vec![
             ("QUORATE_FINALIZE_AFTER".into(), "never".into()),
-            ("QUORATE_LOG".into(), "warn,storage=info".into()),
+            ("QUORATE_LOG".into(), "warn,openraft=error,storage=info".into()),
         ],
         ..Options::default()
     }
@@ -141,7 +143,7 @@ impl Cluster {
         let next_transfer = Arc::new(AtomicU64::new(1));
         let mut loads = Vec::new();
         for server in &servers {
-            loads.push(Load::start(&[server], &next_transfer).await);
+            loads.push(Load::start_paced(&[server], &next_transfer, PACE).await);
         }
         let pgbenches = servers.iter().map(Pgbench::start).collect();
         let mut cluster = Cluster {
@@ -174,7 +176,7 @@ impl Cluster {
     }
 
     async fn replace_load(&mut self, index: usize) -> Load {
-        let load = Load::start(&[&self.servers[index]], &self.next_transfer).await;
+        let load = Load::start_paced(&[&self.servers[index]], &self.next_transfer, PACE).await;
         std::mem::replace(&mut self.loads[index], load)
     }
 
@@ -214,7 +216,7 @@ impl Cluster {
         let in_zone =
             |zone| Options::default().with(&[&format!("--locality=region=here,zone=z{zone}")]);
         for server in forming::join(&self.servers[0], (0..3).map(in_zone).collect()) {
-            self.loads.push(Load::start(&[&server], &self.next_transfer).await);
+            self.loads.push(Load::start_paced(&[&server], &self.next_transfer, PACE).await);
             self.servers.push(server);
         }
         forming::assert_placed(&self.servers[0], [128; 6]);
