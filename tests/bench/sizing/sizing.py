@@ -122,13 +122,10 @@ class Node:
                     sockets[int(os.readlink(descriptor).removeprefix("socket:[")[:-1])]
                 )
         own = [one for one in own if one[0] not in (self.sql, self.http)]
-        written = dict(
-            line.split(": ") for line in (process / "io").read_text().splitlines()
-        )["write_bytes"]
         return {
             "wal": self.metric("quorate_journal_written_bytes_total"),
             "applied": self.metric("quorate_storage_written_bytes_total"),
-            "disk": int(written),
+            "syncs": self.metric("quorate_journal_fsyncs_total"),
             "sent": sum(one[1] for one in own),
             "received": sum(one[2] for one in own),
             "cpu": time.clock_gettime(~self.process.pid << 3 | 2)
@@ -158,16 +155,16 @@ def measure(
     ]
 
 
-def repeat(node: Node, statement: str, keys: range) -> None:
-    """Runs the statement once for each key, from several clients."""
+def repeat(node: Node, statement: str, keys: range, clients: int = CLIENTS) -> None:
+    """Runs the statement once for each key."""
 
     def client(number: int) -> None:
         with node.connect() as connection:
-            for key in keys[number::CLIENTS]:
+            for key in keys[number::clients]:
                 connection.execute(statement, (key * 4096,), prepare=True)
 
-    with concurrent.futures.ThreadPoolExecutor(CLIENTS) as pool:
-        list(pool.map(client, range(CLIENTS)))
+    with concurrent.futures.ThreadPoolExecutor(clients) as pool:
+        list(pool.map(client, range(clients)))
 
 
 def mean(spent: list[Counters]) -> Counters:
@@ -190,11 +187,11 @@ def cost_table(first: str, rows: dict[str, Counters]) -> str:
         "CPU µs",
         "WAL bytes",
         "bytes applied",
-        "bytes written to disk",
+        "WAL syncs",
         "bytes sent",
         "bytes received",
     ]
-    names = ["cpu", "wal", "applied", "disk", "sent", "received"]
+    names = ["cpu", "wal", "applied", "syncs", "sent", "received"]
     return table(
         titles, {name: [one[column] for column in names] for name, one in rows.items()}
     )
@@ -290,7 +287,9 @@ def run(program: str, commits: int, rows: int) -> dict[str, str]:
         )
         connection.execute("create table log (id bigint primary key, body text)")
         few = measure(
-            [*voters, gateway], commits, lambda: repeat(gateway, insert, range(commits))
+            [*voters, gateway],
+            commits,
+            lambda: repeat(gateway, insert, range(commits), 1),
         )
         with contextlib.ExitStack() as inner:
             followers = [
@@ -301,7 +300,7 @@ def run(program: str, commits: int, rows: int) -> dict[str, str]:
             many = measure(
                 voters + followers,
                 commits,
-                lambda: repeat(gateway, insert, range(commits, 2 * commits)),
+                lambda: repeat(gateway, insert, range(commits, 2 * commits), 1),
             )
             idle_memory = followers[0].metric("process_resident_memory_bytes") / 2**20
             for node in followers:
@@ -325,6 +324,7 @@ def run(program: str, commits: int, rows: int) -> dict[str, str]:
             "a node without the rows": spent[3],
         }
         connection.execute("analyze")
+        (stored,) = next(connection.execute("select pg_total_relation_size('item')"))
         reads = measure_reads(voters, gateway, rows, commits)
         memory = {
             "a node without rows or sessions": [idle_memory],
@@ -337,7 +337,8 @@ def run(program: str, commits: int, rows: int) -> dict[str, str]:
         }
     return {
         "commit": cost_table("node", per_commit),
-        "row": cost_table("node", per_row),
+        "row": f"{cost_table('node', per_row)}\n\n"
+        f"Of {rows:,} rows, each then takes {shown(stored / rows)} bytes on a holder, by `pg_total_relation_size`.",
         "read": reads,
         "memory": table(["node", "resident MiB"], memory),
         "model": model(few[3], voter, follower, feeding),
@@ -347,8 +348,8 @@ def run(program: str, commits: int, rows: int) -> dict[str, str]:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("program", help="a release build of quorate")
-    parser.add_argument("--commits", type=int, default=8000)
-    parser.add_argument("--rows", type=int, default=200_000)
+    parser.add_argument("--commits", type=int, default=4000)
+    parser.add_argument("--rows", type=int, default=100_000)
     parser.add_argument("--page", type=Path, help="replace the tables in this page")
     parser.add_argument(
         "--build", default="an unknown commit", help="what the page says was measured"
