@@ -262,6 +262,8 @@ impl NodeStatus {
                 "{leaderless} journals have no leader: a majority of their voters must be running."
             ));
         }
+        // The last move can end while the document is built, after the nodes' slots have been read.
+        let was_rebalancing = self.member.placer().is_rebalancing();
         let nodes = self.node_entries(&journals);
         if self.member.quorum().is_lost() {
             messages
@@ -339,7 +341,7 @@ impl NodeStatus {
             settings: self.member.membership().settings(),
             placement: self.member.membership().settings().placement,
             sole_slots: self.sole_slots(&running),
-            is_rebalancing: self.member.placer().is_rebalancing(),
+            is_rebalancing: was_rebalancing || self.member.placer().is_rebalancing(),
             placement_waits,
             nodes,
             journals,
