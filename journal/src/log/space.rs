@@ -149,6 +149,10 @@ impl Shared {
         space.requested_bytes = Some(space.requested_bytes.unwrap_or(0).max(requested_bytes));
         space.requested_fill = Fill::for_append(bytes);
         self.housekeeping.notify_all();
+        if self.runs_as_task {
+            // The writer's task does the housekeeper's work.
+            self.wake_writer();
+        }
         // Wait for an allocation attempt that has not started yet, because one that is in progress
         // may be creating a segment that is too small.
         let attempt = awaited_attempt.unwrap_or(space.attempts + 1 + u64::from(space.preparing));

@@ -60,6 +60,7 @@ pub(crate) async fn write(mut writer: Writer, latency: DiskLatency) {
             if is_stopping {
                 break;
             }
+            housekeeper::run_pending(&shared);
             shared.wake.task.notified().await;
             continue;
         }

@@ -351,3 +351,14 @@ fn bulk_append_gets_a_segment_without_zeros_and_later_small_appends_survive() {
     assert_eq!(read_all(&log, 0).len(), 60);
     log.close();
 }
+
+#[tokio::test]
+async fn idle_simulated_writer_prepares_the_segment_that_a_reservation_needs() {
+    let latency = DiskLatency(Arc::new(std::time::Duration::default));
+    let files = Arc::new(SimulatedFiles::new());
+    let log = Log::open_with(files, config(), Some(latency)).expect("opens");
+    tokio::task::yield_now().await;
+    let reservation = log.reserve(2 * SEGMENT_BYTES_MIN as usize);
+    let limit = std::time::Duration::from_secs(30);
+    assert!(tokio::time::timeout(limit, reservation).await.expect("does not hang").is_ok());
+}
