@@ -107,7 +107,8 @@ async fn answers_equal_those_of_a_node_with_all_rows() {
     // A serializable transaction has read the rows that a holder has aggregated for it.
     for node in cluster.remote() {
         let reader = connect(node).await;
-        run(&reader, "begin isolation level serializable; select sum(later) from t where g = 77").await;
+        run(&reader, "begin isolation level serializable; select sum(later) from t where g = 77")
+            .await;
         run(&client, "update t set g = 77 + g where id = 1024").await;
         assert_eq!(failure(&reader, "insert into big values (1, 1); commit").await, "40001");
     }
