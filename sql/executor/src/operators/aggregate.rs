@@ -37,6 +37,8 @@ pub struct AggregateState {
     is_partial: bool,
     /// Set if the input is sorted, and other nodes may aggregate parts of it.
     parts: Option<Box<SortedParts>>,
+    /// Whether only the first groups are wanted. Other nodes would aggregate far more rows than those have.
+    stops_early: bool,
     groups: std::vec::IntoIter<Group>,
     reservation: Option<Reservation>,
     work: Vec<(SpillFile, u32)>,
@@ -410,6 +412,7 @@ impl AggregateState {
             input: Input::new(input),
             is_partial: false,
             parts: None,
+            stops_early: false,
             groups: Vec::new().into_iter(),
             reservation: None,
             work: Vec::new(),
@@ -423,6 +426,7 @@ impl AggregateState {
 
     pub fn expect_rows(&mut self, input: &Plan, rows: usize) {
         self.size = BatchSize::expecting(rows);
+        self.stops_early = rows < BATCH_ROWS.get();
         self.input.node.expect_rows(input, rows.saturating_add(1));
     }
 
@@ -432,7 +436,8 @@ impl AggregateState {
             // use it only if it has no grouping keys.
             self.is_partial = (!node.sorted || node.sets[0].is_empty())
                 && PartialProgram::is_useful(node, context);
-            if context.env().reads_other_nodes() {
+            let streams_groups = node.sorted && !node.sets[0].is_empty();
+            if context.env().reads_other_nodes() && !(streams_groups && self.stops_early) {
                 self.push_down(node, context)?;
             }
         }
