@@ -1,7 +1,7 @@
 //! Starts, stops and connects the demo's node processes.
 
 use std::collections::HashMap;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::Arc;
@@ -10,6 +10,7 @@ use std::time::Duration;
 use admin::status;
 use certificates::issue::{Authority, DAY, Kind, Request};
 use exit::{Exit, from_io};
+use tokio::net::TcpSocket;
 use tokio::process::{Child, Command};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -60,16 +61,16 @@ pub struct Nodes {
     pub shell_must_move: bool,
     links: HashMap<(u32, u32), Link>,
     region_delay: Duration,
+    _reserved_ports: Vec<TcpSocket>,
 }
 
-/// Finds `count` free ports. The listeners stay open until all ports are chosen, so that no port is
-/// chosen twice.
-async fn free_addresses(count: usize) -> std::io::Result<Vec<SocketAddr>> {
-    let mut held = Vec::with_capacity(count);
-    for _ in 0..count {
-        held.push(tokio::net::TcpListener::bind("127.0.0.1:0").await?);
-    }
-    held.iter().map(tokio::net::TcpListener::local_addr).collect()
+/// Reserves a free port. The socket does not listen, so a node can bind the port too, and connections
+/// are refused while that node is down. The kernel gives a bound port to no other socket by itself.
+fn reserve_port() -> std::io::Result<TcpSocket> {
+    let socket = TcpSocket::new_v4()?;
+    socket.set_reuseaddr(true)?;
+    socket.bind((Ipv4Addr::LOCALHOST, 0).into())?;
+    Ok(socket)
 }
 
 impl Nodes {
@@ -84,7 +85,11 @@ impl Nodes {
             Exit::failure(format!("could not set up the demo network: {error}"))
         };
         let (first_standby, count) = (regions * per_region, regions * per_region + standbys);
-        let addresses = free_addresses(count as usize * 3).await.map_err(failed)?;
+        let reserved: std::io::Result<Vec<_>> = (0..count * 3).map(|_| reserve_port()).collect();
+        let reserved = reserved.map_err(failed)?;
+        let addresses: std::io::Result<Vec<_>> =
+            reserved.iter().map(TcpSocket::local_addr).collect();
+        let addresses = addresses.map_err(failed)?;
         let authority = Authority::create(CERTIFICATE_DAYS)?;
         create_folder(&folder)?;
         authority.write_trusted(&folder, "")?;
@@ -127,6 +132,7 @@ impl Nodes {
             shell_must_move: false,
             links: HashMap::new(),
             region_delay: latency / 2,
+            _reserved_ports: reserved,
         };
         nodes.connect().await.map_err(failed)?;
         Ok(nodes)
@@ -395,4 +401,27 @@ fn pair(one: u32, other: u32) -> (u32, u32) {
 
 fn create_folder(path: &Path) -> Result<(), Exit> {
     std::fs::create_dir_all(path).map_err(|error| from_io(path, "create", &error))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::ErrorKind;
+
+    use tokio::net::{TcpListener, TcpStream};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn reserved_port_stays_taken_while_its_node_is_down() {
+        let reserved = reserve_port().expect("a port");
+        let address = reserved.local_addr().expect("an address");
+        for _ in 0..2 {
+            let refused = TcpStream::connect(address).await.expect_err("no listener");
+            assert_eq!(refused.kind(), ErrorKind::ConnectionRefused);
+            let taken = TcpSocket::new_v4().expect("a socket").bind(address).expect_err("reserved");
+            assert_eq!(taken.kind(), ErrorKind::AddrInUse);
+            let _node = TcpListener::bind(address).await.expect("the node can listen");
+            TcpStream::connect(address).await.expect("connects");
+        }
+    }
 }
