@@ -204,13 +204,15 @@ fn object_exists(catalog: &Catalog, job: &Job) -> bool {
     })
 }
 
-/// Cancels a running schema change job, because the session that started it has stopped waiting for
-/// it.
-pub async fn abandon(services: &Arc<Services>, object: Oid) -> SqlResult<()> {
-    match job_record::read(services, object)? {
-        Some(job) if job.state == State::Running => {
-            end(&SystemSession::new(services, job.relation)?, job, State::Cancelled).await
-        }
-        _ => Ok(()),
+/// Cancels a schema change job if it is still running, because the session that started it has
+/// stopped waiting for it. Returns whether the job succeeded before it could be cancelled.
+pub async fn abandon(services: &Arc<Services>, object: Oid) -> SqlResult<bool> {
+    if let Some(job) = job_record::read(services, object)?.filter(|job| job.state == State::Running)
+    {
+        end(&SystemSession::new(services, job.relation)?, job, State::Cancelled).await?;
     }
+    let tau = services.storage.watermark();
+    let job = job_record::read_at(services, object, tau)?;
+    services.wait_until_past(tau).await;
+    Ok(job.is_some_and(|job| job.state == State::Succeeded))
 }

@@ -194,17 +194,24 @@ pub async fn run_ddl_online(
         let (columns, rows) = (Arc::from([job_column()]), rows.collect());
         return Ok(UtilityResult::Rows { columns, rows, tag, counts: false });
     }
-    for job in jobs {
-        let environment = statement_environment(session).await?;
-        let waited = run_blocking(session, move || wait(&environment, job.object)).await;
-        if let Err(error) = waited {
-            // Waiting for the job failed or was interrupted, so cancel the job. If the error came
-            // from the job itself, the job has already been cleaned up.
-            schema_change::abandon(&session.services, job.object).await?;
+    let objects: Vec<Oid> = jobs.iter().map(|job| job.object).collect();
+    if let Err(error) = wait_for_jobs(session, objects.clone()).await {
+        let mut have_succeeded = true;
+        for object in objects {
+            have_succeeded &= schema_change::abandon(&session.services, object).await?;
+        }
+        // A cancel request or a timeout that comes after the change has committed has no effect.
+        if !have_succeeded || error.sqlstate() != sqlstate::QUERY_CANCELED {
             return Err(error);
         }
     }
     Ok(UtilityResult::Tag(tag))
+}
+
+async fn wait_for_jobs(session: &mut Session, objects: Vec<Oid>) -> SqlResult<()> {
+    let environment = statement_environment(session).await?;
+    let wait_for_all = move || objects.iter().try_for_each(|object| wait(&environment, *object));
+    run_blocking(session, wait_for_all).await
 }
 
 /// The job's description in `sys.jobs`, as SQL.

@@ -321,6 +321,31 @@ async fn failed_or_cancelled_rewrite_leaves_the_table_unchanged() {
     run(&client, "insert into t values (0, 0, 'new')").await;
 }
 
+/// The timeout moves towards the duration of a rewrite, so it often expires near the job's last commit.
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn rewrite_that_times_out_reports_whether_it_took_effect() {
+    let (server, client) = start().await;
+    run(&client, "delete from t where id > 1000").await;
+    let watcher = connect(&server).await;
+    let column = "select atttypid::regtype from pg_attribute where attrelid = 't'::regclass and attname = 'n'";
+    let (mut current, mut other, mut millis) = ("integer", "bigint", 40.0_f64);
+    for _ in 0..60 {
+        run(&client, &format!("set statement_timeout = {}", millis.ceil())).await;
+        match client.batch_execute(&format!("alter table t alter column n type {other}")).await {
+            Ok(()) => (current, other, millis) = (other, current, millis / 1.1),
+            Err(error) => {
+                assert_eq!(sqlstate(&error), "57014", "{error:?}");
+                millis *= 1.1;
+            }
+        }
+        // The timeout could cancel the next SET.
+        while client.batch_execute("reset statement_timeout").await.is_err() {}
+        assert_eq!(rows(&watcher, column).await, [current]);
+        let running = "select count(*) from sys.jobs where state in ('pending', 'running')";
+        assert_eq!(rows(&watcher, running).await, ["0"]);
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn foreign_key_conflicts_are_detected_across_a_parent_rewrite() {
     let (server, client) = start().await;
