@@ -166,6 +166,17 @@ pub async fn check_source(import: &Import<'_>) -> Result<(), Error> {
     Ok(())
 }
 
+/// Describes the data of `database` that logical replication does not send.
+pub async fn unstreamed(database: &Database<'_>) -> Result<BTreeSet<String>, Error> {
+    let unlogged = inventory::names(database, "c.relkind = 'r' AND c.relpersistence = 'u'").await?;
+    let mut found: BTreeSet<String> =
+        unlogged.iter().map(|name| format!("the rows of unlogged table {name}")).collect();
+    if database.any("SELECT FROM pg_largeobject_metadata").await? {
+        found.insert(format!("the large objects of the {}", database.side));
+    }
+    Ok(found)
+}
+
 /// Fails unless the schema can be tried in `database`: the target, or the template for it.
 pub async fn require_empty_target(database: &Database<'_>) -> Result<(), Error> {
     if !database.any("SELECT FROM pg_roles WHERE rolname = current_user AND rolsuper").await? {

@@ -83,6 +83,7 @@ pub async fn plan(import: &Import<'_>, target_exists: bool) -> Result<Plan, Erro
         stage: Stage::Copying,
         streams_back: false,
         skipped_tables,
+        skipped_data: preflight::unstreamed(source).await?,
         changed_identities,
     };
     let (tables, roles) = (trial.tables.len(), roles.created.len());

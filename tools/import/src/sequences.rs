@@ -52,8 +52,9 @@ impl Sequences {
                     self.copied.insert(name, value);
                 }
             }
-            if !calls.is_empty() {
-                to.execute(&format!("SELECT {}{guard}", calls.join(", "))).await?;
+            let set = format!("SELECT {}{guard}", calls.join(", "));
+            if !calls.is_empty() && to.rows::<0>(&set).await?.is_empty() {
+                return Err(Error::Superseded);
             }
         }
         Ok(())

@@ -51,6 +51,9 @@ pub struct State {
     pub streams_back: bool,
     /// The source's tables that the target does not have.
     pub skipped_tables: BTreeSet<String>,
+    /// The [unstreamed data](crate::preflight::unstreamed) that `--skip-unsupported` has accepted.
+    #[serde(default)]
+    pub skipped_data: BTreeSet<String>,
     /// The tables that get REPLICA IDENTITY FULL, each with the keyword of its own identity.
     pub changed_identities: BTreeMap<String, String>,
     /// A random id of this run of the command. Only the run that started last can store the state.

@@ -222,7 +222,11 @@ impl<'a> Stream<'a> {
 
     /// Creates a disabled subscription without a slot, for databases that have the same rows.
     pub async fn subscribe_disabled(&self) -> Result<(), Error> {
-        let mut options = "copy_data = false, enabled = false, create_slot = false".to_owned();
+        // By default PostgreSQL shows applied changes before they are durable. A retreat would then
+        // remove the stream although a crash can still lose them.
+        let mut options =
+            "copy_data = false, enabled = false, create_slot = false, synchronous_commit = on"
+                .to_owned();
         // PostgreSQL 16 applies changes as the table's owner, and stops if row security binds that role.
         let is_forced = "SELECT FROM pg_class WHERE relrowsecurity AND relforcerowsecurity
                          AND current_setting('server_version_num')::int >= 160000";

@@ -45,6 +45,10 @@ pub async fn run(import: &Import<'_>, state: &mut State) -> Result<(), Error> {
     let (old, new) = (state.writer, state.writer.other());
     let tables = inventory::imported(import, state).await?;
     let stream = Stream::out_of(import, old).await?;
+    if options.skip_unsupported {
+        state.skipped_data.extend(preflight::unstreamed(stream.publisher).await?);
+    }
+    require_nothing_left_behind(state, &stream).await?;
     stream.publish(&tables).await?;
     stream.refresh().await?;
     stream.wait_for_copy().await?;
@@ -129,7 +133,10 @@ async fn stop_writes(
         awaited = "the last changes";
         stream.drain().await?;
         awaited = "the list of tables";
-        require_all_streamed(import, state, stream).await?;
+        tokio::try_join!(
+            require_all_streamed(import, state, stream),
+            require_nothing_left_behind(state, stream),
+        )?;
         awaited = "the sequences";
         sequences.copy(import, state).await?;
         if options.stream_back {
@@ -164,6 +171,16 @@ async fn require_all_streamed(
         None => Ok(()),
         Some(name) => Err(Error::Failed(format!(
             "table {name} was created during the switch; run the command again"
+        ))),
+    }
+}
+
+/// Fails if the writer has data that is not streamed, and whose loss the user has not accepted.
+async fn require_nothing_left_behind(state: &State, stream: &Stream<'_>) -> Result<(), Error> {
+    match preflight::unstreamed(stream.publisher).await?.difference(&state.skipped_data).next() {
+        None => Ok(()),
+        Some(data) => Err(Error::Failed(format!(
+            "{data} are not streamed; use --skip-unsupported to switch without them"
         ))),
     }
 }

@@ -336,6 +336,35 @@ async fn import_refuses_to_lose_tables_to_gain_privileges_or_to_have_two_writers
     assert_eq!(rows(&postgres, LEFTOVERS).await, [""; 0]);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn switch_refuses_to_leave_new_large_objects_and_unlogged_rows_behind() {
+    let source = Postgres::start("-c wal_level=logical");
+    let nodes = [Server::start(Options::default())];
+    let (postgres, quorate) = (connect(&source.server).await, connect(&nodes[0]).await);
+    let import = Importer::new(&source, &nodes);
+    let refusal = |options: &[&str]| import.run(options, 1)["error"].to_string();
+    rows(&postgres, "CREATE TABLE documents (id serial PRIMARY KEY, body oid)").await;
+    import.run(&[], 0);
+
+    let (cut_over, store) = (
+        ["--cut-over", "--stream-back", "--skip-unsupported"],
+        "INSERT INTO documents (body) VALUES (lo_from_bytea(0, 'x'))",
+    );
+    for client in [&quorate, &postgres] {
+        rows(client, "CREATE UNLOGGED TABLE cache (id int PRIMARY KEY)").await;
+    }
+    assert!(refusal(&cut_over[..2]).contains("unlogged table public.cache"));
+    rows(&postgres, store).await;
+    assert!(refusal(&cut_over[..2]).contains("large objects of the source"));
+    import.run(&cut_over, 0);
+    assert_eq!(rows(&postgres, "SELECT subsynccommit FROM pg_subscription").await, ["on"]);
+
+    rows(&quorate, store).await;
+    assert!(refusal(&["--retreat"]).contains("large objects of the target"));
+    import.run(&["--retreat", "--skip-unsupported"], 0);
+    assert_eq!(rows(&postgres, "SELECT count(*) FROM documents").await, ["2"]);
+}
+
 fn signal(child: &Child, signal: Signal) {
     kill_process(Pid::from_child(child), signal).expect("our child");
 }
