@@ -15,7 +15,7 @@ mod tests;
 mod text;
 
 pub use array::{parse_array, write_array};
-pub use binary::{receive, receive_bounds, receive_members, send};
+pub use binary::{receive, receive_bounds, receive_elements, receive_fields, send};
 pub use float::{write_float4, write_float8};
 pub use modifier::apply_modifier;
 pub use record::parse_record;

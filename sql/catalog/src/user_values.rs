@@ -185,14 +185,15 @@ pub fn receive_value(
     }
     let element = catalog.facts(type_oid).map_or(0, |facts| facts.element);
     if element != 0 {
-        let received = types::io::receive_members(Some(element), bytes, member)?;
+        let received = types::io::receive_elements(element, bytes, member)?;
         if let Datum::Array(array) = &received {
             check_nulls(catalog, context, element, array.elements.iter())?;
         }
         return Ok(received);
     }
     let fields = composite_fields(catalog, type_oid).ok_or_else(|| unknown_type(type_oid))?;
-    let received = types::io::receive_members(None, bytes, member)?;
+    let expected: Vec<Oid> = fields.iter().map(|(_, wanted, _)| *wanted).collect();
+    let received = types::io::receive_fields(&expected, bytes, member)?;
     if let Datum::Record(values) = &received {
         if values.len() != fields.len() {
             return Err(SqlError::new(

@@ -546,25 +546,39 @@ fn receive_array(
     })
 }
 
-/// Reads the binary form of an array or composite value, and lets the caller decode its members.
-/// `element` is the array's element type, or `None` for a composite value. `member` decodes one
-/// element or field, given its type and bytes.
-pub fn receive_members(
-    element: Option<Oid>,
+/// Reads the binary form of an array of `element`, and lets the caller decode its elements. `member`
+/// decodes one of them, given its type and bytes.
+pub fn receive_elements(
+    element: Oid,
     bytes: &[u8],
     member: &mut dyn FnMut(Oid, &[u8]) -> SqlResult<Datum>,
 ) -> SqlResult<Datum> {
     let mut reader = Reader(bytes);
-    let datum = match element {
-        Some(element) => {
-            receive_array_with(element, &mut reader, &mut |bytes| member(element, bytes))?
-        }
-        None => receive_record_with(&mut reader, member)?,
-    };
+    let datum = receive_array_with(element, &mut reader, &mut |bytes| member(element, bytes))?;
     if reader.0.is_empty() { Ok(datum) } else { Err(wrong_format()) }
 }
 
-/// Like [`receive_members`], for a range or multirange with subtype `element`.
+/// Like [`receive_elements`], for a composite value. The caller must compare the number and types of
+/// its fields with `expected`.
+pub fn receive_fields(
+    expected: &[Oid],
+    bytes: &[u8],
+    member: &mut dyn FnMut(Oid, &[u8]) -> SqlResult<Datum>,
+) -> SqlResult<Datum> {
+    let mut reader = Reader(bytes);
+    let datum = receive_record_with(expected, &mut reader, member)?;
+    if reader.0.is_empty() { Ok(datum) } else { Err(wrong_format()) }
+}
+
+/// Whether a member that was sent with the type `sent` is read as `expected`. Only built-in types have
+/// the same OID on every server, so only they can be told apart.
+fn is_read_as(sent: Oid, expected: Oid) -> bool {
+    const FIRST_UNSTABLE_OID: Oid = 10_000;
+    let sent = oid::from_stored(sent);
+    sent == expected || sent.max(expected) >= FIRST_UNSTABLE_OID
+}
+
+/// Like [`receive_elements`], for a range or multirange with subtype `element`.
 pub fn receive_bounds(
     element: Oid,
     is_multirange: bool,
@@ -610,7 +624,7 @@ fn receive_array_with(
         return Err(malformed("invalid array flags"));
     }
     let sent = u32::from_be_bytes(reader.array()?);
-    if oid::from_stored(sent) != element {
+    if !is_read_as(sent, element) {
         return Err(SqlError::new(
             sqlstate::DATATYPE_MISMATCH,
             format!(
@@ -654,12 +668,13 @@ fn receive_array_with(
 }
 
 fn receive_record(reader: &mut Reader<'_>, depth: usize) -> SqlResult<Datum> {
-    receive_record_with(reader, &mut |field_type, bytes| {
+    receive_record_with(&[], reader, &mut |field_type, bytes| {
         receive_nested(field_type, bytes, -1, depth + 1)
     })
 }
 
 fn receive_record_with(
+    expected: &[Oid],
     reader: &mut Reader<'_>,
     member: &mut dyn FnMut(Oid, &[u8]) -> SqlResult<Datum>,
 ) -> SqlResult<Datum> {
@@ -668,8 +683,10 @@ fn receive_record_with(
         return Err(too_short());
     }
     let mut fields = Vec::with_capacity(count);
-    for _ in 0..count {
-        let field_type = u32::from_be_bytes(reader.array()?);
+    for position in 0..count {
+        let sent = u32::from_be_bytes(reader.array()?);
+        let expected = expected.get(position).filter(|expected| is_read_as(sent, **expected));
+        let field_type = expected.copied().unwrap_or(sent);
         let field = match take_member(reader)? {
             None => Datum::Null,
             Some(bytes) => member(field_type, bytes)?,

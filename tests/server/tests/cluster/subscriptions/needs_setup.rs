@@ -66,8 +66,17 @@ async fn assert_equal(node: &Server, postgres: &Postgres, tables: &[&str]) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn subscription_applies_toasted_keyless_partitioned_and_large_changes() {
-    let tables =
-        ["documents", "comments", "keyless", "by_index", "ranks", "shifted", "events", "bulk"];
+    let tables = [
+        "documents",
+        "comments",
+        "diaries",
+        "keyless",
+        "by_index",
+        "ranks",
+        "shifted",
+        "events",
+        "bulk",
+    ];
     let first = format!(
         r#"INSERT INTO documents SELECT n, 0, {LARGE}, 'sad', '{{"a": [1.50]}}', '{{a,NULL}}', now()
           FROM generate_series(1, 5) n;
@@ -86,6 +95,7 @@ async fn subscription_applies_toasted_keyless_partitioned_and_large_changes() {
         "UPDATE keyless SET a = 10 WHERE ctid = (SELECT min(ctid) FROM keyless WHERE a = 1);
          DELETE FROM keyless WHERE c::text = '1.00' OR a IS NULL;
          UPDATE keyless SET c = 5 WHERE a = 2; DELETE FROM keyless WHERE a = 0",
+        "INSERT INTO diaries VALUES (1, '{sad,NULL}', ARRAY[('glad', '{sad}'), (NULL, NULL)]::diary[])",
         "UPDATE by_index SET code = 'z' WHERE value = 1; DELETE FROM by_index WHERE value = 2",
         "UPDATE ranks SET rank = 6 - rank; UPDATE shifted SET id = id + 1",
         "UPDATE events SET day = 21 - day WHERE id % 2 = 0; DELETE FROM events WHERE id % 3 = 0",

@@ -7,6 +7,8 @@ CREATE TABLE documents (
 CREATE INDEX ON documents (version);
 CREATE TABLE comments (id int PRIMARY KEY, document int REFERENCES documents ON DELETE CASCADE);
 CREATE TABLE keyless (a int, b json, c numeric, body text);
+CREATE TYPE diary AS (first mood, rest mood[]);
+CREATE TABLE diaries (id int PRIMARY KEY, moods mood[], entries diary[]);
 CREATE TABLE by_index (code text NOT NULL UNIQUE, value int);
 CREATE TABLE ranks (id int PRIMARY KEY, rank int UNIQUE DEFERRABLE);
 CREATE TABLE shifted (id int PRIMARY KEY DEFERRABLE, value int);
