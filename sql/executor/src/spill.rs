@@ -195,7 +195,12 @@ impl RowBuffer {
         Ok(())
     }
 
-    /// Ends writing. Must be called before reading.
+    /// Whether [`RowBuffer::read`] returns all rows that were pushed.
+    pub fn is_readable(&self) -> bool {
+        self.writer.is_none()
+    }
+
+    /// Ends writing, which makes the spilled rows readable.
     pub fn finish(&mut self) -> SqlResult<()> {
         if let Some(writer) = self.writer.take() {
             self.file = Some(writer.finish()?);

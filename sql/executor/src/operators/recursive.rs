@@ -160,7 +160,9 @@ impl MaterializeState {
 
     pub fn rescan(&mut self, input: &Plan, changed: bool) {
         self.cursor = BufferCursor::default();
-        if changed || !self.complete {
+        // A semi-join stops at its first match. The next scan reads the rows so far, and then
+        // continues the input. A spill file cannot be read while it is being written.
+        if changed || !self.buffer.as_ref().is_some_and(RowBuffer::is_readable) {
             self.input.rescan(input, changed);
             self.buffer = None;
             self.complete = false;
@@ -169,8 +171,9 @@ impl MaterializeState {
 
     pub fn next(&mut self, input: &Plan, context: &Context) -> SqlResult<Option<Batch>> {
         let buffer = self.buffer.get_or_insert_with(|| RowBuffer::new(context));
-        if self.complete {
-            return buffer.read(&mut self.cursor, BATCH_ROWS.get());
+        let buffered = buffer.read(&mut self.cursor, BATCH_ROWS.get())?;
+        if self.complete || buffered.is_some() {
+            return Ok(buffered);
         }
         // The buffer is not complete yet, so read from the input, and buffer the rows for later
         // scans.
@@ -179,6 +182,7 @@ impl MaterializeState {
                 for row in &batch {
                     buffer.push(context, row.to_vec())?;
                 }
+                self.cursor = BufferCursor::at_end(buffer);
                 Ok(Some(batch))
             }
             None => {

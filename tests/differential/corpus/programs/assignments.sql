@@ -36,3 +36,7 @@ select currency::text, amount + 0 from no_line();
 --! let step = 3 - i // nullif(3 - i, 0) // (i * 4.25)::numeric // (i * 4)::text
 do $$ declare v @target@ := 1; begin for i in 1..4 loop v := @step@; raise notice '%', v; end loop; end $$;
 do $$ declare r record; a int; b alias for a; begin for i in 1..3 loop b := i; r := row(a); r := row(a, 'x'); raise notice '%', r; end loop; end $$;
+-- Integer results are assigned in place, and must still be checked against the variable's type.
+--! let whole = smallint // int // bigint // positive
+--! let result = v * 200 // v * 50000 // v::bigint * 4000000000 // v - 2 // v / (3 - i) // nullif(i, 3) + v // -v % 7
+do $$ declare v @whole@ := 3; w int; begin for i in 1..4 loop w := i; v := @result@; w := w + 1; raise notice '% % %', v, w, pg_typeof(v); end loop; end $$;

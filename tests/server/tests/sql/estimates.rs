@@ -249,3 +249,20 @@ async fn custom_and_generic_plans_give_the_same_results_and_errors() {
         run(&client, "reset role").await;
     }
 }
+
+#[tokio::test]
+async fn semi_join_that_matches_early_reads_its_inner_table_once() {
+    let server = start();
+    let client = connect(&server).await;
+    let setup = "create table a as select n from generate_series(1, 300) n;
+        create table b as select n from generate_series(1, 3000) n; analyze";
+    run(&client, setup).await;
+    let query = "select count(*) from a where exists (select from b where b.n / 10 > a.n)";
+    let read = rows_read(&client, query).await;
+    assert!(read <= 3_300, "{read}");
+    for memory in ["4MB", "64kB"] {
+        run(&client, &format!("set work_mem = '{memory}'")).await;
+        assert_eq!(number(&client, query).await, 299, "{memory}");
+        assert_eq!(number(&client, &query.replace("exists", "not exists")).await, 1, "{memory}");
+    }
+}
