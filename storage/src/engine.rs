@@ -342,6 +342,11 @@ pub trait KvEngine: Send + Sync + 'static {
     /// Bytes that may still be written; `None` if there is no such limit.
     fn free_bytes(&self) -> Option<u64>;
 
+    /// The free space below which writes fail.
+    fn reserve_bytes(&self) -> u64 {
+        0
+    }
+
     /// The first corrupt block that a read or a verification has met. Other blocks can still be
     /// read.
     fn corruption(&self) -> Option<String> {

@@ -481,6 +481,10 @@ impl KvEngine for DiskEngine {
         Some(device.f_bavail.saturating_mul(device.f_frsize))
     }
 
+    fn reserve_bytes(&self) -> u64 {
+        self.reserve_bytes
+    }
+
     fn corruption(&self) -> Option<String> {
         self.corruption.reason()
     }

@@ -159,6 +159,10 @@ impl KvEngine for OverlayEngine {
         self.local.free_bytes()
     }
 
+    fn reserve_bytes(&self) -> u64 {
+        self.local.reserve_bytes()
+    }
+
     fn corruption(&self) -> Option<String> {
         self.local.corruption()
     }

@@ -144,7 +144,10 @@ impl Assignment {
         let can = |(_, node): &(usize, &Candidate)| {
             let fits = match replaced {
                 Some(_) => node.is_roomy(),
-                None => node.load < node.capacity || node.held.contains(slot),
+                // Slots that the node is handing over still take their space.
+                None => {
+                    (node.assigned | node.held).len() < node.capacity || node.held.contains(slot)
+                }
             };
             fits && node.accepts.contains(slot) && !node.assigned.contains(slot)
         };

@@ -96,6 +96,7 @@ impl Cluster {
         let describe = |node: &Node| {
             let cause = match node.health {
                 Health::Live if node.has_history || node.record.kept_slots().is_empty() => None,
+                Health::Live if !node.has_room => Some("is low on disk space"),
                 Health::Live => Some(
                     "is starting, or lacks old row versions that open transactions may still read",
                 ),

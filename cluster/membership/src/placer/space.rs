@@ -52,11 +52,15 @@ struct Shortage {
     /// The bytes per slot that this node assumes at least, and the cluster's figure at that time.
     own_slot_bytes: u64,
     slot_bytes: u64,
+    /// When the cluster's figure was last at least half of `slot_bytes`.
+    confirmed_at: Instant,
 }
 
 #[derive(Default)]
 struct Estimator {
     was_gaining: usize,
+    /// The most usable space since the last gain began, and when that gain was last seen running.
+    last_gain: Option<(u64, Instant)>,
     shortage: Option<Shortage>,
     /// The highest capacity in the previous and in the current period, and when the latter began.
     peaks: Option<([u16; 2], Instant)>,
@@ -70,13 +74,26 @@ impl Estimator {
         let gaining = std::mem::replace(&mut self.was_gaining, sample.gaining).max(sample.gaining);
         let slot_bytes = sample.slot_bytes?.max(1);
         let usable = sample.stored_bytes.saturating_add_signed(sample.spare_bytes);
-        self.shortage.take_if(|known| slot_bytes < known.slot_bytes / 2);
+        // Files that are being compacted or deleted count neither as stored nor as free. So `usable`
+        // is lowest during a shortage, and its recovery must not look like a larger disk.
+        self.last_gain.take_if(|(_, at)| now - *at >= backoff);
+        let most_usable = self.last_gain.map_or(0, |(most, _)| most).max(usable);
+        if gaining > 0 {
+            self.last_gain = Some((most_usable, now));
+        }
+        if let Some(known) = &mut self.shortage
+            && slot_bytes >= known.slot_bytes / 2
+        {
+            known.confirmed_at = now;
+        }
+        self.shortage.take_if(|known| now - known.confirmed_at >= backoff);
         let is_new = self.shortage.is_none_or(|known| now - known.at >= backoff);
         if sample.spare_bytes < 0 && is_new && sample.held + gaining > 0 {
             let fitting = (sample.held + gaining / 2).max(1) as u64;
             let known = self.shortage.map_or(0, |known| known.own_slot_bytes);
-            let own_slot_bytes = known.max(usable / fitting);
-            self.shortage = Some(Shortage { at: now, own_slot_bytes, slot_bytes });
+            let own_slot_bytes = known.max(most_usable / fitting);
+            self.shortage =
+                Some(Shortage { at: now, own_slot_bytes, slot_bytes, confirmed_at: now });
         }
         let own_slot_bytes = self.shortage.map_or(0, |known| known.own_slot_bytes);
         let capacity = (usable / slot_bytes.max(own_slot_bytes)).min(AMPLE.into()) as u16;
@@ -178,6 +195,17 @@ mod tests {
         assert_eq!(capacity(sample(4_000, 16_000, 20, 0), 9), Some(80));
         assert_eq!(capacity(sample(20_100, -100, 50, 0), 9), Some(50), "its own slots fill it");
         let shrunk = Sample { slot_bytes: Some(40), ..sample(4_000, 16_000, 50, 0) };
-        assert_eq!(capacity(shrunk, 9), Some(500));
+        assert_eq!(capacity(shrunk, 9), Some(50), "the sizes may only fluctuate");
+        assert_eq!(capacity(shrunk, 10), Some(500));
+    }
+
+    #[test]
+    fn temporary_files_during_a_shortage_do_not_make_the_disk_look_larger_afterwards() {
+        let (mut estimator, begun) = (Estimator::default(), Instant::now());
+        let mut capacity =
+            |sample, backoffs: u32| estimator.observe(sample, begun + BACKOFF * backoffs, BACKOFF);
+        assert_eq!(capacity(sample(2_000, 8_000, 20, 40), 0), Some(100));
+        assert_eq!(capacity(sample(5_100, -100, 20, 40), 0), Some(20));
+        assert_eq!(capacity(sample(2_000, 8_000, 20, 0), 9), Some(40));
     }
 }

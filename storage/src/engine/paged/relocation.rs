@@ -21,9 +21,9 @@ const STEP_LEAVES: Threshold = Threshold::new(32, 1..=8);
 const STEPS: usize = 128;
 /// A relocation begins if at least one in this many stored bytes is garbage.
 const BYTES_PER_GARBAGE_BYTE: u64 = 5;
-/// A relocation pauses below this much free space, long before commits are refused. Dropped files
-/// are deleted with some delay.
-const FREE_BYTES_MIN: u64 = 1 << 30;
+/// The least free space that a relocation leaves above the level at which commits are refused.
+/// Dropped files are deleted with some delay.
+const MARGIN_BYTES_MIN: u64 = 128 << 20;
 /// A name above those of all leaves that hold rows of tables.
 const LAST_NAME: &[u8] = &[u8::MAX; 8];
 
@@ -70,6 +70,12 @@ impl Areas {
     }
 }
 
+/// The free space below which a relocation pauses. Commits are refused at twice the engine's `reserve`.
+/// A node gives up slots at four times the reserve, and must still be able to free their space.
+fn pause_at(reserve: u64) -> u64 {
+    reserve.saturating_mul(2).saturating_add(reserve.max(MARGIN_BYTES_MIN))
+}
+
 impl PagedEngine {
     /// Begins a relocation if `garbage_bytes` make it worthwhile, or has one follow the running
     /// relocation. Returns whether it does.
@@ -98,7 +104,8 @@ impl PagedEngine {
     /// The relocation stops at a corrupt block, so that the other rows stay available.
     pub(super) fn relocate(&self) -> Result<bool, EngineError> {
         let base = &self.shared.base;
-        let has_room = || base.free_bytes().is_none_or(|free| free >= FREE_BYTES_MIN);
+        let has_room =
+            || base.free_bytes().is_none_or(|free| free >= pause_at(base.reserve_bytes()));
         if self.roots().areas.boundary.is_none() || base.corruption().is_some() || !has_room() {
             return Ok(false);
         }
