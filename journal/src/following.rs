@@ -21,7 +21,7 @@
 use std::collections::BTreeSet;
 
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::raft::VoteRequest;
+use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use protocol::JournalId;
 use protocol::journal::{BoxFuture, Position};
 use serde::{Deserialize, Serialize};
@@ -191,8 +191,12 @@ impl Node {
 
     fn sizes(&self, journal: JournalId) -> Vec<(u64, Position)> {
         let mut sizes: Vec<(u64, Position)> = Vec::new();
-        for (total, segment) in self.log.segment_sizes() {
-            if sizes.last().is_none_or(|(last, _)| total >= last + last / SIZE_STEP) {
+        let mut segments = self.log.segment_sizes().into_iter().peekable();
+        while let Some((total, segment)) = segments.next() {
+            // The leader keeps little more than a limit, so only its whole size may exceed that.
+            if segments.peek().is_none()
+                || sizes.last().is_none_or(|(last, _)| total >= last + last / SIZE_STEP)
+            {
                 sizes.extend(self.position_at_segment(journal, segment).map(|at| (total, at)));
             }
         }
@@ -278,6 +282,15 @@ impl Node {
         self.log.vote(journal.0).map_or(0, |vote| vote.term)
     }
 
+    /// A deliberate bug, for the simulator. Has no effect in a build without debug assertions.
+    #[doc(hidden)]
+    pub fn forget_vote(&self, journal: JournalId) {
+        if cfg!(debug_assertions) {
+            let none = StoredVote { term: 0, node: 0, committed: false };
+            self.log.save_vote(journal.0, none, Box::new(drop));
+        }
+    }
+
     /// If this node was once in the group and has left it, returns the position up to which a
     /// snapshot may replace its log.
     pub fn replaceable_up_to(&self, journal: JournalId) -> Option<Position> {
@@ -301,6 +314,16 @@ impl Node {
         let is_covered = state.applied.is_some_and(|id| id.leader_id.term <= vote.leader_id.term);
         if !vote.committed || vote.leader_id.voted_for == *raft.node_id() || !is_covered {
             return Err("the sender of the snapshot knows no leader".to_owned());
+        }
+        // openraft does not expect a snapshot that ends before the entries which it has from the same
+        // leader. If the log has the snapshot's last entry, it is enough to mark that one committed.
+        if self.last_index(journal) > state.applied.map(|id| id.index) {
+            let (prev_log_id, leader_commit) = (state.applied, state.applied);
+            let request =
+                AppendEntriesRequest { vote, prev_log_id, entries: vec![], leader_commit };
+            if raft.append_entries(request).await.is_ok_and(|response| response.is_success()) {
+                return Ok(());
+            }
         }
         let snapshot = state.snapshot().map_err(|error| error.to_string())?;
         match raft.install_full_snapshot(vote, snapshot).await {

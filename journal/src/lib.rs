@@ -47,6 +47,6 @@ pub use group::network::{
 pub use group::wire::{JournalService, WireTransport};
 pub use log::{DiskLatency, LogProgress};
 pub use membership::{GroupStatus, Member, MembershipError, Remainder};
-pub use node::{JournalConfig, Node};
+pub use node::{JournalConfig, Node, WalBudget};
 pub use reader::{Entries, ReadError, RemoteJournals};
 pub use transfer::{LeaderState, TransferGuard};

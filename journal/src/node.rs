@@ -35,6 +35,21 @@ use crate::transfer::Transfers;
 
 pub(crate) type RaftGroup = Raft<JournalTypes, StateMachine>;
 
+/// How many bytes of WAL may be kept for a reader, such as a backup.
+#[derive(Clone, Copy, Debug)]
+pub struct WalBudget {
+    pub own_bytes: u64,
+    /// The limit for the leader of a journal that this node follows by stream. A shortage of space on
+    /// this node must not lower it, because the entries are on another disk.
+    pub leader_bytes: u64,
+}
+
+impl From<u64> for WalBudget {
+    fn from(bytes: u64) -> WalBudget {
+        WalBudget { own_bytes: bytes, leader_bytes: bytes }
+    }
+}
+
 /// The configuration of a node's journals.
 #[derive(Clone, Debug)]
 pub struct JournalConfig {
@@ -289,14 +304,15 @@ impl Node {
     }
 
     /// Returns the position to which each journal must be trimmed so that the WAL shrinks to
-    /// `bytes`, plus at most a few segments. The result is empty if the WAL is already within that
-    /// size. For a journal that this node follows by stream, the WAL of its leader counts too.
-    pub fn positions_to_keep(&self, bytes: u64) -> BTreeMap<JournalId, Position> {
-        let sizes = self.log.segment_sizes();
-        let segment = sizes.iter().find(|(total, _)| *total >= bytes).map(|(_, segment)| *segment);
+    /// `budget`, plus at most a few segments. The result is empty if the WAL is already within it.
+    pub fn positions_to_keep(&self, budget: impl Into<WalBudget>) -> BTreeMap<JournalId, Position> {
+        let (WalBudget { own_bytes, leader_bytes }, sizes) =
+            (budget.into(), self.log.segment_sizes());
+        let segment =
+            sizes.iter().find(|(total, _)| *total >= own_bytes).map(|(_, segment)| *segment);
         let positions = self.running.iter().filter_map(|(journal, running)| {
             let local = segment.and_then(|segment| self.position_at_segment(*journal, segment));
-            let remote = running.followed(|view| view.position_to_keep(bytes)).flatten();
+            let remote = running.followed(|view| view.position_to_keep(leader_bytes)).flatten();
             Some((*journal, local.max(remote)?))
         });
         positions.collect()

@@ -82,6 +82,8 @@ impl Maintenance {
         storage: Arc<Storage>,
         events: impl MaintenanceEvents,
     ) -> std::io::Result<Maintenance> {
+        // The first round reports the durable positions, which trimming needs even if nothing commits.
+        storage.dirty.mark();
         let worker = storage.clone();
         let thread = std::thread::Builder::new()
             .name("storage".to_owned())

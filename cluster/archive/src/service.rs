@@ -16,6 +16,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use journal::WalBudget;
 use parking_lot::Mutex;
 use protocol::Timestamp;
 use protocol::journal::BoxFuture;
@@ -63,7 +64,7 @@ pub trait Cluster: Send + Sync {
 
     /// The maximum total size, in bytes, of the unarchived journal entries that this node can
     /// currently keep.
-    fn journal_budget_bytes(&self) -> u64;
+    fn journal_budget(&self) -> WalBudget;
 }
 
 pub struct Config {
@@ -273,7 +274,7 @@ impl BackupService {
         let mut keep_after =
             state.report.as_ref().map(|report| report.tip.positions.clone()).unwrap_or_default();
         let mut is_over_budget = false;
-        for (journal, affordable) in journals.positions_to_keep(cluster.journal_budget_bytes()) {
+        for (journal, affordable) in journals.positions_to_keep(cluster.journal_budget()) {
             let archived = keep_after.entry(journal).or_default();
             is_over_budget |= affordable > *archived && state.report.is_some();
             *archived = affordable.max(*archived);

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crossbar::{Merge, MergeError};
+pub use journal::WalBudget;
 use parking_lot::Mutex;
 use protocol::adjudication::ClosedTimestamp;
 use protocol::delivery::DeliveredTransaction;

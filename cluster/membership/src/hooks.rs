@@ -29,6 +29,8 @@ pub enum Event {
         slots: SlotSet,
         tau: Timestamp,
     },
+    /// A donor's page was not the one that the gain had asked for.
+    PageInvalid(&'static str),
 }
 
 /// A deliberate bug, to show that the checkers catch it.
@@ -54,6 +56,8 @@ pub enum Mutation {
     TrimIgnoresReaders,
     /// Injected bug: any member's empty answer counts as the end of the journal.
     TrustEmptyRead,
+    /// Injected bug: a former voter removes its vote together with its log.
+    ForgetVote,
 }
 
 /// The simulator's hooks. The default implementations leave the node unchanged.

@@ -303,7 +303,15 @@ impl Mover {
         self.context.hooks.observe(Event::PageRequested { slots, tau: request.tau });
         let avoid = |_: &String| self.replicas.avoid(donor, FAILURE_PENALTY);
         let page = self.fetch(donor, &request).await.inspect_err(avoid)?;
-        let stored = self.on_disk(move |storage| storage.store_page(&request, page)).await;
+        let hooks = self.context.hooks.clone();
+        let store = move |storage: &Storage| {
+            storage.store_page(&request, page).inspect_err(|error| {
+                if let PageError::Invalid(reason) = error {
+                    hooks.observe(Event::PageInvalid(reason));
+                }
+            })
+        };
+        let stored = self.on_disk(store).await;
         Ok(pause_after(begun.elapsed().saturating_sub(round_trip), stored.inspect_err(avoid)?))
     }
 

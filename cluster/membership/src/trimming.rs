@@ -33,6 +33,8 @@ use crate::{FailureSignal, NodeError, wire};
 
 /// How often a node checks whether its readers have advanced since its last report.
 const RETENTION_INTERVAL: Duration = Duration::from_secs(1);
+/// An unchanged report is repeated after this many intervals, for the peers that have restarted.
+const ROUNDS_PER_REPEAT: u32 = 5;
 /// The WAL that a node with little free space keeps for the readers on other nodes.
 const LOW_SPACE_BYTES: u64 = 64 << 20;
 
@@ -170,8 +172,7 @@ impl Trimmer {
         for node in self.context.membership.peers() {
             let route = Route { node, class: Class::Control, service: ServiceId::Trim };
             if let Err(error) = self.network.notify(route, body.clone()) {
-                // A failure is harmless, because the positions are reported again after the
-                // next flush of storage.
+                // A failure is harmless, because the report is repeated.
                 tracing::debug!(node, %error, "could not report durable positions");
             }
         }
@@ -183,11 +184,11 @@ impl Trimmer {
         let membership = &self.context.membership;
         // The wait cannot fail, because `membership` owns the channel's sender.
         let _ = membership.subscribe().wait_for(|_| membership.is_multi_node()).await;
-        loop {
+        for round in (0..ROUNDS_PER_REPEAT).cycle() {
             tokio::time::sleep(RETENTION_INTERVAL).await;
             let (mut sent, retained) = (self.sent.lock(), self.retained());
             let Some(report) = sent.as_mut() else { continue };
-            if report.retained != retained {
+            if report.retained != retained || round == 0 {
                 report.retained = retained;
                 self.send(report);
             }

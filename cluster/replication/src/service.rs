@@ -72,7 +72,7 @@ pub struct Config {
     pub retention: Arc<Retention>,
     /// Returns how many bytes of journal entries this node can currently afford to keep for other
     /// clusters.
-    pub journal_budget_bytes: Box<dyn Fn() -> u64 + Send + Sync>,
+    pub journal_budget: Box<dyn Fn() -> archive::stream::WalBudget + Send + Sync>,
     /// Whether the data directory is a copy of another cluster's. If so, `identity` has the copy's
     /// cluster id, not the original's.
     pub is_copy: bool,
@@ -426,7 +426,7 @@ impl Replication {
             Some(needed) => archive::stream::earliest(needed, older.clone()),
             None => older.clone(),
         };
-        let budget = (self.config.journal_budget_bytes)();
+        let budget = (self.config.journal_budget)();
         for (journal, affordable) in self.config.member.journals().positions_to_keep(budget) {
             let position = needed.entry(journal).or_default();
             *position = affordable.max(*position);

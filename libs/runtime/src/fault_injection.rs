@@ -31,10 +31,12 @@ pub enum Site {
     DeliveryLate,
     /// Storage applies a delivery in several batches.
     DeliverySplit,
+    /// Storage writes a checkpoint right after a step of a slot move, and then the power fails.
+    CrashInMove,
 }
 
 impl Site {
-    pub const ALL: [Site; 9] = [
+    pub const ALL: [Site; 10] = [
         Site::LogBatchOfOne,
         Site::LogSegmentCut,
         Site::LogNoSpace,
@@ -44,6 +46,7 @@ impl Site {
         Site::LeadRetried,
         Site::DeliveryLate,
         Site::DeliverySplit,
+        Site::CrashInMove,
     ];
 
     /// The site's name in a simulation's coverage report.
@@ -60,6 +63,7 @@ impl Site {
             Site::LeadRetried => "buggify: adjudicator: asks twice to lead",
             Site::DeliveryLate => "buggify: crossbar: a delivery is late",
             Site::DeliverySplit => "buggify: storage: a delivery is split",
+            Site::CrashInMove => "buggify: storage: power is lost after a step of a move",
         }
     }
 }

@@ -12,6 +12,7 @@ use data_directory::disk_space::SpaceGuard;
 use data_directory::origin::Origin;
 use exit::Exit;
 use exit::files::{read_json, write_json};
+use journal::WalBudget;
 use membership::trimming::retention;
 use membership::{Member, NodeState, Role};
 use protocol::ServiceId;
@@ -65,15 +66,15 @@ impl Cluster for MemberCluster {
         ClusterShape { version: self.member.membership().version().get(), ..self.shape.clone() }
     }
 
-    fn journal_budget_bytes(&self) -> u64 {
-        match self.space.is_low() {
-            true => 0,
-            false => retention::limit_bytes(
-                self.max_journal_retention,
-                self.member.storage().approximate_bytes(),
-            ),
-        }
+    fn journal_budget(&self) -> WalBudget {
+        journal_budget(&self.member, &self.space, self.max_journal_retention)
     }
+}
+
+/// The WAL that may be kept for a backup or a standby. `limit` is `--max-journal-retention`.
+pub(super) fn journal_budget(member: &Member, space: &SpaceGuard, limit: Option<u64>) -> WalBudget {
+    let bytes = retention::limit_bytes(limit, member.storage().approximate_bytes());
+    WalBudget { own_bytes: if space.is_low() { 0 } else { bytes }, leader_bytes: bytes }
 }
 
 struct Reports(Arc<BackupService>);

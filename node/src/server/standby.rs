@@ -12,7 +12,6 @@ use data_directory::origin::Origin;
 use exit::files::{read_json, write_json};
 use exit::{Code, Exit};
 use membership::identity::ClusterConfig;
-use membership::trimming::retention;
 use membership::{Identity, Member};
 use protocol::ClusterVersion;
 use query_processor::Services;
@@ -133,10 +132,8 @@ pub fn start(
     reader_addr: Option<String>,
     rpc: &transport::Services,
 ) -> Result<Arc<Replication>, Exit> {
-    let (storage, limit) = (member.storage().clone(), options.max_journal_retention);
-    let budget = move || {
-        if space.is_low() { 0 } else { retention::limit_bytes(limit, storage.approximate_bytes()) }
-    };
+    let (own, limit) = (member.clone(), options.max_journal_retention);
+    let budget = move || super::backup::journal_budget(&own, &space, limit);
     let folder = directory.file(LOST_TRANSACTIONS);
     let origin = Origin::read(&directory.path)?;
     let origin = origin.filter(|_| directory.provenance == Provenance::Original);
@@ -145,7 +142,7 @@ pub fn start(
         member: member.clone(),
         transport: transport.clone(),
         retention,
-        journal_budget_bytes: Box::new(budget),
+        journal_budget: Box::new(budget),
         is_copy: directory.provenance == Provenance::Copy,
         restored_from: origin.map(|origin| origin.parent.cluster_id),
         upstream: upstream(options, directory),

@@ -2,15 +2,17 @@
 //! slots need, and reports slots in the status and the metrics.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use archive::Source;
 use archive::stream::{CommitStream, Holder, Positions, Retention, StreamPosition, earliest};
 use data_directory::disk_space::SpaceGuard;
+use journal::{ReadError, WalBudget};
 use membership::Member;
 use membership::disk::DiskHealth;
 use metrics::gauge;
 use parking_lot::Mutex;
+use protocol::journal::Position;
 use protocol::storage::ReadStorage;
 use protocol::transaction::DecidedTransaction;
 use query_processor::services::slots::CommitBatch;
@@ -21,6 +23,8 @@ use types::{SqlError, SqlResult, sqlstate};
 use uuid::Uuid;
 
 const TICK: Duration = Duration::from_millis(500);
+/// How often a node without the log checks that the entries of a lagging slot still exist.
+const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 /// The approximate memory of one batch of commits.
 const BATCH_BYTES: usize = 4 << 20;
 /// The journal entries that a node with little free space keeps for slots. This is enough for
@@ -53,6 +57,7 @@ pub struct SlotKeeper {
     /// The positions up to which entries may have been trimmed regardless of the slots. They are
     /// remembered, because the journals are within their limit again after the trim.
     given_up: Mutex<Positions>,
+    probed_at: Mutex<Instant>,
 }
 
 fn read_error(error: archive::Error) -> SqlError {
@@ -79,6 +84,7 @@ impl SlotKeeper {
             source,
             slots: Mutex::default(),
             given_up: Mutex::default(),
+            probed_at: Mutex::new(Instant::now()),
         });
         if keeper.config.is_witness {
             return keeper;
@@ -110,7 +116,7 @@ impl SlotKeeper {
         let applied = self.source.position();
         let slots = Slot::read_all(&*self.source.storage, applied.watermark)?;
         let mut kept = previous;
-        let given_up = if slots.is_empty() { Positions::new() } else { self.enforce_limit() };
+        let given_up = if slots.is_empty() { Positions::new() } else { self.enforce_limit(&slots) };
         for slot in slots.iter().filter(|slot| slot.invalidation.is_none()) {
             let mut needed = slot.position.journals.clone();
             for (journal, position) in &mut needed {
@@ -125,16 +131,46 @@ impl SlotKeeper {
     }
 
     /// Gives up the entries that exceed the size limit, and returns the positions up to them.
-    fn enforce_limit(&self) -> Positions {
+    fn enforce_limit(&self, slots: &[Slot]) -> Positions {
         let most = if self.config.space.is_low() { LOW_SPACE_BYTES } else { u64::MAX };
         let journals = self.config.member.journals();
-        let affordable = journals.positions_to_keep(self.config.max_bytes.min(most));
+        let leader_bytes = self.config.max_bytes;
+        let budget = WalBudget { own_bytes: leader_bytes.min(most), leader_bytes };
+        let (affordable, trimmed) = (journals.positions_to_keep(budget), self.find_trimmed(slots));
         let mut given_up = self.given_up.lock();
-        for (journal, position) in affordable {
+        for (journal, position) in affordable.into_iter().chain(trimmed) {
             let known = given_up.entry(journal).or_default();
             *known = position.max(*known);
         }
         given_up.clone()
+    }
+
+    /// For each journal that this node follows by stream, asks the members whether they still have the
+    /// next entry of the oldest slot. Returns its position if not. A member gives up entries by its own
+    /// limits and free space, and cannot invalidate a slot unless it serves SQL.
+    fn find_trimmed(&self, slots: &[Slot]) -> Positions {
+        let lagging =
+            |slot: &&Slot| slot.invalidation.is_none() && self.age(slot) >= PROBE_INTERVAL;
+        let needed = slots.iter().filter(lagging).map(|slot| slot.position.journals.clone());
+        let mut probed_at = self.probed_at.lock();
+        let Some(mut needed) =
+            needed.reduce(earliest).filter(|_| probed_at.elapsed() >= PROBE_INTERVAL)
+        else {
+            return Positions::new();
+        };
+        let (journals, heartbeats) =
+            (self.config.member.journals(), self.config.member.heartbeats());
+        let answers =
+            |node| u32::try_from(node).is_ok_and(|node| heartbeats.last_response(node).is_some());
+        needed.retain(|journal, position| {
+            let find = || journals.block_on(journals.find_trim_point(*journal, *position));
+            // A node that is cut off may reach only a member that keeps less, such as a witness.
+            journals.is_following(*journal)
+                && journals.leader(*journal).is_some_and(answers)
+                && matches!(find(), Err(ReadError::Trimmed))
+        });
+        *probed_at = Instant::now();
+        needed.into_iter().map(|(journal, position)| (journal, Position(position.0 + 1))).collect()
     }
 
     fn age(&self, slot: &Slot) -> Duration {

@@ -6,6 +6,7 @@ use protocol::delivery::Delivery;
 use protocol::slots::{HeldSlots, SlotSet};
 use protocol::storage::{ReadError, ReadStorage};
 use protocol::{ClusterVersion, Timestamp};
+use runtime::fault_injection::{self, Site};
 
 use super::{Storage, Writer};
 use crate::engine::{EngineError, Space, WriteBatch};
@@ -144,6 +145,9 @@ impl Storage {
         batch.put(Space::Meta, SLOTS_KEY, &[&slots.encode()]);
         batch.put(Space::Meta, APPLIED_KEY, &[&writer.applied.encode()]);
         self.engine.write(&batch).inspect_err(|error| self.note(error))?;
+        if fault_injection::fires(Site::CrashInMove) {
+            self.engine.persist()?;
+        }
         writer.stored = writer.applied.clone();
         self.metrics.report_slots(&slots);
         writer.slots = Arc::new(slots);

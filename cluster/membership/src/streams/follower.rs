@@ -168,6 +168,9 @@ impl Follower {
                 if has_log && !journals.has_log(journal) {
                     tracing::info!(%journal, "removed the log of a journal that this node has left");
                     hooks.observe(Event::LogRemoved);
+                    if hooks.mutation() == Some(Mutation::ForgetVote) {
+                        journals.forget_vote(journal);
+                    }
                 }
             }
             sleep(CLEANUP_INTERVAL).await;

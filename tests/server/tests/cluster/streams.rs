@@ -121,6 +121,27 @@ async fn gateway_without_a_log_runs_a_backup_a_standby_a_slot_and_rewrites() {
     assert_eq!(copies::compare(&gateway, &standby, "the standby").await, Ok(()));
 }
 
+/// Only the voters have a small limit, so the gateway must find out that they have applied it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn gateway_invalidates_a_slot_whose_entries_the_voters_have_trimmed() {
+    let limits = ["--role=storage", "--max-slot-retention=1MiB", "--max-journal-retention=1MiB"];
+    let storage = |zone| in_zone(zone).with(&limits);
+    let gateway = in_zone('a').with(&["--role=gateway"]);
+    let servers = start(vec![in_zone('a'), storage('b'), storage('c'), storage('a'), gateway]);
+    let removed = run(&servers[1], &["node", "decommission", "1"]);
+    assert_eq!(removed.code, Some(0), "{removed:?}");
+    let gateway = &servers[4];
+    wait_for_members(gateway, [2, 3, 4]);
+    retry(gateway, "create table if not exists wide as select '' pad").await;
+    retry(gateway, "select pg_create_logical_replication_slot('s', 'test_decoding')").await;
+    let is_lost = || async {
+        retry(gateway, "update wide set pad = repeat('x', 1 << 20)").await;
+        (retry(gateway, "select wal_status from pg_replication_slots").await == ["lost"])
+            .then_some(())
+    };
+    assert!(poll_async(PLACED_LIMIT, is_lost).await.is_some(), "{}", gateway.log());
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn former_voter_removes_its_log_resyncs_behind_the_trimmed_one_and_votes_again() {
     let more = ["--max-journal-retention=1MiB", "--repair-after=5s", "--log-level=info"];

@@ -28,6 +28,8 @@ struct State {
     last: BTreeMap<(u64, u64, JournalId), Position>,
     /// Which node led a journal in a term.
     leaders: BTreeMap<(JournalId, u64), u64>,
+    /// The term of each node's stored vote, and the incarnation that reported it.
+    terms: BTreeMap<(u64, JournalId), (u64, u64)>,
 }
 
 fn transactions(entry: &JournalEntry) -> &[DecidedTransaction] {
@@ -44,8 +46,8 @@ fn slots_of(transaction: &DecidedTransaction) -> SlotSet {
 
 impl Delivered {
     pub fn new(trace: Trace) -> Delivered {
-        let (entries, last, leaders) = Default::default();
-        Delivered(Arc::new(Mutex::new(State { trace, entries, last, leaders })))
+        let (entries, last, leaders, terms) = Default::default();
+        Delivered(Arc::new(Mutex::new(State { trace, entries, last, leaders, terms })))
     }
 
     /// Records delivered entries. Positions must be consecutive, and every node must get the same
@@ -137,6 +139,24 @@ impl Delivered {
                 ));
             }
             Some(_) => {}
+        }
+    }
+
+    /// Records the term of a node's stored vote. A node that forgets it could vote twice in a term. A
+    /// power loss may take a vote that was not synced yet, but none with which the node has led.
+    pub fn store_term(&self, node: u64, incarnation: u64, journal: JournalId, term: u64) {
+        let state = &mut *self.0.lock();
+        let least = match state.terms.insert((node, journal), (term, incarnation)) {
+            Some((before, reported_by)) if reported_by == incarnation => before,
+            Some(_) | None => {
+                let mut terms = state.leaders.range((journal, 0)..=(journal, u64::MAX));
+                terms.rfind(|(_, leader)| **leader == node).map_or(0, |((_, led), _)| *led)
+            }
+        };
+        if term < least {
+            state.trace.fault(format!(
+                "Election: node {node} went back from term {least} to {term} in journal {journal}"
+            ));
         }
     }
 

@@ -9,11 +9,13 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use protocol::slots::SlotSet;
 use protocol::storage::Direction;
 use runtime::files::{File, Files, SimulatedFiles};
 use storage::engine::memory::MemoryEngine;
 use storage::engine::paged::{PageOptions, PagedEngine};
 use storage::engine::{EngineError, KvEngine, KvView, Space, WriteBatch};
+use storage::{Storage, StorageOptions};
 
 /// An in-memory engine that can crash. A crash keeps all persisted batches and a prefix of the
 /// later ones.
@@ -64,6 +66,12 @@ impl SimulatedEngine {
         let memory = MemoryEngine::new();
         memory.write(&batch).expect("memory takes every batch");
         SimulatedEngine { memory, saved: Arc::new(Mutex::new(Saved { rows, ..Saved::default() })) }
+    }
+
+    /// The slots that storage would hold after a power loss that keeps no unpersisted batch.
+    pub fn durable_slots(&self) -> SlotSet {
+        let engine = self.after_crash(0).open().expect("a checkpoint opens");
+        Storage::open(engine, StorageOptions::default()).expect("a checkpoint opens").slots().held()
     }
 
     /// Opens this engine as a node does. Pages and cache are tiny, so that every simulation splits,

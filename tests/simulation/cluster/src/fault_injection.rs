@@ -4,12 +4,22 @@
 //! Each site is enabled in a quarter of the simulations, and then fires at a low rate. No site
 //! fires once fault injection has ended.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use parking_lot::Mutex;
 use runtime::fault_injection::{self, FaultInjector, Mark, Site};
 use simulation_core::random::Random;
 
 use crate::plan::Plan;
 use crate::trace::Trace;
+
+/// Whether the machine that is running must lose power at the end of this tick.
+static POWER_FAILS: AtomicBool = AtomicBool::new(false);
+
+/// Whether a site has asked for a power loss since the last call.
+pub fn take_power_loss() -> bool {
+    POWER_FAILS.swap(false, Ordering::Relaxed)
+}
 
 struct SeededInjector {
     random: Mutex<Random>,
@@ -25,6 +35,7 @@ impl FaultInjector for SeededInjector {
             && self.random.lock().per_mille(per_mille(site));
         if fires {
             self.trace.mark(site.name());
+            POWER_FAILS.fetch_or(site == Site::CrashInMove, Ordering::Relaxed);
         }
         fires
     }
@@ -39,6 +50,7 @@ fn per_mille(site: Site) -> u64 {
     match site {
         Site::LogBatchOfOne | Site::DeliverySplit => 300,
         Site::OutcomeLate | Site::CloseTimestampRejected | Site::DeliveryLate => 50,
+        Site::CrashInMove => 120,
         Site::LogSegmentCut | Site::LogNoSpace => 10,
         Site::LeadRetried => 300,
         Site::LinkBreaks => 1,

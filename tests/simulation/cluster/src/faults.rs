@@ -91,7 +91,7 @@ impl World {
         self.random.between(20, most) * MILLI
     }
 
-    fn schedule_restart(&mut self, index: usize) {
+    pub(crate) fn schedule_restart(&mut self, index: usize) {
         let after = self.fault_duration();
         self.schedule(after, Action::Start(index));
     }

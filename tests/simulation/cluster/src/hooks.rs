@@ -73,6 +73,10 @@ impl Hooks for Setup {
             Event::LogRemoved => self.trace.mark("streams: log of a former member removed"),
             Event::RemoteJournalRead => self.trace.mark("streams: whole entries read remotely"),
             Event::PageRequested { slots, tau } => self.omissions.check_page(self, slots, tau),
+            // No data is corrupted here, so the donor has a bug. The gain would retry and hide it.
+            Event::PageInvalid(reason) => {
+                self.trace.fault(format!("Pages: node {} got a wrong page: {reason}", self.node));
+            }
             Event::Trimmed { journal, position } => {
                 let mut trimmed = self.trimmed.lock();
                 if trimmed.get(&journal) < Some(&position) {

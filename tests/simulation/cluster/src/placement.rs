@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use membership::platform::Folder;
 use membership::view::MembershipSnapshot;
 use membership::{NodeRecord, NodeState};
 use protocol::Timestamp;
@@ -42,7 +43,9 @@ impl Copies {
         if let Some(member) = newest.map(|node| &node.member)
             && member.storage().watermark() > self.table.0
         {
-            self.table = (member.storage().watermark(), member.membership().snapshot());
+            let table = member.membership().snapshot();
+            check_reports(world, &self.table.1, &table);
+            self.table = (member.storage().watermark(), table);
         }
         let table = &self.table.1;
         let placed = || table.present().filter(|one| one.is_placed());
@@ -64,6 +67,27 @@ impl Copies {
                     "Copies: id {node} gave up slot {slot}, which has {left} copies, fewer than {least}"
                 ));
             }
+        }
+    }
+}
+
+/// The slots that a node has added to its row since `before` must survive a power loss.
+fn check_reports(world: &World, before: &MembershipSnapshot, after: &MembershipSnapshot) {
+    for machine in &world.machines {
+        let directory = machine.directory.lock();
+        let Some(id) = directory.identity.as_ref().map(|identity| identity.node_id) else {
+            continue;
+        };
+        let listed = |table: &MembershipSnapshot| {
+            let row = table.present().find(|one| one.node == id && one.state.is_established());
+            row.map(NodeRecord::held_slots)
+        };
+        let added = listed(after).zip(listed(before)).map(|(after, before)| after - before);
+        let added = added.filter(|added| !added.is_empty());
+        if let Some((added, engine)) = added.zip(directory.engines.get(&Folder::Storage))
+            && !engine.durable_slots().includes(added)
+        {
+            world.trace.fault(format!("Copies: id {id} lists slots that are not durable"));
         }
     }
 }

@@ -216,7 +216,7 @@ impl Mutant {
 /// treats a lost commit decision as an abort. The second returns the result of a read while the
 /// read's snapshot timestamp may still be in the future. This simulator does not detect these two
 /// within a few hundred seeds. The third lets a deposed leader append, which openraft prevents.
-pub const MUTANTS: [(&str, Mutant); 39] = [
+pub const MUTANTS: [(&str, Mutant); 40] = [
     (
         "commit acknowledged before it is durable",
         Mutant::Adjudicator(Mutation::AcknowledgeBeforeDurable),
@@ -309,6 +309,10 @@ pub const MUTANTS: [(&str, Mutant); 39] = [
     (
         "a gained slot is reported before it is durable",
         Mutant::Moves(storage::moves::Mutation::ReportsBeforeDurable),
+    ),
+    (
+        "a former voter forgets its vote",
+        Mutant::Membership(membership::hooks::Mutation::ForgetVote),
     ),
 ];
 

@@ -497,6 +497,10 @@ impl World {
         let machine = &mut self.machines[index];
         let Some(running) = machine.running.as_ref().filter(|_| !machine.paused) else { return };
         running.run_to(self.now);
+        if fault_injection::take_power_loss() {
+            self.lose_power(index);
+            return self.schedule_restart(index);
+        }
         let Some(exit) = running.failed.get().cloned() else { return };
         let node = machine.node;
         self.trace.line(format_args!("node {node} ends: {exit:?}"));
@@ -524,13 +528,15 @@ impl World {
     }
 
     /// Records which node reports itself as the leader of each journal. Checks that each term has
-    /// at most one leader, and that the journal has enough voters.
+    /// at most one leader, that no node forgets its term, and that the journal has enough voters.
     fn check_leaders(&self) {
         for machine in self.machines.iter().filter(|machine| !machine.paused) {
             let node = machine.running.as_ref().and_then(|running| running.node.get());
             let Some(node) = node else { continue };
             for shard in ShardMap::new(self.plan.shards).shards() {
                 let journal = JournalId(shard.0);
+                let term = node.member.journals().local_term(journal);
+                self.delivered.store_term(machine.node, machine.incarnation, journal, term);
                 if node.member.journals().leader(journal) == Some(node.id())
                     && let Ok(status) = node.member.journals().status(journal)
                     && status.leader == Some(node.id())

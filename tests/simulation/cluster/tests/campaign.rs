@@ -131,7 +131,12 @@ fn simulator_detects_bugs_in_streams_and_gains() {
         "an empty remote read counts as the end of the journal",
         "a gain applies writes beyond its cursor",
         "a gain discards writes below its cursor",
+        "a page is read at the donor's watermark",
+        "the commits that arrive during a page are not replayed",
+        "a cursor is stored apart from its page",
         "a gained slot is read below its first complete timestamp",
+        "a gained slot is reported before it is durable",
+        "a former voter forgets its vote",
     ] {
         let broken = CampaignOptions { mutant: mutant(name), threads: 1, ..options(24) };
         assert!(!campaign(&broken, |_| {}).failed.is_empty(), "undetected mutant: {name}");

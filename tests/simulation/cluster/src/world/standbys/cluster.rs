@@ -68,7 +68,7 @@ pub async fn replicate(
         member: node.member.clone(),
         transport,
         retention,
-        journal_budget_bytes: Box::new(|| 1 << 30),
+        journal_budget: Box::new(|| (1 << 30).into()),
         is_copy: false,
         restored_from: None,
         seed_archive: None,
