@@ -63,15 +63,18 @@ fn code(is_good: bool) -> ExitCode {
     if is_good { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-fn replay(arguments: &Arguments, seed: u64) -> Result<ExitCode, String> {
-    if arguments.trace {
+/// Prints the nodes' logs. This is set up on another thread, because each new hash map advances its
+/// thread's hash keys, which would change the course of the simulation.
+fn print_logs() {
+    let install = || {
         let filter = std::env::var("RUST_LOG").unwrap_or_else(|_| "info,openraft=error".to_owned());
-        tracing_subscriber::fmt()
-            .with_env_filter(filter)
-            .with_writer(std::io::stderr)
-            .without_time()
-            .init();
-    }
+        let subscriber = tracing_subscriber::fmt().with_env_filter(filter);
+        subscriber.with_writer(std::io::stderr).without_time().init();
+    };
+    std::thread::spawn(install).join().expect("no other subscriber is installed");
+}
+
+fn replay(arguments: &Arguments, seed: u64) -> Result<ExitCode, String> {
     let mutant = match arguments.mutant {
         None => None,
         Some(place) => Some(MUTANTS.get(place).ok_or("there is no such mutant")?.1),
@@ -79,6 +82,9 @@ fn replay(arguments: &Arguments, seed: u64) -> Result<ExitCode, String> {
     let plan = Plan::new(seed, arguments.plan.as_deref(), mutant)?;
     if !arguments.report {
         println!("{plan:#?}");
+    }
+    if arguments.trace {
+        print_logs();
     }
     let outcome = run(plan, arguments.trace);
     match arguments.report {

@@ -11,6 +11,7 @@ use protocol::Timestamp;
 use protocol::slots::SlotSet;
 use protocol::storage::ReadStorage;
 
+use crate::clock::START;
 use crate::node::{Node, ZONES};
 use crate::world::{Provision, World};
 
@@ -104,6 +105,12 @@ fn running(world: &World) -> Vec<(u64, NodeRecord)> {
 /// Whether some node has yet to copy a slot.
 pub fn is_copying(world: &World) -> bool {
     running(world).iter().any(|(_, row)| !row.held_slots().includes(row.wanted_slots()))
+}
+
+/// Whether a copy lacks row versions that are still retained. The old copy must stay until they expire.
+pub fn waits_for_retention(world: &World) -> bool {
+    let oldest_read = Timestamp(START + world.now).minus_nanos(world.plan.retention);
+    running(world).iter().any(|(_, row)| row.held.is_some_and(|held| held.since > oldest_read))
 }
 
 /// Permanently turns off a node that has slots to copy or to hand over, or else any node. Returns

@@ -350,8 +350,12 @@ impl World {
     }
 
     fn complete(&mut self, mut operator: Operator) {
-        if !self.operate(&mut operator, RECOVERY) {
-            operator.report_stuck(self);
+        let mut was_waiting = false;
+        while !self.operate(&mut operator, RECOVERY) {
+            let is_waiting = crate::placement::waits_for_retention(self);
+            if !(std::mem::replace(&mut was_waiting, is_waiting) || is_waiting) {
+                return operator.report_stuck(self);
+            }
         }
     }
 

@@ -2,6 +2,7 @@
 //! seed is deterministic.
 
 use std::path::PathBuf;
+use std::process::{Command, Stdio};
 
 use simulation_cluster::campaign::{
     Campaign, CampaignOptions, MEMBERSHIP_MARKS, campaign, run_in_child,
@@ -192,6 +193,15 @@ fn cluster_simulation_is_deterministic_per_seed() {
         assert!(one.lines > 1_000, "{one:?}");
         assert_eq!((one.lines, one.digest), (other.lines, other.digest), "seed {seed}");
     }
+}
+
+#[test]
+fn replay_with_a_trace_repeats_the_run() {
+    let mut replay = Command::new(options(1).program);
+    let replay = replay.args(["--seed", "6", "--trace"]).stderr(Stdio::null());
+    let printed = String::from_utf8(replay.output().expect("starts").stdout).expect("text");
+    let digest = format!("digest {:016x}", run_in_child(&options(1), 6).digest);
+    assert!(printed.contains(&digest), "{digest}: {printed}");
 }
 
 /// Seeds that have exposed bugs, each with a comment on the bug. A change to the simulator alters
