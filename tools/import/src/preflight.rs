@@ -168,11 +168,14 @@ pub async fn check_source(import: &Import<'_>) -> Result<(), Error> {
 
 /// Describes the data of `database` that logical replication does not send.
 pub async fn unstreamed(database: &Database<'_>) -> Result<BTreeSet<String>, Error> {
-    let unlogged = inventory::names(database, "c.relkind = 'r' AND c.relpersistence = 'u'").await?;
-    let mut found: BTreeSet<String> =
-        unlogged.iter().map(|name| format!("the rows of unlogged table {name}")).collect();
+    let (side, mut found) = (database.side, BTreeSet::new());
+    for name in inventory::names(database, "c.relkind = 'r' AND c.relpersistence = 'u'").await? {
+        if database.any(&format!("SELECT FROM ONLY {name}")).await? {
+            found.insert(format!("the rows of unlogged table {name} of the {side}"));
+        }
+    }
     if database.any("SELECT FROM pg_largeobject_metadata").await? {
-        found.insert(format!("the large objects of the {}", database.side));
+        found.insert(format!("the large objects of the {side}"));
     }
     Ok(found)
 }

@@ -353,12 +353,15 @@ async fn switch_refuses_to_leave_new_large_objects_and_unlogged_rows_behind() {
     for client in [&quorate, &postgres] {
         rows(client, "CREATE UNLOGGED TABLE cache (id int PRIMARY KEY)").await;
     }
-    assert!(refusal(&cut_over[..2]).contains("unlogged table public.cache"));
+    rows(&postgres, "INSERT INTO cache VALUES (1)").await;
+    assert!(refusal(&cut_over[..2]).contains("unlogged table public.cache of the source"));
     rows(&postgres, store).await;
     assert!(refusal(&cut_over[..2]).contains("large objects of the source"));
     import.run(&cut_over, 0);
     assert_eq!(rows(&postgres, "SELECT subsynccommit FROM pg_subscription").await, ["on"]);
 
+    rows(&quorate, "INSERT INTO cache VALUES (2)").await;
+    assert!(refusal(&["--retreat"]).contains("unlogged table public.cache of the target"));
     rows(&quorate, store).await;
     assert!(refusal(&["--retreat"]).contains("large objects of the target"));
     import.run(&["--retreat", "--skip-unsupported"], 0);
