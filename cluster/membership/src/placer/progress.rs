@@ -78,8 +78,8 @@ impl Cluster {
         let short = SlotSet::ALL - slots_in(self.copies.min(live.len()), assigned);
         let mut full = live;
         full.retain(|node| !node.record.assigned_slots().includes(short));
-        let is_full =
-            |node: &&Node| !node.has_room || node.record.assigned_slots().len() >= node.capacity;
+        let stored = |node: &Node| node.record.assigned_slots() | node.record.kept_slots();
+        let is_full = |node: &&Node| !node.has_room || stored(node).len() >= node.capacity;
         (!full.is_empty() && full.iter().all(is_full)).then(|| {
             format!(
                 "{} slots lack a copy, because {} {} no room: add a node or free disk space.",

@@ -49,11 +49,20 @@ struct Sample {
 #[derive(Clone, Copy)]
 struct Shortage {
     at: Instant,
-    /// The bytes per slot that this node assumes at least, and the cluster's figure at that time.
-    own_slot_bytes: u64,
+    /// How many slots fit into `usable` bytes.
+    fitting: u64,
+    usable: u64,
+    /// The cluster's bytes per slot at that time.
     slot_bytes: u64,
     /// When the cluster's figure was last at least half of `slot_bytes`.
     confirmed_at: Instant,
+}
+
+impl Shortage {
+    /// The most slots for a disk with `usable` bytes. Only a larger disk raises it.
+    fn limit(self, usable: u64) -> u64 {
+        usable.max(self.usable) / (self.usable / self.fitting).max(1)
+    }
 }
 
 #[derive(Default)]
@@ -89,14 +98,14 @@ impl Estimator {
         self.shortage.take_if(|known| now - known.confirmed_at >= backoff);
         let is_new = self.shortage.is_none_or(|known| now - known.at >= backoff);
         if sample.spare_bytes < 0 && is_new && sample.held + gaining > 0 {
-            let fitting = (sample.held + gaining / 2).max(1) as u64;
-            let known = self.shortage.map_or(0, |known| known.own_slot_bytes);
-            let own_slot_bytes = known.max(most_usable / fitting);
+            let known = self.shortage.map_or(u64::MAX, |known| known.limit(most_usable));
+            let fitting = known.min((sample.held + gaining / 2) as u64).max(1);
+            let usable = most_usable;
             self.shortage =
-                Some(Shortage { at: now, own_slot_bytes, slot_bytes, confirmed_at: now });
+                Some(Shortage { at: now, fitting, usable, slot_bytes, confirmed_at: now });
         }
-        let own_slot_bytes = self.shortage.map_or(0, |known| known.own_slot_bytes);
-        let capacity = (usable / slot_bytes.max(own_slot_bytes)).min(AMPLE.into()) as u16;
+        let limit = self.shortage.map_or(u64::MAX, |known| known.limit(usable));
+        let capacity = (usable / slot_bytes).min(limit).min(AMPLE.into()) as u16;
         let (peaks, since) = match self.peaks.filter(|_| sample.spare_bytes >= 0) {
             None => ([capacity; 2], now),
             Some(([_, current], since)) if now - since >= backoff / 2 => ([current, capacity], now),
@@ -205,7 +214,9 @@ mod tests {
         let mut capacity =
             |sample, backoffs: u32| estimator.observe(sample, begun + BACKOFF * backoffs, BACKOFF);
         assert_eq!(capacity(sample(2_000, 8_000, 20, 40), 0), Some(100));
-        assert_eq!(capacity(sample(5_100, -100, 20, 40), 0), Some(20));
+        assert_eq!(capacity(sample(5_100, -100, 20, 40), 0), Some(40));
         assert_eq!(capacity(sample(2_000, 8_000, 20, 0), 9), Some(40));
+        assert_eq!(capacity(sample(2_000, 1_000, 20, 0), 10), Some(40));
+        assert_eq!(capacity(sample(2_000, 1_000, 20, 0), 11), Some(30), "a smaller disk");
     }
 }
