@@ -164,10 +164,10 @@ impl SlotKeeper {
             |node| u32::try_from(node).is_ok_and(|node| heartbeats.last_response(node).is_some());
         needed.retain(|journal, position| {
             let find = || journals.block_on(journals.find_trim_point(*journal, *position));
-            // A node that is cut off may reach only a member that keeps less, such as a witness.
+            // A node that is cut off may have reached only a member that keeps less, such as a witness.
             journals.is_following(*journal)
-                && journals.leader(*journal).is_some_and(answers)
                 && matches!(find(), Err(ReadError::Trimmed))
+                && journals.leader(*journal).is_some_and(answers)
         });
         *probed_at = Instant::now();
         needed.into_iter().map(|(journal, position)| (journal, Position(position.0 + 1))).collect()
