@@ -49,7 +49,7 @@ use crate::services::commit::export_markers;
 use crate::services::outcome::{Xid, records};
 use crate::services::sequences::counter::{self, Counter};
 use crate::services::staged::blocks::BlockReader;
-use crate::services::staged::state::{Phase, State, is_block};
+use crate::services::staged::state::{Phase, State, inserted_by, is_block};
 
 /// The description of a transaction with many changes is split into several JSON lines. Each has at
 /// most `PART_CHANGES` changes, and about `PART_BYTES` bytes of rows.
@@ -274,7 +274,9 @@ impl CommitDescriber {
             let is_retained = commits.old_rows.storage_has_fork();
             commits.history.rewind(&commits.services, commits.fork, is_retained)?;
         }
-        if moved_by(commit).is_some() {
+        // A transaction that has inserted rows in place is not published once a standby exists.
+        let inserts = |write: DecidedRunWrite<'_>| inserted_by(write.key, write.value).is_some();
+        if moved_by(commit).is_some() || commit.writes.system_writes().any(inserts) {
             return Ok(false);
         }
         let line =

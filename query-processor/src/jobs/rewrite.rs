@@ -38,6 +38,7 @@ use crate::execution::environment::StatementEnvironment;
 use crate::jobs::schema_change::PAUSE;
 use crate::jobs::system_session::SystemSession;
 use crate::services::commit::{CommitFailure, read_id};
+use crate::services::staged::storage::watched_keys;
 use crate::services::{Services, identifiers};
 use crate::statistics::sample::rows_of;
 use crate::transaction::table_locks::Lease;
@@ -199,7 +200,11 @@ impl<'a> Rewrite<'a> {
         let services = Arc::clone(&self.system.services);
         let now = services.fresh_snapshot(self.copied_until).await?;
         let pin = services.storage.pin_snapshot(now);
-        let keys = self.watch.take(now).ok_or_else(|| {
+        let (storage, watch) = (Arc::clone(&services.storage), Arc::clone(&self.watch));
+        let (rows, interval) = (rows_of(self.definitions.old.table_id), (self.copied_until, now));
+        let find =
+            move || watched_keys(&storage, &*watch, rows, interval).map_err(errors::from_read);
+        let keys = self.system.run(find).await?.ok_or_else(|| {
             SqlError::new(
                 sqlstate::PROGRAM_LIMIT_EXCEEDED,
                 "too many rows changed during the table rewrite",

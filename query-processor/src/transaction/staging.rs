@@ -1,4 +1,4 @@
-//! Stages, prepares and validates the writes of a large transaction: steps 1 to 3 of
+//! Stages, prepares and validates the writes of a large transaction, and inserts its new rows: steps 1 to 4 of
 //! [`crate::services::staged`].
 
 use std::cmp::Ordering;
@@ -10,7 +10,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use protocol::key::{is_temporary, table_of};
 use protocol::threshold::Threshold;
-use protocol::transaction::{CommitRequest, Refusal, SchemaUse, Write};
+use protocol::transaction::{Check, CommitRequest, ConflictClass, Refusal, SchemaUse, Write};
 use protocol::{Timestamp, TransactionId};
 use types::{SqlError, SqlResult};
 use uuid::Uuid;
@@ -19,9 +19,10 @@ use crate::errors;
 use crate::services::claim::Claim;
 use crate::services::commit::lock_log::Lock;
 use crate::services::commit::revalidation::{Invalid, Validator};
-use crate::services::staged::blocks::{BLOCK_BYTES, BlockReader};
-use crate::services::staged::state::{Phase, State, block_key, decision, fence_of};
-use crate::services::staged::steps::{abort, commit_step, finish, lease_end, step_size};
+use crate::services::staged::blocks::{BlockBuilder, BlockReader};
+use crate::services::staged::inserts::{self, Classifier};
+use crate::services::staged::state::{Phase, State, decision, fence_of};
+use crate::services::staged::steps::{Pace, abort, commit_step, finish, lease_end};
 use crate::services::staged::temporary::Claims;
 use crate::services::{Services, interruptible};
 use crate::transaction::Transaction;
@@ -63,6 +64,7 @@ pub struct StagedCommit {
     renewed: Option<Instant>,
     /// Whether the transaction writes or locks rows of permanent tables. If not, nothing is staged.
     is_shared: bool,
+    pace: Pace,
     temporary: Mutex<Option<Claims>>,
 }
 
@@ -99,15 +101,16 @@ impl Transaction {
     /// `Transaction`, and stores them in a system table, so that one final commit can publish them.
     /// Blocks the calling thread.
     pub fn stage(&self, services: &Arc<Services>) -> SqlResult<Result<StagedCommit, Refusal>> {
-        let claims = {
+        let (writes, locks) = {
             let inner = &mut *self.inner.lock();
             inner.failure.take().map_or(Ok(()), Err)?;
             inner.has_staged = !inner.writes.is_empty();
             inner.writes.spill(&services.config.spill_directory)?;
             inner.checks.spill(&services.config.spill_directory)?;
-            with_locks(inner.writes.take_spilled(), inner.checks.take_spilled())
+            (inner.writes.take_spilled(), inner.checks.take_spilled().claims())
         };
-        let claims: Box<dyn Iterator<Item = _> + Send> = Box::new(claims);
+        let claims: Box<dyn Iterator<Item = _> + Send> =
+            Box::new(with_locks(writes.claims(), locks));
         let (mut claims, mut staged) = (claims.peekable(), StagedCommit::new(services));
         let is_shared =
             |claim: &SqlResult<Claim>| !claim.as_ref().is_ok_and(|claim| is_temporary(&claim.key));
@@ -115,14 +118,20 @@ impl Transaction {
         if staged.is_shared {
             metrics::counter!("quorate_txn_staged_total").increment(1);
         }
-        staged.write_blocks(std::iter::from_fn(|| claims.next_if(is_shared)))?;
+        let snapshot = inserts::is_allowed(services)?.then(|| self.tau_start());
+        let shared = std::iter::from_fn(|| claims.next_if(is_shared));
+        let new_rows =
+            staged.write_blocks(Classifier::new(&*services.storage, snapshot, shared))?;
         *staged.temporary.get_mut() = Some(claims);
         if !staged.is_shared {
             return Ok(Ok(staged));
         }
         let prepared_at = staged.prepare()?;
         match staged.validate(self, prepared_at) {
-            Ok(()) => Ok(Ok(staged)),
+            Ok(()) => {
+                staged.insert(new_rows.into_iter().flat_map(|range| writes.claims_in(range)))?;
+                Ok(Ok(staged))
+            }
             Err(Failure::Refused(refusal)) => {
                 staged.abort();
                 Ok(Err(refusal))
@@ -168,23 +177,34 @@ impl StagedCommit {
             first_key: Bytes::new(),
         };
         let (services, temporary) = (Arc::clone(services), Mutex::default());
-        StagedCommit { services, state, renewed: None, is_shared: false, temporary }
+        StagedCommit {
+            services,
+            state,
+            renewed: None,
+            is_shared: false,
+            pace: Pace::default(),
+            temporary,
+        }
     }
 
     /// Makes one of the small commits of a large transaction. The commit rewrites the transaction's
-    /// state row, which renews the transaction's lease. It also writes `blocks`, which hold staged
-    /// writes, and makes the table-level conflict checks that `schema` lists.
-    fn commit(&mut self, blocks: &[Write], schema: &[SchemaUse]) -> SqlResult<Timestamp> {
+    /// state row, which renews the transaction's lease. It also has `writes`, which are blocks or new
+    /// rows, and makes the table-level conflict checks that `schema` lists.
+    fn commit(&mut self, writes: &[Write], schema: &[SchemaUse]) -> SqlResult<Timestamp> {
         let make = |stored: Option<State>, request: &mut CommitRequest| {
-            if stored.map_or(self.renewed.is_some(), |stored| stored.phase == Phase::Aborted) {
+            if stored.map_or(self.renewed.is_some(), |stored| !stored.phase.is_open()) {
                 return Err(errors::staged_commit_expired());
             }
             let state = State { lease_until: lease_end(&self.services), ..self.state.clone() };
-            request.writes = [&[state.write()], blocks].concat().into();
+            request.writes = [&[state.write()], writes].concat().into();
             request.schema.extend_from_slice(schema);
             Ok(())
         };
+        let began = Instant::now();
         let tau = commit_step(&self.services, self.state.id, make)?;
+        if !writes.is_empty() {
+            self.pace = self.pace.after(began.elapsed());
+        }
         self.renewed = Some(Instant::now());
         Ok(tau.expect("the state is always written"))
     }
@@ -200,30 +220,56 @@ impl StagedCommit {
         Ok(())
     }
 
-    fn write_blocks(&mut self, claims: impl Iterator<Item = SqlResult<Claim>>) -> SqlResult<()> {
-        let (mut blocks, mut block, mut bytes) = (Vec::new(), Vec::new(), 0);
-        let (mut claims, mut tables, mut done) = (claims.peekable(), Vec::new(), 0);
-        while let Some(claim) = claims.next().transpose()? {
-            tables.extend(table_of(&claim.key).filter(|table| tables.last() != Some(table)));
-            claim.encode(&mut block);
-            done += 1;
-            let is_last = claims.peek().is_none();
-            if block.len() >= BLOCK_BYTES.get() || is_last {
-                bytes += block.len();
-                let value = Some(std::mem::take(&mut block).into());
-                blocks.push(Write {
-                    key: block_key(self.state.id, &claim.key),
-                    value,
-                    class: None,
-                });
-            }
-            if bytes >= step_size(&self.services, done).0 || is_last {
-                interruptible::check_thread()?;
-                self.commit(&std::mem::take(&mut blocks), &[])?;
-                bytes = 0;
+    /// Returns the key ranges whose writes are to be inserted in place.
+    fn write_blocks(
+        &mut self,
+        mut classifier: Classifier<'_, impl Iterator<Item = SqlResult<Claim>>>,
+    ) -> SqlResult<Vec<(Bytes, Bytes)>> {
+        let (mut builder, mut blocks, mut bytes) = (BlockBuilder::default(), Vec::new(), 0);
+        let (mut tables, mut done) = (Vec::new(), 0);
+        while let Some((kind, claims)) = classifier.next_chunk()? {
+            self.keep_alive()?;
+            tables.extend(table_of(&claims[0].key).filter(|table| tables.last() != Some(table)));
+            for claim in claims {
+                done += 1;
+                let Some(block) = builder.push(self.state.id, kind, claim) else { continue };
+                bytes += block.value.as_ref().map_or(0, Bytes::len);
+                blocks.push(block);
+                if bytes >= self.pace.size(&self.services, done).0 {
+                    self.commit(&std::mem::take(&mut blocks), &[])?;
+                    bytes = 0;
+                }
             }
         }
+        blocks.extend(builder.finish(self.state.id));
+        if !blocks.is_empty() {
+            self.commit(&blocks, &[])?;
+        }
         self.state.tables = tables;
+        Ok(classifier.ranges)
+    }
+
+    /// Writes new rows to their tables, where the undo blocks hide them until they are published.
+    /// They need no conflict checks, because the transaction is prepared and validated.
+    fn insert(&mut self, claims: impl Iterator<Item = SqlResult<Claim>>) -> SqlResult<()> {
+        let (mut claims, mut done) = (claims.peekable(), 0);
+        while claims.peek().is_some() {
+            interruptible::check_thread()?;
+            let (step_bytes, step_keys) = self.pace.size(&self.services, done);
+            let (mut writes, mut bytes) = (Vec::new(), 0);
+            while bytes < step_bytes
+                && writes.len() < step_keys
+                && let Some(Claim { key, write, .. }) = claims.next().transpose()?
+            {
+                let value = write.flatten();
+                bytes += key.len() + value.as_ref().map_or(0, Bytes::len);
+                writes.push(Write { key, value, class: None });
+            }
+            self.state.phase = Phase::Inserting;
+            self.commit(&writes, &[])?;
+            done += writes.len();
+            metrics::counter!("quorate_txn_inserted_in_place_total").increment(writes.len() as u64);
+        }
         Ok(())
     }
 
@@ -243,7 +289,7 @@ impl StagedCommit {
             other.id != self.state.id
                 && other.tables.iter().any(|table| self.state.has_table(*table))
         });
-        for other in others.iter().filter(|other| other.phase == Phase::Prepared) {
+        for other in others.iter().filter(|other| other.phase.is_prepared()) {
             validator.add_prepared(other);
         }
         validator.check_locks(|_, lock| {
@@ -267,11 +313,9 @@ impl StagedCommit {
             validator.check_claims(&block.claims)?;
             key = block.end();
         }
-        // Before this large transaction is published, finish every published large transaction that
-        // shares a table with it. Finishing a transaction moves its staged writes into their
-        // tables. Otherwise two published transactions could both have a staged write of one key,
-        // and readers would not know which write is newer.
-        for other in others.iter().filter(|other| other.phase == Phase::Published) {
+        // Finish every decided large transaction that shares a table with this one. Otherwise two
+        // transactions could both overlay one key, and readers would not know which write is newer.
+        for other in others.iter().filter(|other| other.phase.needs_resolving()) {
             finish(&services, other.id, || self.keep_alive())?;
         }
         Ok(())
@@ -290,6 +334,9 @@ impl StagedCommit {
             request.writes.insert(&Write { class: None, ..state.write() });
         }
         request.checks.push(decision(state.id));
+        if self.state.phase == Phase::Inserting {
+            request.checks.push(Check { key: inserts::standby_key(), class: ConflictClass::Read });
+        }
     }
 
     /// The writes to temporary tables, which the session must apply once the transaction has

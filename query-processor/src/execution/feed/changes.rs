@@ -6,7 +6,7 @@
 //! | rows | found in |
 //! | --- | --- |
 //! | ordinary writes and deltas | the commit |
-//! | writes of a large transaction | its staged blocks, as of the commit that publishes them |
+//! | writes of a large transaction | its staged blocks, as of the commit that publishes them; the table, for the keys of undo blocks |
 //! | rows of a created or truncated table, which may be committed ahead | the table, as of the commit |
 //! | writes to a table that the same transaction rewrites | a comparison of the old and new copy |
 //!
@@ -36,8 +36,8 @@ use super::tables::{IdentityKind, Table, Tables};
 use crate::errors;
 use crate::services::commit::export_markers;
 use crate::services::slots::lsn;
-use crate::services::staged::blocks::BlockReader;
-use crate::services::staged::state::{Phase, State, is_block};
+use crate::services::staged::blocks::{BlockReader, Kind};
+use crate::services::staged::state::{Phase, State, inserted_by, is_block};
 
 /// The limits on the rows of one chunk, and on the bytes of their new or of their old values.
 const CHUNK_ROWS: Threshold = Threshold::new(256, 1..=8);
@@ -98,8 +98,8 @@ pub type Chunks<T> = Box<dyn Iterator<Item = SqlResult<Vec<T>>> + Send>;
 enum NewRow {
     Deleted,
     Written(Bytes),
-    /// Changed by a delta. The result is in storage.
-    Incremented,
+    /// Changed by a delta, or inserted in place by a large transaction. The row is in storage.
+    Stored,
 }
 
 #[derive(Clone)]
@@ -137,9 +137,12 @@ fn index_range(table: &Table, index: u16) -> (Bytes, Bytes) {
     (Bytes::copy_from_slice(&start), prefix_end(&start).expect("not the last key").into())
 }
 
-/// Whether the commit only moves a large transaction's rows to their tables, or discards them.
-pub fn resolves_blocks(commit: &DecidedTransaction) -> bool {
-    commit.writes.system_writes().any(|write| write.value.is_none() && is_block(write.key))
+/// Whether the commit only writes a large transaction's rows to their tables, or discards them.
+pub fn moves_staged_rows(commit: &DecidedTransaction) -> bool {
+    commit.writes.system_writes().any(|write| {
+        write.value.is_none() && is_block(write.key)
+            || inserted_by(write.key, write.value).is_some()
+    })
 }
 
 pub fn written_descriptors(commits: &[DecidedTransaction]) -> BTreeSet<Bytes> {
@@ -280,7 +283,7 @@ fn direct_writes(
             incremented.extend(sent(&delta.key)?.map(|table| (delta.key.clone(), table)));
         }
     }
-    let write = |(key, table)| Write { table, key, new: NewRow::Incremented };
+    let write = |(key, table)| Write { table, key, new: NewRow::Stored };
     rows.extend(incremented.into_iter().map(write));
     Ok((rows, entries))
 }
@@ -398,11 +401,18 @@ impl Reader {
 
     /// A large transaction's writes to one index of `table`.
     fn staged(&self, table: Arc<Table>, state: &State, index: u16) -> Chunks<Write> {
-        let (start, end) = index_range(&table, index);
         let blocks = BlockReader::new(&self.storage, state, self.tau);
-        chunked(blocks.range(start, end, Direction::Ascending).filter_map(move |claim| {
-            let write = claim.map_err(errors::from_read).map(|claim| {
-                let new = claim.write?.map_or(NewRow::Deleted, NewRow::Written);
+        let of_kind = |kind| {
+            let claims = blocks.range(index_range(&table, index), Direction::Ascending, Some(kind));
+            claims.map(move |claim| claim.map(|claim| (kind, claim)))
+        };
+        let claims = of_kind(Kind::Undo).chain(of_kind(Kind::Redo));
+        chunked(claims.filter_map(move |claim| {
+            let write = claim.map_err(errors::from_read).map(|(kind, claim)| {
+                let new = match (kind, claim.write?) {
+                    (Kind::Undo, _) => NewRow::Stored,
+                    (Kind::Redo, row) => row.map_or(NewRow::Deleted, NewRow::Written),
+                };
                 Some(Write { table: Arc::clone(&table), key: claim.key, new })
             });
             write.transpose()
@@ -428,7 +438,7 @@ impl Reader {
     fn find_displaced(&self, entries: Vec<Write>) -> SqlResult<()> {
         let written = entries.into_iter().filter_map(|Write { table, key, new }| match new {
             NewRow::Written(value) => Some((table, key, value)),
-            NewRow::Deleted | NewRow::Incremented => None,
+            NewRow::Deleted | NewRow::Stored => None,
         });
         self.displaced.lock().note(written.collect(), |keys| self.get(keys, self.tau.previous()))
     }
@@ -498,20 +508,21 @@ impl Reader {
         Ok(changes)
     }
 
-    /// Returns the size of the old rows.
+    /// Returns the size of the rows that were read.
     fn compare_group(&self, writes: Vec<Write>, changes: &mut Vec<Change>) -> SqlResult<usize> {
         let keys: Vec<Bytes> = writes.iter().map(|write| write.key.clone()).collect();
         let old_rows = self.get(&keys, self.tau.previous())?;
-        let bytes = old_rows.iter().flatten().map(Bytes::len).sum();
-        let counters = writes.iter().filter(|write| matches!(write.new, NewRow::Incremented));
-        let counters: Vec<Bytes> = counters.map(|write| write.key.clone()).collect();
-        let mut sums = self.get(&counters, self.tau)?.into_iter();
+        let stored = writes.iter().filter(|write| matches!(write.new, NewRow::Stored));
+        let stored =
+            self.get(&stored.map(|write| write.key.clone()).collect::<Vec<_>>(), self.tau)?;
+        let bytes = old_rows.iter().chain(&stored).flatten().map(Bytes::len).sum();
+        let mut stored = stored.into_iter();
         for (write, old) in writes.into_iter().zip(old_rows) {
             let (is_displaced, table) = (self.is_displaced(&write), write.table);
             let new = match write.new {
                 NewRow::Deleted => None,
                 NewRow::Written(row) => Some(row),
-                NewRow::Incremented => sums.next().flatten(),
+                NewRow::Stored => stored.next().flatten(),
             };
             match (old, new) {
                 (old @ Some(_), Some(new)) if !is_displaced => {

@@ -11,7 +11,7 @@ use protocol::transaction::DecidedTransaction;
 use session::SessionHandle;
 use types::{SqlResult, sqlstate};
 
-use super::changes::{Change, Changes, Reader, resolves_blocks, written_descriptors};
+use super::changes::{Change, Changes, Reader, moves_staged_rows, written_descriptors};
 use super::plugin::{self, Header, Options, Output, Record};
 use super::tables::Tables;
 use crate::errors::warning;
@@ -219,7 +219,8 @@ impl Decoder {
             before = Some(std::mem::replace(&mut self.tables, after));
         }
         let is_local_only = self.output.is_local_only();
-        commits.retain(|one| !(resolves_blocks(one) || is_local_only && is_from_subscription(one)));
+        commits
+            .retain(|one| !(moves_staged_rows(one) || is_local_only && is_from_subscription(one)));
         let reader = Reader::new(&services.storage, tau);
         let changes = reader.changes(&commits, before.as_mut(), &mut self.tables)?;
         self.report_missing_publications();

@@ -7,12 +7,12 @@
 //! copy in the journal is ever read. The row is neither replicated to standbys nor archived.
 
 use bytes::Bytes;
-use protocol::key::{
-    DESCRIPTOR_TABLE, PRIMARY_INDEX, REPLICATION_TABLE, SystemIndex, prefix, table_of,
-};
+use protocol::key::{DESCRIPTOR_TABLE, SystemIndex, table_of};
 use protocol::run::RunWrite;
 use protocol::storage::ReadStorage;
 use protocol::transaction::{CommitRequest, DecidedTransaction, Write};
+
+use crate::services::staged::inserts::standby_key;
 
 /// The maximum total size of the old descriptor values that one commit writes to the journal.
 /// Values beyond the limit are left out. The export of commits lost in a failover treats those
@@ -34,8 +34,7 @@ pub fn append(request: &mut CommitRequest, storage: &dyn ReadStorage) {
         return;
     }
     let (key, tau) = (SystemIndex::PreviousDefinitions.prefix(), storage.watermark());
-    let state = [&prefix(REPLICATION_TABLE, PRIMARY_INDEX)[..], b"state"].concat();
-    if !matches!(storage.get(&state, tau), Ok(Some(_)))
+    if !matches!(storage.get(&standby_key(), tau), Ok(Some(_)))
         || request.writes.system_writes().any(|write| write.key == key)
     {
         return;

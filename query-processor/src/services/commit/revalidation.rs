@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use protocol::adjudication::Commit;
-use protocol::key::{PRIMARY_INDEX, REPLICATION_TABLE, is_temporary, prefix, prefix_end};
+use protocol::key::{PRIMARY_INDEX, is_temporary, prefix, prefix_end};
 use protocol::storage::{Direction, ReadError, ReadStorage, ScanCursor, ScanRequest, StoredRow};
 use protocol::transaction::{
     CommitRequest, ConflictClass, Gap, Outcome, RangeCheck, Refusal, SchemaUse,
@@ -36,6 +36,7 @@ use crate::services::commit::lock_log::{self, Lock};
 use crate::services::commit::submit::{new_commit_id, request_at};
 use crate::services::snapshots::SNAPSHOT_TIMEOUT;
 use crate::services::staged::blocks::BlockReader;
+use crate::services::staged::inserts::standby_key;
 use crate::services::staged::state::{Phase, State, decided_by, is_fence};
 
 /// Why a transaction cannot commit.
@@ -134,9 +135,9 @@ impl<'a> Validator<'a> {
     /// `state` row, which changes whenever the cluster becomes a primary or a standby. It ignores
     /// the table's other rows, because they also change with a standby's nodes or settings.
     pub fn check_stayed_primary(&self) -> Result<(), Invalid> {
-        let role = [&prefix(REPLICATION_TABLE, PRIMARY_INDEX)[..], b"state"].concat();
+        let role = standby_key();
         let end = prefix_end(&role).expect("not the last key").into();
-        self.check_range(&RangeCheck { start: role.into(), end })
+        self.check_range(&RangeCheck { start: role, end })
     }
 
     /// Checks for conflicts with the locks that other commits took in the validated time interval.

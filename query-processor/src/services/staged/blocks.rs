@@ -1,4 +1,4 @@
-//! Reads the staged blocks of one large transaction as of a timestamp.
+//! Builds the staged blocks of one large transaction, and reads them as of a timestamp.
 
 use std::sync::Arc;
 
@@ -17,11 +17,53 @@ use crate::services::staged::state::{State, block_key, last_key_of};
 /// decode a whole block. This size therefore determines the cost of such a read.
 pub const BLOCK_BYTES: Threshold = Threshold::new(16 << 10, 16..=512);
 
+/// The first byte of an undo block. No encoded [`Claim`] begins with it.
+const UNDO_MARKER: u8 = u8::MAX;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Kind {
+    /// The block has the transaction's writes.
+    #[default]
+    Redo,
+    /// The block has a deletion for each row that the transaction inserts in place.
+    Undo,
+}
+
+/// Collects ascending writes and locks into blocks.
+#[derive(Default)]
+pub struct BlockBuilder {
+    kind: Kind,
+    bytes: Vec<u8>,
+    last_key: Bytes,
+}
+
+impl BlockBuilder {
+    /// Adds `claim`. Returns the previous block if the claim begins a new one.
+    pub fn push(&mut self, id: TransactionId, kind: Kind, mut claim: Claim) -> Option<Write> {
+        let is_complete = kind != self.kind || self.bytes.len() >= BLOCK_BYTES.get();
+        let previous = if is_complete { self.finish(id) } else { None };
+        if kind == Kind::Undo {
+            self.bytes.extend(self.bytes.is_empty().then_some(UNDO_MARKER));
+            claim.write = claim.write.map(|_| None);
+        }
+        claim.encode(&mut self.bytes);
+        (self.kind, self.last_key) = (kind, claim.key);
+        previous
+    }
+
+    /// The write that stores the current block, unless it is empty.
+    pub fn finish(&mut self, id: TransactionId) -> Option<Write> {
+        let bytes = Some(std::mem::take(&mut self.bytes)).filter(|bytes| !bytes.is_empty())?;
+        Some(Write { key: block_key(id, &self.last_key), value: Some(bytes.into()), class: None })
+    }
+}
+
 /// One staged block of a large transaction. It holds one or more of the transaction's writes and
 /// locks, in key order.
 pub struct Block {
     /// The block's key in the staged table.
     key: Bytes,
+    pub kind: Kind,
     pub size_bytes: usize,
     pub claims: Vec<Claim>,
 }
@@ -53,6 +95,8 @@ pub struct BlockReader {
     id: TransactionId,
     tau: Timestamp,
     first_key: Bytes,
+    /// The kind of the blocks that reads merge over the tables.
+    pub overlay: Option<Kind>,
     /// The key and result of the last `seek`. That result also applies to every later key up to the
     /// end of the block that was found.
     last: Option<(Bytes, Option<Arc<Block>>)>,
@@ -63,7 +107,14 @@ impl BlockReader {
     /// transaction's state at `tau`.
     pub fn new(storage: &Arc<dyn ReadStorage>, state: &State, tau: Timestamp) -> BlockReader {
         let (storage, first_key) = (Arc::clone(storage), state.first_key.clone());
-        BlockReader { storage, id: state.id, tau, first_key, last: None }
+        BlockReader {
+            storage,
+            id: state.id,
+            tau,
+            first_key,
+            overlay: state.phase.overlay(),
+            last: None,
+        }
     }
 
     /// Among the staged blocks whose last key is in `start..end`, reads the one that comes first in
@@ -87,12 +138,12 @@ impl BlockReader {
         let (mut cursor, mut rows) = (self.storage.scan(request)?, Vec::new());
         while cursor.next_batch(&mut rows, 1)? && rows.is_empty() {}
         let Some(row) = rows.pop() else { return Ok(None) };
-        let size_bytes = row.value.len();
-        Ok(Some(Arc::new(Block {
-            key: row.key,
-            size_bytes,
-            claims: Claim::decode_all(row.value)?,
-        })))
+        let (kind, encoded) = match row.value.first() {
+            Some(&UNDO_MARKER) => (Kind::Undo, row.value.slice(1..)),
+            Some(_) | None => (Kind::Redo, row.value),
+        };
+        let (size_bytes, claims) = (encoded.len(), Claim::decode_all(encoded)?);
+        Ok(Some(Arc::new(Block { key: row.key, kind, size_bytes, claims })))
     }
 
     /// The first block that ends at or after `key`.
@@ -117,18 +168,32 @@ impl BlockReader {
         Ok(position.ok().map(|position| block.claims[position].clone()))
     }
 
-    /// Iterates over the staged writes and locks whose keys are in `start..end`.
-    pub fn range(&self, start: Bytes, end: Bytes, direction: Direction) -> Claims {
+    /// The value that replaces the stored one of `key` in reads. `Some(None)` hides the key.
+    pub fn overlaid(&mut self, key: &[u8]) -> Result<Option<Option<Bytes>>, ReadError> {
+        match self.seek(key)?.is_some_and(|block| Some(block.kind) == self.overlay) {
+            true => Ok(self.get(key)?.and_then(|claim| claim.write)),
+            false => Ok(None),
+        }
+    }
+
+    /// Iterates over the staged writes and locks whose keys are in `start..end`. If `kind` is given,
+    /// skips the blocks of the other kind.
+    pub fn range(
+        &self,
+        (start, end): (Bytes, Bytes),
+        direction: Direction,
+        kind: Option<Kind>,
+    ) -> Claims {
         let (storage, first_key) = (Arc::clone(&self.storage), self.first_key.clone());
         let reader = BlockReader { storage, first_key, last: None, ..*self };
-        Claims { reader, start, end, direction, has_begun: false, ready: Vec::new() }
+        Claims { reader, start, end, direction, kind, has_begun: false, ready: Vec::new() }
     }
 
     /// Returns the first of the large transaction's staged writes and locks that conflicts with a
     /// read of `start..end`.
     pub fn conflict_in(&self, start: &Bytes, end: &Bytes) -> Result<Option<Claim>, ReadError> {
         let read = Claim::lock(start.clone(), ConflictClass::Read);
-        let mut claims = self.range(start.clone(), end.clone(), Direction::Ascending);
+        let mut claims = self.range((start.clone(), end.clone()), Direction::Ascending, None);
         claims
             .find(|claim| claim.as_ref().map_or(true, |claim| claim.conflicts_with(&read)))
             .transpose()
@@ -142,6 +207,7 @@ pub struct Claims {
     start: Bytes,
     end: Bytes,
     direction: Direction,
+    kind: Option<Kind>,
     has_begun: bool,
     /// The staged writes and locks that are loaded but not yet returned. They are in reverse scan
     /// order, so that the next one is last.
@@ -170,7 +236,9 @@ impl Claims {
                 break;
             };
             let is_inside = |claim: &&Claim| self.start <= claim.key && claim.key < self.end;
-            self.ready.extend(block.claims.iter().filter(is_inside).cloned());
+            if self.kind.is_none_or(|kind| kind == block.kind) {
+                self.ready.extend(block.claims.iter().filter(is_inside).cloned());
+            }
             match (self.direction, block.claims.first()) {
                 (Direction::Descending, Some(first)) => {
                     self.end = self.end.clone().min(first.key.clone());

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use protocol::adjudication::Commit;
 use protocol::journal::BoxFuture;
 use protocol::key::{FIRST_TEMPORARY_TABLE, FIRST_USER_TABLE, table_of};
-use protocol::run::Run;
+use protocol::run::{Run, RunWrite};
 use protocol::storage::{ReadError, ReadStorage};
 use protocol::transaction::{CommitRequest, Outcome, Refusal, SchemaUse, TransactionStatus};
 use protocol::{ClusterVersion, TableId, Timestamp, TransactionId};
@@ -23,7 +23,7 @@ use crate::services::commit::submit::{new_commit_id, request_at};
 use crate::services::commit::{lock_log, previous_definitions};
 use crate::services::node::NodeView;
 use crate::services::staged::blocks::BlockReader;
-use crate::services::staged::state::{Phase, State, decided_by, fence_of, is_block};
+use crate::services::staged::state::{Phase, State, decided_by, fence_of, inserted_by, is_block};
 use crate::services::staged::storage::StagedStorage;
 
 /// How long a commit that conflicts with a prepared large transaction waits for that transaction to
@@ -86,10 +86,10 @@ impl StagedGuard {
         if self.node.cluster_version() >= ClusterVersion::V3 {
             previous_definitions::append(&mut request, &*self.storage);
         }
-        // A large transaction's writes are staged in blocks, and later commits move them to their
-        // tables. Such a commit changes no query result, so it needs no check against large
-        // transactions.
-        if writes_block(&request) {
+        // A commit that stages or resolves blocks, or inserts rows in place, changes no query result.
+        // So it needs no check against large transactions.
+        let inserts = |write: RunWrite<'_>| inserted_by(write.key, write.value).is_some();
+        if writes_block(&request) || request.writes.system_writes().any(inserts) {
             return self.forward(session, request);
         }
         let tables = tables_of(&request);
@@ -127,19 +127,24 @@ impl StagedGuard {
             }
             let claims = claims.get_or_insert_with(|| Claim::all_of(request));
             let mut reader = BlockReader::new(self.storage.tables(), state, tau);
-            if state.phase == Phase::Published {
-                for claim in claims.iter().filter(|claim| claim.write.is_some()) {
-                    if reader.get(&claim.key)?.is_some_and(|staged| staged.write.is_some()) {
-                        reader = self.resolve(state, &claim.key).await?;
-                    }
-                }
-            } else if let Some(key) = first_conflict(&mut reader, claims, request)?
+            let mut state = state.clone();
+            if state.phase.is_prepared() {
+                let Some(key) = first_conflict(&mut reader, claims, request)? else { continue };
                 // If this request itself publishes a prepared large transaction (`own`), fail
                 // without waiting for the conflicting one. Two prepared transactions must not wait
                 // for each other.
-                && (own.is_some() || !self.aborts(state.id).await?)
-            {
-                return Err(Invalid::Refused(data_conflict(&key, None)));
+                let aborted = if own.is_some() { None } else { self.await_abort(state.id).await? };
+                let Some((aborted, tau)) = aborted else {
+                    return Err(Invalid::Refused(data_conflict(&key, None)));
+                };
+                (reader, state) = (BlockReader::new(self.storage.tables(), &aborted, tau), aborted);
+            }
+            if state.phase.needs_resolving() {
+                for claim in claims.iter().filter(|claim| claim.write.is_some()) {
+                    if reader.overlaid(&claim.key)?.is_some() {
+                        reader = self.resolve(&state, &claim.key).await?;
+                    }
+                }
             }
         }
         Ok(())
@@ -152,19 +157,23 @@ impl StagedGuard {
 
     /// Waits, for at most `DECISION_TIMEOUT`, until the prepared large transaction `id` is
     /// published or aborted. A retry of the caller's commit then does not conflict with `id` again.
-    /// Returns whether `id` aborted.
-    async fn aborts(&self, id: TransactionId) -> Result<bool, Invalid> {
+    /// If `id` aborted, returns its state and the timestamp at which that was read.
+    async fn await_abort(&self, id: TransactionId) -> Result<Option<(State, Timestamp)>, Invalid> {
         let began = Instant::now();
         while began.elapsed() < DECISION_TIMEOUT {
-            match State::read(&*self.storage, id, self.now().await?)?.map(|state| state.phase) {
-                Some(Phase::Aborted) => return Ok(true),
-                // A missing state row means that the transaction is finished. It may have been
-                // published, so do not report it as aborted.
-                Some(Phase::Published) | None => break,
-                Some(Phase::Staging | Phase::Prepared) => tokio::time::sleep(DECISION_POLL).await,
+            let tau = self.now().await?;
+            // A missing state row means that the transaction is finished. It may have been
+            // published, so do not report it as aborted.
+            let Some(state) = State::read(&*self.storage, id, tau)? else { break };
+            match state.phase {
+                Phase::Aborted | Phase::Undoing => return Ok(Some((state, tau))),
+                Phase::Published => break,
+                Phase::Staging | Phase::Prepared | Phase::Inserting => {
+                    tokio::time::sleep(DECISION_POLL).await;
+                }
             }
         }
-        Ok(false)
+        Ok(None)
     }
 
     /// Moves the writes of the staged block that contains `key` into their tables, unless that has

@@ -5,9 +5,13 @@
 //!  1. stage      commit the sorted writes and locks as opaque blocks in a system table      Staging
 //!  2. prepare    claim the fence of each table; from now on others check the blocks         Prepared
 //!  3. validate   find no conflict between the snapshot and step 2
-//!  4. publish    one small commit: the transaction's commit point                           Published
-//!  5. resolve    move each block's writes to their tables, deleting the block with them
+//!  4. insert     write new rows to their tables; only their keys were staged                Inserting
+//!  5. publish    one small commit: the transaction's commit point                           Published
+//!  6. resolve    move the other writes to their tables, and delete the blocks
 //! ```
+//!
+//! A *redo* block holds writes that wait for step 6. An *undo* block holds a deletion for each row of
+//! step 4, so a new row passes through the journal and storage once. [`inserts`] chooses these rows.
 //!
 //! A table's *fence* is a reserved id that every commit on the table checks for conflicts. Every
 //! step is an ordinary commit, so journals, storage, backups and standbys know nothing of this
@@ -15,29 +19,32 @@
 //!
 //! # Rules
 //!
-//! 1. A read at τ sees the tables overlaid with the blocks of the transactions that are published
-//!    at τ ([`storage`]). Resolving a block therefore changes no result.
+//! 1. A read at τ sees the tables overlaid with the redo blocks of the transactions that are
+//!    published at τ, and the undo blocks of those that have begun step 4 and are not published
+//!    ([`storage`]). Neither step 4 nor resolving a block therefore changes a result.
 //! 2. Every commit checks the fences of its tables. If the check passes, no large transaction was
 //!    prepared on those tables after its snapshot. Otherwise the commit is revalidated and
 //!    submitted with a later snapshot.
 //! 3. A commit that conflicts with a transaction that is prepared at its snapshot fails, unless the
 //!    prepared transaction aborts ([`guard`]).
-//! 4. A key is written only after a published block that holds it is resolved. The writer resolves
-//!    the block itself, so it waits for nobody.
+//! 4. A key is written only after the block that overlays it is resolved. The writer resolves the
+//!    block itself, so it waits for nobody.
 //! 5. Publishing and aborting both lock the transaction's decision key, so only one of them
 //!    happens.
+//! 6. Undo blocks take effect only after step 3, which shows that no other transaction has their keys.
 //!
 //! # A crash
 //!
 //! The node is killed in step 3. After its restart, or on another node when the lease in the state
-//! row has expired, a background job aborts the transaction and deletes its blocks. Had it been
-//! killed in step 5, reads would see all writes meanwhile, and the job would resolve the remaining
-//! blocks.
+//! row has expired, a background job aborts the transaction and deletes its blocks. After a kill
+//! in step 4, it resolves the undo blocks, which deletes the inserted rows. After a kill in step 6,
+//! reads see all writes meanwhile, and the job resolves the remaining redo blocks.
 //!
 //! `tests/simulation/model` checks these rules. Upholds: D2, I1
 
 pub(crate) mod blocks;
 pub(crate) mod guard;
+pub(crate) mod inserts;
 pub(crate) mod state;
 pub(crate) mod steps;
 pub(crate) mod storage;

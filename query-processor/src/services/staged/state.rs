@@ -19,6 +19,8 @@ use protocol::{TableId, Timestamp, TransactionId};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use crate::services::staged::blocks::Kind;
+
 /// The first of `FENCES` reserved table ids, through which commits detect conflicts with large
 /// transactions. Each table maps to one of these ids, called its fence. A large transaction claims
 /// the fences of its tables, in the same way that DDL claims a table definition. Other commits
@@ -32,6 +34,36 @@ pub enum Phase {
     Prepared,
     Published,
     Aborted,
+    /// Validated, and writing the rows of its undo blocks to their tables. From cluster version 3 on.
+    Inserting,
+    /// Aborted after `Inserting`.
+    Undoing,
+}
+
+impl Phase {
+    /// Whether the transaction can still be published or aborted.
+    pub fn is_open(self) -> bool {
+        matches!(self, Phase::Staging | Phase::Prepared | Phase::Inserting)
+    }
+
+    /// Whether the transaction is open, and other commits must not conflict with its blocks.
+    pub fn is_prepared(self) -> bool {
+        matches!(self, Phase::Prepared | Phase::Inserting)
+    }
+
+    /// The blocks whose writes are merged over the tables in reads.
+    pub fn overlay(self) -> Option<Kind> {
+        match self {
+            Phase::Staging | Phase::Prepared | Phase::Aborted => None,
+            Phase::Inserting | Phase::Undoing => Some(Kind::Undo),
+            Phase::Published => Some(Kind::Redo),
+        }
+    }
+
+    /// Whether the transaction is decided, and has writes that must still reach their tables.
+    pub fn needs_resolving(self) -> bool {
+        matches!(self, Phase::Published | Phase::Undoing)
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,6 +99,12 @@ pub fn block_key(id: TransactionId, last_key: &[u8]) -> Bytes {
 
 pub fn is_block(key: &[u8]) -> bool {
     id_in(key, SystemIndex::StagedBlocks.number()).is_some()
+}
+
+/// If a commit with this write inserts rows in place, returns their large transaction.
+pub fn inserted_by(key: &[u8], value: Option<&[u8]>) -> Option<TransactionId> {
+    let id = id_in(key, PRIMARY_INDEX)?;
+    State::decode(value?).is_ok_and(|state| state.phase == Phase::Inserting).then_some(id)
 }
 
 /// Extracts the last row key of a block of staged writes from `block_key`, the key under which the

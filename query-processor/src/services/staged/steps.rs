@@ -25,7 +25,10 @@ pub const STEP_KEYS: Threshold = Threshold::new(4_096, 2..=32);
 /// `STEP_KEYS`. They are high enough for storage to write the commit straight to a file.
 const LOCAL_STEP: (Threshold, Threshold) =
     (Threshold::new(4 << 20, 64..=2_048), Threshold::new(32 << 10, 2..=32));
-/// When a large transaction has aborted, its staged blocks are deleted by a series of commits. This
+/// A commit that takes less than this doubles the size of the next, and a much slower one halves it.
+const QUICK_STEP: Duration = Duration::from_millis(40);
+const DOUBLINGS_MAX: u32 = 3;
+/// The blocks that are not needed after the decision are deleted by a series of commits. This
 /// is the maximum total size of the blocks that one of these commits deletes. The limit is larger
 /// than `STEP_BYTES`, because the blocks are only deleted and not copied to tables.
 const DISCARD_BYTES: Threshold = Threshold::new(8 << 20, 64..=2_048);
@@ -37,12 +40,36 @@ const TYPICAL_CLAIM_BYTES: usize = 128;
 pub const STEP_TIMEOUT: Duration = Duration::from_secs(30);
 pub const PAUSE: Duration = Duration::from_millis(10);
 
-/// Returns the size limits, in bytes and in keys, for the next of the small commits that make up a
-/// large transaction. `done` is the number of keys that have been committed so far.
-pub fn step_size(services: &Services, done: usize) -> (usize, usize) {
-    let (bytes, keys) =
-        if services.node.others_commit() { (STEP_BYTES, STEP_KEYS) } else { LOCAL_STEP };
-    (bytes.after(done * TYPICAL_CLAIM_BYTES), keys.after(done))
+/// The size of the small commits of a large transaction. In a cluster it begins at `STEP_BYTES` and
+/// `STEP_KEYS`, and grows towards `LOCAL_STEP` while the commits are quick.
+#[derive(Clone, Copy, Default)]
+pub struct Pace {
+    doublings: u32,
+}
+
+impl Pace {
+    /// The size limits of the next commit, in bytes and in keys. `done` is the number of keys that
+    /// have been committed so far.
+    pub fn size(self, services: &Services, done: usize) -> (usize, usize) {
+        let choose =
+            |least: Threshold, local: Threshold, done| match services.node.others_commit() {
+                true => (least.after(done) << self.doublings)
+                    .min(local.after(done).max(least.after(done))),
+                false => local.after(done),
+            };
+        let bytes = choose(STEP_BYTES, LOCAL_STEP.0, done * TYPICAL_CLAIM_BYTES);
+        (bytes, choose(STEP_KEYS, LOCAL_STEP.1, done))
+    }
+
+    /// The pace after a commit that has taken `elapsed`.
+    pub fn after(self, elapsed: Duration) -> Pace {
+        let doublings = match elapsed {
+            _ if elapsed < QUICK_STEP => (self.doublings + 1).min(DOUBLINGS_MAX),
+            _ if elapsed > 3 * QUICK_STEP => self.doublings.saturating_sub(1),
+            _ => self.doublings,
+        };
+        Pace { doublings }
+    }
 }
 
 /// The time at which a large transaction's lease ends if it is renewed now.
@@ -104,15 +131,15 @@ pub fn commit_step(
 
 fn add_abort(state: State, request: &mut CommitRequest) {
     request.checks.push(decision(state.id));
-    request.writes.insert(&State { phase: Phase::Aborted, ..state }.write());
+    let phase = if state.phase == Phase::Inserting { Phase::Undoing } else { Phase::Aborted };
+    request.writes.insert(&State { phase, ..state }.write());
 }
 
 /// Aborts a large transaction unless it is already published or aborted. Its staged blocks are
 /// deleted later, by [`finish`].
 pub fn abort(services: &Services, id: TransactionId) -> SqlResult<()> {
     let step = |state: Option<State>, request: &mut CommitRequest| {
-        let is_open = |state: &State| matches!(state.phase, Phase::Staging | Phase::Prepared);
-        if let Some(state) = state.filter(is_open) {
+        if let Some(state) = state.filter(|state| state.phase.is_open()) {
             add_abort(State { lease_until: lease_end(services), ..state }, request);
         }
         Ok(())
@@ -122,21 +149,22 @@ pub fn abort(services: &Services, id: TransactionId) -> SqlResult<()> {
 
 /// Finishes a large transaction. If the transaction is published (has reached its commit point),
 /// this function moves the staged writes to their tables. Otherwise it aborts the transaction and
-/// deletes the staged blocks. Any number of callers may do this at once. The work takes several
+/// deletes the rows that it has inserted in place. Either way it deletes the staged blocks. Any number of callers may do this at once. The work takes several
 /// small commits, and `between` runs before each of them.
 pub fn finish(
     services: &Services,
     id: TransactionId,
     mut between: impl FnMut() -> SqlResult<()>,
 ) -> SqlResult<()> {
-    let done = Cell::new(0);
+    let (done, pace) = (Cell::new(0), Cell::new(Pace::default()));
     let step = |state: Option<State>, request: &mut CommitRequest| {
         let Some(state) = state else { return Ok(()) };
         let state = State { lease_until: lease_end(services), ..state };
         match state.phase {
-            Phase::Staging | Phase::Prepared => add_abort(state, request),
-            Phase::Published | Phase::Aborted => {
-                let mut writes = remove_blocks(services, state, request.tau_start, done.get())?;
+            Phase::Staging | Phase::Prepared | Phase::Inserting => add_abort(state, request),
+            Phase::Published | Phase::Aborted | Phase::Undoing => {
+                let (tau, pace) = (request.tau_start, pace.get());
+                let mut writes = remove_blocks(services, state, tau, pace, done.get())?;
                 // Adjudicators and storage handle a sorted run much faster.
                 writes.sort_by(|left, right| left.key.cmp(&right.key));
                 request.writes = writes.into();
@@ -147,37 +175,39 @@ pub fn finish(
     };
     loop {
         between()?;
+        let began = Instant::now();
         if commit_step(services, id, step)?.is_none() {
             return Ok(());
         }
+        pace.set(pace.get().after(began.elapsed()));
     }
 }
 
 /// Returns the writes of one cleanup commit of a large transaction. The first write updates the
 /// transaction's state row, or deletes that row if no staged blocks remain. The other writes remove
-/// some of the remaining blocks. If the transaction is published (has reached its commit point),
-/// these writes also move the rows of the removed blocks to their tables.
+/// some of the remaining blocks, and apply those that reads merge over the tables.
 fn remove_blocks(
     services: &Services,
     mut state: State,
     tau: Timestamp,
+    pace: Pace,
     done: usize,
 ) -> SqlResult<Vec<Write>> {
-    let is_published = state.phase == Phase::Published;
     let mut reader = BlockReader::new(&services.storage, &state, tau);
-    let (mut writes, mut bytes) = (vec![state.deletion()], 0);
-    let (step_bytes, step_keys) = step_size(services, done);
-    let step_bytes =
-        if is_published { step_bytes } else { DISCARD_BYTES.after(done * TYPICAL_CLAIM_BYTES) };
-    while bytes < step_bytes && writes.len() < step_keys {
+    let (mut writes, mut applied, mut removed) = (vec![state.deletion()], 0, 0);
+    let (step_bytes, step_keys) = pace.size(services, done);
+    let removed_max = DISCARD_BYTES.after(done * TYPICAL_CLAIM_BYTES).max(step_bytes);
+    while applied < step_bytes && removed < removed_max && writes.len() < step_keys {
         let Some(block) = reader.seek(&state.first_key).map_err(errors::from_read)? else {
             return Ok(writes);
         };
-        match is_published {
-            true => writes.extend(block.resolution()),
-            false => writes.push(block.deletion()),
+        if Some(block.kind) == reader.overlay {
+            writes.extend(block.resolution());
+            applied += block.size_bytes;
+        } else {
+            writes.push(block.deletion());
         }
-        bytes += block.size_bytes;
+        removed += block.size_bytes;
         state.first_key = block.end();
     }
     writes[0] = state.write();

@@ -1,5 +1,5 @@
 //! Storage as SQL sees it: the tables, overlaid with the writes of published large transactions
-//! that have not been moved to their tables yet.
+//! that have not been moved to their tables yet, and without the rows that unpublished ones have inserted.
 //!
 //! While no large transaction is prepared or published, the overlay adds only two atomic loads to a
 //! read.
@@ -21,7 +21,7 @@ use protocol::storage::{
 use protocol::threshold::Threshold;
 
 use crate::services::overlay::{Changes, Overlay, underlying};
-use crate::services::staged::blocks::BlockReader;
+use crate::services::staged::blocks::{BlockReader, Kind};
 use crate::services::staged::state::{Phase, State};
 
 /// The maximum number of entries in `StagedStorage::cache`. Each entry lists the large transactions
@@ -54,7 +54,7 @@ fn overlaps(state: &State, start: &[u8], end: &[u8]) -> bool {
 }
 
 fn changes(reader: &BlockReader, start: &Bytes, end: &Bytes, direction: Direction) -> Changes {
-    let claims = reader.range(start.clone(), end.clone(), direction);
+    let claims = reader.range((start.clone(), end.clone()), direction, reader.overlay);
     Box::new(
         claims.filter_map(|claim| claim.map(|claim| Some((claim.key, claim.write?))).transpose()),
     )
@@ -77,7 +77,7 @@ impl StagedStorage {
         changed <= tau && self.quiet_at.load(Ordering::Relaxed) == changed.0
     }
 
-    /// The large transactions that are prepared or published at `tau`.
+    /// The large transactions that are prepared at `tau`, or need resolving.
     pub fn pending(&self, tau: Timestamp) -> Result<Arc<[State]>, ReadError> {
         let watermark = self.tables.watermark();
         if tau > watermark {
@@ -89,7 +89,7 @@ impl StagedStorage {
             return Ok(Arc::clone(found));
         }
         let mut states = State::read_all(&*self.tables, tau)?;
-        states.retain(|state| matches!(state.phase, Phase::Prepared | Phase::Published));
+        states.retain(|state| state.phase.is_prepared() || state.phase.needs_resolving());
         if states.is_empty() && changed <= tau {
             self.quiet_at.store(changed.0, Ordering::Relaxed);
         }
@@ -99,9 +99,9 @@ impl StagedStorage {
         Ok(states)
     }
 
-    /// Returns one reader of staged writes for each large transaction that is in the published
-    /// phase at `tau` and satisfies `is_wanted`. No two of these transactions write the same key.
-    fn published(
+    /// Returns one reader of staged writes for each large transaction that has an overlay
+    /// at `tau` and satisfies `is_wanted`. No two of these transactions write the same key.
+    fn overlays(
         &self,
         tau: Timestamp,
         is_wanted: impl Fn(&State) -> bool,
@@ -110,12 +110,12 @@ impl StagedStorage {
             return Ok(Vec::new());
         }
         let pending = self.pending(tau)?;
-        let published =
-            pending.iter().filter(|state| state.phase == Phase::Published && is_wanted(state));
-        Ok(published.map(|state| BlockReader::new(&self.tables, state, tau)).collect())
+        let overlays =
+            pending.iter().filter(|state| state.phase.overlay().is_some() && is_wanted(state));
+        Ok(overlays.map(|state| BlockReader::new(&self.tables, state, tau)).collect())
     }
 
-    fn published_on<K: AsRef<[u8]>>(
+    fn overlays_on<K: AsRef<[u8]>>(
         &self,
         keys: &[K],
         tau: Timestamp,
@@ -124,7 +124,7 @@ impl StagedStorage {
             return Ok(Vec::new());
         }
         let tables = || keys.iter().filter_map(|key| table_of(key.as_ref()));
-        self.published(tau, |state| tables().any(|table| state.has_table(table)))
+        self.overlays(tau, |state| tables().any(|table| state.has_table(table)))
     }
 }
 
@@ -135,7 +135,7 @@ fn staged_write(
     key: &[u8],
 ) -> Result<Option<Option<Bytes>>, ReadError> {
     for reader in readers {
-        if let Some(value) = reader.get(key)?.and_then(|claim| claim.write) {
+        if let Some(value) = reader.overlaid(key)? {
             // Copy the value, so that it does not keep the whole staged block in memory.
             return Ok(Some(value.as_deref().map(Bytes::copy_from_slice)));
         }
@@ -153,7 +153,7 @@ impl ReadStorage for StagedStorage {
     }
 
     fn get(&self, key: &[u8], tau: Timestamp) -> Result<Option<Bytes>, ReadError> {
-        match staged_write(&mut self.published_on(&[key], tau)?, key)? {
+        match staged_write(&mut self.overlays_on(&[key], tau)?, key)? {
             Some(value) => Ok(value),
             None => self.tables.get(key, tau),
         }
@@ -161,7 +161,7 @@ impl ReadStorage for StagedStorage {
 
     fn multi_get(&self, keys: &[Bytes], tau: Timestamp) -> Result<Vec<Option<Bytes>>, ReadError> {
         let mut values = self.tables.multi_get(keys, tau)?;
-        let mut readers = self.published_on(keys, tau)?;
+        let mut readers = self.overlays_on(keys, tau)?;
         for (key, value) in keys.iter().zip(&mut values) {
             if let Some(staged) = staged_write(&mut readers, key)? {
                 *value = staged;
@@ -173,7 +173,7 @@ impl ReadStorage for StagedStorage {
     fn scan(&self, request: ScanRequest) -> Result<Box<dyn ScanCursor>, ReadError> {
         let ScanRequest { start, end, tau, direction, .. } = &request;
         let readers = match is_user_key(end) {
-            true => self.published(*tau, |state| overlaps(state, start, end))?,
+            true => self.overlays(*tau, |state| overlaps(state, start, end))?,
             false => Vec::new(),
         };
         let Some((top, below)) = readers.split_first() else { return self.tables.scan(request) };
@@ -209,17 +209,20 @@ impl ReadStorage for StagedStorage {
         after: Timestamp,
     ) -> Result<Vec<Changed>, ReadError> {
         let mut stored = self.tables.changed_keys(keys, before, after)?;
-        let mut unresolved = self.published_on(keys, before)?;
-        if unresolved.is_empty() && self.published_on(keys, after)?.is_empty() {
+        let mut unresolved = self.overlays_on(keys, before)?;
+        let mut later = self.overlays_on(keys, after)?;
+        if unresolved.is_empty() && later.is_empty() {
             return Ok(stored);
         }
+        later.retain(|reader| reader.overlay == Some(Kind::Undo));
+        unresolved.append(&mut later);
         let mut changed = compare_values(self, keys, before, after)?;
         stored.retain(|one| {
             changed.binary_search_by_key(&one.position, |known| known.position).is_err()
         });
         // The keys left in `stored` were written between `before` and `after`, but have the same
         // value at both timestamps. Report each as changed, with one exception: a key whose only
-        // write moved a large transaction's staged value into the table.
+        // write resolved a staged block, or inserted a row that is still hidden.
         for one in stored {
             let key = &keys[one.position];
             if one.is_repeated || staged_write(&mut unresolved, key)?.is_none() {
@@ -242,7 +245,7 @@ impl ReadStorage for StagedStorage {
     fn read_ranges(&self, reads: &RangeReads, tau: Timestamp) -> Result<RangeRows, ReadError> {
         let is_affected =
             |state: &State| reads.ranges.iter().any(|(start, end)| overlaps(state, start, end));
-        match self.published(tau, is_affected)?.is_empty() {
+        match self.overlays(tau, is_affected)?.is_empty() {
             true => self.tables.read_ranges(reads, tau),
             false => Ok(Vec::new()),
         }
@@ -278,17 +281,50 @@ impl ChangeWatch for Watch {
     }
 
     fn take(&self, up_to: Timestamp) -> Option<Vec<Bytes>> {
-        let (mut keys, Watch { start, end, .. }) = (self.resolved.take(up_to)?, self);
-        for reader in self.storage.published(up_to, |state| overlaps(state, start, end)).ok()? {
-            for change in changes(&reader, start, end, Direction::Ascending) {
-                keys.push(Bytes::copy_from_slice(&change.ok()?.0));
-                if keys.len() > WATCHED_KEYS_MAX {
-                    return None;
-                }
-            }
-        }
-        keys.sort_unstable();
-        keys.dedup();
-        Some(keys)
+        let (keys, Watch { start, end, .. }) = (self.resolved.take(up_to)?, self);
+        let is_published =
+            |state: &State| state.phase == Phase::Published && overlaps(state, start, end);
+        with_overlaid_keys(keys, &self.storage.overlays(up_to, is_published).ok()?, (start, end))
+            .ok()?
     }
+}
+
+/// Adds the keys of the readers' overlays to `keys`, and sorts them. `None` if they are too many.
+fn with_overlaid_keys(
+    mut keys: Vec<Bytes>,
+    readers: &[BlockReader],
+    (start, end): (&Bytes, &Bytes),
+) -> Result<Option<Vec<Bytes>>, ReadError> {
+    for change in readers.iter().flat_map(|one| changes(one, start, end, Direction::Ascending)) {
+        keys.push(Bytes::copy_from_slice(&change?.0));
+        if keys.len() > WATCHED_KEYS_MAX {
+            return Ok(None);
+        }
+    }
+    keys.sort_unstable();
+    keys.dedup();
+    Ok(Some(keys))
+}
+
+/// The keys of `start..end` that may have changed between two snapshots, which must both be pinned.
+/// `None` if they are too many. A `watch` on that range does not report them all, because a row that
+/// was inserted in place becomes visible without another write.
+pub fn watched_keys(
+    storage: &Arc<dyn ReadStorage>,
+    watch: &dyn ChangeWatch,
+    (start, end): (Bytes, Bytes),
+    (before, after): (Timestamp, Timestamp),
+) -> Result<Option<Vec<Bytes>>, ReadError> {
+    let Some(keys) = watch.take(after) else { return Ok(None) };
+    let mut revealed = Vec::new();
+    for state in State::read_all(&**storage, before)? {
+        let is_hidden = |later: State| later.phase.overlay() == Some(Kind::Undo);
+        if state.phase == Phase::Inserting
+            && overlaps(&state, &start, &end)
+            && !State::read(&**storage, state.id, after)?.is_some_and(is_hidden)
+        {
+            revealed.push(BlockReader::new(storage, &state, before));
+        }
+    }
+    with_overlaid_keys(keys, &revealed, (&start, &end))
 }

@@ -27,8 +27,7 @@ use types::SqlResult;
 use self::emptied::EmptiedRanges;
 use self::memory::Memory;
 use self::packed::Entry;
-use self::spilled::Spilled;
-use crate::services::claim::Claim;
+pub use self::spilled::Spilled;
 use crate::services::overlay::{Change, Changes, scan_order};
 use crate::transaction::buffered_write::BufferedWrite;
 
@@ -292,11 +291,10 @@ impl WriteSet {
         self.spilled.compact(directory)
     }
 
-    /// Removes the spill files from the write set. Returns each of their keys, in key order, with
-    /// its versions merged into one write.
-    pub fn take_spilled(&mut self) -> impl Iterator<Item = SqlResult<Claim>> + Send + use<> {
+    /// Removes the spill files from the write set.
+    pub fn take_spilled(&mut self) -> Spilled {
         self.emptied.forget_since(0);
-        std::mem::take(&mut self.spilled).claims()
+        std::mem::take(&mut self.spilled)
     }
 
     /// Removes all writes, and returns them in key order, with each key's versions merged into one

@@ -204,6 +204,13 @@ impl Spilled {
     /// Yields one `Claim` (a write or lock) for each spilled key, in key order. It has the key's
     /// last value and the strongest conflict class among the key's versions.
     pub fn claims(&self) -> impl Iterator<Item = SqlResult<Claim>> + Send + use<> {
+        self.claims_in(user_keys())
+    }
+
+    pub fn claims_in(
+        &self,
+        range: (Bytes, Bytes),
+    ) -> impl Iterator<Item = SqlResult<Claim>> + Send + use<> {
         let fold = |(key, parts): (Bytes, Parts)| {
             let mut last: Option<BufferedWrite> = None;
             find_in(parts, |version| {
@@ -215,7 +222,7 @@ impl Spilled {
             })?;
             Ok(last.map(|write| Claim { key, class: write.class, write: Some(write.value) }))
         };
-        let merge = KeyMerge::new(&self.0, user_keys(), Direction::Ascending);
+        let merge = KeyMerge::new(&self.0, range, Direction::Ascending);
         merge.filter_map(move |entry| entry.and_then(fold).transpose())
     }
 }

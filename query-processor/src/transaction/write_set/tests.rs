@@ -7,6 +7,7 @@ use rand::rngs::StdRng;
 use rand::{RngCore, SeedableRng};
 
 use super::*;
+use crate::services::claim::Claim;
 
 fn key(number: u32) -> Bytes {
     [FIRST_USER_KEY, &number.to_be_bytes()].concat().into()
@@ -116,7 +117,8 @@ fn run(seed: u64) {
         write: Some(write.value),
     };
     set.spill(&directory).expect("writable");
-    let claims: Vec<Claim> = set.take_spilled().collect::<SqlResult<_>>().expect("readable");
+    let claims: Vec<Claim> =
+        set.take_spilled().claims().collect::<SqlResult<_>>().expect("readable");
     assert_eq!(claims, expected.into_iter().map(claim).collect::<Vec<_>>());
 }
 

@@ -26,6 +26,8 @@ fn members(set: Set) -> impl Iterator<Item = usize> {
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
     pub is_large: bool,
+    /// Whether the keys that are absent at the snapshot are inserted in place.
+    pub inserts: bool,
     pub writes: Set,
     pub locks: Set,
 }
@@ -54,6 +56,10 @@ pub enum Mutation {
     IgnorePublishedLocks,
     PublishAfterAbort,
     ResolveTwice,
+    ShowInserted,
+    UndoUnvalidated,
+    InsertAfterAbort,
+    WriteBeforeUndo,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,8 +78,10 @@ enum Phase {
     Absent,
     Staging,
     Prepared,
+    Inserting,
     Published,
     Aborted,
+    Undoing,
 }
 
 /// The contents of storage. For each key, `table` holds the number of the transaction that wrote
@@ -83,6 +91,8 @@ struct Database {
     table: [Option<usize>; KEYS],
     phases: [Phase; TRANSACTIONS],
     blocks: [Set; TRANSACTIONS],
+    /// The keys whose blocks are undo blocks.
+    undo: [Set; TRANSACTIONS],
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
@@ -94,6 +104,8 @@ enum Next {
     Revalidate,
     Stage,
     Prepare,
+    /// Inserts this key in place, if it has an undo block.
+    Insert(usize),
     Publish,
     Done,
 }
@@ -158,25 +170,38 @@ impl Model {
         found.fold(0, |set, other| set | 1 << other)
     }
 
+    /// The keys of the remaining blocks of `large` that reads merge over the table.
+    fn overlay(&self, database: &Database, large: usize) -> Set {
+        database.blocks[large]
+            & match database.phases[large] {
+                Phase::Published => self.plans[large].writes & !database.undo[large],
+                Phase::Inserting | Phase::Undoing => database.undo[large],
+                Phase::Absent | Phase::Staging | Phase::Prepared | Phase::Aborted => 0,
+            }
+    }
+
     fn read(&self, database: &Database, key: usize) -> Option<usize> {
-        let has_key =
-            |other: usize| (database.blocks[other] & self.plans[other].writes) >> key & 1 == 1;
-        members(self.in_phase(database, Phase::Published, has_key)).next().or(database.table[key])
+        match (0..TRANSACTIONS).find(|large| self.overlay(database, *large) >> key & 1 == 1) {
+            Some(large) if database.phases[large] == Phase::Published => Some(large),
+            Some(_) if self.has(Mutation::ShowInserted) => None,
+            Some(_) | None => database.table[key],
+        }
     }
 
     fn meets_prepared(&self, database: &Database, own: usize) -> bool {
         let conflicts =
             |other: usize| other != own && self.plans[own].conflicts_with(self.plans[other]);
-        self.in_phase(database, Phase::Prepared, conflicts) != 0
+        [Phase::Prepared, Phase::Inserting]
+            .into_iter()
+            .any(|phase| self.in_phase(database, phase, conflicts) != 0)
     }
 
-    /// Whether transaction `own` must wait for staged writes to be moved into the table. It must
-    /// wait if its snapshot includes a committed large transaction whose write to one of `keys` is
-    /// still staged.
+    /// Whether transaction `own` must wait for blocks to be resolved. It must wait if its snapshot
+    /// includes a decided large transaction that still overlays one of `keys`.
     fn must_resolve(&self, world: &World, own: usize, keys: Set) -> bool {
-        let is_left =
-            |other: usize| world.database.blocks[other] & self.plans[other].writes & keys != 0;
-        self.in_phase(&world.transactions[own].snapshot, Phase::Published, is_left) != 0
+        let is_left = |other: usize| self.overlay(&world.database, other) & keys != 0;
+        let has = |phase| self.in_phase(&world.transactions[own].snapshot, phase, is_left) != 0;
+        has(Phase::Published) || has(Phase::Undoing) && self.has(Mutation::WriteBeforeUndo)
     }
 
     /// Revalidates transaction `own` against storage, and advances its snapshot to the present.
@@ -217,6 +242,7 @@ impl Model {
     fn step(&self, world: &mut World, own: usize) -> Option<Next> {
         let (plan, transaction) = (self.plans[own], world.transactions[own]);
         let phase = world.database.phases[own];
+        let is_prepared = matches!(phase, Phase::Prepared | Phase::Inserting);
         let continue_if = |is_valid, next| if is_valid { next } else { Next::Done };
         Some(match transaction.next {
             Next::Begin => {
@@ -250,6 +276,9 @@ impl Model {
             Next::Stage => {
                 (world.database.phases[own], world.database.blocks[own]) =
                     (Phase::Staging, plan.keys());
+                let is_new = |key: &usize| self.read(&transaction.snapshot, *key).is_none();
+                let new = members(plan.writes).filter(|key| plan.inserts && is_new(key));
+                world.database.undo[own] = new.fold(0, |set, key| set | 1 << key);
                 Next::Prepare
             }
             Next::Prepare if phase != Phase::Staging => Next::Done,
@@ -261,17 +290,27 @@ impl Model {
                     .for_each(|other| other.is_too_old |= self.has(Mutation::NoFence));
                 let is_alone = !self.has(Mutation::PrepareBesideAnother)
                     || !self.meets_prepared(&world.database, own);
-                continue_if(self.validate(world, own) && is_alone, Next::Publish)
+                continue_if(self.validate(world, own) && is_alone, Next::Insert(0))
             }
-            Next::Publish
+            Next::Insert(0)
                 if self.has(Mutation::PublishBeforeResolve)
                     && self.must_resolve(world, own, Set::MAX) =>
             {
                 return None;
             }
-            Next::Publish if phase != Phase::Prepared && self.has(Mutation::PublishAfterAbort) => {
-                Next::Done
+            Next::Insert(KEYS) => Next::Publish,
+            Next::Insert(key) if transaction.snapshot.undo[own] >> key & 1 == 0 => {
+                Next::Insert(key + 1)
             }
+            Next::Insert(_) if !is_prepared && self.has(Mutation::InsertAfterAbort) => Next::Done,
+            Next::Insert(key) => {
+                world.database.table[key] = Some(own);
+                if is_prepared {
+                    world.database.phases[own] = Phase::Inserting;
+                }
+                Next::Insert(key + 1)
+            }
+            Next::Publish if !is_prepared && self.has(Mutation::PublishAfterAbort) => Next::Done,
             Next::Publish => {
                 world.database.phases[own] = Phase::Published;
                 self.commit(world, own);
@@ -284,27 +323,38 @@ impl Model {
     /// The next state; `None` if the action is not enabled.
     fn perform(&self, mut world: World, action: Action) -> Option<World> {
         let Database { phases, blocks, .. } = world.database;
-        let is_decided = |large: usize| matches!(phases[large], Phase::Published | Phase::Aborted);
+        let is_decided = |large: usize| {
+            matches!(phases[large], Phase::Published | Phase::Aborted | Phase::Undoing)
+        };
         match action {
             Action::Step(own) => world.transactions[own].next = self.step(&mut world, own)?,
             Action::Forget if !world.has_forgotten => {
                 world.has_forgotten = true;
                 world.transactions.iter_mut().for_each(|transaction| transaction.is_too_old = true);
             }
+            Action::Abort(large)
+                if phases[large] == Phase::Inserting
+                    || phases[large] == Phase::Prepared && !self.has(Mutation::UndoUnvalidated) =>
+            {
+                world.database.phases[large] = Phase::Undoing;
+            }
             Action::Abort(large) if matches!(phases[large], Phase::Staging | Phase::Prepared) => {
                 world.database.phases[large] = Phase::Aborted;
             }
             Action::ReadBlock(large, key)
-                if phases[large] == Phase::Published && blocks[large] >> key & 1 == 1 =>
+                if matches!(phases[large], Phase::Published | Phase::Undoing)
+                    && blocks[large] >> key & 1 == 1 =>
             {
                 world.resolving[large] |= 1 << key;
             }
             Action::RemoveBlock(large, key) if world.resolving[large] >> key & 1 == 1 => {
                 let exists = blocks[large] >> key & 1 == 1;
-                if self.plans[large].writes >> key & 1 == 1
+                let whole = Database { blocks: [Set::MAX; TRANSACTIONS], ..world.database };
+                if self.overlay(&whole, large) >> key & 1 == 1
                     && (exists || !self.has(Mutation::ResolveTwice))
                 {
-                    world.database.table[key] = Some(large);
+                    world.database.table[key] =
+                        Some(large).filter(|_| phases[large] == Phase::Published);
                 }
                 world.database.blocks[large] &= !(1 << key);
                 // This action applies a commit that moves a staged block into the table. If the
@@ -318,7 +368,7 @@ impl Model {
                 world.database.blocks[large] &= !(1 << key);
             }
             Action::RemoveState(large) if is_decided(large) && blocks[large] == 0 => {
-                world.database.phases[large] = Phase::Absent;
+                (world.database.phases[large], world.database.undo[large]) = (Phase::Absent, 0);
             }
             Action::Forget
             | Action::Abort(_)

@@ -186,6 +186,16 @@ async fn large_transactions_are_sent_once_and_rolled_back_loads_never() {
     let reversed = changes(&client, "update t set u = -u; update t set u = 2501 + u").await;
     let count = |kind| reversed.iter().filter(|line| line.contains(kind)).count();
     assert_eq!([count("DELETE"), count("UPDATE"), count("INSERT")], [300, 0, 300]);
+    // These rows are inserted in place. Those of the refused commit are removed again.
+    let more = "insert into t select g, g + 5000 from generate_series(401, 700) g";
+    let other = connect(&server).await;
+    rows(&client, "create table side (n int)").await;
+    rows(&other, &format!("begin isolation level serializable; table side; {more}")).await;
+    assert_eq!(changes(&client, "insert into side values (1)").await.len(), 1);
+    assert_eq!(failure(&other, "commit").await, "40001");
+    assert_eq!(changes(&client, more).await, lines("INSERT", 401..=700, 5000));
+    let name = "quorate_txn_inserted_in_place_total";
+    assert!(poll(LIMIT, || metric(&server, name).filter(|keys| *keys >= 1_200.0)).is_some());
     let staged = poll(LIMIT, || metric(&server, "quorate_txn_staged_total").filter(|n| *n >= 2.0));
     assert!(staged.is_some());
 }

@@ -3,6 +3,7 @@
 mod bulk;
 mod committed_ahead;
 mod crashes;
+mod inserts;
 mod large;
 mod long;
 mod old_snapshots;

@@ -6,19 +6,26 @@
 use model::staged::{Model, Mutation, Plan, Violation};
 
 const fn small(writes: u8, locks: u8) -> Plan {
-    Plan { is_large: false, writes, locks }
+    Plan { is_large: false, inserts: false, writes, locks }
 }
 
 const fn large(writes: u8, locks: u8) -> Plan {
-    Plan { is_large: true, writes, locks }
+    Plan { is_large: true, inserts: false, writes, locks }
 }
 
-const SCENARIOS: [[Plan; 3]; 5] = [
+const fn inserting(writes: u8, locks: u8) -> Plan {
+    Plan { is_large: true, inserts: true, writes, locks }
+}
+
+const SCENARIOS: [[Plan; 3]; 8] = [
     [large(0b11, 0), small(0b01, 0), small(0b11, 0)],
     [large(0b01, 0b10), small(0b10, 0), small(0, 0b01)],
     [large(0b01, 0), small(0b10, 0), small(0, 0b10)],
     [large(0b11, 0), large(0b01, 0), small(0, 0)],
     [large(0b01, 0b10), large(0b10, 0), small(0, 0)],
+    [inserting(0b11, 0), small(0b01, 0), small(0b10, 0b01)],
+    [inserting(0b11, 0), inserting(0b01, 0), small(0, 0)],
+    [inserting(0b01, 0b10), large(0b11, 0), small(0, 0)],
 ];
 
 /// Scenarios with three and a half million states. They are explored only if `MODEL_LARGE` is set.
@@ -51,6 +58,10 @@ fn model_checker_catches_each_omitted_rule_for_large_transactions() {
         (Mutation::IgnorePublishedLocks, Violation::MissedConflict),
         (Mutation::PublishAfterAbort, Violation::WrongRead),
         (Mutation::ResolveTwice, Violation::WrongRead),
+        (Mutation::ShowInserted, Violation::WrongRead),
+        (Mutation::UndoUnvalidated, Violation::WrongRead),
+        (Mutation::InsertAfterAbort, Violation::WrongRead),
+        (Mutation::WriteBeforeUndo, Violation::WrongRead),
     ] {
         let explore = |plans| Model { plans, mutation: Some(mutation) }.explore().err();
         let found = SCENARIOS.into_iter().find_map(explore);

@@ -1,0 +1,113 @@
+//! Chooses the rows that a large transaction inserts *in place*: straight into their table, before
+//! the commit point. Only their keys are staged, in undo blocks.
+//!
+//! A table's writes are taken in key order, as long as each is a put on a key that is absent at the
+//! snapshot. Rows sort before index entries, so an entry is inserted in place only if the transaction
+//! does nothing but insert into that table. No other writer, not even an index build, knows its row.
+
+use std::iter::Peekable;
+
+use bytes::Bytes;
+use protocol::key::{PREFIX_BYTES, PRIMARY_INDEX, REPLICATION_TABLE, prefix, table_of};
+use protocol::storage::{Direction, ReadError, ReadStorage, ScanRequest};
+use protocol::threshold::Threshold;
+use protocol::{ClusterVersion, TableId, Timestamp};
+use types::SqlResult;
+
+use crate::errors;
+use crate::services::Services;
+use crate::services::claim::Claim;
+use crate::services::staged::blocks::Kind;
+
+/// The limits on the writes and locks that are classified together.
+const CHUNK_KEYS: Threshold = Threshold::new(2_048, 1..=16);
+const CHUNK_BYTES: usize = 512 << 10;
+/// The keys of one look-up. The size of their rows is not known in advance.
+const LOOKUP_KEYS: usize = 128;
+
+/// The key of a row that exists once the cluster has had a standby.
+pub fn standby_key() -> Bytes {
+    [&prefix(REPLICATION_TABLE, PRIMARY_INDEX)[..], b"state"].concat().into()
+}
+
+/// Whether rows may be inserted in place. After a failover, a lost transaction is exported from the
+/// commits that the standby lacks. Those would not include the rows that it has received and undone.
+pub fn is_allowed(services: &Services) -> SqlResult<bool> {
+    Ok(services.allows(ClusterVersion::V3)
+        && services.read_row(&standby_key(), services.storage.watermark())?.is_none())
+}
+
+/// Divides a transaction's writes and locks into chunks for undo blocks and for redo blocks.
+pub struct Classifier<'a, I: Iterator> {
+    storage: &'a dyn ReadStorage,
+    /// The transaction's snapshot; `None` if nothing is inserted in place.
+    snapshot: Option<Timestamp>,
+    claims: Peekable<I>,
+    /// The last table with a write that is not inserted in place.
+    ended: Option<TableId>,
+    /// The key ranges whose writes are all inserted in place, at most one for each table.
+    pub ranges: Vec<(Bytes, Bytes)>,
+}
+
+impl<'a, I: Iterator<Item = SqlResult<Claim>>> Classifier<'a, I> {
+    pub fn new(storage: &'a dyn ReadStorage, snapshot: Option<Timestamp>, claims: I) -> Self {
+        Classifier { storage, snapshot, claims: claims.peekable(), ended: None, ranges: Vec::new() }
+    }
+
+    /// The next writes and locks of one index, and the kind of block for them.
+    pub fn next_chunk(&mut self) -> SqlResult<Option<(Kind, Vec<Claim>)>> {
+        let Some(first) = self.claims.next().transpose()? else { return Ok(None) };
+        let size = |claim: &Claim| claim.write.iter().flatten().map(Bytes::len).sum::<usize>();
+        let (start, mut bytes, mut chunk) = (first.key.clone(), size(&first), vec![first]);
+        let is_in_index = |next: &SqlResult<Claim>| {
+            next.as_ref()
+                .is_ok_and(|next| next.key.get(..PREFIX_BYTES) == start.get(..PREFIX_BYTES))
+        };
+        while chunk.len() < CHUNK_KEYS.get()
+            && bytes < CHUNK_BYTES
+            && let Some(claim) = self.claims.next_if(is_in_index).transpose()?
+        {
+            bytes += size(&claim);
+            chunk.push(claim);
+        }
+        let kind = self.classify(table_of(&start), &chunk).map_err(errors::from_read)?;
+        Ok(Some((kind, chunk)))
+    }
+
+    fn classify(&mut self, table: Option<TableId>, chunk: &[Claim]) -> Result<Kind, ReadError> {
+        let Some(snapshot) = self.snapshot.filter(|_| self.ended != table) else {
+            return Ok(Kind::Redo);
+        };
+        let written = chunk.iter().filter(|claim| claim.write.is_some());
+        let keys: Vec<Bytes> = written.map(|claim| claim.key.clone()).collect();
+        let Some((first, last)) = keys.first().zip(keys.last()) else { return Ok(Kind::Redo) };
+        let (start, end) = (Bytes::copy_from_slice(first), Bytes::from([last, &[0][..]].concat()));
+        if chunk.iter().any(|claim| claim.write == Some(None))
+            || self.has_any(&keys, end.clone(), snapshot)?
+        {
+            self.ended = table;
+            return Ok(Kind::Redo);
+        }
+        match self.ranges.last_mut().filter(|(start, _)| table_of(start) == table) {
+            Some((_, known)) => *known = end,
+            None => self.ranges.push((start, end)),
+        }
+        Ok(Kind::Undo)
+    }
+
+    /// Whether one of the ascending `keys`, which are below `end`, exists at `tau`.
+    fn has_any(&self, keys: &[Bytes], end: Bytes, tau: Timestamp) -> Result<bool, ReadError> {
+        let (start, direction) = (keys[0].clone(), Direction::Ascending);
+        let request = ScanRequest { start, end, tau, direction, filter: None, limit: Some(1) };
+        let (mut cursor, mut rows) = (self.storage.scan(request)?, Vec::new());
+        while cursor.next_batch(&mut rows, 1)? && rows.is_empty() {}
+        let Some(row) = rows.pop() else { return Ok(false) };
+        let Err(next) = keys.binary_search(&row.key) else { return Ok(true) };
+        for keys in keys[next..].chunks(LOOKUP_KEYS) {
+            if self.storage.multi_get(keys, tau)?.iter().any(Option::is_some) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}
