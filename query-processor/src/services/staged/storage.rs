@@ -20,9 +20,10 @@ use protocol::storage::{
 };
 use protocol::threshold::Threshold;
 
+use crate::services::commit::lock_log::{self, Lock};
 use crate::services::overlay::{Changes, Overlay, underlying};
 use crate::services::staged::blocks::{BlockReader, Kind};
-use crate::services::staged::state::{Phase, State};
+use crate::services::staged::state::{Phase, State, decided_by};
 
 /// The maximum number of entries in `StagedStorage::cache`. Each entry lists the large transactions
 /// that were prepared or published at one timestamp.
@@ -126,6 +127,59 @@ impl StagedStorage {
         let tables = || keys.iter().filter_map(|key| table_of(key.as_ref()));
         self.overlays(tau, |state| tables().any(|table| state.has_table(table)))
     }
+
+    /// The timestamps in `(before, after]` at which a large transaction aborted after inserting rows.
+    fn undo_timestamps(
+        &self,
+        before: Timestamp,
+        after: Timestamp,
+    ) -> Result<Vec<Timestamp>, ReadError> {
+        let mut found = Vec::new();
+        lock_log::visit::<ReadError>(&*self.tables, (before, after), |tau, _, lock| {
+            if let Lock::Key(lock) = lock
+                && let Some(id) = decided_by(&lock.key)
+                && State::read(&*self.tables, id, tau)?
+                    .is_some_and(|one| one.phase == Phase::Undoing)
+            {
+                found.push(tau);
+            }
+            Ok(())
+        })?;
+        Ok(found)
+    }
+
+    /// Like [`ReadStorage::changed_keys`], but also reports the rows that were inserted in place and undone.
+    fn changed_between(
+        &self,
+        keys: &[Bytes],
+        before: Timestamp,
+        after: Timestamp,
+    ) -> Result<Vec<Changed>, ReadError> {
+        let mut stored = self.tables.changed_keys(keys, before, after)?;
+        let mut unresolved = self.overlays_on(keys, before)?;
+        let mut later = self.overlays_on(keys, after)?;
+        if unresolved.is_empty() && later.is_empty() {
+            return Ok(stored);
+        }
+        later.retain(|reader| reader.overlay == Some(Kind::Undo));
+        unresolved.append(&mut later);
+        let mut changed = compare_values(self, keys, before, after)?;
+        stored.retain(|one| {
+            changed.binary_search_by_key(&one.position, |known| known.position).is_err()
+        });
+        // The keys left in `stored` were written between `before` and `after`, but have the same
+        // value at both timestamps. Report each as changed, with one exception: a key whose only
+        // write resolved a staged block, or inserted a row that is still hidden.
+        for one in stored {
+            let key = &keys[one.position];
+            if one.is_repeated || staged_write(&mut unresolved, key)?.is_none() {
+                let is_deleted = self.get(key, after)?.is_none();
+                changed.push(Changed { is_deleted, is_repeated: true, ..one });
+            }
+        }
+        changed.sort_unstable_by_key(|one| one.position);
+        Ok(changed)
+    }
 }
 
 /// Looks up the staged write of `key`. Each of `readers` reads the staged blocks of one large
@@ -208,29 +262,27 @@ impl ReadStorage for StagedStorage {
         before: Timestamp,
         after: Timestamp,
     ) -> Result<Vec<Changed>, ReadError> {
-        let mut stored = self.tables.changed_keys(keys, before, after)?;
-        let mut unresolved = self.overlays_on(keys, before)?;
-        let mut later = self.overlays_on(keys, after)?;
-        if unresolved.is_empty() && later.is_empty() {
-            return Ok(stored);
+        let mut changed = self.changed_between(keys, before, after)?;
+        // A row that was inserted in place and then undone has two versions, and yet has not changed.
+        // On each side of the abort it has only one.
+        let may_be_undone = |one: &Changed| one.is_repeated && one.is_deleted;
+        if !changed.iter().any(may_be_undone) || self.tables.staged_changed_at() <= before {
+            return Ok(changed);
         }
-        later.retain(|reader| reader.overlay == Some(Kind::Undo));
-        unresolved.append(&mut later);
-        let mut changed = compare_values(self, keys, before, after)?;
-        stored.retain(|one| {
-            changed.binary_search_by_key(&one.position, |known| known.position).is_err()
-        });
-        // The keys left in `stored` were written between `before` and `after`, but have the same
-        // value at both timestamps. Report each as changed, with one exception: a key whose only
-        // write resolved a staged block, or inserted a row that is still hidden.
-        for one in stored {
-            let key = &keys[one.position];
-            if one.is_repeated || staged_write(&mut unresolved, key)?.is_none() {
-                let is_deleted = self.get(key, after)?.is_none();
-                changed.push(Changed { is_deleted, is_repeated: true, ..one });
-            }
+        let (mut cuts, mut real) = (self.undo_timestamps(before, after)?, Vec::new());
+        if cuts.is_empty() {
+            return Ok(changed);
         }
-        changed.sort_unstable_by_key(|one| one.position);
+        cuts.push(after);
+        let suspects = changed.iter().filter(|one| may_be_undone(one));
+        let suspects: Vec<Bytes> = suspects.map(|one| keys[one.position].clone()).collect();
+        for (start, end) in std::iter::once(&before).chain(&cuts).zip(&cuts) {
+            let found = self.changed_between(&suspects, *start, *end)?;
+            real.extend(found.iter().map(|one| &suspects[one.position]));
+        }
+        real.sort_unstable();
+        changed
+            .retain(|one| !may_be_undone(one) || real.binary_search(&&keys[one.position]).is_ok());
         Ok(changed)
     }
 

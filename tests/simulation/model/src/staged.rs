@@ -104,9 +104,8 @@ enum Next {
     Revalidate,
     Stage,
     Prepare,
-    /// Inserts this key in place, if it has an undo block.
-    Insert(usize),
-    Publish,
+    /// Inserts one of these keys in place, or publishes the transaction if none is left.
+    Publish(Set),
     Done,
 }
 
@@ -290,28 +289,27 @@ impl Model {
                     .for_each(|other| other.is_too_old |= self.has(Mutation::NoFence));
                 let is_alone = !self.has(Mutation::PrepareBesideAnother)
                     || !self.meets_prepared(&world.database, own);
-                continue_if(self.validate(world, own) && is_alone, Next::Insert(0))
+                let next = Next::Publish(world.database.undo[own]);
+                continue_if(self.validate(world, own) && is_alone, next)
             }
-            Next::Insert(0)
+            Next::Publish(_)
                 if self.has(Mutation::PublishBeforeResolve)
                     && self.must_resolve(world, own, Set::MAX) =>
             {
                 return None;
             }
-            Next::Insert(KEYS) => Next::Publish,
-            Next::Insert(key) if transaction.snapshot.undo[own] >> key & 1 == 0 => {
-                Next::Insert(key + 1)
+            Next::Publish(1..) if !is_prepared && self.has(Mutation::InsertAfterAbort) => {
+                Next::Done
             }
-            Next::Insert(_) if !is_prepared && self.has(Mutation::InsertAfterAbort) => Next::Done,
-            Next::Insert(key) => {
-                world.database.table[key] = Some(own);
+            Next::Publish(left @ 1..) => {
+                world.database.table[left.trailing_zeros() as usize] = Some(own);
                 if is_prepared {
                     world.database.phases[own] = Phase::Inserting;
                 }
-                Next::Insert(key + 1)
+                Next::Publish(left & (left - 1))
             }
-            Next::Publish if !is_prepared && self.has(Mutation::PublishAfterAbort) => Next::Done,
-            Next::Publish => {
+            Next::Publish(0) if !is_prepared && self.has(Mutation::PublishAfterAbort) => Next::Done,
+            Next::Publish(0) => {
                 world.database.phases[own] = Phase::Published;
                 self.commit(world, own);
                 Next::Done

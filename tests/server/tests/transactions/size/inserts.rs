@@ -80,6 +80,16 @@ async fn refused_commit_removes_its_rows_and_no_others() {
         assert_intact(&server);
         run(&two, "delete from t").await;
     }
+    // A transaction that began before the load does not conflict with the removed rows.
+    let early = connect(&server).await;
+    run(&early, &format!("begin; {}", insert(7, 7))).await;
+    run(&one, &format!("begin isolation level serializable; table other; {}", insert(1, 900)))
+        .await;
+    run(&two, "insert into other values (1)").await;
+    assert_eq!(failure(&one, "commit").await, "40001");
+    // The next large transaction on the table first finishes the aborted one.
+    run(&one, &insert(1_000, 1_900)).await;
+    run(&early, "commit; delete from t").await;
     // A transaction's own DDL and locks do not conflict with its rows.
     run(&one, &format!("begin; lock table t; {}; commit", insert(1, 450))).await;
     run(&one, &format!("begin; alter table t add check (n > 0); {}; commit", insert(451, 900)))
@@ -182,10 +192,12 @@ async fn table_rewrite_copies_rows_that_were_hidden_when_it_began() {
     run(&pair.client, &insert(-3_000, -1)).await;
     let load = pair.stop_during_load().await;
     let changer = connect(&pair.node).await;
-    let change =
-        tokio::spawn(async move { run(&changer, "alter table t alter n type bigint").await });
+    // The expression slows the copy down, so that the load usually commits before the switch.
+    let alter = "alter table t alter n type bigint
+        using case when id > 0 then n else -length(md5(repeat(pad, 300))) end";
+    let change = tokio::spawn(async move { run(&changer, alter).await });
     let has_begun = || async {
-        let copying = rows(&pair.client, "select 1 from sys.jobs where progress > 0").await;
+        let copying = rows(&pair.client, "select 1 from sys.jobs where state = 'running'").await;
         (change.is_finished() || !copying.is_empty()).then_some(())
     };
     assert!(poll_async(LIMIT, has_begun).await.is_some());
@@ -193,7 +205,6 @@ async fn table_rewrite_copies_rows_that_were_hidden_when_it_began() {
     // The load is refused if the rewrite switches first.
     let has_committed = load.await.expect("does not panic");
     change.await.expect("the rewrite succeeds");
-    eprintln!("committed: {has_committed}");
     assert_count(&pair.client, if has_committed { LOAD_ROWS } else { 0 }).await;
     assert_intact(&pair.node);
 }
