@@ -247,7 +247,12 @@ impl<'a> Rewrite<'a> {
                     Ok((Step::Replace { before: old_rows, after: new_rows }, taken))
                 });
                 let (step, taken) = found.await?;
-                self.write(step, 0).await?;
+                // The keys may all be hidden rows of a large transaction. A commit for them would
+                // write the job's row, and so make the switch fail.
+                if !matches!(&step, Step::Replace { before, after } if before.is_empty() && after.is_empty())
+                {
+                    self.write(step, 0).await?;
+                }
                 left = &left[taken..];
             }
         }

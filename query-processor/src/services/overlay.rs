@@ -2,11 +2,18 @@
 //! the transaction's own writes, or the staged writes of a large transaction.
 
 use std::cmp::Ordering;
+use std::collections::HashMap;
+use std::error::Error;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use protocol::pushdown::Pushdown;
 use protocol::storage::{
-    Direction, Filtered, ReadError, ScanCursor, ScanRequest, StoredRow, Visited, Visitor,
+    ColumnTest, Direction, Filtered, ReadError, RowFilter, ScanCursor, ScanRequest, StoredRow,
+    Visited, Visitor,
 };
 use protocol::threshold::Threshold;
 
@@ -44,11 +51,32 @@ pub fn scan_order(direction: Direction, left: &[u8], right: &[u8]) -> Ordering {
     }
 }
 
-/// Returns the request for the stored rows that the overlay's changes are merged with. It has no
-/// row limit, because the changes may delete any number of those rows.
-pub fn underlying(request: &ScanRequest) -> ScanRequest {
-    // A limit is replaced with `u64::MAX` instead of removed, so that the scan is still not split.
-    ScanRequest { limit: request.limit.map(|_| u64::MAX), ..request.clone() }
+/// The filter of the stored rows below an overlay. A change may replace a row on which the scan's filter
+/// fails, so the row is kept, and its error is raised only if the scan reaches it.
+struct DeferringFilter {
+    filter: Arc<dyn RowFilter>,
+    has_errors: AtomicBool,
+    errors: Mutex<HashMap<Bytes, Box<dyn Error + Send + Sync>>>,
+}
+
+impl DeferringFilter {
+    fn take_error(&self, key: &[u8]) -> Option<Box<dyn Error + Send + Sync>> {
+        self.has_errors.load(Relaxed).then(|| self.errors.lock().remove(key)).flatten()
+    }
+}
+
+impl RowFilter for DeferringFilter {
+    fn apply(&self, key: &[u8], value: &[u8]) -> Result<Filtered, Box<dyn Error + Send + Sync>> {
+        self.filter.apply(key, value).or_else(|error| {
+            self.errors.lock().insert(Bytes::copy_from_slice(key), error);
+            self.has_errors.store(true, Relaxed);
+            Ok(Filtered::Keep)
+        })
+    }
+
+    fn column_tests(&self) -> Vec<ColumnTest> {
+        self.filter.column_tests()
+    }
 }
 
 /// A storage scan merged with changes. A change replaces the stored row with the same key.
@@ -65,9 +93,30 @@ pub struct Overlay {
     hidden: usize,
     /// Whether other nodes filter the stored rows, so that many of their pages may be empty.
     is_pushed: bool,
+    deferred: Option<Arc<DeferringFilter>>,
 }
 
 impl Overlay {
+    /// Merges `changes` with the stored rows of `request`, which `scan` reads.
+    pub fn open<E>(
+        request: ScanRequest,
+        changes: Changes,
+        scan: impl FnOnce(ScanRequest) -> Result<Box<dyn ScanCursor>, E>,
+    ) -> Result<Overlay, E> {
+        let deferred = request.filter.clone().map(|filter| {
+            let (has_errors, errors) = Default::default();
+            Arc::new(DeferringFilter { filter, has_errors, errors })
+        });
+        // The changes may delete any number of the stored rows. A limit is replaced with `u64::MAX`
+        // instead of removed, so that the scan is still not split.
+        let stored = scan(ScanRequest {
+            limit: request.limit.map(|_| u64::MAX),
+            filter: deferred.clone().map(|filter| filter as _),
+            ..request.clone()
+        })?;
+        Ok(Overlay { deferred, ..Overlay::new(stored, changes, request) })
+    }
+
     pub fn new(stored: Box<dyn ScanCursor>, changes: Changes, request: ScanRequest) -> Overlay {
         let changes = changes.peekable();
         Overlay {
@@ -79,6 +128,7 @@ impl Overlay {
             yielded: 0,
             hidden: 0,
             is_pushed: false,
+            deferred: None,
         }
     }
 
@@ -155,12 +205,12 @@ impl Overlay {
                     scan_order(self.request.direction, &stored.key, key)
                 }
             };
+            let stored = self.pending.pop_if(|_| order.is_le());
+            let error =
+                stored.as_ref().and_then(|row| self.deferred.as_ref()?.take_error(&row.key));
             let row = if order.is_lt() {
-                self.pending.pop()
+                error.map_or(Ok(stored), |error| Err(ReadError::Filter(error)))?
             } else {
-                if order.is_eq() {
-                    self.pending.pop();
-                }
                 match self.changes.next().transpose()? {
                     Some((key, Some(value))) => self.changed_row(key, value)?,
                     _ => {

@@ -54,7 +54,7 @@ use crate::services::advisory::HeldLock;
 use crate::services::commit::submit::new_commit_id;
 use crate::services::hot_keys::HotKeys;
 use crate::services::node::TransactionLimits;
-use crate::services::overlay::{Empty, Overlay, underlying};
+use crate::services::overlay::{Empty, Overlay};
 use crate::transaction::buffered_write::BufferedWrite;
 use crate::transaction::concurrency::ConcurrencyMark;
 use crate::transaction::fresh::{Fresh, is_fresh};
@@ -602,7 +602,7 @@ impl Transaction {
         };
         match own {
             None => scan(request),
-            Some(own) => Ok(Box::new(Overlay::new(scan(underlying(&request))?, own, request))),
+            Some(own) => Ok(Box::new(Overlay::open(request, own, scan)?)),
         }
     }
 

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use protocol::key::{is_temporary, table_of};
 use protocol::threshold::Threshold;
-use protocol::transaction::{Check, CommitRequest, ConflictClass, Refusal, SchemaUse, Write};
+use protocol::transaction::{CommitRequest, Refusal, SchemaUse, Write};
 use protocol::{Timestamp, TransactionId};
 use types::{SqlError, SqlResult};
 use uuid::Uuid;
@@ -335,7 +335,7 @@ impl StagedCommit {
         }
         request.checks.push(decision(state.id));
         if self.state.phase == Phase::Inserting {
-            request.checks.push(Check { key: inserts::standby_key(), class: ConflictClass::Read });
+            request.checks.push(inserts::standby_check());
         }
     }
 

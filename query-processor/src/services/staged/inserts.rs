@@ -11,6 +11,7 @@ use bytes::Bytes;
 use protocol::key::{PREFIX_BYTES, PRIMARY_INDEX, REPLICATION_TABLE, prefix, table_of};
 use protocol::storage::{Direction, ReadError, ReadStorage, ScanRequest};
 use protocol::threshold::Threshold;
+use protocol::transaction::{Check, ConflictClass};
 use protocol::{ClusterVersion, TableId, Timestamp};
 use types::SqlResult;
 
@@ -28,6 +29,13 @@ const LOOKUP_KEYS: usize = 128;
 /// The key of a row that exists once the cluster has had a standby.
 pub fn standby_key() -> Bytes {
     [&prefix(REPLICATION_TABLE, PRIMARY_INDEX)[..], b"state"].concat().into()
+}
+
+/// The conflict check that refuses a commit if the cluster has got a standby since its snapshot. Every
+/// change of the replication state claims this key.
+pub fn standby_check() -> Check {
+    let key = [&prefix(REPLICATION_TABLE, PRIMARY_INDEX)[..], b"checkpoint"].concat().into();
+    Check { key, class: ConflictClass::Read }
 }
 
 /// Whether rows may be inserted in place. After a failover, a lost transaction is exported from the

@@ -21,7 +21,7 @@ use protocol::storage::{
 use protocol::threshold::Threshold;
 
 use crate::services::commit::lock_log::{self, Lock};
-use crate::services::overlay::{Changes, Overlay, underlying};
+use crate::services::overlay::{Changes, Overlay};
 use crate::services::staged::blocks::{BlockReader, Kind};
 use crate::services::staged::state::{Phase, State, decided_by};
 
@@ -128,6 +128,16 @@ impl StagedStorage {
         self.overlays(tau, |state| tables().any(|table| state.has_table(table)))
     }
 
+    fn scan_below(
+        &self,
+        overlays: &[BlockReader],
+        request: ScanRequest,
+    ) -> Result<Box<dyn ScanCursor>, ReadError> {
+        let Some((top, below)) = overlays.split_first() else { return self.tables.scan(request) };
+        let changes = changes(top, &request.start, &request.end, request.direction);
+        Ok(Box::new(Overlay::open(request, changes, |request| self.scan_below(below, request))?))
+    }
+
     /// The timestamps in `(before, after]` at which a large transaction aborted after inserting rows.
     fn undo_timestamps(
         &self,
@@ -225,19 +235,12 @@ impl ReadStorage for StagedStorage {
     }
 
     fn scan(&self, request: ScanRequest) -> Result<Box<dyn ScanCursor>, ReadError> {
-        let ScanRequest { start, end, tau, direction, .. } = &request;
+        let ScanRequest { start, end, tau, .. } = &request;
         let readers = match is_user_key(end) {
             true => self.overlays(*tau, |state| overlaps(state, start, end))?,
             false => Vec::new(),
         };
-        let Some((top, below)) = readers.split_first() else { return self.tables.scan(request) };
-        let mut cursor = self.tables.scan(underlying(&request))?;
-        for reader in below {
-            let changes = changes(reader, start, end, *direction);
-            cursor = Box::new(Overlay::new(cursor, changes, underlying(&request)));
-        }
-        let changes = changes(top, start, end, *direction);
-        Ok(Box::new(Overlay::new(cursor, changes, request)))
+        self.scan_below(&readers, request)
     }
 
     fn catalog_changed_at(&self) -> Timestamp {

@@ -14,7 +14,7 @@ use protocol::storage::{Direction, ReadError, ScanCursor, ScanRequest};
 use protocol::threshold::Threshold;
 
 use super::{Step, WriteSet};
-use crate::services::overlay::{Overlay, underlying};
+use crate::services::overlay::Overlay;
 
 /// If a scan starts with at least this many consecutive deleted rows, their key range is recorded
 /// as empty, so that later scans can skip it.
@@ -114,7 +114,7 @@ impl WriteSet {
             let (start, end, tau) = (range.start.clone(), range.end.clone(), request.tau);
             let probe = ScanRequest { start, end, tau, direction, filter: None, limit: Some(1) };
             let mut live = Vec::new();
-            Overlay::new(scan(underlying(&probe))?, changes, probe).next_batch(&mut live, 1)?;
+            Overlay::open(probe, changes, &scan)?.next_batch(&mut live, 1)?;
             if !live.is_empty() {
                 break;
             }

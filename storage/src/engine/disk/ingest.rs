@@ -25,9 +25,8 @@ const RUNS_MAX: usize = 24;
 /// at least `WIDE_BATCH_BYTES` bytes and at least `WIDE_BATCH_WRITES` writes.
 const WIDE_BATCH_BYTES: usize = 2 << 20;
 const WIDE_BATCH_WRITES: usize = 64;
-/// Replaces `WIDE_BATCH_BYTES` for a checkpoint of pages. A smaller one mostly rewrites pages that the
-/// next will rewrite again, so its file would soon be garbage.
-const WIDE_CHECKPOINT_BYTES: usize = 8 << 20;
+/// Replaces `WIDE_BATCH_BYTES` for a short-lived batch, whose file would soon be garbage.
+const WIDE_SHORT_LIVED_BYTES: usize = 8 << 20;
 
 impl DiskEngine {
     /// Durably writes the next part of `pairs` as an SSTable. The keys must be in ascending order.
@@ -64,11 +63,9 @@ impl DiskEngine {
     }
 
     pub(super) fn should_ingest(&self, batch: &WriteBatch) -> bool {
-        let is_wide = || {
-            let has_pages = batch.writes().any(|write| write.space == Space::Pages);
-            batch.size_bytes() >= if has_pages { WIDE_CHECKPOINT_BYTES } else { WIDE_BATCH_BYTES }
-        };
-        (batch.len() >= self.ingest_writes || batch.len() >= WIDE_BATCH_WRITES && is_wide())
+        let wide = if batch.is_short_lived { WIDE_SHORT_LIVED_BYTES } else { WIDE_BATCH_BYTES };
+        (batch.len() >= self.ingest_writes
+            || batch.len() >= WIDE_BATCH_WRITES && batch.size_bytes() >= wide)
             && self.tree.tree.l0_run_count() < RUNS_MAX
             && !batch.writes().any(|write| long_keys::is_long(write.key))
     }

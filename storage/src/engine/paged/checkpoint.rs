@@ -37,6 +37,8 @@ impl PagedEngine {
 
         let mut batch = WriteBatch::new();
         encode(&roots, &freed, epoch, &mut batch);
+        // Scattered writes rewrite pages many times their size. A load fills new pages.
+        batch.is_short_lived = batch.size_bytes() > 2 * written_bytes;
         self.file_drop.wait_if_written(&batch);
         let written = self.shared.base.write(&batch);
         drop(batch);

@@ -36,6 +36,11 @@ async fn assert_count(client: &Client, count: u32) {
     assert_eq!(value(client, COUNTS).await, format!("{count}|{count}|{count}|{count}"));
 }
 
+/// A large transaction finishes the decided ones on its table, so that no row is merely hidden.
+async fn finish_large_commits(client: &Client) {
+    run(client, &insert(-900, -500)).await;
+}
+
 #[tokio::test]
 async fn new_rows_pass_through_the_journal_once_unless_the_cluster_has_a_standby() {
     let server = Server::start(Options::default().with(&["--transaction-memory", "1MiB"]));
@@ -74,8 +79,7 @@ async fn refused_commit_removes_its_rows_and_no_others() {
         run(&two, "insert into other values (1)").await;
         assert_eq!(failure(&one, "commit").await, "40001");
         run(&two, &next).await;
-        let is_clean = || metric(&server, "quorate_large_commits").filter(|open| *open == 0.0);
-        assert!(poll(LIMIT, is_clean).is_some());
+        finish_large_commits(&two).await;
         assert_count(&two, count).await;
         assert_intact(&server);
         run(&two, "delete from t").await;
@@ -144,6 +148,13 @@ async fn rows_stay_hidden_and_reserved_until_the_commit_point() {
     let load = pair.stop_during_load().await;
     assert_count(&pair.client, 0).await;
     run(&pair.client, &insert(-1, -1)).await;
+    // This condition fails on the hidden rows, and on a row that the transaction has deleted.
+    let divided = "select count(*) from t where 10 / (n - 1) < 0";
+    assert_eq!(value(&pair.client, divided).await, "1");
+    run(&pair.client, "begin; delete from t").await;
+    assert_eq!(value(&pair.client, &divided.replace("- 1", "+ 1")).await, "0");
+    run(&pair.client, "rollback").await;
+    assert_eq!(failure(&pair.client, &divided.replace("- 1", "+ 1")).await, "22012");
     let (old, rival) = (connect(&pair.node).await, connect(&pair.node).await);
     run(&old, "begin isolation level serializable; select from t where id < 10").await;
     run(&rival, &format!("begin; {}", insert(1, 1))).await;
@@ -163,7 +174,7 @@ async fn rows_of_a_killed_node_are_removed_also_in_a_restore() {
     let folder = tempfile::tempdir().expect("a temporary directory");
     let archive = folder.path().join("archive");
     let mut pair =
-        Pair::start(Options::default().with(&["--archive", &archive.display().to_string()])).await;
+        Pair::start(spilling().with(&["--archive", &archive.display().to_string()])).await;
     let load = pair.stop_during_load().await;
     pair.gateway.kill();
     assert!(!load.await.expect("does not panic"));
@@ -180,8 +191,7 @@ async fn rows_of_a_killed_node_are_removed_also_in_a_restore() {
     });
     pair.gateway.restart();
     retry.await.expect("does not panic");
-    let is_clean = || metric(&pair.node, "quorate_large_commits").filter(|open| *open == 0.0);
-    assert!(poll(LIMIT, is_clean).is_some());
+    finish_large_commits(&pair.client).await;
     assert_count(&pair.client, 1).await;
     assert_intact(&pair.node);
 }
@@ -207,4 +217,15 @@ async fn table_rewrite_copies_rows_that_were_hidden_when_it_began() {
     change.await.expect("the rewrite succeeds");
     assert_count(&pair.client, if has_committed { LOAD_ROWS } else { 0 }).await;
     assert_intact(&pair.node);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn first_standby_aborts_a_load_whose_rows_could_not_be_exported() {
+    let pair = Pair::start(Options::default()).await;
+    let load = pair.stop_during_load().await;
+    let standby = global::standby(&pair.node, Options::default());
+    pair.gateway.signal(Signal::CONT);
+    assert!(!load.await.expect("does not panic"));
+    assert_count(&pair.client, 0).await;
+    assert_eq!(global::converge(&pair.node, &standby, "select count(*) from t").await, ["0"]);
 }
