@@ -193,14 +193,19 @@ impl Estimator {
         for peer in
             peers.iter().filter(|peer| self.source != Source::Wall || !self.can_follow(peer))
         {
-            // If the peer's bounds on cluster time do not overlap this node's, one of the two
-            // clocks has just stepped. Widen this node's bounds to include the peer's until they
-            // overlap again.
-            if peer.latest.high < own.low {
-                bounds.low = bounds.low.min(peer.earliest.low);
+            // If the peer's bounds on cluster time are far from this node's, one of the two clocks
+            // has just stepped. Widen this node's bounds to include the peer's until they overlap
+            // again. A small gap comes from slewing, and is only closed: nodes that kept including
+            // each other's bounds would keep an old value for as long as the clocks slew.
+            match own.low - peer.latest.high {
+                ..=0 => {}
+                1..=PEER_STEP => bounds.low = bounds.low.min(peer.latest.low),
+                _ => bounds.low = bounds.low.min(peer.earliest.low),
             }
-            if peer.earliest.low > own.high {
-                bounds.high = bounds.high.max(peer.latest.high);
+            match peer.earliest.low - own.high {
+                ..=0 => {}
+                1..=PEER_STEP => bounds.high = bounds.high.max(peer.earliest.high),
+                _ => bounds.high = bounds.high.max(peer.latest.high),
             }
         }
         let is_exact = self.is_loopback && self.peers.values().all(|peer| peer.shares_counter);

@@ -225,6 +225,25 @@ fn cluster_time_jumps_only_if_a_majority_of_wall_clocks_jump() {
     }
 }
 
+/// Nodes on one machine have exact bounds. While their clocks slew, those bounds never overlap.
+#[test]
+fn bounds_of_nodes_on_one_machine_stay_narrow_while_the_clocks_slew() {
+    for (rate_ppm, jump) in [(-100, 0), (100, 0), (-100, HOUR), (100, HOUR)] {
+        for mut world in worlds(Daemon::Unsynchronized, LAN, [None; 4]) {
+            for (node, machine) in (0..).zip(&mut world.machines) {
+                (machine.uptime, machine.rate_ppm) = (2_000 * HOUR, rate_ppm);
+                machine.estimator = Estimator::new(node, true, None, -2_000 * HOUR);
+                (machine.calibration, machine.latest) = Default::default();
+            }
+            world.acknowledged = 0;
+            world.run(10 * SECOND);
+            world.set_walls([jump; 4]);
+            world.run(100 * SECOND);
+            world.assert_healthy(MILLISECOND, jump);
+        }
+    }
+}
+
 /// The nodes are in different regions and run chrony.
 #[test]
 fn nodes_trust_the_kernel_clock_error_bound_unless_peers_contradict_it() {
