@@ -109,8 +109,6 @@ pub enum EngineError {
 pub struct WriteBatch {
     bytes: Vec<u8>,
     writes: Vec<PlacedWrite>,
-    /// A hint that the batch mostly replaces values, and that later batches will replace them again.
-    pub is_short_lived: bool,
 }
 
 #[derive(Clone, Copy, Debug)]

@@ -113,7 +113,7 @@ pub struct DiskEngine {
     /// Bytes written to fjall's journal since a memtable was last sealed. fjall trims its journal
     /// only when it seals a memtable.
     journal_bytes: AtomicU64,
-    /// Whether a batch has been ingested as an SSTable since the last call of `compact`.
+    /// Whether a large batch has been written since the last call of `compact`.
     is_loading: AtomicBool,
     /// Whether a batch has been ingested as an SSTable since compaction was last requested.
     needs_compaction: AtomicBool,
@@ -376,6 +376,8 @@ impl KvEngine for DiskEngine {
             if self.should_ingest(batch) {
                 return self.ingest_batch(batch).map_err(translate);
             }
+            self.is_loading
+                .fetch_or(batch.size_bytes() >= ingest::LOAD_BATCH_BYTES, Ordering::Relaxed);
             let mut writes = self.database.batch();
             for write in batch.writes() {
                 if long_keys::is_long(write.key) {

@@ -25,8 +25,11 @@ const RUNS_MAX: usize = 24;
 /// at least `WIDE_BATCH_BYTES` bytes and at least `WIDE_BATCH_WRITES` writes.
 const WIDE_BATCH_BYTES: usize = 2 << 20;
 const WIDE_BATCH_WRITES: usize = 64;
-/// Replaces `WIDE_BATCH_BYTES` for a short-lived batch, whose file would soon be garbage.
-const WIDE_SHORT_LIVED_BYTES: usize = 8 << 20;
+/// Replaces `WIDE_BATCH_BYTES` for a checkpoint of pages. Each compaction of level 0 rewrites level 1,
+/// so smaller files cost more than a pass through the memtable.
+const WIDE_CHECKPOINT_BYTES: usize = 8 << 20;
+/// A batch of this size shows that a load continues, even if it is not ingested.
+pub(super) const LOAD_BATCH_BYTES: usize = 4 << 20;
 
 impl DiskEngine {
     /// Durably writes the next part of `pairs` as an SSTable. The keys must be in ascending order.
@@ -63,7 +66,8 @@ impl DiskEngine {
     }
 
     pub(super) fn should_ingest(&self, batch: &WriteBatch) -> bool {
-        let wide = if batch.is_short_lived { WIDE_SHORT_LIVED_BYTES } else { WIDE_BATCH_BYTES };
+        let is_checkpoint = batch.writes().next().is_some_and(|write| write.space == Space::Pages);
+        let wide = if is_checkpoint { WIDE_CHECKPOINT_BYTES } else { WIDE_BATCH_BYTES };
         (batch.len() >= self.ingest_writes
             || batch.len() >= WIDE_BATCH_WRITES && batch.size_bytes() >= wide)
             && self.tree.tree.l0_run_count() < RUNS_MAX

@@ -36,7 +36,7 @@ impl DiskEngine {
     }
 
     /// Requests the compaction that was postponed while batches were being ingested as SSTables. If
-    /// another batch has been ingested since the previous call, the compaction stays postponed,
+    /// another large batch has been written since the previous call, the compaction stays postponed,
     /// unless the engine is congested. Returns whether the caller should call again soon.
     pub(super) fn compact_after_load(&self) -> Result<bool, fjall::Error> {
         let _writing = self.write_lock.lock();

@@ -10,7 +10,7 @@ use parking_lot::MutexGuard;
 
 use super::cache::{Cache, Slot};
 use super::node::{Child, Epoch, Node, Place};
-use super::records::{delta_key, page_key, put_root};
+use super::records::{RecordWriter, delta_key, page_key, put_root};
 use super::update::Changes;
 use super::{PagedEngine, Roots};
 use crate::engine::{EngineError, Space, WriteBatch};
@@ -37,8 +37,6 @@ impl PagedEngine {
 
         let mut batch = WriteBatch::new();
         encode(&roots, &freed, epoch, &mut batch);
-        // Scattered writes rewrite pages many times their size. A load fills new pages.
-        batch.is_short_lived = batch.size_bytes() > 2 * written_bytes;
         self.file_drop.wait_if_written(&batch);
         let written = self.shared.base.write(&batch);
         drop(batch);
@@ -74,31 +72,32 @@ pub(super) fn encode(roots: &Roots, freed: &[Vec<u8>], epoch: Epoch, batch: &mut
             list_dirty(&tree.root, tree.place(space), &mut dirty);
         }
     }
-    let (mut records, mut merged) = (Vec::with_capacity(dirty.len()), Vec::new());
+    let (mut pages, mut deltas, mut merged) = (Vec::new(), Vec::new(), Vec::new());
     for (place, node) in dirty {
         if node.packed > roots.stored {
-            records.push((page_key(roots.areas.of(place), place), node.page.bytes()));
+            pages.push((page_key(roots.areas.of(place), place), node.page.bytes()));
         }
         if !node.delta.is_empty() {
-            records.push((delta_key(place), node.delta.bytes()));
+            deltas.push((delta_key(place), node.delta.bytes()));
         } else if node.may_have_stored_delta {
             merged.push(delta_key(place));
         }
     }
+    let records = pages.iter().chain(&deltas);
     let mut written: HashSet<&[u8]> = HashSet::new();
     if !freed.is_empty() {
         written.extend(
-            records.iter().map(|(key, _)| &key[..]).chain(merged.iter().map(|key| &key[..])),
+            records.clone().map(|(key, _)| &key[..]).chain(merged.iter().map(|key| &key[..])),
         );
     }
     let removed: Vec<_> =
         freed.iter().filter(|key| written.insert(&key[..])).chain(&merged).collect();
-    let sizes = records.iter().map(|(key, page)| key.len() + page.len() + size_of::<Epoch>());
+    let sizes = records.map(|(key, page)| key.len() + page.len() + size_of::<Epoch>());
     let bytes: usize = sizes.chain(removed.iter().map(|key| key.len())).sum();
-    batch.reserve(records.len() + removed.len() + 1, bytes + ROOT_RECORD_BYTES);
-    for (key, page) in &records {
-        batch.put(Space::Pages, key, &[page, &epoch.to_le_bytes()]);
-    }
+    batch.reserve(pages.len() + deltas.len() + removed.len() + 1, bytes + ROOT_RECORD_BYTES);
+    let mut writer = RecordWriter::new(batch, epoch);
+    pages.iter().for_each(|(key, page)| writer.put(key, page));
+    deltas.iter().for_each(|(key, delta)| writer.put_plain(key, delta));
     removed.into_iter().for_each(|key| batch.remove(Space::Pages, key));
     put_root(roots, epoch, batch);
 }

@@ -13,7 +13,8 @@
 //!
 //! The first record is the *root record*. It takes the key of the row layout's first record, so code
 //! that knows only that layout refuses the engine instead of finding it empty. The epoch in a
-//! record is that of the checkpoint that wrote it.
+//! record is that of the checkpoint that wrote it. If its top bit is set, the page is stored as its
+//! size (4) and an LZ4 block.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -33,6 +34,11 @@ const STAGE_CONVERTING: u8 = 0;
 const STAGE_CLEANING: u8 = 1;
 const STAGE_PAGES: u8 = 2;
 const SECOND_AREA: u8 = u8::MAX;
+const IS_COMPRESSED: Epoch = 1 << 63;
+/// A larger page, which holds one row, is not compressed, because that needs a second copy of it.
+const COMPRESSED_PAGE_BYTES_MAX: usize = 4 << 20;
+/// A page is stored compressed if that saves at least one byte in this many.
+const BYTES_PER_SAVED_BYTE: usize = 8;
 
 pub(super) fn page_key(area: Area, place: Place<'_>) -> Vec<u8> {
     let kind = match area {
@@ -44,6 +50,48 @@ pub(super) fn page_key(area: Area, place: Place<'_>) -> Vec<u8> {
 
 pub(super) fn delta_key(place: Place<'_>) -> Vec<u8> {
     [&[place.space as u8, 0], place.name].concat()
+}
+
+/// Adds the records of one checkpoint to a batch.
+pub(super) struct RecordWriter<'a> {
+    batch: &'a mut WriteBatch,
+    epoch: Epoch,
+    compressed: Vec<u8>,
+}
+
+impl<'a> RecordWriter<'a> {
+    pub fn new(batch: &'a mut WriteBatch, epoch: Epoch) -> RecordWriter<'a> {
+        RecordWriter { batch, epoch, compressed: Vec::new() }
+    }
+
+    /// Stores `page` as it is. That suits a delta, which is small and soon replaced.
+    pub fn put_plain(&mut self, key: &[u8], page: &[u8]) {
+        self.batch.put(Space::Pages, key, &[page, &self.epoch.to_le_bytes()]);
+    }
+
+    /// Stores `page`, compressed if that makes it smaller. Compaction then copies fewer bytes.
+    pub fn put(&mut self, key: &[u8], page: &[u8]) {
+        if page.len() > COMPRESSED_PAGE_BYTES_MAX {
+            return self.put_plain(key, page);
+        }
+        let room = lz4_flex::block::get_maximum_output_size(page.len());
+        self.compressed.resize(room.max(self.compressed.len()), 0);
+        let size = lz4_flex::compress_into(page, &mut self.compressed).expect("there is room");
+        if size > page.len() - page.len() / BYTES_PER_SAVED_BYTE {
+            return self.put_plain(key, page);
+        }
+        let (length, epoch) = (page.len() as u32, self.epoch | IS_COMPRESSED);
+        let parts = [&length.to_le_bytes()[..], &self.compressed[..size], &epoch.to_le_bytes()];
+        self.batch.put(Space::Pages, key, &parts);
+    }
+}
+
+fn decompress(stored: &[u8]) -> Option<Bytes> {
+    let (length, block) = stored.split_first_chunk()?;
+    let length = u32::from_le_bytes(*length) as usize;
+    let page =
+        (length <= COMPRESSED_PAGE_BYTES_MAX).then(|| lz4_flex::decompress(block, length))?;
+    page.ok().filter(|page| page.len() == length).map(Bytes::from)
 }
 
 pub(super) fn put_root(roots: &Roots, epoch: Epoch, batch: &mut WriteBatch) {
@@ -149,10 +197,14 @@ impl Loader<'_> {
     fn page_of(&self, mut record: Bytes) -> Result<Option<Page>, EngineError> {
         let invalid = || EngineError::Corrupt("invalid page".to_owned());
         let (page, epoch) = record.split_last_chunk().ok_or_else(invalid)?;
-        if Epoch::from_le_bytes(*epoch) > self.stored {
+        let epoch = Epoch::from_le_bytes(*epoch);
+        if epoch & !IS_COMPRESSED > self.stored {
             return Ok(None);
         }
-        record.truncate(page.len());
+        match epoch & IS_COMPRESSED {
+            0 => record.truncate(page.len()),
+            _ => record = decompress(page).ok_or_else(invalid)?,
+        }
         let page = Page::decode(record)?;
         if page.is_empty() { Err(invalid()) } else { Ok(Some(page)) }
     }

@@ -557,6 +557,29 @@ fn slow_drop_of_files_delays_only_checkpoints_that_write_to_its_range() {
 }
 
 #[test]
+fn pages_are_stored_compressed_unless_that_saves_little() {
+    let mut noise = vec![0; 1 << 20];
+    StdRng::seed_from_u64(1).fill(&mut noise[..]);
+    let (text, huge) = (b"some text ".repeat(noise.len() / 10), vec![7; 5 << 20]);
+    for (values, size, stored_share) in
+        [(&text, 500, 0.0..0.2), (&noise, 500, 1.0..1.1), (&huge, huge.len(), 1.0..1.1)]
+    {
+        let ((base, engine), mut batch) = (paged(&PageOptions::default()), WriteBatch::new());
+        for (number, value) in (0_u32..).zip(values.chunks(size)) {
+            batch.put(Space::Latest, &number.to_be_bytes(), &[value]);
+        }
+        engine.write(&batch).expect("writes");
+        engine.persist().expect("persists");
+        let stored = collect(base.view().range(Space::Pages, ALL, ALL, Direction::Ascending));
+        let bytes: usize = stored.iter().map(|(_, record)| record.len()).sum();
+        assert!(stored_share.contains(&(bytes as f64 / values.len() as f64)), "{bytes}");
+        let reopened = PagedEngine::open(base, &PageOptions::default()).expect("opens");
+        let rows = collect(reopened.view().range(Space::Latest, ALL, ALL, Direction::Ascending));
+        assert!(rows.iter().map(|(_, value)| &value[..]).eq(values.chunks(size)));
+    }
+}
+
+#[test]
 fn checkpoint_writes_no_key_twice() {
     let (_, engine) = paged(&PageOptions { checkpoint_bytes: 1 << 30, ..PageOptions::tiny() });
     fill(&engine, 0..2_000, 1, Some(b"row"));
