@@ -422,7 +422,7 @@ impl Commits {
         let (mut reader, mut key) =
             (BlockReader::new(&storage, &state, tau), state.first_key.clone());
         while let Some(block) = reader.seek(&key).map_err(errors::from_read)? {
-            for write in block.resolution() {
+            for write in reader.resolution(&block).map_err(errors::from_read)? {
                 let change = RowChange::Write(write.value.as_deref());
                 self.describe_row(&write.key, change, published, out)?;
             }

@@ -68,6 +68,11 @@ impl Claim {
         claims
     }
 
+    /// The value that the claim writes, unless it is a lock or a deletion.
+    pub fn row(&self) -> Option<&Bytes> {
+        self.write.as_ref()?.as_ref()
+    }
+
     /// Whether this claim conflicts with `other`, which must be on the same key.
     pub fn conflicts_with(&self, other: &Claim) -> bool {
         self.write.is_some() && other.write.is_some()

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use protocol::key::{is_temporary, table_of};
 use protocol::threshold::Threshold;
 use protocol::transaction::{CommitRequest, Refusal, SchemaUse, Write};
-use protocol::{Timestamp, TransactionId};
+use protocol::{ClusterVersion, Timestamp, TransactionId};
 use types::{SqlError, SqlResult};
 use uuid::Uuid;
 
@@ -19,8 +19,9 @@ use crate::errors;
 use crate::services::claim::Claim;
 use crate::services::commit::lock_log::Lock;
 use crate::services::commit::revalidation::{Invalid, Validator};
-use crate::services::staged::blocks::{BlockBuilder, BlockReader};
+use crate::services::staged::blocks::{BlockBuilder, BlockReader, Form, Kind};
 use crate::services::staged::inserts::{self, Classifier};
+use crate::services::staged::patches;
 use crate::services::staged::state::{Phase, State, decision, fence_of};
 use crate::services::staged::steps::{Pace, abort, commit_step, finish, lease_end};
 use crate::services::staged::temporary::Claims;
@@ -120,8 +121,8 @@ impl Transaction {
         }
         let snapshot = inserts::is_allowed(services)?.then(|| self.tau_start());
         let shared = std::iter::from_fn(|| claims.next_if(is_shared));
-        let new_rows =
-            staged.write_blocks(Classifier::new(&*services.storage, snapshot, shared))?;
+        let classifier = Classifier::new(&*services.storage, snapshot, shared);
+        let new_rows = staged.write_blocks(classifier, self.tau_start())?;
         *staged.temporary.get_mut() = Some(claims);
         if !staged.is_shared {
             return Ok(Ok(staged));
@@ -224,15 +225,17 @@ impl StagedCommit {
     fn write_blocks(
         &mut self,
         mut classifier: Classifier<'_, impl Iterator<Item = SqlResult<Claim>>>,
+        snapshot: Timestamp,
     ) -> SqlResult<Vec<(Bytes, Bytes)>> {
         let (mut builder, mut blocks, mut bytes) = (BlockBuilder::default(), Vec::new(), 0);
         let (mut tables, mut done) = (Vec::new(), 0);
-        while let Some((kind, claims)) = classifier.next_chunk()? {
+        while let Some((kind, mut claims)) = classifier.next_chunk()? {
             self.keep_alive()?;
+            let form = self.encode(kind, snapshot, &mut claims)?;
             tables.extend(table_of(&claims[0].key).filter(|table| tables.last() != Some(table)));
             for claim in claims {
                 done += 1;
-                let Some(block) = builder.push(self.state.id, kind, claim) else { continue };
+                let Some(block) = builder.push(self.state.id, form, claim) else { continue };
                 bytes += block.value.as_ref().map_or(0, Bytes::len);
                 blocks.push(block);
                 if bytes >= self.pace.size(&self.services, done).0 {
@@ -247,6 +250,20 @@ impl StagedCommit {
         }
         self.state.tables = tables;
         Ok(classifier.ranges)
+    }
+
+    /// Chooses the form in which `claims` are staged, and turns updated rows into patches.
+    fn encode(&self, kind: Kind, snapshot: Timestamp, claims: &mut [Claim]) -> SqlResult<Form> {
+        let services = &self.services;
+        let has_patches = kind == Kind::Redo
+            && services.allows(ClusterVersion::V3)
+            && patches::encode_all(&*services.storage, snapshot, claims)
+                .map_err(errors::from_read)?;
+        Ok(match kind {
+            Kind::Undo => Form::Keys,
+            Kind::Redo if has_patches => Form::Patches,
+            Kind::Redo => Form::Rows,
+        })
     }
 
     /// Writes new rows to their tables, where the undo blocks hide them until they are published.

@@ -404,7 +404,7 @@ impl Reader {
         let blocks = BlockReader::new(&self.storage, state, self.tau);
         let of_kind = |kind| {
             let claims = blocks.range(index_range(&table, index), Direction::Ascending, Some(kind));
-            claims.map(move |claim| claim.map(|claim| (kind, claim)))
+            claims.with_rows().map(move |claim| claim.map(|claim| (kind, claim)))
         };
         let claims = of_kind(Kind::Undo).chain(of_kind(Kind::Redo));
         chunked(claims.filter_map(move |claim| {

@@ -10,6 +10,7 @@ use protocol::transaction::{ConflictClass, Write};
 use protocol::{Timestamp, TransactionId};
 
 use crate::services::claim::Claim;
+use crate::services::staged::patches;
 use crate::services::staged::state::{State, block_key, last_key_of};
 
 /// The target size of one staged block, which holds some of a large transaction's writes. After the
@@ -17,42 +18,68 @@ use crate::services::staged::state::{State, block_key, last_key_of};
 /// decode a whole block. This size therefore determines the cost of such a read.
 pub const BLOCK_BYTES: Threshold = Threshold::new(16 << 10, 16..=512);
 
-/// The first byte of an undo block. No encoded [`Claim`] begins with it.
-const UNDO_MARKER: u8 = u8::MAX;
+/// A block also ends once the rows that its patches stand for have this many times `BLOCK_BYTES`.
+const PATCHED_BLOCKS: usize = 16;
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+/// The first bytes of an undo block and of a block with patches. No encoded [`Claim`] begins with them.
+const UNDO_MARKER: u8 = u8::MAX;
+const PATCH_MARKER: u8 = u8::MAX - 1;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// The block has the transaction's writes.
-    #[default]
     Redo,
     /// The block has a deletion for each row that the transaction inserts in place.
     Undo,
 }
 
+/// What a block stores of each written row. `Keys` and `Patches` need cluster version 3.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Form {
+    /// A redo block with whole rows.
+    #[default]
+    Rows,
+    /// A redo block whose values are encoded by [`patches`].
+    Patches,
+    /// An undo block.
+    Keys,
+}
+
 /// Collects ascending writes and locks into blocks.
 #[derive(Default)]
 pub struct BlockBuilder {
-    kind: Kind,
+    form: Form,
     bytes: Vec<u8>,
+    patched_bytes: usize,
     last_key: Bytes,
 }
 
 impl BlockBuilder {
     /// Adds `claim`. Returns the previous block if the claim begins a new one.
-    pub fn push(&mut self, id: TransactionId, kind: Kind, mut claim: Claim) -> Option<Write> {
-        let is_complete = kind != self.kind || self.bytes.len() >= BLOCK_BYTES.get();
+    pub fn push(&mut self, id: TransactionId, form: Form, mut claim: Claim) -> Option<Write> {
+        let size = self.bytes.len().max(self.patched_bytes / PATCHED_BLOCKS);
+        let is_complete = form != self.form || size >= BLOCK_BYTES.get();
         let previous = if is_complete { self.finish(id) } else { None };
-        if kind == Kind::Undo {
-            self.bytes.extend(self.bytes.is_empty().then_some(UNDO_MARKER));
-            claim.write = claim.write.map(|_| None);
-        }
+        let marker = match form {
+            Form::Rows => None,
+            Form::Patches => {
+                self.patched_bytes += claim.row().map_or(0, |value| patches::row_bytes(value));
+                Some(PATCH_MARKER)
+            }
+            Form::Keys => {
+                claim.write = claim.write.map(|_| None);
+                Some(UNDO_MARKER)
+            }
+        };
+        self.bytes.extend(marker.filter(|_| self.bytes.is_empty()));
         claim.encode(&mut self.bytes);
-        (self.kind, self.last_key) = (kind, claim.key);
+        (self.form, self.last_key) = (form, claim.key);
         previous
     }
 
     /// The write that stores the current block, unless it is empty.
     pub fn finish(&mut self, id: TransactionId) -> Option<Write> {
+        self.patched_bytes = 0;
         let bytes = Some(std::mem::take(&mut self.bytes)).filter(|bytes| !bytes.is_empty())?;
         Some(Write { key: block_key(id, &self.last_key), value: Some(bytes.into()), class: None })
     }
@@ -63,12 +90,24 @@ impl BlockBuilder {
 pub struct Block {
     /// The block's key in the staged table.
     key: Bytes,
-    pub kind: Kind,
+    form: Form,
     pub size_bytes: usize,
+    /// A value may be a patch. [`BlockReader::resolution`] and [`Claims::with_rows`] give the rows.
     pub claims: Vec<Claim>,
 }
 
 impl Block {
+    pub fn kind(&self) -> Kind {
+        match self.form {
+            Form::Rows | Form::Patches => Kind::Redo,
+            Form::Keys => Kind::Undo,
+        }
+    }
+
+    fn claim(&self, key: &[u8]) -> Option<&Claim> {
+        self.claims.get(self.claims.binary_search_by(|claim| claim.key[..].cmp(key)).ok()?)
+    }
+
     /// The smallest key that sorts after all keys in this block of staged writes.
     pub fn end(&self) -> Bytes {
         [&last_key_of(&self.key)[..], &[0]].concat().into()
@@ -79,19 +118,42 @@ impl Block {
     pub fn deletion(&self) -> Write {
         Write { key: self.key.clone(), value: None, class: Some(ConflictClass::Exclusive) }
     }
+}
 
-    /// The writes that move the block's rows to their tables and delete the block. The rows are
-    /// written without conflict checks, since moving them changes no query result.
-    pub fn resolution(&self) -> impl Iterator<Item = Write> {
-        let write = |claim: &Claim| {
-            Some(Write { key: claim.key.clone(), value: claim.write.clone()?, class: None })
-        };
-        self.claims.iter().filter_map(write).chain([self.deletion()])
+/// A staged write as a read sees it.
+pub enum Overlaid {
+    /// The new value, or `None` for a deletion.
+    Value(Option<Bytes>),
+    Patch(Bytes),
+}
+
+impl Overlaid {
+    fn new(form: Form, value: &Option<Bytes>) -> Overlaid {
+        match (form, value) {
+            (Form::Patches, Some(encoded)) => match patches::whole_row(encoded) {
+                Some(row) => Overlaid::Value(Some(row)),
+                None => Overlaid::Patch(encoded.clone()),
+            },
+            (Form::Patches, None) | (Form::Rows | Form::Keys, _) => Overlaid::Value(value.clone()),
+        }
+    }
+
+    /// The value that replaces the `stored` one. It does not keep the block in memory.
+    pub fn over(
+        self,
+        stored: impl FnOnce() -> Result<Option<Bytes>, ReadError>,
+    ) -> Result<Option<Bytes>, ReadError> {
+        match self {
+            Overlaid::Value(value) => Ok(value.as_deref().map(Bytes::copy_from_slice)),
+            Overlaid::Patch(patch) => patches::apply(&patch, stored()?.as_deref()),
+        }
     }
 }
 
 pub struct BlockReader {
     storage: Arc<dyn ReadStorage>,
+    /// Whether `storage` merges the blocks over the tables, and so applies the patches itself.
+    is_overlaid: bool,
     id: TransactionId,
     tau: Timestamp,
     first_key: Bytes,
@@ -104,17 +166,23 @@ pub struct BlockReader {
 
 impl BlockReader {
     /// Creates a reader of a large transaction's staged blocks as of `tau`. `state` must be that
-    /// transaction's state at `tau`.
+    /// transaction's state at `tau`, and `storage` must be storage as SQL sees it.
     pub fn new(storage: &Arc<dyn ReadStorage>, state: &State, tau: Timestamp) -> BlockReader {
         let (storage, first_key) = (Arc::clone(storage), state.first_key.clone());
         BlockReader {
             storage,
+            is_overlaid: true,
             id: state.id,
             tau,
             first_key,
             overlay: state.phase.overlay(),
             last: None,
         }
+    }
+
+    /// Like [`BlockReader::new`], for the `tables` below the overlay.
+    pub fn below_overlay(tables: &Arc<dyn ReadStorage>, state: &State, tau: Timestamp) -> Self {
+        BlockReader { is_overlaid: false, ..BlockReader::new(tables, state, tau) }
     }
 
     /// Among the staged blocks whose last key is in `start..end`, reads the one that comes first in
@@ -138,12 +206,13 @@ impl BlockReader {
         let (mut cursor, mut rows) = (self.storage.scan(request)?, Vec::new());
         while cursor.next_batch(&mut rows, 1)? && rows.is_empty() {}
         let Some(row) = rows.pop() else { return Ok(None) };
-        let (kind, encoded) = match row.value.first() {
-            Some(&UNDO_MARKER) => (Kind::Undo, row.value.slice(1..)),
-            Some(_) | None => (Kind::Redo, row.value),
+        let (form, encoded) = match row.value.first() {
+            Some(&UNDO_MARKER) => (Form::Keys, row.value.slice(1..)),
+            Some(&PATCH_MARKER) => (Form::Patches, row.value.slice(1..)),
+            Some(_) | None => (Form::Rows, row.value),
         };
         let (size_bytes, claims) = (encoded.len(), Claim::decode_all(encoded)?);
-        Ok(Some(Arc::new(Block { key: row.key, kind, size_bytes, claims })))
+        Ok(Some(Arc::new(Block { key: row.key, form, size_bytes, claims })))
     }
 
     /// The first block that ends at or after `key`.
@@ -163,17 +232,48 @@ impl BlockReader {
     /// Returns the large transaction's staged write or lock on `key`. If keys are looked up in
     /// ascending order, each block is read only once.
     pub fn get(&mut self, key: &[u8]) -> Result<Option<Claim>, ReadError> {
-        let Some(block) = self.seek(key)? else { return Ok(None) };
-        let position = block.claims.binary_search_by(|claim| claim.key[..].cmp(key));
-        Ok(position.ok().map(|position| block.claims[position].clone()))
+        Ok(self.seek(key)?.and_then(|block| block.claim(key).cloned()))
     }
 
-    /// The value that replaces the stored one of `key` in reads. `Some(None)` hides the key.
-    pub fn overlaid(&mut self, key: &[u8]) -> Result<Option<Option<Bytes>>, ReadError> {
-        match self.seek(key)?.is_some_and(|block| Some(block.kind) == self.overlay) {
-            true => Ok(self.get(key)?.and_then(|claim| claim.write)),
-            false => Ok(None),
+    /// The write of `key` that reads merge over its table, if there is one.
+    pub fn overlaid(&mut self, key: &[u8]) -> Result<Option<Overlaid>, ReadError> {
+        let block = self.seek(key)?.filter(|block| Some(block.kind()) == self.overlay);
+        Ok(block
+            .and_then(|block| Some(Overlaid::new(block.form, block.claim(key)?.write.as_ref()?))))
+    }
+
+    /// Replaces the encoded values in `claims`, which come from `block`, by rows. The transaction
+    /// must be published if the block has patches.
+    fn decode_rows(&self, block: &Block, claims: &mut [Claim]) -> Result<(), ReadError> {
+        if block.form != Form::Patches {
+            return Ok(());
         }
+        let (mut keys, mut patched) = (Vec::new(), Vec::new());
+        for Claim { key, write, .. } in claims {
+            let Some(value) = write else { continue };
+            match Overlaid::new(block.form, value) {
+                Overlaid::Value(row) => *value = row,
+                Overlaid::Patch(patch) => {
+                    keys.push(key.clone());
+                    patched.push((value, patch));
+                }
+            }
+        }
+        for ((value, patch), row) in
+            patched.into_iter().zip(self.storage.multi_get(&keys, self.tau)?)
+        {
+            *value = if self.is_overlaid { row } else { patches::apply(&patch, row.as_deref())? };
+        }
+        Ok(())
+    }
+
+    /// The writes that move the rows of `block` to their tables and delete the block. The rows are
+    /// written without conflict checks, since moving them changes no query result.
+    pub fn resolution(&self, block: &Block) -> Result<Vec<Write>, ReadError> {
+        let mut claims = block.claims.clone();
+        self.decode_rows(block, &mut claims)?;
+        let write = |claim: Claim| Some(Write { key: claim.key, value: claim.write?, class: None });
+        Ok(claims.into_iter().filter_map(write).chain([block.deletion()]).collect())
     }
 
     /// Iterates over the staged writes and locks whose keys are in `start..end`. If `kind` is given,
@@ -186,7 +286,8 @@ impl BlockReader {
     ) -> Claims {
         let (storage, first_key) = (Arc::clone(&self.storage), self.first_key.clone());
         let reader = BlockReader { storage, first_key, last: None, ..*self };
-        Claims { reader, start, end, direction, kind, has_begun: false, ready: Vec::new() }
+        let (has_begun, wants_rows, ready) = (false, false, Vec::new());
+        Claims { reader, start, end, direction, kind, wants_rows, has_begun, ready }
     }
 
     /// Returns the first of the large transaction's staged writes and locks that conflicts with a
@@ -208,6 +309,7 @@ pub struct Claims {
     end: Bytes,
     direction: Direction,
     kind: Option<Kind>,
+    wants_rows: bool,
     has_begun: bool,
     /// The staged writes and locks that are loaded but not yet returned. They are in reverse scan
     /// order, so that the next one is last.
@@ -215,6 +317,11 @@ pub struct Claims {
 }
 
 impl Claims {
+    /// Makes the values whole rows, where the blocks have patches.
+    pub fn with_rows(self) -> Claims {
+        Claims { wants_rows: true, ..self }
+    }
+
     fn next_block(&mut self) -> Result<Option<Arc<Block>>, ReadError> {
         if self.direction == Direction::Ascending {
             return self.reader.seek(&self.start);
@@ -236,8 +343,12 @@ impl Claims {
                 break;
             };
             let is_inside = |claim: &&Claim| self.start <= claim.key && claim.key < self.end;
-            if self.kind.is_none_or(|kind| kind == block.kind) {
-                self.ready.extend(block.claims.iter().filter(is_inside).cloned());
+            if self.kind.is_none_or(|kind| kind == block.kind()) {
+                let mut claims: Vec<_> = block.claims.iter().filter(is_inside).cloned().collect();
+                if self.wants_rows {
+                    self.reader.decode_rows(&block, &mut claims)?;
+                }
+                self.ready = claims;
             }
             match (self.direction, block.claims.first()) {
                 (Direction::Descending, Some(first)) => {

@@ -126,7 +126,7 @@ impl StagedGuard {
                 continue;
             }
             let claims = claims.get_or_insert_with(|| Claim::all_of(request));
-            let mut reader = BlockReader::new(self.storage.tables(), state, tau);
+            let mut reader = BlockReader::below_overlay(self.storage.tables(), state, tau);
             let mut state = state.clone();
             if state.phase.is_prepared() {
                 let Some(key) = first_conflict(&mut reader, claims, request)? else { continue };
@@ -137,7 +137,8 @@ impl StagedGuard {
                 let Some((aborted, tau)) = aborted else {
                     return Err(Invalid::Refused(data_conflict(&key, None)));
                 };
-                (reader, state) = (BlockReader::new(self.storage.tables(), &aborted, tau), aborted);
+                (reader, state) =
+                    (BlockReader::below_overlay(self.storage.tables(), &aborted, tau), aborted);
             }
             if state.phase.needs_resolving() {
                 for claim in claims.iter().filter(|claim| claim.write.is_some()) {
@@ -181,11 +182,11 @@ impl StagedGuard {
     async fn resolve(&self, state: &State, key: &Bytes) -> Result<BlockReader, Invalid> {
         let (mut tau, mut failure) = (self.storage.watermark(), Refusal::Expired);
         for _ in 0..RESOLVE_ATTEMPTS {
-            let mut reader = BlockReader::new(self.storage.tables(), state, tau);
+            let mut reader = BlockReader::below_overlay(self.storage.tables(), state, tau);
             let Some(block) = reader.get(key)?.and(reader.seek(key)?) else { return Ok(reader) };
             let id = new_commit_id(self.clock.now().latest);
-            match self.commit.commit(request_at(id, tau, Run::from_iter(block.resolution()))).await
-            {
+            let writes = Run::from_iter(reader.resolution(&block)?);
+            match self.commit.commit(request_at(id, tau, writes)).await {
                 Outcome::Committed { tau_commit } => catch_up(&*self.storage, tau_commit).await?,
                 Outcome::Refused(refusal @ (Refusal::DiskFull | Refusal::Unavailable { .. })) => {
                     failure = refusal;

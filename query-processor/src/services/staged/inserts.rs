@@ -24,7 +24,7 @@ use crate::services::staged::blocks::Kind;
 const CHUNK_KEYS: Threshold = Threshold::new(2_048, 1..=16);
 const CHUNK_BYTES: usize = 512 << 10;
 /// The keys of one look-up. The size of their rows is not known in advance.
-const LOOKUP_KEYS: usize = 128;
+pub(super) const LOOKUP_KEYS: usize = 128;
 
 /// The key of a row that exists once the cluster has had a standby.
 pub fn standby_key() -> Bytes {

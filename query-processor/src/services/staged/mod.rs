@@ -12,6 +12,7 @@
 //!
 //! A *redo* block holds writes that wait for step 6. An *undo* block holds a deletion for each row of
 //! step 4, so a new row passes through the journal and storage once. [`inserts`] chooses these rows.
+//! So does an updated row, because its redo block holds only the changed bytes ([`patches`]).
 //!
 //! A table's *fence* is a reserved id that every commit on the table checks for conflicts. Every
 //! step is an ordinary commit, so journals, storage, backups and standbys know nothing of this
@@ -45,6 +46,7 @@
 pub(crate) mod blocks;
 pub(crate) mod guard;
 pub(crate) mod inserts;
+pub(crate) mod patches;
 pub(crate) mod state;
 pub(crate) mod steps;
 pub(crate) mod storage;

@@ -201,9 +201,12 @@ fn remove_blocks(
         let Some(block) = reader.seek(&state.first_key).map_err(errors::from_read)? else {
             return Ok(writes);
         };
-        if Some(block.kind) == reader.overlay {
-            writes.extend(block.resolution());
-            applied += block.size_bytes;
+        if Some(block.kind()) == reader.overlay {
+            let resolution = reader.resolution(&block).map_err(errors::from_read)?;
+            let size =
+                |write: &Write| write.key.len() + write.value.as_ref().map_or(0, |row| row.len());
+            applied += resolution.iter().map(size).sum::<usize>();
+            writes.extend(resolution);
         } else {
             writes.push(block.deletion());
         }

@@ -22,7 +22,7 @@ use protocol::threshold::Threshold;
 
 use crate::services::commit::lock_log::{self, Lock};
 use crate::services::overlay::{Changes, Overlay};
-use crate::services::staged::blocks::{BlockReader, Kind};
+use crate::services::staged::blocks::{BlockReader, Claims, Kind, Overlaid};
 use crate::services::staged::state::{Phase, State, decided_by};
 
 /// The maximum number of entries in `StagedStorage::cache`. Each entry lists the large transactions
@@ -54,8 +54,11 @@ fn overlaps(state: &State, start: &[u8], end: &[u8]) -> bool {
     tables.any(|table| first <= table.0 && table.0.to_be_bytes()[..] < *end)
 }
 
-fn changes(reader: &BlockReader, start: &Bytes, end: &Bytes, direction: Direction) -> Changes {
-    let claims = reader.range((start.clone(), end.clone()), direction, reader.overlay);
+fn overlay_of(reader: &BlockReader, start: &Bytes, end: &Bytes, direction: Direction) -> Claims {
+    reader.range((start.clone(), end.clone()), direction, reader.overlay)
+}
+
+fn changes(claims: Claims) -> Changes {
     Box::new(
         claims.filter_map(|claim| claim.map(|claim| Some((claim.key, claim.write?))).transpose()),
     )
@@ -113,7 +116,7 @@ impl StagedStorage {
         let pending = self.pending(tau)?;
         let overlays =
             pending.iter().filter(|state| state.phase.overlay().is_some() && is_wanted(state));
-        Ok(overlays.map(|state| BlockReader::new(&self.tables, state, tau)).collect())
+        Ok(overlays.map(|state| BlockReader::below_overlay(&self.tables, state, tau)).collect())
     }
 
     fn overlays_on<K: AsRef<[u8]>>(
@@ -134,7 +137,8 @@ impl StagedStorage {
         request: ScanRequest,
     ) -> Result<Box<dyn ScanCursor>, ReadError> {
         let Some((top, below)) = overlays.split_first() else { return self.tables.scan(request) };
-        let changes = changes(top, &request.start, &request.end, request.direction);
+        let changes =
+            changes(overlay_of(top, &request.start, &request.end, request.direction).with_rows());
         Ok(Box::new(Overlay::open(request, changes, |request| self.scan_below(below, request))?))
     }
 
@@ -193,18 +197,9 @@ impl StagedStorage {
 }
 
 /// Looks up the staged write of `key`. Each of `readers` reads the staged blocks of one large
-/// transaction. `Some(None)` means that the key is deleted.
-fn staged_write(
-    readers: &mut [BlockReader],
-    key: &[u8],
-) -> Result<Option<Option<Bytes>>, ReadError> {
-    for reader in readers {
-        if let Some(value) = reader.overlaid(key)? {
-            // Copy the value, so that it does not keep the whole staged block in memory.
-            return Ok(Some(value.as_deref().map(Bytes::copy_from_slice)));
-        }
-    }
-    Ok(None)
+/// transaction.
+fn staged_write(readers: &mut [BlockReader], key: &[u8]) -> Result<Option<Overlaid>, ReadError> {
+    readers.iter_mut().find_map(|reader| reader.overlaid(key).transpose()).transpose()
 }
 
 impl ReadStorage for StagedStorage {
@@ -218,7 +213,7 @@ impl ReadStorage for StagedStorage {
 
     fn get(&self, key: &[u8], tau: Timestamp) -> Result<Option<Bytes>, ReadError> {
         match staged_write(&mut self.overlays_on(&[key], tau)?, key)? {
-            Some(value) => Ok(value),
+            Some(staged) => staged.over(|| self.tables.get(key, tau)),
             None => self.tables.get(key, tau),
         }
     }
@@ -228,7 +223,7 @@ impl ReadStorage for StagedStorage {
         let mut readers = self.overlays_on(keys, tau)?;
         for (key, value) in keys.iter().zip(&mut values) {
             if let Some(staged) = staged_write(&mut readers, key)? {
-                *value = staged;
+                *value = staged.over(|| Ok(value.take()))?;
             }
         }
         Ok(values)
@@ -350,7 +345,8 @@ fn with_overlaid_keys(
     readers: &[BlockReader],
     (start, end): (&Bytes, &Bytes),
 ) -> Result<Option<Vec<Bytes>>, ReadError> {
-    for change in readers.iter().flat_map(|one| changes(one, start, end, Direction::Ascending)) {
+    let claims = readers.iter().map(|one| overlay_of(one, start, end, Direction::Ascending));
+    for change in claims.flat_map(changes) {
         keys.push(Bytes::copy_from_slice(&change?.0));
         if keys.len() > WATCHED_KEYS_MAX {
             return Ok(None);

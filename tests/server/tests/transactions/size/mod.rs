@@ -8,6 +8,7 @@ mod large;
 mod long;
 mod old_snapshots;
 mod packed;
+mod patches;
 mod scale_out;
 
 use std::time::Duration;

@@ -1,0 +1,213 @@
+//! Stages an updated row as a *patch*: the bytes in which it differs from the old row. The whole row
+//! then passes through the journal and storage only once, when its block is resolved.
+//!
+//! The old row stays in its table until then. Validation shows that it has not changed since the
+//! snapshot, and rules 3 and 4 of the [protocol](super) keep other writers from it afterwards.
+//!
+//! ```text
+//!  whole row   0 │ row
+//!  patch       old length │ new length │ (literal length │ literal │ 2 × copy length + is_from_end) …
+//! ```
+//!
+//! Numbers are varints. A copy takes the old row's bytes at the same distance from the row's start,
+//! or from its end.
+
+use bytes::Bytes;
+use protocol::Timestamp;
+use protocol::key::{PRIMARY_INDEX, prefix, table_of};
+use protocol::storage::{ReadError, ReadStorage};
+use protocol::transaction::ConflictClass::{Exclusive, NonKeyUpdate};
+
+use crate::services::claim::Claim;
+use crate::services::staged::inserts::LOOKUP_KEYS;
+
+const WHOLE_ROW: u8 = 0;
+/// A shorter row is staged whole, and its old version is not read.
+const ROW_BYTES_MIN: usize = 24;
+/// Fewer equal bytes are repeated in the literal.
+const COPY_BYTES_MIN: usize = 4;
+
+/// The row that `claim` writes, if it may be staged as a patch. Validation must notice any change of
+/// its old row.
+fn patchable_row(claim: &Claim) -> Option<&Bytes> {
+    let is_row = claim.key.starts_with(&prefix(table_of(&claim.key)?, PRIMARY_INDEX));
+    let is_checked = matches!(claim.class, Some(Exclusive | NonKeyUpdate));
+    claim.row().filter(|row| is_row && is_checked && row.len() >= ROW_BYTES_MIN)
+}
+
+/// Encodes the values of `claims` against the rows at `snapshot`. If none of them would be a patch,
+/// changes nothing and returns `false`.
+pub fn encode_all(
+    storage: &dyn ReadStorage,
+    snapshot: Timestamp,
+    claims: &mut [Claim],
+) -> Result<bool, ReadError> {
+    let (mut encoded, mut ranges) = (Vec::new(), Vec::with_capacity(claims.len()));
+    for claims in claims.chunks(LOOKUP_KEYS) {
+        let wanted = claims.iter().filter(|claim| patchable_row(claim).is_some());
+        let keys: Vec<Bytes> = wanted.map(|claim| claim.key.clone()).collect();
+        let old_rows =
+            if keys.is_empty() { Vec::new() } else { storage.multi_get(&keys, snapshot)? };
+        let mut old_rows = old_rows.into_iter();
+        ranges.extend(claims.iter().map(|claim| {
+            let (new, start) = (patchable_row(claim)?, encoded.len());
+            encode(&old_rows.next()??, new, &mut encoded).then_some(start..encoded.len())
+        }));
+    }
+    if encoded.is_empty() {
+        return Ok(false);
+    }
+    let patched = ranges.iter().flatten().count();
+    metrics::counter!("quorate_txn_staged_patches_total").increment(patched as u64);
+    let encoded = Bytes::from(encoded);
+    for (claim, range) in claims.iter_mut().zip(ranges) {
+        if let Some(Some(row)) = &mut claim.write {
+            *row = match range {
+                Some(range) => encoded.slice(range),
+                None => [&[WHOLE_ROW], &row[..]].concat().into(),
+            };
+        }
+    }
+    Ok(true)
+}
+
+fn put_number(number: usize, bytes: &mut Vec<u8>) {
+    let mut varint = [0; 10];
+    bytes.extend_from_slice(postcard::to_slice(&number, &mut varint).expect("there is room"));
+}
+
+fn take_number(bytes: &mut &[u8]) -> Option<usize> {
+    let (number, rest) = postcard::take_from_bytes(bytes).ok()?;
+    *bytes = rest;
+    Some(number)
+}
+
+/// The part of `old` from which a copy to the position `at` of a row of `length` bytes reads.
+fn source(old: &[u8], (at, length): (usize, usize), is_from_end: bool) -> Option<&[u8]> {
+    old.get(if is_from_end { (old.len() + at).checked_sub(length)? } else { at }..)
+}
+
+fn equal_bytes(one: &[u8], other: &[u8]) -> usize {
+    let words = one.as_chunks::<8>().0.iter().zip(other.as_chunks::<8>().0);
+    let done = 8 * words.take_while(|(one, other)| one == other).count();
+    done + one[done..].iter().zip(&other[done..]).take_while(|(one, other)| one == other).count()
+}
+
+/// Appends the patch from `old` to `new`, unless it saves too little to be worth reading `old` again.
+fn encode(old: &[u8], new: &[u8], bytes: &mut Vec<u8>) -> bool {
+    if old.is_empty() || old.len() > 2 * new.len() {
+        return false;
+    }
+    let start = bytes.len();
+    put_number(old.len(), bytes);
+    put_number(new.len(), bytes);
+    let (mut literal, mut at) = (0, 0);
+    while literal < new.len() {
+        let equal = |is_from_end| {
+            let from = source(old, (at, new.len()), is_from_end);
+            from.map_or(0, |from| equal_bytes(from, &new[at..]))
+        };
+        let (from_start, from_end) =
+            (equal(false), if old.len() == new.len() { 0 } else { equal(true) });
+        let copied = from_start.max(from_end);
+        if copied < COPY_BYTES_MIN && at < new.len() {
+            at += 1;
+            continue;
+        }
+        put_number(at - literal, bytes);
+        bytes.extend_from_slice(&new[literal..at]);
+        put_number(2 * copied + usize::from(from_end > from_start), bytes);
+        (literal, at) = (at + copied, at + copied);
+    }
+    let is_useful = bytes.len() - start <= new.len() * 3 / 4;
+    if !is_useful {
+        bytes.truncate(start);
+    }
+    is_useful
+}
+
+/// The row that an encoded value holds, or `None` if the value is a patch.
+pub fn whole_row(value: &Bytes) -> Option<Bytes> {
+    (value.first() == Some(&WHOLE_ROW)).then(|| value.slice(1..))
+}
+
+/// The length of the row that an encoded value stands for.
+pub fn row_bytes(value: &[u8]) -> usize {
+    let mut rest = value;
+    let is_patch = take_number(&mut rest).is_some_and(|old_length| old_length > 0);
+    is_patch.then(|| take_number(&mut rest)).flatten().unwrap_or(value.len())
+}
+
+/// Applies a patch. The old row is missing only if its table was dropped, and so is the new one then.
+pub fn apply(mut patch: &[u8], old: Option<&[u8]>) -> Result<Option<Bytes>, ReadError> {
+    let Some(old) = old else { return Ok(None) };
+    let mut build = || {
+        let (old_length, length) = (take_number(&mut patch)?, take_number(&mut patch)?);
+        let mut new = Vec::with_capacity(length.min(2 * old.len() + patch.len()));
+        while !patch.is_empty() {
+            let literal = take_number(&mut patch)?;
+            new.extend_from_slice(patch.split_off(..literal)?);
+            let copy = take_number(&mut patch)?;
+            if copy > 0 {
+                let from = source(old, (new.len(), length), copy % 2 == 1)?;
+                new.extend_from_slice(from.get(..copy / 2)?);
+            }
+        }
+        (old_length == old.len() && length == new.len()).then_some(new)
+    };
+    let invalid = || ReadError::Corrupt("a staged patch does not fit its row".to_owned());
+    build().map(|new| Some(new.into())).ok_or_else(invalid)
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::rngs::StdRng;
+    use rand::{Rng, SeedableRng};
+
+    use super::*;
+
+    fn patch(old: &[u8], new: &[u8]) -> Option<Vec<u8>> {
+        let mut bytes = Vec::new();
+        let is_useful = encode(old, new, &mut bytes);
+        assert_eq!(is_useful, !bytes.is_empty());
+        is_useful.then_some(bytes)
+    }
+
+    #[test]
+    fn patch_has_little_more_than_the_changed_bytes() {
+        let old: Vec<u8> = (0..1_000u32).map(|number| (number * number / 7) as u8).collect();
+        let longer = [b"stamp", &old[5..400], b"a longer text", &old[403..]].concat();
+        let shorter = [&old[..400], &old[600..998], b"xy"].concat();
+        for new in [&old, &longer, &shorter] {
+            assert!(patch(&old, new).expect("useful").len() < 32);
+        }
+        assert_eq!(patch(&old, &old[..100]), None);
+        assert_eq!(patch(&old, &old.iter().map(|byte| !byte).collect::<Vec<_>>()), None);
+    }
+
+    #[test]
+    fn patch_rebuilds_the_new_row_and_refuses_another_old_one() {
+        let mut useful = 0;
+        for seed in 0..5_000 {
+            let mut random = StdRng::seed_from_u64(seed);
+            let alphabet = [2, 255][seed as usize % 2];
+            let old: Vec<u8> = (0..random.random_range(0..300))
+                .map(|_| random.random_range(0..alphabet))
+                .collect();
+            let mut new = old.clone();
+            for _ in 0..random.random_range(0..4) {
+                let start = random.random_range(0..=new.len());
+                let end = random.random_range(start..=new.len().min(start + 20));
+                new.splice(start..end, vec![random.random(); random.random_range(0..20)]);
+            }
+            let Some(patch) = patch(&old, &new) else { continue };
+            useful += 1;
+            assert_eq!(row_bytes(&patch), new.len(), "seed {seed}");
+            assert_eq!(whole_row(&patch.clone().into()), None, "seed {seed}");
+            assert_eq!(apply(&patch, Some(&old)).ok(), Some(Some(new.into())), "seed {seed}");
+            assert!(apply(&patch, Some(&old[1..])).is_err(), "seed {seed}");
+            assert!(apply(&patch[..patch.len() - 1], Some(&old)).is_err(), "seed {seed}");
+        }
+        assert!(useful > 2_500, "{useful}");
+    }
+}
