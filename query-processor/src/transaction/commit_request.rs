@@ -64,14 +64,15 @@ impl Transaction {
         // transaction's session has died.
         request.checks.extend(inner.fresh.reclaim_checks(ConflictClass::Exclusive));
         if self.serializable && has_written {
+            let mut reads = std::mem::take(&mut inner.serializable_reads);
             // A FOR SHARE lock (conflict class `Delta`) already detects changes to its key. Remove
             // the key's SERIALIZABLE read check, which would conflict with the FOR SHARE locks of
             // other transactions.
             for shared in request.checks.iter().filter(|lock| lock.class == ConflictClass::Delta) {
-                inner.read_keys.remove(&shared.key);
+                reads.keys.remove(&shared.key);
             }
-            request.checks.extend(std::mem::take(&mut inner.read_keys).into_iter().map(read));
-            request.ranges = std::mem::take(&mut inner.ranges);
+            request.checks.extend(reads.keys.into_iter().map(read));
+            request.ranges = reads.ranges;
         }
         request.ranges.extend(inner.guards.ranges());
         request.schema = std::mem::take(&mut inner.schema);

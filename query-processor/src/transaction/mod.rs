@@ -28,25 +28,25 @@ mod prefetch;
 pub(crate) mod read_set;
 mod read_timestamps;
 pub(crate) mod read_view;
+mod reads;
+mod serializable_reads;
 mod snapshot;
 pub(crate) mod staging;
 pub(crate) mod table_locks;
 mod write_set;
+mod written_size;
 
-use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use executor::environment::{DeferredCheck, ReadRequest};
+use executor::environment::DeferredCheck;
 use parking_lot::Mutex;
-use protocol::key::{PREFIX_BYTES, PRIMARY_INDEX};
-use protocol::pushdown::RangeReads;
-use protocol::storage::{ReadStorage, ScanCursor, ScanRequest, SnapshotPin, StoredRow};
+use protocol::storage::{ReadStorage, SnapshotPin};
 use protocol::threshold::{self, Threshold};
-use protocol::transaction::{Check, ConflictClass, RangeCheck, RowDelta, SchemaUse, Write};
-use protocol::{ClusterVersion, TableId, Timestamp, TransactionId};
+use protocol::transaction::{Check, ConflictClass, RowDelta, SchemaUse, Write};
+use protocol::{ClusterVersion, Timestamp, TransactionId};
 use types::{SqlError, SqlResult, sqlstate};
 
 use crate::errors;
@@ -54,19 +54,19 @@ use crate::services::advisory::HeldLock;
 use crate::services::commit::submit::new_commit_id;
 use crate::services::hot_keys::HotKeys;
 use crate::services::node::TransactionLimits;
-use crate::services::overlay::{Empty, Overlay};
 use crate::transaction::buffered_write::BufferedWrite;
 use crate::transaction::concurrency::ConcurrencyMark;
 use crate::transaction::fresh::{Fresh, is_fresh};
 use crate::transaction::guards::{GuardMark, Guards};
 use crate::transaction::held_locks::{HeldLocks, LockMark};
 use crate::transaction::lock_horizon::LockHorizon;
-use crate::transaction::prefetch::{AbsentKeys, FIRST_ROWS, PREFETCHED_BYTES, Prefetched};
+use crate::transaction::prefetch::{AbsentKeys, Prefetched};
 use crate::transaction::read_set::ReadSet;
 use crate::transaction::read_timestamps::ReadTimestamps;
-use crate::transaction::read_view::{ReadView, View};
+use crate::transaction::serializable_reads::SerializableReads;
 use crate::transaction::table_locks::TableAccess;
 use crate::transaction::write_set::{Step, Version, WriteSet, is_system_key};
+use crate::transaction::written_size::WrittenSize;
 
 /// The estimated memory overhead of a buffered write, in addition to its key and value.
 const WRITE_OVERHEAD_BYTES: usize = 64;
@@ -74,17 +74,9 @@ const WRITE_OVERHEAD_BYTES: usize = 64;
 /// bytes, and then committed ahead.
 pub const BULK_BYTES: Threshold = Threshold::new(8 << 20, 16..=1_024);
 
-/// The maximum numbers of bytes and keys in one journal entry. For a transaction that cannot spill
-/// to disk, both limits apply to all of its writes. For any other transaction, only the byte limit
-/// applies, and only to the system rows that it writes.
-const ENTRY_BYTES: usize = 64 << 20;
-const ENTRY_KEYS: usize = 1_000_000;
 /// The size of the largest row that nodes of cluster version 1 can send to each other, including
 /// the row's 4-byte version stamp.
 const VERSION_1_ROW_BYTES: usize = (2 << 20) + 4;
-/// The maximum number of read keys that a SERIALIZABLE transaction records individually. Beyond
-/// this limit, the tables of those keys count as read in full.
-const READ_KEYS_MAX: Threshold = Threshold::new(100_000, 1..=16);
 
 struct Inner {
     writes: WriteSet,
@@ -103,9 +95,8 @@ struct Inner {
     /// The ids of this transaction's probes. A probe is a commit request without writes, which
     /// checks part of the transaction for conflicts before COMMIT. See [`Transaction::note_probe`].
     probes: Vec<TransactionId>,
-    ranges: Vec<RangeCheck>,
+    serializable_reads: SerializableReads,
     guards: Guards,
-    read_keys: BTreeSet<Bytes>,
     schema: Vec<SchemaUse>,
     deferred: Vec<DeferredCheck>,
     statement_deferred: Vec<DeferredCheck>,
@@ -113,11 +104,9 @@ struct Inner {
     /// An upper bound on the positions in `undo` to which the transaction can still roll back. Each
     /// `Mark` holds one such position.
     newest_mark: usize,
-    bytes: usize,
-    statement_bytes: usize,
+    size: WrittenSize,
     bulk_bytes: usize,
     bulk_commits: usize,
-    largest_write: usize,
     reads: ReadSet,
     /// The result of the last [`Transaction::prefetch`].
     absent: AbsentKeys,
@@ -141,7 +130,7 @@ impl Inner {
     /// that later statements see those writes.
     fn flush_statement(&mut self) {
         self.step += 1;
-        self.bytes += std::mem::take(&mut self.statement_bytes);
+        self.size.finish_statement();
         self.bulk_bytes = 0;
         self.reads.finish_statement();
         self.prefetched.clear();
@@ -153,18 +142,6 @@ impl Inner {
 
     fn version(&self, write: BufferedWrite) -> Version {
         Version { step: self.step, depth: self.frames.depth(), write }
-    }
-
-    /// Returns the first step whose writes are invisible to a read of `key`. Steps are like
-    /// PostgreSQL's command ids. A read of a system row, such as a sequence, sees all steps before
-    /// the current one, including the steps of the running statement.
-    fn visible_below(&self, view: Option<&ReadView>, key: &[u8], latest: bool) -> Step {
-        match view {
-            Some(view) => view.step(),
-            None if latest => Step::MAX,
-            None if is_system_key(key) => self.step,
-            None => self.frames.start(),
-        }
     }
 
     /// Whether `key` was written since the running statement began, by that statement or by one
@@ -192,12 +169,6 @@ enum Undo {
     /// Deferred constraint checks that were run before COMMIT, each with its former position in the
     /// list of deferred checks.
     Immediate(Vec<(usize, DeferredCheck)>),
-}
-
-/// Where a read finds its value.
-enum Source {
-    Written(Option<Bytes>),
-    Storage(Timestamp),
 }
 
 /// A position that the transaction can roll back to.
@@ -268,19 +239,16 @@ impl Transaction {
                 failure: None,
                 has_staged: false,
                 probes: Vec::new(),
-                ranges: Vec::new(),
+                serializable_reads: SerializableReads::default(),
                 guards: Guards::default(),
-                read_keys: BTreeSet::new(),
                 schema: Vec::new(),
                 deferred: Vec::new(),
                 statement_deferred: Vec::new(),
                 fresh: Fresh::default(),
                 newest_mark: 0,
-                bytes: 0,
-                statement_bytes: 0,
+                size: WrittenSize::default(),
                 bulk_bytes: 0,
                 bulk_commits: 0,
-                largest_write: 0,
                 reads: ReadSet::new(long),
                 absent: AbsentKeys::default(),
                 prefetched: Prefetched::default(),
@@ -369,171 +337,6 @@ impl Transaction {
         self.locks.roll_back_to(LockMark::default());
     }
 
-    /// Returns the timestamp at which to read `key` from storage. The read must see the writes that
-    /// this transaction made before step `below`. Steps are like PostgreSQL's command ids.
-    ///
-    /// The second result is a later timestamp, at which the caller must check that the read gives
-    /// the same result. It is set if this transaction holds an advisory lock whose previous holder
-    /// may have committed after the snapshot.
-    fn read_at(
-        &self,
-        inner: &Inner,
-        key: &[u8],
-        below: Step,
-        snapshot: Timestamp,
-    ) -> (Timestamp, Option<Timestamp>) {
-        match inner.fresh.read_at(key, below, snapshot) {
-            Some(tau) => (tau, None),
-            None => (snapshot, self.lock_horizon.beyond(snapshot)),
-        }
-    }
-
-    pub fn get(&self, key: &[u8]) -> SqlResult<Option<Bytes>> {
-        self.get_in(View::current(self), key)
-    }
-
-    /// Like [`Transaction::get`], but does not see the writes that are newer than `view`.
-    pub fn get_in(&self, view: View<'_>, key: &[u8]) -> SqlResult<Option<Bytes>> {
-        self.read(view, key, false)
-    }
-
-    /// Reads one key. If `latest` is set, the read also sees what was written since the running
-    /// statement began.
-    fn read(&self, view: View<'_>, key: &[u8], latest: bool) -> SqlResult<Option<Bytes>> {
-        let mut inner = self.inner.lock();
-        match self.begin_read(&mut inner, view, key, latest)? {
-            Source::Written(value) => Ok(value),
-            Source::Storage(tau) => {
-                if inner.absent.contains(key, tau) {
-                    return Ok(None);
-                }
-                if let Some(value) = inner.prefetched.value(key, tau) {
-                    return Ok(Some(value));
-                }
-                drop(inner);
-                self.storage.get(key, tau).map_err(errors::from_read)
-            }
-        }
-    }
-
-    /// Records a read, and returns the buffered value or the timestamp at which to read storage.
-    fn begin_read(
-        &self,
-        inner: &mut Inner,
-        view: View<'_>,
-        key: &[u8],
-        latest: bool,
-    ) -> SqlResult<Source> {
-        let below = inner.visible_below(view.cursor, key, latest);
-        let (tau, horizon) = self.read_at(inner, key, below, view.snapshot);
-        let written = inner.writes.get(key, below)?;
-        if let Some(horizon) = horizon {
-            checked_reads::check_key(&*self.storage, key, tau, horizon)?;
-        }
-        if let Some(value) = written {
-            return Ok(Source::Written(value));
-        }
-        if self.serializable {
-            self.remember_key(inner, key);
-        }
-        inner.reads.add_key(key);
-        self.tables.note_key(key);
-        Ok(Source::Storage(tau))
-    }
-
-    /// Reads several keys. The keys that have no buffered write are fetched from storage together,
-    /// with one request for each read timestamp.
-    pub fn multi_get(&self, view: View<'_>, keys: &[Bytes]) -> SqlResult<Vec<Option<Bytes>>> {
-        let mut inner = self.inner.lock();
-        if inner.writes.is_empty()
-            && inner.fresh.is_empty()
-            && !inner.prefetched.has_values()
-            && !self.serializable
-            && self.lock_horizon.beyond(self.tau_start()).is_none()
-        {
-            keys.iter().for_each(|key| inner.reads.add_key(key));
-            keys.chunk_by(|a, b| a.get(..4) == b.get(..4))
-                .for_each(|same| self.tables.note_key(&same[0]));
-            drop(inner);
-            return self.storage.multi_get(keys, view.snapshot).map_err(errors::from_read);
-        }
-        let (mut values, mut stored) = (vec![None; keys.len()], Vec::new());
-        for (position, key) in keys.iter().enumerate() {
-            match self.begin_read(&mut inner, view, key, false)? {
-                Source::Written(value) => values[position] = value,
-                Source::Storage(tau) => match inner.prefetched.value(key, tau) {
-                    None => stored.push((tau, position)),
-                    known => values[position] = known,
-                },
-            }
-        }
-        drop(inner);
-        stored.sort_unstable();
-        for at_once in stored.chunk_by(|left, right| left.0 == right.0) {
-            let keys: Vec<Bytes> =
-                at_once.iter().map(|(_, position)| keys[*position].clone()).collect();
-            let found = self.storage.multi_get(&keys, at_once[0].0).map_err(errors::from_read)?;
-            at_once.iter().zip(found).for_each(|((_, position), value)| values[*position] = value);
-        }
-        Ok(values)
-    }
-
-    /// Looks up `keys` in storage in one batch, for [`Transaction::get_latest`]. Remembers which are
-    /// absent, replacing the result of the previous call. If storage is remote, it also remembers the
-    /// values of the others. The lookup is not recorded in the read set.
-    pub fn prefetch(&self, keys: &[Bytes]) -> SqlResult<()> {
-        self.prefetch_in(None, keys).map(drop)
-    }
-
-    /// Like [`Transaction::prefetch`], for keys that probably exist, and for reads in `view` if one is
-    /// given. Reads a few keys first, and then as many as their size allows.
-    pub fn prefetch_rows(&self, view: Option<View<'_>>, mut keys: &[Bytes]) -> SqlResult<()> {
-        let (mut count, mut room) = (FIRST_ROWS, PREFETCHED_BYTES.get());
-        while let Some(batch) = keys.split_off(..count.min(keys.len())).filter(|one| one.len() > 1)
-        {
-            let bytes = self.prefetch_in(view, batch)?;
-            room = room.saturating_sub(bytes);
-            count = room / (bytes / batch.len() + 1);
-        }
-        Ok(())
-    }
-
-    /// Returns the size of the values that were read.
-    fn prefetch_in(&self, view: Option<View<'_>>, keys: &[Bytes]) -> SqlResult<usize> {
-        if keys.len() < 2 {
-            return Ok(0);
-        }
-        let (latest, view) = (view.is_none(), view.unwrap_or(View::current(self)));
-        let timestamps: Vec<_> = {
-            let inner = self.inner.lock();
-            let below = |key: &[u8]| inner.visible_below(view.cursor, key, latest);
-            keys.iter().map(|key| self.read_at(&inner, key, below(key), view.snapshot).0).collect()
-        };
-        let (absent, present, bytes) = AbsentKeys::look_up(&*self.storage, keys, &timestamps)?;
-        let mut inner = self.inner.lock();
-        inner.absent = absent;
-        inner.prefetched.add_values(present);
-        Ok(bytes)
-    }
-
-    /// Reads short ranges of one index in one batch, for the scans that follow, and returns their
-    /// stored rows. The ranges are not recorded in the read set.
-    pub fn prefetch_ranges(&self, view: View<'_>, reads: RangeReads) -> SqlResult<Vec<StoredRow>> {
-        let Some((start, _)) = reads.ranges.first() else { return Ok(Vec::new()) };
-        let inner = self.inner.lock();
-        let below = inner.visible_below(view.cursor, start, false);
-        let (tau, _) = self.read_at(&inner, start, below, view.snapshot);
-        drop(inner);
-        let found = self.storage.read_ranges(&reads, tau).map_err(errors::from_read)?;
-        let rows = found.iter().flatten().flatten().cloned().collect();
-        self.inner.lock().prefetched.add_ranges(reads, tau, found);
-        Ok(rows)
-    }
-
-    pub fn get_latest(&self, key: &[u8]) -> SqlResult<Option<Bytes>> {
-        self.read(View::current(self), key, true)
-    }
-
     /// Whether the running statement has written `key`. Called before the statement updates or
     /// deletes a row.
     ///
@@ -545,106 +348,6 @@ impl Transaction {
         inner.frames.note_row_change();
         let own = inner.frames.depth();
         inner.written_since_start(&*self.storage, key, |depth| depth == own)
-    }
-
-    /// Reads a range; `latest` includes the running statement's writes.
-    pub fn scan(&self, request: ReadRequest, latest: bool) -> SqlResult<Box<dyn ScanCursor>> {
-        self.scan_in(View::current(self), request, latest)
-    }
-
-    /// Like [`Transaction::scan`], but does not see the writes that are newer than `view`.
-    pub fn scan_in(
-        &self,
-        view: View<'_>,
-        request: ReadRequest,
-        latest: bool,
-    ) -> SqlResult<Box<dyn ScanCursor>> {
-        if request.start >= request.end {
-            return Ok(Box::new(Empty));
-        }
-        let mut inner = self.inner.lock();
-        if self.serializable {
-            self.remember_range(&mut inner, &request.start, &request.end);
-            if let Some((start, end)) = rows_behind_index(&request.start) {
-                self.remember_range(&mut inner, &start, &end);
-            }
-        }
-        inner.reads.add_range(&request.start, &request.end);
-        self.tables.note_key(&request.start);
-        let ReadRequest { start, end, direction, filter, limit } = request;
-        let below = inner.visible_below(view.cursor, &start, latest);
-        let (tau, horizon) = self.read_at(&inner, &start, below, view.snapshot);
-        let mut request = ScanRequest { start, end, tau, direction, filter, limit };
-        if horizon.is_none() && !is_system_key(&request.start) && !inner.writes.is_empty() {
-            let storage = &*self.storage;
-            // `is_same` tells whether storage is known to have the same rows at timestamps `other`
-            // and `tau`. A node that reads its rows from another node does not see every change, so
-            // it cannot rely on `changed_at`.
-            let is_same = |other: Timestamp| {
-                other == tau || !storage.is_remote() && storage.changed_at() <= other.min(tau)
-            };
-            let skipped = inner
-                .writes
-                .skip_deleted(&mut request, below, is_same, |probe| storage.scan(probe));
-            skipped.map_err(errors::from_read)?;
-            if request.start >= request.end {
-                return Ok(Box::new(Empty));
-            }
-        }
-        let own = inner.writes.changes((&request.start, &request.end), direction, below);
-        let known = horizon.is_none().then(|| inner.prefetched.rows(&request, own.is_none()));
-        drop(inner);
-        let scan = |request| match known.flatten() {
-            Some(rows) => Ok(prefetch::cursor(rows, request)),
-            None => {
-                checked_reads::scan(&*self.storage, request, horizon).map_err(errors::from_read)
-            }
-        };
-        match own {
-            None => scan(request),
-            Some(own) => Ok(Box::new(Overlay::open(request, own, scan)?)),
-        }
-    }
-
-    fn remember_key(&self, inner: &mut Inner, key: &[u8]) {
-        inner.read_keys.insert(Bytes::copy_from_slice(key));
-        if inner.read_keys.len() < READ_KEYS_MAX.get() {
-            return;
-        }
-        let keys = std::mem::take(&mut inner.read_keys);
-        for table in keys.iter().filter_map(|key| key.get(..4)).collect::<BTreeSet<_>>() {
-            let end = protocol::key::prefix_end(table).unwrap_or_else(|| vec![u8::MAX; 8]);
-            self.remember_range(inner, &Bytes::copy_from_slice(table), &end.into());
-        }
-    }
-
-    fn remember_range(&self, inner: &mut Inner, start: &Bytes, end: &Bytes) {
-        let covered =
-            inner.ranges.iter().rev().take(16).any(|r| r.start <= *start && *end <= r.end);
-        if covered {
-            return;
-        }
-        if inner.ranges.len() < self.limits.ranges {
-            inner.ranges.push(RangeCheck { start: start.clone(), end: end.clone() });
-            return;
-        }
-        // There are too many ranges to track. Treat every table that they touch as read in full.
-        let mut tables: Vec<Vec<u8>> = inner
-            .ranges
-            .iter()
-            .map(|range| &range.start)
-            .chain([start])
-            .filter_map(|key| key.get(..4).map(<[u8]>::to_vec))
-            .collect();
-        tables.sort();
-        tables.dedup();
-        inner.ranges = tables
-            .into_iter()
-            .map(|table| {
-                let end = protocol::key::prefix_end(&table).unwrap_or_else(|| vec![u8::MAX; 8]);
-                RangeCheck { start: table.into(), end: end.into() }
-            })
-            .collect();
     }
 
     /// Refuses a row that is too large for cluster version 1.
@@ -707,21 +410,7 @@ impl Transaction {
         write: BufferedWrite,
         size: usize,
     ) -> SqlResult<()> {
-        inner.statement_bytes += size;
-        let (bytes, limits) = (inner.bytes + inner.statement_bytes, &self.limits);
-        let limit = if limits.may_spill { limits.written_bytes } else { ENTRY_BYTES };
-        // A transaction that cannot spill to disk may exceed the size limit by the size of its
-        // largest write, because a background job must be able to copy one row of any size.
-        inner.largest_write = inner.largest_write.max(size);
-        if bytes.saturating_sub(if limits.may_spill { 0 } else { inner.largest_write }) > limit {
-            return Err(errors::transaction_too_large(bytes, limit, limits.may_spill));
-        }
-        if is_system_key(&key) && inner.writes.system_size().bytes + size > ENTRY_BYTES {
-            return Err(errors::system_writes_too_large(ENTRY_BYTES));
-        }
-        if !limits.may_spill && inner.writes.keys_in_memory() >= ENTRY_KEYS {
-            return Err(errors::too_many_keys(ENTRY_KEYS));
-        }
+        inner.size.add((&key, size), &inner.writes, &self.limits)?;
         self.note_claim(inner, &key, write.class);
         let version = inner.version(write);
         inner.writes.insert(key, version);
@@ -733,7 +422,7 @@ impl Transaction {
         let inner = &mut *self.inner.lock();
         let bytes =
             inner.writes.user_size().memory_bytes() + inner.checks.user_size().memory_bytes();
-        let limit = threshold::grown(self.limits.memory_bytes, inner.bytes + inner.statement_bytes);
+        let limit = threshold::grown(self.limits.memory_bytes, inner.size.total());
         if self.limits.may_spill && bytes > limit {
             inner.writes.spill(directory)?;
             inner.checks.spill(directory)?;
@@ -813,7 +502,7 @@ impl Transaction {
         inner.step += 1;
         inner.frames.end_statement(inner.step);
         inner.statement_deferred.clear();
-        inner.statement_bytes = 0;
+        inner.size.statement = 0;
         inner.bulk_bytes = 0;
     }
 
@@ -824,7 +513,7 @@ impl Transaction {
         Mark {
             step: inner.step,
             undo: inner.undo.len(),
-            bytes: inner.bytes,
+            bytes: inner.size.finished,
             locks: inner.locks.len(),
             table_locks: self.tables.mark(),
             guards: inner.guards.mark(),
@@ -875,7 +564,7 @@ impl Transaction {
                 }
             }
         }
-        inner.bytes = mark.bytes;
+        inner.size.finished = mark.bytes;
         inner.newest_mark = mark.undo;
     }
 
@@ -895,20 +584,6 @@ impl Transaction {
             && inner.schema.is_empty()
             && !inner.fresh.has_flushed()
     }
-}
-
-/// If `key` is in a secondary index, returns the key range of all rows of the index's table.
-/// Adjudicators check only row keys, not index entries. A row that enters a scanned range of the
-/// index can therefore be detected only by its row key, which can be anywhere in the table.
-fn rows_behind_index(key: &[u8]) -> Option<(Bytes, Bytes)> {
-    let prefix = key.get(..PREFIX_BYTES)?;
-    let table = TableId(u32::from_be_bytes(prefix.get(..4)?.try_into().ok()?));
-    let rows = protocol::key::prefix(table, PRIMARY_INDEX);
-    if prefix == rows {
-        return None;
-    }
-    let end = protocol::key::prefix_end(&rows)?;
-    Some((Bytes::copy_from_slice(&rows), end.into()))
 }
 
 /// The error (25006) for a statement that a read-only transaction may not run.

@@ -1,0 +1,258 @@
+//! A transaction's reads: its snapshot, overlaid with its own writes.
+
+use bytes::Bytes;
+use executor::environment::ReadRequest;
+use protocol::Timestamp;
+use protocol::pushdown::RangeReads;
+use protocol::storage::{ScanCursor, ScanRequest, StoredRow};
+use types::SqlResult;
+
+use crate::errors;
+use crate::services::overlay::{Empty, Overlay};
+use crate::transaction::prefetch::{self, AbsentKeys, FIRST_ROWS, PREFETCHED_BYTES};
+use crate::transaction::read_view::{ReadView, View};
+use crate::transaction::write_set::{Step, is_system_key};
+use crate::transaction::{Inner, Transaction, checked_reads};
+
+/// Where a read finds its value.
+enum Source {
+    Written(Option<Bytes>),
+    Storage(Timestamp),
+}
+
+impl Inner {
+    /// Returns the first step whose writes are invisible to a read of `key`. Steps are like
+    /// PostgreSQL's command ids. A read of a system row, such as a sequence, sees all steps before
+    /// the current one, including the steps of the running statement.
+    fn visible_below(&self, view: Option<&ReadView>, key: &[u8], latest: bool) -> Step {
+        match view {
+            Some(view) => view.step(),
+            None if latest => Step::MAX,
+            None if is_system_key(key) => self.step,
+            None => self.frames.start(),
+        }
+    }
+}
+
+impl Transaction {
+    /// Returns the timestamp at which to read `key` from storage. The read must see the writes that
+    /// this transaction made before step `below`. Steps are like PostgreSQL's command ids.
+    ///
+    /// The second result is a later timestamp, at which the caller must check that the read gives
+    /// the same result. It is set if this transaction holds an advisory lock whose previous holder
+    /// may have committed after the snapshot.
+    fn read_at(
+        &self,
+        inner: &Inner,
+        key: &[u8],
+        below: Step,
+        snapshot: Timestamp,
+    ) -> (Timestamp, Option<Timestamp>) {
+        match inner.fresh.read_at(key, below, snapshot) {
+            Some(tau) => (tau, None),
+            None => (snapshot, self.lock_horizon.beyond(snapshot)),
+        }
+    }
+
+    pub fn get(&self, key: &[u8]) -> SqlResult<Option<Bytes>> {
+        self.get_in(View::current(self), key)
+    }
+
+    /// Like [`Transaction::get`], but does not see the writes that are newer than `view`.
+    pub fn get_in(&self, view: View<'_>, key: &[u8]) -> SqlResult<Option<Bytes>> {
+        self.read(view, key, false)
+    }
+
+    /// Reads one key. If `latest` is set, the read also sees what was written since the running
+    /// statement began.
+    fn read(&self, view: View<'_>, key: &[u8], latest: bool) -> SqlResult<Option<Bytes>> {
+        let mut inner = self.inner.lock();
+        match self.begin_read(&mut inner, view, key, latest)? {
+            Source::Written(value) => Ok(value),
+            Source::Storage(tau) => {
+                if inner.absent.contains(key, tau) {
+                    return Ok(None);
+                }
+                if let Some(value) = inner.prefetched.value(key, tau) {
+                    return Ok(Some(value));
+                }
+                drop(inner);
+                self.storage.get(key, tau).map_err(errors::from_read)
+            }
+        }
+    }
+
+    /// Records a read, and returns the buffered value or the timestamp at which to read storage.
+    fn begin_read(
+        &self,
+        inner: &mut Inner,
+        view: View<'_>,
+        key: &[u8],
+        latest: bool,
+    ) -> SqlResult<Source> {
+        let below = inner.visible_below(view.cursor, key, latest);
+        let (tau, horizon) = self.read_at(inner, key, below, view.snapshot);
+        let written = inner.writes.get(key, below)?;
+        if let Some(horizon) = horizon {
+            checked_reads::check_key(&*self.storage, key, tau, horizon)?;
+        }
+        if let Some(value) = written {
+            return Ok(Source::Written(value));
+        }
+        if self.serializable {
+            inner.serializable_reads.add_key(key, self.limits.ranges);
+        }
+        inner.reads.add_key(key);
+        self.tables.note_key(key);
+        Ok(Source::Storage(tau))
+    }
+
+    /// Reads several keys. The keys that have no buffered write are fetched from storage together,
+    /// with one request for each read timestamp.
+    pub fn multi_get(&self, view: View<'_>, keys: &[Bytes]) -> SqlResult<Vec<Option<Bytes>>> {
+        let mut inner = self.inner.lock();
+        if inner.writes.is_empty()
+            && inner.fresh.is_empty()
+            && !inner.prefetched.has_values()
+            && !self.serializable
+            && self.lock_horizon.beyond(self.tau_start()).is_none()
+        {
+            keys.iter().for_each(|key| inner.reads.add_key(key));
+            keys.chunk_by(|a, b| a.get(..4) == b.get(..4))
+                .for_each(|same| self.tables.note_key(&same[0]));
+            drop(inner);
+            return self.storage.multi_get(keys, view.snapshot).map_err(errors::from_read);
+        }
+        let (mut values, mut stored) = (vec![None; keys.len()], Vec::new());
+        for (position, key) in keys.iter().enumerate() {
+            match self.begin_read(&mut inner, view, key, false)? {
+                Source::Written(value) => values[position] = value,
+                Source::Storage(tau) => match inner.prefetched.value(key, tau) {
+                    None => stored.push((tau, position)),
+                    known => values[position] = known,
+                },
+            }
+        }
+        drop(inner);
+        stored.sort_unstable();
+        for at_once in stored.chunk_by(|left, right| left.0 == right.0) {
+            let keys: Vec<Bytes> =
+                at_once.iter().map(|(_, position)| keys[*position].clone()).collect();
+            let found = self.storage.multi_get(&keys, at_once[0].0).map_err(errors::from_read)?;
+            at_once.iter().zip(found).for_each(|((_, position), value)| values[*position] = value);
+        }
+        Ok(values)
+    }
+
+    /// Looks up `keys` in storage in one batch, for [`Transaction::get_latest`]. Remembers which are
+    /// absent, replacing the result of the previous call. If storage is remote, it also remembers the
+    /// values of the others. The lookup is not recorded in the read set.
+    pub fn prefetch(&self, keys: &[Bytes]) -> SqlResult<()> {
+        self.prefetch_in(None, keys).map(drop)
+    }
+
+    /// Like [`Transaction::prefetch`], for keys that probably exist, and for reads in `view` if one is
+    /// given. Reads a few keys first, and then as many as their size allows.
+    pub fn prefetch_rows(&self, view: Option<View<'_>>, mut keys: &[Bytes]) -> SqlResult<()> {
+        let (mut count, mut room) = (FIRST_ROWS, PREFETCHED_BYTES.get());
+        while let Some(batch) = keys.split_off(..count.min(keys.len())).filter(|one| one.len() > 1)
+        {
+            let bytes = self.prefetch_in(view, batch)?;
+            room = room.saturating_sub(bytes);
+            count = room / (bytes / batch.len() + 1);
+        }
+        Ok(())
+    }
+
+    /// Returns the size of the values that were read.
+    fn prefetch_in(&self, view: Option<View<'_>>, keys: &[Bytes]) -> SqlResult<usize> {
+        if keys.len() < 2 {
+            return Ok(0);
+        }
+        let (latest, view) = (view.is_none(), view.unwrap_or(View::current(self)));
+        let timestamps: Vec<_> = {
+            let inner = self.inner.lock();
+            let below = |key: &[u8]| inner.visible_below(view.cursor, key, latest);
+            keys.iter().map(|key| self.read_at(&inner, key, below(key), view.snapshot).0).collect()
+        };
+        let (absent, present, bytes) = AbsentKeys::look_up(&*self.storage, keys, &timestamps)?;
+        let mut inner = self.inner.lock();
+        inner.absent = absent;
+        inner.prefetched.add_values(present);
+        Ok(bytes)
+    }
+
+    /// Reads short ranges of one index in one batch, for the scans that follow, and returns their
+    /// stored rows. The ranges are not recorded in the read set.
+    pub fn prefetch_ranges(&self, view: View<'_>, reads: RangeReads) -> SqlResult<Vec<StoredRow>> {
+        let Some((start, _)) = reads.ranges.first() else { return Ok(Vec::new()) };
+        let inner = self.inner.lock();
+        let below = inner.visible_below(view.cursor, start, false);
+        let (tau, _) = self.read_at(&inner, start, below, view.snapshot);
+        drop(inner);
+        let found = self.storage.read_ranges(&reads, tau).map_err(errors::from_read)?;
+        let rows = found.iter().flatten().flatten().cloned().collect();
+        self.inner.lock().prefetched.add_ranges(reads, tau, found);
+        Ok(rows)
+    }
+
+    pub fn get_latest(&self, key: &[u8]) -> SqlResult<Option<Bytes>> {
+        self.read(View::current(self), key, true)
+    }
+
+    /// Reads a range; `latest` includes the running statement's writes.
+    pub fn scan(&self, request: ReadRequest, latest: bool) -> SqlResult<Box<dyn ScanCursor>> {
+        self.scan_in(View::current(self), request, latest)
+    }
+
+    /// Like [`Transaction::scan`], but does not see the writes that are newer than `view`.
+    pub fn scan_in(
+        &self,
+        view: View<'_>,
+        request: ReadRequest,
+        latest: bool,
+    ) -> SqlResult<Box<dyn ScanCursor>> {
+        if request.start >= request.end {
+            return Ok(Box::new(Empty));
+        }
+        let mut inner = self.inner.lock();
+        if self.serializable {
+            inner.serializable_reads.add_scan(&request.start, &request.end, self.limits.ranges);
+        }
+        inner.reads.add_range(&request.start, &request.end);
+        self.tables.note_key(&request.start);
+        let ReadRequest { start, end, direction, filter, limit } = request;
+        let below = inner.visible_below(view.cursor, &start, latest);
+        let (tau, horizon) = self.read_at(&inner, &start, below, view.snapshot);
+        let mut request = ScanRequest { start, end, tau, direction, filter, limit };
+        if horizon.is_none() && !is_system_key(&request.start) && !inner.writes.is_empty() {
+            let storage = &*self.storage;
+            // `is_same` tells whether storage is known to have the same rows at timestamps `other`
+            // and `tau`. A node that reads its rows from another node does not see every change, so
+            // it cannot rely on `changed_at`.
+            let is_same = |other: Timestamp| {
+                other == tau || !storage.is_remote() && storage.changed_at() <= other.min(tau)
+            };
+            let skipped = inner
+                .writes
+                .skip_deleted(&mut request, below, is_same, |probe| storage.scan(probe));
+            skipped.map_err(errors::from_read)?;
+            if request.start >= request.end {
+                return Ok(Box::new(Empty));
+            }
+        }
+        let own = inner.writes.changes((&request.start, &request.end), direction, below);
+        let known = horizon.is_none().then(|| inner.prefetched.rows(&request, own.is_none()));
+        drop(inner);
+        let scan = |request| match known.flatten() {
+            Some(rows) => Ok(prefetch::cursor(rows, request)),
+            None => {
+                checked_reads::scan(&*self.storage, request, horizon).map_err(errors::from_read)
+            }
+        };
+        match own {
+            None => scan(request),
+            Some(own) => Ok(Box::new(Overlay::open(request, own, scan)?)),
+        }
+    }
+}
