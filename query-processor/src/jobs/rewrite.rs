@@ -230,11 +230,11 @@ impl<'a> Rewrite<'a> {
                     let (mut old_rows, mut new_rows, mut bytes, mut taken) =
                         (Vec::new(), Vec::new(), 0, 0);
                     for key in &part {
-                        let read = |wanted, at| match wanted {
-                            true => storage.get(key, at).map_err(errors::from_read),
-                            false => Ok(None),
-                        };
-                        let (old, new) = (read(removes_old, before)?, read(inserts_new, now)?);
+                        let read = |at| storage.get(key, at).map_err(errors::from_read);
+                        let (old, new) = (read(before)?, read(now)?);
+                        let has_changed = old != new;
+                        let old = old.filter(|_| has_changed && removes_old);
+                        let new = new.filter(|_| has_changed && inserts_new);
                         bytes += old.as_ref().map_or(0, Bytes::len);
                         bytes += new.as_ref().map_or(0, Bytes::len);
                         old_rows.extend(old.map(|value| (key.clone(), value)));
@@ -247,8 +247,8 @@ impl<'a> Rewrite<'a> {
                     Ok((Step::Replace { before: old_rows, after: new_rows }, taken))
                 });
                 let (step, taken) = found.await?;
-                // The keys may all be hidden rows of a large transaction. A commit for them would
-                // write the job's row, and so make the switch fail.
+                // A large transaction writes keys without changing them, when it inserts in place or
+                // resolves a block. A commit for them would write the job's row, and so make the switch fail.
                 if !matches!(&step, Step::Replace { before, after } if before.is_empty() && after.is_empty())
                 {
                     self.write(step, 0).await?;

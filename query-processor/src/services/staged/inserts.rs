@@ -1,9 +1,9 @@
 //! Chooses the rows that a large transaction inserts *in place*: straight into their table, before
 //! the commit point. Only their keys are staged, in undo blocks.
 //!
-//! A table's writes are taken in key order, as long as each is a put on a key that is absent at the
-//! snapshot. Rows sort before index entries, so an entry is inserted in place only if the transaction
-//! does nothing but insert into that table. No other writer, not even an index build, knows its row.
+//! Writes are taken in chunks, in key order. A chunk qualifies if each write is a put on a key that is
+//! absent at the snapshot. Index entries, which sort after the rows, qualify only if the transaction
+//! does nothing but insert into their table. No other writer, not even an index build, knows their rows.
 
 use std::iter::Peekable;
 
@@ -52,14 +52,17 @@ pub struct Classifier<'a, I: Iterator> {
     snapshot: Option<Timestamp>,
     claims: Peekable<I>,
     /// The last table with a write that is not inserted in place.
-    ended: Option<TableId>,
-    /// The key ranges whose writes are all inserted in place, at most one for each table.
+    mixed: Option<TableId>,
+    /// The table of the last write, if that write is inserted in place.
+    continued: Option<TableId>,
+    /// The key ranges whose writes are all inserted in place.
     pub ranges: Vec<(Bytes, Bytes)>,
 }
 
 impl<'a, I: Iterator<Item = SqlResult<Claim>>> Classifier<'a, I> {
     pub fn new(storage: &'a dyn ReadStorage, snapshot: Option<Timestamp>, claims: I) -> Self {
-        Classifier { storage, snapshot, claims: claims.peekable(), ended: None, ranges: Vec::new() }
+        let (claims, ranges) = (claims.peekable(), Vec::new());
+        Classifier { storage, snapshot, claims, mixed: None, continued: None, ranges }
     }
 
     /// The next writes and locks of one index, and the kind of block for them.
@@ -83,7 +86,9 @@ impl<'a, I: Iterator<Item = SqlResult<Claim>>> Classifier<'a, I> {
     }
 
     fn classify(&mut self, table: Option<TableId>, chunk: &[Claim]) -> Result<Kind, ReadError> {
-        let Some(snapshot) = self.snapshot.filter(|_| self.ended != table) else {
+        let has_rows =
+            table.is_some_and(|table| chunk[0].key.starts_with(&prefix(table, PRIMARY_INDEX)));
+        let Some(snapshot) = self.snapshot.filter(|_| has_rows || self.mixed != table) else {
             return Ok(Kind::Redo);
         };
         let written = chunk.iter().filter(|claim| claim.write.is_some());
@@ -93,13 +98,14 @@ impl<'a, I: Iterator<Item = SqlResult<Claim>>> Classifier<'a, I> {
         if chunk.iter().any(|claim| claim.write == Some(None))
             || self.has_any(&keys, end.clone(), snapshot)?
         {
-            self.ended = table;
+            (self.mixed, self.continued) = (table, None);
             return Ok(Kind::Redo);
         }
-        match self.ranges.last_mut().filter(|(start, _)| table_of(start) == table) {
+        match self.ranges.last_mut().filter(|_| self.continued == table) {
             Some((_, known)) => *known = end,
             None => self.ranges.push((start, end)),
         }
+        self.continued = table;
         Ok(Kind::Undo)
     }
 

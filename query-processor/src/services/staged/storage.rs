@@ -5,6 +5,7 @@
 //! read.
 
 use std::collections::VecDeque;
+use std::iter::repeat;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -28,8 +29,7 @@ use crate::services::staged::state::{Phase, State, decided_by};
 /// The maximum number of entries in `StagedStorage::cache`. Each entry lists the large transactions
 /// that were prepared or published at one timestamp.
 const CACHED: Threshold = Threshold::new(64, 1..=4);
-/// The maximum number of keys that one poll for changed keys returns while a large transaction is
-/// in the published phase. If more keys have changed, the poll returns `None`.
+/// The most keys that [`watched_keys`] returns if a large transaction has changed them.
 const WATCHED_KEYS_MAX: usize = 4_000_000;
 
 pub struct StagedStorage {
@@ -309,73 +309,43 @@ impl ReadStorage for StagedStorage {
         self.tables.pin_snapshot(tau)
     }
 
+    /// Reports the writes to the tables. [`watched_keys`] adds those of large transactions.
     fn watch(&self, start: Bytes, end: Bytes) -> Option<Arc<dyn ChangeWatch>> {
-        let resolved = self.tables.watch(start.clone(), end.clone())?;
-        let storage = StagedStorage::new(Arc::clone(&self.tables));
-        Some(Arc::new(Watch { resolved, storage, start, end }))
+        self.tables.watch(start, end)
     }
-}
-
-/// A watch for changed keys. It reports the keys of a large transaction as soon as the transaction
-/// is published, without waiting until its writes are moved to their tables.
-struct Watch {
-    resolved: Arc<dyn ChangeWatch>,
-    storage: StagedStorage,
-    start: Bytes,
-    end: Bytes,
-}
-
-impl ChangeWatch for Watch {
-    fn starts_after(&self) -> Timestamp {
-        self.resolved.starts_after()
-    }
-
-    fn take(&self, up_to: Timestamp) -> Option<Vec<Bytes>> {
-        let (keys, Watch { start, end, .. }) = (self.resolved.take(up_to)?, self);
-        let is_published =
-            |state: &State| state.phase == Phase::Published && overlaps(state, start, end);
-        with_overlaid_keys(keys, &self.storage.overlays(up_to, is_published).ok()?, (start, end))
-            .ok()?
-    }
-}
-
-/// Adds the keys of the readers' overlays to `keys`, and sorts them. `None` if they are too many.
-fn with_overlaid_keys(
-    mut keys: Vec<Bytes>,
-    readers: &[BlockReader],
-    (start, end): (&Bytes, &Bytes),
-) -> Result<Option<Vec<Bytes>>, ReadError> {
-    let claims = readers.iter().map(|one| overlay_of(one, start, end, Direction::Ascending));
-    for change in claims.flat_map(changes) {
-        keys.push(Bytes::copy_from_slice(&change?.0));
-        if keys.len() > WATCHED_KEYS_MAX {
-            return Ok(None);
-        }
-    }
-    keys.sort_unstable();
-    keys.dedup();
-    Ok(Some(keys))
 }
 
 /// The keys of `start..end` that may have changed between two snapshots, which must both be pinned.
-/// `None` if they are too many. A `watch` on that range does not report them all, because a row that
-/// was inserted in place becomes visible without another write.
+/// `None` if they are too many. A `watch` on that range does not report them all, because the commit
+/// point of a large transaction changes rows without writing them.
 pub fn watched_keys(
     storage: &Arc<dyn ReadStorage>,
     watch: &dyn ChangeWatch,
     (start, end): (Bytes, Bytes),
     (before, after): (Timestamp, Timestamp),
 ) -> Result<Option<Vec<Bytes>>, ReadError> {
-    let Some(keys) = watch.take(after) else { return Ok(None) };
-    let mut revealed = Vec::new();
-    for state in State::read_all(&**storage, before)? {
-        let is_hidden = |later: State| later.phase.overlay() == Some(Kind::Undo);
-        if state.phase == Phase::Inserting
-            && overlaps(&state, &start, &end)
-            && !State::read(&**storage, state.id, after)?.is_some_and(is_hidden)
-        {
-            revealed.push(BlockReader::new(storage, &state, before));
+    let Some(mut keys) = watch.take(after) else { return Ok(None) };
+    let (earlier, later) =
+        (State::read_all(&**storage, before)?, State::read_all(&**storage, after)?);
+    let has_overlay = |states: &[State], id, kind| {
+        states.iter().any(|state| state.id == id && state.phase.overlay() == Some(kind))
+    };
+    let revealed = earlier.iter().filter(|state| {
+        state.phase == Phase::Inserting && !has_overlay(&later, state.id, Kind::Undo)
+    });
+    let published = later.iter().filter(|state| {
+        state.phase == Phase::Published && !has_overlay(&earlier, state.id, Kind::Redo)
+    });
+    for (state, tau) in revealed.zip(repeat(before)).chain(published.zip(repeat(after))) {
+        let reader = BlockReader::new(storage, state, tau);
+        for change in changes(overlay_of(&reader, &start, &end, Direction::Ascending)) {
+            keys.push(Bytes::copy_from_slice(&change?.0));
+            if keys.len() > WATCHED_KEYS_MAX {
+                return Ok(None);
+            }
         }
     }
-    with_overlaid_keys(keys, &revealed, (&start, &end))
+    keys.sort_unstable();
+    keys.dedup();
+    Ok(Some(keys))
 }

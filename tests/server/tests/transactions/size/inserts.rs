@@ -52,11 +52,16 @@ async fn new_rows_pass_through_the_journal_once_unless_the_cluster_has_a_standby
     assert!(logged() - before < 1.5 * 4e6, "{}", logged() - before);
     assert_eq!(in_place(&server), 12_000.0);
 
-    run(&client, &format!("update t set pad = 'y' where id = 1; {}", insert(4_001, 6_000))).await;
-    assert_eq!(in_place(&server), 12_000.0, "an earlier key of the table is updated");
+    // The rows next to an updated one are staged, and so are all index entries.
+    run(&client, &insert(5_000, 5_000)).await;
+    let update = "update t set pad = 'y' where id in (1, 5000)";
+    run(&client, &format!("{}; {}; {update}", insert(4_001, 4_999), insert(5_001, 6_000))).await;
+    let mixed = in_place(&server);
+    assert!((12_900.0..13_500.0).contains(&mixed), "{mixed}");
+    assert_eq!(rows(&client, "select id from t where pad = 'y' order by 1").await, ["1", "5000"]);
     let standby = global::standby(&server, Options::default());
     run(&client, &insert(6_001, 8_000)).await;
-    assert_eq!(in_place(&server), 12_000.0);
+    assert_eq!(in_place(&server), mixed);
     assert_count(&client, 8_000).await;
     assert_eq!(global::converge(&server, &standby, "select count(*) from t").await, ["8000"]);
 }
