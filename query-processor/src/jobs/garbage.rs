@@ -133,7 +133,7 @@ impl GarbageCollector {
     }
 
     /// Deletes the range if it is still garbage. Returns `false` if the caller should retry later.
-    async fn reclaim(&self, services: &Services, prefix: &[u8]) -> bool {
+    async fn reclaim(&self, services: &Arc<Services>, prefix: &[u8]) -> bool {
         if services.node.is_standby() && !is_temporary(prefix) {
             return true;
         }
@@ -142,6 +142,10 @@ impl GarbageCollector {
         let Ok(tau) = services.fresh_snapshot(Timestamp::ZERO).await else { return false };
         if !self.still_garbage(services, prefix) {
             return true;
+        }
+        // The patches of a large transaction need the old rows.
+        if !matches!(staged::finish_decided(services, prefix, tau).await, Ok(0)) {
+            return false;
         }
         let is_removed = remove(services, prefix, tau).await;
         metrics::counter!("quorate_reclaimed_ranges_total").increment(u64::from(is_removed));

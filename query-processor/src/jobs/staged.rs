@@ -5,6 +5,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use protocol::key::table_of;
 use protocol::{Timestamp, TransactionId};
 use types::SqlResult;
 
@@ -69,10 +70,31 @@ async fn round(services: &Arc<Services>, orphans: &HashSet<TransactionId>) -> Sq
     let leases = now..lease_end(services).saturating_add(IMPLAUSIBLE_MICROSECONDS);
     for State { id, lease_until, .. } in read(services.fresh_snapshot(Timestamp::ZERO).await?)? {
         if orphans.contains(&id) || !leases.contains(&lease_until) {
-            let services = Arc::clone(services);
-            let finished = runtime::spawn_blocking(move || finish(&services, id, || Ok(())));
-            finished.await.unwrap_or(Ok(()))?;
+            finish_on_blocking_thread(services, id).await?;
         }
     }
     Ok(false)
+}
+
+/// Finishes the large transactions that have unresolved writes at `tau` in the table of the key
+/// `prefix`. Returns their number.
+pub async fn finish_decided(
+    services: &Arc<Services>,
+    prefix: &[u8],
+    tau: Timestamp,
+) -> SqlResult<usize> {
+    let mut states = State::read_all(&*services.storage, tau).map_err(errors::from_read)?;
+    let table = table_of(prefix);
+    states.retain(|state| {
+        state.phase.needs_resolving() && table.is_some_and(|table| state.has_table(table))
+    });
+    for state in &states {
+        finish_on_blocking_thread(services, state.id).await?;
+    }
+    Ok(states.len())
+}
+
+async fn finish_on_blocking_thread(services: &Arc<Services>, id: TransactionId) -> SqlResult<()> {
+    let services = Arc::clone(services);
+    runtime::spawn_blocking(move || finish(&services, id, || Ok(()))).await.unwrap_or(Ok(()))
 }

@@ -37,7 +37,7 @@ pub async fn stage_commit(
     uses.schema = transaction.schema_uses();
     order_against_ddl(session, transaction, &mut uses).await?;
     let (services, transaction) = (Arc::clone(&session.services), Arc::clone(transaction));
-    run_blocking(session, move || transaction.stage(&services)).await
+    run_blocking(session, move || StagedCommit::stage(&transaction, &services)).await
 }
 
 /// Checks that the garbage collector has not deleted the rows that the transaction committed ahead.

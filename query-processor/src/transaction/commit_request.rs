@@ -1,12 +1,46 @@
-//! Builds a transaction's commit request.
+//! Hands a transaction's writes over for its commit: as one request, or for staging.
+
+use std::path::Path;
 
 use protocol::TransactionId;
+use protocol::threshold::Threshold;
 use protocol::transaction::{Check, CommitRequest, ConflictClass, SchemaUse};
+use types::SqlResult;
 
+use crate::services::Services;
 use crate::services::commit::submit::request_at;
 use crate::transaction::Transaction;
+use crate::transaction::write_set::Spilled;
+
+/// In a cluster, a transaction above this size is staged as a large transaction even if it fits in
+/// memory. An ordinary multi-shard commit must finish before the shards' votes expire, which takes
+/// a quarter of a second. A link of 100 Mbit/s carries only 3 MB in that time.
+const DIRECT_CLUSTER_BYTES: Threshold = Threshold::new(2 << 20, 128..=4_096);
 
 impl Transaction {
+    /// Whether the transaction is large, so that its writes must be staged with
+    /// `StagedCommit::stage` before it commits.
+    pub fn is_large(&self, services: &Services) -> bool {
+        let inner = self.inner.lock();
+        let bytes = inner.writes.user_size().bytes + inner.checks.user_size().bytes;
+        inner.writes.has_spilled()
+            || inner.checks.has_spilled()
+            || inner.failure.is_some()
+            || self.limits.may_spill
+                && bytes > DIRECT_CLUSTER_BYTES.get()
+                && services.node.others_commit()
+    }
+
+    /// Takes the writes and the locks on user tables, as sorted files in `directory`.
+    pub(super) fn take_for_staging(&self, directory: &Path) -> SqlResult<(Spilled, Spilled)> {
+        let inner = &mut *self.inner.lock();
+        inner.failure.take().map_or(Ok(()), Err)?;
+        inner.has_staged = !inner.writes.is_empty();
+        inner.writes.spill(directory)?;
+        inner.checks.spill(directory)?;
+        Ok((inner.writes.take_spilled(), inner.checks.take_spilled()))
+    }
+
     /// The relations that the transaction has written or defined.
     pub fn schema_uses(&self) -> Vec<SchemaUse> {
         self.inner.lock().schema.clone()

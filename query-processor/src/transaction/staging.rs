@@ -9,7 +9,6 @@ use std::time::Instant;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use protocol::key::{is_temporary, table_of};
-use protocol::threshold::Threshold;
 use protocol::transaction::{CommitRequest, Refusal, SchemaUse, Write};
 use protocol::{ClusterVersion, Timestamp, TransactionId};
 use types::{SqlError, SqlResult};
@@ -27,11 +26,6 @@ use crate::services::staged::steps::{Pace, abort, commit_step, finish, lease_end
 use crate::services::staged::temporary::Claims;
 use crate::services::{Services, interruptible};
 use crate::transaction::Transaction;
-
-/// In a cluster, a transaction above this size is staged as a large transaction even if it fits in
-/// memory. An ordinary multi-shard commit must finish before the shards' votes expire, which takes
-/// a quarter of a second. A link of 100 Mbit/s carries only 3 MB in that time.
-const DIRECT_CLUSTER_BYTES: Threshold = Threshold::new(2 << 20, 128..=4_096);
 
 /// Why staging ended early.
 enum Failure {
@@ -84,34 +78,17 @@ impl Drop for StagedCommit {
     }
 }
 
-impl Transaction {
-    /// Whether the transaction is large, so that its writes must be staged with
-    /// [`Transaction::stage`] before it commits.
-    pub fn is_large(&self, services: &Services) -> bool {
-        let inner = self.inner.lock();
-        let bytes = inner.writes.user_size().bytes + inner.checks.user_size().bytes;
-        inner.writes.has_spilled()
-            || inner.checks.has_spilled()
-            || inner.failure.is_some()
-            || self.limits.may_spill
-                && bytes > DIRECT_CLUSTER_BYTES.get()
-                && services.node.others_commit()
-    }
-
-    /// Stages a large transaction. Takes the writes and row locks on user tables out of this
-    /// `Transaction`, and stores them in a system table, so that one final commit can publish them.
+impl StagedCommit {
+    /// Stages a large transaction. Takes the writes and row locks on user tables out of
+    /// `transaction`, and stores them in a system table, so that one final commit can publish them.
     /// Blocks the calling thread.
-    pub fn stage(&self, services: &Arc<Services>) -> SqlResult<Result<StagedCommit, Refusal>> {
-        let (writes, locks) = {
-            let inner = &mut *self.inner.lock();
-            inner.failure.take().map_or(Ok(()), Err)?;
-            inner.has_staged = !inner.writes.is_empty();
-            inner.writes.spill(&services.config.spill_directory)?;
-            inner.checks.spill(&services.config.spill_directory)?;
-            (inner.writes.take_spilled(), inner.checks.take_spilled().claims())
-        };
+    pub fn stage(
+        transaction: &Transaction,
+        services: &Arc<Services>,
+    ) -> SqlResult<Result<StagedCommit, Refusal>> {
+        let (writes, locks) = transaction.take_for_staging(&services.config.spill_directory)?;
         let claims: Box<dyn Iterator<Item = _> + Send> =
-            Box::new(with_locks(writes.claims(), locks));
+            Box::new(with_locks(writes.claims(), locks.claims()));
         let (mut claims, mut staged) = (claims.peekable(), StagedCommit::new(services));
         let is_shared =
             |claim: &SqlResult<Claim>| !claim.as_ref().is_ok_and(|claim| is_temporary(&claim.key));
@@ -119,16 +96,16 @@ impl Transaction {
         if staged.is_shared {
             metrics::counter!("quorate_txn_staged_total").increment(1);
         }
-        let snapshot = inserts::is_allowed(services)?.then(|| self.tau_start());
+        let snapshot = inserts::is_allowed(services)?.then(|| transaction.tau_start());
         let shared = std::iter::from_fn(|| claims.next_if(is_shared));
         let classifier = Classifier::new(&*services.storage, snapshot, shared);
-        let new_rows = staged.write_blocks(classifier, self.tau_start())?;
+        let new_rows = staged.write_blocks(classifier, transaction.tau_start())?;
         *staged.temporary.get_mut() = Some(claims);
         if !staged.is_shared {
             return Ok(Ok(staged));
         }
         let prepared_at = staged.prepare()?;
-        match staged.validate(self, prepared_at) {
+        match staged.validate(transaction, prepared_at) {
             Ok(()) => {
                 staged.insert(new_rows.into_iter().flat_map(|range| writes.claims_in(range)))?;
                 Ok(Ok(staged))
@@ -140,34 +117,7 @@ impl Transaction {
             Err(Failure::Error(error)) => Err(error),
         }
     }
-}
 
-/// Merges a transaction's writes and locks into one stream in key order. A key that is both written
-/// and locked gets the stronger of the two conflict classes.
-fn with_locks(
-    writes: impl Iterator<Item = SqlResult<Claim>>,
-    locks: impl Iterator<Item = SqlResult<Claim>>,
-) -> impl Iterator<Item = SqlResult<Claim>> {
-    let locks = locks.map(|lock| Ok(Claim { write: None, ..lock? }));
-    let (mut writes, mut locks) = (writes.peekable(), locks.peekable());
-    std::iter::from_fn(move || {
-        let order = match (writes.peek(), locks.peek()) {
-            (Some(Ok(write)), Some(Ok(lock))) => write.key.cmp(&lock.key),
-            (Some(Err(_)), _) | (_, None) => Ordering::Less,
-            (None, _) | (_, Some(Err(_))) => Ordering::Greater,
-        };
-        match order {
-            Ordering::Less => writes.next(),
-            Ordering::Greater => locks.next(),
-            Ordering::Equal => {
-                let (write, lock) = (writes.next()?.ok()?, locks.next()?.ok()?);
-                Some(Ok(Claim { class: write.class.into_iter().chain(lock.class).min(), ..write }))
-            }
-        }
-    })
-}
-
-impl StagedCommit {
     fn new(services: &Arc<Services>) -> StagedCommit {
         let state = State {
             id: TransactionId(Uuid::new_v4()),
@@ -377,4 +327,29 @@ impl StagedCommit {
         interruptible::block_on(&self.services, self.services.wait_for_storage(tau))?;
         finish(&self.services, self.state.id, interruptible::check_thread)
     }
+}
+
+/// Merges a transaction's writes and locks into one stream in key order. A key that is both written
+/// and locked gets the stronger of the two conflict classes.
+fn with_locks(
+    writes: impl Iterator<Item = SqlResult<Claim>>,
+    locks: impl Iterator<Item = SqlResult<Claim>>,
+) -> impl Iterator<Item = SqlResult<Claim>> {
+    let locks = locks.map(|lock| Ok(Claim { write: None, ..lock? }));
+    let (mut writes, mut locks) = (writes.peekable(), locks.peekable());
+    std::iter::from_fn(move || {
+        let order = match (writes.peek(), locks.peek()) {
+            (Some(Ok(write)), Some(Ok(lock))) => write.key.cmp(&lock.key),
+            (Some(Err(_)), _) | (_, None) => Ordering::Less,
+            (None, _) | (_, Some(Err(_))) => Ordering::Greater,
+        };
+        match order {
+            Ordering::Less => writes.next(),
+            Ordering::Greater => locks.next(),
+            Ordering::Equal => {
+                let (write, lock) = (writes.next()?.ok()?, locks.next()?.ok()?);
+                Some(Ok(Claim { class: write.class.into_iter().chain(lock.class).min(), ..write }))
+            }
+        }
+    })
 }

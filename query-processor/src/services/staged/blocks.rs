@@ -145,7 +145,7 @@ impl Overlaid {
     ) -> Result<Option<Bytes>, ReadError> {
         match self {
             Overlaid::Value(value) => Ok(value.as_deref().map(Bytes::copy_from_slice)),
-            Overlaid::Patch(patch) => patches::apply(&patch, stored()?.as_deref()),
+            Overlaid::Patch(patch) => patches::apply(&patch, stored()?.as_deref()).map(Some),
         }
     }
 }
@@ -262,7 +262,8 @@ impl BlockReader {
         for ((value, patch), row) in
             patched.into_iter().zip(self.storage.multi_get(&keys, self.tau)?)
         {
-            *value = if self.is_overlaid { row } else { patches::apply(&patch, row.as_deref())? };
+            *value =
+                if self.is_overlaid { row } else { Some(patches::apply(&patch, row.as_deref())?) };
         }
         Ok(())
     }

@@ -2,7 +2,8 @@
 //! then passes through the journal and storage only once, when its block is resolved.
 //!
 //! The old row stays in its table until then. Validation shows that it has not changed since the
-//! snapshot, and rules 3 and 4 of the [protocol](super) keep other writers from it afterwards.
+//! snapshot, and rules 3 and 4 of the [protocol](super) keep other writers from it afterwards. The
+//! garbage collector resolves the blocks before it deletes the rows of a dropped table.
 //!
 //! ```text
 //!  whole row   0 │ row
@@ -24,6 +25,8 @@ use crate::services::staged::inserts::LOOKUP_KEYS;
 const WHOLE_ROW: u8 = 0;
 /// A shorter row is staged whole, and its old version is not read.
 const ROW_BYTES_MIN: usize = 24;
+/// The old rows of one look-up should have at most this size, judging by the largest one so far.
+const LOOKUP_BYTES: usize = 4 << 20;
 /// Fewer equal bytes are repeated in the literal.
 const COPY_BYTES_MIN: usize = 4;
 
@@ -43,11 +46,17 @@ pub fn encode_all(
     claims: &mut [Claim],
 ) -> Result<bool, ReadError> {
     let (mut encoded, mut ranges) = (Vec::new(), Vec::with_capacity(claims.len()));
-    for claims in claims.chunks(LOOKUP_KEYS) {
+    let (mut rest, mut count, mut largest) = (&*claims, 1, 1);
+    while let Some(claims) = rest.split_off(..count.min(rest.len())).filter(|some| !some.is_empty())
+    {
         let wanted = claims.iter().filter(|claim| patchable_row(claim).is_some());
         let keys: Vec<Bytes> = wanted.map(|claim| claim.key.clone()).collect();
-        let old_rows =
-            if keys.is_empty() { Vec::new() } else { storage.multi_get(&keys, snapshot)? };
+        let mut old_rows = Vec::new();
+        if !keys.is_empty() {
+            old_rows = storage.multi_get(&keys, snapshot)?;
+            largest = old_rows.iter().flatten().map(Bytes::len).fold(largest, usize::max);
+            count = (LOOKUP_BYTES / largest).clamp(1, LOOKUP_KEYS.min(4 * count));
+        }
         let mut old_rows = old_rows.into_iter();
         ranges.extend(claims.iter().map(|claim| {
             let (new, start) = (patchable_row(claim)?, encoded.len());
@@ -138,10 +147,10 @@ pub fn row_bytes(value: &[u8]) -> usize {
     is_patch.then(|| take_number(&mut rest)).flatten().unwrap_or(value.len())
 }
 
-/// Applies a patch. The old row is missing only if its table was dropped, and so is the new one then.
-pub fn apply(mut patch: &[u8], old: Option<&[u8]>) -> Result<Option<Bytes>, ReadError> {
-    let Some(old) = old else { return Ok(None) };
+/// Applies a patch to the `old` row.
+pub fn apply(mut patch: &[u8], old: Option<&[u8]>) -> Result<Bytes, ReadError> {
     let mut build = || {
+        let old = old?;
         let (old_length, length) = (take_number(&mut patch)?, take_number(&mut patch)?);
         let mut new = Vec::with_capacity(length.min(2 * old.len() + patch.len()));
         while !patch.is_empty() {
@@ -156,7 +165,7 @@ pub fn apply(mut patch: &[u8], old: Option<&[u8]>) -> Result<Option<Bytes>, Read
         (old_length == old.len() && length == new.len()).then_some(new)
     };
     let invalid = || ReadError::Corrupt("a staged patch does not fit its row".to_owned());
-    build().map(|new| Some(new.into())).ok_or_else(invalid)
+    build().map(Bytes::from).ok_or_else(invalid)
 }
 
 #[cfg(test)]
@@ -204,7 +213,8 @@ mod tests {
             useful += 1;
             assert_eq!(row_bytes(&patch), new.len(), "seed {seed}");
             assert_eq!(whole_row(&patch.clone().into()), None, "seed {seed}");
-            assert_eq!(apply(&patch, Some(&old)).ok(), Some(Some(new.into())), "seed {seed}");
+            assert_eq!(apply(&patch, Some(&old)).ok(), Some(new.into()), "seed {seed}");
+            assert!(apply(&patch, None).is_err(), "seed {seed}");
             assert!(apply(&patch, Some(&old[1..])).is_err(), "seed {seed}");
             assert!(apply(&patch[..patch.len() - 1], Some(&old)).is_err(), "seed {seed}");
         }

@@ -11,7 +11,7 @@ use tests::{Options, Server, copies, forming, global};
 use tokio::task::JoinHandle;
 use tokio_postgres::Client;
 
-use super::{LIMIT, isolated, run, spilling, value};
+use super::{LIMIT, isolated, run, spilling, value, wait_for_metric};
 
 const PATCHES: &str = "quorate_txn_staged_patches_total";
 const ROWS: u32 = 2_000;
@@ -142,7 +142,7 @@ async fn unresolved_patches_are_read_restored_and_overwritten() {
 async fn table_with_unresolved_patches_is_rewritten_and_decoded() {
     const REWRITE: &str = "alter table t alter n type bigint";
     let wanted = expected(&[CHANGE]).await;
-    let node = Server::start(Options::default());
+    let node = Server::start(Options::default().with(&["--version-retention", "5s"]));
     let (mut gateway, client) = (gateway(&node), connect(&node).await);
     run(&client, &load()).await;
     run(&client, "select pg_create_logical_replication_slot('s', 'test_decoding')").await;
@@ -155,9 +155,11 @@ async fn table_with_unresolved_patches_is_rewritten_and_decoded() {
     assert_eq!(rows(&client, decoded).await, rows(&client, "select count(*) from t").await);
     run(&client, REWRITE).await;
     assert_eq!(contents(&client).await, wanted[0]);
-    gateway.restart();
-    let is_finished = || metric(&gateway, "quorate_large_commits").filter(|open| *open == 0.0);
-    assert!(poll(LIMIT, is_finished).is_some(), "{}", gateway.log());
+    // The garbage collector resolves the patches before it deletes the old copy of the table.
+    run(&client, "select pg_drop_replication_slot('s')").await;
+    wait_for_metric(&node, "quorate_reclaimed_ranges_total", 2.0).await;
+    let is_finished = || metric(&node, "quorate_large_commits").filter(|open| *open == 0.0);
+    assert!(poll(LIMIT, is_finished).is_some(), "{}", node.log());
     assert_eq!(contents(&client).await, wanted[0]);
     assert_intact(&node);
 }
