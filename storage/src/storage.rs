@@ -47,8 +47,8 @@ use crate::sorted_reads::{self, SCAN_KEYS_MIN};
 use crate::storage_metrics::StorageMetrics;
 use crate::watches::Watches;
 
-/// If the transactions that the crossbar delivers at once exceed this many bytes, they are applied
-/// in several batches.
+/// If the transactions that the crossbar delivers at once exceed this many bytes, together with the
+/// versions that they supersede, they are applied in several batches.
 const BATCH_BYTES: Threshold = Threshold::new(8 << 20, 256..=8_192);
 const BATCH_TRANSACTIONS: Threshold = Threshold::new(8_192, 1..=8);
 
@@ -525,7 +525,8 @@ impl Storage {
             // A full batch ends only where the commit timestamp changes. Two journals may commit at
             // the same timestamp. Such commits must be in the same batch, because the batch
             // advances the watermark to the timestamp of its last commit.
-            let is_full = builder.size_bytes() >= BATCH_BYTES.get()
+            let is_full = builder.size_bytes() + builder.superseded_bytes() as usize
+                >= BATCH_BYTES.get()
                 || builder.transactions() >= BATCH_TRANSACTIONS.get()
                 || was_bulk
                 || is_bulk && builder.transactions() > 0

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use executor::environment::ReplacedRows;
 use protocol::TransactionId;
 use protocol::threshold::Threshold;
 use protocol::transaction::{Check, CommitRequest, ConflictClass, SchemaUse};
@@ -17,13 +18,29 @@ use crate::transaction::write_set::Spilled;
 /// a quarter of a second. A link of 100 Mbit/s carries only 3 MB in that time.
 const DIRECT_CLUSTER_BYTES: Threshold = Threshold::new(2 << 20, 128..=4_096);
 
+/// If a transaction has replaced a row of this size, its commits are also limited by the size of the
+/// rows that they replace. For smaller rows, the limit on keys is enough.
+const LARGE_ROW_BYTES: Threshold = Threshold::new(1 << 10, 16..=256);
+
 impl Transaction {
+    pub fn note_replaced(&self, rows: ReplacedRows) {
+        let size = &mut self.inner.lock().size;
+        size.replaced = size.replaced.and(rows);
+    }
+
+    pub(super) fn has_replaced_large_rows(&self) -> bool {
+        self.inner.lock().size.replaced.largest_bytes >= LARGE_ROW_BYTES.get()
+    }
+
     /// Whether the transaction is large, so that its writes must be staged with
     /// `StagedCommit::stage` before it commits.
     pub fn is_large(&self, services: &Services) -> bool {
         let inner = self.inner.lock();
         let bytes = inner.writes.user_size().bytes + inner.checks.user_size().bytes;
+        let is_too_much_for_storage =
+            inner.size.replaced.total_bytes / 2 > self.limits.memory_bytes;
         inner.writes.has_spilled()
+            || self.limits.may_spill && is_too_much_for_storage
             || inner.checks.has_spilled()
             || inner.failure.is_some()
             || self.limits.may_spill

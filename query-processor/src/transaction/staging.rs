@@ -99,8 +99,9 @@ impl StagedCommit {
         let snapshot = inserts::is_allowed(services)?.then(|| transaction.tau_start());
         let shared = std::iter::from_fn(|| claims.next_if(is_shared));
         let classifier = Classifier::new(&*services.storage, snapshot, shared);
-        let new_rows = staged.write_blocks(classifier, transaction.tau_start())?;
-        *staged.temporary.get_mut() = Some(claims);
+        let new_rows = staged.write_blocks(classifier, transaction)?;
+        let replaces_large_rows = transaction.has_replaced_large_rows();
+        *staged.temporary.get_mut() = Some(Claims { claims, replaces_large_rows });
         if !staged.is_shared {
             return Ok(Ok(staged));
         }
@@ -175,17 +176,19 @@ impl StagedCommit {
     fn write_blocks(
         &mut self,
         mut classifier: Classifier<'_, impl Iterator<Item = SqlResult<Claim>>>,
-        snapshot: Timestamp,
+        transaction: &Transaction,
     ) -> SqlResult<Vec<(Bytes, Bytes)>> {
         let (mut builder, mut blocks, mut bytes) = (BlockBuilder::default(), Vec::new(), 0);
         let (mut tables, mut done) = (Vec::new(), 0);
         while let Some((kind, mut claims)) = classifier.next_chunk()? {
             self.keep_alive()?;
-            let form = self.encode(kind, snapshot, &mut claims)?;
+            let (form, replaced) = self.encode(transaction, kind, &mut claims)?;
             tables.extend(table_of(&claims[0].key).filter(|table| tables.last() != Some(table)));
-            for claim in claims {
+            for (claim, replaced) in claims.into_iter().zip(replaced) {
                 done += 1;
-                let Some(block) = builder.push(self.state.id, form, claim) else { continue };
+                let Some(block) = builder.push(self.state.id, form, claim, replaced) else {
+                    continue;
+                };
                 bytes += block.value.as_ref().map_or(0, Bytes::len);
                 blocks.push(block);
                 if bytes >= self.pace.size(&self.services, done).0 {
@@ -202,18 +205,28 @@ impl StagedCommit {
         Ok(classifier.ranges)
     }
 
-    /// Chooses the form in which `claims` are staged, and turns updated rows into patches.
-    fn encode(&self, kind: Kind, snapshot: Timestamp, claims: &mut [Claim]) -> SqlResult<Form> {
-        let services = &self.services;
-        let has_patches = kind == Kind::Redo
-            && services.allows(ClusterVersion::V3)
-            && patches::encode_all(&*services.storage, snapshot, claims)
-                .map_err(errors::from_read)?;
-        Ok(match kind {
-            Kind::Undo => Form::Keys,
-            Kind::Redo if has_patches => Form::Patches,
-            Kind::Redo => Form::Rows,
-        })
+    /// Chooses the form in which `claims` are staged, and turns updated rows into patches. Also returns
+    /// the size of the row that resolving each claim replaces, or zero.
+    fn encode(
+        &self,
+        transaction: &Transaction,
+        kind: Kind,
+        claims: &mut [Claim],
+    ) -> SqlResult<(Form, Vec<usize>)> {
+        match kind {
+            Kind::Undo => {
+                let sizes = claims.iter().map(|claim| claim.row().map_or(0, Bytes::len));
+                Ok((Form::Keys, sizes.collect()))
+            }
+            Kind::Redo if self.services.allows(ClusterVersion::V3) => {
+                let (snapshot, reads_all) =
+                    (transaction.tau_start(), transaction.has_replaced_large_rows());
+                let old = patches::encode_all(&*self.services.storage, snapshot, claims, reads_all)
+                    .map_err(errors::from_read)?;
+                Ok((if old.has_patches { Form::Patches } else { Form::Rows }, old.sizes))
+            }
+            Kind::Redo => Ok((Form::Rows, vec![0; claims.len()])),
+        }
     }
 
     /// Writes new rows to their tables, where the undo blocks hide them until they are published.

@@ -1,5 +1,6 @@
 //! Counts the size of a transaction's writes, and enforces its limits.
 
+use executor::environment::ReplacedRows;
 use types::SqlResult;
 
 use crate::errors;
@@ -18,6 +19,8 @@ pub(super) struct WrittenSize {
     pub finished: usize,
     pub statement: usize,
     largest_write: usize,
+    /// A rollback does not lower this.
+    pub replaced: ReplacedRows,
 }
 
 impl WrittenSize {

@@ -35,6 +35,23 @@ pub struct ReadRequest {
     pub limit: Option<u64>,
 }
 
+/// The estimated size of rows that were updated or deleted.
+#[derive(Clone, Copy, Default)]
+pub struct ReplacedRows {
+    pub total_bytes: usize,
+    pub largest_bytes: usize,
+}
+
+impl ReplacedRows {
+    #[must_use]
+    pub fn and(self, other: ReplacedRows) -> ReplacedRows {
+        ReplacedRows {
+            total_bytes: self.total_bytes.saturating_add(other.total_bytes),
+            largest_bytes: self.largest_bytes.max(other.largest_bytes),
+        }
+    }
+}
+
 /// A transaction as its statements see it.
 ///
 /// Reads see the snapshot plus what *earlier statements* of the transaction wrote; only the
@@ -191,6 +208,10 @@ pub trait Environment: EvalContext {
 
     /// Reports the numbers of inserted, updated and deleted rows, in that order.
     fn note_written(&self, _relation: &Relation, _rows: [u64; 3]) {}
+
+    /// Reports the old rows that updates and deletions have replaced. Storage copies them when it
+    /// applies the commit.
+    fn note_replaced(&self, _rows: ReplacedRows) {}
 
     /// The directory for spill files. The files are removed when the statement ends.
     fn spill_directory(&self) -> &Path;

@@ -466,9 +466,11 @@ fn catalog_change_timestamp_survives_restart() {
 }
 
 /// An engine whose writes return an injected error.
+#[derive(Default)]
 struct Failing {
     memory: MemoryEngine,
     failure: Mutex<Option<EngineError>>,
+    largest_batch: AtomicU64,
 }
 
 impl KvEngine for Failing {
@@ -479,6 +481,7 @@ impl KvEngine for Failing {
         self.memory.view()
     }
     fn write(&self, batch: &WriteBatch) -> Result<(), EngineError> {
+        self.largest_batch.fetch_max(batch.size_bytes() as u64, Ordering::Relaxed);
         match self.failure.lock().clone() {
             Some(error) => Err(error),
             None => self.memory.write(batch),
@@ -499,8 +502,22 @@ impl KvEngine for Failing {
 }
 
 #[test]
+fn deletions_of_large_rows_are_applied_in_several_batches() {
+    let (engine, row) = (Arc::new(Failing::default()), vec![7; 1 << 20]);
+    let storage = open(engine.clone());
+    (1..=40u8).for_each(|key| put(&storage, key.into(), vec![write(&[key], Some(&row))]));
+    let deletion = |key: u8| transaction(100 + u64::from(key), vec![write(&[key], None)]);
+    storage.apply(&delivery((1..=40).map(deletion).collect(), 200, 200)).expect("applies");
+    assert!(engine.largest_batch.load(Ordering::Relaxed) < 10 << 20);
+    assert_eq!(
+        (value(&storage, &[40], 100), value(&storage, &[40], 200)),
+        (Some(row.into()), None)
+    );
+}
+
+#[test]
 fn full_disk_is_retryable_and_engine_failure_is_fatal() {
-    let engine = Arc::new(Failing { memory: MemoryEngine::new(), failure: Mutex::new(None) });
+    let engine = Arc::new(Failing::default());
     let storage = open(engine.clone());
     put(&storage, 10, vec![write(b"k", Some(b"1"))]);
     let next = delivery(vec![transaction(20, vec![write(b"k", Some(b"2"))])], 20, 20);

@@ -151,6 +151,10 @@ impl Environment for StatementEnvironment {
         counters.add(Counter::RowsDeleted, deleted);
     }
 
+    fn note_replaced(&self, rows: executor::environment::ReplacedRows) {
+        self.transaction.note_replaced(rows);
+    }
+
     fn touch(&self, relation: &Relation) -> SqlResult<()> {
         self.transaction.note_target(relation.oid);
         // A temporary table needs no lock or schema check, because no other transaction can alter

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use protocol::key::prefix_end;
 use protocol::storage::{Direction, ReadError, ReadStorage, ScanRequest};
 use protocol::threshold::Threshold;
@@ -18,12 +18,14 @@ use crate::services::staged::state::{State, block_key, last_key_of};
 /// decode a whole block. This size therefore determines the cost of such a read.
 pub const BLOCK_BYTES: Threshold = Threshold::new(16 << 10, 16..=512);
 
-/// A block also ends once the rows that its patches stand for have this many times `BLOCK_BYTES`.
-const PATCHED_BLOCKS: usize = 16;
+/// A block also ends once the rows that it replaces have this many times `BLOCK_BYTES`.
+const REPLACED_BLOCKS: usize = 16;
 
 /// The first bytes of an undo block and of a block with patches. No encoded [`Claim`] begins with them.
 const UNDO_MARKER: u8 = u8::MAX;
 const PATCH_MARKER: u8 = u8::MAX - 1;
+/// From cluster version 3 on, a block may begin with this byte and [`Block::replaced_bytes`] (8).
+const REPLACED_MARKER: u8 = u8::MAX - 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -50,22 +52,26 @@ pub enum Form {
 pub struct BlockBuilder {
     form: Form,
     bytes: Vec<u8>,
-    patched_bytes: usize,
+    replaced_bytes: usize,
     last_key: Bytes,
 }
 
 impl BlockBuilder {
-    /// Adds `claim`. Returns the previous block if the claim begins a new one.
-    pub fn push(&mut self, id: TransactionId, form: Form, mut claim: Claim) -> Option<Write> {
-        let size = self.bytes.len().max(self.patched_bytes / PATCHED_BLOCKS);
+    /// Adds `claim`, whose resolution replaces a row of `replaced_bytes`. That must be zero before cluster
+    /// version 3. Returns the previous block if the claim begins a new one.
+    pub fn push(
+        &mut self,
+        id: TransactionId,
+        form: Form,
+        mut claim: Claim,
+        replaced_bytes: usize,
+    ) -> Option<Write> {
+        let size = self.bytes.len().max(self.replaced_bytes / REPLACED_BLOCKS);
         let is_complete = form != self.form || size >= BLOCK_BYTES.get();
         let previous = if is_complete { self.finish(id) } else { None };
         let marker = match form {
             Form::Rows => None,
-            Form::Patches => {
-                self.patched_bytes += claim.row().map_or(0, |value| patches::row_bytes(value));
-                Some(PATCH_MARKER)
-            }
+            Form::Patches => Some(PATCH_MARKER),
             Form::Keys => {
                 claim.write = claim.write.map(|_| None);
                 Some(UNDO_MARKER)
@@ -73,14 +79,17 @@ impl BlockBuilder {
         };
         self.bytes.extend(marker.filter(|_| self.bytes.is_empty()));
         claim.encode(&mut self.bytes);
+        self.replaced_bytes += replaced_bytes;
         (self.form, self.last_key) = (form, claim.key);
         previous
     }
 
     /// The write that stores the current block, unless it is empty.
     pub fn finish(&mut self, id: TransactionId) -> Option<Write> {
-        self.patched_bytes = 0;
-        let bytes = Some(std::mem::take(&mut self.bytes)).filter(|bytes| !bytes.is_empty())?;
+        let mut bytes = Some(std::mem::take(&mut self.bytes)).filter(|bytes| !bytes.is_empty())?;
+        if let replaced @ 1.. = std::mem::take(&mut self.replaced_bytes) as u64 {
+            bytes = [&[REPLACED_MARKER][..], &replaced.to_le_bytes(), &bytes].concat();
+        }
         Some(Write { key: block_key(id, &self.last_key), value: Some(bytes.into()), class: None })
     }
 }
@@ -92,6 +101,8 @@ pub struct Block {
     key: Bytes,
     form: Form,
     pub size_bytes: usize,
+    /// The size of the rows that resolving the block replaces, as far as staging has read them.
+    pub replaced_bytes: usize,
     /// A value may be a patch. [`BlockReader::resolution`] and [`Claims::with_rows`] give the rows.
     pub claims: Vec<Claim>,
 }
@@ -205,14 +216,19 @@ impl BlockReader {
             ScanRequest { start, end, tau: self.tau, direction, filter: None, limit: Some(1) };
         let (mut cursor, mut rows) = (self.storage.scan(request)?, Vec::new());
         while cursor.next_batch(&mut rows, 1)? && rows.is_empty() {}
-        let Some(row) = rows.pop() else { return Ok(None) };
+        let Some(mut row) = rows.pop() else { return Ok(None) };
+        let mut replaced_bytes = 0;
+        if let Some([REPLACED_MARKER, bytes @ ..]) = row.value.first_chunk::<9>() {
+            replaced_bytes = u64::from_le_bytes(*bytes) as usize;
+            row.value.advance(9);
+        }
         let (form, encoded) = match row.value.first() {
             Some(&UNDO_MARKER) => (Form::Keys, row.value.slice(1..)),
             Some(&PATCH_MARKER) => (Form::Patches, row.value.slice(1..)),
             Some(_) | None => (Form::Rows, row.value),
         };
         let (size_bytes, claims) = (encoded.len(), Claim::decode_all(encoded)?);
-        Ok(Some(Arc::new(Block { key: row.key, form, size_bytes, claims })))
+        Ok(Some(Arc::new(Block { key: row.key, form, size_bytes, replaced_bytes, claims })))
     }
 
     /// The first block that ends at or after `key`.

@@ -45,6 +45,11 @@ pub fn is_allowed(services: &Services) -> SqlResult<bool> {
         && services.read_row(&standby_key(), services.storage.watermark())?.is_none())
 }
 
+/// Whether `key` is that of a row, and not of an index entry.
+pub(super) fn is_row(key: &[u8]) -> bool {
+    table_of(key).is_some_and(|table| key.starts_with(&prefix(table, PRIMARY_INDEX)))
+}
+
 /// Divides a transaction's writes and locks into chunks for undo blocks and for redo blocks.
 pub struct Classifier<'a, I: Iterator> {
     storage: &'a dyn ReadStorage,
@@ -86,8 +91,7 @@ impl<'a, I: Iterator<Item = SqlResult<Claim>>> Classifier<'a, I> {
     }
 
     fn classify(&mut self, table: Option<TableId>, chunk: &[Claim]) -> Result<Kind, ReadError> {
-        let has_rows =
-            table.is_some_and(|table| chunk[0].key.starts_with(&prefix(table, PRIMARY_INDEX)));
+        let has_rows = is_row(&chunk[0].key);
         let Some(snapshot) = self.snapshot.filter(|_| has_rows || self.mixed != table) else {
             return Ok(Kind::Redo);
         };

@@ -15,12 +15,11 @@
 
 use bytes::Bytes;
 use protocol::Timestamp;
-use protocol::key::{PRIMARY_INDEX, prefix, table_of};
 use protocol::storage::{ReadError, ReadStorage};
 use protocol::transaction::ConflictClass::{Exclusive, NonKeyUpdate};
 
 use crate::services::claim::Claim;
-use crate::services::staged::inserts::LOOKUP_KEYS;
+use crate::services::staged::inserts::{LOOKUP_KEYS, is_row};
 
 const WHOLE_ROW: u8 = 0;
 /// A shorter row is staged whole, and its old version is not read.
@@ -33,23 +32,34 @@ const COPY_BYTES_MIN: usize = 4;
 /// The row that `claim` writes, if it may be staged as a patch. Validation must notice any change of
 /// its old row.
 fn patchable_row(claim: &Claim) -> Option<&Bytes> {
-    let is_row = claim.key.starts_with(&prefix(table_of(&claim.key)?, PRIMARY_INDEX));
     let is_checked = matches!(claim.class, Some(Exclusive | NonKeyUpdate));
-    claim.row().filter(|row| is_row && is_checked && row.len() >= ROW_BYTES_MIN)
+    claim.row().filter(|row| is_row(&claim.key) && is_checked && row.len() >= ROW_BYTES_MIN)
 }
 
-/// Encodes the values of `claims` against the rows at `snapshot`. If none of them would be a patch,
-/// changes nothing and returns `false`.
+/// What staging has found out about the old rows of some writes.
+pub struct OldRows {
+    /// Whether the values are now encoded, because at least one is a patch.
+    pub has_patches: bool,
+    /// For each write, the size of the row that it replaces; zero if that was not read.
+    pub sizes: Vec<usize>,
+}
+
+/// Encodes the values of `claims` against the rows at `snapshot`, unless none of them would be a patch.
+/// With `reads_all`, also reads the old rows for which no patch is possible.
 pub fn encode_all(
     storage: &dyn ReadStorage,
     snapshot: Timestamp,
     claims: &mut [Claim],
-) -> Result<bool, ReadError> {
-    let (mut encoded, mut ranges) = (Vec::new(), Vec::with_capacity(claims.len()));
+    reads_all: bool,
+) -> Result<OldRows, ReadError> {
+    let is_read = |claim: &Claim| {
+        patchable_row(claim).is_some() || reads_all && claim.write.is_some() && is_row(&claim.key)
+    };
+    let (mut encoded, mut ranges, mut sizes) = (Vec::new(), Vec::new(), Vec::new());
     let (mut rest, mut count, mut largest) = (&*claims, 1, 1);
     while let Some(claims) = rest.split_off(..count.min(rest.len())).filter(|some| !some.is_empty())
     {
-        let wanted = claims.iter().filter(|claim| patchable_row(claim).is_some());
+        let wanted = claims.iter().filter(|claim| is_read(claim));
         let keys: Vec<Bytes> = wanted.map(|claim| claim.key.clone()).collect();
         let mut old_rows = Vec::new();
         if !keys.is_empty() {
@@ -58,13 +68,17 @@ pub fn encode_all(
             count = (LOOKUP_BYTES / largest).clamp(1, LOOKUP_KEYS.min(4 * count));
         }
         let mut old_rows = old_rows.into_iter();
-        ranges.extend(claims.iter().map(|claim| {
-            let (new, start) = (patchable_row(claim)?, encoded.len());
-            encode(&old_rows.next()??, new, &mut encoded).then_some(start..encoded.len())
-        }));
+        for claim in claims {
+            let (old, start) = (is_read(claim).then(|| old_rows.next()?).flatten(), encoded.len());
+            sizes.push(old.as_ref().map_or(0, Bytes::len));
+            let is_patch = old
+                .zip(patchable_row(claim))
+                .is_some_and(|(old, new)| encode(&old, new, &mut encoded));
+            ranges.push(is_patch.then_some(start..encoded.len()));
+        }
     }
     if encoded.is_empty() {
-        return Ok(false);
+        return Ok(OldRows { has_patches: false, sizes });
     }
     let patched = ranges.iter().flatten().count();
     metrics::counter!("quorate_txn_staged_patches_total").increment(patched as u64);
@@ -77,7 +91,7 @@ pub fn encode_all(
             };
         }
     }
-    Ok(true)
+    Ok(OldRows { has_patches: true, sizes })
 }
 
 fn put_number(number: usize, bytes: &mut Vec<u8>) {
@@ -138,13 +152,6 @@ fn encode(old: &[u8], new: &[u8], bytes: &mut Vec<u8>) -> bool {
 /// The row that an encoded value holds, or `None` if the value is a patch.
 pub fn whole_row(value: &Bytes) -> Option<Bytes> {
     (value.first() == Some(&WHOLE_ROW)).then(|| value.slice(1..))
-}
-
-/// The length of the row that an encoded value stands for.
-pub fn row_bytes(value: &[u8]) -> usize {
-    let mut rest = value;
-    let is_patch = take_number(&mut rest).is_some_and(|old_length| old_length > 0);
-    is_patch.then(|| take_number(&mut rest)).flatten().unwrap_or(value.len())
 }
 
 /// Applies a patch to the `old` row.
@@ -211,7 +218,6 @@ mod tests {
             }
             let Some(patch) = patch(&old, &new) else { continue };
             useful += 1;
-            assert_eq!(row_bytes(&patch), new.len(), "seed {seed}");
             assert_eq!(whole_row(&patch.clone().into()), None, "seed {seed}");
             assert_eq!(apply(&patch, Some(&old)).ok(), Some(new.into()), "seed {seed}");
             assert!(apply(&patch, None).is_err(), "seed {seed}");

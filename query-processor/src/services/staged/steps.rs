@@ -32,6 +32,9 @@ const DOUBLINGS_MAX: u32 = 3;
 /// is the maximum total size of the blocks that one of these commits deletes. The limit is larger
 /// than `STEP_BYTES`, because the blocks are only deleted and not copied to tables.
 const DISCARD_BYTES: Threshold = Threshold::new(8 << 20, 64..=2_048);
+/// A small commit may replace rows of this many times its size. Storage holds them all in memory
+/// while it applies the commit.
+pub const REPLACED_STEPS: usize = 8;
 /// The assumed size of one staged key and value, used to estimate a number of bytes from a number
 /// of keys.
 const TYPICAL_CLAIM_BYTES: usize = 128;
@@ -205,7 +208,11 @@ fn remove_blocks(
             let resolution = reader.resolution(&block).map_err(errors::from_read)?;
             let size =
                 |write: &Write| write.key.len() + write.value.as_ref().map_or(0, |row| row.len());
-            applied += resolution.iter().map(size).sum::<usize>();
+            applied += resolution
+                .iter()
+                .map(size)
+                .sum::<usize>()
+                .max(block.replaced_bytes / REPLACED_STEPS);
             writes.extend(resolution);
         } else {
             writes.push(block.deletion());

@@ -18,25 +18,32 @@ use crate::services::Services;
 use crate::services::claim::Claim;
 use crate::services::commit::CommitFailure;
 use crate::services::commit::submit::{new_commit_id, request_at};
-use crate::services::staged::steps::{PAUSE, STEP_BYTES, STEP_KEYS, STEP_TIMEOUT};
+use crate::services::staged::steps::{PAUSE, REPLACED_STEPS, STEP_BYTES, STEP_KEYS, STEP_TIMEOUT};
 
-/// The writes and locks of a large transaction, in key order. The keys of temporary tables come
-/// last.
-pub type Claims = Peekable<Box<dyn Iterator<Item = SqlResult<Claim>> + Send>>;
+/// The writes and locks of a large transaction to temporary tables, in key order.
+pub struct Claims {
+    pub claims: Peekable<Box<dyn Iterator<Item = SqlResult<Claim>> + Send>>,
+    /// Whether the size of the replaced rows must limit each commit.
+    pub replaces_large_rows: bool,
+}
 
 /// Commits the writes that a large transaction made to temporary tables. Uses several small
 /// commits, and returns the timestamp of the last one. Blocks the calling thread, and ignores
 /// interrupts.
-pub fn apply(services: &Services, claims: Claims) -> SqlResult<Timestamp> {
+pub fn apply(services: &Services, temporary: Claims) -> SqlResult<Timestamp> {
     let (mut writes, mut bytes) = (Vec::new(), 0);
     let mut done_bytes = 0;
-    for (done, claim) in claims.enumerate() {
+    for (done, claim) in temporary.claims.enumerate() {
         let Claim { key, write: Some(value), .. } = claim? else { continue };
         if bytes >= STEP_BYTES.after(done_bytes) || writes.len() >= STEP_KEYS.after(done) {
             commit(services, &std::mem::take(&mut writes))?;
             done_bytes += std::mem::take(&mut bytes);
         }
         bytes += key.len() + value.as_ref().map_or(0, |value| value.len());
+        if temporary.replaces_large_rows {
+            let old = services.read_row(&key, services.storage.watermark())?;
+            bytes += old.map_or(0, |old| old.len() / REPLACED_STEPS);
+        }
         writes.push(Write { key, value, class: None });
     }
     if writes.is_empty() { Ok(Timestamp::ZERO) } else { commit(services, &writes) }

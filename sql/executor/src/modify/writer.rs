@@ -27,6 +27,7 @@ use super::triggers::{self, Event};
 use super::{errors, partitions};
 use crate::context::internal;
 use crate::environment::Environment;
+use crate::environment::ReplacedRows;
 use crate::evaluate::{Scope, evaluate, evaluate_borrowed, holds};
 use crate::locking::{self, Mode};
 use crate::rows::RowCodec;
@@ -72,6 +73,7 @@ pub struct TableWriter<'a> {
     assigned: RefCell<Vec<i16>>,
     /// The numbers of rows inserted, updated and deleted, in this order.
     written: [Cell<u64>; 3],
+    replaced: Cell<ReplacedRows>,
     /// Whether the replica identity was checked for updates, and for deletes.
     has_identity: [Cell<bool>; 2],
     stamp: u32,
@@ -82,6 +84,9 @@ impl Drop for TableWriter<'_> {
         let written = self.written.each_ref().map(Cell::get);
         if written != [0; 3] {
             self.env.note_written(&self.target.relation, written);
+        }
+        if self.replaced.get().total_bytes > 0 {
+            self.env.note_replaced(self.replaced.get());
         }
     }
 }
@@ -139,6 +144,7 @@ impl<'a> TableWriter<'a> {
             secondary,
             assigned: RefCell::default(),
             written: Default::default(),
+            replaced: Cell::default(),
             has_identity: Default::default(),
             stamp: crate::row_versions::stamp(env),
         })
@@ -402,6 +408,7 @@ impl<'a> TableWriter<'a> {
         let new_key = if moves { self.codec.row_key(new, || [0; 16])? } else { key.clone() };
         let checks_all_keys = self.checks_unchanged_keys(key, new_key != *key)?;
         let value = self.codec.stamped_value(new, self.stamp)?;
+        self.count_replaced(old, value.len());
         self.check_exclusions(Some(old), new, &[key], &new_key)?;
         if new_key == *key {
             let touches_key =
@@ -502,6 +509,15 @@ impl<'a> TableWriter<'a> {
         }
     }
 
+    /// Counts the `old` row unless the new one, whose size the transaction knows, is about as large.
+    fn count_replaced(&self, old: &[Datum], new_bytes: usize) {
+        let bytes = old.iter().map(crate::memory::datum_bytes).sum::<usize>() - size_of_val(old);
+        if bytes > 2 * new_bytes {
+            let row = ReplacedRows { total_bytes: bytes, largest_bytes: bytes };
+            self.replaced.set(self.replaced.get().and(row));
+        }
+    }
+
     fn count(&self, event: Event) {
         let place = match event {
             Event::Insert => 0,
@@ -514,6 +530,7 @@ impl<'a> TableWriter<'a> {
     fn remove(&self, key: &Bytes, old: &[Datum]) -> SqlResult<()> {
         self.check_unmodified(key, old, "deleted")?;
         self.count(Event::Delete);
+        self.count_replaced(old, 0);
         locking::lock_key(self.env, key, Mode::KeyWrite)?;
         self.write(key.clone(), None, Some(ConflictClass::Exclusive))?;
         for &position in &self.secondary {

@@ -91,6 +91,29 @@ async fn patches_give_the_same_rows_in_each_concurrency_mode() {
     assert_intact(&server);
 }
 
+/// Storage copies the old rows of a commit in memory, however few keys the commit has.
+#[tokio::test]
+async fn large_rows_are_deleted_and_shrunk_in_many_commits() {
+    let server = Server::start(Options::default().with(&["--transaction-memory", "8MiB"]));
+    let client = connect(&server).await;
+    let applied =
+        || metric(&server, "quorate_storage_applied_transactions_total").expect("a metric");
+    for (table, change, left) in [
+        ("table a", "update a set big = null", "100|0"),
+        ("temp table b", "delete from b where id > 1", "1|1"),
+    ] {
+        let name = &table[table.len() - 1..];
+        let load = "select g, repeat('x', 1000000) from generate_series(1, 100) g";
+        run(&client, &format!("create {table} (id int primary key, big text)")).await;
+        run(&client, &format!("insert into {name} {load}")).await;
+        let before = applied();
+        run(&client, change).await;
+        // Staging takes three commits, and the replaced rows need at least three more.
+        assert!(applied() - before >= 6.0, "{change}: {}", applied() - before);
+        assert_eq!(value(&client, &format!("select count(*), count(big) from {name}")).await, left);
+    }
+}
+
 /// Stops the gateway's process once `CHANGE` is published. The task ends with the COMMIT.
 async fn stop_after_commit_point(client: &Client, gateway: &Server) -> JoinHandle<()> {
     let changer = connect(gateway).await;
