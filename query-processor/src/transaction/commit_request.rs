@@ -40,7 +40,7 @@ impl Transaction {
         let is_too_much_for_storage =
             inner.size.replaced.total_bytes / 2 > self.limits.memory_bytes;
         inner.writes.has_spilled()
-            || self.limits.may_spill && is_too_much_for_storage
+            || self.limits.may_spill && is_too_much_for_storage && !inner.writes.is_empty()
             || inner.checks.has_spilled()
             || inner.failure.is_some()
             || self.limits.may_spill

@@ -35,7 +35,7 @@ pub struct ReadRequest {
     pub limit: Option<u64>,
 }
 
-/// The estimated size of rows that were updated or deleted.
+/// The estimated size of deleted rows, and of what updated rows have lost.
 #[derive(Clone, Copy, Default)]
 pub struct ReplacedRows {
     pub total_bytes: usize,
@@ -43,6 +43,10 @@ pub struct ReplacedRows {
 }
 
 impl ReplacedRows {
+    pub fn one(bytes: usize) -> ReplacedRows {
+        ReplacedRows { total_bytes: bytes, largest_bytes: bytes }
+    }
+
     #[must_use]
     pub fn and(self, other: ReplacedRows) -> ReplacedRows {
         ReplacedRows {

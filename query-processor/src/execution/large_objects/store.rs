@@ -14,7 +14,7 @@
 use bytes::Bytes;
 use catalog::large_objects::{LARGE_OBJECT_CATALOG, LargeObject, undefined_large_object};
 use executor::Environment;
-use executor::environment::ReadRequest;
+use executor::environment::{ReadRequest, ReplacedRows};
 use executor::locking::{Mode, OnDuplicate, find_unique, lock_key, outdated};
 use functions::EvalContext;
 use protocol::key::{FIRST_SPREAD_TABLE, PREFIX_BYTES, PRIMARY_INDEX, prefix, prefix_end};
@@ -300,9 +300,14 @@ impl<'a> Store<'a> {
         self.put_header(header.object, length)
     }
 
+    fn remove(&self, row: StoredRow) -> SqlResult<()> {
+        self.environment.transaction.note_replaced(ReplacedRows::one(row.value.len()));
+        self.put(row.key, None)
+    }
+
     fn delete_pages(&self, oid: Oid, first: u32) -> SqlResult<()> {
         let (start, all) = (self.key(PAGE, &[oid, first]), self.key(PAGE, &[oid]));
-        self.scan((&start, &all), |row| self.put(row.key, None))
+        self.scan((&start, &all), |row| self.remove(row))
     }
 
     /// Deletes an object that the transaction has locked.
@@ -342,7 +347,7 @@ impl<'a> Store<'a> {
     /// Deletes all objects of a dropped database.
     pub fn delete_all(&self) -> SqlResult<()> {
         let all = self.database_prefix();
-        self.scan((&all, &all), |row| self.put(row.key, None))
+        self.scan((&all, &all), |row| self.remove(row))
     }
 }
 

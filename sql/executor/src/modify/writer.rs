@@ -26,10 +26,10 @@ use super::foreign_keys::{EventQueue, ParentChange};
 use super::triggers::{self, Event};
 use super::{errors, partitions};
 use crate::context::internal;
-use crate::environment::Environment;
-use crate::environment::ReplacedRows;
+use crate::environment::{Environment, ReplacedRows};
 use crate::evaluate::{Scope, evaluate, evaluate_borrowed, holds};
 use crate::locking::{self, Mode};
+use crate::memory::datum_bytes;
 use crate::rows::RowCodec;
 
 /// The largest amount that one update may add to a `merge = delta` column as a delta. Even if 2^31
@@ -408,7 +408,9 @@ impl<'a> TableWriter<'a> {
         let new_key = if moves { self.codec.row_key(new, || [0; 16])? } else { key.clone() };
         let checks_all_keys = self.checks_unchanged_keys(key, new_key != *key)?;
         let value = self.codec.stamped_value(new, self.stamp)?;
-        self.count_replaced(old, value.len());
+        let columns = old.iter().zip(new).zip(&changed).filter(|(_, changed)| **changed);
+        let lost = columns.map(|((old, new), _)| datum_bytes(old).saturating_sub(datum_bytes(new)));
+        self.count_replaced(lost.sum());
         self.check_exclusions(Some(old), new, &[key], &new_key)?;
         if new_key == *key {
             let touches_key =
@@ -509,13 +511,8 @@ impl<'a> TableWriter<'a> {
         }
     }
 
-    /// Counts the `old` row unless the new one, whose size the transaction knows, is about as large.
-    fn count_replaced(&self, old: &[Datum], new_bytes: usize) {
-        let bytes = old.iter().map(crate::memory::datum_bytes).sum::<usize>() - size_of_val(old);
-        if bytes > 2 * new_bytes {
-            let row = ReplacedRows { total_bytes: bytes, largest_bytes: bytes };
-            self.replaced.set(self.replaced.get().and(row));
-        }
+    fn count_replaced(&self, bytes: usize) {
+        self.replaced.set(self.replaced.get().and(ReplacedRows::one(bytes)));
     }
 
     fn count(&self, event: Event) {
@@ -530,7 +527,7 @@ impl<'a> TableWriter<'a> {
     fn remove(&self, key: &Bytes, old: &[Datum]) -> SqlResult<()> {
         self.check_unmodified(key, old, "deleted")?;
         self.count(Event::Delete);
-        self.count_replaced(old, 0);
+        self.count_replaced(old.iter().map(datum_bytes).sum::<usize>() - size_of_val(old));
         locking::lock_key(self.env, key, Mode::KeyWrite)?;
         self.write(key.clone(), None, Some(ConflictClass::Exclusive))?;
         for &position in &self.secondary {

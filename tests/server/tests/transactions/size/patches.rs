@@ -114,6 +114,21 @@ async fn large_rows_are_deleted_and_shrunk_in_many_commits() {
     }
 }
 
+#[tokio::test]
+async fn only_lost_bytes_make_a_small_transaction_staged() {
+    let server = Server::start(Options::default().with(&["--transaction-memory", "1MiB"]));
+    let client = connect(&server).await;
+    let staged = || metric(&server, "quorate_txn_staged_total").unwrap_or(0.0);
+    run(&client, "create table a as select 0 n, array(select generate_series(1, 2000)) list").await;
+    run(&client, "select lo_from_bytea(7000, repeat('x', 3000000)::bytea)").await;
+    let before = staged();
+    run(&client, &"update a set n = n + 1;".repeat(60)).await;
+    run(&client, "begin; savepoint s; select lo_unlink(7000); rollback to s; commit").await;
+    assert_eq!(staged(), before);
+    run(&client, "select lo_unlink(7000)").await;
+    assert_eq!(staged(), before + 1.0);
+}
+
 /// Stops the gateway's process once `CHANGE` is published. The task ends with the COMMIT.
 async fn stop_after_commit_point(client: &Client, gateway: &Server) -> JoinHandle<()> {
     let changer = connect(gateway).await;
