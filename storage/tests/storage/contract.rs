@@ -397,11 +397,12 @@ fn reclaims_space_after_restart(has_pages: bool) {
         let files = folder.path().join("keyspaces/1/tables").read_dir().expect("exists");
         files.filter_map(|file| Some(file.ok()?.metadata().ok()?.len())).sum()
     };
-    let rows =
-        |value: Option<&[u8]>| (0..2_000_u32).map(|key| write(&key.to_be_bytes(), value)).collect();
+    let rows = |value: fn(u32) -> Option<Vec<u8>>| {
+        (0..2_000_u32).map(|key| write(&key.to_be_bytes(), value(key).as_deref())).collect()
+    };
     let storage = open_disk();
-    put(&storage, 10, rows(Some(&[7; 4 << 10])));
-    put(&storage, 20, rows(None));
+    put(&storage, 10, rows(|key| Some(noise(key, 4_400))));
+    put(&storage, 20, rows(|_| None));
     storage.persist().expect("persists");
     drop(storage);
     assert!(table_bytes() > 8 << 20);

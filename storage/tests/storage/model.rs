@@ -439,7 +439,9 @@ fn reclaims_deleted_range(version: ClusterVersion) {
         storage.apply(&delivery(vec![transaction(tau, writes)], tau, tau)).expect("applies")
     };
     let rows = |table: &[u8], count: u32| {
-        let row = |number: u32| write(&[table, &number.to_be_bytes()].concat(), Some(&[7; 200]));
+        let row = |number: u32| {
+            write(&[table, &number.to_be_bytes()].concat(), Some(&noise(number, 200)))
+        };
         (0..count).map(row).collect()
     };
     let file_bytes = || -> u64 {

@@ -13,8 +13,8 @@ use protocol::key::deleted_range;
 use protocol::storage::{Direction, ReadError, ReadStorage, ScanRequest, StoredRow};
 use protocol::transaction::{DecidedTransaction, DecidedWrite};
 use protocol::{ActiveVersion, JournalId, Timestamp, TransactionId};
-use rand::Rng;
 use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
 use storage::engine::{KvView, Space, WriteBatch};
 use storage::{
     EngineError, KvEngine, MemoryEngine, PageOptions, PagedEngine, Storage, StorageOptions,
@@ -240,4 +240,11 @@ impl KvEngine for CrashEngine {
     fn name(&self) -> &'static str {
         "crashing"
     }
+}
+
+/// A value that does not compress, so that it takes its whole size on disk.
+pub fn noise(seed: u32, bytes: usize) -> Vec<u8> {
+    let mut value = vec![0; bytes];
+    StdRng::seed_from_u64(seed.into()).fill(&mut value[..]);
+    value
 }
