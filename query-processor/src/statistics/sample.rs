@@ -18,6 +18,10 @@ use crate::statistics::extended;
 
 /// The target size of the sample, as with PostgreSQL's default statistics target of 100.
 const SAMPLE_ROWS: usize = 30_000;
+/// A sample of wide rows is halved when their stored size reaches this.
+const SAMPLE_BYTES: usize = 64 << 20;
+/// As in PostgreSQL, a wider value is neither a most common value nor a histogram bound.
+const VALUE_BYTES_MAX: usize = 1 << 10;
 /// How many most common values and histogram bounds are kept per column.
 const TARGET: usize = 100;
 
@@ -38,30 +42,58 @@ pub fn rows_of(table: TableId) -> (Bytes, Bytes) {
     (start.into(), end.into())
 }
 
-/// A sample of a table's rows. `seen` counts all rows, sampled or not. Whenever the sample becomes
-/// too large, about half of its rows are dropped and the sampling rate is halved.
+struct SampledRow {
+    number: u64,
+    stored_bytes: usize,
+    row: Row,
+}
+
+/// The rows of a sample. Whenever they become too many or too large, about half of them are dropped
+/// and the sampling rate is halved.
+#[derive(Default)]
+struct SampledRows {
+    rows: Vec<SampledRow>,
+    stored_bytes: usize,
+    halvings: u32,
+}
+
+impl SampledRows {
+    fn add(&mut self, row: SampledRow) {
+        self.stored_bytes += row.stored_bytes;
+        self.rows.push(row);
+        while self.rows.len() >= 2 * SAMPLE_ROWS
+            || self.stored_bytes >= SAMPLE_BYTES && self.rows.len() > 1
+        {
+            self.halvings += 1;
+            self.rows.retain(|one| is_sampled(one.number, self.halvings));
+            self.stored_bytes = self.rows.iter().map(|one| one.stored_bytes).sum();
+        }
+    }
+
+    fn iter(&self) -> impl Iterator<Item = &Row> {
+        self.rows.iter().map(|one| &one.row)
+    }
+}
+
+/// A sample of a table's rows. `seen` and `bytes` count all rows, sampled or not.
 pub struct Sample {
     codec: RowCodec,
-    rows: Vec<(u64, Row)>,
+    rows: SampledRows,
     seen: u64,
     bytes: u64,
-    halvings: u32,
 }
 
 impl Sample {
     pub fn new(codec: RowCodec) -> Sample {
-        Sample { codec, rows: Vec::new(), seen: 0, bytes: 0, halvings: 0 }
+        Sample { codec, rows: SampledRows::default(), seen: 0, bytes: 0 }
     }
 
     /// Reads one batch of rows. Returns whether rows remain.
     pub fn read(&mut self, cursor: &mut dyn ScanCursor) -> SqlResult<bool> {
         let visited = cursor.visit(1_000, &mut |key, value| {
-            if is_sampled(self.seen, self.halvings) {
-                self.rows.push((self.seen, self.codec.decode(value)?));
-                while self.rows.len() >= 2 * SAMPLE_ROWS {
-                    self.halvings += 1;
-                    self.rows.retain(|(row, _)| is_sampled(*row, self.halvings));
-                }
+            if is_sampled(self.seen, self.rows.halvings) {
+                let row = self.codec.decode(value)?;
+                self.rows.add(SampledRow { number: self.seen, stored_bytes: value.len(), row });
             }
             self.seen += 1;
             self.bytes += (key.len() + value.len()) as u64;
@@ -78,7 +110,7 @@ impl Sample {
         position: usize,
         evaluate: impl Fn(&Row) -> SqlResult<Datum>,
     ) -> SqlResult<Option<GroupStatistics>> {
-        let values = self.rows.iter().map(|(_, row)| Ok(vec![evaluate(row)?]));
+        let values = self.rows.iter().map(|row| Ok(vec![evaluate(row)?]));
         let values = values.collect::<SqlResult<Vec<Row>>>()?;
         let rows: Vec<&Row> = values.iter().collect();
         Ok((!rows.is_empty())
@@ -93,7 +125,7 @@ impl Sample {
         catalog: &Catalog,
         before: Option<&Statistics>,
     ) -> Statistics {
-        let rows: Vec<&Row> = self.rows.iter().map(|(_, row)| row).collect();
+        let rows: Vec<&Row> = self.rows.iter().collect();
         let kept = |oid: Oid| {
             before?
                 .groups
@@ -175,11 +207,17 @@ fn column_statistics(
     // `once` occur only once.
     let distinct = if n > 0.0 && n < total { n * d / (n - once + once * n / total) } else { d };
     let distinct_fraction = if total > 0.0 { distinct / total } else { 0.0 };
+    let (has_many_values, mut encoded) = (runs.len() > TARGET, Vec::new());
+    runs.retain(|(value, _)| {
+        encoded.clear();
+        encoding::write_datum(value, &mut encoded);
+        encoded.len() <= VALUE_BYTES_MAX
+    });
     let mut by_count: Vec<(&Datum, usize)> =
         runs.iter().copied().filter(|(_, count)| *count > 1).collect();
     by_count.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
     by_count.truncate(TARGET);
-    if runs.len() > TARGET {
+    if has_many_values {
         let average = n / d;
         by_count.retain(|(_, count)| *count as f64 > 1.25 * average);
     }
@@ -225,6 +263,29 @@ fn order_correlation(values: &[&Datum]) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn sample_of_wide_rows_is_bounded_and_spread() {
+        let mut sample = SampledRows::default();
+        for number in 0..100_000 {
+            if is_sampled(number, sample.halvings) {
+                sample.add(SampledRow { number, stored_bytes: 1 << 20, row: Row::default() });
+            }
+            assert!(sample.rows.len() < 64);
+        }
+        let late = sample.rows.iter().filter(|one| one.number >= 50_000).count();
+        assert!(late >= 8 && sample.rows.len() - late >= 8, "{late} of {}", sample.rows.len());
+    }
+
+    #[test]
+    fn wide_values_count_but_are_not_listed() {
+        let text = |text: &str, times| Datum::Text(text.repeat(times).into());
+        let values = [("a", 1), ("b", 1), ("c", 5_000), ("c", 5_000), ("d", 5_000)];
+        let values = values.map(|(letter, times)| text(letter, times));
+        let found = column_statistics(1, &values.iter().collect::<Vec<_>>(), 5);
+        assert_eq!((found.most_common.len(), found.histogram.len()), (0, 2));
+        assert!(found.width > 3_000.0 && found.distinct == -0.8, "{}", found.distinct);
+    }
 
     #[test]
     fn n_distinct_detects_duplicates_in_adjacent_rows() {
