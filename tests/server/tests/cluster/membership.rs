@@ -229,7 +229,9 @@ async fn two_regions_with_a_witness_survive_the_loss_of_either() {
         let size = &forming::status(server)["storage"]["size_bytes"];
         size.as_u64().expect("a size")
     };
-    assert!(bytes(&witness) * 4 < bytes(&west), "{} bytes, no rows", bytes(&witness));
+    // The rows count once a checkpoint has stored them.
+    let has_no_rows = poll(LIMIT, || (bytes(&witness) * 4 < bytes(&west)).then_some(()));
+    assert!(has_no_rows.is_some(), "{} and {} bytes", bytes(&witness), bytes(&west));
     // A node can join through a witness, although a witness stores no rows and so cannot supply the
     // new node's storage snapshot.
     let new = forming::join(&witness, vec![with_locality("region=west")]).remove(0);

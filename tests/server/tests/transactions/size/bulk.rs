@@ -105,11 +105,12 @@ async fn truncate_frees_disk_space_on_primary_and_standby() {
     let standby = global::standby(&primary, options());
     let client = connect(&primary).await;
     run(&client, "create table kept as select generate_series(1, 100) n").await;
-    run(
-        &client,
-        "create table t as select g, repeat(md5(g::text), 50) from generate_series(1, 6000) g",
-    )
-    .await;
+    // The rows do not compress, and one commit of their size is stored as a file at once.
+    run(&client, "create table t (g int, noise text)").await;
+    let load = "insert into t select g, noise from generate_series(1, 6000) g
+        join (select i % 100 k, string_agg(md5(i::text), '') noise from generate_series(1, 5000) i group by 1) s
+        on k = g % 100 order by g";
+    run(&client, load).await;
     global::converge(&primary, &standby, "select count(*) from t").await;
     let file_bytes = |server: &Server| -> u64 {
         let files = server.data_directory().join("storage/keyspaces/1/tables").read_dir();
