@@ -7,6 +7,7 @@ use bytes::Bytes;
 use catalog::statistics::{ExtendedStatistics, GroupStatistics};
 use catalog::{Catalog, Generated, Relation};
 use executor::RowCodec;
+use executor::memory::row_bytes;
 use planner::{ColumnStatistics, Statistics};
 use protocol::TableId;
 use protocol::key::{PRIMARY_INDEX, prefix, prefix_end};
@@ -18,7 +19,7 @@ use crate::statistics::extended;
 
 /// The target size of the sample, as with PostgreSQL's default statistics target of 100.
 const SAMPLE_ROWS: usize = 30_000;
-/// A sample of wide rows is halved when their stored size reaches this.
+/// A sample is halved when its decoded rows, without the largest one, take this much memory.
 const SAMPLE_BYTES: usize = 64 << 20;
 /// As in PostgreSQL, a wider value is neither a most common value nor a histogram bound.
 const VALUE_BYTES_MAX: usize = 1 << 10;
@@ -44,7 +45,7 @@ pub fn rows_of(table: TableId) -> (Bytes, Bytes) {
 
 struct SampledRow {
     number: u64,
-    stored_bytes: usize,
+    bytes: usize,
     row: Row,
 }
 
@@ -53,20 +54,23 @@ struct SampledRow {
 #[derive(Default)]
 struct SampledRows {
     rows: Vec<SampledRow>,
-    stored_bytes: usize,
+    bytes: usize,
+    /// The largest row does not count, so that it cannot displace all others.
+    largest_bytes: usize,
     halvings: u32,
 }
 
 impl SampledRows {
     fn add(&mut self, row: SampledRow) {
-        self.stored_bytes += row.stored_bytes;
+        self.bytes += row.bytes;
+        self.largest_bytes = self.largest_bytes.max(row.bytes);
         self.rows.push(row);
-        while self.rows.len() >= 2 * SAMPLE_ROWS
-            || self.stored_bytes >= SAMPLE_BYTES && self.rows.len() > 1
+        while self.rows.len() >= 2 * SAMPLE_ROWS || self.bytes - self.largest_bytes >= SAMPLE_BYTES
         {
             self.halvings += 1;
             self.rows.retain(|one| is_sampled(one.number, self.halvings));
-            self.stored_bytes = self.rows.iter().map(|one| one.stored_bytes).sum();
+            let sizes = self.rows.iter().map(|one| one.bytes);
+            (self.bytes, self.largest_bytes) = (sizes.clone().sum(), sizes.max().unwrap_or(0));
         }
     }
 
@@ -93,7 +97,7 @@ impl Sample {
         let visited = cursor.visit(1_000, &mut |key, value| {
             if is_sampled(self.seen, self.rows.halvings) {
                 let row = self.codec.decode(value)?;
-                self.rows.add(SampledRow { number: self.seen, stored_bytes: value.len(), row });
+                self.rows.add(SampledRow { number: self.seen, bytes: row_bytes(&row), row });
             }
             self.seen += 1;
             self.bytes += (key.len() + value.len()) as u64;
@@ -162,17 +166,35 @@ impl Sample {
     }
 }
 
-/// The average stored size of the values.
+/// The stored size of `value`, without its type tag.
+fn width(value: &Datum) -> usize {
+    let mut bytes = Vec::new();
+    encoding::write_datum(value, &mut bytes);
+    bytes.len() - 1
+}
+
+/// Whether `value` may be a most common value or a histogram bound.
+pub(super) fn is_narrow(value: &Datum) -> bool {
+    width(value) <= VALUE_BYTES_MAX
+}
+
 fn average_width(values: &[&Datum]) -> f64 {
     const MAXIMUM_VALUES: usize = 1_000;
-    let step = values.len().div_ceil(MAXIMUM_VALUES).max(1);
-    let (mut bytes, mut count) = (Vec::new(), 0);
-    for value in values.iter().step_by(step) {
-        encoding::write_datum(value, &mut bytes);
-        count += 1;
+    let some = values.iter().step_by(values.len().div_ceil(MAXIMUM_VALUES).max(1));
+    let count = some.len().max(1);
+    (some.map(|value| width(value)).sum::<usize>() as f64 / count as f64).max(1.0).round()
+}
+
+/// Equi-depth bounds of the ascending `values`. Wide bounds are left out. If they are more than a
+/// tenth, the others would misrepresent the column, and there is no histogram.
+fn histogram(values: &[&Datum]) -> Vec<Datum> {
+    let count = values.len().min(TARGET + 1);
+    if count < 2 {
+        return Vec::new();
     }
-    // Subtract the one-byte type tag that the encoding adds to each value.
-    (bytes.len() as f64 / f64::from(count.max(1)) - 1.0).max(1.0).round()
+    let all = (0..count).map(|bound| values[bound * (values.len() - 1) / (count - 1)]);
+    let bounds: Vec<Datum> = all.filter(|bound| is_narrow(bound)).cloned().collect();
+    if 10 * bounds.len() >= 9 * count { bounds } else { Vec::new() }
 }
 
 /// Rounds to the precision of `real`, as PostgreSQL stores it, so that estimates round the same
@@ -207,17 +229,11 @@ fn column_statistics(
     // `once` occur only once.
     let distinct = if n > 0.0 && n < total { n * d / (n - once + once * n / total) } else { d };
     let distinct_fraction = if total > 0.0 { distinct / total } else { 0.0 };
-    let (has_many_values, mut encoded) = (runs.len() > TARGET, Vec::new());
-    runs.retain(|(value, _)| {
-        encoded.clear();
-        encoding::write_datum(value, &mut encoded);
-        encoded.len() <= VALUE_BYTES_MAX
-    });
     let mut by_count: Vec<(&Datum, usize)> =
-        runs.iter().copied().filter(|(_, count)| *count > 1).collect();
+        runs.iter().copied().filter(|(value, count)| *count > 1 && is_narrow(value)).collect();
     by_count.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
     by_count.truncate(TARGET);
-    if has_many_values {
+    if runs.len() > TARGET {
         let average = n / d;
         by_count.retain(|(_, count)| *count as f64 > 1.25 * average);
     }
@@ -230,13 +246,6 @@ fn column_statistics(
         .filter(|(value, _)| !common.contains_key(&std::ptr::from_ref(*value).addr()))
         .map(|(value, _)| *value)
         .collect();
-    let histogram = match rest.len() {
-        0 | 1 => Vec::new(),
-        length => {
-            let bounds = length.min(TARGET + 1);
-            (0..bounds).map(|i| rest[i * (length - 1) / (bounds - 1)].clone()).collect()
-        }
-    };
     ColumnStatistics {
         attribute,
         null_fraction,
@@ -246,7 +255,7 @@ fn column_statistics(
             .into_iter()
             .map(|(value, count)| (value.clone(), round_to_real(count as f64 / sampled)))
             .collect(),
-        histogram,
+        histogram: histogram(&rest),
         correlation,
     }
 }
@@ -264,17 +273,34 @@ fn order_correlation(values: &[&Datum]) -> f64 {
 mod tests {
     use super::*;
 
-    #[test]
-    fn sample_of_wide_rows_is_bounded_and_spread() {
+    fn sample_of(bytes: impl Fn(u64) -> usize) -> SampledRows {
         let mut sample = SampledRows::default();
         for number in 0..100_000 {
             if is_sampled(number, sample.halvings) {
-                sample.add(SampledRow { number, stored_bytes: 1 << 20, row: Row::default() });
+                sample.add(SampledRow { number, bytes: bytes(number), row: Row::default() });
             }
-            assert!(sample.rows.len() < 64);
+            assert!(sample.bytes < SAMPLE_BYTES + sample.largest_bytes);
         }
-        let late = sample.rows.iter().filter(|one| one.number >= 50_000).count();
-        assert!(late >= 8 && sample.rows.len() - late >= 8, "{late} of {}", sample.rows.len());
+        sample
+    }
+
+    #[test]
+    fn sample_of_wide_rows_is_bounded_and_spread() {
+        let rows = sample_of(|_| 1 << 20).rows;
+        let late = rows.iter().filter(|one| one.number >= 50_000).count();
+        assert!(
+            rows.len() <= 64 && late >= 8 && rows.len() - late >= 8,
+            "{late} of {}",
+            rows.len()
+        );
+    }
+
+    #[test]
+    fn few_huge_rows_do_not_displace_the_others() {
+        for huge in [&[0][..], &[1], &[50_000], &[0, 1, 99_999]] {
+            let sample = sample_of(|row| if huge.contains(&row) { 2 * SAMPLE_BYTES } else { 100 });
+            assert!(sample.rows.len() > 5_000, "{huge:?}: {}", sample.rows.len());
+        }
     }
 
     #[test]
@@ -283,8 +309,15 @@ mod tests {
         let values = [("a", 1), ("b", 1), ("c", 5_000), ("c", 5_000), ("d", 5_000)];
         let values = values.map(|(letter, times)| text(letter, times));
         let found = column_statistics(1, &values.iter().collect::<Vec<_>>(), 5);
-        assert_eq!((found.most_common.len(), found.histogram.len()), (0, 2));
+        assert_eq!((found.most_common.len(), found.histogram.len()), (0, 0));
         assert!(found.width > 3_000.0 && found.distinct == -0.8, "{}", found.distinct);
+
+        let values: Vec<_> = (10..30).map(|number| text(&number.to_string(), 1)).collect();
+        let wide = text("z", 5_000);
+        assert_eq!(
+            histogram(&values.iter().chain([&wide]).collect::<Vec<_>>()).len(),
+            values.len()
+        );
     }
 
     #[test]

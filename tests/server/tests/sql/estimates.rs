@@ -266,3 +266,38 @@ async fn semi_join_that_matches_early_reads_its_inner_table_once() {
         assert_eq!(number(&client, &query.replace("exists", "not exists")).await, 1, "{memory}");
     }
 }
+
+#[tokio::test]
+async fn range_over_mostly_wide_values_is_not_estimated_from_the_narrow_ones() {
+    let server = start();
+    let client = connect(&server).await;
+    for (table, narrow) in [("differing", "'a' || n"), ("equal", "'a'")] {
+        let values = format!("case when n % 100 = 0 then {narrow} else n || repeat('x', 2000) end");
+        run(
+            &client,
+            &format!("create table {table} as select {values} v from generate_series(1, 2000) n"),
+        )
+        .await;
+        run(&client, &format!("analyze {table}")).await;
+        let found = estimate(&client, &format!("select from {table} where v < 'a'")).await;
+        assert!((600..=1_980).contains(&found), "{table}: {found}");
+    }
+}
+
+#[tokio::test]
+async fn analyze_bounds_the_memory_of_rows_that_grow_when_they_are_decoded() {
+    let server = Server::start(Options::default().with(&["--max-statement-memory", "128MiB"]));
+    let client = connect(&server).await;
+    let setup = "create table flags as
+            select n % 2 kind, array_fill(null::int, array[5000]) list from generate_series(1, 1500) n;
+        create table added (id int primary key, kind int);
+        insert into added select n, n % 2 from generate_series(1, 1000) n";
+    run(&client, setup).await;
+    run(&client, "alter table added add note text default repeat('x', 300000)").await;
+    run(&client, "create statistics both_columns (mcv) on kind, note from added").await;
+    run(&client, "analyze flags, added").await;
+    let kinds = "select n_distinct from pg_stats where attname = 'kind'";
+    assert_eq!(rows(&client, kinds).await, ["2", "2"]);
+    let found = estimate(&client, "select from added where kind = 1 and note is not null").await;
+    assert!((350..=650).contains(&found), "{found}");
+}
