@@ -258,6 +258,14 @@ impl Numeric {
         }
     }
 
+    /// The memory of the digits, if they do not fit in 128 bits, and otherwise zero.
+    pub fn large_bytes(&self) -> usize {
+        match self.form() {
+            Form::Large(digits) => size_of_val(&digits.groups[..]),
+            Form::Small { .. } | Form::NaN | Form::Infinity | Form::NegativeInfinity => 0,
+        }
+    }
+
     /// Digits printed after the point; 0 for NaN and infinities.
     pub fn scale(&self) -> u16 {
         match self.form() {

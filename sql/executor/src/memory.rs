@@ -161,7 +161,7 @@ pub fn datum_bytes(datum: &Datum) -> usize {
         Datum::Hstore(map) => map.size_bytes() + 48 * map.pairs().len(),
         Datum::Text(text) | Datum::Citext(text) | Datum::Ltree(text) => 16 + text.len(),
         Datum::Bytea(bytes) => 16 + bytes.len(),
-        Datum::Numeric(_) => 48,
+        Datum::Numeric(number) => 48 + number.large_bytes(),
         Datum::Uuid(_) | Datum::Interval(_) => 32,
         Datum::Array(array) => 64 + array.elements.iter().map(datum_bytes).sum::<usize>(),
         Datum::Record(fields) => {
@@ -175,7 +175,23 @@ pub fn datum_bytes(datum: &Datum) -> usize {
         Datum::Multirange(multirange) => {
             64 + multirange.ranges.iter().map(range_bytes).sum::<usize>()
         }
-        _ => 0,
+        Datum::Null
+        | Datum::Bool(_)
+        | Datum::Int2(_)
+        | Datum::Int4(_)
+        | Datum::Int8(_)
+        | Datum::Float4(_)
+        | Datum::Float8(_)
+        | Datum::Char(_)
+        | Datum::Oid(_)
+        | Datum::Date(_)
+        | Datum::Time(_)
+        | Datum::TimeTz(..)
+        | Datum::Timestamp(_)
+        | Datum::TimestampTz(_)
+        | Datum::Unsigned(_)
+        | Datum::Money(_)
+        | Datum::Enum(_) => 0,
     };
     std::mem::size_of::<Datum>() + outside
 }
@@ -190,7 +206,7 @@ fn json_bytes(json: &types::json::Json) -> usize {
     use types::json::Json;
     match json {
         Json::Null | Json::Bool(_) => 32,
-        Json::Number(_) => 64,
+        Json::Number(number) => 64 + number.large_bytes(),
         Json::String(text) => 32 + text.len(),
         Json::Array(items) => 32 + items.iter().map(json_bytes).sum::<usize>(),
         Json::Object(pairs) => {
