@@ -9,7 +9,7 @@ use tests::wait::poll_async;
 use tests::{Server, forming, global};
 
 const USAGE: &str =
-    "usage: golden_directory RELEASE node|cluster|roles|standby|backup|encrypted|answers";
+    "usage: golden_directory RELEASE node|cluster|roles|standby|backup|encrypted|patches|answers";
 /// Node options that the SQL scripts in `golden/` depend on.
 const LIMITS: [&str; 4] = ["--version-retention", "20s", "--transaction-memory", "4MiB"];
 const HOMES: [&str; 2] = ["--home-regions", "east,west"];
@@ -31,6 +31,7 @@ async fn main() {
         "standby" => standby(deployment, &archive).await,
         "backup" => backup(deployment, &archive).await,
         "encrypted" => encrypted(deployment, &archive).await,
+        "patches" => patches(deployment, &archive).await,
         "answers" => record_answers(release).await,
         _ => panic!("{USAGE}"),
     }
@@ -43,6 +44,14 @@ async fn node(mut deployment: Deployment, archive: &str) {
     write(&node, &OBJECTS).await;
     write(&node, &["objects-late"]).await;
     let sessions = write(&node, &CRASH).await;
+    crash([&mut node], sessions).await;
+    deployment.pack(archive, &[("node", &node)]);
+}
+
+async fn patches(mut deployment: Deployment, archive: &str) {
+    let mut node = deployment.prepare("node", false, &LIMITS);
+    node.restart();
+    let sessions = write(&node, &["patches"]).await;
     crash([&mut node], sessions).await;
     deployment.pack(archive, &[("node", &node)]);
 }

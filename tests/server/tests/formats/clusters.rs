@@ -1,6 +1,7 @@
 //! Tests that the current binary can open the data directories left by single nodes, clusters and
 //! standbys that ran release 0.2.0, or a later build, and were then killed.
 
+use tests::command::assert_intact;
 use tests::connect::{config, connect_as, rows, sqlstate};
 use tests::golden::{Deployment, assert_answers};
 use tests::{forming, global};
@@ -32,6 +33,14 @@ async fn data_directory_of_format_6_recovers_with_every_kind_of_sql_object() {
     assert_answers(&nodes[0], &["objects-6"]).await;
     crash(&mut nodes);
     assert!(assert_keeps_new_rows(&nodes[0]).await > 0, "the node has an SSTable");
+}
+
+#[tokio::test]
+async fn data_directory_of_format_6_recovers_with_compressed_pages_and_patches() {
+    let deployment = Deployment::unpack("format-6-patches", &[]);
+    let [node] = deployment.open(["node"]);
+    assert_answers(&node, &["patches"]).await;
+    assert_intact(&node);
 }
 
 #[tokio::test]
