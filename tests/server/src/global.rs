@@ -1,5 +1,6 @@
 //! Starts standby clusters, runs switchover and failover, and waits for their effects.
 
+use std::path::Path;
 use std::time::Duration;
 
 use serde_json::Value;
@@ -69,6 +70,22 @@ pub fn switchover(standby: &Server) -> Value {
 
 pub fn failover(standby: &Server) -> Value {
     done(standby, &["failover", "--allow-data-loss"])
+}
+
+/// Fails over to the stopped standby, and exports the commits that it missed. Returns the export as
+/// an SQL script and as JSON lines.
+pub fn export(old: &mut Server, new: &mut Server) -> (String, String) {
+    // Stop the old primary cleanly, so that the results of its garbage collection are durable.
+    old.stop();
+    new.restart();
+    failover(new);
+    old.restart();
+    let status = wait_status(old, |status| status["lost_transactions_file"].is_string());
+    let file = Path::new(status["lost_transactions_file"].as_str().expect("a path"));
+    let script = std::fs::read_to_string(file.with_extension("sql")).expect("the script");
+    let json = std::fs::read_to_string(file).expect("the export");
+    old.kill();
+    (script, json)
 }
 
 /// The rows of a query with their columns joined by `|`; `None` if the node does not answer or the

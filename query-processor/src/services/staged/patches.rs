@@ -177,6 +177,11 @@ pub fn apply(mut patch: &[u8], old: Option<&[u8]>) -> Result<Bytes, ReadError> {
 
 #[cfg(test)]
 mod tests {
+    use parking_lot::Mutex;
+    use protocol::TableId;
+    use protocol::journal::BoxFuture;
+    use protocol::key::{FIRST_USER_TABLE, PRIMARY_INDEX, prefix};
+    use protocol::storage::{ScanCursor, ScanRequest, SnapshotPin};
     use rand::rngs::StdRng;
     use rand::{Rng, SeedableRng};
 
@@ -187,6 +192,61 @@ mod tests {
         let is_useful = encode(old, new, &mut bytes);
         assert_eq!(is_useful, !bytes.is_empty());
         is_useful.then_some(bytes)
+    }
+
+    /// Has the same row under every key, and records the number of keys in each look-up.
+    struct EqualRows {
+        row: Bytes,
+        lookups: Mutex<Vec<usize>>,
+    }
+
+    impl ReadStorage for EqualRows {
+        fn multi_get(&self, keys: &[Bytes], _: Timestamp) -> Result<Vec<Option<Bytes>>, ReadError> {
+            self.lookups.lock().push(keys.len());
+            Ok(vec![Some(self.row.clone()); keys.len()])
+        }
+
+        fn get(&self, _: &[u8], _: Timestamp) -> Result<Option<Bytes>, ReadError> {
+            unreachable!()
+        }
+
+        fn scan(&self, _: ScanRequest) -> Result<Box<dyn ScanCursor>, ReadError> {
+            unreachable!()
+        }
+
+        fn watermark(&self) -> Timestamp {
+            unreachable!()
+        }
+
+        fn wait_for(&self, _: Timestamp) -> BoxFuture<Result<(), ReadError>> {
+            unreachable!()
+        }
+
+        fn catalog_changed_at(&self) -> Timestamp {
+            unreachable!()
+        }
+
+        fn pin_snapshot(&self, _: Timestamp) -> SnapshotPin {
+            unreachable!()
+        }
+    }
+
+    #[test]
+    fn look_ups_of_old_rows_are_bounded_by_their_size() {
+        let table = prefix(TableId(FIRST_USER_TABLE), PRIMARY_INDEX);
+        let deletion = |id: u32| Claim {
+            key: [&table[..], &id.to_be_bytes()].concat().into(),
+            class: Some(Exclusive),
+            write: Some(None),
+        };
+        for (size, most_keys) in [(100, LOOKUP_KEYS), (LOOKUP_BYTES / 4, 4), (2 * LOOKUP_BYTES, 1)]
+        {
+            let storage = EqualRows { row: vec![7; size].into(), lookups: Mutex::default() };
+            let mut claims: Vec<_> = (0..1_000).map(deletion).collect();
+            let old = encode_all(&storage, Timestamp::ZERO, &mut claims, true).expect("reads");
+            assert_eq!((old.has_patches, old.sizes), (false, vec![size; 1_000]));
+            assert_eq!(storage.lookups.lock().iter().max(), Some(&most_keys));
+        }
     }
 
     #[test]

@@ -1,8 +1,6 @@
 //! Tests the replay of the commits that a failover lost. The old primary exports them, they are
 //! replayed on the new primary, and the result is compared with the old primary's rows.
 
-use std::path::Path;
-
 use serde_json::{Value, json};
 use tests::connect::{config, connect, connect_as, rows};
 use tests::wait::poll_async;
@@ -160,22 +158,6 @@ async fn collect_versions(server: &Server, table: &str, write: &str) {
     assert_eq!(tests::connect::sqlstate(&error), "72000");
 }
 
-/// Fails over to the stopped standby, and exports the commits that it missed. Returns the export as
-/// an SQL script and as JSON lines.
-fn export(old: &mut Server, new: &mut Server) -> (String, String) {
-    // Stop the old primary cleanly, so that the results of its garbage collection are durable.
-    old.stop();
-    new.restart();
-    global::failover(new);
-    old.restart();
-    let status = global::wait_status(old, |status| status["lost_transactions_file"].is_string());
-    let file = Path::new(status["lost_transactions_file"].as_str().expect("a path"));
-    let script = std::fs::read_to_string(file.with_extension("sql")).expect("the script");
-    let json = std::fs::read_to_string(file).expect("the export");
-    old.kill();
-    (script, json)
-}
-
 /// Makes a failover lose the transactions in [`LOST`], replays their export on the new primary, and
 /// returns the exported changes. With `is_late`, old row versions are garbage collected before the
 /// export.
@@ -204,7 +186,7 @@ async fn lose_and_replay(is_late: bool) -> Vec<Value> {
         drop((client, other));
         collect_versions(&old, "page", "update page set hits = hits + 1 where id = 99").await;
     }
-    let (script, json) = export(&mut old, &mut new);
+    let (script, json) = global::export(&mut old, &mut new);
     let script = if is_late { overwriting(&script) } else { script };
     let error = replay(&new, &script).await.expect("the domain stops the script");
     assert!(error.contains("cannot replay: type positive was created"), "{error}");
@@ -256,7 +238,7 @@ async fn replaying_a_lost_table_rewrite_refuses_to_delete_newer_rows() {
         if retention == "1s" {
             collect_versions(&old, "other", "insert into other values (1)").await;
         }
-        let (script, _) = export(&mut old, &mut new);
+        let (script, _) = global::export(&mut old, &mut new);
 
         let (client, all) = (connect(&new).await, "select * from t order by id");
         run(&new, "update t set id = 3 where id = 2").await;
@@ -285,7 +267,7 @@ async fn replayed_table_rewrite_does_not_overwrite_newer_values() {
                     alter table heap alter v type text, drop w, add r float8 default random()";
     run(&old, rewrites).await;
     collect_versions(&old, "other", "insert into other values (1)").await;
-    let (script, _) = export(&mut old, &mut new);
+    let (script, _) = global::export(&mut old, &mut new);
 
     let client = connect(&new).await;
     for (table, write, undo) in [
@@ -329,7 +311,7 @@ async fn lost_commit_replay_rejects_a_partly_replicated_bulk_load() {
     loader.batch_execute("insert into t values ('last'); commit").await.expect("committed");
     drop(loader);
     collect_versions(&old, "other", "insert into other values (1)").await;
-    let (script, _) = export(&mut old, &mut new);
+    let (script, _) = global::export(&mut old, &mut new);
     let error = replay(&new, &script).await.expect("it stops");
     assert!(error.contains("rows of public.t may have been loaded before"), "{error}");
 }

@@ -3,6 +3,7 @@
 //! Checks: D2, I1
 
 use rustix::process::Signal;
+use serde_json::Value;
 use tests::command::assert_intact;
 use tests::connect::{connect, failure, rows};
 use tests::server::metric;
@@ -123,9 +124,16 @@ async fn only_lost_bytes_make_a_small_transaction_staged() {
     run(&client, "select lo_from_bytea(7000, repeat('x', 3000000)::bytea)").await;
     let before = staged();
     run(&client, &"update a set n = n + 1;".repeat(60)).await;
-    run(&client, "begin; savepoint s; select lo_unlink(7000); rollback to s; commit").await;
+    run(&client, "begin; table a; savepoint s; select lo_unlink(7000); rollback to s; commit")
+        .await;
     assert_eq!(staged(), before);
     run(&client, "select lo_unlink(7000)").await;
+    assert_eq!(staged(), before + 1.0);
+
+    let digits = "repeat('1234567890', 13000)::numeric from generate_series(1, 60)";
+    run(&client, &format!("create table numbers as select {digits}")).await;
+    let before = staged();
+    run(&client, "delete from numbers").await;
     assert_eq!(staged(), before + 1.0);
 }
 
@@ -200,4 +208,36 @@ async fn table_with_unresolved_patches_is_rewritten_and_decoded() {
     assert!(poll(LIMIT, is_finished).is_some(), "{}", node.log());
     assert_eq!(contents(&client).await, wanted[0]);
     assert_intact(&node);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn patches_that_a_failover_loses_are_exported_as_rows() {
+    for is_dropped in [false, true] {
+        let mut node = Server::start(Options::default().with(&["--version-retention", "5s"]));
+        let (mut gateway, client) = (gateway(&node), connect(&node).await);
+        run(&client, &load()).await;
+        let mut standby = global::standby(&node, Options::default());
+        global::converge(&node, &standby, "select count(*) from t").await;
+        standby.stop();
+        let change = stop_after_commit_point(&client, &gateway).await;
+        gateway.kill();
+        change.await.expect("does not panic");
+        let wanted = rows(&client, "select id, n, tag, pad from t order by id").await;
+        if is_dropped {
+            run(&client, "drop table t").await;
+            wait_for_metric(&node, "quorate_reclaimed_ranges_total", 1.0).await;
+        }
+        let (_, json) = global::export(&mut node, &mut standby);
+        let lines = json.lines().map(|line| serde_json::from_str::<Value>(line).expect("JSON"));
+        let changes: Vec<Value> =
+            lines.flat_map(|line| line["changes"].as_array().expect("a list").clone()).collect();
+        let of = |operation| changes.iter().filter(move |change| change["operation"] == operation);
+        let text = |change: &Value| {
+            ["id", "n", "tag", "pad"]
+                .map(|name| change["row"][name].as_str().expect("text"))
+                .join("|")
+        };
+        assert_eq!(Vec::from_iter(of("upsert").map(text)), wanted, "dropped: {is_dropped}");
+        assert_eq!(of("delete").count(), ROWS as usize - wanted.len(), "dropped: {is_dropped}");
+    }
 }
