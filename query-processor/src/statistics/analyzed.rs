@@ -173,6 +173,11 @@ fn encode_if_small(value: &Datum) -> Option<Vec<u8>> {
     (bytes.len() <= VALUE_BYTES_MAX).then_some(bytes)
 }
 
+/// Whether `value` may be a most common value or a histogram bound.
+pub(super) fn is_small(value: &Datum) -> bool {
+    encode_if_small(value).is_some()
+}
+
 /// Returns `None` for an unknown format version or corrupt data.
 pub fn decode(mut bytes: &[u8]) -> Option<Analyzed> {
     let format = bytes.try_get_u8().ok()?;

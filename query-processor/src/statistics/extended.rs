@@ -12,7 +12,7 @@ use catalog::statistics::{CommonCombination, ExtendedStatistics, GroupStatistics
 use catalog::{AttributeNumber, Relation};
 use types::{Datum, Row};
 
-use crate::statistics::sample::is_narrow;
+use crate::statistics::analyzed::is_small;
 
 /// The statistics target of a column, unless ALTER TABLE … SET STATISTICS overrides it.
 const TARGET: i32 = 100;
@@ -116,7 +116,7 @@ fn most_common(
                 .product(),
         }
     };
-    order.into_iter().map(combination).filter(|one| one.values.iter().all(is_narrow)).collect()
+    order.into_iter().map(combination).filter(|one| one.values.iter().all(is_small)).collect()
 }
 
 /// Computes n-distinct and the MCV list for one expression of a statistics object. `position` is

@@ -12,17 +12,18 @@ use planner::{ColumnStatistics, Statistics};
 use protocol::TableId;
 use protocol::key::{PRIMARY_INDEX, prefix, prefix_end};
 use protocol::storage::ScanCursor;
-use types::{Datum, Oid, Row, SqlResult};
+use types::{Datum, Oid, Row, SqlResult, oid};
 
 use crate::errors;
+use crate::statistics::analyzed::is_small;
 use crate::statistics::extended;
 
 /// The target size of the sample, as with PostgreSQL's default statistics target of 100.
 const SAMPLE_ROWS: usize = 30_000;
 /// A sample is halved when its decoded rows, without the largest one, take this much memory.
 const SAMPLE_BYTES: usize = 64 << 20;
-/// As in PostgreSQL, a wider value is neither a most common value nor a histogram bound.
-const VALUE_BYTES_MAX: usize = 1 << 10;
+/// The size of the histogram bounds in a column of long strings.
+const PREFIX_BYTES: usize = 128;
 /// How many most common values and histogram bounds are kept per column.
 const TARGET: usize = 100;
 
@@ -158,7 +159,7 @@ impl Sample {
                 let position = column.number as usize - 1;
                 let values: Vec<&Datum> =
                     rows.iter().map(|row| row.get(position).unwrap_or(&Datum::Null)).collect();
-                column_statistics(column.number, &values, self.seen)
+                column_statistics((column.number, column.type_oid), &values, self.seen)
             })
             .collect();
         let (rows, size_bytes) = (self.seen as f64, self.bytes as f64);
@@ -166,35 +167,43 @@ impl Sample {
     }
 }
 
-/// The stored size of `value`, without its type tag.
-fn width(value: &Datum) -> usize {
-    let mut bytes = Vec::new();
-    encoding::write_datum(value, &mut bytes);
-    bytes.len() - 1
-}
-
-/// Whether `value` may be a most common value or a histogram bound.
-pub(super) fn is_narrow(value: &Datum) -> bool {
-    width(value) <= VALUE_BYTES_MAX
-}
-
+/// The average stored size of the values.
 fn average_width(values: &[&Datum]) -> f64 {
     const MAXIMUM_VALUES: usize = 1_000;
+    let width = |value: &&Datum| {
+        let mut bytes = Vec::new();
+        encoding::write_datum(value, &mut bytes);
+        // Subtract the one-byte type tag that the encoding adds to each value.
+        bytes.len() - 1
+    };
     let some = values.iter().step_by(values.len().div_ceil(MAXIMUM_VALUES).max(1));
     let count = some.len().max(1);
-    (some.map(|value| width(value)).sum::<usize>() as f64 / count as f64).max(1.0).round()
+    (some.map(width).sum::<usize>() as f64 / count as f64).max(1.0).round()
 }
 
-/// Equi-depth bounds of the ascending `values`. Wide bounds are left out. If they are more than a
-/// tenth, the others would misrepresent the column, and there is no histogram.
-fn histogram(values: &[&Datum]) -> Vec<Datum> {
+/// The start of a string, which sorts about where the string does. `None` for other types.
+fn prefix_of(value: &Datum, type_oid: Oid) -> Option<Datum> {
+    if let (Datum::Bytea(bytes), oid::BYTEA) = (value, type_oid) {
+        return Some(Datum::Bytea(bytes[..bytes.len().min(PREFIX_BYTES)].into()));
+    }
+    let (Datum::Text(text), oid::TEXT | oid::VARCHAR | oid::BPCHAR) = (value, type_oid) else {
+        return None;
+    };
+    Some(Datum::text(&text[..text.floor_char_boundary(PREFIX_BYTES)]))
+}
+
+/// Equi-depth bounds of the ascending `values`. If one is too large, strings are cut to prefixes, and
+/// other types get no histogram.
+fn histogram(values: &[&Datum], type_oid: Oid) -> Vec<Datum> {
     let count = values.len().min(TARGET + 1);
     if count < 2 {
         return Vec::new();
     }
-    let all = (0..count).map(|bound| values[bound * (values.len() - 1) / (count - 1)]);
-    let bounds: Vec<Datum> = all.filter(|bound| is_narrow(bound)).cloned().collect();
-    if 10 * bounds.len() >= 9 * count { bounds } else { Vec::new() }
+    let bounds = (0..count).map(|bound| values[bound * (values.len() - 1) / (count - 1)]);
+    if bounds.clone().all(is_small) {
+        return bounds.cloned().collect();
+    }
+    bounds.map(|bound| prefix_of(bound, type_oid)).collect::<Option<_>>().unwrap_or_default()
 }
 
 /// Rounds to the precision of `real`, as PostgreSQL stores it, so that estimates round the same
@@ -204,7 +213,7 @@ fn round_to_real(fraction: f64) -> f64 {
 }
 
 fn column_statistics(
-    attribute: catalog::AttributeNumber,
+    (attribute, type_oid): (catalog::AttributeNumber, Oid),
     values: &[&Datum],
     total_rows: u64,
 ) -> ColumnStatistics {
@@ -230,7 +239,7 @@ fn column_statistics(
     let distinct = if n > 0.0 && n < total { n * d / (n - once + once * n / total) } else { d };
     let distinct_fraction = if total > 0.0 { distinct / total } else { 0.0 };
     let mut by_count: Vec<(&Datum, usize)> =
-        runs.iter().copied().filter(|(value, count)| *count > 1 && is_narrow(value)).collect();
+        runs.iter().copied().filter(|(value, count)| *count > 1 && is_small(value)).collect();
     by_count.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
     by_count.truncate(TARGET);
     if runs.len() > TARGET {
@@ -255,7 +264,7 @@ fn column_statistics(
             .into_iter()
             .map(|(value, count)| (value.clone(), round_to_real(count as f64 / sampled)))
             .collect(),
-        histogram: histogram(&rest),
+        histogram: histogram(&rest, type_oid),
         correlation,
     }
 }
@@ -306,18 +315,15 @@ mod tests {
     #[test]
     fn wide_values_count_but_are_not_listed() {
         let text = |text: &str, times| Datum::Text(text.repeat(times).into());
-        let values = [("a", 1), ("b", 1), ("c", 5_000), ("c", 5_000), ("d", 5_000)];
+        let values = [("a", 1), ("b", 1), ("c", 5_000), ("c", 5_000), ("€", 5_000)];
         let values = values.map(|(letter, times)| text(letter, times));
-        let found = column_statistics(1, &values.iter().collect::<Vec<_>>(), 5);
-        assert_eq!((found.most_common.len(), found.histogram.len()), (0, 0));
-        assert!(found.width > 3_000.0 && found.distinct == -0.8, "{}", found.distinct);
-
-        let values: Vec<_> = (10..30).map(|number| text(&number.to_string(), 1)).collect();
-        let wide = text("z", 5_000);
-        assert_eq!(
-            histogram(&values.iter().chain([&wide]).collect::<Vec<_>>()).len(),
-            values.len()
-        );
+        let values: Vec<_> = values.iter().collect();
+        for (type_oid, bounds) in [(oid::TEXT, 4), (oid::JSON, 0)] {
+            let found = column_statistics((1, type_oid), &values, 5);
+            assert_eq!((found.most_common.len(), found.histogram.len()), (0, bounds));
+            assert!(found.histogram.iter().all(is_small));
+            assert!(found.width > 3_000.0 && found.distinct == -0.8, "{}", found.distinct);
+        }
     }
 
     #[test]
@@ -329,7 +335,7 @@ mod tests {
             .collect();
         assert!((45_000..55_000).contains(&sampled.len()), "{}", sampled.len());
         let values: Vec<&Datum> = sampled.iter().collect();
-        let distinct = -column_statistics(1, &values, total).distinct;
+        let distinct = -column_statistics((1, oid::INT8), &values, total).distinct;
         assert!((0.2..0.3).contains(&distinct), "{distinct} of the rows, a quarter is right");
     }
 }

@@ -236,9 +236,8 @@ impl Estimator<'_> {
                     kept += fraction;
                 }
             }
-            let rest = (1.0 - column.null_fraction - common).max(0.0);
             if bounds.len() < 2 {
-                return (common > 0.0).then_some(kept + rest / 2.0);
+                return (common > 0.0).then_some(kept);
             }
             order_of(&bounds[0], value)?;
             let place =
@@ -251,6 +250,7 @@ impl Estimator<'_> {
                 let within = between(&bounds[place - 1], value, &bounds[place]);
                 ((place - 1) as f64 + within) / (bounds.len() - 1) as f64
             };
+            let rest = (1.0 - column.null_fraction - common).max(0.0);
             let side = |fraction: f64| if below { fraction } else { 1.0 - fraction };
             let of_analyzed = kept + rest * side(fraction);
             let growth = self.analyzed_and_added(id).map_or(0.0, |(old, added)| added / old);

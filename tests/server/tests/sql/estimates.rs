@@ -268,19 +268,27 @@ async fn semi_join_that_matches_early_reads_its_inner_table_once() {
 }
 
 #[tokio::test]
-async fn range_over_mostly_wide_values_is_not_estimated_from_the_narrow_ones() {
-    let server = start();
+async fn ranges_of_long_strings_are_estimated_also_after_a_restart() {
+    let mut server = start();
     let client = connect(&server).await;
-    for (table, narrow) in [("differing", "'a' || n"), ("equal", "'a'")] {
-        let values = format!("case when n % 100 = 0 then {narrow} else n || repeat('x', 2000) end");
-        run(
-            &client,
-            &format!("create table {table} as select {values} v from generate_series(1, 2000) n"),
-        )
-        .await;
-        run(&client, &format!("analyze {table}")).await;
-        let found = estimate(&client, &format!("select from {table} where v < 'a'")).await;
-        assert!((600..=1_980).contains(&found), "{table}: {found}");
+    let setup = "create table t as select
+            case when n % 100 = 0 then 'a' || n else md5(n::text) || repeat('x', 2000) end mostly,
+            case when n % 10 = 0 then '' else md5(n::text) || repeat('x', n % 4 * 400) end partly,
+            case when n = 1 then repeat('z', 1022) else md5(n::text) end once,
+            (md5(n::text) || repeat('x', 2000))::bytea bytes
+        from generate_series(1, 2000) n";
+    run(&client, setup).await;
+    run(&client, "analyze t").await;
+    server.kill();
+    server.restart();
+    let client = connect(&server).await;
+    for column in ["mostly", "partly", "once", "bytes"] {
+        for range in ["> 'e'", "between '1' and 'e'"] {
+            let rows = format!("from t where {column} {range}");
+            let found = estimate(&client, &format!("select {rows}")).await;
+            let actual = number(&client, &format!("select count(*) {rows}")).await;
+            assert!(found.abs_diff(actual) <= 60, "{rows}: {found} instead of {actual}");
+        }
     }
 }
 
