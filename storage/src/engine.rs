@@ -104,6 +104,13 @@ pub enum EngineError {
     Fatal(String),
 }
 
+impl EngineError {
+    /// For `or_else`: ignores a full disk, and passes any other error on.
+    pub(crate) fn unless_full<T: Default>(self) -> Result<T, EngineError> {
+        if matches!(self, EngineError::Full { .. }) { Ok(T::default()) } else { Err(self) }
+    }
+}
+
 /// An atomic set of writes. Keys and values are stored contiguously in one buffer.
 #[derive(Clone, Debug, Default)]
 pub struct WriteBatch {
@@ -174,6 +181,17 @@ impl WriteBatch {
         u32::try_from(self.bytes.len()).expect("a delivery is split long before 4 GiB")
     }
 
+    /// Adds the writes of `later`.
+    pub fn append(&mut self, later: &WriteBatch) {
+        self.reserve(later.len(), later.size_bytes());
+        for write in later.writes() {
+            match write.value {
+                Some(value) => self.put(write.space, write.key, &[value]),
+                None => self.remove(write.space, write.key),
+            }
+        }
+    }
+
     pub fn writes(&self) -> impl Iterator<Item = BatchWrite<'_>> {
         self.writes.iter().map(|placed| {
             let (start, key_end) = (placed.start as usize, placed.key_end as usize);
@@ -199,12 +217,10 @@ impl WriteBatch {
     }
 }
 
-/// An estimate of the pages that [`KvEngine::drop_files`] has dropped. Dropped files do not count.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Dropped {
-    pub pairs: u64,
-    pub bytes: u64,
-}
+/// Receives the parts of one atomic write.
+pub type PartSink<'a> = &'a mut dyn FnMut(&WriteBatch) -> Result<(), EngineError>;
+/// Passes the parts of one atomic write to its argument, in order.
+pub type PartSource<'a> = &'a mut dyn FnMut(PartSink<'_>) -> Result<(), EngineError>;
 
 /// A key and its value, valid until the stream's next call.
 pub type Pair<'a> = (&'a [u8], &'a [u8]);
@@ -250,8 +266,7 @@ pub trait KvView: Send + Sync {
 /// `persist`. In a batch a later write to a key wins.
 ///
 /// `get`, and a view that is opened while a batch is being written, may see that batch's writes
-/// appear one by one, in their order: a flush or compaction that ends meanwhile makes fjall publish
-/// the batch early. Two rules follow:
+/// appear one by one, in their order. Two rules follow:
 ///
 /// - A batch stores a superseded version before it replaces that version in `Latest`, and readers
 ///   look in `Latest` first. A read at a timestamp below the batch then finds its version.
@@ -272,6 +287,17 @@ pub trait KvEngine: Send + Sync + 'static {
     /// Writes the batch atomically. The batch is not guaranteed to be durable until `persist` is
     /// called.
     fn write(&self, batch: &WriteBatch) -> Result<(), EngineError>;
+
+    /// Like `write`, for one batch that `source` produces in parts. `source` is called once, and may read
+    /// the engine. An engine on disk keeps only a bounded part of the batch in memory.
+    fn write_parts(&self, source: PartSource<'_>) -> Result<(), EngineError> {
+        let mut batch = WriteBatch::new();
+        source(&mut |part| {
+            batch.append(part);
+            Ok(())
+        })?;
+        self.write(&batch)
+    }
 
     /// Returns when all batches written before the call survive a loss of power.
     fn persist(&self) -> Result<(), EngineError>;
@@ -298,23 +324,13 @@ pub trait KvEngine: Send + Sync + 'static {
     }
 
     /// Drops the pairs in `start..end` that can be dropped cheaply, such as whole files or pages.
-    /// The call may be slow, and may run
+    /// Returns about how many pairs the dropped pages had. The call may be slow, and may run
     /// concurrently with the writer.
     ///
     /// With pages, the drop becomes durable like a batch. Otherwise it is durable at once, and older
     /// values of the dropped keys may reappear.
-    fn drop_files(
-        &self,
-        _space: Space,
-        _start: &[u8],
-        _end: &[u8],
-    ) -> Result<Dropped, EngineError> {
-        Ok(Dropped::default())
-    }
-
-    /// The first and the last key of each file that holds only keys of `space`.
-    fn file_ranges(&self, _space: Space) -> Vec<(Bytes, Bytes)> {
-        Vec::new()
+    fn drop_files(&self, _space: Space, _start: &[u8], _end: &[u8]) -> Result<u64, EngineError> {
+        Ok(0)
     }
 
     /// Whether flushes or compactions are so far behind that further large batches would stall all
@@ -323,17 +339,16 @@ pub trait KvEngine: Send + Sync + 'static {
         false
     }
 
-    /// Starts deferred compactions and conversions. Returns whether it should be called again soon. It may run
-    /// concurrently with the writer.
+    /// Continues deferred work, such as the conversion. Returns whether it should be called again soon.
+    /// It may run concurrently with the writer.
     fn compact(&self) -> Result<bool, EngineError> {
         Ok(false)
     }
 
-    /// Rewrites the stored data if that is worthwhile, at once or in later calls of `compact`.
-    /// `garbage_bytes` is the size of the key-value pairs that have been removed. Returns whether it
-    /// does. The call may be slow, and may run concurrently with the writer.
-    fn reclaim(&self, _garbage_bytes: u64) -> Result<bool, EngineError> {
-        Ok(false)
+    /// Frees the space of all removed and replaced pairs now. Stops early if `proceed` returns `false`.
+    /// The call may be slow, and may run concurrently with the writer.
+    fn reclaim(&self, _proceed: &mut dyn FnMut() -> bool) -> Result<(), EngineError> {
+        Ok(())
     }
 
     /// Bytes in use, on disk and in buffers.
@@ -341,11 +356,6 @@ pub trait KvEngine: Send + Sync + 'static {
 
     /// Bytes that may still be written; `None` if there is no such limit.
     fn free_bytes(&self) -> Option<u64>;
-
-    /// The free space below which writes fail.
-    fn reserve_bytes(&self) -> u64 {
-        0
-    }
 
     /// The first corrupt block that a read or a verification has met. Other blocks can still be
     /// read.

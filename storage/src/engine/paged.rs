@@ -11,30 +11,36 @@
 //!
 //! # Rules
 //!
-//! 1. A dirty node is entirely in memory. A clean node equals its records in the base engine, and no
-//!    checkpoint changes those while the node is part of the current trees.
+//! 1. A clean node equals its records in the base engine, and no checkpoint changes those while the
+//!    node is part of the current trees. The same holds for the *separate page* of a dirty leaf. All
+//!    else of a dirty node is in memory.
 //! 2. A checkpoint is one atomic batch of the base engine, and holds whole batches of this engine.
 //!    After a crash, the trees are those of one checkpoint.
 //! 3. A view holds the roots and a view of the base engine, taken together. The writer copies the
 //!    nodes that a view refers to before it changes them.
 //! 4. Until [`KvEngine::enable_pages`] is called, all calls pass through to the base engine, which
 //!    then has the *row layout* of cluster versions 1 and 2.
+//! 5. Dirty nodes have a memory limit. A batch that would exceed it is [written through](write_through).
 //!
 //! Locks are taken in the order `checkpointing`, `writer`, `current`.
 
+mod areas;
 mod cache;
 mod checkpoint;
 mod conversion;
+mod filter;
 mod node;
 mod page;
+mod range_drop;
 mod records;
-mod release;
-mod relocation;
 mod scan;
+#[cfg(test)]
+mod scattered_tests;
 #[cfg(test)]
 mod tests;
 mod update;
 mod view;
+mod write_through;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -43,14 +49,14 @@ use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use protocol::threshold::Threshold;
 
+use self::areas::Areas;
 use self::cache::Cache;
 use self::node::{Child, Epoch, Node, Tree};
 use self::records::Loader;
-use self::release::{FileDrop, Released};
-use self::relocation::Areas;
 use self::update::{Changes, Updater};
 use self::view::{PagedView, Snapshot};
-use super::{Dropped, EngineError, KvEngine, KvView, Space, WriteBatch};
+use self::write_through::FrozenBase;
+use super::{EngineError, KvEngine, KvView, Space, WriteBatch};
 
 /// A batch with at most this many writes is applied in place while readers wait. A larger one is
 /// applied to a copy of the affected nodes.
@@ -87,6 +93,11 @@ impl Default for PageOptions {
 }
 
 impl PageOptions {
+    /// The memory of dirty nodes at which a checkpoint is requested.
+    fn dirty_bytes(&self) -> usize {
+        self.checkpoint_bytes.max(self.cache_bytes / 5)
+    }
+
     /// Sizes for tests and simulations, with which a few rows already cause splits, evictions and
     /// checkpoints.
     pub fn tiny() -> PageOptions {
@@ -137,6 +148,7 @@ struct Roots {
     areas: Areas,
     /// The last checkpoint that the state includes.
     stored: Epoch,
+    frozen: Option<FrozenBase>,
 }
 
 impl Roots {
@@ -149,7 +161,8 @@ impl Roots {
 struct Shared {
     base: Arc<dyn KvEngine>,
     cache: Cache,
-    /// How often files of pages were dropped. A drop can make a replaced page reappear.
+    /// How often files of pages were dropped, which can make a replaced page reappear, or a batch was
+    /// written through. A reader that is older than either trusts only its view.
     file_drops: AtomicU64,
 }
 
@@ -186,12 +199,8 @@ pub struct PagedEngine {
     current: RwLock<Arc<Roots>>,
     wants_checkpoint: AtomicBool,
     needs_checkpoint: AtomicBool,
-    released: Mutex<Vec<Released>>,
-    file_drop: FileDrop,
     /// Whether this process has begun to remove the converted rows that remain.
     is_removing_rows: AtomicBool,
-    /// Whether enough garbage for another relocation has become due during the running one.
-    relocates_again: AtomicBool,
 }
 
 impl PagedEngine {
@@ -215,10 +224,7 @@ impl PagedEngine {
             current: RwLock::new(Arc::new(roots)),
             wants_checkpoint: AtomicBool::new(false),
             needs_checkpoint: AtomicBool::new(false),
-            released: Mutex::default(),
-            file_drop: FileDrop::default(),
             is_removing_rows: AtomicBool::new(false),
-            relocates_again: AtomicBool::new(false),
         })
     }
 
@@ -233,15 +239,13 @@ impl PagedEngine {
     }
 
     fn snapshot(&self) -> Snapshot {
-        let current = self.current.read();
-        let (shared, roots) = (Arc::clone(&self.shared), Arc::clone(&current));
-        let file_drops = shared.file_drops.load(Ordering::SeqCst);
-        Snapshot { shared, roots, base: self.shared.base.view(), file_drops }
+        Snapshot::new(&self.shared, &self.current.read())
     }
 
     fn updater(&self, roots: &Roots, writer: &Writer) -> Updater<'_> {
         let (loader, changes) = (self.shared.loader(roots), Changes::default());
-        Updater { loader, options: &self.options, epoch: writer.epoch, changes }
+        let (options, epoch) = (&self.options, writer.epoch);
+        Updater { loader, options, epoch, changes, room_bytes: usize::MAX }
     }
 
     fn record(&self, writer: &mut Writer, changes: Changes) {
@@ -253,9 +257,8 @@ impl PagedEngine {
 
     fn note_dirty_bytes(&self, writer: &Writer) {
         let Changes { pinned_bytes, written_bytes, .. } = writer.changes;
-        let PageOptions { cache_bytes, checkpoint_bytes, .. } = self.options;
-        let fill = (written_bytes / checkpoint_bytes)
-            .max(pinned_bytes / checkpoint_bytes.max(cache_bytes / 5));
+        let fill = (written_bytes / self.options.checkpoint_bytes)
+            .max(pinned_bytes / self.options.dirty_bytes());
         self.wants_checkpoint.store(fill >= 1, Ordering::Relaxed);
         self.needs_checkpoint.store(fill >= DIRTY_LIMIT, Ordering::Relaxed);
         self.shared.cache.set_dirty_bytes(pinned_bytes + written_bytes);
@@ -272,47 +275,70 @@ impl PagedEngine {
         Ok(())
     }
 
+    /// Needs no disk space until the dirty nodes reach their limit, so a node can replay its journals
+    /// on a full disk.
     fn write_pages(&self, batch: &WriteBatch) -> Result<(), EngineError> {
-        self.shared.base.check_space(batch.size_bytes() as u64)?;
         self.limit_dirty_bytes()?;
+        if self.write_in_memory(batch)? {
+            return Ok(());
+        }
+        metrics::counter!("quorate_storage_streamed_batches_total").increment(1);
+        let checkpointing = self.checkpointing.lock();
+        let stage = self.current.read().stage.clone();
+        self.write_through(batch, stage, &checkpointing)
+    }
+
+    /// Returns `false`, and changes nothing, if the nodes that `batch` changes take too much memory.
+    fn write_in_memory(&self, batch: &WriteBatch) -> Result<bool, EngineError> {
         let mut writer = self.writer.lock();
         writer.check()?;
-        let mut updater = self.updater(&self.current.read(), &writer);
-        if batch.len() <= IN_PLACE_WRITES.get() {
+        let Changes { pinned_bytes, written_bytes, .. } = writer.changes;
+        let least = self.options.dirty_bytes();
+        let room_bytes =
+            (least * (DIRTY_LIMIT + 1)).saturating_sub(pinned_bytes + written_bytes).max(least);
+        if batch.size_bytes() > room_bytes {
+            return Ok(false);
+        }
+        let current = self.current.read();
+        let mut updater = self.updater(&current, &writer);
+        let is_small = batch.len() <= IN_PLACE_WRITES.get() && has_ordinary_leaves(&current, batch);
+        drop(current);
+        if is_small {
             writer.is_torn = true;
-            updater.write(Arc::make_mut(&mut self.current.write()), batch.writes())?;
+            updater.write(Arc::make_mut(&mut self.current.write()), batch.writes(), None)?;
             writer.is_torn = false;
         } else {
             let mut roots = Roots::clone(&self.roots());
-            updater.write(&mut roots, batch.writes())?;
+            updater.room_bytes = room_bytes;
+            updater.write(&mut roots, batch.writes(), None)?;
+            if updater.is_out_of_room() {
+                return Ok(false);
+            }
             self.publish(roots);
         }
         self.record(&mut writer, updater.changes);
-        Ok(())
+        Ok(true)
     }
 }
 
-/// Looks `key` up below `child`. Returns `None` if a node would have to be loaded.
-fn get_in_memory(child: &Child, key: &[u8]) -> Option<Option<Bytes>> {
-    let below = |node: &Arc<Node>| match node.children.is_empty() {
-        true => Some(node.get(key)),
-        false => get_in_memory(&node.children[node.child_at(key)], key),
-    };
-    match child {
-        Child::Clean(slot) => slot.with_node(below)?,
-        Child::Dirty(node) => below(node),
-    }
+/// Whether the rows of `batch` go to leaves that are in memory and hold several pairs. Each write then
+/// takes at most about a page of memory.
+fn has_ordinary_leaves(roots: &Roots, batch: &WriteBatch) -> bool {
+    let Some(tree) = &roots.trees[Space::Latest.index()] else { return true };
+    let is_ordinary = |leaf: &Node| Some(leaf.page_entries() > 1);
+    let mut rows = batch.writes().filter(|write| write.space == Space::Latest);
+    rows.all(|row| tree.root.with_leaf(row.key, &is_ordinary) == Some(true))
 }
 
 impl KvEngine for PagedEngine {
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         let current = self.current.read();
-        if current.stage == Stage::Rows {
+        if current.stage == Stage::Rows && current.frozen.is_none() {
             return self.shared.base.get(space, key);
         }
         if current.stage.is_paged(space, key) {
             let Some(tree) = &current.trees[space.index()] else { return Ok(None) };
-            if let Some(value) = get_in_memory(&tree.root, key) {
+            if let Some(value) = tree.root.with_leaf(key, &|leaf| leaf.get(key)) {
                 return Ok(value);
             }
         }
@@ -362,7 +388,7 @@ impl KvEngine for PagedEngine {
         self.current.read().stage != Stage::Rows
     }
 
-    fn drop_files(&self, space: Space, start: &[u8], end: &[u8]) -> Result<Dropped, EngineError> {
+    fn drop_files(&self, space: Space, start: &[u8], end: &[u8]) -> Result<u64, EngineError> {
         match self.has_pages() {
             true => self.drop_leaves(space, start, end),
             false => self.shared.base.drop_files(space, start, end),
@@ -374,16 +400,13 @@ impl KvEngine for PagedEngine {
     }
 
     fn compact(&self) -> Result<bool, EngineError> {
-        let has_more = self.convert()? || self.relocate()?;
-        self.release_files()?;
+        let has_more = self.convert()?;
         Ok(self.shared.base.compact()? || has_more)
     }
 
-    fn reclaim(&self, garbage_bytes: u64) -> Result<bool, EngineError> {
-        self.checkpoint(&self.checkpointing.lock())?;
-        self.release_unused_files()?;
-        self.release_files()?;
-        Ok(self.shared.base.reclaim(garbage_bytes)? || self.begin_relocation(garbage_bytes)?)
+    fn reclaim(&self, proceed: &mut dyn FnMut() -> bool) -> Result<(), EngineError> {
+        self.checkpoint(&self.checkpointing.lock()).or_else(EngineError::unless_full)?;
+        self.shared.base.reclaim(proceed)
     }
 
     fn approximate_bytes(&self) -> u64 {

@@ -1,25 +1,31 @@
 //! The page cache: the clean nodes that are in memory, evicted with the CLOCK policy.
 //!
 //! The cache has no index, because a node is found through its parent. An inner node is therefore
-//! evicted only after its children.
+//! evicted only after its children, and a leaf only after its [separate page](SeparatePage).
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
 use metrics::{Counter, Gauge, counter, describe_counter, describe_gauge, gauge};
 use parking_lot::{Mutex, RwLock};
 
-use super::node::{Child, Deleted, Node};
+use super::filter::KeyFilter;
+use super::node::{Child, Deleted, Node, SeparatePage};
 
 /// The queue may have this many entries of freed slots before it is first searched for them.
 const FREED_SLOTS: usize = 1 << 10;
+/// A leaf without its page is about ten times smaller than a page, and stays for this many passes
+/// of the clock without being used.
+const SMALL_LEAF_LAPS: u8 = 10;
 
 /// The place of one clean node in memory. The node's contents never change.
 #[derive(Default)]
 pub(super) struct Slot {
     cached: RwLock<Option<Cached>>,
     is_used: AtomicBool,
+    /// The passes of the clock since the node was last used.
+    idle_laps: AtomicU8,
     pub deleted: Deleted,
 }
 
@@ -39,19 +45,26 @@ impl Slot {
         Some(read(node))
     }
 
-    /// Whether the node is an inner node that a reader is passing, or that has a child in memory.
-    /// Unless nothing else can be evicted, a node is also needed while only it knows that one of
-    /// its children has no live rows.
-    fn is_needed_as_parent(&self, is_last_resort: bool) -> bool {
+    /// Whether the node must stay although it has not been used for a pass of the clock.
+    ///
+    /// An inner node stays while a reader is passing it, or it has a child in memory. Unless nothing
+    /// else can be evicted, it also stays while only it knows that one of its children has no live
+    /// rows.
+    fn is_needed(&self, is_last_resort: bool) -> bool {
         let keeps_deleted = !is_last_resort && self.deleted.since().is_none();
         let is_in_memory = |child: &Child| match child {
             Child::Clean(slot) if keeps_deleted && slot.deleted.since().is_some() => true,
             Child::Clean(slot) => slot.cached.read().is_some(),
             Child::Dirty(_) => true,
         };
-        self.cached.read().as_ref().is_some_and(|Cached { node, .. }| {
-            !node.children.is_empty()
-                && (Arc::strong_count(node) > 1 || node.children.iter().any(is_in_memory))
+        self.cached.read().as_ref().is_some_and(|Cached { node, .. }| match &node.separate {
+            Some(_) if is_last_resort => false,
+            Some(page) => {
+                page.slot.cached.read().is_some()
+                    || self.idle_laps.fetch_add(1, Ordering::Relaxed) < SMALL_LEAF_LAPS
+            }
+            None if node.children.is_empty() => false,
+            None => Arc::strong_count(node) > 1 || node.children.iter().any(is_in_memory),
         })
     }
 }
@@ -131,7 +144,16 @@ impl Cache {
     pub fn slot_of(&self, node: Arc<Node>) -> Arc<Slot> {
         let deleted = node.deleted.clone();
         let cached = RwLock::new(Some(self.cached(node)));
-        Arc::new(Slot { cached, is_used: AtomicBool::new(false), deleted })
+        Arc::new(Slot { cached, deleted, ..Slot::default() })
+    }
+
+    /// Moves the page of `leaf`, which the base engine must hold, to a slot of its own.
+    pub fn separate_page(&self, leaf: &mut Node) {
+        let page = std::mem::take(&mut leaf.page);
+        let (filter, entries) = (KeyFilter::of(&page), page.len());
+        let slot = self.slot_of(Arc::new(Node { page, ..Node::default() }));
+        self.admit([Arc::downgrade(&slot)]);
+        leaf.separate = Some(Arc::new(SeparatePage { slot, filter, entries }));
     }
 
     pub fn set_dirty_bytes(&self, bytes: usize) {
@@ -156,13 +178,15 @@ impl Cache {
             }
             let Some(first) = queue.pop_front() else { break };
             let Some(slot) = first.upgrade() else { continue };
-            if slot.is_used.swap(false, Ordering::Relaxed)
-                || slot.is_needed_as_parent(step >= 2 * lap)
-            {
+            if slot.is_used.swap(false, Ordering::Relaxed) {
+                slot.idle_laps.store(0, Ordering::Relaxed);
+                queue.push_back(first);
+            } else if slot.is_needed(step >= 2 * lap) {
                 queue.push_back(first);
             } else {
                 let evicted = slot.cached.write().take();
                 drop(evicted);
+                slot.idle_laps.store(0, Ordering::Relaxed);
                 self.evicted.increment(1);
             }
         }

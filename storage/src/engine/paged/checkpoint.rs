@@ -10,7 +10,8 @@ use parking_lot::MutexGuard;
 
 use super::cache::{Cache, Slot};
 use super::node::{Child, Epoch, Node, Place};
-use super::records::{RecordWriter, delta_key, page_key, put_root};
+use super::records::{Loader, RecordWriter, delta_key, page_key, put_root};
+use super::areas::Areas;
 use super::update::Changes;
 use super::{PagedEngine, Roots};
 use crate::engine::{EngineError, Space, WriteBatch};
@@ -37,7 +38,6 @@ impl PagedEngine {
 
         let mut batch = WriteBatch::new();
         encode(&roots, &freed, epoch, &mut batch);
-        self.file_drop.wait_if_written(&batch);
         let written = self.shared.base.write(&batch);
         drop(batch);
 
@@ -72,10 +72,36 @@ pub(super) fn encode(roots: &Roots, freed: &[Vec<u8>], epoch: Epoch, batch: &mut
             list_dirty(&tree.root, tree.place(space), &mut dirty);
         }
     }
+    encode_nodes(dirty, freed, (&roots.areas, roots.stored), epoch, batch);
+    put_root(roots, epoch, batch);
+}
+
+/// Adds the records of the dirty nodes at and below `child` to `batch`.
+pub(super) fn encode_below(
+    child: &Child,
+    place: Place<'_>,
+    loader: &Loader<'_>,
+    epoch: Epoch,
+    batch: &mut WriteBatch,
+) {
+    let mut dirty = Vec::new();
+    list_dirty(child, place, &mut dirty);
+    encode_nodes(dirty, &[], (&loader.areas, loader.stored), epoch, batch);
+}
+
+/// `stored` is the last checkpoint that the base engine has.
+fn encode_nodes(
+    dirty: Vec<(Place<'_>, &Node)>,
+    freed: &[Vec<u8>],
+    (areas, stored): (&Areas, Epoch),
+    epoch: Epoch,
+    batch: &mut WriteBatch,
+) {
     let (mut pages, mut deltas, mut merged) = (Vec::new(), Vec::new(), Vec::new());
     for (place, node) in dirty {
-        if node.packed > roots.stored {
-            pages.push((page_key(roots.areas.of(place), place), node.page.bytes()));
+        if node.packed > stored {
+            assert!(node.separate.is_none(), "only a stored page is separate");
+            pages.push((page_key(areas.of(place), place), node.page.bytes()));
         }
         if !node.delta.is_empty() {
             deltas.push((delta_key(place), node.delta.bytes()));
@@ -99,7 +125,6 @@ pub(super) fn encode(roots: &Roots, freed: &[Vec<u8>], epoch: Epoch, batch: &mut
     pages.iter().for_each(|(key, page)| writer.put(key, page));
     deltas.iter().for_each(|(key, delta)| writer.put_plain(key, delta));
     removed.into_iter().for_each(|key| batch.remove(Space::Pages, key));
-    put_root(roots, epoch, batch);
 }
 
 fn list_dirty<'a>(child: &'a Child, place: Place<'a>, dirty: &mut Vec<(Place<'a>, &'a Node)>) {
@@ -123,7 +148,12 @@ pub(super) fn clean(roots: &mut Roots, epoch: Epoch, cache: &Cache) -> Vec<Weak<
 }
 
 /// A parent is queued after its children, so that the cache evicts it after them.
-fn clean_node(child: &mut Child, epoch: Epoch, cache: &Cache, slots: &mut Vec<Weak<Slot>>) {
+pub(super) fn clean_node(
+    child: &mut Child,
+    epoch: Epoch,
+    cache: &Cache,
+    slots: &mut Vec<Weak<Slot>>,
+) {
     let Child::Dirty(node) = child else { return };
     if !node.children.is_empty() {
         let children = &mut Arc::make_mut(node).children;

@@ -13,9 +13,8 @@ use parking_lot::MutexGuard;
 use protocol::storage::Direction;
 use protocol::threshold::Threshold;
 
-use super::checkpoint::{Checkpointing, clean, encode};
-use super::update::Changes;
-use super::{PagedEngine, Roots, Stage};
+use super::checkpoint::Checkpointing;
+use super::{PagedEngine, Stage};
 use crate::engine::{EngineError, Space, WriteBatch};
 use crate::layout::APPLIED_KEY;
 
@@ -27,43 +26,6 @@ const STEPS: usize = 48;
 const LAST_KEY: &[u8] = &[u8::MAX; 8];
 
 impl PagedEngine {
-    /// Applies `batch` and moves on to `stage`, with one batch of the base engine. If that fails,
-    /// nothing has changed.
-    ///
-    /// Readers wait while the base engine is written, because a view must not combine the old trees
-    /// with the new rows.
-    pub(super) fn write_through(
-        &self,
-        batch: &WriteBatch,
-        stage: Stage,
-        _: &Checkpointing<'_>,
-    ) -> Result<(), EngineError> {
-        let mut writer = self.writer.lock();
-        writer.check()?;
-        let mut roots = Roots { stage: stage.clone(), ..Roots::clone(&self.roots()) };
-        let mut updater = self.updater(&roots, &writer);
-        let paged = batch.writes().filter(|write| stage.is_paged(write.space, write.key));
-        updater.write(&mut roots, paged)?;
-        let mut stored = WriteBatch::new();
-        for write in batch.writes().filter(|write| !stage.is_paged(write.space, write.key)) {
-            match write.value {
-                Some(value) => stored.put(write.space, write.key, &[value]),
-                None => stored.remove(write.space, write.key),
-            }
-        }
-        let freed = [&writer.changes.freed[..], &updater.changes.freed].concat();
-        encode(&roots, &freed, writer.epoch, &mut stored);
-        let mut current = self.current.write();
-        self.shared.base.write(&stored)?;
-        let slots = clean(&mut roots, writer.epoch, &self.shared.cache);
-        let replaced = std::mem::replace(&mut *current, roots.into());
-        drop((current, replaced));
-        (writer.epoch, writer.changes) = (writer.epoch + 1, Changes::default());
-        self.note_dirty_bytes(&writer);
-        self.shared.cache.admit(slots);
-        Ok(())
-    }
-
     /// Leaves the row layout. `Meta` is converted at once, because the root record replaces one of
     /// its rows. An engine with few rows is converted entirely.
     pub(super) fn begin_conversion(&self) -> Result<(), EngineError> {
@@ -186,7 +148,7 @@ impl PagedEngine {
                 }
             }
         }
-        // An ordinary checkpoint stores most dirty nodes first, because readers do not wait for it.
+        // An ordinary checkpoint stores most dirty nodes first, because commits do not wait for it.
         let checkpointing = self.checkpointing.lock();
         self.checkpoint(&checkpointing)?;
         self.write_through(&WriteBatch::new(), Stage::Pages, &checkpointing)?;

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use protocol::Timestamp;
 
 use super::cache::Slot;
+use super::filter::KeyFilter;
 use super::page::{Entry, Page, merge};
 use crate::engine::Space;
 
@@ -17,6 +18,8 @@ pub(super) type Epoch = u64;
 /// the child is not loaded.
 const NODE_BYTES: usize = 256;
 const CHILD_BYTES: usize = 96;
+/// The memory of a [`SeparatePage`] and its empty slot, apart from the filter's bits.
+const SEPARATE_PAGE_BYTES: usize = 160;
 
 /// A leaf or an inner node.
 #[derive(Clone, Default)]
@@ -24,6 +27,8 @@ pub(super) struct Node {
     /// In a leaf, the pairs. In an inner node, the name of each child; the value is the number of
     /// entries that the child's page had when the child was created or split.
     pub page: Page,
+    /// If set, this is the leaf's page, and `page` is empty.
+    pub separate: Option<Arc<SeparatePage>>,
     /// In a leaf, the changes since `page` was packed.
     pub delta: Page,
     pub children: Vec<Child>,
@@ -36,10 +41,40 @@ pub(super) struct Node {
     pub deleted: Deleted,
 }
 
+/// The stored page of a leaf that receives new keys. The cache can evict the page while the leaf
+/// stays in memory, even if the leaf is dirty. Inserting a key then needs only the filter and the delta.
+pub(super) struct SeparatePage {
+    /// Holds a node that has only the page.
+    pub slot: Arc<Slot>,
+    pub filter: KeyFilter,
+    pub entries: usize,
+}
+
+/// The page and the delta of a leaf, both in memory.
+pub(super) struct Leaf {
+    pub page: Page,
+    pub delta: Page,
+}
+
+impl Leaf {
+    /// The pairs of the leaf, with its delta applied.
+    pub fn pairs(&self) -> impl Iterator<Item = Entry<'_>> {
+        merge(self.page.entries(), self.delta.entries()).filter(|(_, value)| value.is_some())
+    }
+}
+
 impl Node {
+    /// The node's memory. A separate page counts for itself.
     pub fn memory_bytes(&self) -> usize {
         let pages = self.page.bytes().len() + self.delta.bytes().len();
-        NODE_BYTES + pages + self.children.len() * CHILD_BYTES
+        let filter = self.separate.as_ref().map(|page| page.filter.memory_bytes());
+        let separate = filter.map_or(0, |bytes| SEPARATE_PAGE_BYTES + bytes);
+        NODE_BYTES + pages + separate + self.children.len() * CHILD_BYTES
+    }
+
+    /// The number of entries in the node's page.
+    pub fn page_entries(&self) -> usize {
+        self.separate.as_ref().map_or(self.page.len(), |page| page.entries)
     }
 
     /// The index of the child whose range contains `key`. The first child also covers the keys below
@@ -48,14 +83,22 @@ impl Node {
         self.page.search(key).unwrap_or_else(|after| after.saturating_sub(1))
     }
 
-    /// The value of `key` in a leaf.
-    pub fn get(&self, key: &[u8]) -> Option<Bytes> {
-        self.delta.get(key).or_else(|| self.page.get(key)).flatten()
+    /// The value of `key` in a leaf. Returns `None` if the page would have to be loaded.
+    #[inline]
+    pub fn get(&self, key: &[u8]) -> Option<Option<Bytes>> {
+        self.delta.get(key).or_else(|| match &self.separate {
+            None => Some(self.page.get(key).flatten()),
+            Some(page) if !page.filter.may_contain(key) => Some(None),
+            Some(page) => page.slot.with_node(|node| node.page.get(key).flatten()),
+        })
     }
 
-    /// The pairs of a leaf, with its delta applied.
-    pub fn pairs(&self) -> impl Iterator<Item = Entry<'_>> {
-        merge(self.page.entries(), self.delta.entries()).filter(|(_, value)| value.is_some())
+    /// The number of pairs in a leaf; an estimate if its page is separate.
+    pub fn pair_count(&self) -> usize {
+        match &self.separate {
+            Some(page) => page.entries,
+            None => Leaf { page: self.page.clone(), delta: self.delta.clone() }.pairs().count(),
+        }
     }
 }
 
@@ -74,6 +117,19 @@ impl Child {
         match self {
             Child::Clean(slot) => slot.node(),
             Child::Dirty(node) => Some(Arc::clone(node)),
+        }
+    }
+
+    /// Calls `read` with the leaf whose range contains `key`, unless a node would have to be loaded.
+    #[inline]
+    pub fn with_leaf<T>(&self, key: &[u8], read: &impl Fn(&Node) -> Option<T>) -> Option<T> {
+        let below = |node: &Arc<Node>| match node.children.is_empty() {
+            true => read(node),
+            false => node.children[node.child_at(key)].with_leaf(key, read),
+        };
+        match self {
+            Child::Clean(slot) => slot.with_node(below)?,
+            Child::Dirty(node) => below(node),
         }
     }
 

@@ -5,10 +5,10 @@
 //! | `Meta` | `applied` | format 2, epoch (8), each tree's height, stage (1), the stage's fields |
 //! | `Pages` | space (1), 0, name | a leaf's delta, epoch (8) |
 //! | `Pages` | space (1), 1 + height, name | a node's page, epoch (8) |
-//! | `Pages` | space (1), 255, name | a leaf's page in the [second area](super::relocation), epoch (8) |
+//! | `Pages` | space (1), 255, name | a leaf's page in the [second area](super::areas), epoch (8) |
 //!
 //! During the conversion, the stage's fields are the boundary's space (1) and key. Afterwards they
-//! are the target area (1), and during a relocation a zero (1) and the boundary. Without these fields,
+//! are the target area (1), and if both areas are in use a zero (1) and the boundary. Without these fields,
 //! all leaves are in the first area.
 //!
 //! The first record is the *root record*. It takes the key of the row layout's first record, so code
@@ -21,9 +21,10 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
-use super::node::{Child, Epoch, Node, Place, Tree};
+use super::cache::Slot;
+use super::node::{Child, Epoch, Leaf, Node, Place, Tree};
 use super::page::Page;
-use super::relocation::{Area, Areas};
+use super::areas::{Area, Areas};
 use super::{Roots, Shared, Stage};
 use crate::engine::{EngineError, KvEngine, KvView, Space, WriteBatch};
 use crate::layout::APPLIED_KEY;
@@ -135,7 +136,8 @@ pub(super) fn read_root(base: &dyn KvEngine) -> Result<Roots, EngineError> {
     };
     let tree =
         |height| (height != NO_TREE).then(|| Tree { height, root: Child::Clean(Arc::default()) });
-    Ok(Roots { trees: heights.map(tree), stage, areas, stored: Epoch::from_le_bytes(*epoch) })
+    let stored = Epoch::from_le_bytes(*epoch);
+    Ok(Roots { trees: heights.map(tree), stage, areas, stored, ..Roots::default() })
 }
 
 /// Loads the clean nodes of one state of the trees.
@@ -150,24 +152,79 @@ pub(super) struct Loader<'a> {
     pub view: Option<(&'a dyn KvView, u64)>,
 }
 
+/// The records of a node that are loaded.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Records {
+    All,
+    Page,
+}
+
 impl Loader<'_> {
     pub fn node(&self, child: &Child, place: Place<'_>) -> Result<Arc<Node>, EngineError> {
         match child {
             Child::Dirty(node) => Ok(Arc::clone(node)),
-            Child::Clean(slot) => match slot.node() {
-                Some(node) => Ok(node),
-                None => limits::uncharged(|| Ok(self.shared.cache.fill(slot, self.load(place)?))),
-            },
+            Child::Clean(slot) => self.cached(slot, || self.load(place, Records::All)),
+        }
+    }
+
+    /// The page of `leaf`, which is at `place`.
+    pub fn page(&self, leaf: &Node, place: Place<'_>) -> Result<Page, EngineError> {
+        let Some(separate) = &leaf.separate else { return Ok(leaf.page.clone()) };
+        Ok(self.cached(&separate.slot, || self.load(place, Records::Page))?.page.clone())
+    }
+
+    pub fn leaf(&self, child: &Child, place: Place<'_>) -> Result<Leaf, EngineError> {
+        let node = self.node(child, place)?;
+        Ok(Leaf { page: self.page(&node, place)?, delta: node.delta.clone() })
+    }
+
+    /// Looks `key` up below `child`.
+    pub fn get(
+        &self,
+        child: &Child,
+        place: Place<'_>,
+        key: &[u8],
+    ) -> Result<Option<Bytes>, EngineError> {
+        if place.height > 0 {
+            let node = self.node(child, place)?;
+            let index = node.child_at(key);
+            return self.get(&node.children[index], place.child(node.page.key(index)), key);
+        }
+        let leaf = match child {
+            Child::Dirty(node) => Arc::clone(node),
+            Child::Clean(slot) => self.cached(slot, || {
+                // A key that is not found is usually about to be inserted, and others will follow.
+                let mut leaf = self.load(place, Records::All)?;
+                if leaf.delta.search(key).is_err() && leaf.page.search(key).is_err() {
+                    self.shared.cache.separate_page(&mut leaf);
+                }
+                Ok(leaf)
+            })?,
+        };
+        match leaf.get(key) {
+            Some(value) => Ok(value),
+            None => Ok(self.page(&leaf, place)?.get(key).flatten()),
+        }
+    }
+
+    fn cached(
+        &self,
+        slot: &Arc<Slot>,
+        load: impl FnOnce() -> Result<Node, EngineError>,
+    ) -> Result<Arc<Node>, EngineError> {
+        match slot.node() {
+            Some(node) => Ok(node),
+            None => limits::uncharged(|| Ok(self.shared.cache.fill(slot, load()?))),
         }
     }
 
     /// Tries the current records first, because point reads in a long-lived view are slow.
-    fn load(&self, place: Place<'_>) -> Result<Node, EngineError> {
-        let mut node = self.read(place, |key| self.shared.base.get(Space::Pages, key))?;
+    fn load(&self, place: Place<'_>, records: Records) -> Result<Node, EngineError> {
+        let mut node = self.read(place, records, |key| self.shared.base.get(Space::Pages, key))?;
         if let Some((view, file_drops)) = self.view
             && (node.is_none() || self.shared.file_drops.load(Ordering::SeqCst) != file_drops)
         {
-            node = self.read(place, |key| view.get(Space::Pages, key))?;
+            node = self.read(place, records, |key| view.get(Space::Pages, key))?;
         }
         node.ok_or_else(|| EngineError::Corrupt(format!("a page of {:?} is missing", place.space)))
     }
@@ -179,9 +236,11 @@ impl Loader<'_> {
     fn read(
         &self,
         place: Place<'_>,
+        records: Records,
         get: impl Fn(&[u8]) -> Result<Option<Bytes>, EngineError>,
     ) -> Result<Option<Node>, EngineError> {
-        let stored_delta = if place.height == 0 { get(&delta_key(place))? } else { None };
+        let has_delta = place.height == 0 && records == Records::All;
+        let stored_delta = if has_delta { get(&delta_key(place))? } else { None };
         let delta = match stored_delta {
             Some(record) => self.page_of(record)?,
             None => Some(Page::default()),

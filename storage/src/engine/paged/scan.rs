@@ -7,7 +7,7 @@ use std::sync::Arc;
 use protocol::Timestamp;
 use protocol::storage::Direction;
 
-use super::node::{Child, Node, Place};
+use super::node::{Child, Leaf, Node, Place};
 use super::view::Snapshot;
 use crate::engine::{EngineError, Pair, PairStream, Space};
 use crate::layout::deleted_at;
@@ -19,6 +19,12 @@ struct Frame {
     height: u8,
     /// The children that remain to be scanned.
     rest: Range<usize>,
+}
+
+enum Loaded {
+    Leaf(Leaf),
+    /// An inner node and its height.
+    Inner(Arc<Node>, u8),
 }
 
 /// An entry of the current leaf.
@@ -38,7 +44,7 @@ pub(super) struct TreeScan {
     live_at: Option<Timestamp>,
     has_begun: bool,
     path: Vec<Frame>,
-    leaf: Option<Arc<Node>>,
+    leaf: Option<Leaf>,
     /// The entries of the leaf's page and of its delta that remain to be scanned.
     page: Range<usize>,
     delta: Range<usize>,
@@ -86,21 +92,32 @@ impl TreeScan {
         self.live_at.is_some_and(|tau| child.deleted().since().is_some_and(|since| since <= tau))
     }
 
-    /// Makes `node` the current leaf, or adds it to the path. Returns whether it is a leaf.
-    fn enter(&mut self, child: Child, node: Arc<Node>, height: u8) -> bool {
+    /// Makes `child` the current leaf, or adds it to the path. Returns whether it is a leaf.
+    fn enter(&mut self, child: Child, loaded: Loaded) -> bool {
         let (start, end) = (&self.start[..], self.end.as_deref());
-        if height > 0 {
-            let rest = node.child_at(start)..node.page.between(&[], end).end.max(1);
-            self.path.push(Frame { child, node, height, rest });
-            return false;
-        }
+        let leaf = match loaded {
+            Loaded::Leaf(leaf) => leaf,
+            Loaded::Inner(node, height) => {
+                let rest = node.child_at(start)..node.page.between(&[], end).end.max(1);
+                self.path.push(Frame { child, node, height, rest });
+                return false;
+            }
+        };
         if self.live_at.is_some() && !child.deleted().is_known() {
-            let deletions = node.pairs().map(|(_, value)| value.and_then(deleted_at));
+            let deletions = leaf.pairs().map(|(_, value)| value.and_then(deleted_at));
             child.deleted().set(last_deletion(deletions));
         }
-        (self.page, self.delta) = (node.page.between(start, end), node.delta.between(start, end));
-        self.leaf = Some(node);
+        (self.page, self.delta) = (leaf.page.between(start, end), leaf.delta.between(start, end));
+        self.leaf = Some(leaf);
         true
+    }
+
+    fn load(&self, child: &Child, place: Place<'_>) -> Result<Loaded, EngineError> {
+        let loader = self.snapshot.loader();
+        Ok(match place.height {
+            0 => Loaded::Leaf(loader.leaf(child, place)?),
+            height => Loaded::Inner(loader.node(child, place)?, height),
+        })
     }
 
     /// Moves to the next leaf. Returns `false` at the end of the range.
@@ -108,8 +125,8 @@ impl TreeScan {
         if !std::mem::replace(&mut self.has_begun, true)
             && let Some(tree) = &self.snapshot.roots.trees[self.space.index()]
         {
-            let node = self.snapshot.loader().node(&tree.root, tree.place(self.space))?;
-            if self.enter(tree.root.clone(), node, tree.height) {
+            let loaded = self.load(&tree.root, tree.place(self.space))?;
+            if self.enter(tree.root.clone(), loaded) {
                 return Ok(true);
             }
         }
@@ -133,8 +150,8 @@ impl TreeScan {
             }
             let (height, name) = (frame.height - 1, frame.node.page.key(index));
             let place = Place { space: self.space, height, name };
-            let node = self.snapshot.loader().node(child, place)?;
-            if self.enter(child.clone(), node, height) {
+            let loaded = self.load(child, place)?;
+            if self.enter(child.clone(), loaded) {
                 return Ok(true);
             }
         }
@@ -144,7 +161,7 @@ impl TreeScan {
     /// Takes the next entry of the current leaf that the scan returns.
     #[inline]
     fn next_entry(&mut self) -> Option<At> {
-        let (leaf, direction) = (self.leaf.as_deref()?, self.direction);
+        let (leaf, direction) = (self.leaf.as_ref()?, self.direction);
         loop {
             let at = match take(&mut self.delta.clone(), direction) {
                 None => At::Page(take(&mut self.page, direction)?),
@@ -174,7 +191,7 @@ impl TreeScan {
 }
 
 #[inline]
-fn pair_at(leaf: &Node, at: At) -> Option<Pair<'_>> {
+fn pair_at(leaf: &Leaf, at: At) -> Option<Pair<'_>> {
     let (key, value) = match at {
         At::Page(index) => leaf.page.entry(index),
         At::Delta(index) => leaf.delta.entry(index),
@@ -186,7 +203,7 @@ impl PairStream for TreeScan {
     fn next(&mut self) -> Result<Option<Pair<'_>>, EngineError> {
         loop {
             if let Some(at) = self.next_entry() {
-                return Ok(self.leaf.as_deref().and_then(|leaf| pair_at(leaf, at)));
+                return Ok(self.leaf.as_ref().and_then(|leaf| pair_at(leaf, at)));
             }
             if !self.next_leaf().inspect_err(|_| self.path.clear())? {
                 return Ok(None);

@@ -2,17 +2,23 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use protocol::threshold::Threshold;
 
 use super::node::{Child, Deleted, Epoch, Node, Place, Tree};
 use super::page::{Entry, Page, entry_bytes, merge};
 use super::records::{Loader, delta_key, page_key};
+use super::write_through::Parts;
 use super::{PageOptions, Roots};
 use crate::engine::{BatchWrite, EngineError, Space};
 
 /// If a batch begins with this many ascending writes to a key space, only the others are sorted.
 const ASCENDING_WRITES: Threshold = Threshold::new(128, 2..=8);
+
+/// A row that fills a page gets a key range of its own if its key is at most this fraction of a page.
+const KEYS_PER_PAGE: usize = 16;
+
+/// A delta is merged when the rows that it removes or shortens waste this fraction of the page.
+const BYTES_PER_WASTED_BYTE: usize = 6;
 
 /// A child of an inner node.
 struct Named {
@@ -30,7 +36,7 @@ type Replacement = Option<Vec<Named>>;
 pub(super) struct Changes {
     /// The keys of the records that no node uses any more.
     pub freed: Vec<Vec<u8>>,
-    /// The memory of the nodes that became dirty.
+    /// The memory of the nodes that became dirty, beyond `written_bytes`.
     pub pinned_bytes: usize,
     /// The size of the writes and of the keys in `freed`.
     pub written_bytes: usize,
@@ -51,34 +57,43 @@ pub(super) struct Updater<'a> {
     pub options: &'a PageOptions,
     pub epoch: Epoch,
     pub changes: Changes,
+    /// [`Updater::write`] stops early once its changes take more memory than this.
+    pub room_bytes: usize,
 }
 
 impl Updater<'_> {
     /// Applies `writes`, of which the last one to a key wins. `Latest` and `Meta` are changed last,
-    /// so that every older version stays readable if a node cannot be loaded.
+    /// so that every older version stays readable if a node cannot be loaded. With `parts`, the changed
+    /// nodes below the roots are stored there.
     pub fn write<'a>(
         &mut self,
         roots: &mut Roots,
         writes: impl Iterator<Item = BatchWrite<'a>>,
+        mut parts: Option<&mut Parts<'_>>,
     ) -> Result<(), EngineError> {
         let mut spaces: [Vec<Entry<'a>>; Space::ALL.len()] = Default::default();
         writes.for_each(|write| spaces[write.space.index()].push((write.key, write.value)));
         for (space, mut entries) in Space::ALL.into_iter().zip(spaces).rev() {
             // A bulk change is one long ascending part, followed by a few system rows.
             let ascending = 1 + entries.windows(2).take_while(|two| two[0].0 < two[1].0).count();
-            if ascending < entries.len() && ascending >= ASCENDING_WRITES.get() {
-                self.write_sorted(roots, space, &entries[..ascending])?;
-                entries.drain(..ascending);
-            } else if ascending >= entries.len() {
-                self.write_sorted(roots, space, &entries)?;
+            if ascending >= entries.len() {
+                self.write_sorted(roots, space, &entries, parts.as_deref_mut())?;
                 continue;
+            } else if ascending >= ASCENDING_WRITES.get() && parts.is_none() {
+                self.write_sorted(roots, space, &entries[..ascending], None)?;
+                entries.drain(..ascending);
             }
             entries.reverse();
             entries.sort_by_key(|(key, _)| *key);
             entries.dedup_by_key(|(key, _)| *key);
-            self.write_sorted(roots, space, &entries)?;
+            self.write_sorted(roots, space, &entries, parts.as_deref_mut())?;
         }
         Ok(())
+    }
+
+    /// Whether [`Updater::write`] may have stopped early. Its roots must then be discarded.
+    pub fn is_out_of_room(&self) -> bool {
+        self.changes.pinned_bytes + self.changes.written_bytes > self.room_bytes
     }
 
     fn write_sorted(
@@ -86,6 +101,7 @@ impl Updater<'_> {
         roots: &mut Roots,
         space: Space,
         entries: &[Entry<'_>],
+        mut parts: Option<&mut Parts<'_>>,
     ) -> Result<(), EngineError> {
         if entries.is_empty() {
             return Ok(());
@@ -95,52 +111,26 @@ impl Updater<'_> {
         let tree =
             stored.get_or_insert_with(|| Tree { height: 0, root: Child::Dirty(Arc::default()) });
         let place = tree.place(space);
-        if let Some(nodes) = self.apply(&mut tree.root, place, entries)? {
+        if let Some(mut nodes) = self.apply(&mut tree.root, place, entries, parts.as_deref_mut())? {
+            if let Some(parts) = parts {
+                self.store_all(parts, &mut nodes, place)?;
+            }
             *stored = self.tree_of(nodes, place);
         }
         Ok(())
     }
 
-    /// Makes the next checkpoint store the pages of `count` leaves of `Latest` again, from the name
-    /// `first` on, and remove their present records. Returns the name of the next leaf, if any.
-    pub fn repack(
+    /// Stores the nodes that replace the one at `place`.
+    fn store_all(
         &mut self,
-        roots: &mut Roots,
-        first: &[u8],
-        mut count: usize,
-    ) -> Result<Option<Bytes>, EngineError> {
-        let Some(tree) = &mut roots.trees[Space::Latest.index()] else { return Ok(None) };
-        let place = tree.place(Space::Latest);
-        self.repack_below(&mut tree.root, place, first, &mut count)
-    }
-
-    fn repack_below(
-        &mut self,
-        child: &mut Child,
+        parts: &mut Parts<'_>,
+        nodes: &mut [Named],
         place: Place<'_>,
-        first: &[u8],
-        left: &mut usize,
-    ) -> Result<Option<Bytes>, EngineError> {
-        if place.height == 0 && place.name < first {
-            return Ok(None);
-        }
-        if place.height == 0 && *left == 0 {
-            return Ok(Some(Bytes::copy_from_slice(place.name)));
-        }
-        let node = self.make_dirty(child, place)?;
-        if place.height == 0 {
-            (node.packed, *left) = (self.epoch, *left - 1);
-            self.changes.freed.push(page_key(self.loader.areas.of(place), place));
-            self.changes.written_bytes += node.page.bytes().len();
-            return Ok(None);
-        }
-        for index in node.child_at(first)..node.children.len() {
-            let below = place.child(node.page.key(index));
-            if let Some(next) = self.repack_below(&mut node.children[index], below, first, left)? {
-                return Ok(Some(next));
-            }
-        }
-        Ok(None)
+    ) -> Result<(), EngineError> {
+        let (space, height) = (place.space, place.height);
+        nodes.iter_mut().try_for_each(|Named { name, child, .. }| {
+            parts.store(self, child, Place { space, height, name })
+        })
     }
 
     /// Removes leaves whose whole range lies within that of `pruning`, without loading them.
@@ -195,21 +185,31 @@ impl Updater<'_> {
         child: &mut Child,
         place: Place<'_>,
         mut writes: &[Entry<'_>],
+        mut parts: Option<&mut Parts<'_>>,
     ) -> Result<Replacement, EngineError> {
-        let node = self.make_dirty(child, place)?;
         if place.height == 0 {
-            return Ok(self.apply_to_leaf(node, place, writes));
+            return self.apply_to_leaf(child, place, writes);
         }
+        let node = self.make_dirty(child, place)?;
         let mut replaced = Vec::new();
-        while let Some((first, _)) = writes.first() {
+        while let Some((first, _)) = writes.first().filter(|_| !self.is_out_of_room()) {
             let index = node.child_at(first);
             let count = match index + 1 < node.page.len() {
                 true => writes.partition_point(|(key, _)| *key < node.page.key(index + 1)),
                 false => writes.len(),
             };
             let (own, rest) = writes.split_at(count);
-            let below = place.child(node.page.key(index));
-            let nodes = self.apply(&mut node.children[index], below, own)?;
+            let (child, below) = (&mut node.children[index], place.child(node.page.key(index)));
+            let mut nodes = self.apply(child, below, own, parts.as_deref_mut())?;
+            match (parts.as_deref_mut(), &mut nodes) {
+                (Some(parts), Some(nodes)) => {
+                    self.store_all(parts, nodes, below)?;
+                    // Free the replaced node now, not when its parent is rebuilt.
+                    *child = Child::Clean(Arc::default());
+                }
+                (Some(parts), None) => parts.store(self, child, below)?,
+                (None, _) => {}
+            }
             replaced.extend(nodes.map(|nodes| (index, nodes)));
             writes = rest;
         }
@@ -220,23 +220,87 @@ impl Updater<'_> {
     /// delta has fewer than half as many entries as its page, so a leaf is never empty.
     fn apply_to_leaf(
         &mut self,
-        node: &mut Node,
+        child: &mut Child,
         place: Place<'_>,
         writes: &[Entry<'_>],
-    ) -> Replacement {
+    ) -> Result<Replacement, EngineError> {
+        if let Some(key) = self.large_row_before(child, place, writes[0].0)? {
+            return Ok(self.add_after_large_row(child, place, &key, writes));
+        }
+        let pinned_bytes = self.changes.pinned_bytes;
+        let node = self.make_dirty(child, place)?;
+        let is_counted = self.changes.pinned_bytes == pinned_bytes;
+        let counted_bytes = if is_counted { node.memory_bytes() } else { 0 };
         let mut delta = Vec::with_capacity(node.delta.len() + writes.len());
         delta.extend(merge(node.delta.entries(), writes.iter().copied()));
-        if 2 * delta.len() < node.page.len()
+        let (bytes, replacement) = if 2 * delta.len() < node.page_entries()
             && delta.iter().map(entry_bytes).sum::<usize>() <= self.options.delta_bytes
+            && !hides_much(node, writes, &delta)
         {
             (node.delta, node.may_have_stored_delta) = (Page::pack(&delta), true);
+            if !is_counted
+                && node.separate.is_none()
+                && node.packed <= self.loader.stored
+                && node.page.search(writes[0].0).is_err()
+            {
+                self.loader.shared.cache.separate_page(node);
+            }
+            (node.memory_bytes(), None)
+        } else {
+            let page = self.loader.page(node, place)?;
+            let mut pairs = Vec::with_capacity(page.len() + delta.len());
+            let merged = merge(page.entries(), delta.into_iter());
+            pairs.extend(merged.filter(|(_, value)| value.is_some()));
+            let pieces = self.leaves(&pairs, place);
+            let bytes = pieces.iter().map(|(_, leaf)| leaf.memory_bytes()).sum();
+            (bytes, self.replace(node, place, pieces))
+        };
+        let written_bytes: usize = writes.iter().map(entry_bytes).sum();
+        self.changes.pinned_bytes =
+            pinned_bytes + bytes.saturating_sub(counted_bytes + written_bytes);
+        Ok(replacement)
+    }
+
+    /// Whether the pair fills a page, so that its leaf should cover no other key.
+    fn is_large_row(&self, (key, value): &Entry<'_>) -> bool {
+        let page_bytes = self.options.page_bytes;
+        value.is_some_and(|value| value.len() > page_bytes)
+            && key.len() <= page_bytes / KEYS_PER_PAGE
+    }
+
+    /// The key of the leaf's only pair, if that is a large row below `key`.
+    fn large_row_before(
+        &self,
+        child: &Child,
+        place: Place<'_>,
+        key: &[u8],
+    ) -> Result<Option<Vec<u8>>, EngineError> {
+        let node = self.loader.node(child, place)?;
+        if node.page_entries() != 1 {
+            return Ok(None);
+        }
+        let page = self.loader.page(&node, place)?;
+        let only = page.entry(0);
+        let is_before = self.is_large_row(&only) && place.name <= only.0 && only.0 < key;
+        Ok(is_before.then(|| only.0.to_vec()))
+    }
+
+    /// Puts `writes` into new leaves, and leaves the large row `key` as it is stored.
+    fn add_after_large_row(
+        &mut self,
+        child: &Child,
+        place: Place<'_>,
+        key: &[u8],
+        writes: &[Entry<'_>],
+    ) -> Replacement {
+        let pairs: Vec<_> = writes.iter().copied().filter(|(_, value)| value.is_some()).collect();
+        if pairs.is_empty() {
             return None;
         }
-        let mut pairs = Vec::with_capacity(node.page.len() + delta.len());
-        let merged = merge(node.page.entries(), delta.into_iter());
-        pairs.extend(merged.filter(|(_, value)| value.is_some()));
-        let pieces = self.leaves(&pairs, place);
-        self.replace(node, place, pieces)
+        let added = self.leaves(&pairs, Place { name: &successor(key), ..place });
+        let kept =
+            Named { name: place.name.to_vec(), entries: 1_u32.to_le_bytes(), child: child.clone() };
+        Some([kept].into_iter().chain(added.into_iter().map(named)).collect())
     }
 
     /// Packs `pairs` into leaves of about equal size. An oversized pair gets a leaf of its own.
@@ -253,11 +317,13 @@ impl Updater<'_> {
                 (end, bytes) = (end + 1, bytes + next);
             }
             let name = match start {
-                0 if end == pairs.len() => place.name,
-                0 => place.name.min(pairs[0].0),
-                _ => separator(pairs[start - 1].0, pairs[start].0),
+                0 if end == pairs.len() => place.name.to_vec(),
+                0 => place.name.min(pairs[0].0).to_vec(),
+                _ if self.is_large_row(&pairs[start]) => pairs[start].0.to_vec(),
+                _ if self.is_large_row(&pairs[start - 1]) => successor(pairs[start - 1].0),
+                _ => separator(pairs[start - 1].0, pairs[start].0).to_vec(),
             };
-            pieces.push((name.to_vec(), self.new_node(Page::pack(&pairs[start..end]), Vec::new())));
+            pieces.push((name, self.new_node(Page::pack(&pairs[start..end]), Vec::new())));
             start = end;
         }
         pieces
@@ -365,7 +431,7 @@ impl Updater<'_> {
                 replaced.extend(nodes.map(|nodes| (index, nodes)));
             } else if lower >= pruning.start && upper.is_some_and(|upper| upper <= pruning.end) {
                 pruning.pairs += match node.children[index].in_memory() {
-                    Some(leaf) => leaf.pairs().count() as u64,
+                    Some(leaf) => leaf.pair_count() as u64,
                     None => u32::from_le_bytes(entries_of(node, index)).into(),
                 };
                 pruning.leaves_left -= 1;
@@ -377,6 +443,26 @@ impl Updater<'_> {
     }
 }
 
+/// Whether `writes` shorten rows, and `delta` then leaves much of the leaf's page unused. A page that
+/// is not in memory is not examined: a row is read before it is changed.
+fn hides_much(leaf: &Node, writes: &[Entry<'_>], delta: &[Entry<'_>]) -> bool {
+    let examine = |page: &Page| {
+        let wasted = |entry: &Entry<'_>| {
+            let hidden = page.search(entry.0).map_or(0, |index| entry_bytes(&page.entry(index)));
+            hidden.saturating_sub(entry_bytes(entry))
+        };
+        writes.iter().any(|write| wasted(write) * BYTES_PER_WASTED_BYTE > entry_bytes(write))
+            && delta.iter().map(wasted).sum::<usize>() * BYTES_PER_WASTED_BYTE > page.bytes().len()
+    };
+    match &leaf.separate {
+        None => examine(&leaf.page),
+        Some(page) => {
+            writes.iter().any(|(key, _)| page.filter.may_contain(key))
+                && page.slot.with_node(|node| examine(&node.page)) == Some(true)
+        }
+    }
+}
+
 fn named((name, node): (Vec<u8>, Node)) -> Named {
     let entries = (node.page.len() as u32).to_le_bytes();
     Named { name, entries, child: Child::Dirty(Arc::new(node)) }
@@ -384,6 +470,11 @@ fn named((name, node): (Vec<u8>, Node)) -> Named {
 
 fn entries_of(parent: &Node, index: usize) -> [u8; 4] {
     parent.page.entry(index).1.and_then(|value| value.try_into().ok()).unwrap_or_default()
+}
+
+/// The lowest key above `key`.
+fn successor(key: &[u8]) -> Vec<u8> {
+    [key, &[0]].concat()
 }
 
 /// The shortest prefix of `right` that is above `left`, which must be below `right`.

@@ -2,12 +2,12 @@
 
 use std::ops::Bound;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use protocol::Timestamp;
 use protocol::storage::Direction;
 
-use super::node::Place;
 use super::records::Loader;
 use super::scan::TreeScan;
 use super::{Roots, Shared, Stage};
@@ -15,34 +15,39 @@ use crate::engine::{EngineError, KvView, Pair, PairStream, Pairs, Space, half_op
 
 /// One state of the trees, with a view of the base engine that holds their clean nodes.
 pub(super) struct Snapshot {
-    pub shared: Arc<Shared>,
+    shared: Arc<Shared>,
     pub roots: Arc<Roots>,
-    pub base: Box<dyn KvView>,
-    /// The value of `Shared::file_drops` when the snapshot was taken.
-    pub file_drops: u64,
+    /// `None` if the roots have their own view.
+    base: Option<(Box<dyn KvView>, u64)>,
 }
 
 impl Snapshot {
-    pub fn loader(&self) -> Loader<'_> {
-        Loader {
-            view: Some((self.base.as_ref(), self.file_drops)),
-            ..self.shared.loader(&self.roots)
+    /// `roots` must stay the current state during this call.
+    pub fn new(shared: &Arc<Shared>, roots: &Arc<Roots>) -> Snapshot {
+        let file_drops = shared.file_drops.load(Ordering::SeqCst);
+        let base = roots.frozen.is_none().then(|| (shared.base.view(), file_drops));
+        Snapshot { shared: Arc::clone(shared), roots: Arc::clone(roots), base }
+    }
+
+    /// The view of the base engine, and `Shared::file_drops` when it was opened.
+    fn base(&self) -> (&dyn KvView, u64) {
+        match (&self.base, &self.roots.frozen) {
+            (Some((view, file_drops)), _) => (view.as_ref(), *file_drops),
+            (None, Some((view, file_drops))) => (view.as_ref(), *file_drops),
+            (None, None) => unreachable!("a snapshot opens a view unless its roots have one"),
         }
+    }
+
+    pub fn loader(&self) -> Loader<'_> {
+        Loader { view: Some(self.base()), ..self.shared.loader(&self.roots) }
     }
 
     pub fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         if !self.roots.stage.is_paged(space, key) {
-            return self.base.get(space, key);
+            return self.base().0.get(space, key);
         }
         let Some(tree) = &self.roots.trees[space.index()] else { return Ok(None) };
-        let (loader, root) = (self.loader(), tree.place(space));
-        let mut node = loader.node(&tree.root, root)?;
-        for height in (0..tree.height).rev() {
-            let index = node.child_at(key);
-            let place = Place { space, height, name: node.page.key(index) };
-            node = loader.node(&node.children[index], place)?;
-        }
-        Ok(node.get(key))
+        self.loader().get(&tree.root, tree.place(space), key)
     }
 }
 
@@ -56,7 +61,7 @@ impl PagedView {
         direction: Direction,
         live_at: Option<Timestamp>,
     ) -> Pairs {
-        let rows = |start| self.0.base.range(space, start, bounds.1, direction);
+        let rows = |start| self.0.base().0.range(space, start, bounds.1, direction);
         let pages = || -> Pairs {
             Box::new(TreeScan::new(
                 Arc::clone(&self.0),
@@ -104,7 +109,7 @@ impl KvView for PagedView {
     }
 
     fn detach(&self) {
-        self.0.base.detach();
+        self.0.base().0.detach();
     }
 }
 
