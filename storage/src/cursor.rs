@@ -4,23 +4,26 @@
 //! Only a row that is newer than the snapshot needs a lookup among the [superseded
 //! versions](crate::undo).
 //!
-//! The cursor reads an engine view, which isolates the scan from concurrent writes and garbage
-//! collection. The parts of a split scan share one view.
+//! Each call reads one engine view, which isolates it from concurrent writes. Between calls the
+//! cursor owns only its position and a pin of its timestamp; see [`crate::scan_snapshot`].
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use protocol::Timestamp;
+use protocol::slots::SlotSet;
 use protocol::storage::{
-    Direction, Filtered, ReadError, RowFilter, ScanCursor, StoredRow, Visited, Visitor,
+    Direction, Filtered, ReadError, RowFilter, ScanCursor, ScanRequest, SnapshotPin, StoredRow,
+    Visited, Visitor,
 };
 use protocol::threshold::Threshold;
 
-use crate::engine::{EngineError, KvView, Pairs, Space};
+use crate::engine::{EngineError, KvView, Space};
 use crate::layout::split_latest;
 use crate::range_deletions::DeletionSet;
-use crate::scan_snapshot::ScanSnapshot;
-use crate::storage_metrics::StorageMetrics;
+use crate::scan_snapshot::OpenScan;
+use crate::scattered::{Replicas, Scattered};
+use crate::storage::Storage;
 use crate::undo::superseded;
 
 /// The most rows examined in one call, so that the caller can check for cancellation.
@@ -62,76 +65,91 @@ pub fn as_of(
 
 /// An MVCC scan.
 pub struct Cursor {
-    snapshot: Arc<ScanSnapshot>,
-    /// The stream of `start..end`, once it is open.
-    pairs: Option<Pairs>,
-    direction: Direction,
-    filter: Option<Arc<dyn RowFilter>>,
-    start: Bytes,
-    end: Bytes,
-    /// The last key examined before the most recent pause; `None` before the first.
+    storage: Arc<Storage>,
+    /// What remains to be read, apart from the keys up to `at`.
+    rest: ScanRequest,
+    /// The last key examined in the current view.
     at: Option<Vec<u8>>,
-    /// The remaining row limit, if any.
-    left: Option<u64>,
-    done: bool,
-    metrics: Arc<StorageMetrics>,
+    /// The slots that must be held whenever a view is opened.
+    needed: SlotSet,
+    /// `None` once the scan has ended, which an error also does.
+    pin: Option<SnapshotPin>,
+    /// The id of the view among the paused scans.
+    paused: Option<u64>,
+    /// Where the scan continues if this node drops a needed slot, and the scan that does so.
+    replicas: Option<Arc<dyn Replicas>>,
+    remote: Option<Box<dyn ScanCursor>>,
+}
+
+impl Drop for Cursor {
+    fn drop(&mut self) {
+        self.take_view();
+    }
 }
 
 impl Cursor {
+    /// `pin` must hold the timestamp of `request`.
     pub fn new(
-        snapshot: Arc<ScanSnapshot>,
-        request: protocol::storage::ScanRequest,
-        metrics: Arc<StorageMetrics>,
+        storage: Arc<Storage>,
+        request: ScanRequest,
+        needed: SlotSet,
+        pin: SnapshotPin,
     ) -> Cursor {
-        Cursor {
-            snapshot,
-            pairs: None,
-            direction: request.direction,
-            filter: request.filter,
-            start: request.start,
-            end: request.end,
-            at: None,
-            left: request.limit,
-            done: false,
-            metrics,
+        let (at, paused, replicas, remote) = Default::default();
+        Cursor { storage, rest: request, at, needed, pin: Some(pin), paused, replicas, remote }
+    }
+
+    /// Without `replicas`, the scan fails with [`ReadError::NotHeld`] if a needed slot is dropped.
+    pub fn continuing_on(mut self, replicas: Arc<dyn Replicas>) -> Cursor {
+        self.replicas = Some(replicas);
+        self
+    }
+
+    fn take_view(&mut self) -> Option<OpenScan> {
+        self.storage.paused_scans.resume(self.paused.take()?)
+    }
+
+    /// Removes the examined keys from the range.
+    fn narrow(&mut self) {
+        let (Some(at), rest) = (self.at.take(), &mut self.rest) else { return };
+        match rest.direction {
+            Direction::Ascending if at >= rest.start => {
+                rest.start = [&at[..], &[0]].concat().into()
+            }
+            Direction::Descending if at < rest.end => rest.end = at.into(),
+            Direction::Ascending | Direction::Descending => {}
         }
+    }
+
+    fn open_view(&mut self) -> Result<OpenScan, ReadError> {
+        self.narrow();
+        let releases = self.storage.paused_scans.releases();
+        let snapshot = self.storage.snapshot_for(&self.rest, self.needed)?;
+        Ok(OpenScan { snapshot, pairs: None, releases })
     }
 
     /// A cursor for `start..end`, which must lie within this scan's range.
     fn part(&self, start: Bytes, end: Bytes) -> Box<dyn ScanCursor> {
-        let request = protocol::storage::ScanRequest {
-            start,
-            end,
-            tau: self.snapshot.tau(),
-            direction: self.direction,
-            filter: self.filter.clone(),
-            limit: None,
+        let (storage, request) = (&self.storage, ScanRequest { start, end, ..self.rest.clone() });
+        let pin = storage.pin_for_scan(request.tau);
+        let mut part = Cursor::new(Arc::clone(storage), request, self.needed, pin);
+        part.replicas.clone_from(&self.replicas);
+        Box::new(part)
+    }
+
+    /// Ascending keys that divide the remaining stored rows into at most `parts` parts.
+    pub fn split_keys(&mut self, parts: usize) -> Result<Vec<Bytes>, ReadError> {
+        let snapshot = self.open_view()?.snapshot;
+        let ScanRequest { start, end, tau, .. } = &self.rest;
+        if start >= end {
+            return Ok(Vec::new());
+        }
+        let first_key = |direction| {
+            let mut pairs = snapshot.view().live_range(start, end, direction, *tau);
+            pairs.next().map(|pair| pair.map(|(key, _)| key.to_vec()).unwrap_or_default())
         };
-        Box::new(Cursor::new(Arc::clone(&self.snapshot), request, Arc::clone(&self.metrics)))
-    }
-
-    /// Ascending keys that divide the stored rows of `start..end` into at most `parts` parts.
-    pub fn split_keys(
-        &self,
-        start: &[u8],
-        end: &[u8],
-        parts: usize,
-    ) -> Result<Vec<Bytes>, ReadError> {
-        let first = self.first_key(start, end, Direction::Ascending)?;
-        let last = self.first_key(start, end, Direction::Descending)?;
+        let (first, last) = (first_key(Direction::Ascending)?, first_key(Direction::Descending)?);
         Ok(if first < last { split_points(&first, &last, parts) } else { Vec::new() })
-    }
-
-    /// Returns the first key of `start..end` in the order of `direction`, or an empty key if the
-    /// range has none.
-    fn first_key(
-        &self,
-        start: &[u8],
-        end: &[u8],
-        direction: Direction,
-    ) -> Result<Vec<u8>, ReadError> {
-        let mut pairs = self.snapshot.view().live_range(start, end, direction, self.snapshot.tau());
-        Ok(pairs.next()?.map(|(key, _)| key.to_vec()).unwrap_or_default())
     }
 }
 
@@ -175,50 +193,53 @@ impl ScanCursor for Cursor {
     }
 
     fn visit(&mut self, limit: usize, visitor: Visitor<'_>) -> Result<Visited, ReadError> {
+        if let Some(remote) = &mut self.remote {
+            return remote.visit(limit, visitor);
+        }
+        if self.pin.is_none() || self.rest.limit == Some(0) {
+            self.pin = None;
+            return Ok(Visited { more: false, looked_at: 0 });
+        }
+        let opened = self.take_view().map_or_else(|| self.open_view(), Ok);
+        let mut open = match (opened, &self.replicas) {
+            (Err(ReadError::NotHeld), Some(replicas)) => {
+                let (here, replicas) = (Arc::clone(&self.storage), Arc::clone(replicas));
+                let remote = Scattered { here, replicas }.merged_scan(self.rest.clone());
+                return self.remote.insert(remote).visit(limit, visitor);
+            }
+            (opened, _) => opened?,
+        };
         let looked_at_max = LOOKED_AT_MAX.get();
         let mut progress = Progress { limit, looked_at_max, taken: 0, looked_at: 0, read_bytes: 0 };
-        let result = loop {
-            if self.done || self.left == Some(0) {
-                break Ok(false);
-            }
-            if progress.is_enough() {
-                break Ok(true);
-            }
-            if let Err(error) = self.visit_pairs(&mut progress, visitor) {
-                break Err(error);
-            }
-        };
-        self.metrics.read_bytes.increment(progress.read_bytes);
-        if matches!(result, Ok(true)) {
-            // The caller may keep the cursor idle for a long time. Detach the engine view, so that
-            // the view does not keep the memtables of later writes in memory meanwhile.
-            self.snapshot.view().detach();
+        let mut result = Ok(true);
+        while matches!(result, Ok(true)) && !progress.is_enough() {
+            result = self.visit_pairs(&mut open, &mut progress, visitor);
+        }
+        self.storage.metrics.read_bytes.increment(progress.read_bytes);
+        match result {
+            Ok(true) => self.paused = self.storage.paused_scans.pause(open),
+            Ok(false) | Err(_) => self.pin = None,
         }
         result.map(|more| Visited { more, looked_at: progress.looked_at })
     }
 
-    fn split(self: Box<Self>, parts: usize) -> Result<Vec<Box<dyn ScanCursor>>, ReadError> {
-        if self.done || self.left.is_some() || parts < 2 {
+    fn split(mut self: Box<Self>, parts: usize) -> Result<Vec<Box<dyn ScanCursor>>, ReadError> {
+        if self.pin.is_none() || self.remote.is_some() || self.rest.limit.is_some() || parts < 2 {
             return Ok(vec![self]);
         }
-        let (mut start, mut end) = (self.start.clone(), self.end.clone());
-        if let Some(at) = &self.at {
-            match self.direction {
-                Direction::Ascending => start = start.max([&at[..], &[0]].concat().into()),
-                Direction::Descending => end = end.min(Bytes::copy_from_slice(at)),
-            }
-        }
-        let split_keys = self.split_keys(&start, &end, parts)?;
-        self.snapshot.view().detach();
+        let split_keys = match self.split_keys(parts) {
+            Err(ReadError::NotHeld) => Vec::new(),
+            found => found?,
+        };
         if split_keys.is_empty() {
             return Ok(vec![self]);
         }
-        let mut bounds = vec![start];
+        let mut bounds = vec![self.rest.start.clone()];
         bounds.extend(split_keys);
-        bounds.push(end);
+        bounds.push(self.rest.end.clone());
         let mut scans: Vec<Box<dyn ScanCursor>> =
             bounds.windows(2).map(|pair| self.part(pair[0].clone(), pair[1].clone())).collect();
-        if self.direction == Direction::Descending {
+        if self.rest.direction == Direction::Descending {
             scans.reverse();
         }
         Ok(scans)
@@ -242,24 +263,21 @@ impl Progress {
 
 impl Cursor {
     /// Visits rows until `progress` is enough, the scan ends, or it has to skip a deleted range.
+    /// Returns whether there may be more rows.
     fn visit_pairs(
         &mut self,
+        open: &mut OpenScan,
         progress: &mut Progress,
         visitor: Visitor<'_>,
-    ) -> Result<(), ReadError> {
-        let (snapshot, tau) = (self.snapshot.as_ref(), self.snapshot.tau());
-        let pairs = match &mut self.pairs {
+    ) -> Result<bool, ReadError> {
+        let (snapshot, rest) = (&open.snapshot, &mut self.rest);
+        let (tau, direction) = (rest.tau, rest.direction);
+        let pairs = match &mut open.pairs {
             Some(pairs) => pairs,
-            None if self.start >= self.end => {
-                self.done = true;
-                return Ok(());
+            None if rest.start >= rest.end => return Ok(false),
+            closed => {
+                closed.insert(snapshot.view().live_range(&rest.start, &rest.end, direction, tau))
             }
-            closed => closed.insert(snapshot.view().live_range(
-                &self.start,
-                &self.end,
-                self.direction,
-                tau,
-            )),
         };
         while let Some((key, stored)) = pairs.next()? {
             progress.looked_at += 1;
@@ -268,12 +286,12 @@ impl Cursor {
             let older;
             let value = match snapshot.deleting(key, written_at) {
                 Some(range) if !range.is_mixed() => {
-                    match self.direction {
-                        Direction::Ascending => self.start = range.end.clone(),
-                        Direction::Descending => self.end = range.start.clone(),
+                    match direction {
+                        Direction::Ascending => rest.start = range.end.clone(),
+                        Direction::Descending => rest.end = range.start.clone(),
                     }
-                    self.pairs = None;
-                    return Ok(());
+                    open.pairs = None;
+                    return Ok(true);
                 }
                 Some(_) => None,
                 None if written_at <= tau => newest,
@@ -283,21 +301,20 @@ impl Cursor {
                 }
             };
             if let Some(value) = value
-                && visit_row(key, value, self.filter.as_deref(), visitor)?
+                && visit_row(key, value, rest.filter.as_deref(), visitor)?
             {
                 progress.taken += 1;
-                self.left = self.left.map(|left| left - 1);
-                if self.left == Some(0) {
-                    return Ok(());
+                rest.limit = rest.limit.map(|left| left - 1);
+                if rest.limit == Some(0) {
+                    return Ok(false);
                 }
             }
             if progress.is_enough() {
                 key.clone_into(self.at.get_or_insert_default());
-                return Ok(());
+                return Ok(true);
             }
         }
-        self.done = true;
-        Ok(())
+        Ok(false)
     }
 }
 

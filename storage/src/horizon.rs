@@ -23,13 +23,15 @@ struct Shared {
 pub enum PinOwner {
     Local,
     Peer,
+    /// An open scan, which may have to open a new engine view. Only the horizon heeds this pin.
+    Scan,
 }
 
 /// The number of pins at each timestamp. A pin keeps garbage collection from passing its timestamp.
-/// There is one map for each [`PinOwner`]: this node, and its peers.
-type Pins = [BTreeMap<Timestamp, usize>; 2];
+/// There is one map for each [`PinOwner`].
+type Pins = [BTreeMap<Timestamp, usize>; 3];
 
-fn oldest(pins: &Pins) -> Option<Timestamp> {
+fn oldest(pins: &[BTreeMap<Timestamp, usize>]) -> Option<Timestamp> {
     pins.iter().filter_map(|pins| pins.keys().next().copied()).min()
 }
 
@@ -71,7 +73,7 @@ impl Horizon {
     /// only such reads need.
     pub fn advance(&self, wanted: Timestamp) -> Timestamp {
         let pins = self.shared.pins.lock();
-        let target = wanted.min(oldest(&pins).unwrap_or(Timestamp::MAX));
+        let target = wanted.min(oldest(&*pins).unwrap_or(Timestamp::MAX));
         let before = self.shared.horizon.fetch_max(target.0, Ordering::SeqCst);
         Timestamp(before).max(target)
     }
@@ -81,11 +83,11 @@ impl Horizon {
     }
 
     pub fn oldest_pin(&self) -> Option<Timestamp> {
-        oldest(&self.shared.pins.lock())
+        oldest(&self.shared.pins.lock()[..PinOwner::Scan as usize])
     }
 
     pub fn pin_count(&self) -> usize {
-        self.shared.pins.lock().iter().flat_map(BTreeMap::values).sum()
+        self.shared.pins.lock()[..PinOwner::Scan as usize].iter().flat_map(BTreeMap::values).sum()
     }
 }
 

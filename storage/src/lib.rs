@@ -22,7 +22,8 @@
 //! 4. A read below the *horizon* is rejected. The horizon trails the watermark by the retention
 //!    period and never passes a snapshot pin or a replication slot. It advances before any version
 //!    is removed.
-//! 5. A scan reads one snapshot of the engine, unaffected by concurrent applies.
+//! 5. A scan is unaffected by concurrent applies. While it waits for its caller, it keeps only its
+//!    position and a pin of its timestamp.
 //! 6. Before cluster version 3, the engine stores each pair as a row of its own, and superseded
 //!    versions are in `History`. See [`Storage::follow_version`].
 //!

@@ -5,14 +5,17 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use parking_lot::{Condvar, Mutex};
+use protocol::threshold::Threshold;
 
 use crate::engine::EngineError;
 use crate::layout::Applied;
 use crate::storage::Storage;
 
-/// The most garbage items that one pass of the maintenance thread removes. At one pass per second,
-/// this far exceeds the rate at which garbage is produced.
-const COLLECT_PER_ROUND: u64 = 200_000;
+/// The most garbage items that the maintenance thread removes between two flushes.
+pub(crate) const COLLECT_PER_ROUND: u64 = 200_000;
+
+/// How long a scan keeps one engine view, in milliseconds.
+const VIEW_LIFETIME: Threshold = Threshold::new(250, 1..=16);
 
 /// A flag that is set while storage has unflushed writes. Setting it wakes the maintenance thread.
 #[derive(Default)]
@@ -65,7 +68,7 @@ impl DirtyFlag {
 /// The handle of storage's background maintenance thread. Dropping the handle stops the thread.
 pub struct Maintenance {
     storage: Arc<Storage>,
-    thread: Option<JoinHandle<()>>,
+    threads: Vec<JoinHandle<()>>,
 }
 
 /// Callbacks from the background thread to the node.
@@ -88,27 +91,40 @@ impl Maintenance {
         let thread = std::thread::Builder::new()
             .name("storage".to_owned())
             .spawn(move || run(&worker, &events))?;
-        Ok(Maintenance { storage, thread: Some(thread) })
+        let mut maintenance = Maintenance { storage: storage.clone(), threads: vec![thread] };
+        // This needs a thread of its own, because a round of the other one can take long.
+        let release_views = move || {
+            while storage.paused_scans.has_views.wait(VIEW_LIFETIME.duration()) {
+                storage.release_paused_scans();
+            }
+        };
+        let thread = std::thread::Builder::new().name("scan-views".to_owned());
+        maintenance.threads.push(thread.spawn(release_views)?);
+        Ok(maintenance)
     }
 }
 
 impl Drop for Maintenance {
     fn drop(&mut self) {
         self.storage.dirty.stop();
-        if let Some(thread) = self.thread.take()
-            && thread.join().is_err()
-        {
-            tracing::error!("the storage thread has panicked");
+        self.storage.paused_scans.has_views.stop();
+        for thread in self.threads.drain(..) {
+            if thread.join().is_err() {
+                tracing::error!("a storage thread has panicked");
+            }
         }
     }
 }
 
 fn run(storage: &Storage, events: &impl MaintenanceEvents) {
     while storage.dirty.wait(storage.options().persist_every) {
-        if let Err(error) = round(storage, events) {
-            events.failed(&error);
-            return;
+        match round(storage, events) {
+            Ok(()) => {}
+            // The journals keep the transactions until there is space for a checkpoint.
+            Err(EngineError::Full { .. }) => storage.dirty.mark(),
+            Err(error) => return events.failed(&error),
         }
+        storage.report();
     }
     // At shutdown, make the remaining writes durable. If this fails, the journals still have them.
     match storage.persist() {
@@ -118,30 +134,14 @@ fn run(storage: &Storage, events: &impl MaintenanceEvents) {
 }
 
 fn round(storage: &Storage, events: &impl MaintenanceEvents) -> Result<(), EngineError> {
-    let applied = match storage.persist() {
-        // The journals keep the transactions until there is space for a checkpoint.
-        Err(EngineError::Full { .. }) => {
-            storage.dirty.mark();
-            return Ok(());
-        }
-        other => other?,
-    };
-    events.durable(&applied);
-    let collected = match storage.collect(COLLECT_PER_ROUND) {
-        // A full disk is not fatal here. Garbage collection needs disk space to write its removals,
-        // and the next pass tries again.
-        Err(EngineError::Full { .. }) => 0,
-        other => other?,
-    };
-    let has_more = collected >= COLLECT_PER_ROUND
-        || match storage.compact() {
-            Err(EngineError::Full { .. }) => false,
-            other => other?,
-        };
+    events.durable(&storage.persist()?);
+    let collected = storage.collect(COLLECT_PER_ROUND)?;
     // The removals of garbage collection stay in memory until the next pass makes them durable.
-    if has_more || collected > 0 {
+    let has_more = storage.compact()?;
+    if collected >= COLLECT_PER_ROUND {
+        storage.dirty.hurry();
+    } else if has_more || collected > 0 {
         storage.dirty.mark();
     }
-    storage.report();
     Ok(())
 }

@@ -43,6 +43,7 @@ use serde::{Deserialize, Serialize};
 
 use self::candidates::{Candidates, HERE};
 use self::merged_scan::MergedScan;
+use crate::cursor::Cursor;
 use crate::storage::Storage;
 
 /// The most keys in one request.
@@ -186,6 +187,11 @@ pub struct Scattered {
 }
 
 impl Scattered {
+    /// A scan that reads each slot from a replica that holds it.
+    pub(crate) fn merged_scan(self, request: ScanRequest) -> Box<dyn ScanCursor> {
+        Box::new(PagedCursor::new(MergedScan::new(self), request))
+    }
+
     /// Like [`Replicas::ask`], but serves the requests for [`HERE`] locally. Their errors fail the read.
     fn ask(
         &self,
@@ -289,12 +295,12 @@ impl ReadStorage for Scattered {
     }
 
     fn scan(&self, request: ScanRequest) -> Result<Box<dyn ScanCursor>, ReadError> {
-        match self.here.snapshot_for(&request, SlotSet::ALL) {
-            Err(ReadError::NotHeld) => {
-                Ok(Box::new(PagedCursor::new(MergedScan::new(self.clone()), request)))
-            }
-            local => Ok(Box::new(self.here.cursor(local?, request))),
-        }
+        let pin = match self.here.admit_scan(&request, SlotSet::ALL) {
+            Err(ReadError::NotHeld) => return Ok(self.clone().merged_scan(request)),
+            local => local?,
+        };
+        let local = Cursor::new(Arc::clone(&self.here), request, SlotSet::ALL, pin);
+        Ok(Box::new(local.continuing_on(Arc::clone(&self.replicas))))
     }
 
     fn changed_keys(

@@ -1,20 +1,19 @@
 //! A storage replica. It applies the transactions that the crossbar delivers, and serves reads.
 
-mod bulk_garbage;
 mod changes;
 mod collection;
 mod moves;
+mod scans;
 mod upgrade;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::{Buf, Bytes};
 use parking_lot::{Mutex, RwLock};
 use protocol::delivery::{ApplyError, Delivery, DeliverySink, WatermarkWait};
 use protocol::journal::BoxFuture;
-use protocol::key::FIRST_USER_TABLE;
 use protocol::row_filter::RowFilter;
 use protocol::slots::SlotSet;
 use protocol::storage::{
@@ -24,11 +23,10 @@ use protocol::threshold::Threshold;
 use protocol::{ActiveVersion, JournalId, Timestamp, TransactionId};
 use runtime::fault_injection::{Mark, Site, fires, reached};
 
-use self::bulk_garbage::BulkGarbage;
 use crate::apply::{BatchBuilder, is_bulk};
 use crate::collect::Queue;
 use crate::config::StorageOptions;
-use crate::cursor::{Cursor, as_of};
+use crate::cursor::as_of;
 use crate::engine::{EngineError, KvEngine, KvView, Space};
 use crate::heads::{self, Heads};
 use crate::horizon::{Horizon, PinOwner};
@@ -41,7 +39,7 @@ use crate::moves::deletion::Deletion;
 use crate::moves::receiver::PendingPage;
 use crate::progress::{Operations, StorageProgress};
 use crate::range_deletions::{RangeDeletion, RangeDeletions};
-use crate::scan_snapshot::ScanSnapshot;
+use crate::scan_snapshot::PausedScans;
 use crate::slots::{SharedSlots, Slots};
 use crate::sorted_reads::{self, SCAN_KEYS_MIN};
 use crate::storage_metrics::StorageMetrics;
@@ -71,7 +69,6 @@ struct Writer {
     /// The purge in progress, if any: the range tombstone whose rows are being removed, and the key
     /// at which to continue.
     purging: Option<(Arc<RangeDeletion>, Bytes)>,
-    bulk_garbage: BulkGarbage,
     slots: Arc<Slots>,
     pending_page: Option<PendingPage>,
     /// `None` until the node has followed a journal by stream.
@@ -95,6 +92,7 @@ pub enum Condition {
 
 /// One node's MVCC replica.
 pub struct Storage {
+    this: Weak<Storage>,
     engine: Arc<dyn KvEngine>,
     options: StorageOptions,
     writer: Mutex<Writer>,
@@ -109,6 +107,8 @@ pub struct Storage {
     slots: SharedSlots,
     /// The pass that deletes dropped slots. It is locked before `writer`.
     slot_deletion: Mutex<Option<Deletion>>,
+    /// Held during garbage collection. It is locked before `writer`.
+    collecting: Mutex<()>,
     watches: Watches,
     condition: RwLock<Condition>,
     crossbar: OnceLock<Arc<dyn WatermarkWait>>,
@@ -117,7 +117,8 @@ pub struct Storage {
     pub(crate) dirty: DirtyFlag,
     batches: Operations,
     flushes: Operations,
-    metrics: Arc<StorageMetrics>,
+    pub(crate) paused_scans: PausedScans,
+    pub(crate) metrics: StorageMetrics,
 }
 
 impl Storage {
@@ -146,7 +147,6 @@ impl Storage {
             engine = engine.name(), watermark = %applied.watermark, positions = ?applied.positions,
             "storage opened"
         );
-        let bulk_garbage = BulkGarbage::load(engine.as_ref())?;
         let uses_undo = engine.get(Space::Meta, UNDO_KEY)?.is_some();
         let slots = Arc::new(match engine.get(Space::Meta, SLOTS_KEY)? {
             Some(bytes) => Slots::decode(&bytes)?,
@@ -154,10 +154,12 @@ impl Storage {
         });
         let heads = engine.get(Space::Meta, HEADS_KEY)?;
         let heads = heads.map(|bytes| heads::decode(&bytes)).transpose()?;
-        let metrics = Arc::new(StorageMetrics::new());
+        let metrics = StorageMetrics::new();
         metrics.report_slots(&slots);
-        Ok(Arc::new(Storage {
-            deletions: RangeDeletions::load(engine.as_ref())?,
+        let deletions = RangeDeletions::load(engine.as_ref())?;
+        Ok(Arc::new_cyclic(|this| Storage {
+            this: this.clone(),
+            deletions,
             engine,
             options,
             watermark: AtomicU64::new(applied.watermark.0),
@@ -169,6 +171,7 @@ impl Storage {
             horizon: Horizon::new(horizon),
             slots: SharedSlots::new(slots.clone()),
             slot_deletion: Mutex::default(),
+            collecting: Mutex::default(),
             watches: Watches::default(),
             condition: RwLock::new(Condition::Healthy),
             writer: Mutex::new(Writer {
@@ -180,7 +183,6 @@ impl Storage {
                 versions: Queue::new(Space::Garbage),
                 outcomes: Queue::new(Space::OutcomeTimes),
                 purging: None,
-                bulk_garbage,
                 slots,
                 pending_page: None,
                 heads,
@@ -191,6 +193,7 @@ impl Storage {
             dirty: DirtyFlag::default(),
             batches: Operations::default(),
             flushes: Operations::default(),
+            paused_scans: PausedScans::default(),
             metrics,
         }))
     }
@@ -321,6 +324,7 @@ impl Storage {
         let applied = self.writer.lock().stored.clone();
         let _running = self.flushes.begin();
         self.engine.persist().inspect_err(|error| self.note(error))?;
+        self.note_success();
         self.metrics.persists.increment(1);
         Ok(applied)
     }
@@ -375,40 +379,6 @@ impl Storage {
         self.check_horizon(tau).map(|()| values)
     }
 
-    /// The snapshot for a scan, if the slots `needed` are held. It also has the stored rows of other
-    /// slots, which may be incomplete or outdated.
-    pub(crate) fn snapshot_for(
-        &self,
-        request: &ScanRequest,
-        needed: SlotSet,
-    ) -> Result<Arc<ScanSnapshot>, ReadError> {
-        let tau = request.tau;
-        self.check_watermark(tau)?;
-        let is_enough = |held: SlotSet| {
-            held.includes(needed) || request.end[..] <= FIRST_USER_TABLE.to_be_bytes()[..]
-        };
-        let open = || {
-            let deletions = self.deletions.current();
-            let deletions = deletions.filter(|set| set.overlaps(&request.start, &request.end));
-            let snapshot = ScanSnapshot::new(self.engine.view(), tau, deletions);
-            self.check_horizon(tau).map(|()| Arc::new(snapshot))
-        };
-        self.slots.read(tau, is_enough, open)
-    }
-
-    pub(crate) fn cursor(&self, snapshot: Arc<ScanSnapshot>, request: ScanRequest) -> Cursor {
-        Cursor::new(snapshot, request, self.metrics.clone())
-    }
-
-    /// Opens a scan of [`Storage::snapshot_for`].
-    pub(crate) fn open_scan(
-        &self,
-        request: ScanRequest,
-        needed: SlotSet,
-    ) -> Result<Cursor, ReadError> {
-        Ok(self.cursor(self.snapshot_for(&request, needed)?, request))
-    }
-
     /// Returns the value of `key` that a read at `tau` sees. `stored` is the key's entry in
     /// `Latest`, that is, its newest version.
     fn visible(
@@ -445,6 +415,17 @@ impl Storage {
         }
     }
 
+    /// Ends [`Condition::Full`] if there is space. A write can succeed without any, in memory.
+    fn note_success(&self) {
+        let is_full = |condition: &Condition| matches!(condition, Condition::Full { .. });
+        if is_full(&self.condition.read()) && self.engine.check_space(0).is_ok() {
+            let mut condition = self.condition.write();
+            if is_full(&condition) {
+                *condition = Condition::Healthy;
+            }
+        }
+    }
+
     fn mark_dirty(&self) {
         if self.engine.should_persist() {
             self.dirty.hurry();
@@ -467,9 +448,7 @@ impl Storage {
         let (last, staged_changed_at) = (builder.last_tau(), builder.staged_changed_at());
         self.locks_logged_at.fetch_max(builder.locks_logged_at().0, Ordering::Release);
         if transactions > 0 {
-            let superseded_bytes = builder.superseded_bytes();
             let (mut batch, deletions) = builder.finish(&mut applied);
-            writer.bulk_garbage.note_batch(superseded_bytes, last, &mut batch);
             if let Some(heads) = &writer.heads {
                 batch.put(Space::Meta, HEADS_KEY, &[&heads::encode(heads)]);
             }
@@ -565,9 +544,7 @@ impl DeliverySink for Storage {
         }
         match self.apply_all(delivery) {
             Ok(()) => {
-                if *self.condition.read() != Condition::Healthy {
-                    *self.condition.write() = Condition::Healthy;
-                }
+                self.note_success();
                 Ok(())
             }
             Err(error) => {

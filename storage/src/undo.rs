@@ -12,6 +12,7 @@
 //! Cluster versions 1 and 2 store superseded versions in `History` instead, ordered by row. They are
 //! all older than those in `Undo`, so a read continues there when the chain ends.
 
+use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow, RangeInclusive};
 
 use bytes::Bytes;
@@ -80,7 +81,29 @@ pub struct Superseded<'a> {
     pub jumps: Option<Jumps>,
 }
 
+/// Remembers which commits have superseded any version. The rows of other commits have no chain yet,
+/// so a bulk change need not look for their jumps.
+#[derive(Default)]
+pub struct Updating(BTreeMap<Timestamp, bool>);
+
+impl Updating {
+    pub fn includes(&mut self, engine: &dyn KvEngine, tau: Timestamp) -> Result<bool, EngineError> {
+        if let Some(known) = self.0.get(&tau) {
+            return Ok(*known);
+        }
+        let (start, end) = (encode_timestamp(tau), encode_timestamp(tau.next()));
+        let (start, end) = (Bound::Included(&start[..]), Bound::Excluded(&end[..]));
+        let mut records = engine.view().range(Space::Undo, start, end, Direction::Ascending);
+        Ok(*self.0.entry(tau).or_insert(records.next()?.is_some()))
+    }
+}
+
 impl Superseded<'_> {
+    /// Whether the version is so young at `at` that its record should have jumps.
+    pub fn is_recent(&self, at: Timestamp) -> bool {
+        at.0 - self.tau.0 < FREQUENT_BLOCKS * BLOCK_NANOS.get() as u64
+    }
+
     /// Adds the record to `batch`, and returns its jumps. `at` is the superseding commit.
     pub fn store(
         &self,
@@ -92,7 +115,7 @@ impl Superseded<'_> {
         let mut jumps = [at; LEVELS];
         let mut encoded = [[0; TAU_BYTES]; LEVELS];
         let mut flags = if self.value.is_none() { IS_DELETION } else { 0 };
-        if at.0 - self.tau.0 < FREQUENT_BLOCKS * block_nanos {
+        if self.is_recent(at) {
             let earlier = match self.jumps {
                 Some(jumps) => Some(jumps),
                 None => match engine.get(Space::Undo, &undo_key(self.tau, self.key))? {
@@ -115,8 +138,7 @@ impl Superseded<'_> {
         Ok(jumps)
     }
 
-    /// Like [`Superseded::store`] for a row of a bulk change, whose record gets no jumps. That saves
-    /// a lookup for each row.
+    /// Like [`Superseded::store`], but the record gets no jumps. That saves a lookup.
     pub fn store_without_jumps(&self, at: Timestamp, batch: &mut WriteBatch) {
         let flags = if self.value.is_none() { IS_DELETION } else { 0 };
         let parts = [&[flags][..], &encode_timestamp(self.tau), self.value.unwrap_or_default()];

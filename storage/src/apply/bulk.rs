@@ -12,7 +12,7 @@ use crate::layout::{
 };
 use crate::slots::Slots;
 use crate::sorted_reads;
-use crate::undo::Superseded;
+use crate::undo::{Superseded, Updating};
 
 /// The fewest writes of a transaction that is applied in this way.
 const BULK_WRITES: Threshold = Threshold::new(512, 2..=16);
@@ -55,7 +55,7 @@ impl<'a> BatchBuilder<'a> {
         // record. Unused room is never touched.
         let bytes = self.size_bytes + count * 2 * LATEST_HEADER_BYTES;
         self.batch.reserve(3 * count + 8, 3 * bytes + 1_024);
-        let mut writes = keys.iter().copied().zip(values);
+        let (mut writes, mut updating) = (keys.iter().copied().zip(values), Updating::default());
         sorted_reads::visit(self.engine, &keys, |stored| {
             let (key, value) = writes.next().expect("each key is visited once");
             match stored.map(split_latest).transpose()? {
@@ -67,7 +67,11 @@ impl<'a> BatchBuilder<'a> {
                 Some((written_at, old)) => {
                     self.note_superseded(key, old);
                     let old = Superseded { key, tau: written_at, value: old, jumps: None };
-                    old.store_without_jumps(tau, &mut self.batch);
+                    if old.is_recent(tau) && updating.includes(self.engine, written_at)? {
+                        old.store(tau, self.engine, &mut self.batch)?;
+                    } else {
+                        old.store_without_jumps(tau, &mut self.batch);
+                    }
                 }
             }
             let header = latest_header(tau, value);

@@ -208,11 +208,7 @@ impl PageSource for MergedScan {
         if self.is_reduced || here.slots().held().is_empty() {
             return Ok(Vec::new());
         }
-        here.open_scan(rest.clone(), SlotSet::NONE)?.split_keys(
-            &rest.start,
-            &rest.end,
-            parts as usize,
-        )
+        here.open_scan(rest.clone(), SlotSet::NONE)?.split_keys(parts as usize)
     }
 
     fn duplicate(&self) -> MergedScan {

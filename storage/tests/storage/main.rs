@@ -2,5 +2,6 @@
 
 mod contract;
 mod model;
+mod paused_scans;
 mod scattered;
 mod support;

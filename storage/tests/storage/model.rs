@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::Path;
 use std::sync::Arc;
 
 use crate::support::*;
@@ -205,6 +206,9 @@ impl World {
                     2 => (0..random.random_range(0..20)).for_each(|_| self.read(random)),
                     _ => {}
                 }
+                if random.random_bool(0.5) {
+                    self.storage.release_paused_scans();
+                }
             }
             Ok(rows)
         });
@@ -360,45 +364,38 @@ fn journal_replay_recovers_from_random_crashes() {
     world.check_everything();
 }
 
-/// Copies a storage engine's folder, and truncates the copy of the engine's own write-ahead log
-/// (`*.jnl`) at a random offset at or after `durable_bytes`.
-fn copy_as_if_power_failed(
-    from: &std::path::Path,
-    to: &std::path::Path,
-    durable_bytes: u64,
-    random: &mut StdRng,
-) {
-    for entry in std::fs::read_dir(from).expect("a folder") {
-        let entry = entry.expect("an entry");
+fn copy_folder(from: &Path, to: &Path) -> std::io::Result<()> {
+    for entry in std::fs::read_dir(from)? {
+        let entry = entry?;
         let target = to.join(entry.file_name());
-        if entry.file_type().expect("a type").is_dir() {
-            std::fs::create_dir_all(&target).expect("creates");
-            copy_as_if_power_failed(&entry.path(), &target, durable_bytes, random);
+        if entry.file_type()?.is_dir() {
+            std::fs::create_dir_all(&target)?;
+            copy_folder(&entry.path(), &target)?;
         } else {
-            std::fs::copy(entry.path(), &target).expect("copies");
-            if target.extension().is_some_and(|extension| extension == "jnl") {
-                let length = target.metadata().expect("a length").len();
-                let kept = random.random_range(durable_bytes.min(length)..=length);
-                let file = std::fs::OpenOptions::new().write(true).open(&target).expect("opens");
-                file.set_len(kept).expect("cuts");
-            }
+            std::fs::copy(entry.path(), &target)?;
         }
     }
+    Ok(())
 }
 
-fn journal_bytes(folder: &std::path::Path) -> u64 {
-    let files = std::fs::read_dir(folder).expect("a folder").map(|entry| entry.expect("an entry"));
-    files
-        .filter(|entry| entry.path().extension().is_some_and(|extension| extension == "jnl"))
-        .map(|entry| entry.metadata().expect("a length").len())
-        .sum()
+/// Copies the folder of a running engine as it is under one manifest, and adds the beginning of a file
+/// that the manifest does not list.
+fn copy_as_if_power_failed(from: &Path) -> tempfile::TempDir {
+    let manifest = || std::fs::read(from.join("keyspaces/1/current")).expect("reads");
+    loop {
+        let (before, copy) = (manifest(), tempfile::tempdir().expect("a folder"));
+        if copy_folder(from, copy.path()).is_ok() && manifest() == before {
+            std::fs::write(copy.path().join("keyspaces/1/tables/999999"), "torn").expect("writes");
+            return copy;
+        }
+    }
 }
 
 #[test]
 fn journal_replay_recovers_from_torn_writes() {
     let mut random = StdRng::seed_from_u64(seed());
     let mut folder = tempfile::tempdir().expect("a folder");
-    let options = DiskOptions { reserve_bytes: 0, ..Default::default() };
+    let options = DiskOptions { memtable_bytes: 32 << 10, reserve_bytes: 0, ..Default::default() };
     let open = |folder: &tempfile::TempDir| {
         Arc::new(DiskEngine::open(folder.path(), &options).expect("opens"))
     };
@@ -407,16 +404,13 @@ fn journal_replay_recovers_from_torn_writes() {
         if round == 6 {
             world.version.advance(ClusterVersion::V3);
         }
-        let mut durable_bytes = 0;
         for operation in 0..300 {
             world.operation(&mut random);
             if operation == 150 {
                 world.storage.persist().expect("persists");
-                durable_bytes = journal_bytes(folder.path());
             }
         }
-        let copy = tempfile::tempdir().expect("a folder");
-        copy_as_if_power_failed(folder.path(), copy.path(), durable_bytes, &mut random);
+        let copy = copy_as_if_power_failed(folder.path());
         world.reopen(open(&copy), &mut random);
         folder = copy;
         world.check_everything();
@@ -459,8 +453,7 @@ fn reclaims_deleted_range(version: ClusterVersion) {
     storage.persist().expect("persists");
     assert!(file_bytes() > 10_000_000);
     apply(30 + RETENTION, Vec::new());
-    storage.collect(u64::MAX).expect("collects");
-    storage.compact().expect("compacts");
+    storage.reclaim(&mut || true).expect("reclaims");
     assert!(file_bytes() < 1_000_000, "{}", file_bytes());
     assert_eq!(count(30 + RETENTION), 1_000);
 }

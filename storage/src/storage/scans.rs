@@ -1,0 +1,69 @@
+//! Opens the scans of a [`Storage`], and their engine views.
+
+use protocol::Timestamp;
+use protocol::key::FIRST_USER_TABLE;
+use protocol::slots::SlotSet;
+use protocol::storage::{ReadError, ScanRequest, SnapshotPin};
+
+use super::Storage;
+use crate::cursor::Cursor;
+use crate::horizon::PinOwner;
+use crate::scan_snapshot::ScanSnapshot;
+
+fn is_enough(held: SlotSet, needed: SlotSet, request: &ScanRequest) -> bool {
+    held.includes(needed) || request.end[..] <= FIRST_USER_TABLE.to_be_bytes()[..]
+}
+
+impl Storage {
+    /// Fails unless a scan can begin with the slots `needed`. Returns the pin for its cursor.
+    pub(crate) fn admit_scan(
+        &self,
+        request: &ScanRequest,
+        needed: SlotSet,
+    ) -> Result<SnapshotPin, ReadError> {
+        let (tau, pin) = (request.tau, self.pin_for_scan(request.tau));
+        self.check_watermark(tau)?;
+        self.slots.read(
+            tau,
+            |held| is_enough(held, needed, request),
+            || self.check_horizon(tau),
+        )?;
+        Ok(pin)
+    }
+
+    pub(crate) fn pin_for_scan(&self, tau: Timestamp) -> SnapshotPin {
+        self.horizon.pin(PinOwner::Scan, tau)
+    }
+
+    /// Opens a scan, if the slots `needed` are held. It also returns the stored rows of other slots,
+    /// which may be incomplete or outdated.
+    pub(crate) fn open_scan(
+        &self,
+        request: ScanRequest,
+        needed: SlotSet,
+    ) -> Result<Cursor, ReadError> {
+        let pin = self.admit_scan(&request, needed)?;
+        let storage = self.this.upgrade().expect("storage exists only within its `Arc`");
+        Ok(Cursor::new(storage, request, needed, pin))
+    }
+
+    /// A view for a scan that is open, if the slots `needed` are still held.
+    pub(crate) fn snapshot_for(
+        &self,
+        request: &ScanRequest,
+        needed: SlotSet,
+    ) -> Result<ScanSnapshot, ReadError> {
+        let open = || {
+            let deletions = self.deletions.current();
+            let deletions = deletions.filter(|set| set.overlaps(&request.start, &request.end));
+            let snapshot = ScanSnapshot::new(self.engine.view(), request.tau, deletions);
+            self.check_horizon(request.tau).map(|()| snapshot)
+        };
+        self.slots.read(request.tau, |held| is_enough(held, needed, request), open)
+    }
+
+    /// Drops the engine views of the scans that are not running. [`crate::Maintenance`] calls this.
+    pub fn release_paused_scans(&self) {
+        self.paused_scans.release();
+    }
+}
