@@ -12,6 +12,8 @@
 //! 4. A statement that has committed a batch does not run again.
 //! 5. COMMIT fails if the garbage collector has deleted any of these rows since the first batch.
 //!
+//! An index whose batches [overlap](super::overlap) gets no further ones.
+//!
 //! For example, a node is paused after a load. Another node starts, finds rows that belong to no
 //! table in the catalog, and deletes them under the lock of [`reclaim_key`]. The first node
 //! resumes, and its next statement moves the snapshot past that deletion. The final commit checks
@@ -35,6 +37,7 @@ use types::SqlResult;
 use crate::errors;
 use crate::services::commit::submit::request_at;
 use crate::services::reclaim_key;
+use crate::transaction::overlap::Overlaps;
 use crate::transaction::write_set::Step;
 use crate::transaction::{Inner, Transaction, Undo};
 
@@ -71,6 +74,9 @@ pub(super) struct Fresh {
     /// The key prefixes of the tables and indexes that hold rows committed ahead. Those rows are
     /// garbage if the transaction does not commit.
     flushed: Vec<Vec<u8>>,
+    overlaps: Overlaps,
+    /// The size of all rows that have entered the write set.
+    pub written_bytes: usize,
 }
 
 impl Fresh {
@@ -191,8 +197,10 @@ impl Transaction {
         }
         inner.bulk_bytes = 0;
         let undo = handler_position(inner);
-        let taken =
-            inner.writes.take_new(inner.step, |key| inner.fresh.is_created_since(key, undo))?;
+        let fresh = &inner.fresh;
+        let goes_ahead =
+            |key: &[u8]| fresh.is_created_since(key, undo) && !fresh.overlaps.is_scattered(key);
+        let taken = inner.writes.take_new(inner.step, goes_ahead)?;
         drop(guard);
         Ok((!taken.is_empty()).then(|| self.request_ahead(taken)))
     }
@@ -202,6 +210,11 @@ impl Transaction {
     pub fn may_load_ahead(&self, table: TableId) -> bool {
         let inner = self.inner.lock();
         inner.fresh.is_created_since(&table.0.to_be_bytes(), handler_position(&inner))
+    }
+
+    /// Whether the further keys of the index that contains `key` should stay in the write set.
+    pub fn is_scattered(&self, key: &[u8]) -> bool {
+        self.inner.lock().fresh.overlaps.is_scattered(key)
     }
 
     /// Whether the writes of `run` at `positions` may bypass the write set. Their keys must be
@@ -272,6 +285,9 @@ impl Transaction {
         // statement is undone before it waits there, and rows that were committed ahead cannot be
         // undone.
         inner.hot_keys = None;
+        if self.limits.may_spill {
+            inner.fresh.overlaps.note_batch(&writes);
+        }
         for key in one_per_index(&writes) {
             let prefix = inner.fresh.containing(key).next().map(|(prefix, _)| prefix);
             if let Some(prefix) = prefix

@@ -24,6 +24,7 @@ pub(crate) mod held_locks;
 mod lock_horizon;
 pub(crate) mod nesting;
 pub(crate) mod notify;
+mod overlap;
 mod prefetch;
 pub(crate) mod read_set;
 mod read_timestamps;
@@ -73,6 +74,9 @@ const WRITE_OVERHEAD_BYTES: usize = 64;
 /// Rows inserted into a table that the transaction itself created are buffered up to this many
 /// bytes, and then committed ahead.
 pub const BULK_BYTES: Threshold = Threshold::new(8 << 20, 16..=1_024);
+
+/// A write set of this size spills while the node is short of memory.
+const EARLY_SPILL_BYTES: usize = 4 << 20;
 
 /// The size of the largest row that nodes of cluster version 1 can send to each other, including
 /// the row's 4-byte version stamp.
@@ -369,6 +373,7 @@ impl Transaction {
         if !inner.fresh.is_empty() && write.value.is_some() && is_fresh(inner, &write.key) {
             // No other transaction can see the row, so it may be committed ahead in bulk.
             inner.bulk_bytes += size;
+            inner.fresh.written_bytes += size;
             let version = inner.version(BufferedWrite::whole(write.value, write.class));
             inner.writes.insert(write.key, version);
             return Ok(());
@@ -422,8 +427,10 @@ impl Transaction {
         let inner = &mut *self.inner.lock();
         let bytes =
             inner.writes.user_size().memory_bytes() + inner.checks.user_size().memory_bytes();
-        let limit = threshold::grown(self.limits.memory_bytes, inner.size.total());
-        if self.limits.may_spill && bytes > limit {
+        let written_bytes = inner.size.total() + inner.fresh.written_bytes;
+        let is_large = bytes > threshold::grown(self.limits.memory_bytes, written_bytes)
+            || bytes > EARLY_SPILL_BYTES && limits::memory_is_short();
+        if self.limits.may_spill && is_large {
             inner.writes.spill(directory)?;
             inner.checks.spill(directory)?;
         }

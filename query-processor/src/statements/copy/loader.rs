@@ -1,8 +1,8 @@
 //! The bulk path of a text or CSV COPY into a plain table.
 //!
 //! Lines are collected into batches, and worker threads encode a batch as one sorted run. If the
-//! transaction has created the table, the previous run is committed ahead meanwhile. Otherwise each
-//! run is appended to the write set. This path reports no errors about rows: if a batch has an
+//! transaction has created the table, the previous run is committed ahead meanwhile, apart from its
+//! indexes with scattered keys. All else is appended to the write set. This path reports no errors about rows: if a batch has an
 //! invalid line or a key that is not new, the whole batch is handed back to the general path.
 
 use std::sync::Arc;
@@ -190,8 +190,8 @@ impl Loader {
         environment.note_written(&self.relation, [count as u64, 0, 0]);
         self.rows += count as u64;
         match self.goes_ahead {
-            true => self.ready = Some(run),
-            false => self.buffer(&run, count)?,
+            true => self.ready = self.buffer_scattered(run, count)?,
+            false => self.buffer(&run, count, |_| true)?,
         }
         Ok(None)
     }
@@ -226,12 +226,29 @@ impl Loader {
         Ok(true)
     }
 
-    /// Adds `run`, which has `count` writes for each index, to the write set.
-    fn buffer(&self, run: &Run, count: usize) -> SqlResult<()> {
-        let mut writes = run.iter();
-        for (index, is_unique) in self.packer.table.unique_pairs().enumerate() {
+    /// Adds the writes of scattered indexes to the write set, and returns the others, if any.
+    fn buffer_scattered(&self, run: Run, count: usize) -> SqlResult<Option<Run>> {
+        let firsts = (0..self.pairs_per_row).filter_map(|index| run.get(index * count));
+        let transaction = &self.environment.transaction;
+        let is_scattered: Vec<_> =
+            firsts.map(|first| transaction.is_scattered(first.key)).collect();
+        if !is_scattered.contains(&true) {
+            return Ok(Some(run));
+        }
+        self.buffer(&run, count, |index| is_scattered[index])?;
+        let mut others = RunBuilder::new();
+        for (_, write) in run.iter().enumerate().filter(|(at, _)| !is_scattered[at / count]) {
+            others.push(write.key, write.value, None);
+        }
+        Ok((!others.is_empty()).then(|| others.finish()))
+    }
+
+    /// Adds the wanted indexes of `run`, which has `count` writes for each index, to the write set.
+    fn buffer(&self, run: &Run, count: usize, is_wanted: impl Fn(usize) -> bool) -> SqlResult<()> {
+        let indexes = self.packer.table.unique_pairs().enumerate();
+        for (index, is_unique) in indexes.filter(|(index, _)| is_wanted(*index)) {
             let class = (index == 0 || is_unique).then_some(ConflictClass::Exclusive);
-            for write in writes.by_ref().take(count) {
+            for write in run.iter().skip(index * count).take(count) {
                 let (key, value) =
                     (run.share(write.key), write.value.map(|value| run.share(value)));
                 self.environment.write(Write { key, value, class })?;
