@@ -7,6 +7,7 @@ mod backup;
 mod client_writes;
 mod ephemeral;
 mod identity;
+pub mod idle_collection;
 mod listeners;
 mod lost_commits;
 mod memory;
@@ -61,13 +62,15 @@ struct Server {
 type SqlListeners = Vec<(SqlAddress, TcpListener)>;
 
 /// Runs a node until it is stopped, fails or leaves the cluster.
-pub async fn run(options: StartOptions) -> Result<(), Exit> {
+pub async fn run(mut options: StartOptions) -> Result<(), Exit> {
     // Install the SIGHUP handler first, so that an early SIGHUP does not kill the process. The
     // handler stays installed although its stream is dropped.
     drop(signals(SignalKind::hangup())?);
     restart::restore_process_name();
-    memory::budget(&options).install();
+    let budget = memory::budget(&options);
+    budget.install();
     logging::start(&options.log_level);
+    memory::fit(&mut options, budget.node_bytes as u64);
     if let Some(seed) = options.tiny_thresholds {
         protocol::threshold::make_tiny(seed);
         tracing::warn!(seed = seed.get(), "--tiny-thresholds is for tests; this node will be slow");
@@ -137,6 +140,7 @@ impl Server {
     fn serve_http(&self, listener: LimitedListener, command_token: String) -> Result<(), Exit> {
         let router = http::router(self.status.clone())
             .merge(self.checks.router())
+            .merge(http::compaction::router(self.status.clone(), command_token.clone()))
             .merge(http::options::router(self.options.carried.clone()))
             .merge(http::transactions::router(self.sql_services.clone()))
             .merge(http::backup::router(self.status.clone(), command_token.clone()))
@@ -196,6 +200,7 @@ impl Server {
             () = stops.wait() => return Ok(Ended::Stopped),
         }
         let (replication, role) = (status.replication.clone(), self.description.role);
+        runtime::spawn(idle_collection::run(member.clone()));
         runtime::spawn(crate::events::record(member.clone(), replication, role));
         let mut is_announced = false;
         let ready = || {

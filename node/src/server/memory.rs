@@ -15,6 +15,36 @@ const NODE_PERCENT: u64 = 60;
 /// memory limit leaves less, it is raised, but not above 80% of the available memory.
 const WORKING_BYTES: u64 = 256 << 20;
 
+/// The caches get at least this fraction of the node's memory limit.
+const LEAST_CACHE_FRACTION: u64 = 4;
+/// A commit is in memory several times on its way to storage, and so are the rows that it replaces.
+/// So a write set gets this fraction of the memory beside the caches.
+const WRITE_SET_FRACTION: u64 = 16;
+const WRITE_SET_BYTES_MIN: u64 = 4 << 20;
+
+/// Lowers the caches and `--transaction-memory` so that they fit the node's memory limit.
+pub fn fit(options: &mut StartOptions, node_bytes: u64) {
+    let wanted = [options.cache, options.row_cache];
+    let fitted = fitted_caches(wanted, node_bytes);
+    if fitted != wanted {
+        [options.cache, options.row_cache] = fitted;
+        let (limit_mib, caches_mib) = (node_bytes >> 20, fitted.iter().sum::<u64>() >> 20);
+        tracing::warn!(limit_mib, caches_mib, "the caches are reduced to fit the memory limit");
+    }
+    let working = node_bytes.saturating_sub(options.cache.saturating_add(options.row_cache));
+    let memory = &mut options.transactions.transaction_memory;
+    *memory = (working / WRITE_SET_FRACTION).max(WRITE_SET_BYTES_MIN).min(*memory);
+}
+
+fn fitted_caches(wanted: [u64; 2], node_bytes: u64) -> [u64; 2] {
+    let room = node_bytes.saturating_sub(WORKING_BYTES).max(node_bytes / LEAST_CACHE_FRACTION);
+    let total: u128 = wanted.into_iter().map(u128::from).sum();
+    match total > room.into() {
+        true => wanted.map(|bytes| (u128::from(bytes) * u128::from(room) / total) as u64),
+        false => wanted,
+    }
+}
+
 pub fn budget(options: &StartOptions) -> Budget {
     let caches = options.cache.saturating_add(options.row_cache);
     let node = options.max_memory.or_else(|| Some(default_node_bytes(available_bytes()?, caches)));
@@ -85,6 +115,14 @@ mod tests {
         assert_eq!(cgroup_bytes(mount.path(), "0::/pod/node\n"), Some(2000));
         assert_eq!(cgroup_bytes(mount.path(), "3:cpu:/pod\n4:memory:/docker/1\n"), Some(3000));
         assert_eq!(cgroup_bytes(mount.path(), "0::/\n"), None);
+    }
+
+    #[test]
+    fn caches_shrink_in_proportion_to_leave_working_memory() {
+        const MIB: u64 = 1 << 20;
+        let fitted = |limit| fitted_caches([384 * MIB, 128 * MIB], limit).map(|bytes| bytes / MIB);
+        assert_eq!([fitted(u64::MAX), fitted(768 * MIB)], [[384, 128]; 2]);
+        assert_eq!([fitted(512 * MIB), fitted(256 * MIB)], [[192, 64], [48, 16]]);
     }
 
     #[test]
