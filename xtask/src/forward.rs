@@ -5,7 +5,7 @@ use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::Command;
 
-use launch::workspace::test_program;
+use launch::workspace::{release_program, test_program};
 
 // Arguments that `xtask` passes on to another program without parsing them, including `--help`.
 #[derive(clap::Args)]
@@ -36,4 +36,13 @@ pub fn differential_program() -> Result<PathBuf, String> {
 
 pub fn to_differential(command: &str, forwarded: &Forwarded) -> Result<(), String> {
     forwarded.exec(Command::new(differential_program()?).arg(command))
+}
+
+/// Runs the program of `tests/shapes` on `QUORATE_BIN`, or else on a release build.
+pub fn to_shapes(forwarded: &Forwarded) -> Result<(), String> {
+    let mut shapes = Command::new(test_program("shapes", &[])?);
+    if std::env::var_os("QUORATE_BIN").is_none() && !forwarded.asks_for_help() {
+        shapes.env("QUORATE_BIN", release_program()?);
+    }
+    forwarded.exec(&mut shapes)
 }

@@ -58,6 +58,9 @@ enum Task {
     /// Run the workloads of `blackbox` for a long time, with one fault a minute, and record
     /// resource use.
     Soak(blackbox::SoakOptions),
+    /// Run generated workloads on nodes with little memory and a small disk, and check the
+    /// resources that they use (tests/shapes).
+    Shapes(Forwarded),
     /// Upgrade three nodes from an earlier release under load, and roll them back.
     RollingUpgrade(rolling_upgrade::Options),
     /// Set up a cluster as the documentation describes, with network namespaces as hosts. Run
@@ -89,6 +92,7 @@ fn main() -> ExitCode {
         Task::Sim(options) => simulate::run(&options),
         Task::Blackbox(options) => blackbox::run(&options),
         Task::Soak(options) => blackbox::soak(&options),
+        Task::Shapes(forwarded) => forward::to_shapes(&forwarded),
         Task::RollingUpgrade(options) => rolling_upgrade::run(&options),
         Task::Hosts(options) => hosts::run(&options),
         Task::Bench(benchmark) => bench::run(&benchmark),

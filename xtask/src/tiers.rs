@@ -32,6 +32,7 @@ pub const SERVER_TESTS: &[(&str, &str, Tier)] = &[
     ("tests", "operations", Tier::Faults),
     ("tests", "transactions", Tier::Faults),
     ("consistency", "bounded", Tier::Faults),
+    ("shapes", "short", Tier::Faults),
 ];
 
 /// The test suites of the `tests/run` script that [`Tier::Compat`] runs. The two lists run in

@@ -40,8 +40,8 @@ enum Layer {
     Node,
     Simulation,
     BlackBox,
-    /// The consistency tests, which run workloads on real clusters and validate the histories with
-    /// the simulation's checkers.
+    /// The consistency tests and the shapes, which run workloads on real clusters. The former
+    /// validate the histories with the simulation's checkers.
     Consistency,
     /// The benchmarks, which reuse the network relay of the consistency tests.
     Benchmarks,
@@ -64,7 +64,7 @@ fn layer(folder: &str) -> Option<Layer> {
         "node" => Layer::Node,
         "xtask" => Layer::Xtask,
         "tests/server" => Layer::BlackBox,
-        "tests/consistency" => Layer::Consistency,
+        "tests/consistency" | "tests/shapes" => Layer::Consistency,
         "tests/bench" => Layer::Benchmarks,
         "tests/differential" => Layer::Differential,
         "tests/launch" => Layer::Launch,
