@@ -101,7 +101,6 @@ impl Storage {
 
     fn begin_copy(&self, wanted: SlotSet) -> CopyOut {
         let (view, applied, slots) = self.view_with_state();
-        view.detach();
         let slots = slots.part(wanted);
         CopyOut {
             view: view.into(),

@@ -253,10 +253,6 @@ pub trait KvView: Send + Sync {
     fn live_range(&self, start: &[u8], end: &[u8], direction: Direction, _tau: Timestamp) -> Pairs {
         self.range(Space::Latest, Bound::Included(start), Bound::Excluded(end), direction)
     }
-
-    /// Declares that the view may be long-lived. After this call, the view no longer keeps the
-    /// memtables of later writes in memory, but its `get` may be slower.
-    fn detach(&self) {}
 }
 
 /// An ordered key-value engine.

@@ -4,7 +4,7 @@
 //! | --- | --- | --- |
 //! | `Meta` | `applied` | format, watermark, last change of the catalog, position of each journal |
 //! | `Meta` | `horizon` | timestamp below which versions may be missing |
-//! | `Meta` | `garbage` | bytes of old versions that bulk changes left since the last full compaction (8), timestamp of the last bulk change (8) |
+//! | `Meta` | `garbage` | a count of garbage that only earlier releases use |
 //! | `Meta` | `loaded` | in a restored cluster or clone, the timestamp it began at |
 //! | `Meta` | `base` | in a clone, the name of its base (the archived data from which it reads unchanged rows) |
 //! | `Meta` | `range deletion`, timestamp (8), prefix | a range tombstone, with a flag (1): whether the range was written after the deletion |
@@ -39,7 +39,6 @@ pub const APPLIED_KEY: &[u8] = b"applied";
 pub const LOADED_KEY: &[u8] = b"loaded";
 pub const HORIZON_KEY: &[u8] = b"horizon";
 pub const RANGE_DELETION_KEY: &[u8] = b"range deletion";
-pub const BULK_GARBAGE_KEY: &[u8] = b"garbage";
 pub const HEADS_KEY: &[u8] = b"heads";
 pub const SLOTS_KEY: &[u8] = b"slots";
 pub const UNDO_KEY: &[u8] = b"undo";

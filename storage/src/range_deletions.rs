@@ -23,7 +23,7 @@ use protocol::storage::Direction;
 use protocol::threshold::Threshold;
 use protocol::{TableId, Timestamp};
 
-use crate::engine::{Dropped, EngineError, KvEngine, Space, WriteBatch};
+use crate::engine::{EngineError, KvEngine, Space, WriteBatch};
 use crate::layout::{RANGE_DELETION_KEY, decode_timestamp, encode_timestamp, split_latest};
 
 /// The maximum number of key-value pairs that one step of a purge examines. The limit is high
@@ -78,30 +78,29 @@ impl RangeDeletion {
     }
 
     /// Drops the engine's files that lie within the range, unless they may contain newer versions.
-    pub fn drop_files(&self, engine: &dyn KvEngine) -> Result<Dropped, EngineError> {
+    pub fn drop_files(&self, engine: &dyn KvEngine) -> Result<u64, EngineError> {
         let has_later_writes = self.has_later_writes.lock();
         match *has_later_writes {
-            true => Ok(Dropped::default()),
+            true => Ok(0),
             false => engine.drop_files(Space::Latest, &self.start, &self.end),
         }
     }
 
     /// Runs one step of removing the rows under this range tombstone. The step scans row versions,
     /// starting at the key `from`, and adds deletions of them to `batch`. Returns the key to resume
-    /// at and the number of bytes scanned. At the end of the range, the returned key is `None`, and
-    /// `batch` also removes the range tombstone.
+    /// at. At the end of the range, that is `None`, and `batch` also removes the range tombstone.
     pub fn purge_step(
         &self,
         engine: &dyn KvEngine,
         from: &[u8],
         batch: &mut WriteBatch,
-    ) -> Result<(Option<Bytes>, usize), EngineError> {
+    ) -> Result<Option<Bytes>, EngineError> {
         let (start, end) = (Bound::Included(from), Bound::Excluded(&self.end[..]));
         let mut pairs = engine.view().range(Space::Latest, start, end, Direction::Ascending);
         let (mut passed, mut bytes) = (0, 0);
         while let Some((key, stored)) = pairs.next()? {
             if passed == STEP_PAIRS.get() || bytes >= STEP_BYTES.get() {
-                return Ok((Some(Bytes::copy_from_slice(key)), bytes));
+                return Ok(Some(Bytes::copy_from_slice(key)));
             }
             (passed, bytes) = (passed + 1, bytes + key.len() + stored.len());
             // Remove the entries that are older than the range tombstone. The exception is
@@ -115,7 +114,7 @@ impl RangeDeletion {
             }
         }
         batch.remove(Space::Meta, &self.meta_key());
-        Ok((None, bytes))
+        Ok(None)
     }
 }
 

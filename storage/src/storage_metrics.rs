@@ -32,6 +32,11 @@ impl StorageMetrics {
             "quorate_storage_ingested_writes_total",
             "Writes that went straight into pages or a storage file"
         );
+        describe_counter!(
+            "quorate_storage_file_written_bytes_total",
+            "Bytes that flushes and compactions wrote to storage files"
+        );
+        describe_gauge!("quorate_storage_garbage_bytes", "Bytes that a compaction would free");
         describe_counter!("quorate_storage_read_bytes_total", "Bytes of rows read");
         describe_counter!("quorate_storage_collected_versions_total", "Old versions collected");
         describe_counter!(

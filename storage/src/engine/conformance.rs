@@ -36,16 +36,6 @@ fn on_all(test: impl Fn(Arc<dyn KvEngine>)) {
     test(Arc::new(paged));
 }
 
-#[test]
-fn disk_engine_lists_the_files_that_hold_only_one_space() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (engine, mut batch) = (disk(&folder), WriteBatch::new());
-    (10..90).for_each(|key| batch.put(Space::Pages, &[key], &[b"page"]));
-    engine.write(&batch).expect("writes");
-    assert_eq!(engine.file_ranges(Space::Pages), [(vec![10].into(), vec![89].into())]);
-    assert_eq!(engine.file_ranges(Space::Latest), []);
-}
-
 fn put(engine: &dyn KvEngine, space: Space, key: &[u8], value: &[u8]) {
     let mut batch = WriteBatch::new();
     batch.put(space, key, &[value]);
@@ -204,7 +194,10 @@ fn sstable_ingestion_makes_earlier_batches_durable() {
 #[test]
 fn full_disk_rejects_writes_and_serves_reads() {
     let folder = tempfile::tempdir().expect("a folder");
-    put(&*disk(&folder), Space::Latest, b"k", b"v");
+    let engine = disk(&folder);
+    put(&*engine, Space::Latest, b"k", b"v");
+    engine.persist().expect("persists");
+    drop(engine);
     let options = DiskOptions { reserve_bytes: u64::MAX / 2, ..DiskOptions::default() };
     let engine = DiskEngine::open(folder.path(), &options).expect("opens");
     let mut batch = WriteBatch::new();
@@ -278,9 +271,6 @@ fn both_engines_agree_with_a_map_under_random_operations() {
         disk.write(&batch).expect("writes");
         if random.random_bool(0.05) {
             let on_disk = disk.view();
-            if random.random_bool(0.5) {
-                on_disk.detach();
-            }
             views.push((memory.view(), on_disk, model.clone()));
         }
         if random.random_bool(0.05) && !views.is_empty() {

@@ -9,7 +9,7 @@ use std::io::{ErrorKind, Read};
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
-use fjall::{AbstractTree, Keyspace};
+use lsm_tree::Table;
 use xxhash_rust::xxh3::Xxh3Default;
 
 use super::EngineError;
@@ -29,11 +29,11 @@ pub(super) struct CorruptionLatch {
 }
 
 impl CorruptionLatch {
-    pub fn open(folder: &Path, tree: &Keyspace) -> Result<CorruptionLatch, EngineError> {
+    pub fn open(folder: &Path, tables: Vec<Table>) -> Result<CorruptionLatch, EngineError> {
         let latch = CorruptionLatch { marker: folder.join(MARKER), reason: OnceLock::new() };
         if latch.marker.exists() {
             tracing::warn!("storage was corrupt before this start: verifying its files");
-            match verify_files(tree, &mut |_| true) {
+            match verify_files(tables, &mut |_| true) {
                 Ok(()) => {
                     std::fs::remove_file(&latch.marker).map_err(|e| fatal(&latch.marker, &e))?
                 }
@@ -63,11 +63,9 @@ impl CorruptionLatch {
 /// Compares each SSTable with the checksum in the manifest, bypassing the block cache. See
 /// [`super::KvEngine::verify`].
 pub(super) fn verify_files(
-    tree: &Keyspace,
+    tables: Vec<Table>,
     proceed: &mut dyn FnMut(u64) -> bool,
 ) -> Result<(), EngineError> {
-    // Hold a handle to each SSTable, so that compaction cannot delete its file during the check.
-    let tables: Vec<_> = tree.tree.current_version().iter_tables().cloned().collect();
     let mut buffer = vec![0; READ_BYTES];
     for table in tables {
         let path = table.path.as_path();

@@ -20,7 +20,7 @@ use protocol::key::FIRST_USER_TABLE;
 use protocol::storage::Direction;
 
 use super::{
-    Dropped, EngineError, KvEngine, KvView, Pair, PairStream, Pairs, Space, WriteBatch, half_open,
+    EngineError, KvEngine, KvView, Pair, PairStream, Pairs, Space, WriteBatch, half_open,
 };
 use crate::layout::encode_latest;
 
@@ -135,7 +135,7 @@ impl KvEngine for OverlayEngine {
         self.local.has_pages()
     }
 
-    fn drop_files(&self, space: Space, start: &[u8], end: &[u8]) -> Result<Dropped, EngineError> {
+    fn drop_files(&self, space: Space, start: &[u8], end: &[u8]) -> Result<u64, EngineError> {
         self.local.drop_files(space, start, end)
     }
 
@@ -147,8 +147,8 @@ impl KvEngine for OverlayEngine {
         self.local.compact()
     }
 
-    fn reclaim(&self, garbage_bytes: u64) -> Result<bool, EngineError> {
-        self.local.reclaim(garbage_bytes)
+    fn reclaim(&self, proceed: &mut dyn FnMut() -> bool) -> Result<(), EngineError> {
+        self.local.reclaim(proceed)
     }
 
     fn approximate_bytes(&self) -> u64 {
@@ -157,10 +157,6 @@ impl KvEngine for OverlayEngine {
 
     fn free_bytes(&self) -> Option<u64> {
         self.local.free_bytes()
-    }
-
-    fn reserve_bytes(&self) -> u64 {
-        self.local.reserve_bytes()
     }
 
     fn corruption(&self) -> Option<String> {
@@ -207,10 +203,6 @@ impl PairStream for Failed {
 impl KvView for OverlayView {
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         fall_through(&*self.base, space, key, self.local.get(space, key)?)
-    }
-
-    fn detach(&self) {
-        self.local.detach();
     }
 
     /// The local engine may skip deleted rows only where the base has no row that they could hide.

@@ -13,20 +13,43 @@ use super::{Storage, Writer};
 use crate::collect::{REMOVALS_PER_STEP, collect_outcomes, collect_versions, take_undo};
 use crate::engine::{EngineError, Space, WriteBatch};
 use crate::layout::{HORIZON_KEY, encode_timestamp, split_latest};
+use crate::maintenance::COLLECT_PER_ROUND;
 use crate::range_deletions::RangeDeletion;
 
+/// While no commit moves it, the horizon may fall this far behind the retention.
+const HORIZON_LAG_NANOS: u64 = 30_000_000_000;
+
 impl Storage {
+    /// Whether versions may have expired by `now` that no commit has made storage collect. The caller
+    /// should then advance the watermark and call [`Storage::request_collection`].
+    pub fn is_collection_overdue(&self, now: Timestamp) -> bool {
+        let (horizon, changed_at) = (self.horizon.get(), ReadStorage::changed_at(self));
+        let due_at = changed_at.min(horizon.plus_nanos(HORIZON_LAG_NANOS));
+        horizon < changed_at && due_at <= now.minus_nanos(self.options.retention_nanos)
+    }
+
+    /// Wakes the maintenance thread.
+    pub fn request_collection(&self) {
+        self.dirty.mark();
+    }
+
     /// Collects garbage until none is due or `most` items are removed. Returns the number removed.
     pub fn collect(&self, most: u64) -> Result<u64, EngineError> {
+        let _collecting = self.collecting.lock();
+        // The limit stays fixed while commits continue, so that the call gets to each kind of garbage.
         // A replication slot that is not applied yet starts above this watermark.
         let watermark = ReadStorage::watermark(self);
         let limit = match self.needed_by_replication_slots() {
             Err(EngineError::Unavailable(_)) => return Ok(0),
-            other => other.inspect_err(|error| self.note(error))?.min(watermark),
+            other => other.inspect_err(|error| self.note(error))?,
         };
+        let limit = limit.min(watermark.minus_nanos(self.options.retention_nanos));
+        let until = watermark.minus_nanos(self.options.outcome_retention_nanos);
         let mut removed = 0;
         while removed < most {
-            let Some(step) = self.collect_step(limit).inspect_err(|error| self.note(error))? else {
+            let Some(step) =
+                self.collect_step(limit, until).inspect_err(|error| self.note(error))?
+            else {
                 break;
             };
             self.metrics.collected_versions.increment(step);
@@ -53,13 +76,11 @@ impl Storage {
     }
 
     /// Runs one step of garbage collection, and returns the number of items removed. Returns `None`
-    /// if there is nothing to collect yet. The horizon does not pass `limit`.
-    fn collect_step(&self, limit: Timestamp) -> Result<Option<u64>, EngineError> {
+    /// if there is nothing to collect yet. The horizon does not pass `limit`, and outcomes expire up
+    /// to `until`.
+    fn collect_step(&self, limit: Timestamp, until: Timestamp) -> Result<Option<u64>, EngineError> {
         let mut writer = self.writer.lock();
-        let watermark = writer.applied.watermark;
-        let until = watermark.minus_nanos(self.options.outcome_retention_nanos);
-        let horizon =
-            self.horizon.advance(watermark.minus_nanos(self.options.retention_nanos).min(limit));
+        let horizon = self.horizon.advance(limit);
         let engine = self.engine.as_ref();
         let step = if writer.versions.is_due(horizon) {
             collect_versions(engine, &mut writer.versions, horizon)?
@@ -69,12 +90,8 @@ impl Storage {
             collect_outcomes(engine, &mut writer.outcomes, until)?
         } else if let Some((deletion, from)) = writer.purging.clone() {
             let mut batch = WriteBatch::new();
-            let (next, bytes) = deletion.purge_step(engine, &from, &mut batch)?;
+            let next = deletion.purge_step(engine, &from, &mut batch)?;
             let removed = batch.len() as u64;
-            // Count at least one byte of garbage even if this step found no rows to remove. The
-            // purge may have dropped whole SSTables of the deleted range, and their files stay on
-            // disk until the next compaction.
-            writer.bulk_garbage.note_purge(bytes.max(1) as u64, &mut batch);
             engine.write(&batch)?;
             if next.is_none() {
                 self.deletions.remove(&deletion);
@@ -115,47 +132,40 @@ impl Storage {
         // The batch has stored the horizon, which must reach the disk no later than the drop.
         let end = encode_timestamp(horizon.next());
         let dropped = match engine.has_pages() {
-            true => {
-                MutexGuard::unlocked(writer, || engine.drop_files(Space::Undo, &[], &end))?.pairs
-            }
+            true => MutexGuard::unlocked(writer, || engine.drop_files(Space::Undo, &[], &end))?,
             false => 0,
         };
         Ok(taken as u64 + dropped)
     }
 
     /// Starts to remove the rows that the range tombstone `deletion` covers, by dropping the pages
-    /// or SSTables that lie entirely within its range. Dropping files is durable at once, so the range
+    /// or files that lie entirely within its range. Dropping files is durable at once, so the range
     /// tombstone and the horizon are made durable first.
     fn begin_purge(&self, deletion: Arc<RangeDeletion>) -> Result<(), EngineError> {
-        self.engine.persist()?;
-        let dropped = deletion.drop_files(self.engine.as_ref())?;
-        self.writer.lock().bulk_garbage.note_dropped(dropped.bytes);
+        if !self.engine.has_pages() {
+            self.engine.persist()?;
+        }
+        deletion.drop_files(self.engine.as_ref())?;
+        self.dirty.mark();
         let start = deletion.start.clone();
         self.writer.lock().purging = Some((deletion, start));
         Ok(())
     }
 
-    /// Lets the key-value engine compact its files. Call this after [`Storage::collect`] has
-    /// removed all garbage that is due. Returns whether the caller should call this function again
-    /// soon.
+    /// Continues the engine's deferred work. Returns whether the caller should call this function
+    /// again soon.
     pub fn compact(&self) -> Result<bool, EngineError> {
         let upgraded = self.upgrade(&mut self.writer.lock());
-        let reclaimed = upgraded.and_then(|()| self.reclaim());
-        reclaimed.and_then(|()| self.engine.compact()).inspect_err(|error| self.note(error))
+        upgraded.and_then(|()| self.engine.compact()).inspect_err(|error| self.note(error))
     }
 
-    fn reclaim(&self) -> Result<(), EngineError> {
-        let due = self.writer.lock().bulk_garbage.due(self.horizon.get());
-        let Some(bytes) = due else { return Ok(()) };
-        let is_reclaimed = self.engine.reclaim(bytes)?;
-        let mut writer = self.writer.lock();
-        if is_reclaimed {
-            let mut batch = WriteBatch::new();
-            writer.bulk_garbage.note_reclaimed(bytes, &mut batch);
-            return self.engine.write(&batch);
-        }
-        writer.bulk_garbage.note_declined(bytes);
-        Ok(())
+    /// Collects all garbage that is due and frees its disk space, which otherwise happens only when
+    /// there is enough of it. Stops early if `proceed` returns `false`.
+    pub fn reclaim(&self, proceed: &mut dyn FnMut() -> bool) -> Result<(), EngineError> {
+        let most = COLLECT_PER_ROUND;
+        while self.collect(most).or_else(EngineError::unless_full)? >= most && proceed() {}
+        self.dirty.mark();
+        self.engine.reclaim(proceed)
     }
 
     /// See [`KvEngine::is_congested`](crate::KvEngine::is_congested).

@@ -122,10 +122,9 @@ impl Storage {
         if deletion.slots.is_empty() {
             return Ok(());
         }
-        let Removals { mut batch, bytes, rest } = deletion.step(&*self.engine.view(), bytes)?;
+        let Removals { batch, bytes, rest } = deletion.step(&*self.engine.view(), bytes)?;
         if bytes > 0 || rest.is_none() {
             let mut writer = self.writer.lock();
-            writer.bulk_garbage.note_purge(bytes as u64, &mut batch);
             let deleted = if rest.is_none() { deletion.slots } else { SlotSet::NONE };
             let slots = writer.slots.after_deletion(deleted);
             self.write_slots(&mut writer, batch, slots)?;

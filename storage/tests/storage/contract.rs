@@ -410,12 +410,12 @@ fn reclaims_space_after_restart(has_pages: bool) {
     let storage = open_disk();
     put(&storage, 1_000_000, vec![write(b"later", Some(b"v"))]);
     storage.collect(u64::MAX).expect("collects");
-    // The engine deletes replaced files in the background.
+    storage.persist().expect("persists");
+    // The engine finds the garbage in the background.
     let deadline = std::time::Instant::now() + Duration::from_secs(60);
     while table_bytes() > 1 << 20 {
-        storage.compact().expect("compacts");
         assert!(std::time::Instant::now() < deadline, "{} bytes are left", table_bytes());
-        std::thread::yield_now();
+        std::thread::sleep(Duration::from_millis(20));
     }
 }
 

@@ -1,17 +1,21 @@
-//! Repairs the engine's folder after a crash, before fjall (the LSM tree library) opens it.
+//! Creates and opens the engine's folder with fjall, the LSM tree library, and takes its files over.
 //!
 //! fjall creates its files in several steps, and cannot open a folder that has only some of them.
 //! Such a folder is emptied, but only if its contents prove that nothing was ever stored in it.
-//!
-//! After a failed fsync, Linux marks the unwritten pages as clean. fjall would replay those pages
-//! from the page cache, and append new writes after them in its own journal. After a reboot, that
-//! journal would have a hole before writes that were reported as durable. To prevent this, the
-//! newest journal file is rewritten and synced.
 
 use std::fs::{self, File, TryLockError};
-use std::io::{self, ErrorKind};
-use std::os::unix::fs::FileExt;
-use std::path::Path;
+use std::io::{self, ErrorKind, Read};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use fjall::config::{BlockSizePolicy, PartitioningPolicy};
+use fjall::{AbstractTree, Database, KeyspaceCreateOptions};
+use lsm_tree::file::fsync_directory;
+use lsm_tree::{Cache, DescriptorTable, Memtable, Table, TreeId};
+
+use super::manifest::Manifest;
+use super::{DiskOptions, translate, translate_io};
+use crate::engine::EngineError;
 
 const LOCK: &str = "lock";
 const VERSION: &str = "version";
@@ -21,10 +25,89 @@ const KEYSPACES: &str = "keyspaces";
 const META_KEYSPACE: &str = "0";
 const CHUNK_BYTES: usize = 1 << 20;
 
-/// Prepares `folder` before fjall opens it. If nothing was ever stored in the folder, it is
-/// cleared. Otherwise fjall's newest journal file is rewritten, and the stored options of its
-/// keyspaces are upgraded. Returns true if the folder holds no database yet.
-pub(super) fn prepare(folder: &Path) -> io::Result<bool> {
+/// What fjall has found in the folder.
+pub(super) struct Opened {
+    pub cache: Arc<Cache>,
+    pub descriptors: Option<Arc<DescriptorTable>>,
+    pub tree_id: TreeId,
+    pub manifest: Manifest,
+    /// The files of each run, from the newest run to the oldest.
+    pub runs: Vec<Vec<Table>>,
+    /// The batches that an earlier release has left in fjall's log.
+    pub unflushed: Option<Arc<Memtable>>,
+    pub lock: File,
+}
+
+pub(super) fn open(folder: &Path, options: &DiskOptions) -> Result<Opened, EngineError> {
+    let is_new = prepare(folder).map_err(translate_io)?;
+    // Without threads, fjall neither flushes nor compacts.
+    let database = Database::builder(folder)
+        .cache_size(options.cache_bytes)
+        .max_cached_files(Some(options.open_files))
+        .worker_threads_unchecked(0)
+        .open()
+        .map_err(translate_fjall)?;
+    let keyspace = database.keyspace("versions", stored_options).map_err(translate_fjall)?;
+    if is_new {
+        let created = [folder.join(KEYSPACES), folder.to_owned(), folder.join("..")];
+        created.iter().try_for_each(|folder| fsync_directory(folder)).map_err(translate_io)?;
+    }
+    let tree = keyspace.tree.clone();
+    // There are sealed memtables only if an earlier release has stopped during a flush.
+    tree.flush(&tree.get_flush_lock(), 0).map_err(translate)?;
+    drop((keyspace, database));
+    let lock = File::open(folder.join(LOCK)).map_err(translate_io)?;
+    lock.try_lock().map_err(|error| match error {
+        TryLockError::WouldBlock => EngineError::Locked,
+        TryLockError::Error(error) => translate_io(error),
+    })?;
+    let (config, version) = (tree.tree_config(), tree.current_version());
+    let runs = version.iter_levels().flat_map(|level| level.iter());
+    let runs = runs.map(|run| run.to_vec()).collect();
+    let unflushed = Some(tree.active_memtable()).filter(|memtable| !memtable.is_empty());
+    let journals = used_journals(folder).map_err(translate_io)?;
+    let mut manifest = Manifest { folder: config.path.clone(), number: version.id(), journals };
+    if unflushed.is_none() {
+        manifest.empty_journals().map_err(translate_io)?;
+    }
+    let (cache, descriptors) = (Arc::clone(&config.cache), config.descriptor_table.clone());
+    Ok(Opened { cache, descriptors, tree_id: tree.id(), manifest, runs, unflushed, lock })
+}
+
+/// The options that fjall stores in a new folder. Only an earlier release uses them, and it relies on
+/// fjall never sealing a memtable by itself.
+fn stored_options() -> KeyspaceCreateOptions {
+    let partitioning = || PartitioningPolicy::new([false, false, true]);
+    KeyspaceCreateOptions::default()
+        .max_memtable_size(u64::MAX)
+        .index_block_partitioning_policy(partitioning())
+        .filter_block_partitioning_policy(partitioning())
+        .data_block_size_policy(BlockSizePolicy::all(16 << 10))
+}
+
+fn translate_fjall(error: fjall::Error) -> EngineError {
+    match error {
+        fjall::Error::Locked => EngineError::Locked,
+        fjall::Error::Io(error) => translate_io(error),
+        fjall::Error::Storage(error) => translate(error),
+        _ => EngineError::Corrupt(error.to_string()),
+    }
+}
+
+/// The files of fjall's log, oldest first. Returns none if there is only an empty one.
+fn used_journals(folder: &Path) -> io::Result<Vec<PathBuf>> {
+    let number = |name: &String| name.strip_suffix(".jnl")?.parse::<u64>().ok();
+    let mut numbers: Vec<u64> = names(folder)?.iter().filter_map(number).collect();
+    numbers.sort_unstable();
+    let paths: Vec<_> = numbers.iter().map(|number| folder.join(format!("{number}.jnl"))).collect();
+    match &paths[..] {
+        [only] if only.metadata()?.len() == 0 => Ok(Vec::new()),
+        _ => Ok(paths),
+    }
+}
+
+/// Clears `folder` if nothing was ever stored in it. Returns true if it holds no database yet.
+fn prepare(folder: &Path) -> io::Result<bool> {
     // fjall creates its lock file before all other files, so a folder without it holds no engine.
     let lock = match File::options().read(true).write(true).open(folder.join(LOCK)) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(true),
@@ -39,25 +122,13 @@ pub(super) fn prepare(folder: &Path) -> io::Result<bool> {
     let is_unused = is_unused(folder)?;
     if is_unused {
         clear(folder)?;
-    } else {
-        rewrite_newest_journal(folder)?;
-        let list = folder.join(KEYSPACES).join(META_KEYSPACE);
-        let upgrade =
-            || super::partitioning::upgrade(&list).map_err(|error| super::translate(error.into()));
-        // A failed upgrade is only logged, because the stored keyspace options still work without
-        // it. If the upgrade failed because the list of keyspaces is damaged, fjall reports the
-        // damage when it opens the folder.
-        if let Err(error) = super::guarded(upgrade) {
-            tracing::warn!(%error, "could not update the layout of storage indexes");
-        }
+    } else if folder.join(KEYSPACES).exists() {
+        // fjall deletes the files that the manifest does not list. The previous process may have
+        // ended before it made that manifest durable.
+        let mut keyspaces = fs::read_dir(folder.join(KEYSPACES))?;
+        keyspaces.try_for_each(|keyspace| File::open(keyspace?.path())?.sync_all())?;
     }
     lock.unlock().map(|()| is_unused)
-}
-
-/// Syncs the directory entries of a new engine's folders.
-pub(super) fn sync_created(folder: &Path) -> io::Result<()> {
-    let folders = [folder.join(KEYSPACES), folder.to_owned(), folder.join("..")];
-    folders.iter().try_for_each(|folder| File::open(folder)?.sync_all())
 }
 
 fn names(folder: &Path) -> io::Result<Vec<String>> {
@@ -79,14 +150,17 @@ fn is_unused(folder: &Path) -> io::Result<bool> {
     {
         return Ok(false);
     }
-    let mut is_blank = true;
-    if has(FIRST_JOURNAL) {
-        visit_written(&File::open(folder.join(FIRST_JOURNAL))?, |_, _| {
-            is_blank = false;
-            Ok(())
-        })?;
+    Ok(!has(FIRST_JOURNAL) || is_blank(File::open(folder.join(FIRST_JOURNAL))?)?)
+}
+
+fn is_blank(mut file: File) -> io::Result<bool> {
+    let mut buffer = vec![0; CHUNK_BYTES];
+    while let length @ 1.. = file.read(&mut buffer)? {
+        if buffer[..length].iter().any(|byte| *byte != 0) {
+            return Ok(false);
+        }
     }
-    Ok(is_blank)
+    Ok(true)
 }
 
 /// Empties an unused folder. If this is interrupted, the folder still counts as unused.
@@ -100,39 +174,11 @@ fn clear(folder: &Path) -> io::Result<()> {
     ignore_missing(fs::remove_dir_all(folder.join(KEYSPACES)))
 }
 
-/// Writes the contents of fjall's newest journal file again, and syncs the file. Older journal
-/// files need no rewrite, because fjall syncs each one before it starts the next.
-fn rewrite_newest_journal(folder: &Path) -> io::Result<()> {
-    let number = |name: &String| name.strip_suffix(".jnl")?.parse::<u64>().ok();
-    let Some(newest) = names(folder)?.iter().filter_map(number).max() else { return Ok(()) };
-    let file = File::options().read(true).write(true).open(folder.join(format!("{newest}.jnl")))?;
-    visit_written(&file, |bytes, offset| file.write_all_at(bytes, offset))?;
-    file.sync_all()
-}
-
-/// Calls `visitor` with each chunk of a journal file and its offset. Chunks that are all zeros are
-/// skipped, because they may be holes in the sparse file.
-fn visit_written(
-    file: &File,
-    mut visitor: impl FnMut(&[u8], u64) -> io::Result<()>,
-) -> io::Result<()> {
-    let (mut buffer, zeros) = (vec![0_u8; CHUNK_BYTES], vec![0_u8; CHUNK_BYTES]);
-    let length = file.metadata()?.len();
-    for offset in (0..length).step_by(CHUNK_BYTES) {
-        let chunk = &mut buffer[..(length - offset).min(CHUNK_BYTES as u64) as usize];
-        file.read_exact_at(chunk, offset)?;
-        if *chunk != zeros[..chunk.len()] {
-            visitor(chunk, offset)?;
-        }
-    }
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::disk::{DiskEngine, DiskOptions};
-    use crate::engine::{EngineError, KvEngine, Space, WriteBatch};
+    use crate::engine::disk::DiskEngine;
+    use crate::engine::{KvEngine, Space, WriteBatch};
 
     fn open(folder: &Path) -> Result<DiskEngine, EngineError> {
         DiskEngine::open(folder, &DiskOptions { reserve_bytes: 0, ..DiskOptions::default() })
@@ -166,7 +212,7 @@ mod tests {
 
     #[test]
     fn damaged_storage_engine_folder_is_not_cleared_if_it_holds_data() {
-        for moved in ["keyspaces/1", FIRST_JOURNAL, VERSION] {
+        for moved in ["keyspaces/0", FIRST_JOURNAL, VERSION] {
             let (folder, aside) = (tempfile::tempdir(), tempfile::tempdir());
             let (folder, aside) = (folder.expect("a folder"), aside.expect("a folder"));
             store_row(folder.path());
@@ -176,18 +222,5 @@ mod tests {
             fs::rename(&aside, &place).expect("moved back");
             assert!(has_row(folder.path()), "without {moved}");
         }
-    }
-
-    #[test]
-    fn storage_engine_startup_rewrites_the_newest_log_unchanged() {
-        let folder = tempfile::tempdir().expect("a folder");
-        store_row(folder.path());
-        let path = folder.path().join(FIRST_JOURNAL);
-        let (before, file) = (fs::read(&path).expect("read"), File::open(&path).expect("opens"));
-        file.set_modified(std::time::UNIX_EPOCH).expect("dated");
-        prepare(folder.path()).expect("prepared");
-        let modified = file.metadata().and_then(|metadata| metadata.modified()).expect("a date");
-        assert!(modified > std::time::UNIX_EPOCH);
-        assert!(fs::read(&path).expect("read") == before);
     }
 }

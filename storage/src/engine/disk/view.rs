@@ -1,71 +1,46 @@
-//! Snapshot reads of the disk engine.
-//!
-//! A snapshot of fjall, the LSM tree library, retains every memtable and file that is created while
-//! the snapshot is open. A slow scan with concurrent writers would therefore use unbounded memory.
-//! Streams and detached views avoid this: they retain only the memtables and files that existed
-//! when they were opened.
+//! Snapshot reads of the disk engine. A view retains the memtables and files that existed when it
+//! was opened, and no later ones.
 
 use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use fjall::{AbstractTree, Keyspace, Readable, SeqNo, Slice, Snapshot};
-use lsm_tree::{Guard, KvPair};
-use parking_lot::RwLock;
+use lsm_tree::{BoxedIterator, KvPair, SeqNo, Slice};
 use protocol::storage::Direction;
 use protocol::threshold::Threshold;
 
-use super::{guarded, look_up, spaced, translate};
+use super::tree::Tree;
+use super::{guarded, spaced, translate};
 use crate::engine::corruption::CorruptionLatch;
 use crate::engine::long_keys::{self, Merged};
 use crate::engine::{EngineError, KvView, Pair, PairStream, Pairs, Space};
 
-type Bounds = (Bound<Vec<u8>>, Bound<Vec<u8>>);
-type StoredPairs = Box<dyn DoubleEndedIterator<Item = lsm_tree::Result<KvPair>> + Send>;
+/// Keys shorter than this are looked up without allocating.
+const SHORT_KEY_BYTES: usize = 256;
 
-enum Source {
-    Snapshot(Snapshot),
-    /// A function that opens a range iterator on one fixed version of the LSM tree. It is a closure
-    /// because `lsm_tree` does not export the version's type. This source supports no point
-    /// lookups.
-    Detached(Box<dyn Fn(&Bounds) -> StoredPairs + Send + Sync>),
-}
+type Bounds = (Bound<Vec<u8>>, Bound<Vec<u8>>);
 
 pub(super) struct DiskView {
-    source: RwLock<Source>,
-    tree: Keyspace,
-    has_long_keys: bool,
-    corruption: Arc<CorruptionLatch>,
+    pub tree: Arc<Tree>,
+    /// The view has the batches with lower sequence numbers.
+    pub visible: SeqNo,
+    pub has_long_keys: bool,
+    pub corruption: Arc<CorruptionLatch>,
 }
 
 impl DiskView {
-    pub(super) fn new(
-        snapshot: Snapshot,
-        tree: Keyspace,
-        has_long_keys: bool,
-        corruption: Arc<CorruptionLatch>,
-    ) -> DiskView {
-        let source = RwLock::new(Source::Snapshot(snapshot));
-        DiskView { source, tree, has_long_keys, corruption }
-    }
-
-    fn stored_value(&self, key: &[u8]) -> fjall::Result<Option<Slice>> {
-        match &*self.source.read() {
-            Source::Snapshot(snapshot) => snapshot.get(&self.tree, key),
-            Source::Detached(open) => {
-                let bound = || Bound::Included(key.to_vec());
-                Ok(open(&(bound(), bound())).next().transpose()?.map(|(_, value)| value))
-            }
-        }
+    fn stored_value(&self, key: &[u8]) -> Result<Option<Slice>, EngineError> {
+        guarded(|| self.tree.get(key, self.visible).map_err(translate))
+            .inspect_err(|error| self.corruption.observe(error))
     }
 
     fn pairs(&self, bounds: Bounds, direction: Direction) -> Pairs {
-        let stored: StoredPairs = match &*self.source.read() {
-            _ if is_empty_range(&bounds) => Box::new(std::iter::empty()),
-            Source::Snapshot(snapshot) => Box::new(
-                self.tree.tree.range(bounds, snapshot.seqno(), None).map(Guard::into_inner),
-            ),
-            Source::Detached(open) => open(&bounds),
+        let stored: BoxedIterator<'static> = match is_empty_range(&bounds) {
+            true => Box::new(std::iter::empty()),
+            false => {
+                let bounds = (bounds.0.map(Slice::from), bounds.1.map(Slice::from));
+                self.tree.range(&bounds, self.visible)
+            }
         };
         let corruption = Arc::clone(&self.corruption);
         Box::new(DiskPairs {
@@ -80,18 +55,21 @@ impl DiskView {
     }
 }
 
-fn detached(tree: &Keyspace, seqno: SeqNo) -> Source {
-    let version = tree.tree.get_version_history_lock().get_version_for_snapshot(seqno);
-    Source::Detached(Box::new(move |bounds| {
-        let entries = lsm_tree::Tree::create_internal_range(version.clone(), bounds, seqno, None);
-        Box::new(entries.map(|entry| entry.map(|entry| (entry.key.user_key, entry.value))))
-    }))
-}
-
 impl KvView for DiskView {
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        look_up(space, key, |key| self.stored_value(key))
-            .inspect_err(|error| self.corruption.observe(error))
+        if long_keys::is_long(key) {
+            let stored = self.stored_value(&long_keys::stored_key(space, key))?;
+            let value = |stored: Slice| Ok(Bytes::copy_from_slice(long_keys::split(&stored)?.1));
+            return stored.map(value).transpose();
+        }
+        let stored = if key.len() < SHORT_KEY_BYTES {
+            let mut short = [space as u8; SHORT_KEY_BYTES];
+            short[1..=key.len()].copy_from_slice(key);
+            self.stored_value(&short[..=key.len()])?
+        } else {
+            self.stored_value(&spaced(space, key))?
+        };
+        Ok(stored.map(|value| Bytes::copy_from_slice(&value)))
     }
 
     fn range(
@@ -118,16 +96,6 @@ impl KvView for DiskView {
         let overflow = self.pairs(long_keys::overflow_bounds(space, bounds), direction);
         Box::new(Merged::new(ordinary, overflow, bounds, direction))
     }
-
-    fn detach(&self) {
-        if matches!(*self.source.read(), Source::Detached(_)) {
-            return;
-        }
-        let mut source = self.source.write();
-        if let Source::Snapshot(snapshot) = &*source {
-            *source = detached(&self.tree, snapshot.seqno());
-        }
-    }
 }
 
 fn is_empty_range(bounds: &Bounds) -> bool {
@@ -149,7 +117,7 @@ const AHEAD_PAIRS: Threshold = Threshold::new(64, 1..=4);
 const AHEAD_BYTES: Threshold = Threshold::new(64 << 10, 16..=512);
 
 struct DiskPairs {
-    stored: StoredPairs,
+    stored: BoxedIterator<'static>,
     direction: Direction,
     /// Pairs read ahead. They reference the blocks that they were read from.
     ahead: Vec<KvPair>,
@@ -175,9 +143,9 @@ impl DiskPairs {
                     Direction::Descending => self.stored.next_back(),
                 };
                 let Some(pair) = pair else { return Ok(false) };
-                let pair = pair.map_err(|error| translate(error.into()))?;
-                bytes += pair.0.len() + pair.1.len();
-                self.ahead.push(pair);
+                let entry = pair.map_err(translate)?;
+                bytes += entry.key.user_key.len() + entry.value.len();
+                self.ahead.push((entry.key.user_key, entry.value));
             }
             Ok(true)
         });

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
-use std::sync::Barrier;
 use std::sync::atomic::AtomicUsize;
 
 use protocol::Timestamp;
@@ -13,10 +12,9 @@ use rand::{Rng, SeedableRng};
 
 use super::node::Place;
 use super::records::{delta_key, page_key};
-use super::relocation::Area;
+use super::areas::Area;
 use super::*;
 use crate::engine::Pairs;
-use crate::engine::disk::{DiskEngine, DiskOptions};
 use crate::engine::memory::MemoryEngine;
 use crate::layout::latest_header;
 
@@ -30,10 +28,6 @@ struct Recording {
     is_full: AtomicBool,
     reads: AtomicUsize,
     keys: AtomicUsize,
-    /// The next drop of files waits at this barrier twice before it begins.
-    drop_barrier: Mutex<Option<Arc<Barrier>>>,
-    files: Mutex<Vec<(Bytes, Bytes)>>,
-    drops: Mutex<Vec<std::ops::Range<Vec<u8>>>>,
 }
 
 impl KvEngine for Recording {
@@ -62,22 +56,12 @@ impl KvEngine for Recording {
     }
 
     /// Drops everything in the range, which is the most that an engine may drop.
-    fn drop_files(&self, space: Space, start: &[u8], end: &[u8]) -> Result<Dropped, EngineError> {
-        self.drops.lock().push(start.to_vec()..end.to_vec());
-        let barrier = self.drop_barrier.lock().take();
-        if let Some(barrier) = barrier {
-            barrier.wait();
-            barrier.wait();
-        }
+    fn drop_files(&self, space: Space, start: &[u8], end: &[u8]) -> Result<u64, EngineError> {
         let (start, end, mut batch) =
             (Bound::Included(start), Bound::Excluded(end), WriteBatch::new());
         let pairs = collect(self.view().range(space, start, end, Direction::Ascending));
         pairs.iter().for_each(|(key, _)| batch.remove(space, key));
-        self.write(&batch).map(|()| Dropped::default())
-    }
-
-    fn file_ranges(&self, _: Space) -> Vec<(Bytes, Bytes)> {
-        self.files.lock().clone()
+        self.write(&batch).map(|()| 0)
     }
 
     fn persist(&self) -> Result<(), EngineError> {
@@ -296,10 +280,6 @@ impl World {
                 assert_eq!(self.engine.get(space, &key), self.oracle.get(space, &key));
                 self.compare(self.engine.view().as_ref(), self.oracle.view().as_ref());
             }
-            90..92 => _ = self.engine.begin_relocation(u64::MAX).expect("begins"),
-            92..104 if !is_full => {
-                self.engine.relocate_step(self.random.random_range(1..4)).expect("relocates");
-            }
             _ => self.random_write(removals),
         }
     }
@@ -423,10 +403,10 @@ fn dropped_range_frees_its_records_and_keeps_its_neighbours() {
     fill(&engine, 0..30_000, 1, Some(b"row"));
     let (start, end) = (100_u32.to_be_bytes(), 29_900_u32.to_be_bytes());
     let dropped = engine.drop_files(Space::Latest, &start, &end).expect("drops");
-    engine.compact().expect("compacts");
+    engine.persist().expect("persists");
     let reopened = PagedEngine::open(base.clone(), &PageOptions::tiny()).expect("opens");
     let left = collect(reopened.view().range(Space::Latest, ALL, ALL, Direction::Ascending));
-    assert_eq!(left.len() as u64 + dropped.pairs, 30_000);
+    assert_eq!(left.len() as u64 + dropped, 30_000);
     let outside = left.iter().filter(|(key, _)| key[..] < start[..] || key[..] >= end[..]);
     assert!(outside.count() == 200 && left.len() < 250, "{} pairs are left", left.len());
     let stored = collect(base.view().range(Space::Pages, ALL, ALL, Direction::Ascending));
@@ -434,126 +414,48 @@ fn dropped_range_frees_its_records_and_keeps_its_neighbours() {
 }
 
 #[test]
-fn reclaim_drops_the_files_whose_rows_were_all_removed() {
-    let (base, engine) = paged(&PageOptions::tiny());
-    fill(&engine, 0..30_000, 1, Some(b"row"));
-    engine.persist().expect("persists");
-    let name = |number: u32| {
-        Bytes::from(page_key(
-            Area::First,
-            Place { space: Space::Latest, height: 0, name: &number.to_be_bytes() },
-        ))
-    };
-    *base.files.lock() =
-        (0..30).map(|file| (name(file * 1_000), name(file * 1_000 + 999))).collect();
-    let mut batch = WriteBatch::new();
-    for number in (2_500..25_500_u32).filter(|number| *number != 10_500) {
-        batch.remove(Space::Latest, &number.to_be_bytes());
-    }
-    engine.write(&batch).expect("writes");
-    base.drops.lock().clear();
-    engine.reclaim(1).expect("reclaims");
-    let drops = base.drops.lock().clone();
-    let is_dropped = |(first, last): &(Bytes, Bytes)| {
-        drops.iter().any(|range| range.contains(&first.to_vec()) && range.contains(&last.to_vec()))
-    };
-    let dropped: Vec<_> = (0..30).filter(|file| is_dropped(&base.files.lock()[*file])).collect();
-    assert_eq!((dropped, drops.len()), ((3..10).chain(11..25).collect(), 2));
-    let reopened = PagedEngine::open(base, &PageOptions::tiny()).expect("opens");
-    let left = collect(reopened.view().range(Space::Latest, ALL, ALL, Direction::Ascending));
-    assert_eq!(left.len(), 7_001);
-}
-
-#[test]
-fn relocation_resumes_after_a_restart_and_drops_the_area_that_it_leaves() {
-    let (base, engine) = paged(&PageOptions::tiny());
-    fill(&engine, 0..30_000, 1, Some(b"row"));
-    let mut removals = WriteBatch::new();
-    let removed = (0..30_000_u32).filter(|number| number % 10 > 0);
-    removed.for_each(|number| removals.remove(Space::Latest, &number.to_be_bytes()));
-    engine.write(&removals).expect("writes");
-    assert!(!engine.reclaim(1).expect("declines"));
-    assert!(engine.reclaim(1 << 20).expect("begins"));
-    assert!(engine.relocate_step(100).expect("relocates"));
-    engine.persist().expect("persists");
-    let expected = contents(engine.view().as_ref());
-    drop(engine);
-
-    let engine = PagedEngine::open(base.clone(), &PageOptions::tiny()).expect("opens");
-    let earlier = engine.view();
-    while engine.compact().expect("relocates") {}
-    let key = |name: &[u8]| page_key(Area::First, Place { space: Space::Latest, height: 0, name });
-    assert_eq!(base.drops.lock().last(), Some(&(key(&[])..key(&[u8::MAX; 8]))));
-    assert_eq!(contents(earlier.as_ref()), expected);
-    let reopened = PagedEngine::open(base, &PageOptions::tiny()).expect("opens");
-    assert_eq!(contents(reopened.view().as_ref()), expected);
-}
-
-/// Every page keeps a few rows, so no file is unused before the relocation.
-#[test]
-fn relocation_frees_the_files_of_thinned_pages_on_disk() {
-    const ROWS: u32 = 200_000;
-    let folder = tempfile::tempdir().expect("a temporary directory can be made");
-    let options = DiskOptions { reserve_bytes: 0, ..DiskOptions::default() };
-    let base = Arc::new(DiskEngine::open(folder.path(), &options).expect("opens"));
-    let engine = PagedEngine::open(base.clone(), &PageOptions::default()).expect("opens");
-    engine.enable_pages().expect("converts");
-    while engine.compact().expect("converts") {}
-    let mut noise = vec![0; 1 << 20];
-    StdRng::seed_from_u64(1).fill(&mut noise[..]);
-    let row = |number: u32| &noise[number as usize % 800 * 1_300..][..1_300];
-    for first in (0..ROWS).step_by(5_000) {
-        let mut batch = WriteBatch::new();
-        (first..first + 5_000)
-            .for_each(|at| batch.put(Space::Latest, &at.to_be_bytes(), &[row(at)]));
-        engine.write(&batch).expect("writes");
-    }
-    engine.persist().expect("persists");
-    assert!(base.reclaim(u64::MAX).expect("compacts"));
-    let mut removals = WriteBatch::new();
-    let removed = (0..ROWS).filter(|number| number % 10 > 0);
-    removed.for_each(|number| removals.remove(Space::Latest, &number.to_be_bytes()));
-    engine.write(&removals).expect("writes");
-    engine.reclaim(1).expect("finds no unused file");
-    let old_files = || {
-        let files = base.file_ranges(Space::Pages).into_iter();
-        let prefix = page_key(Area::First, Place { space: Space::Latest, height: 0, name: &[] });
-        files
-            .filter(|(first, last)| first.starts_with(&prefix) && last.starts_with(&prefix))
-            .count()
-    };
-    assert!(old_files() >= 2);
-    assert!(engine.begin_relocation(u64::MAX).expect("begins"));
-    while engine.compact().expect("relocates") {}
-    assert_eq!(old_files(), 0);
-    let reopened = PagedEngine::open(base.clone(), &PageOptions::default()).expect("opens");
-    let left = collect(reopened.view().range(Space::Latest, ALL, ALL, Direction::Ascending));
-    let expected = (0..ROWS).step_by(10).map(|at| (at.to_be_bytes().to_vec(), row(at).to_vec()));
-    assert!(left.into_iter().eq(expected));
-}
-
-#[test]
-fn slow_drop_of_files_delays_only_checkpoints_that_write_to_its_range() {
-    let (base, engine) = paged(&PageOptions::tiny());
-    fill(&engine, 0..30_000, 1, Some(b"row"));
-    let (start, end) = (100_u32.to_be_bytes(), 29_900_u32.to_be_bytes());
-    engine.drop_files(Space::Latest, &start, &end).expect("drops");
-    let barrier = Arc::new(Barrier::new(2));
-    *base.drop_barrier.lock() = Some(Arc::clone(&barrier));
-    std::thread::scope(|scope| {
-        scope.spawn(|| engine.compact().expect("compacts"));
-        barrier.wait();
-        fill(&engine, 40_000..41_000, 2, Some(b"outside"));
+fn leaves_stay_in_the_areas_in_which_an_earlier_release_left_them() {
+    let boundary = Bytes::copy_from_slice(&1_000_u32.to_be_bytes());
+    for (target, boundary, in_second) in [
+        (Area::First, Some(boundary.clone()), 0.6..0.7),
+        (Area::Second, Some(boundary), 0.3..0.4),
+        (Area::Second, None, 1.0..1.1),
+    ] {
+        let (base, engine) = paged(&PageOptions::tiny());
+        engine.publish(Roots { areas: Areas { target, boundary }, ..Roots::clone(&engine.roots()) });
+        fill(&engine, 0..3_000, 1, Some(b"row"));
         engine.persist().expect("persists");
-        fill(&engine, 10_000..11_000, 3, Some(b"inside"));
-        scope.spawn(|| engine.persist().expect("persists"));
-        std::thread::sleep(std::time::Duration::from_millis(50));
-        barrier.wait();
-    });
-    let reopened = PagedEngine::open(base, &PageOptions::tiny()).expect("opens");
-    let left = collect(reopened.view().range(Space::Latest, ALL, ALL, Direction::Ascending));
-    let count = |row: &[u8]| left.iter().filter(|(_, value)| value.ends_with(row)).count();
-    assert_eq!((count(b"outside"), count(b"inside")), (1_000, 1_000));
+        let engine = PagedEngine::open(base.clone(), &PageOptions::tiny()).expect("opens");
+        fill(&engine, 0..3_000, 2, Some(b"a longer row"));
+        engine.persist().expect("persists");
+        let stored = collect(base.view().range(Space::Pages, ALL, ALL, Direction::Ascending));
+        let count = |area| {
+            let prefix = page_key(area, Place { space: Space::Latest, height: 0, name: &[] });
+            stored.iter().filter(|(key, _)| key.starts_with(&prefix)).count() as f64
+        };
+        let share = count(Area::Second) / (count(Area::First) + count(Area::Second));
+        assert!(in_second.contains(&share), "{share}");
+        let reopened = PagedEngine::open(base, &PageOptions::tiny()).expect("opens");
+        assert_eq!(contents(reopened.view().as_ref()), contents(engine.view().as_ref()));
+    }
+}
+
+#[test]
+fn page_is_packed_again_when_removals_leave_much_of_it_unused() {
+    let (base, engine) = paged(&PageOptions::default());
+    for number in 0..3_000_u32 {
+        let mut row = [0; 500];
+        StdRng::seed_from_u64(number.into()).fill(&mut row[..]);
+        fill(&engine, [number].into_iter(), 1, Some(&row));
+    }
+    engine.persist().expect("persists");
+    for number in (0..3_000).filter(|number| number % 5 < 2) {
+        fill(&engine, [number].into_iter(), 2, None);
+    }
+    engine.persist().expect("persists");
+    let stored = collect(base.view().range(Space::Pages, ALL, ALL, Direction::Ascending));
+    let bytes: usize = stored.iter().map(|(_, record)| record.len()).sum();
+    assert!(bytes < 1_800 * 500 * 13 / 10, "{bytes}");
 }
 
 #[test]

@@ -107,10 +107,6 @@ impl KvView for PagedView {
         let bounds = (Bound::Included(start), Bound::Excluded(end));
         self.pairs(Space::Latest, bounds, direction, Some(tau))
     }
-
-    fn detach(&self) {
-        self.0.base().0.detach();
-    }
 }
 
 /// The pairs of one stream and then those of another. An error ends both.

@@ -1,0 +1,182 @@
+//! Merges adjacent runs into one, in key order and in steps of about one file.
+//!
+//! The output is a run directly above the inputs. Each step adds its files to that run, and removes
+//! the input files that it has read to their end. So a merge of any size needs room for only one
+//! file per run, and can be given up after any step.
+//!
+//! An input file that is partly read stays in the tree, where the output hides the part that was
+//! read. A tombstone that hides an entry is therefore copied, even into the oldest run. The next
+//! merge finds that it hides nothing, and drops it.
+
+use std::collections::{HashSet, VecDeque};
+
+use lsm_tree::table::Scanner;
+use lsm_tree::{InternalValue, Table, TableId};
+
+use super::output::{Layout, Output};
+use super::store::Store;
+use super::translate;
+use super::tree::{Run, file_bytes, first_key, last_key};
+use crate::engine::EngineError;
+
+/// A step also ends when it has read this many times the size of a file.
+const READ_FILES_PER_STEP: u64 = 8;
+/// A file that no other input overlaps is still rewritten if it is smaller than the usual size
+/// divided by this number, so that small files are joined.
+const SMALL_FILE_DIVISOR: u64 = 4;
+/// It is also rewritten if more than one in this many entries is a tombstone that may be dropped.
+const ENTRIES_PER_TOMBSTONE: u64 = 8;
+/// A merge into the oldest run compresses its blocks if the inputs have this many times the size of
+/// a file. Such data is rarely rewritten.
+const COMPRESSED_FILES: u64 = 32;
+
+/// The unread part of one run.
+struct Input {
+    files: VecDeque<Table>,
+    /// The next entry of the first file, and the entries after it. `None` until that file is opened.
+    reading: Option<(InternalValue, Scanner)>,
+}
+
+impl Input {
+    fn next_key(&self) -> Option<&[u8]> {
+        match &self.reading {
+            Some((entry, _)) => Some(&entry.key.user_key),
+            None => self.files.front().map(first_key),
+        }
+    }
+
+    /// Takes the entry of [`Input::next_key`]. If it is the last of its file, adds that to `read`.
+    fn take(&mut self, read: &mut HashSet<TableId>) -> lsm_tree::Result<InternalValue> {
+        let (entry, mut rest) = match self.reading.take() {
+            Some(reading) => reading,
+            None => {
+                let mut entries = self.files[0].scan()?;
+                (entries.next().ok_or(lsm_tree::Error::Unrecoverable)??, entries)
+            }
+        };
+        match rest.next().transpose()? {
+            Some(next) => self.reading = Some((next, rest)),
+            None => read.extend(self.files.pop_front().map(|file| file.id())),
+        }
+        Ok(entry)
+    }
+}
+
+pub(super) struct Merge {
+    inputs: Vec<Input>,
+    input_ids: Vec<u64>,
+    output_id: u64,
+    layout: Layout,
+    /// Whether the inputs include the oldest run.
+    pub is_deepest: bool,
+}
+
+impl Merge {
+    pub fn new(store: &Store, runs: &[Run], is_deepest: bool) -> Merge {
+        let files = runs.iter().flat_map(|run| run.files.iter());
+        let entries = files.map(|file| file.metadata.item_count).sum();
+        let bytes: u64 = runs.iter().map(|run| run.bytes).sum();
+        let is_compressed = is_deepest && bytes >= COMPRESSED_FILES * store.options.file_bytes;
+        let input = |run: &Run| Input { files: run.files.iter().cloned().collect(), reading: None };
+        Merge {
+            inputs: runs.iter().map(input).collect(),
+            input_ids: runs.iter().map(|run| run.id).collect(),
+            output_id: store.new_id(),
+            layout: Layout { is_compressed, ..Layout::new(store, entries, bytes) },
+            is_deepest,
+        }
+    }
+
+    /// Whether `run` is an input or the output.
+    pub fn involves(&self, run: &Run) -> bool {
+        run.id == self.output_id || self.input_ids.contains(&run.id)
+    }
+
+    /// Writes about one file, of at most `room` bytes plus one entry. Returns whether there is more
+    /// to do. After an error, the tree is unchanged and the merge must be dropped.
+    pub fn step(&mut self, store: &Store, room: u64) -> Result<bool, EngineError> {
+        let (read, written) = self.advance(store, room)?;
+        store.install(false, |runs| self.replace(runs, &read, written))?;
+        Ok(self.first_input().is_some())
+    }
+
+    /// Runs the whole merge of runs that are not part of the tree, and returns the output.
+    pub fn finish_apart(mut self, store: &Store) -> Result<Run, EngineError> {
+        let mut files = Vec::new();
+        while self.first_input().is_some() {
+            files.extend(self.advance(store, store.room_for_step()?)?.1);
+        }
+        Ok(Run::new(self.output_id, files))
+    }
+
+    /// Returns the input files that are no longer needed, and the next files of the output.
+    fn advance(
+        &mut self,
+        store: &Store,
+        room: u64,
+    ) -> Result<(HashSet<TableId>, Vec<Table>), EngineError> {
+        let most = self.layout.file_bytes.min(room);
+        let mut output = Output::new(store, self.layout);
+        let (mut read, mut read_bytes) = (HashSet::new(), 0);
+        while output.bytes < most
+            && read_bytes < READ_FILES_PER_STEP * self.layout.file_bytes
+            && let Some(first) = self.first_input()
+        {
+            if let Some(file) = self.take_whole_file(first, store) {
+                read.insert(file.id());
+                output.adopt(file)?;
+                continue;
+            }
+            // Inputs are ordered from new to old, and so are the entries of one key in a file.
+            let newest = self.inputs[first].take(&mut read).map_err(translate)?;
+            let (key, mut hides_entry) = (&newest.key.user_key[..], false);
+            read_bytes += (key.len() + newest.value.len()) as u64;
+            for input in &mut self.inputs[first..] {
+                while input.next_key() == Some(key) {
+                    let hidden = input.take(&mut read).map_err(translate)?;
+                    read_bytes += (key.len() + hidden.value.len()) as u64;
+                    hides_entry = true;
+                }
+            }
+            if hides_entry || !self.is_deepest || !newest.is_tombstone() {
+                output.copy(newest)?;
+            }
+        }
+        Ok((read, output.finish()?))
+    }
+
+    /// The newest of the inputs with the lowest next key.
+    fn first_input(&self) -> Option<usize> {
+        let keys = self.inputs.iter().zip(0..);
+        keys.filter_map(|(input, index)| Some((input.next_key()?, index))).min().map(|min| min.1)
+    }
+
+    /// Takes the next file of the input `first`, if it can become part of the output as it is.
+    fn take_whole_file(&mut self, first: usize, store: &Store) -> Option<Table> {
+        let input = &self.inputs[first];
+        let file = input.files.front().filter(|_| input.reading.is_none())?;
+        let mut others = self.inputs.iter().zip(0..).filter(|(_, index)| *index != first);
+        let is_overlapped =
+            others.any(|(other, _)| other.next_key().is_some_and(|key| key <= last_key(file)));
+        let tombstones = if self.is_deepest { file.metadata.tombstone_count } else { 0 };
+        if is_overlapped
+            || file_bytes(file) < store.options.file_bytes / SMALL_FILE_DIVISOR
+            || tombstones * ENTRIES_PER_TOMBSTONE > file.metadata.item_count
+        {
+            return None;
+        }
+        self.inputs[first].files.pop_front()
+    }
+
+    /// Removes the files `read` from the inputs, and adds `written` to the output.
+    fn replace(&self, runs: &mut Vec<Run>, read: &HashSet<TableId>, written: Vec<Table>) {
+        let Some(top) = runs.iter().position(|run| self.involves(run)) else { return };
+        if runs[top].id != self.output_id {
+            runs.insert(top, Run::new(self.output_id, []));
+        }
+        runs[top] = Run::new(self.output_id, runs[top].files.iter().cloned().chain(written));
+        for input in runs.iter_mut().filter(|run| self.input_ids.contains(&run.id)) {
+            input.retain(|file| !read.contains(&file.id()));
+        }
+    }
+}

@@ -1,0 +1,195 @@
+//! The state that readers, the writer and compactions share: the current tree and its files.
+
+use std::fs::File;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use lsm_tree::{Cache, Checksum, DescriptorTable, Memtable, SeqNo, Table, TableId, TreeId};
+use parking_lot::{Mutex, RwLock};
+
+use super::folder::Opened;
+use super::manifest::Manifest;
+use super::tree::{Run, Tree, file_bytes};
+use super::{DiskOptions, guarded, translate};
+use crate::engine::EngineError;
+use crate::engine::corruption::CorruptionLatch;
+
+/// The room that a flush or a step of a merge needs besides its entries: for indexes, filters and
+/// the manifest.
+pub(super) const MARGIN_BYTES: u64 = 1 << 20;
+/// Files grow with the tree once it has this many, which keeps the manifest short.
+const FILES_PER_TREE: u64 = 256;
+const FILE_GROWTH_MAX: u64 = 4;
+
+pub(super) struct Store {
+    pub options: DiskOptions,
+    pub corruption: Arc<CorruptionLatch>,
+    folder: PathBuf,
+    tables: PathBuf,
+    cache: Arc<Cache>,
+    descriptors: Option<Arc<DescriptorTable>>,
+    tree_id: TreeId,
+    /// The next id of a file or a run.
+    next_id: AtomicU64,
+    manifest: Mutex<Manifest>,
+    tree: RwLock<Arc<Tree>>,
+    /// The batches with lower sequence numbers are complete.
+    visible: AtomicU64,
+    failure: OnceLock<EngineError>,
+    _lock: File,
+}
+
+impl Store {
+    pub fn new(folder: &Path, options: &DiskOptions, opened: Opened) -> Result<Store, EngineError> {
+        let Opened { cache, descriptors, tree_id, manifest, runs, unflushed, lock } = opened;
+        let files: Vec<Table> = runs.iter().flatten().cloned().collect();
+        let next_id = AtomicU64::new(files.iter().map(|file| file.id() + 1).max().unwrap_or(0));
+        let seqnos = files.iter().map(Table::get_highest_seqno);
+        let highest = seqnos.chain(unflushed.as_ref().and_then(|it| it.get_highest_seqno())).max();
+        let run = |files| Run::new(next_id.fetch_add(1, Ordering::Relaxed), files);
+        let runs = runs.into_iter().map(run).collect();
+        let tree = Tree { active: Arc::new(Memtable::new(0)), sealed: unflushed, runs };
+        Ok(Store {
+            options: options.clone(),
+            corruption: Arc::new(CorruptionLatch::open(folder, files)?),
+            folder: folder.to_owned(),
+            tables: manifest.folder.join(lsm_tree::file::TABLES_FOLDER),
+            cache,
+            descriptors,
+            tree_id,
+            next_id,
+            manifest: Mutex::new(manifest),
+            tree: RwLock::new(Arc::new(tree)),
+            visible: AtomicU64::new(highest.unwrap_or(0) + 1),
+            failure: OnceLock::new(),
+            _lock: lock,
+        })
+    }
+
+    pub fn tree(&self) -> Arc<Tree> {
+        Arc::clone(&self.tree.read())
+    }
+
+    /// The tree, and the sequence number below which it has every batch in full.
+    pub fn snapshot(&self) -> (Arc<Tree>, SeqNo) {
+        let tree = self.tree.read();
+        (Arc::clone(&tree), self.visible.load(Ordering::Acquire))
+    }
+
+    /// Shows readers the batch `seqno`, which is in the active memtable.
+    pub fn publish(&self, seqno: SeqNo) {
+        self.visible.store(seqno + 1, Ordering::Release);
+    }
+
+    /// Runs an action that changes the tree. After any failure but a full disk, none runs again.
+    pub fn change<T>(
+        &self,
+        action: impl FnOnce() -> Result<T, EngineError>,
+    ) -> Result<T, EngineError> {
+        self.check_failure()?;
+        guarded(action).inspect_err(|error| {
+            if matches!(error, EngineError::Corrupt(_) | EngineError::Fatal(_)) {
+                self.corruption.observe(error);
+                self.failure.get_or_init(|| error.clone());
+            }
+        })
+    }
+
+    fn check_failure(&self) -> Result<(), EngineError> {
+        self.failure.get().cloned().map_or(Ok(()), Err)
+    }
+
+    /// Replaces the tree with a changed copy. The old one is dropped outside the lock, because that
+    /// may delete files.
+    pub fn update(&self, change: impl FnOnce(&mut Tree)) {
+        let mut current = self.tree.write();
+        let mut tree = Tree::clone(&current);
+        change(&mut tree);
+        let replaced = std::mem::replace(&mut *current, Arc::new(tree));
+        drop(current);
+        drop(replaced);
+    }
+
+    /// Durably changes the runs. `is_flush` says that they then include the sealed memtable.
+    pub fn install(
+        &self,
+        is_flush: bool,
+        change: impl FnOnce(&mut Vec<Run>),
+    ) -> Result<(), EngineError> {
+        let mut manifest = self.manifest.lock();
+        self.check_failure()?;
+        let before = self.tree();
+        let mut runs = before.runs.clone();
+        change(&mut runs);
+        runs.retain(|run| !run.files.is_empty());
+        manifest.prepare(&runs).map_err(translate)?;
+        // After a failed switch, either manifest may be in effect, so the files of both must stay.
+        set_deleted(&runs, false);
+        if let Err(error) = manifest.switch(is_flush) {
+            let error = EngineError::Fatal(format!("could not replace the manifest: {error}"));
+            return Err(self.failure.get_or_init(|| error).clone());
+        }
+        // `before` refers to the files meanwhile, so none is deleted between these calls.
+        set_deleted(&before.runs, true);
+        set_deleted(&runs, false);
+        self.update(|tree| {
+            tree.runs = runs;
+            tree.sealed.take_if(|_| is_flush);
+        });
+        drop(manifest);
+        Ok(())
+    }
+
+    pub fn new_id(&self) -> u64 {
+        self.next_id.fetch_add(1, Ordering::Relaxed)
+    }
+
+    pub fn path_of(&self, id: TableId) -> PathBuf {
+        self.tables.join(id.to_string())
+    }
+
+    /// Opens a file that was just written. It is deleted when dropped, unless it is installed.
+    pub fn open_file(&self, id: TableId, checksum: Checksum) -> Result<Table, EngineError> {
+        let (cache, descriptors) = (Arc::clone(&self.cache), self.descriptors.clone());
+        let (path, tree) = (self.path_of(id), self.tree_id);
+        let file = Table::recover(path, checksum, 0, tree, cache, descriptors, false, false);
+        let file = file.map_err(translate)?;
+        file.is_deleted.store(true, Ordering::Release);
+        metrics::counter!("quorate_storage_file_written_bytes_total").increment(file_bytes(&file));
+        Ok(file)
+    }
+
+    /// The size at which a new file ends.
+    pub fn file_bytes(&self) -> u64 {
+        let least = self.options.file_bytes;
+        (self.tree().file_bytes() / FILES_PER_TREE).clamp(least, least * FILE_GROWTH_MAX)
+    }
+
+    pub fn free_bytes(&self) -> Option<u64> {
+        let device = rustix::fs::statvfs(&self.folder).ok()?;
+        Some(device.f_bavail.saturating_mul(device.f_frsize))
+    }
+
+    /// The most bytes that a step of a merge may write.
+    pub fn room_for_step(&self) -> Result<u64, EngineError> {
+        Ok(self.check_room(2 * MARGIN_BYTES)? / 2)
+    }
+
+    /// Returns the free space, and fails if that is less than `needed_bytes`.
+    pub fn check_room(&self, needed_bytes: u64) -> Result<u64, EngineError> {
+        match self.free_bytes().unwrap_or(u64::MAX) {
+            free_bytes if free_bytes < needed_bytes => {
+                Err(EngineError::Full { free_bytes, needed_bytes })
+            }
+            free_bytes => Ok(free_bytes),
+        }
+    }
+}
+
+/// Sets whether the files are deleted when their last reference is dropped.
+fn set_deleted(runs: &[Run], is_deleted: bool) {
+    for file in runs.iter().flat_map(|run| run.files.iter()) {
+        file.is_deleted.store(is_deleted, Ordering::Release);
+    }
+}

@@ -1,0 +1,331 @@
+//! Tests of the disk engine's files: their size, their number, and what other readers make of them.
+
+use std::collections::BTreeMap;
+use std::ops::Bound::Unbounded;
+use std::time::{Duration, Instant};
+
+use fjall::{Database, KeyspaceCreateOptions, PersistMode};
+use protocol::storage::Direction;
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+use tempfile::TempDir;
+
+use super::compaction::choose;
+use super::merge::Merge;
+use super::output::{Layout, Output};
+use super::tree::Run;
+use super::*;
+
+const LIMIT: Duration = Duration::from_secs(120);
+const FILE_BYTES: u64 = 128 << 10;
+
+type Model = BTreeMap<Vec<u8>, Vec<u8>>;
+
+fn options() -> DiskOptions {
+    DiskOptions {
+        memtable_bytes: 256 << 10,
+        file_bytes: FILE_BYTES,
+        reserve_bytes: 0,
+        ..DiskOptions::default()
+    }
+}
+
+fn folder() -> TempDir {
+    tempfile::tempdir().expect("a temporary directory can be made")
+}
+
+fn open(folder: &Path) -> DiskEngine {
+    DiskEngine::open(folder, &options()).expect("opens")
+}
+
+/// The engine's files without its compaction thread.
+fn open_store(folder: &Path) -> Store {
+    let opened = folder::open(folder, &options()).expect("opens");
+    Store::new(folder, &options(), opened).expect("opens")
+}
+
+fn noise(seed: u32, bytes: usize) -> Vec<u8> {
+    let mut noise = vec![0; bytes];
+    StdRng::seed_from_u64(seed.into()).fill(&mut noise[..]);
+    noise
+}
+
+/// Stores values of `bytes` under `keys`, or removes the keys if `bytes` is zero.
+fn store(engine: &DiskEngine, keys: impl Iterator<Item = u32>, bytes: usize) {
+    let mut batch = WriteBatch::new();
+    for key in keys {
+        match bytes {
+            0 => batch.remove(Space::Pages, &key.to_be_bytes()),
+            _ => batch.put(Space::Pages, &key.to_be_bytes(), &[&noise(key, bytes)]),
+        }
+    }
+    engine.write(&batch).and_then(|()| engine.persist()).expect("written");
+}
+
+/// Adds a run in which each key has a value of the given size, or a tombstone if that is zero.
+fn add_run(store: &Store, seqno: u64, entries: impl Iterator<Item = (u32, usize)>) {
+    let mut output = Output::new(store, Layout::new(store, 0, 0));
+    for (key, bytes) in entries {
+        let stored = spaced(Space::Pages, &key.to_be_bytes());
+        let kind = [lsm_tree::ValueType::Value, lsm_tree::ValueType::Tombstone];
+        let (value, kind) = (noise(key + seqno as u32, bytes), kind[usize::from(bytes == 0)]);
+        let entry = lsm_tree::InternalValue::from_components(stored, value, seqno, kind);
+        output.write(entry).expect("written");
+    }
+    let run = Run::new(store.new_id(), output.finish().expect("written"));
+    store.install(false, |runs| runs.insert(0, run)).expect("installed");
+}
+
+fn contents(view: &dyn KvView) -> Model {
+    let mut pairs = view.range(Space::Pages, Unbounded, Unbounded, Direction::Ascending);
+    let mut found = Model::new();
+    while let Some((key, value)) = pairs.next().expect("reads") {
+        assert_eq!(view.get(Space::Pages, key).expect("reads").as_deref(), Some(value));
+        found.insert(key.to_vec(), value.to_vec());
+    }
+    found
+}
+
+fn stored_contents(store: &Store) -> Model {
+    let (tree, corruption) = (store.tree(), Arc::clone(&store.corruption));
+    contents(&DiskView { tree, visible: SeqNo::MAX, has_long_keys: false, corruption })
+}
+
+fn disk_bytes(folder: &Path) -> u64 {
+    let files = folder.join("keyspaces/1/tables").read_dir().expect("exists");
+    files.filter_map(|file| Some(file.ok()?.metadata().ok()?.len())).sum()
+}
+
+fn wait_until_at_most(folder: &Path, bytes: u64) {
+    let begun = Instant::now();
+    while disk_bytes(folder) > bytes {
+        assert!(begun.elapsed() < LIMIT, "{} bytes are left", disk_bytes(folder));
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+#[test]
+fn idle_engine_frees_the_space_of_removed_and_replaced_values() {
+    let folder = folder();
+    let engine = open(folder.path());
+    store(&engine, 0..2_000, 4_000);
+    for first in (0..2_000).step_by(100) {
+        store(&engine, (first..first + 100).filter(|key| key % 4 > 0), first as usize / 100 % 2);
+    }
+    drop(engine);
+    let engine = open(folder.path());
+    wait_until_at_most(folder.path(), 2_000_000 * 5 / 4);
+    assert_eq!(contents(engine.view().as_ref()).len(), 500 + 750);
+}
+
+#[test]
+fn steady_overwrites_keep_files_runs_and_memtables_bounded() {
+    let folder = folder();
+    let (engine, mut random) = (open(folder.path()), StdRng::seed_from_u64(1));
+    store(&engine, 0..1_000, 4_000);
+    for _ in 0..300 {
+        store(&engine, (0..40).map(|_| random.random_range(0..1_000)), 4_000);
+        let tree = engine.store.tree();
+        assert!(tree.runs.len() <= 64 && tree.memtable_bytes() <= options().memtable_bytes);
+    }
+    wait_until_at_most(folder.path(), 4_000_000 * 3 / 2);
+}
+
+#[test]
+fn view_keeps_only_the_files_and_the_memtable_of_its_time() {
+    let folder = folder();
+    let engine = open(folder.path());
+    store(&engine, 0..250, 4_000);
+    let view = engine.view();
+    let expected = contents(view.as_ref());
+    store(&engine, 0..1, 1);
+    let later = Arc::downgrade(&engine.store.tree().active);
+    (1..20).for_each(|bytes| store(&engine, 0..250, 4_000 + bytes));
+    store(&engine, 0..250, 0);
+    engine.reclaim(&mut || true).expect("merges");
+    assert_eq!(later.strong_count(), 0);
+    assert!((1_000_000..1_100_000).contains(&disk_bytes(folder.path())));
+    assert_eq!(contents(view.as_ref()), expected);
+    drop(view);
+    assert_eq!(disk_bytes(folder.path()), 0);
+}
+
+/// After each step, the merge may be given up, as at a crash or on a full disk.
+#[test]
+fn every_step_of_a_merge_leaves_the_same_contents_and_needs_little_room() {
+    let mut random = StdRng::seed_from_u64(2);
+    let folder = folder();
+    let mut store = open_store(folder.path());
+    for (seqno, share) in [(1, 0.9), (2, 0.5), (3, 0.02), (4, 0.3)] {
+        let size = |key| Some((key, [0, 300, 3_000][random.random_range(0..3)]));
+        let mut entries: Vec<_> = (0..2_000).filter_map(size).collect();
+        entries.retain(|_| random.random_bool(share));
+        add_run(&store, seqno, entries.into_iter());
+    }
+    let (expected, before) = (stored_contents(&store), disk_bytes(folder.path()));
+    let mut merge = Merge::new(&store, &store.tree().runs, true);
+    for step in 1.. {
+        let has_more = merge.step(&store, u64::MAX).expect("merges");
+        assert!(stored_contents(&store) == expected, "after step {step}");
+        assert!(disk_bytes(folder.path()) < before + 5 * FILE_BYTES);
+        if !has_more {
+            break;
+        } else if [2, 3, 9].contains(&step) {
+            drop((merge, store));
+            store = open_store(folder.path());
+            merge = Merge::new(&store, &store.tree().runs, true);
+        }
+    }
+    assert_eq!(store.tree().runs.len(), 1);
+    let live: usize = expected.values().map(Vec::len).sum();
+    assert!(disk_bytes(folder.path()) < live as u64 * 11 / 10);
+}
+
+#[test]
+fn merge_rewrites_only_the_files_that_other_runs_overlap() {
+    let folder = folder();
+    let store = open_store(folder.path());
+    add_run(&store, 1, (0..2_000).map(|key| (key, 4_000)));
+    let ids = |store: &Store| store.tree().files().map(|file| file.id()).collect::<Vec<_>>();
+    let before = ids(&store);
+    add_run(&store, 2, [(0, 10), (1_000, 0), (5_000, 10)].into_iter());
+    let mut merge = Merge::new(&store, &store.tree().runs, true);
+    while merge.step(&store, u64::MAX).expect("merges") {}
+    let after = ids(&store);
+    let rewritten = before.iter().filter(|id| !after.contains(id)).count();
+    assert!(before.len() > 50 && rewritten <= 3, "{rewritten} of {}", before.len());
+    assert_eq!(stored_contents(&store).len(), 2_000);
+}
+
+#[test]
+fn garbage_is_measured_in_bytes_whatever_the_sizes_of_the_values() {
+    let size = |key: u32| if key.is_multiple_of(100) { 200_000 } else { 100 };
+    for (hides_large, expected) in [(true, 0.85..1.0), (false, 0.0..0.1)] {
+        let folder = folder();
+        let store = open_store(folder.path());
+        add_run(&store, 1, (0..5_000).map(|key| (key, size(key))));
+        assert_eq!(garbage::estimate(&store.tree().runs, 0).expect("reads"), 0);
+        let hidden = (0..5_000).filter(|key| (size(*key) > 100) == hides_large);
+        add_run(&store, 2, hidden.map(|key| (key, 1)));
+        let garbage = garbage::estimate(&store.tree().runs, 1).expect("reads");
+        let share = garbage as f64 / store.tree().file_bytes() as f64;
+        assert!(expected.contains(&share), "{share}");
+    }
+}
+
+#[test]
+fn merges_keep_few_runs_and_rewrite_each_byte_logarithmically_often() {
+    let mut random = StdRng::seed_from_u64(3);
+    for spread in [1, 2, 12] {
+        let (mut runs, mut flushed, mut rewritten) = (Vec::new(), 0, 0);
+        for _ in 0..10_000 {
+            let bytes: u64 = (16 << 20) >> random.random_range(0..spread);
+            runs.insert(0, Some(bytes));
+            flushed += bytes;
+            while let Some(range) = choose(&runs) {
+                let merged: u64 = runs.drain(range.clone()).flatten().sum();
+                runs.insert(range.start, Some(merged));
+                rewritten += merged;
+            }
+            assert!(runs.len() < 16);
+        }
+        assert!(rewritten < 8 * flushed, "{} times", rewritten / flushed);
+    }
+    let small = Some(1 << 20);
+    assert_eq!(choose(&[small, small, small, small, Some(100 << 20)]), Some(0..4));
+    assert_eq!(choose(&[small, small, None, small, small]), None);
+}
+
+#[test]
+fn failed_step_leaves_no_file_behind() {
+    let folder = folder();
+    let store = open_store(folder.path());
+    (1..3).for_each(|seqno| add_run(&store, seqno, (0..200).map(|key| (key, 4_000))));
+    let (expected, before) = (stored_contents(&store), disk_bytes(folder.path()));
+    let next_manifest = folder.path().join("keyspaces/1/v.current");
+    std::os::unix::fs::symlink("/dev/full", &next_manifest).expect("linked");
+    let failed = Merge::new(&store, &store.tree().runs, true).step(&store, u64::MAX);
+    assert!(matches!(failed, Err(EngineError::Full { .. })), "{failed:?}");
+    assert_eq!(disk_bytes(folder.path()), before);
+    std::fs::remove_file(next_manifest).expect("removed");
+    let mut merge = Merge::new(&store, &store.tree().runs, true);
+    while merge.step(&store, u64::MAX).expect("merges") {}
+    assert!(stored_contents(&store) == expected && disk_bytes(folder.path()) < before * 6 / 10);
+}
+
+#[test]
+fn flush_without_room_keeps_its_batches_and_succeeds_later() {
+    let folder = folder();
+    let engine = open(folder.path());
+    let next_manifest = folder.path().join("keyspaces/1/v.current");
+    std::os::unix::fs::symlink("/dev/full", &next_manifest).expect("linked");
+    for (key, bytes) in [(1, 10), (2, 10), (3, 1 << 20)] {
+        let mut batch = WriteBatch::new();
+        batch.put(Space::Pages, &[key], &[&vec![key; bytes]]);
+        assert_eq!(engine.write(&batch).is_ok(), key < 3);
+        assert!(matches!(engine.persist(), Err(EngineError::Full { .. })));
+    }
+    assert_eq!((contents(engine.view().as_ref()).len(), disk_bytes(folder.path())), (2, 0));
+    std::fs::remove_file(next_manifest).expect("removed");
+    engine.persist().expect("persists");
+    drop(engine);
+    assert_eq!(contents(open(folder.path()).view().as_ref()).len(), 2);
+}
+
+#[test]
+fn batch_in_many_parts_takes_effect_at_once_or_not_at_all() {
+    let folder = folder();
+    let engine = open(folder.path());
+    store(&engine, 0..10, 100);
+    let (before, bytes) = (contents(engine.view().as_ref()), disk_bytes(folder.path()));
+    for fails in [true, false] {
+        let written = engine.write_parts(&mut |sink| {
+            for number in 0..300_u32 {
+                let mut part = WriteBatch::new();
+                part.put(Space::Pages, &(number + 5).to_be_bytes(), &[&noise(number, 40_000)]);
+                part.put(Space::Pages, b"last", &[&number.to_be_bytes()]);
+                part.remove(Space::Pages, &(number % 3).to_be_bytes());
+                sink(&part)?;
+            }
+            assert!(contents(engine.view().as_ref()) == before);
+            if fails { Err(EngineError::Unavailable("a page".into())) } else { Ok(()) }
+        });
+        assert_eq!((written.is_err(), disk_bytes(folder.path()) == bytes), (fails, fails));
+    }
+    assert!(engine.store.tree().runs.len() <= 16);
+    drop(engine);
+    let found = contents(open(folder.path()).view().as_ref());
+    assert_eq!((found.len(), &found[&b"last"[..]][..]), (303, &299_u32.to_be_bytes()[..]));
+}
+
+/// Earlier releases let fjall log, flush and compact.
+#[test]
+fn fjall_and_the_engine_take_over_each_others_folder() {
+    let (folder, mut model) = (folder(), Model::new());
+    for round in 0..3_u32 {
+        let database = Database::builder(folder.path()).open().expect("opens");
+        let tree = database.keyspace("versions", KeyspaceCreateOptions::default).expect("opens");
+        let pairs = tree.iter().map(|pair| pair.into_inner().expect("reads"));
+        let found: Model = pairs.map(|(key, value)| (key[1..].to_vec(), value.to_vec())).collect();
+        assert!(found == model, "in round {round}");
+        tree.major_compact().expect("compacts");
+        for key in (0..600_u32).step_by(3).map(u32::to_be_bytes) {
+            tree.insert(spaced(Space::Pages, &key), [round as u8]).expect("written");
+            model.insert(key.to_vec(), vec![round as u8]);
+        }
+        database.persist(PersistMode::SyncAll).expect("synced");
+        drop((tree, database));
+
+        // Without a flush, the batches stay in fjall's log.
+        drop(open(folder.path()));
+        let engine = open(folder.path());
+        assert!(contents(engine.view().as_ref()) == model, "in round {round}");
+        store(&engine, 0..600, 0);
+        engine.reclaim(&mut || true).expect("merges");
+        for step in 1..4 {
+            store(&engine, (0..600).step_by(step * 2), step * 500);
+        }
+        model = contents(engine.view().as_ref());
+        assert_eq!(model.len(), 300);
+    }
+}
