@@ -87,8 +87,9 @@ pub fn growth(small: &Measurement, large: &Measurement) -> Work {
     large.work.combine(base.combine(least.times(1.0 / GROWTH_FACTOR), f64::max), |a, b| a / b)
 }
 
-/// Reports each cost that has grown too much, at the first step where it has.
-pub fn compare(small: &[Measurement], large: &[Measurement]) -> Vec<Finding> {
+/// Reports CPU time, pages loaded and bytes written, each at the first step where it has grown too
+/// much.
+pub fn compare(small: &[Measurement], large: &[Measurement]) -> [Option<Finding>; 3] {
     let costs: [(&str, fn(Work) -> f64); 3] = [
         ("CPU seconds", |work| work.cpu_seconds),
         ("pages loaded", |work| work.pages_loaded),
@@ -106,7 +107,7 @@ pub fn compare(small: &[Measurement], large: &[Measurement]) -> Vec<Finding> {
             (factor > GROWTH_FACTOR).then(|| Finding::new(Kind::Growth, text).at(large.step))
         })
     };
-    costs.into_iter().filter_map(first_excess).collect()
+    costs.map(first_excess)
 }
 
 #[cfg(test)]
@@ -119,7 +120,7 @@ mod tests {
             work: Work { pages_loaded, ..Work::default() },
             floor: Work::floor(floor, 0.0, 1.0),
         };
-        compare(&[measure(small)], &[measure(large)]).len()
+        compare(&[measure(small)], &[measure(large)]).iter().flatten().count()
     }
 
     #[test]

@@ -8,19 +8,20 @@ use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{Rng, SeedableRng};
 
-use crate::shape::{Change, Choices, DIMENSIONS, Idle, Keys, Load, Shape};
+use crate::shape::{Change, Choices, DIMENSIONS, Keys, Load, Shape};
 
 const CANDIDATES: usize = 100;
 const VALUES_MAX: usize = 8;
 const POSITIONS: usize = DIMENSIONS.len() * VALUES_MAX;
 
 /// The combinations that strain a resource only together, and that few shapes have by chance. Each
-/// gets a shape without the others, so that one finding does not hide the next.
+/// gets a shape without the others, so that one finding does not hide the next. Paused scans can
+/// exhaust memory at any size, so only the first has them.
 const PRESSURES: [fn(&Shape) -> bool; 5] = [
+    // More is written than fits in memory, while scans are paused.
+    |shape| shape.pauses_scans() && shape.fills_memory(),
     // One statement touches more pages than fit in memory.
     |shape| matches!(shape.keys, Keys::Scattered | Keys::Random) && shape.fills_memory(),
-    // More is written than fits in memory, while scans are paused.
-    |shape| !matches!(shape.idle, Idle::None | Idle::Snapshot) && shape.fills_memory(),
     // Much space is freed, a little at a time.
     |shape| {
         matches!(shape.change, Change::Purge | Change::Queue)
@@ -55,7 +56,11 @@ impl Draws {
             let choices = DIMENSIONS.map(|(_, values)| self.random.random_range(0..values.len()));
             let shape = Shape::new(choices);
             let has_only = |wanted| {
-                PRESSURES.iter().enumerate().all(|(at, holds)| holds(&shape) == (at == wanted))
+                shape.pauses_scans() == (wanted == 0)
+                    && PRESSURES
+                        .iter()
+                        .enumerate()
+                        .all(|(at, holds)| holds(&shape) == (at == wanted))
             };
             if pressure.is_none_or(has_only) {
                 return shape;
@@ -99,7 +104,7 @@ mod tests {
     #[test]
     fn first_shapes_of_any_seed_have_every_pressure_and_every_value() {
         for seed in 0..10 {
-            let shapes: Vec<Shape> = Draws::new(seed).take(8).collect();
+            let shapes: Vec<Shape> = Draws::new(seed).take(10).collect();
             assert!(PRESSURES.iter().all(|holds| shapes[..PRESSURES.len()].iter().any(holds)));
             for (at, (name, values)) in DIMENSIONS.iter().enumerate() {
                 for (choice, value) in values.iter().enumerate() {

@@ -28,7 +28,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 type Paused = LocalBoxFuture<'static, Outcome>;
 
 pub struct Readers {
-    kind: Idle,
+    shape: Shape,
     paused: Vec<Paused>,
     bytes_per_reader: u64,
     /// The next reader begins when a node has written this much.
@@ -39,12 +39,12 @@ impl Readers {
     pub fn new(shape: Shape, size: Size) -> Readers {
         let table_bytes = size.of(shape.rows()) * shape.row_bytes;
         let bytes_per_reader = (table_bytes / READERS_PER_TABLE).max(8 * MIB);
-        Readers { kind: shape.idle, paused: Vec::new(), bytes_per_reader, next_at_bytes: 0 }
+        Readers { shape, paused: Vec::new(), bytes_per_reader, next_at_bytes: 0 }
     }
 
     /// Begins scans as the nodes write. It ends only with an error.
     pub async fn keep_opening(&mut self, nodes: &Nodes) -> Finding {
-        while !matches!(self.kind, Idle::None | Idle::Snapshot) && self.paused.len() < READERS_MAX {
+        while self.shape.pauses_scans() && self.paused.len() < READERS_MAX {
             let written = nodes.bytes_written();
             if written >= self.next_at_bytes {
                 self.next_at_bytes = written + self.bytes_per_reader;
@@ -60,7 +60,7 @@ impl Readers {
 
     async fn open_scan(&self, nodes: &Nodes) -> Outcome<Paused> {
         let client = nodes.connect("admin").await?;
-        let (setup, query, rows) = match self.kind {
+        let (setup, query, rows) = match self.shape.idle {
             Idle::OwnCursors | Idle::OwnPortals => {
                 let insert = format!("insert into drafts select generate_series(1, {OWN_ROWS})");
                 (insert, "select id from drafts", OWN_ROWS)
@@ -74,7 +74,7 @@ impl Readers {
             let _ = paused.send(());
             let _ = is_resumed.await;
         };
-        let is_portal = matches!(self.kind, Idle::Portals | Idle::OwnPortals);
+        let is_portal = matches!(self.shape.idle, Idle::Portals | Idle::OwnPortals);
         let mut read = async move {
             let found = scan(client, &setup, query, is_portal, pause).await?;
             expect_answer("rows of a paused scan", &[found as i64], &[rows as i64])
@@ -95,7 +95,7 @@ impl Readers {
         nodes: &Nodes,
         questions: impl FnOnce() -> Questions,
     ) -> Outcome {
-        if self.kind == Idle::Snapshot {
+        if self.shape.idle == Idle::Snapshot {
             let questions = questions();
             let client = nodes.connect("admin").await?;
             let begin = "begin isolation level repeatable read; select from ledger where id = 1";

@@ -40,7 +40,14 @@ pub async fn run(setup: &Setup, shape: Shape) -> Report {
     let mut large = run_size(setup, shape, Size { percent: setup.percent, scale: 10 }).await;
     let mut findings: Vec<_> = small.findings.drain(..).map(|found| found.at("N")).collect();
     findings.extend(large.findings.drain(..).map(|found| found.at("10 N")));
-    findings.extend(costs::compare(&small.measurements, &large.measurements));
+    let mut growth = costs::compare(&small.measurements, &large.measurements);
+    // CPU time also depends on what else the machine does, so its growth must show twice.
+    if let [cpu @ Some(_), None, None] = &mut growth {
+        let again = |scale| run_size(setup, shape, Size { percent: setup.percent, scale });
+        let (small, large) = (again(1).await, again(10).await);
+        [*cpu, _, _] = costs::compare(&small.measurements, &large.measurements);
+    }
+    findings.extend(growth.into_iter().flatten());
     Report { findings, small, large }
 }
 

@@ -157,6 +157,10 @@ impl Shape {
         self.rows() * self.row_bytes >= TABLE_BYTES / 4 * 3
     }
 
+    pub fn pauses_scans(&self) -> bool {
+        !matches!(self.idle, Idle::None | Idle::Snapshot)
+    }
+
     pub fn rows_per_commit(&self) -> u64 {
         (COMMIT_BYTES / self.row_bytes).clamp(1, COMMIT_ROWS_MAX)
     }
