@@ -51,7 +51,7 @@ pub struct GatewayConfig {
     /// The maximum number of unauthenticated connections from one address. Loopback is exempt.
     pub maximum_unauthenticated_per_address: usize,
     /// The maximum new connections per second, with a burst of the same size. Further ones are
-    /// rejected with 53400.
+    /// rejected with 53400, unless they authenticate as a superuser.
     pub connection_rate: Option<u32>,
     pub validate: Validate,
     /// The secret from which fake SCRAM salts are derived, so that a login with an unknown role

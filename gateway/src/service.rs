@@ -423,7 +423,6 @@ async fn negotiate_and_log_in(
             return Ok(None);
         }
     };
-    shared.admission.check_rate()?;
     if startup.newer || !startup.unknown_options.is_empty() {
         messages::negotiate_protocol_version(output, startup.minor, &startup.unknown_options);
     }
@@ -471,6 +470,11 @@ async fn log_in(
             let stream = peer.stream()?;
             authentication::exchange(stream, &server, verifier, &startup.user, output).await?;
         }
+    }
+    // The rate applies after authentication, so that it neither locks out superusers nor reveals
+    // which roles they are.
+    if !role.as_ref().is_some_and(|role| role.superuser) {
+        shared.admission.check_rate()?;
     }
     // An unknown role gets here only if no password was required. Otherwise SCRAM has run against a
     // mock verifier, which no password matches.

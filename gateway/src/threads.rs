@@ -11,8 +11,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use parking_lot::Mutex;
 use tokio::runtime::{Builder, Runtime};
 
-/// The maximum number of threads for long statements, per connection thread.
-const BLOCKING_THREADS: usize = 256;
+/// The size limit of each connection thread's pool. The query processor decides which statements get
+/// a thread, so the pool must never make one wait: `block_in_place` draws on it too, and would stall
+/// every connection of the thread, logins included.
+const BLOCKING_THREADS: usize = 1 << 16;
 
 /// The tokio runtimes of stopped gateways, by thread number. The next gateway reuses them. They are
 /// not shut down, because they may run tasks that the node still needs. For example, a session may

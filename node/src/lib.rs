@@ -18,7 +18,7 @@ mod sql;
 use std::mem::ManuallyDrop;
 use std::process::ExitCode;
 
-/// The size limit of tokio's blocking thread pool. The long-running statements of all sessions
+/// The size limit of tokio's blocking thread pool. Background jobs, subscriptions and parallel scans
 /// share this pool.
 const BLOCKING_THREADS: usize = 512;
 

@@ -17,7 +17,6 @@ use parking_lot::Mutex;
 use protocol::transaction::CommitRequest;
 use session::SessionHandle;
 use tokio::runtime::{Handle, RuntimeFlavor};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use types::{Severity, SqlError, SqlResult, sqlstate};
 
 use crate::errors;
@@ -26,10 +25,6 @@ use crate::errors;
 /// thread. This is how long the session waits for that handoff. The timeout is generous, because
 /// the handoff is attempted only once, and on a busy machine a thread can take seconds to start.
 const HANDOFF_TIMEOUT: Duration = Duration::from_secs(10);
-/// The maximum number of threads that one session may occupy. A session can need several: when a
-/// function runs DDL or fetches from a cursor, that work runs on another thread while the
-/// function's own thread blocks.
-const MAXIMUM_THREADS: usize = 64;
 
 thread_local! {
     static IS_IN_SESSION_TASK: Cell<bool> = const { Cell::new(false) };
@@ -121,7 +116,6 @@ impl Supervisor for Interrupts {
 pub struct Governor {
     account: Arc<Account>,
     interrupts: Arc<Interrupts>,
-    threads: Arc<Semaphore>,
 }
 
 impl Governor {
@@ -133,7 +127,7 @@ impl Governor {
             has_deadline: AtomicBool::new(false),
         });
         let account = Account::with_retained(Arc::clone(&interrupts) as Arc<_>, retained);
-        Governor { account, interrupts, threads: Arc::new(Semaphore::new(MAXIMUM_THREADS)) }
+        Governor { account, interrupts }
     }
 
     /// Runs the session's task under these limits.
@@ -171,9 +165,8 @@ impl Governor {
         }
     }
 
-    /// Reserves one more thread for the session. Fails with 54001 if it has too many.
-    pub fn reserve_thread(&self) -> SqlResult<OwnedSemaphorePermit> {
-        Arc::clone(&self.threads).try_acquire_owned().map_err(|_| Exceeded::Depth.into())
+    pub fn deadlines(&self) -> Deadlines {
+        *self.interrupts.deadlines.lock()
     }
 }
 

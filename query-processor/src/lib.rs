@@ -24,9 +24,11 @@
 //! | `settings` | run-time parameters |
 //! | `wire` | encoding of backend messages |
 //! | `governor` | memory and time limits of a session |
+//! | `admission` | shares threads and memory among roles |
 //! | `fault_injection` | panics on request, in debug builds |
 //! | `errors` | PostgreSQL errors |
 
+mod admission;
 pub mod check;
 mod errors;
 mod execution;

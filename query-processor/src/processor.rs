@@ -21,6 +21,7 @@ use crate::session::handover::restore_state;
 use crate::session::output::{send_error, send_reports};
 use crate::session::state_sync::StateReporter;
 use crate::settings::Settings;
+use crate::settings::role_limits::stored_defaults;
 use crate::statements::function_requests::serve_function_request;
 use crate::wire;
 
@@ -122,16 +123,10 @@ fn starting_settings(services: &Services, state: &mut SessionState) -> Vec<SqlEr
     let Ok(catalog) = services.latest_shared_catalog() else { return Vec::new() };
     let database = catalog.database_by_name(&state.database);
     let role = catalog.role(state.session_user_oid);
-    let of_database = database.into_iter().flat_map(|database| &database.settings);
-    let of_role = role.into_iter().flat_map(|role| &role.settings);
-    let of_both = database.into_iter().flat_map(|database| &database.role_settings);
-    let of_both = of_both.filter(|(role, _)| *role == state.session_user_oid);
-    let of_both = of_both.flat_map(|(_, settings)| settings);
+    let stored = stored_defaults(database.map(Arc::as_ref), role.map(Arc::as_ref));
     let mut warnings = Vec::new();
     let mut starting = std::collections::BTreeMap::new();
-    for (name, value) in
-        services.config.settings.iter().chain(of_database).chain(of_role).chain(of_both)
-    {
+    for (name, value) in services.config.settings.iter().chain(stored) {
         // Validate the setting as if the user were a superuser, because privileges were checked
         // when the default was stored. The exception is the `role` setting: the session user must
         // be allowed to switch to that role.

@@ -62,6 +62,8 @@ thread_local! {
     /// statement's memory account. The bytes allocated since then have not been charged to any
     /// statement yet.
     static SETTLED: Cell<isize> = const { Cell::new(0) };
+    /// The sum of all bytes that [`release`] and [`uncharged`] have excluded on this thread.
+    static EXCLUDED: Cell<isize> = const { Cell::new(0) };
 }
 
 impl Account {
@@ -150,7 +152,22 @@ pub(crate) fn retained() -> Option<Retained> {
 /// Removes `bytes` from the current statement's memory usage. It is for memory that will outlive
 /// the statement, such as a cache entry.
 pub fn release(bytes: usize) {
-    SETTLED.set(SETTLED.get().wrapping_add_unsigned(bytes));
+    exclude(bytes.cast_signed());
+}
+
+#[inline]
+fn exclude(bytes: isize) {
+    SETTLED.set(SETTLED.get().wrapping_add(bytes));
+    EXCLUDED.set(EXCLUDED.get().wrapping_add(bytes));
+}
+
+/// Runs `work`, and returns the bytes that it allocated on this thread and did not free. For work
+/// that builds a value, that is the value's size. Uncharged memory does not count.
+pub fn measure<T>(work: impl FnOnce() -> T) -> (T, usize) {
+    let charged = || thread_bytes().wrapping_sub(EXCLUDED.get());
+    let before = charged();
+    let result = work();
+    (result, usize::try_from(charged().wrapping_sub(before)).unwrap_or(0))
 }
 
 /// Runs `work` without charging the statement for what it allocates or frees. `work` must not call
@@ -159,7 +176,7 @@ pub fn release(bytes: usize) {
 pub fn uncharged<T>(work: impl FnOnce() -> T) -> T {
     let before = thread_bytes();
     let result = work();
-    SETTLED.set(SETTLED.get().wrapping_add(thread_bytes().wrapping_sub(before)));
+    exclude(thread_bytes().wrapping_sub(before));
     result
 }
 

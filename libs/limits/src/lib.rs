@@ -29,7 +29,7 @@ mod checks;
 mod retention;
 mod ticker;
 
-pub use account::{Account, Supervisor, ThreadKind, inherit, release, uncharged};
+pub use account::{Account, Supervisor, ThreadKind, inherit, measure, release, uncharged};
 pub use allocator::{CountingAllocator, allocations, heap_bytes};
 pub use budget::{Budget, memory_is_short, node_bytes, set_other_processes_bytes};
 pub use checks::{Checked, Exceeded, STACK_BYTES, catch, check, check_depth, reserve, with_stack};

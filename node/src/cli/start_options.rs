@@ -3,7 +3,7 @@
 mod standby;
 mod transactions;
 
-use std::num::NonZeroU64;
+use std::num::{NonZeroU32, NonZeroU64};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -234,6 +234,13 @@ pub struct StartOptions {
         help_heading = "Tuning"
     )]
     pub max_connections: usize,
+    /// Maximum number of logins per second, except by superusers; further ones are refused (53400).
+    #[arg(long, env = "QUORATE_MAX_CONNECTION_RATE", value_name = "N", help_heading = "Tuning")]
+    pub max_connection_rate: Option<NonZeroU32>,
+    /// Number of threads that the statements of all roles share; one role gets up to half [default:
+    /// 512 per core, at most 8192]
+    #[arg(long, env = "QUORATE_STATEMENT_THREADS", value_name = "N", help_heading = "Tuning")]
+    pub statement_threads: Option<NonZeroU32>,
     /// For tests: use small random thresholds for spilling, batches and caches, derived from SEED,
     /// and default to the shortest leases.
     #[arg(long, env = "QUORATE_TINY_THRESHOLDS", value_name = "SEED", hide = true)]

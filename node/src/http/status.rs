@@ -24,6 +24,7 @@ use membership::fault_tolerance::{FaultTolerance, minimum_replicas};
 use membership::{Member, NodeRecord, NodeState};
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use protocol::storage::ReadStorage;
+use query_processor::services::pressure;
 use replication::Replication;
 use session::CancelRegistry;
 use storage::Condition;
@@ -175,7 +176,43 @@ impl NodeStatus {
     /// The warnings that `/readyz` includes in a successful response.
     fn warnings(&self) -> Vec<String> {
         let redundancy = self.redundancy(&self.journal_entries());
-        self.disk_status().warning().into_iter().chain(redundancy.warning()).collect()
+        let threads = self.processors.get().and_then(|all| pressure::thread_warning(&all.services));
+        self.disk_status()
+            .warning()
+            .into_iter()
+            .chain(redundancy.warning())
+            .chain(threads)
+            .collect()
+    }
+
+    /// The messages about replication slots and about this node's sessions.
+    fn client_messages(&self) -> Vec<String> {
+        let Some(services) = self.processors.get().map(|all| &all.services) else {
+            return self.slots.warnings(Duration::MAX);
+        };
+        let retained = pressure::reported_age(services.config.version_retention);
+        let mut messages = self.slots.warnings(retained);
+        messages.extend(pressure::snapshot_warning(services));
+        messages.extend(self.peer_snapshot_warning(retained));
+        messages.extend(pressure::thread_warning(services));
+        messages
+    }
+
+    /// Names the other node whose snapshot holds back garbage collection on this one.
+    fn peer_snapshot_warning(&self, retained: Duration) -> Option<String> {
+        let peers = self.member.membership().nodes().into_iter().map(|record| record.node);
+        let snapshots = peers.filter(|node| *node != self.node_id).filter_map(|node| {
+            Some((self.member.heartbeats().last_response(node)?.heartbeat.oldest_snapshot?, node))
+        });
+        let (oldest, node) = snapshots.min()?;
+        let age =
+            Duration::from_nanos(self.member.storage().watermark().0.saturating_sub(oldest.0));
+        (age >= retained).then(|| {
+            let seconds = age.as_secs();
+            format!(
+                "A snapshot on node {node} holds back garbage collection: it is {seconds} s old."
+            )
+        })
     }
 
     fn journal_entries(&self) -> Vec<JournalEntry> {
@@ -309,7 +346,7 @@ impl NodeStatus {
         messages.extend(backup.warnings.iter().map(|warning| format!("Backup: {warning}.")));
         let replication = self.replication.status();
         messages.extend(replication.warnings());
-        messages.extend(self.slots.warnings());
+        messages.extend(self.client_messages());
         let placement_waits = self.member.placer().waits();
         messages.extend_from_slice(&placement_waits);
         StatusDocument {

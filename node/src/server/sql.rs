@@ -1,5 +1,6 @@
 //! Starts a node's SQL side: the catalog, the query processors and the gateway.
 
+use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use exit::Exit;
@@ -95,6 +96,8 @@ fn make_services(server: &Server) -> Result<Arc<Services>, Exit> {
         table_lock_lease: transactions.ddl_lease,
         advisory_lock_lease: transactions.advisory_lock_lease,
         query_memory: bytes(options.query_memory),
+        kept_memory: kept_memory(options),
+        statement_threads: options.statement_threads.map(|threads| threads.get() as usize),
         spill_directory,
     };
     let attempt_ids = |id| query_processor::attempt_ids(id).collect();
@@ -112,6 +115,14 @@ fn make_services(server: &Server) -> Result<Arc<Services>, Exit> {
     Ok(services)
 }
 
+/// The memory that roles share by default for what their sessions keep between statements: half of
+/// what the caches leave. The caches count for at most half of the node's limit.
+fn kept_memory(options: &StartOptions) -> usize {
+    let node = limits::Budget::installed().node_bytes;
+    let caches = usize::try_from(options.cache.saturating_add(options.row_cache));
+    (node - caches.unwrap_or(usize::MAX).min(node / 2)) / 2
+}
+
 /// Starts a gateway on the SQL listeners. Called at startup, and again each time the node is
 /// undrained.
 fn open_gateway(
@@ -124,6 +135,7 @@ fn open_gateway(
     replication: Arc<Replication>,
 ) -> impl Fn(Vec<ClientListener>) -> Result<Arc<Gateway>, Exit> + use<> {
     let (insecure, maximum_connections) = (options.insecure, files.sessions);
+    let connection_rate = options.max_connection_rate.map(NonZeroU32::get);
     metrics::gauge!("quorate_sessions_limit").set(maximum_connections as f64);
     move |client_listeners| {
         let client_access = access.client_access()?;
@@ -133,6 +145,7 @@ fn open_gateway(
             insecure,
             maximum_connections,
             maximum_unauthenticated: files.unauthenticated,
+            connection_rate,
             connection_threads: std::thread::available_parallelism().map_or(1, usize::from),
             validate: Arc::new(Settings::check_initial),
             process_ids: session::process_ids(services.node.number()),

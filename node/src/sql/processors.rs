@@ -38,6 +38,7 @@ pub enum Isolation {
 /// The node's query processors.
 pub struct Processors {
     pub fleet: Arc<Fleet>,
+    pub services: Arc<Services>,
     /// The launcher of the child processes; `None` if the query processors run inside the node's
     /// process.
     host: Option<Arc<Host>>,
@@ -53,7 +54,7 @@ impl Processors {
         query_processor::automatic_analyze::start(services);
         query_processor::jobs::start(services);
         query_processor::subscriber::start(services);
-        let services = services.clone();
+        let (kept_services, services) = (services.clone(), services.clone());
         let host = match options.qp_isolation {
             Isolation::Thread => None,
             Isolation::Process => Some(Arc::new(Host::new(services.clone(), launch(options)))),
@@ -89,7 +90,7 @@ impl Processors {
         let fleet = Fleet::start(factory, config, size).await.map_err(|reason| {
             Exit::failure(format!("could not start a query processor: {reason}"))
         })?;
-        Ok(Arc::new(Processors { fleet, host }))
+        Ok(Arc::new(Processors { fleet, services: kept_services, host }))
     }
 
     pub fn entries(&self) -> Vec<ProcessorEntry> {

@@ -193,19 +193,23 @@ impl SlotKeeper {
         gauge!("quorate_replication_slot_lag_seconds").set(lag.as_secs_f64());
     }
 
-    /// The messages for the status document.
-    pub fn warnings(&self) -> Vec<String> {
+    /// The messages for the status document. A slot that is further behind than `retained` holds back
+    /// garbage collection.
+    pub fn warnings(&self, retained: Duration) -> Vec<String> {
         let warning = |slot: &Slot| {
             let (name, age) = (&slot.name, self.age(slot));
+            let seconds = age.as_secs();
+            let behind =
+                format!("Replication slot {name} is {seconds} s behind: consume or drop it.");
             match slot.invalidation {
                 Some(cause) => Some(format!(
                     "Replication slot {name} is invalid because {}: drop it.",
                     cause.reason()
                 )),
-                None => (age > WARNING_AGE.min(self.config.max_age / 2)).then(|| {
-                    let seconds = age.as_secs();
-                    format!("Replication slot {name} is {seconds} s behind: consume or drop it.")
-                }),
+                None if age > retained => {
+                    Some(format!("{behind} It holds back garbage collection."))
+                }
+                None => (age > WARNING_AGE.min(self.config.max_age / 2)).then_some(behind),
             }
         };
         self.slots.lock().iter().filter_map(warning).collect()

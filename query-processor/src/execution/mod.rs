@@ -19,6 +19,7 @@ pub(crate) mod locking;
 mod peers;
 pub(crate) mod prepared;
 pub(crate) mod privileges;
+mod role_usage;
 pub(crate) mod routines;
 mod sequences;
 pub(crate) mod session_cell;

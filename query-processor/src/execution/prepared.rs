@@ -12,6 +12,7 @@ use syntax::ast::Statement;
 use types::oid::TEXT;
 use types::{Datum, Oid, SqlError, SqlResult, SqlType, sqlstate};
 
+use crate::admission::memory::{Charge, Kept, SessionMemory, UNCOUNTED_BYTES};
 use crate::execution::custom_plans::GenericPlan;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::literals::LiteralReading;
@@ -46,7 +47,11 @@ pub struct Prepared {
     without_parameters: bool,
     /// Whether to plan for a fast first row, as for a cursor.
     pub is_cursor: bool,
+    /// The memory of `statement`.
+    pub syntax_bytes: usize,
     plan: Mutex<Option<CachedPlan>>,
+    /// Set once the statement counts against its session's memory.
+    charge: Mutex<Option<Charge>>,
     /// Set if parsing the same text again might infer different parameter types or give its
     /// literals different values. The statement then cannot be reused for a new Parse message.
     differs_from_new: AtomicBool,
@@ -67,6 +72,7 @@ struct CachedPlan {
     settings_epoch: u64,
     role: Oid,
     generic: Arc<GenericPlan>,
+    bytes: usize,
 }
 
 impl Prepared {
@@ -96,12 +102,51 @@ impl Prepared {
             was_short: Arc::default(),
             without_parameters: false,
             is_cursor: false,
+            syntax_bytes: 0,
             plan: Mutex::new(None),
+            charge: Mutex::new(None),
             differs_from_new: AtomicBool::new(false),
             generic_plans: AtomicI64::new(0),
             custom_plans: AtomicI64::new(0),
             counters: Mutex::new(None),
         }
+    }
+
+    /// The memory of everything but the plan. A text that holds several statements counts for each
+    /// of them, because each has its own copy after the session has moved.
+    fn bytes_without_plan(&self) -> usize {
+        let columns = self.columns.as_deref().unwrap_or_default().iter();
+        let columns: usize = columns.map(|one| size_of::<OutputColumn>() + one.name.len()).sum();
+        let types = size_of_val(&*self.given_types) + size_of_val(&*self.parameters);
+        2 * size_of::<Prepared>() + self.text.len() + self.syntax_bytes + columns + types
+    }
+
+    /// Counts the statement against its session's memory until it is dropped. Fails with 53200 if
+    /// the session's role may not keep it.
+    pub fn keep(&self, memory: &Arc<SessionMemory>, kept: Kept) -> SqlResult<()> {
+        let plan_bytes = self.plan.lock().as_ref().map_or(0, |cached| cached.bytes);
+        let bytes = self.bytes_without_plan() + plan_bytes;
+        let mut charge = memory.charge(kept);
+        if kept == Kept::Lasting || bytes >= UNCOUNTED_BYTES {
+            charge.resize(bytes)?;
+        }
+        *self.charge.lock() = Some(charge);
+        Ok(())
+    }
+
+    /// As [`Prepared::keep`], for a statement without a plan that cannot be refused.
+    pub fn keep_regardless(&self, memory: &Arc<SessionMemory>, kept: Kept) {
+        self.charge.lock().insert(memory.charge(kept)).set(self.bytes_without_plan());
+    }
+
+    /// Counts a new plan in place of the cached one. Returns whether it may be cached.
+    fn admit_plan(&self, plan_bytes: usize) -> bool {
+        let Some(charge) = &mut *self.charge.lock() else { return true };
+        let rest = self.bytes_without_plan();
+        if charge.bytes() == 0 && rest + plan_bytes < UNCOUNTED_BYTES {
+            return true;
+        }
+        charge.resize(rest + plan_bytes).inspect_err(|_| charge.set(rest)).is_ok()
     }
 
     /// Returns the statement's counters in `pg_stat_statements`. `range` is the part of `self.text`
@@ -215,17 +260,20 @@ impl Prepared {
         }
         let (settings_epoch, estimates_epoch) =
             (environment.session.settings_epoch(), environment.estimates_epoch());
-        let (planned, reading) = self.make_plan(&[], environment)?;
+        let (made, bytes) = limits::measure(|| self.make_plan(&[], environment));
+        let (planned, reading) = made?;
         let differs = !self.parameters.is_empty()
             || reading.settings.is_some()
             || reading.may_depend_on_clock;
         self.differs_from_new.store(differs, Ordering::Relaxed);
         let generic = Arc::new(GenericPlan::new(planned, estimates_epoch, environment));
-        *self.plan.lock() = Some(CachedPlan {
+        let bytes = bytes + size_of_val(&*generic.plan);
+        *self.plan.lock() = self.admit_plan(bytes).then(|| CachedPlan {
             catalog: Arc::downgrade(&environment.catalog),
             settings_epoch,
             role: environment.role.oid(),
             generic: Arc::clone(&generic),
+            bytes,
         });
         Ok(generic)
     }

@@ -13,6 +13,8 @@ use session::SessionState;
 use session::state::ServerInfo;
 use types::{Oid, SqlError, SqlResult};
 
+use crate::admission::SessionResources;
+use crate::admission::memory::{Charge, Kept, coarse};
 use crate::execution::current_of::CursorPosition;
 use crate::execution::current_snapshot::ReportedSnapshot;
 use crate::execution::large_objects::descriptors::Descriptors;
@@ -21,7 +23,9 @@ use crate::execution::temporary::TemporaryObjects;
 use crate::services::notifications::Mailbox;
 use crate::services::outcome::Xid;
 use crate::services::sequences::FetchedValues;
-use crate::settings::{REPORTED, SESSION_USER_OID, Settings, mode_defaulted_by, search_path};
+use crate::settings::{
+    REPORTED, SESSION_USER_OID, Settings, mode_defaulted_by, search_path, value_bytes,
+};
 use crate::statistics::growth::TableGrowth;
 
 /// Notices kept for one statement; more are dropped.
@@ -34,6 +38,9 @@ struct Inner {
     settings: Settings,
     /// The values to restore on ROLLBACK or ROLLBACK TO SAVEPOINT.
     undo: Vec<Undo>,
+    undo_bytes: usize,
+    settings_charge: Charge,
+    undo_charge: Charge,
     current_user: (Oid, Arc<str>),
     notices: Vec<SqlError>,
     sequence_values: BTreeMap<Oid, i64>,
@@ -88,6 +95,16 @@ struct Undo {
     after_commit: Option<Assignment>,
 }
 
+impl Undo {
+    fn bytes(&self) -> usize {
+        let bytes = |assignment: &Assignment| match assignment {
+            Assignment::Setting(name, value) => name.len() + value.as_ref().map_or(0, String::len),
+            Assignment::Role(..) => 0,
+        };
+        size_of::<Undo>() + bytes(&self.before) + self.after_commit.as_ref().map_or(0, bytes)
+    }
+}
+
 impl Inner {
     /// Computes the value that [`SessionCell::epoch`] returns. The counter in `changed` and the
     /// settings epoch only grow, so their sum changes whenever one of them does.
@@ -112,7 +129,9 @@ impl Inner {
     fn set(&mut self, assignment: Assignment, local: bool) {
         let after_commit = (!local).then(|| assignment.clone());
         let before = self.assign(assignment);
-        self.undo.push(Undo { before, after_commit });
+        let undo = Undo { before, after_commit };
+        self.undo_bytes += undo.bytes();
+        self.undo.push(undo);
     }
 }
 
@@ -129,6 +148,7 @@ pub struct SessionCell {
     /// it.
     epoch: AtomicU64,
     requester: Mutex<Option<Requester>>,
+    pub resources: SessionResources,
     pub temporary: TemporaryObjects,
     pub temporary_growth: TableGrowth,
     pub fetched_values: FetchedValues,
@@ -145,13 +165,18 @@ pub struct SessionCell {
 }
 
 impl SessionCell {
-    pub fn new(state: &SessionState, superuser: bool, mailbox: Arc<Mailbox>) -> SessionCell {
+    pub fn new(
+        state: &SessionState,
+        superuser: bool,
+        mailbox: Arc<Mailbox>,
+        resources: SessionResources,
+    ) -> SessionCell {
         let mut reset = state.reset_settings.clone();
         reset.insert("session_authorization".to_owned(), state.session_user.clone());
         reset.entry("role".to_owned()).or_insert_with(|| "none".to_owned());
         reset.insert("is_superuser".to_owned(), if superuser { "on" } else { "off" }.to_owned());
         let settings = Settings::new(state.settings.clone(), reset);
-        SessionCell {
+        let cell = SessionCell {
             epoch: AtomicU64::new(settings.epoch()),
             database: state.database.clone(),
             mailbox,
@@ -161,6 +186,9 @@ impl SessionCell {
             inner: Mutex::new(Inner {
                 settings,
                 undo: Vec::new(),
+                undo_bytes: 0,
+                settings_charge: resources.memory.charge(Kept::Lasting),
+                undo_charge: resources.memory.charge(Kept::Transient),
                 current_user: (state.current_user_oid, state.current_user.as_str().into()),
                 notices: Vec::new(),
                 sequence_values: state.sequence_values.clone(),
@@ -186,15 +214,22 @@ impl SessionCell {
             reported_snapshot: Mutex::new(None),
             read_only_requested: AtomicBool::new(false),
             locks: OnceLock::new(),
-        }
+            resources,
+        };
+        cell.change(|_| ());
+        cell
     }
 
     /// Runs `apply`, which may modify the settings or `Inner::changed`. Then updates the lock-free
-    /// copy of the epoch.
+    /// copy of the epoch, and the count of the session's memory.
     fn change<T>(&self, apply: impl FnOnce(&mut Inner) -> T) -> T {
         let mut inner = self.inner.lock();
         let result = apply(&mut inner);
         self.epoch.store(inner.epoch(), Ordering::Release);
+        let Inner { settings, settings_charge, undo_bytes, undo_charge, .. } = &mut *inner;
+        settings_charge.set(coarse(settings.bytes()));
+        undo_charge.set(coarse(*undo_bytes));
+        self.resources.memory.set_limit(settings.role_limits().memory_bytes);
         result
     }
 
@@ -366,6 +401,23 @@ impl SessionCell {
         });
     }
 
+    /// As [`SessionCell::set`], for a value that the client chose. Fails with 53200 if the session's
+    /// role may not keep it.
+    pub fn set_within_limits(&self, name: &str, value: String, local: bool) -> SqlResult<()> {
+        {
+            let inner = &mut *self.inner.lock();
+            let new = value_bytes(name, Some(&value));
+            let old = value_bytes(name, inner.settings.values().get(name));
+            // A shorter value frees memory, and a superuser must be able to raise the limit.
+            if new >= old && name != "quorate.max_role_memory" {
+                inner.undo_charge.resize(coarse(inner.undo_bytes + new))?;
+                inner.settings_charge.resize(coarse(inner.settings.bytes() + new - old))?;
+            }
+        }
+        self.set(name, Some(value), local);
+        Ok(())
+    }
+
     /// Sets a validated parameter without an undo record. Returns the previous value, which the
     /// caller must restore.
     pub fn put_setting(&self, name: &str, value: Option<String>) -> Option<String> {
@@ -379,8 +431,11 @@ impl SessionCell {
         let is_same = |undo: &mut Undo| matches!(&undo.before, Assignment::Setting(other, _) if other == name);
         self.change(|inner| {
             let mark = mark.min(inner.undo.len());
-            let after_commit =
-                inner.undo.extract_if(mark.., is_same).filter_map(|undo| undo.after_commit).last();
+            let mut after_commit = None;
+            for undo in inner.undo.extract_if(mark.., is_same) {
+                inner.undo_bytes -= undo.bytes();
+                after_commit = undo.after_commit.or(after_commit);
+            }
             inner.settings.put(name, before);
             if let Some(assignment) = after_commit {
                 inner.set(assignment, false);
@@ -399,6 +454,7 @@ impl SessionCell {
         self.change(|inner| {
             while inner.undo.len() > mark {
                 let undo = inner.undo.pop().expect("longer than the mark");
+                inner.undo_bytes -= undo.bytes();
                 inner.assign(undo.before);
             }
         });
@@ -441,8 +497,10 @@ impl SessionCell {
     /// changes are undone unless the transaction `committed`. Also closes its large objects.
     pub fn transaction_ended(&self, committed: bool) {
         self.large_objects.close_all();
+        self.resources.transaction_ended();
         self.change(|inner| {
             inner.changed.1 = None;
+            (inner.prepared, inner.cursors, inner.undo_bytes) = (Vec::new(), Vec::new(), 0);
             inner.settings.formats().sent_tids.transaction_ended();
             let undo = std::mem::take(&mut inner.undo);
             // Undo all setting changes of the transaction. If it committed, then reapply in order
@@ -596,7 +654,8 @@ mod tests {
 
     fn cell() -> SessionCell {
         let state = SessionState::new(1, "postgres".to_owned(), "admin".to_owned(), 10);
-        SessionCell::new(&state, true, Mailbox::new(1, 5))
+        let resources = crate::admission::Admission::new(None, usize::MAX).register(10, true);
+        SessionCell::new(&state, true, Mailbox::new(1, 5), resources)
     }
 
     fn shown(cell: &SessionCell) -> String {

@@ -1,5 +1,6 @@
 //! Gives system views and functions access to sessions, sequences, locks and jobs.
 
+use std::cell::RefCell;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,7 +30,7 @@ use crate::execution::sequences::{
 };
 use crate::execution::statistics_views;
 use crate::execution::xact_status::{current_xid, status_of_uuid, status_of_xid};
-use crate::services::advisory::{HeldLock, LockRequest, Mode, Waiter};
+use crate::services::advisory::{HeldLock, LockRequest, Mode, Quota, Waiter};
 use crate::services::outcome::Xid;
 use crate::services::peers::{SessionFilter, Signal};
 use crate::transaction::notify;
@@ -46,20 +47,27 @@ fn advisory_request(
 fn lock_request(environment: &StatementEnvironment, key: AdvisoryKey, mode: Mode) -> LockRequest {
     let (process_id, database) =
         (environment.interrupts.process_id(), environment.session.database_oid());
-    LockRequest { process_id, database, key, mode }
+    let limit = environment.session.with_settings(|settings| settings.role_limits().advisory_locks);
+    let quota = Quota { role: environment.session.login(), limit };
+    LockRequest { process_id, database, key, mode, quota }
 }
 
 /// Calls `take`, which acquires an advisory lock, with a `Waiter` that ends the wait on
-/// `lock_timeout` or when the statement is interrupted.
+/// `lock_timeout` or when the statement is interrupted. The statement is parked from the first time
+/// that the wait checks for an interrupt.
 pub fn with_waiter<T>(
     environment: &StatementEnvironment,
     take: impl FnOnce(Waiter<'_>) -> SqlResult<T>,
 ) -> SqlResult<T> {
     let millis = environment.session.with_settings(|settings| settings.integer("lock_timeout"));
     let millis = u64::try_from(millis).ok().filter(|millis| *millis > 0);
+    let parked = RefCell::new(None);
     take(Waiter {
         timeout: millis.map(Duration::from_millis),
-        interrupted: &|| environment.check_interrupts_now(),
+        interrupted: &|| {
+            environment.check_interrupts_now()?;
+            environment.session.resources.threads.stay_parked(&mut parked.borrow_mut())
+        },
         registry: &environment.services.registry,
         now: environment.services.now(),
     })
@@ -241,16 +249,21 @@ impl SystemContext for StatementEnvironment {
                 self.session.set_may_retry(false);
             }
             self.transaction.advisory_locked(held);
+            self.session.resources.advisory_locked(request.for_transaction);
         }
         Ok(taken)
     }
 
     fn advisory_unlock(&self, key: AdvisoryKey, is_shared: bool) -> SqlResult<bool> {
-        Ok(self.services.shared.locks.release_one(&advisory_request(self, key, is_shared)))
+        let was_held =
+            self.services.shared.locks.release_one(&advisory_request(self, key, is_shared));
+        self.session.resources.advisory_unlocked(was_held.into());
+        Ok(was_held)
     }
 
     fn advisory_unlock_all(&self) {
         self.services.shared.locks.release_session(self.interrupts.process_id());
+        self.session.resources.advisory_unlocked(usize::MAX);
     }
 
     fn advisory_locks(&self) -> Vec<AdvisoryLock> {
@@ -357,6 +370,7 @@ impl SystemContext for StatementEnvironment {
     fn system_rows(&self, relation: &str) -> Option<Vec<Vec<Datum>>> {
         match relation {
             "jobs" => Some(job_record::rows(self)),
+            "role_usage" => Some(super::role_usage::rows(self)),
             "stale_indexes" => Some(super::ddl::context::stale_index_rows(self)),
             "transactions"
             | "conflicts"

@@ -76,7 +76,8 @@ impl SystemSession {
         let role = role.unwrap_or_default();
         let state = SessionState::new(handle.process_id, name, role, oid);
         let mailbox = services.shared.notifications.mailbox(handle.process_id, database);
-        let cell = Arc::new(SessionCell::new(&state, superuser, mailbox));
+        let resources = services.admission.register(oid, superuser);
+        let cell = Arc::new(SessionCell::new(&state, superuser, mailbox, resources));
         Ok(SystemSession {
             services: Arc::clone(services),
             cell,

@@ -22,11 +22,14 @@ use crate::process::remote_storage::RemoteStorage;
 use crate::process::rpc::{RpcClient, encode};
 use crate::processor;
 use crate::services::Services;
+use crate::services::pressure::Pressure;
 use crate::session::state_sync::StateReporter;
 
-/// The maximum number of threads that each runtime in `Process::threads` may use for long-running
-/// statements.
-const BLOCKING_THREADS: usize = 256;
+/// The size limit of the pool of each runtime in `Process::threads`. Admission decides which
+/// statements get a thread, so the pool must never make one wait.
+const BLOCKING_THREADS: usize = 1 << 16;
+/// How often the process checks whether the node's status needs a new report.
+const PRESSURE_TICK: Duration = Duration::from_millis(500);
 /// How often the process checks whether the node has newer planner statistics.
 const STATISTICS_TICK: Duration = Duration::from_secs(1);
 /// How often this process reports its heap size to the node.
@@ -96,6 +99,7 @@ pub fn run(runtime: &Handle) -> io::Result<()> {
     });
     control.send(&Report::Ready, None, true)?;
     runtime.spawn(report_memory(Arc::clone(&control)));
+    runtime.spawn(report_pressure(Arc::clone(&process.services), Arc::clone(&control)));
     while let Some((call, socket)) = control.receive::<Call>()? {
         process.dispatch(call, socket);
     }
@@ -122,6 +126,24 @@ async fn report_memory(control: Arc<ControlSocket>) {
         // A report is dropped if the socket is full; the next one supersedes it.
         let _ = control.send(&Report::Memory { heap_bytes: limits::heap_bytes() }, None, false);
     }
+}
+
+async fn report_pressure(services: Arc<Services>, control: Arc<ControlSocket>) {
+    let mut reported = Pressure::default();
+    loop {
+        tokio::time::sleep(PRESSURE_TICK).await;
+        let now = Pressure::of(&services, true);
+        if now != reported && control.send(&Report::Pressure(now.clone()), None, false).is_ok() {
+            reported = now;
+        }
+    }
+}
+
+/// Writes the answer to one of the node's calls to the socket that came with it.
+fn answer(socket: Option<OwnedFd>, answer: &impl serde::Serialize) {
+    let Some(mut stream) = socket.map(std::os::unix::net::UnixStream::from) else { return };
+    // Ignore a write error: the node may have stopped waiting for the answer and closed the stream.
+    let _ = encode(&[], answer).and_then(|answer| io::Write::write_all(&mut stream, &answer));
 }
 
 /// Refreshes the statistics cache whenever the node's statistics epoch changes.
@@ -182,14 +204,10 @@ impl Process {
                 }
             }
             Call::Activity => {
-                let Some(socket) = socket else { return };
                 let shown: Activities = self.services.activity.shown();
-                let answer = encode(&[], &shown);
-                let mut stream = std::os::unix::net::UnixStream::from(socket);
-                // Ignore a write error: the node may have stopped waiting for the answer and closed
-                // the stream.
-                let _ = answer.and_then(|answer| io::Write::write_all(&mut stream, &answer));
+                answer(socket, &shown);
             }
+            Call::RoleUsage => answer(socket, &self.services.admission.usage()),
         }
     }
 

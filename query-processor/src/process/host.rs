@@ -16,12 +16,14 @@ use dashmap::DashMap;
 use parking_lot::Mutex;
 use protocol::TransactionId;
 use protocol::journal::BoxFuture;
+use serde::de::DeserializeOwned;
 use session::{
     ClientConnection, ManagedProcessor, ProcessorFault, ProcessorView, QueryProcessor, Served,
     SessionHandle, SessionStart, SessionState, StopReason,
 };
 use tokio::sync::{oneshot, watch};
 
+use crate::admission::UsageByRole;
 use crate::process::control_socket::ControlSocket;
 use crate::process::messages::{Activities, Call, HELLO, NodeProgress, Report, protocol};
 use crate::process::relay;
@@ -30,6 +32,7 @@ use crate::process::rpc_server::{serve_async, serve_blocking};
 use crate::services::Services;
 use crate::services::node::ProcessorConfig;
 use crate::services::peers::SessionSource;
+use crate::services::pressure::Pressure;
 
 /// How long a new process may take to send its hello message, and then to load the catalog.
 const HELLO_LIMIT: Duration = Duration::from_secs(30);
@@ -74,28 +77,45 @@ impl ProcessSet {
         children.retain(|child| child.strong_count() > 0);
         children.iter().filter_map(Weak::upgrade).collect()
     }
-}
 
-impl SessionSource for ProcessSet {
-    fn sessions(&self) -> Vec<SessionActivity> {
+    /// Sends `call` to every process, and returns the answers that arrive in time.
+    fn ask<T: DeserializeOwned>(&self, call: &Call) -> Vec<(Arc<Child>, T)> {
         let deadline = Instant::now() + ACTIVITY_LIMIT;
         let pending: Vec<(Arc<Child>, UnixStream)> = self
             .running_children()
             .into_iter()
             .filter_map(|child| {
                 let (ours, theirs) = UnixStream::pair().ok()?;
-                child.control.send(&Call::Activity, Some(theirs.as_fd()), false).ok()?;
+                child.control.send(call, Some(theirs.as_fd()), false).ok()?;
                 Some((child, ours))
             })
             .collect();
-        let mut sessions = HashMap::new();
+        let mut answers = Vec::new();
         for (child, stream) in pending {
             let left = deadline.saturating_duration_since(Instant::now());
             let timeout = Some(left.max(Duration::from_millis(1)));
             let answer =
                 stream.set_read_timeout(timeout).and_then(|()| RpcSocket::new(stream).receive());
             let Ok(Some(answer)) = answer else { continue };
-            let shown: Activities = postcard::from_bytes(&answer).unwrap_or_default();
+            answers.extend(postcard::from_bytes(&answer).ok().map(|answer| (child, answer)));
+        }
+        answers
+    }
+}
+
+impl SessionSource for ProcessSet {
+    fn role_usage(&self) -> Vec<UsageByRole> {
+        self.ask(&Call::RoleUsage).into_iter().map(|(_, usage)| usage).collect()
+    }
+
+    fn pressure(&self) -> Vec<Pressure> {
+        let running = self.running_children().into_iter().filter(|child| !*child.ended.borrow());
+        running.map(|child| child.pressure.lock().clone()).collect()
+    }
+
+    fn sessions(&self) -> Vec<SessionActivity> {
+        let mut sessions = HashMap::new();
+        for (child, shown) in self.ask::<Activities>(&Call::Activity) {
             // Keep only the sessions that this process still serves. It may also list one that has
             // moved to another process.
             let own = shown.into_iter().filter(|one| child.sessions.contains_key(&one.process_id));
@@ -140,6 +160,7 @@ pub struct Child {
     pub was_too_large: AtomicBool,
     /// The heap size in the process's last report.
     heap_bytes: AtomicUsize,
+    pressure: Mutex<Pressure>,
     pid: u32,
     version: String,
     /// Whether the node has stopped the process on purpose, so that its exit is not a failure.
@@ -421,6 +442,7 @@ impl Launcher {
             exceeds_limit: watch::Sender::new(false),
             was_too_large: AtomicBool::new(false),
             heap_bytes: AtomicUsize::new(0),
+            pressure: Mutex::default(),
             pid,
             version,
             is_retired: AtomicBool::new(false),
@@ -465,10 +487,14 @@ impl Launcher {
         if let Report::Memory { heap_bytes } = report {
             return child.exchange_memory(heap_bytes);
         }
+        if let Report::Pressure(pressure) = report {
+            *child.pressure.lock() = pressure;
+            return;
+        }
         let Some(stream) = socket.map(UnixStream::from) else { return };
         let (serving, rpc_guard) = (Arc::clone(child), rpc_guard.clone());
         match report {
-            Report::Ready | Report::Memory { .. } => {}
+            Report::Ready | Report::Memory { .. } | Report::Pressure(_) => {}
             Report::BlockingSocket => {
                 let runtime = self.runtime.clone();
                 let answering = std::thread::Builder::new().name("answers".to_owned());

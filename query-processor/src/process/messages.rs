@@ -24,15 +24,17 @@ use session::{
 use types::{Oid, SqlError};
 
 use crate::services::Services;
+use crate::services::advisory::Quota;
 use crate::services::node::ProcessorConfig;
 use crate::services::notifications::ListenAction;
+use crate::services::pressure::Pressure;
 use crate::services::sequences::{OrderedRequest, ValueRange};
 use crate::services::slots::record::CommitPosition;
 use crate::session::handover::MAXIMUM_MOVED_CURSOR_BYTES;
 use crate::statistics::usage::Counted;
 
 /// The version of the messages in this file.
-const NUMBER: u32 = 13;
+const NUMBER: u32 = 14;
 /// The maximum size of a message. It leaves room to commit a row of the maximum size, or to read
 /// several such rows.
 pub const MAXIMUM_MESSAGE_BYTES: usize = 1 << 30;
@@ -207,6 +209,8 @@ pub enum Call {
     /// Asks for the activity of all sessions. The message carries the file descriptor of a socket
     /// to which the response is written.
     Activity,
+    /// Asks what the sessions of each role use. Answered like `Activity`.
+    RoleUsage,
 }
 
 /// A message from the query processor on the control socket.
@@ -223,6 +227,8 @@ pub enum Report {
     /// The process's heap size. Sent periodically, so that the node can enforce its overall memory
     /// limit.
     Memory { heap_bytes: usize },
+    /// What the node's status reports about the process's sessions. Sent when it has changed.
+    Pressure(Pressure),
 }
 
 /// The first message on a session's socket. The node sends it to the query processor process.
@@ -242,6 +248,7 @@ pub struct WireLock {
     /// The lock mode's name in `pg_locks`. Only nodes of earlier releases read this field.
     pub mode_name: String,
     pub for_transaction: bool,
+    pub quota: Quota,
 }
 
 /// An advisory lock's row in `pg_locks`.
@@ -364,6 +371,8 @@ pub enum Request {
     CommitPosition,
     /// Reads commits from the journals. Response: `Result<CommitBatch, WireError>`.
     ReadCommits { after: CommitPosition },
+    /// Reads what the sessions of each role use on the node. Response: `UsageByRole`.
+    RoleUsage,
 }
 
 impl Request {
@@ -392,6 +401,7 @@ impl Request {
                 | NotificationUsage
                 | Request::CommitPosition
                 | Request::ReadCommits { .. }
+                | Request::RoleUsage
         )
     }
 }

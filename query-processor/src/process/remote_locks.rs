@@ -8,7 +8,7 @@ use catalog::AdvisoryLock;
 use locks::advisory::Scope;
 use protocol::journal::BoxFuture;
 use protocol::transaction::{CommitRequest, Refusal};
-use types::{SqlError, SqlResult};
+use types::{Oid, SqlError, SqlResult};
 
 use crate::process::interrupts::InterruptibleRequests;
 use crate::process::messages::{AsyncRequest, Request, WireError, WireLock, WireLockRow};
@@ -79,6 +79,11 @@ impl LockService for RemoteLocks {
         self.rpc.call(&Request::Blockers { process_id }).unwrap_or_default()
     }
 
+    /// Counts nothing in this process. The node adds the locks when it reports the usage of roles.
+    fn count_by_role(&self) -> Vec<(Oid, usize)> {
+        Vec::new()
+    }
+
     fn shown(&self) -> Vec<AdvisoryLock> {
         shown(&self.rpc)
     }
@@ -101,12 +106,14 @@ impl WireLock {
             is_shared: wanted.mode == Mode::Shared,
             mode_name: wanted.mode.name().to_owned(),
             for_transaction: scope == Scope::Transaction,
+            quota: wanted.quota,
         }
     }
 
     pub fn request(&self) -> LockRequest {
         let mode = if self.is_shared { Mode::Shared } else { Mode::Exclusive };
-        LockRequest { process_id: self.process_id, database: self.database, key: self.key, mode }
+        let WireLock { process_id, database, key, quota, .. } = *self;
+        LockRequest { process_id, database, key, mode, quota }
     }
 
     pub fn scope(&self) -> Scope {

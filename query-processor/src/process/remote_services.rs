@@ -11,6 +11,7 @@ use protocol::transaction::CommitRequest;
 use protocol::{TableId, Timestamp};
 use types::{Oid, Row, SqlResult};
 
+use crate::admission::UsageByRole;
 use crate::process::interrupts::InterruptibleRequests;
 use crate::process::messages::{AsyncRequest, Request};
 use crate::process::remote_locks::RemoteLocks;
@@ -67,6 +68,10 @@ impl Broadcast for RemoteNode {
 impl Monitor for RemoteNode {
     fn sessions(&self, _: &Services) -> Vec<SessionActivity> {
         self.rpc.call(&Request::Sessions).unwrap_or_default()
+    }
+
+    fn role_usage(&self, _: &Services) -> UsageByRole {
+        self.rpc.call(&Request::RoleUsage).unwrap_or_default()
     }
 
     fn view_rows(&self, services: &Services, view: &str) -> Option<Vec<Row>> {

@@ -133,6 +133,7 @@ fn answer(child: &Arc<Child>, socket: &RpcSocket, request: Request) -> io::Resul
             sessions.extend(SessionSource::sessions(&*child.processes));
             respond(services, &sessions)
         }
+        Request::RoleUsage => respond(services, &services.shared.monitor.role_usage(services)),
         Request::CommitPosition => respond(services, &sql_to_wire(services.node.commit_position())),
         Request::ReadCommits { after } => {
             respond(services, &sql_to_wire(services.node.read_commits(&after)))

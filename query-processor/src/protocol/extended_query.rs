@@ -12,6 +12,7 @@ use pgwire::messages::response::EmptyQueryResponse;
 use syntax::ast::{self, Statement};
 use types::{Datum, SqlError, SqlResult, sqlstate};
 
+use crate::admission::memory::Kept;
 use crate::errors::{self, guarded};
 use crate::execution::current_of::visible_columns;
 use crate::execution::environment::StatementEnvironment;
@@ -70,14 +71,8 @@ async fn parse_statement(
         wire::put(session.client.output(), &ParseComplete::new());
         return Ok(());
     }
-    let parsed = guarded(|| syntax::parse(text).map_err(|e| errors::from_syntax(e, text)))?;
-    if parsed.len() > 1 {
-        return Err(SqlError::new(
-            sqlstate::SYNTAX_ERROR,
-            "cannot insert multiple commands into a prepared statement",
-        ));
-    }
-    let statement = parsed.into_iter().next().map(|one| Arc::new(one.statement));
+    let (statement, syntax_bytes) = limits::measure(|| parse_single(text));
+    let statement = statement?;
     if let Some(statement) = &statement
         && !allowed_when_failed(statement)
     {
@@ -86,10 +81,26 @@ async fn parse_statement(
     if name.is_empty() {
         session.prepared.remove("");
     }
-    let prepared = analyze_statement(session, Arc::clone(text), statement, types, false).await?;
+    let mut prepared =
+        analyze_statement(session, Arc::clone(text), statement, types, false).await?;
+    prepared.syntax_bytes = syntax_bytes + name.len();
+    let kept = if name.is_empty() { Kept::Transient } else { Kept::Lasting };
+    prepared.keep(&session.cell.resources.memory, kept)?;
     session.prepared.insert(name.to_owned(), Arc::new(prepared));
     wire::put(session.client.output(), &ParseComplete::new());
     Ok(())
+}
+
+/// Parses the text of a Parse message. Returns `None` if it is empty.
+fn parse_single(text: &str) -> SqlResult<Option<Arc<Statement>>> {
+    let parsed = guarded(|| syntax::parse(text).map_err(|e| errors::from_syntax(e, text)))?;
+    if parsed.len() > 1 {
+        return Err(SqlError::new(
+            sqlstate::SYNTAX_ERROR,
+            "cannot insert multiple commands into a prepared statement",
+        ));
+    }
+    Ok(parsed.into_iter().next().map(|one| Arc::new(one.statement)))
 }
 
 /// Whether a Parse message can reuse the unnamed statement, because it has the same text and
@@ -166,7 +177,7 @@ async fn bind_portal(
     if let Some(columns) = &prepared.columns {
         wire::expand_formats(&results, columns.len(), "result")?;
     }
-    let portal = Box::new(Portal {
+    let mut portal = Box::new(Portal {
         prepared,
         parameters,
         formats: results,
@@ -177,7 +188,9 @@ async fn bind_portal(
         buffer: None,
         tables: Vec::new(),
         savepoint_depth: session.block.savepoint_depth(),
+        charge: None,
     });
+    session.portals.admit(&portal_name, &mut portal)?;
     session.portals.insert(portal_name, portal);
     wire::put(session.client.output(), &BindComplete::new());
     Ok(())
@@ -437,6 +450,8 @@ async fn run_portal(
                 session.statement_succeeded();
                 running.environment.freeze();
                 portal.state = PortalState::Running(running);
+                // The name does not matter here: a named portal already has a charge.
+                session.portals.admit("", portal)?;
                 wire::put(session.client.output(), &PortalSuspended::new());
                 return Ok(());
             }

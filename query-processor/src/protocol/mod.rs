@@ -168,6 +168,7 @@ async fn wait_for_input(session: &mut Session, draining: &AtomicBool, is_movable
     }
     let mailbox = Arc::clone(session.cell.mailbox());
     let listens = !in_transaction && mailbox.listens();
+    let memory = &session.cell.resources.memory;
     tokio::select! {
         biased;
         // Input is the common case, so it is polled first. A client that always has input cannot
@@ -187,6 +188,10 @@ async fn wait_for_input(session: &mut Session, draining: &AtomicBool, is_movable
         () = mailbox.arrived(), if listens => Next::Continue,
         () = signalled => {
             if stop_if_requested(session, boundary) { Next::End } else { Next::Continue }
+        }
+        error = memory.in_excess(), if memory.is_large() => {
+            send_error(session, &error, "");
+            Next::End
         }
         () = sleep(timeout), if timeout.is_some() => {
             if let Some((_, error)) = limit {

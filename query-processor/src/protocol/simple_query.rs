@@ -12,6 +12,7 @@ use crate::errors::{self, guarded};
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::prepared::{self, Prepared};
 use crate::session::Session;
+use crate::session::admission::count_transaction;
 use crate::session::commit::finish_implicit;
 use crate::session::execute::{count_utility, start_plan, start_planned};
 use crate::session::output::{complete_statement, complete_utility, send_error, stream_all};
@@ -174,6 +175,7 @@ pub async fn begin_statement(
 ) -> SqlResult<()> {
     if !allowed_when_failed(statement) {
         session.block.check_not_failed()?;
+        count_transaction(session)?;
     }
     if !is_retryable(statement) {
         session.cell.set_may_retry(false);
@@ -193,7 +195,8 @@ async fn run_cached(session: &mut Session, text: &Arc<str>) -> Option<SqlResult<
         return None;
     }
     let (pattern, constants) = parameterize(text)?;
-    let prepared = session.plan_cache.look_up(&pattern, session.services.now())?;
+    let memory = &session.cell.resources.memory;
+    let prepared = session.plan_cache.look_up(&pattern, session.services.now(), memory)?;
     let statement = prepared.statement.as_ref()?;
     if let Err(error) = begin_statement(session, statement, text).await {
         return Some(Err(error));

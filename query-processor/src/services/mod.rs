@@ -21,6 +21,7 @@ pub(crate) mod notifications;
 pub(crate) mod outcome;
 pub(crate) mod overlay;
 pub mod peers;
+pub mod pressure;
 pub(crate) mod publisher;
 pub mod pushdown;
 pub mod scram;
@@ -44,6 +45,7 @@ use runtime::Clock;
 use session::CancelRegistry;
 use types::{SqlError, SqlResult, sqlstate};
 
+use crate::admission::Admission;
 use crate::errors;
 use crate::services::advisory::{AdvisoryLocks, LockService};
 use crate::services::catalogs::{CatalogCache, CentroidCache};
@@ -76,6 +78,7 @@ pub struct Services {
     pub peers: Peers,
     pub(crate) shared: SharedServices,
     pub(crate) activity: SessionList,
+    pub(crate) admission: Admission,
     pub(crate) statistics: StatisticsCache,
     pub(crate) vector_lists: CentroidCache,
     pub(crate) hot_keys: Arc<HotKeys>,
@@ -148,6 +151,7 @@ impl Services {
     ) -> Arc<Services> {
         Arc::new_cyclic(|services| Services {
             locks: locks::Client::start(node.lock_router()),
+            admission: Admission::new(config.statement_threads, config.kept_memory),
             storage,
             commit,
             clock,

@@ -5,6 +5,7 @@ use protocol::transaction::CommitRequest;
 use protocol::{TableId, Timestamp};
 use types::{Oid, Row};
 
+use crate::admission::UsageByRole;
 use crate::services::commit::CommitFailure;
 use crate::services::commit::history::{History, SubmittedCommit};
 use crate::services::{Services, micros_of};
@@ -16,6 +17,9 @@ pub type StatementFilter = (Oid, Oid, i64);
 /// The node's statistics about all of its sessions.
 pub trait Monitor: Send + Sync {
     fn sessions(&self, services: &Services) -> Vec<SessionActivity>;
+
+    /// What the sessions of each role use on this node.
+    fn role_usage(&self, services: &Services) -> UsageByRole;
 
     /// The rows of a statistics view, before they are filtered by the user's privileges. `None` if
     /// `view` is not a statistics view.
@@ -58,6 +62,18 @@ pub struct LocalMonitor {
 impl Monitor for LocalMonitor {
     fn sessions(&self, services: &Services) -> Vec<SessionActivity> {
         services.activity.shown()
+    }
+
+    fn role_usage(&self, services: &Services) -> UsageByRole {
+        let mut usage = services.admission.usage();
+        let children = services.peers.processes().map(|processes| processes.role_usage());
+        for (role, in_child) in children.into_iter().flatten().flatten() {
+            usage.entry(role).or_default().add(in_child);
+        }
+        for (role, locks) in services.shared.locks.count_by_role() {
+            usage.entry(role).or_default().advisory_locks = locks;
+        }
+        usage
     }
 
     fn view_rows(&self, services: &Services, view: &str) -> Option<Vec<Row>> {

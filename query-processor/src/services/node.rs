@@ -18,6 +18,11 @@ use crate::services::slots::sweep::SlotLimits;
 pub struct ProcessorConfig {
     /// The bytes of memory that a statement may use before it spills to disk.
     pub query_memory: usize,
+    /// The bytes of memory that roles share by default for what their sessions keep between
+    /// statements.
+    pub kept_memory: usize,
+    /// The number of threads that statements share, if it is not the default.
+    pub statement_threads: Option<usize>,
     pub spill_directory: PathBuf,
     pub limits: TransactionLimits,
     /// A transaction older than this is refused at its next statement and at commit (54000).
@@ -40,6 +45,8 @@ impl Default for ProcessorConfig {
     fn default() -> ProcessorConfig {
         ProcessorConfig {
             query_memory: 128 << 20,
+            kept_memory: usize::MAX,
+            statement_threads: None,
             spill_directory: std::env::temp_dir(),
             limits: TransactionLimits::default(),
             transaction_age: Duration::from_secs(24 * 3_600),

@@ -15,7 +15,7 @@
 //! sessions cannot begin transactions during that time either.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
@@ -51,6 +51,9 @@ const CLEANED_ROWS: usize = 10_000;
 /// terminated.
 const MAXIMUM_WAITING: usize = 100_000;
 const MAXIMUM_WAITING_BYTES: usize = 64 << 20;
+/// The limit that applies instead while the node is short of memory, and undelivered notifications
+/// take an eighth of it.
+const SCARCE_WAITING_BYTES: usize = 256 << 10;
 /// The size of the header of a stored notification row: the transaction id, a process id and a
 /// database OID.
 const HEADER_BYTES: usize = 24;
@@ -58,6 +61,9 @@ const HEADER_BYTES: usize = 24;
 const BATCH: Threshold = Threshold::new(256, 1..=8);
 
 const _: () = assert!(KEPT.as_secs() > WINDOW.as_secs());
+
+/// The size of the undelivered notifications of all sessions.
+static ALL_WAITING_BYTES: AtomicUsize = AtomicUsize::new(0);
 
 /// LISTEN and UNLISTEN, which take effect when the transaction commits.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -75,6 +81,21 @@ struct MailboxState {
     queue: VecDeque<Notification>,
     bytes: usize,
     overflowed: bool,
+}
+
+impl MailboxState {
+    fn take_queue(&mut self) -> VecDeque<Notification> {
+        if self.bytes > 0 {
+            ALL_WAITING_BYTES.fetch_sub(std::mem::take(&mut self.bytes), Ordering::Relaxed);
+        }
+        std::mem::take(&mut self.queue)
+    }
+}
+
+impl Drop for MailboxState {
+    fn drop(&mut self) {
+        self.take_queue();
+    }
 }
 
 /// One session's channels and undelivered notifications.
@@ -124,20 +145,24 @@ impl Mailbox {
             .severity(types::Severity::Fatal)
             .hint("Notifications are delivered only between transactions."));
         }
-        waiting.bytes = 0;
-        Ok(std::mem::take(&mut waiting.queue))
+        Ok(waiting.take_queue())
     }
 
     fn put(&self, database: Oid, notification: &Notification, tau: Timestamp) {
         let mut waiting = self.waiting.lock();
         let listens = waiting.channels.get(&notification.channel).is_some_and(|since| *since < tau);
-        if !listens || database != self.database {
+        if !listens || database != self.database || waiting.overflowed {
             return;
         }
-        waiting.bytes += notification.channel.len() + notification.payload.len();
-        if waiting.queue.len() >= MAXIMUM_WAITING || waiting.bytes > MAXIMUM_WAITING_BYTES {
+        let bytes = notification.channel.len() + notification.payload.len();
+        waiting.bytes += bytes;
+        let all = ALL_WAITING_BYTES.fetch_add(bytes, Ordering::Relaxed);
+        let is_scarce =
+            all > limits::Budget::installed().node_bytes / 8 && limits::memory_is_short();
+        let most = if is_scarce { SCARCE_WAITING_BYTES } else { MAXIMUM_WAITING_BYTES };
+        if waiting.queue.len() >= MAXIMUM_WAITING || waiting.bytes > most {
             waiting.overflowed = true;
-            waiting.queue.clear();
+            waiting.take_queue();
         } else {
             waiting.queue.push_back(notification.clone());
         }
@@ -147,6 +172,9 @@ impl Mailbox {
 
     fn usage(&self) -> f64 {
         let waiting = self.waiting.lock();
+        if waiting.overflowed {
+            return 1.0;
+        }
         let share = |part: usize, whole: usize| part as f64 / whole as f64;
         share(waiting.queue.len(), MAXIMUM_WAITING).max(share(waiting.bytes, MAXIMUM_WAITING_BYTES))
     }

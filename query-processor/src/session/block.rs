@@ -7,6 +7,7 @@ use catalog::Catalog;
 use ddl::RowWork;
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
+use crate::admission::memory::{Charge, Kept, SessionMemory, coarse};
 use crate::execution::environment::StatementScope;
 use crate::execution::session_cell::SessionCell;
 use crate::execution::transaction_modes::{isolation_set_too_late, read_write_set_too_late};
@@ -68,6 +69,10 @@ pub struct Block {
     listening: Vec<ListenAction>,
     /// Whether temporary objects were created, altered or dropped.
     defines_temporary: bool,
+    /// An upper bound on the memory of the transaction's writes.
+    written_bytes: usize,
+    /// Set once the block keeps enough memory to be counted.
+    charge: Option<Charge>,
 }
 
 impl Block {
@@ -89,6 +94,8 @@ impl Block {
             changed_objects: Vec::new(),
             listening: Vec::new(),
             defines_temporary: false,
+            written_bytes: 0,
+            charge: None,
         }
     }
 
@@ -284,6 +291,38 @@ impl Block {
 
     pub fn change_listening(&mut self, change: ListenAction) {
         self.listening.push(change);
+    }
+
+    pub fn changes_listening(&self) -> bool {
+        !self.listening.is_empty()
+    }
+
+    /// The number of the transaction's LISTEN statements.
+    pub fn listen_count(&self) -> usize {
+        self.listening.iter().filter(|change| matches!(change, ListenAction::Begin(_))).count()
+    }
+
+    /// Counts the block against its session's memory, or fails with 53200. `written` is the size of
+    /// its new writes, which spill to disk beyond `spills_at`. `other` is what the transaction keeps
+    /// outside the block.
+    pub fn count_memory(
+        &mut self,
+        memory: &Arc<SessionMemory>,
+        written: usize,
+        spills_at: usize,
+        other: usize,
+    ) -> SqlResult<()> {
+        const NAME_BYTES: usize = 64;
+        let written_bytes = (self.written_bytes + written).min(spills_at);
+        let lists = self.savepoints.len() * (size_of::<Savepoint>() + NAME_BYTES)
+            + self.listening.len() * (size_of::<ListenAction>() + NAME_BYTES)
+            + size_of_val(&*self.constraint_timing);
+        let bytes = coarse(written_bytes + lists + other);
+        if bytes > 0 || self.charge.is_some() {
+            self.charge.get_or_insert_with(|| memory.charge(Kept::Transient)).resize(bytes)?;
+        }
+        self.written_bytes = written_bytes;
+        Ok(())
     }
 
     pub fn take_listening(&mut self) -> Vec<ListenAction> {

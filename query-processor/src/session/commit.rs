@@ -16,6 +16,7 @@ use crate::execution::session_cell::SessionCell;
 use crate::services::commit::CommitFailure;
 use crate::services::{Services, advisory, interruptible, outcome, reclaim_key};
 use crate::session::Session;
+use crate::session::admission::CommitGrowth;
 use crate::session::block::{Block, BlockKind};
 use crate::session::block_state::BlockState;
 use crate::session::ddl::{apply_on_commit_actions, collectable_prefixes};
@@ -58,6 +59,7 @@ pub async fn finish_implicit(session: &mut Session) -> SqlResult<()> {
 /// Rolls back the open block, if any.
 pub fn roll_back(session: &mut Session) {
     let Some(block) = session.block.end() else { return };
+    session.live.set_snapshot_time(None);
     session.portals.end_transaction(false, &session.cell);
     end_xid(&session.cell, &session.live);
     if let Some(transaction) = block.transaction() {
@@ -74,12 +76,20 @@ pub fn roll_back(session: &mut Session) {
 }
 
 /// Commits the open transaction block. On an error the transaction is rolled back, unless the error
-/// is SQLSTATE 08007, which means that the outcome is unknown.
+/// is SQLSTATE 08007, which means that the outcome is unknown. A commit never queues for a thread.
 pub async fn commit(session: &mut Session) -> SqlResult<()> {
+    let growth = CommitGrowth::of(session);
+    if let Err(error) = growth.admit(session) {
+        growth.settle(session, false);
+        roll_back(session);
+        return Err(error);
+    }
     let listening = begin_listening(&session.services, &session.cell, &mut session.block);
     let is_cluster_wide = must_reach_all_nodes(&session.services, &session.block);
     let mut notification_key = None;
+    let was_exempt = session.admission.set_exempt(true);
     let result = try_commit(session, &mut notification_key).await;
+    session.admission.set_exempt(was_exempt);
     match (&notification_key, &result) {
         (None, _) => {}
         (Some(_), Ok(())) => Box::pin(deliver_notifications(&session.services)).await,
@@ -94,12 +104,14 @@ pub async fn commit(session: &mut Session) -> SqlResult<()> {
             channels,
         );
     }
+    growth.settle(session, result.is_ok());
     match &result {
         Ok(()) => {
             apply_committed_ddl(&session.services, &session.cell, &mut session.block);
             if let Some(transaction) = session.block.end().as_ref().and_then(Block::transaction) {
                 transaction.release_locks();
             }
+            session.live.set_snapshot_time(None);
             session.portals.end_transaction(true, &session.cell);
             end_xid(&session.cell, &session.live);
             session.cell.transaction_ended(true);

@@ -14,6 +14,7 @@ use crate::execution::session_cell::SessionCell;
 use crate::execution::transaction_modes::check_read_only;
 use crate::services::Services;
 use crate::session::Session;
+use crate::session::admission::{count_writes, reserve_thread};
 use crate::session::hot_keys::run_queued;
 use crate::session::locking::run_locking;
 use crate::session::placement::Placement;
@@ -82,14 +83,18 @@ fn result_columns(
     Ok(columns)
 }
 
-/// Runs `work` on a worker thread. Meanwhile this task serves the requests that SQL functions send
-/// to the session. It also reads the client's socket, so that a disconnect cancels the work.
+/// Runs `work` on a worker thread, once the session's role is admitted to one. Meanwhile this task
+/// serves the requests that SQL functions send to the session. It also reads the client's socket, so
+/// that a disconnect cancels the work.
 pub async fn run_blocking<T: Send + 'static>(
     session: &mut Session,
     work: impl FnOnce() -> SqlResult<T> + Send + 'static,
 ) -> SqlResult<T> {
-    let _thread = session.governor.reserve_thread()?;
-    let mut task = tokio::task::spawn_blocking(limits::inherit(move || guarded(work)));
+    let thread = reserve_thread(session).await?;
+    let mut task = tokio::task::spawn_blocking(limits::inherit(move || {
+        let _thread = thread;
+        guarded(work)
+    }));
     loop {
         let may_read = session.client.may_read_ahead();
         tokio::select! {
@@ -193,7 +198,11 @@ pub async fn start_plan(
     let may_wait = !plan.is_self_contained
         || environment.transaction.is_locking()
         || session.services.storage.is_remote();
-    let placement = match plan.is_trivial || may_wait {
+    // A statement on the connection's thread needs no permit. So if the role has a limit, even a
+    // statement that was short last time runs on a worker.
+    let is_limited =
+        || session.cell.with_settings(|all| all.role_limits().active_statements.is_some());
+    let placement = match plan.is_trivial || may_wait || is_limited() {
         true => Placement::default(),
         false => Placement::by_history(&prepared.was_short),
     };
@@ -215,7 +224,7 @@ pub async fn run_bound(session: &mut Session, bound: BoundPlan) -> SqlResult<Box
         let outcome = guarded(|| executor::execute_trivial(&plan, &parameters, &context))?;
         let count = match kind {
             planner::plan::StatementKind::Select => outcome.rows.len() as u64,
-            _ => outcome.affected,
+            _ => count_writes(session).map(|()| outcome.affected)?,
         };
         let (rows, tag) = (outcome.rows.into(), prepared::tag(kind, count));
         let source = Source::Rows { rows, tag, counts: false };
@@ -250,6 +259,7 @@ pub async fn run_to_end(
             rows.extend(step.rows);
         }
         if let Some(tag) = step.tag {
+            count_writes(session)?;
             running.source = Source::Rows { rows, tag, counts: false };
             return Ok(running);
         }

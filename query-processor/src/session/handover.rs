@@ -12,10 +12,12 @@ use session::{HeldCursor, PreparedStatement, ResultColumn, SessionState};
 use syntax::ast::Statement;
 use types::{Row, SqlType, sqlstate};
 
+use crate::admission::memory::Kept;
 use crate::errors::warning;
 use crate::execution::current_of::CursorPosition;
 use crate::execution::prepared::Prepared;
 use crate::session::Session;
+use crate::session::admission::count_channels;
 use crate::session::portal::{CursorRows, Portal, PortalState};
 use crate::session::state_sync::assume_state_reported;
 
@@ -44,7 +46,7 @@ impl Prepared {
         }
     }
 
-    fn restored(saved: PreparedStatement, statement: Option<Statement>) -> Arc<Prepared> {
+    fn restored(saved: PreparedStatement, statement: Option<Statement>) -> Prepared {
         let PreparedStatement {
             text,
             given_types,
@@ -69,7 +71,7 @@ impl Prepared {
         prepared.literal_settings = literal_settings.map(Arc::new);
         prepared.parameters = parameters.into_iter().map(parameter).collect();
         prepared.columns = columns.map(|columns| columns.into_iter().map(column).collect());
-        Arc::new(prepared)
+        prepared
     }
 }
 
@@ -105,7 +107,7 @@ fn restored_cursor(saved: HeldCursor) -> Result<Portal, encoding::EncodingError>
     let rows: Vec<Row> = (0..saved.row_count).map(row).collect::<Result<_, _>>()?;
     let bytes = rows.iter().map(executor::memory::row_bytes).sum();
     Ok(Portal {
-        prepared: Prepared::restored(saved.statement, None),
+        prepared: Arc::new(Prepared::restored(saved.statement, None)),
         parameters: Vec::new(),
         formats: saved.formats,
         state: PortalState::Finished,
@@ -122,6 +124,7 @@ fn restored_cursor(saved: HeldCursor) -> Result<Portal, encoding::EncodingError>
         }),
         tables: saved.tables,
         savepoint_depth: 0,
+        charge: None,
     })
 }
 
@@ -151,12 +154,17 @@ pub fn take_state(session: &mut Session) -> Box<SessionState> {
 /// processor.
 pub fn restore_state(session: &mut Session) {
     for (name, saved) in std::mem::take(&mut session.initial_state.prepared) {
-        let statement = parse_prepared(&saved);
-        session.prepared.insert(name, Prepared::restored(saved, statement));
+        let (statement, syntax_bytes) = limits::measure(|| parse_prepared(&saved));
+        let mut prepared = Prepared::restored(saved, statement);
+        prepared.syntax_bytes = syntax_bytes;
+        let kept = if name.is_empty() { Kept::Transient } else { Kept::Lasting };
+        prepared.keep_regardless(&session.cell.resources.memory, kept);
+        session.prepared.insert(name, Arc::new(prepared));
     }
     for (name, saved) in std::mem::take(&mut session.initial_state.cursors) {
         match restored_cursor(saved) {
             Ok(portal) => {
+                portal.prepared.keep_regardless(&session.cell.resources.memory, Kept::Lasting);
                 let cursor_position = CursorPosition::before(&portal.tables).into_held();
                 session.cell.set_cursor_position(&name, Some(cursor_position));
                 session.portals.insert(name, Box::new(portal));
@@ -171,5 +179,6 @@ pub fn restore_state(session: &mut Session) {
     if let Some(last) = session.initial_state.last_statement.take() {
         session.live.restore(last);
     }
+    count_channels(session);
     assume_state_reported(session);
 }

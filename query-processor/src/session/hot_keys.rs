@@ -39,7 +39,9 @@ pub async fn run_queued(session: &mut Session, bound: BoundPlan) -> SqlResult<Bo
         }
         let (moved, stale) = {
             let (transaction, key) = (Arc::clone(&transaction), key.clone());
-            run_blocking(session, move || {
+            // The key's other writers are waiting, so this short step does not queue for a thread.
+            let was_exempt = session.admission.set_exempt(true);
+            let refreshed = run_blocking(session, move || {
                 let moved = match has_cursors {
                     true => Comparison::Unknown,
                     false => transaction.refresh()?,
@@ -47,7 +49,9 @@ pub async fn run_queued(session: &mut Session, bound: BoundPlan) -> SqlResult<Bo
                 let stale = moved != Comparison::Same && transaction.is_stale(&key)?;
                 Ok((moved, stale))
             })
-            .await?
+            .await;
+            session.admission.set_exempt(was_exempt);
+            refreshed?
         };
         session.services.wait_until_past(transaction.tau_start()).await;
         // If another transaction has changed a row that this transaction has already written, mark

@@ -6,6 +6,7 @@
 //! The connection task owns the session. A statement that may be slow runs on a worker thread while
 //! that task keeps reading the socket, so a disconnect cancels it.
 
+pub(crate) mod admission;
 pub(crate) mod block;
 pub(crate) mod block_state;
 pub(crate) mod client;
@@ -42,6 +43,7 @@ use types::{SqlError, SqlResult, sqlstate};
 use crate::execution::session_cell::SessionCell;
 use crate::governor::Governor;
 use crate::services::Services;
+use crate::session::admission::AdmissionState;
 use crate::session::block::{Block, BlockKind};
 use crate::session::block_state::BlockState;
 use crate::session::client::Client;
@@ -66,6 +68,7 @@ pub struct Session {
     pub services: Arc<Services>,
     pub cell: Arc<SessionCell>,
     pub governor: Governor,
+    pub admission: AdmissionState,
     /// The session's row in `pg_stat_activity`.
     pub live: Arc<LiveSession>,
     pub client: Client,
@@ -98,7 +101,9 @@ impl Session {
         serve_function: FunctionHandler,
     ) -> Session {
         let mailbox = services.shared.notifications.mailbox(state.process_id, state.database_oid);
-        let cell = Arc::new(SessionCell::new(&state, superuser, mailbox));
+        let resources = services.admission.register(state.session_user_oid, superuser);
+        let memory = Arc::clone(&resources.memory);
+        let cell = Arc::new(SessionCell::new(&state, superuser, mailbox, resources));
         let (requester, requests) = crate::execution::routines::session_requests::channel();
         cell.set_requester(requester);
         let application = cell.with_settings(|settings| {
@@ -126,12 +131,13 @@ impl Session {
             services,
             cell,
             governor: Governor::new(handle.clone()),
+            admission: AdmissionState::new(&memory, &state),
             live,
             client: Client::new(connection, handle, settings),
             block: BlockState::new(state.last_commit),
             prepared: PreparedStatements::new(reporter.is_some()),
             plan_cache: PlanCache::default(),
-            portals: Portals::default(),
+            portals: Portals::new(memory),
             simple_query: SimpleQueryState::default(),
             extended_query: ExtendedQueryState::default(),
             retry: RetryState::default(),
@@ -199,6 +205,7 @@ impl Session {
     pub fn statement_failed(&mut self) {
         let Some(block) = self.block.get_mut() else { return };
         block.fail();
+        self.cell.resources.take_written_bytes();
         if !block.is_explicit() {
             commit::roll_back(self);
         } else if block.savepoint_depth() == 0 {
@@ -214,6 +221,7 @@ impl Session {
             .with_settings(|settings| (settings.statement_timeout_millis(), settings.connection()));
         self.client.set_settings(settings);
         self.block.set_snapshot_current(false);
+        self.admission.statement_begins();
         self.governor.restart(timeout);
     }
 

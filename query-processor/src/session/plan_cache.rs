@@ -13,6 +13,7 @@ use syntax::ast::{Expr, OrderBy, Statement};
 use syntax::parameterize::{ConstantKind, Pattern};
 use types::{Oid, oid};
 
+use crate::admission::memory::{Kept, SessionMemory};
 use crate::errors::guarded;
 use crate::execution::prepared::{self, Prepared};
 
@@ -34,7 +35,12 @@ enum Entry {
 impl PlanCache {
     /// Returns the parameterized statement for `pattern`. Returns `None` the first time that a
     /// pattern is seen, and for a pattern that is not cacheable.
-    pub fn look_up(&mut self, pattern: &Pattern, now: i64) -> Option<Arc<Prepared>> {
+    pub fn look_up(
+        &mut self,
+        pattern: &Pattern,
+        now: i64,
+        memory: &Arc<SessionMemory>,
+    ) -> Option<Arc<Prepared>> {
         let Some(entry) = self.0.get_mut(pattern) else {
             if self.0.len() == MAXIMUM_PATTERNS.get() {
                 self.0.clear();
@@ -43,7 +49,8 @@ impl PlanCache {
             return None;
         };
         if let Entry::SeenOnce = entry {
-            *entry = match with_parameters(pattern, now) {
+            let prepared = with_parameters(pattern, now);
+            *entry = match prepared.filter(|one| one.keep(memory, Kept::Transient).is_ok()) {
                 Some(prepared) => Entry::Planned(Arc::new(prepared)),
                 None => Entry::Uncacheable,
             };

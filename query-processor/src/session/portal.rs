@@ -4,18 +4,23 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Instant;
 
+use executor::memory::row_bytes;
 use executor::{Batch, Execution};
 use parking_lot::Mutex;
 use planner::plan::{OutputColumn, StatementKind};
 use protocol::Timestamp;
 use types::{Datum, Oid, Row, SqlResult};
 
+use crate::admission::memory::{Charge, Kept, SessionMemory, UNCOUNTED_BYTES};
 use crate::execution::current_of::CursorPosition;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::prepared::{self, Prepared};
 use crate::execution::session_cell::SessionCell;
 use crate::session::placement::Placement;
 use crate::wire::Format;
+
+/// The memory of a started plan's operators and scans, beside the rows that they hold.
+const EXECUTION_BYTES: usize = 32 << 10;
 
 /// A bound statement.
 pub struct Portal {
@@ -37,18 +42,57 @@ pub struct Portal {
     /// How many savepoints were open when the portal was created. A rollback to one of them closes
     /// the portal.
     pub savepoint_depth: usize,
+    /// Set once the portal counts against its session's memory.
+    pub charge: Option<Charge>,
+}
+
+impl Portal {
+    /// The portal's memory without its statement, which has a charge of its own.
+    fn bytes(&self) -> usize {
+        let running = match &self.state {
+            PortalState::Running(running) => running.source.bytes(),
+            PortalState::Ready | PortalState::Finished | PortalState::Failed => 0,
+        };
+        let rows = self.buffer.as_ref().map_or(0, |buffer| buffer.bytes);
+        size_of::<Portal>()
+            + row_bytes(&self.parameters)
+            + size_of_val(&*self.formats)
+            + rows
+            + running
+    }
+
+    /// The portal's charge and the size that it should have. `None` for a small unnamed portal.
+    fn charge(&mut self, name: &str, memory: &Arc<SessionMemory>) -> Option<(&mut Charge, usize)> {
+        let bytes = self.bytes() + name.len();
+        if name.is_empty() && bytes < UNCOUNTED_BYTES && self.charge.is_none() {
+            return None;
+        }
+        let is_held = self.buffer.as_ref().is_some_and(|buffer| buffer.hold);
+        let kept = if is_held { Kept::Lasting } else { Kept::Transient };
+        Some((self.charge.get_or_insert_with(|| memory.charge(kept)), bytes))
+    }
 }
 
 /// The portals of a session, by name. The unnamed portal is kept outside the map, because nearly
 /// every statement uses it.
-#[derive(Default)]
 pub struct Portals {
+    memory: Arc<SessionMemory>,
     unnamed: Option<Box<Portal>>,
     named: BTreeMap<String, Box<Portal>>,
     generated_names: u64,
 }
 
 impl Portals {
+    pub fn new(memory: Arc<SessionMemory>) -> Portals {
+        Portals { memory, unnamed: None, named: BTreeMap::new(), generated_names: 0 }
+    }
+
+    /// Counts a new or grown portal against the session's memory. Fails with 53200 if the session's
+    /// role may not keep it.
+    pub fn admit(&self, name: &str, portal: &mut Portal) -> SqlResult<()> {
+        portal.charge(name, &self.memory).map_or(Ok(()), |(charge, bytes)| charge.resize(bytes))
+    }
+
     pub fn get(&self, name: &str) -> Option<&Portal> {
         if name.is_empty() { self.unnamed.as_deref() } else { self.named.get(name).map(|it| &**it) }
     }
@@ -57,8 +101,11 @@ impl Portals {
         self.get(name).is_some()
     }
 
-    /// Adds a portal, replacing any of the same name.
-    pub fn insert(&mut self, name: String, portal: Box<Portal>) {
+    /// Adds a portal, replacing any of the same name. Its memory is counted regardless of limits.
+    pub fn insert(&mut self, name: String, mut portal: Box<Portal>) {
+        if let Some((charge, bytes)) = portal.charge(&name, &self.memory) {
+            charge.set(bytes);
+        }
         if name.is_empty() {
             self.unnamed = Some(portal);
         } else {
@@ -202,11 +249,7 @@ impl CursorRows {
     /// Evicts the rows before row number `row`. The cursor's first row has the number 1.
     pub fn evict_before(&mut self, row: i64) {
         let count = (row.min(self.count()).saturating_sub(1 + self.evicted)).max(0);
-        self.bytes -= self
-            .rows
-            .drain(..count as usize)
-            .map(|row| executor::memory::row_bytes(&row))
-            .sum::<usize>();
+        self.bytes -= self.rows.drain(..count as usize).map(|row| row_bytes(&row)).sum::<usize>();
         self.evicted += count;
     }
 }
@@ -231,7 +274,7 @@ pub struct Running {
 
 /// The source of a running statement's rows.
 pub enum Source {
-    /// The mutex is never locked. It only makes a portal `Sync`, which `Execution` is not.
+    /// The mutex is never contended. It only makes a portal `Sync`, which `Execution` is not.
     Plan { execution: Box<Mutex<Execution>>, kind: StatementKind, placement: Placement },
     /// Rows that are already in memory, such as the result of SHOW, EXPLAIN or RETURNING. If
     /// `counts` is set, the row count is appended to `tag`.
@@ -256,6 +299,17 @@ impl Running {
 }
 
 impl Source {
+    /// An estimate of the memory that the statement keeps until its next batch.
+    fn bytes(&self) -> usize {
+        match self {
+            Source::Plan { execution, .. } => EXECUTION_BYTES + execution.lock().memory_bytes(),
+            Source::Rows { rows, .. } => {
+                let ends = rows.front().into_iter().chain(rows.back());
+                ends.map(row_bytes).sum::<usize>() / 2 * rows.len()
+            }
+        }
+    }
+
     /// Fetches up to `limit` rows; `limit` must be positive. `sent` is the number of rows already
     /// sent, for the command tag. This method must not be called again after it has returned the
     /// tag.

@@ -10,9 +10,9 @@ use crate::errors;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::lock_visibility::{catch_up, may_cross_ddl, move_past_ddl, stale_schema};
 use crate::execution::locking::waits::refresh_with_permits;
-use crate::services::interruptible;
 use crate::services::node::TransactionLimits;
 use crate::services::snapshots::Age;
+use crate::services::{interruptible, micros_of};
 use crate::session::Session;
 use crate::session::block_state::BlockState;
 use crate::session::execute::run_blocking;
@@ -114,6 +114,9 @@ async fn start_transaction(session: &mut Session) -> SqlResult<()> {
         transaction.lock_horizon.set_age(age);
     }
     let shared = services.catalog_of(session.cell.database_oid(), tau_start)?;
+    let is_past = matches!(age, Age::At(_));
+    let time = if is_past { micros_of(tau_start) } else { block.started_at() };
+    session.live.set_snapshot_time(Some(time));
     block.start_transaction(transaction, session.cell.temporary.over(shared));
     Ok(())
 }

@@ -13,6 +13,7 @@ use protocol::{TableId, Timestamp, TransactionId};
 use types::{SqlError, SqlResult, sqlstate};
 use uuid::Uuid;
 
+use crate::admission::threads::Parked;
 use crate::errors;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::locking::tables::Changes;
@@ -60,11 +61,12 @@ struct Poller<'a> {
     environment: &'a StatementEnvironment,
     began: Instant,
     interval: Duration,
+    parked: Option<Parked>,
 }
 
 impl Poller<'_> {
     fn new(environment: &StatementEnvironment) -> Poller<'_> {
-        Poller { environment, began: Instant::now(), interval: POLL.0 }
+        Poller { environment, began: Instant::now(), interval: POLL.0, parked: None }
     }
 
     async fn sleep(&mut self) -> SqlResult<()> {
@@ -76,6 +78,7 @@ impl Poller<'_> {
         if let Some(lease) = self.environment.transaction.tables.lease() {
             lease.note_wait();
         }
+        self.environment.session.resources.threads.stay_parked(&mut self.parked)?;
         tokio::time::sleep(self.interval).await;
         self.interval = (self.interval * 2).min(POLL.1);
         Ok(())

@@ -6,6 +6,7 @@
 
 mod date_style;
 pub(crate) mod logging;
+pub(crate) mod role_limits;
 pub(crate) mod search_path;
 pub(crate) mod table;
 #[cfg(test)]
@@ -24,6 +25,7 @@ use types::{Severity, SqlError, SqlResult, sqlstate};
 use crate::errors::unsupported;
 use crate::settings::date_style::DateStyle;
 use crate::settings::logging::LogSettings;
+use crate::settings::role_limits::{RoleLimits, capped};
 use crate::settings::table::SETTINGS;
 use crate::settings::values::{canonical, parse_bool, with_unit};
 
@@ -193,13 +195,17 @@ pub struct Settings {
     /// Whether this node's cluster is a standby. If so, `in_hot_standby` reads as `on`.
     is_standby: bool,
     work_mem_bytes: usize,
+    role_limits: RoleLimits,
+    /// The memory of `values`.
+    bytes: usize,
     /// Incremented by every change.
     epoch: u64,
 }
 
 impl Settings {
     pub fn new(values: BTreeMap<String, String>, reset: BTreeMap<String, String>) -> Settings {
-        let mut settings = Settings { values, reset, ..Settings::default() };
+        let bytes = values.iter().map(|(name, value)| value_bytes(name, Some(value))).sum();
+        let mut settings = Settings { values, reset, bytes, ..Settings::default() };
         settings.refresh();
         settings
     }
@@ -207,6 +213,15 @@ impl Settings {
     /// The values set in the session, which [`session::SessionState`] stores.
     pub fn values(&self) -> &BTreeMap<String, String> {
         &self.values
+    }
+
+    /// The memory of the values set in the session.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub fn role_limits(&self) -> RoleLimits {
+        self.role_limits
     }
 
     /// Whether any custom setting has a value.
@@ -442,10 +457,17 @@ impl Settings {
     /// Sets a validated value, or resets the setting if `value` is `None`. Returns the value
     /// previously set in the session.
     pub fn put(&mut self, name: &str, value: Option<String>) -> Option<String> {
+        // A role keeps its limits even while it acts as a superuser, through SET ROLE or in a
+        // function.
+        if role_limits::NAMES.contains(&name) && self.reset_value("is_superuser") != "on" {
+            return self.values.get(name).cloned();
+        }
+        self.bytes += value_bytes(name, value.as_ref());
         let before = match value {
             Some(value) => self.values.insert(name.to_owned(), value),
             None => self.values.remove(name),
         };
+        self.bytes -= value_bytes(name, before.as_ref());
         // Skip `refresh` for transaction modes and custom settings: no cached value depends on
         // them, and BEGIN and `set_config` may change them in every transaction.
         if MODES.contains(&name) || find(name).is_none() {
@@ -505,8 +527,10 @@ impl Settings {
             read_only: self.is_on("default_transaction_read_only") || self.reads_only(),
             is_locking: self.is_locking(),
         };
-        self.statement_timeout_millis = statement;
-        self.transaction_timeout_millis = transaction;
+        let limits = RoleLimits::read(self);
+        self.role_limits = limits;
+        self.statement_timeout_millis = capped(statement, limits.statement_timeout_millis);
+        self.transaction_timeout_millis = capped(transaction, limits.transaction_timeout_millis);
         self.max_staleness_millis = staleness;
         self.is_replica = self.get("session_replication_role") == Some("replica");
         let work_mem = self.values.get("work_mem").or_else(|| self.reset.get("work_mem"));
@@ -530,6 +554,12 @@ impl Settings {
             exit_on_error: self.is_on("exit_on_error"),
         }
     }
+}
+
+/// The memory that a session needs to keep a value of the setting `name`.
+pub fn value_bytes(name: &str, value: Option<&String>) -> usize {
+    const ENTRY_BYTES: usize = 96;
+    value.map_or(0, |value| ENTRY_BYTES + name.len() + value.len())
 }
 
 fn cannot_change(message: String) -> SqlError {

@@ -14,6 +14,7 @@ use protocol::Timestamp;
 use syntax::ast::{self, LockStrength, Statement};
 use types::{Row, SqlError, SqlResult, SqlType, sqlstate};
 
+use crate::admission::memory::Kept;
 use crate::errors::{self, guarded, no_cursor};
 use crate::execution::current_of::{CursorPosition, visible_columns, with_keys};
 use crate::execution::prepared::{BATCH_ROWS, Prepared, is_planned};
@@ -59,7 +60,8 @@ pub async fn declare_cursor(
     let keyed = with_keys(&declare.query, &environment, |statement| {
         planner::plan_statement(statement, &*environment, &options).is_ok()
     });
-    let (query, tables) = keyed.unwrap_or_else(|| (declare.query.clone(), Vec::new()));
+    let (plain, syntax_bytes) = limits::measure(|| declare.query.clone());
+    let (query, tables) = keyed.unwrap_or((plain, Vec::new()));
     let mut prepared =
         arguments.prepare(text, Statement::Query(Box::new(query)), session.services.now());
     // `is_cursor` asks for a plan that returns its first rows early. Do not request that for a
@@ -74,6 +76,9 @@ pub async fn declare_cursor(
     let running =
         start_plan(session, &prepared, environment, plan, arguments.values, &formats).await?;
     prepared.columns = Some(Arc::clone(&running.columns));
+    prepared.syntax_bytes = syntax_bytes;
+    let kept = if declare.hold { Kept::Lasting } else { Kept::Transient };
+    prepared.keep(&session.cell.resources.memory, kept)?;
     let buffer = CursorRows {
         scrolls: declare.scroll.unwrap_or(declare.query.locking.is_empty()),
         hold: declare.hold,
@@ -92,10 +97,12 @@ pub async fn declare_cursor(
         buffer: Some(buffer),
         tables,
         savepoint_depth: session.block.savepoint_depth(),
+        charge: None,
     });
     if declare.hold {
         read_rows(session, &mut portal, 1, i64::MAX).await?;
     }
+    session.portals.admit(&declare.name, &mut portal)?;
     session.cell.set_cursor_position(&declare.name, Some(CursorPosition::before(&portal.tables)));
     session.portals.insert(declare.name.clone(), portal);
     tag("DECLARE CURSOR")
@@ -134,7 +141,15 @@ async fn fetch_from(
         return Err(forward_only());
     }
     let skips = fetch.is_move && first > from;
+    let known = buffer.count();
     read_rows(session, portal, if skips { last } else { first }, last).await?;
+    if last > known
+        && let Err(error) = session.portals.admit(&fetch.cursor, portal)
+    {
+        portal.state = PortalState::Failed;
+        portal.buffer.iter_mut().for_each(|buffer| buffer.evict_before(i64::MAX));
+        return Err(error);
+    }
 
     let buffer = portal.buffer.as_ref().expect("a cursor has rows");
     let row =
@@ -232,7 +247,8 @@ pub fn open_for_function(
         snapshot,
         ..CursorRows::default()
     };
-    let portal = Box::new(Portal {
+    prepared.keep(&session.cell.resources.memory, Kept::Transient)?;
+    let mut portal = Box::new(Portal {
         prepared: Arc::new(prepared),
         parameters: Vec::new(),
         formats: vec![0],
@@ -243,7 +259,9 @@ pub fn open_for_function(
         buffer: Some(buffer),
         tables: opened.tables,
         savepoint_depth: session.block.savepoint_depth(),
+        charge: None,
     });
+    session.portals.admit(&name, &mut portal)?;
     session.cell.set_cursor_position(&name, Some(CursorPosition::before(&portal.tables)));
     session.portals.insert(name.clone(), portal);
     let columns = vec![(name, SqlType::new(types::oid::REFCURSOR))];

@@ -200,6 +200,7 @@ async fn discard(session: &mut Session, target: DiscardTarget) -> SqlResult<Util
             session.portals.clear();
             session.prepared.clear();
             session.services.shared.locks.release_session(session.process_id());
+            session.cell.resources.advisory_unlocked(usize::MAX);
             session.ensure_block().change_listening(ListenAction::EndAll);
             session.cell.forget_sequences();
             drop_temporary_objects(session).await?;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use syntax::ast::{self, Statement};
 use types::{Datum, SqlError, SqlResult, oid, sqlstate};
 
+use crate::admission::memory::Kept;
 use crate::errors::guarded;
 use crate::execution::literals::literal_settings;
 use crate::execution::prepared::{self, Prepared};
@@ -80,10 +81,12 @@ pub(super) async fn prepare_statement(
                 .map(|ty| if ty.oid == oid::UNKNOWN { 0 } else { ty.oid })
         })
         .collect::<SqlResult<Vec<_>>>()?;
-    let statement = Arc::new(prepare.statement.clone());
+    let (statement, syntax_bytes) = limits::measure(|| Arc::new(prepare.statement.clone()));
     let mut prepared =
         analyze_statement(session, Arc::clone(text), Some(statement), given, true).await?;
     prepared.position = session.simple_query.position();
+    prepared.syntax_bytes = syntax_bytes;
+    prepared.keep(&session.cell.resources.memory, Kept::Lasting)?;
     session.prepared.insert(prepare.name.clone(), Arc::new(prepared));
     tag("PREPARE")
 }

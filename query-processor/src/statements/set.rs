@@ -96,7 +96,8 @@ pub fn set_variable(session: &mut Session, set: &ast::SetVariable) -> SqlResult<
             }
             let value = session.cell.with_settings(|settings| settings.completed(name, &value));
             let (canonical, value) = Settings::check(name, &value, acts_as_superuser(session))?;
-            session.cell.set(&canonical, Some(value), local || MODES.contains(&canonical.as_str()));
+            let local = local || MODES.contains(&canonical.as_str());
+            session.cell.set_within_limits(&canonical, value, local)?;
         }
     }
     tag("SET")

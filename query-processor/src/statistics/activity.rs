@@ -1,22 +1,38 @@
 //! The state of each session, for `pg_stat_activity`.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 
 use catalog::SessionActivity;
 use dashmap::DashMap;
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use session::LastStatement;
 
 use super::database::{Counter, DatabaseCounters};
 
 /// Bytes of a statement's text that are shown (`track_activity_query_size`).
 const SHOWN_QUERY_BYTES: usize = 1_024;
+/// An idle session keeps only the shown part of a text that is longer than this.
+const KEPT_QUERY_BYTES: usize = 16 << 10;
+const NO_SNAPSHOT: i64 = i64::MAX;
+
+/// A transaction that retains old row versions.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OpenSnapshot {
+    pub process_id: i32,
+    pub role: String,
+    pub database: String,
+    /// The time as of which the transaction reads, in microseconds since 2000-01-01 UTC.
+    pub since: i64,
+}
 
 /// A session's entry in `pg_stat_activity`. It is cheap enough to update for every statement.
 pub struct LiveSession {
     fixed: SessionActivity,
     current: Mutex<CurrentActivity>,
     counters: Arc<DatabaseCounters>,
+    snapshot_time: AtomicI64,
 }
 
 struct CurrentActivity {
@@ -63,6 +79,7 @@ impl LiveSession {
             }),
             fixed,
             counters,
+            snapshot_time: AtomicI64::new(NO_SNAPSHOT),
         }
     }
 
@@ -114,6 +131,15 @@ impl LiveSession {
         if state == "idle" {
             current.transaction_started_at = None;
         }
+        if state != "active" && current.query.len() > KEPT_QUERY_BYTES {
+            let shown = current.query.floor_char_boundary(SHOWN_QUERY_BYTES);
+            current.query = current.query[..shown].into();
+        }
+    }
+
+    /// Records the time as of which the open transaction reads, or that it has ended.
+    pub fn set_snapshot_time(&self, time: Option<i64>) {
+        self.snapshot_time.store(time.unwrap_or(NO_SNAPSHOT), Ordering::Relaxed);
     }
 
     pub fn set_application_name(&self, name: &str) {
@@ -183,6 +209,20 @@ impl SessionList {
 
     pub fn get(&self, process_id: i32) -> Option<Arc<LiveSession>> {
         self.0.get(&process_id).map(|session| Arc::clone(&session))
+    }
+
+    /// The transaction with the oldest snapshot. With `counts_begin`, a transaction counts from its
+    /// first statement, even if that took no snapshot.
+    pub fn oldest_snapshot(&self, counts_begin: bool) -> Option<OpenSnapshot> {
+        let times = self.0.iter().map(|session| {
+            let begun = counts_begin.then(|| session.current.lock().transaction_started_at);
+            let snapshot = session.snapshot_time.load(Ordering::Relaxed);
+            (snapshot.min(begun.flatten().unwrap_or(NO_SNAPSHOT)), *session.key())
+        });
+        let (since, process_id) = times.min().filter(|(since, _)| *since != NO_SNAPSHOT)?;
+        let session = self.get(process_id)?;
+        let (role, database) = (session.fixed.user.clone(), session.fixed.database.clone());
+        Some(OpenSnapshot { process_id, role, database, since })
     }
 
     pub fn shown(&self) -> Vec<SessionActivity> {

@@ -187,6 +187,8 @@ impl Term {
         );
         self.services.activity.remove(process_id);
         session.functions.replace_role(Some(role));
+        // A subscription has a fixed number of workers, and its publisher does not wait long.
+        session.admission.set_exempt(true);
         WorkerSession { session, _peer: peer }
     }
 }

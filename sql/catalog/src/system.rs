@@ -7,6 +7,9 @@ use types::{Datum, Oid, SqlError, SqlResult, sqlstate};
 
 use crate::large_objects::LargeObject;
 
+/// The value of [`SessionActivity::awaited_lock`] while a statement waits for a thread.
+pub const AWAITS_THREAD: &str = "StatementThread";
+
 /// A session as `pg_stat_activity` shows it; sent between nodes. Times are microseconds since
 /// 2000-01-01 UTC.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -33,7 +36,7 @@ pub struct SessionActivity {
     /// `pg_current_xact_id()` of the open transaction, once it has one. While the id is being
     /// assigned, this is a negated lower bound of the id.
     pub transaction_number: Option<i64>,
-    /// The kind of row or table lock that the session waits for.
+    /// The kind of lock that the session waits for, or [`AWAITS_THREAD`].
     pub awaited_lock: Option<String>,
 }
 

@@ -77,6 +77,11 @@ impl Execution {
         })
     }
 
+    /// The memory that the statement's operators hold.
+    pub fn memory_bytes(&self) -> usize {
+        self.context.memory().used()
+    }
+
     /// As [`Execution::fetch`], with each row in its own vector, for a caller that keeps the rows.
     pub fn next_batch(&mut self, max_rows: usize) -> SqlResult<Option<Vec<Row>>> {
         Ok(self.fetch(max_rows)?.map(Vec::from_iter))

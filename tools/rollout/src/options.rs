@@ -58,6 +58,7 @@ pub const CLASSES: &[(&str, Class)] = &[
     ("lock-lease", Class::Tuning),
     ("log-level", Class::Tuning),
     ("max-clock-offset", Class::Tuning),
+    ("max-connection-rate", Class::Tuning),
     ("max-journal-retention", Class::Tuning),
     ("max-memory", Class::Tuning),
     ("max-slot-age", Class::Tuning),
@@ -74,6 +75,7 @@ pub const CLASSES: &[(&str, Class)] = &[
     ("copy-after", Class::Tuning),
     ("row-cache", Class::Tuning),
     ("slow-query", Class::Tuning),
+    ("statement-threads", Class::Tuning),
     ("transaction-memory", Class::Tuning),
     // The options below give a node's location and how it became a member. A blue-green upgrade
     // does not copy them to the new cluster.

@@ -267,7 +267,7 @@ pub fn removal(job: &Job) -> Write {
 /// Blocks the thread until the job ends, and returns its result.
 pub fn wait(environment: &StatementEnvironment, object: Oid) -> SqlResult<()> {
     let services: &Arc<Services> = &environment.services;
-    let mut pause = POLL_INTERVALS.0;
+    let (mut pause, mut parked) = (POLL_INTERVALS.0, None);
     loop {
         let tau = services.storage.watermark();
         let Some(job) = read_at(services, object, tau)? else {
@@ -281,6 +281,7 @@ pub fn wait(environment: &StatementEnvironment, object: Oid) -> SqlResult<()> {
             return outcome;
         }
         environment.check_interrupts_now()?;
+        environment.session.resources.threads.stay_parked(&mut parked)?;
         let ended = tokio::time::timeout(pause, services.jobs.any_ended());
         // Only a job that ends on this node cuts the pause short. If the awaited job runs on
         // another node, this loop notices its end by polling.

@@ -83,7 +83,7 @@ impl EvalContext for StatementEnvironment {
         let (name, value) = settings::Settings::check(name, &value, superuser)?;
         let is_mode =
             change_transaction_mode(&self.transaction, &self.session, &self.modes, &name, &value)?;
-        self.session.set(&name, Some(value.clone()), is_local || is_mode);
+        self.session.set_within_limits(&name, value.clone(), is_local || is_mode)?;
         Ok(self.session.with_settings(|settings| settings.show(&name)).unwrap_or(value))
     }
 

@@ -39,6 +39,11 @@ impl Descriptors {
         self.0.lock().changes
     }
 
+    /// The memory of the table of descriptors.
+    pub fn bytes(&self) -> usize {
+        self.0.lock().open.capacity() * size_of::<Option<OpenObject>>()
+    }
+
     pub fn open(&self, object: OpenObject) -> i32 {
         self.change(|open| {
             let free = open.iter().position(Option::is_none).unwrap_or(open.len());

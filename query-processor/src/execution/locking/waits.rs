@@ -10,7 +10,7 @@ use futures::FutureExt;
 use locks::deadlock::{self, Verdict};
 use locks::{Acquire, Entry, Grant, Handle, Mode, Status, Wait};
 use protocol::Timestamp;
-use types::{SqlError, SqlResult, sqlstate};
+use types::SqlResult;
 
 use crate::errors;
 use crate::execution::environment::StatementEnvironment;
@@ -37,9 +37,9 @@ const MAXIMUM_DETECTIONS: u32 = 3;
 /// `deadlock_timeout` is longer. A session decides to move ahead in a lock's queue only during its
 /// own check. That move may be the only way to end a deadlock that another session has detected.
 const TABLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The maximum number of threads per core that may be blocked waiting for a lock. The limit keeps
-/// threads available for the statements that hold the locks.
-const WAITING_THREADS_PER_CORE: usize = 192;
+/// Once this many threads per core are blocked waiting for a lock, statements that can be restarted
+/// wait without a thread.
+const WAITING_THREADS_PER_CORE: usize = 96;
 
 static WAITING_THREADS: AtomicUsize = AtomicUsize::new(0);
 
@@ -47,25 +47,16 @@ static WAITING_THREADS: AtomicUsize = AtomicUsize::new(0);
 pub(super) struct WaitingThread(());
 
 impl WaitingThread {
-    fn maximum() -> usize {
+    pub fn are_scarce() -> bool {
         static CORES: std::sync::LazyLock<usize> = std::sync::LazyLock::new(|| {
             std::thread::available_parallelism().map_or(1, usize::from)
         });
-        WAITING_THREADS_PER_CORE * *CORES
+        WAITING_THREADS.load(Ordering::Relaxed) >= WAITING_THREADS_PER_CORE * *CORES
     }
 
-    pub fn are_scarce() -> bool {
-        WAITING_THREADS.load(Ordering::Relaxed) >= WaitingThread::maximum() / 2
-    }
-
-    fn enter() -> SqlResult<WaitingThread> {
-        let (others, counted) =
-            (WAITING_THREADS.fetch_add(1, Ordering::Relaxed), WaitingThread(()));
-        if others >= WaitingThread::maximum() {
-            let message = format!("more than {others} statements are waiting for locks");
-            return Err(SqlError::new(sqlstate::CONFIGURATION_LIMIT_EXCEEDED, message));
-        }
-        Ok(counted)
+    fn enter() -> WaitingThread {
+        WAITING_THREADS.fetch_add(1, Ordering::Relaxed);
+        WaitingThread(())
     }
 }
 
@@ -114,7 +105,7 @@ pub(super) fn block_on_lock<T>(
     if let Some(done) = request.as_mut().now_or_never() {
         return done;
     }
-    let _counted = WaitingThread::enter()?;
+    let _counted = WaitingThread::enter();
     services.block_on(request)
 }
 
@@ -249,7 +240,7 @@ async fn wait_for_grant(
     };
     let timeout = Some(millis("lock_timeout")).filter(|timeout| !timeout.is_zero());
     let (check_after, wait) = (millis("deadlock_timeout"), request.wait);
-    let (mut current, mut last_reply) = (None, Instant::now());
+    let (mut current, mut parked, mut last_reply) = (None, None, Instant::now());
     while !request.keys.is_empty() {
         let waiting = current.get_or_insert_with(|| begin_wait(environment, request, check_after));
         let deadline = timeout.map(|timeout| waiting.began + timeout);
@@ -266,6 +257,7 @@ async fn wait_for_grant(
                 continue;
             }
             Status::Queued(..) if grant.granted == 0 => {
+                environment.session.resources.threads.stay_parked(&mut parked)?;
                 // This transaction may hold a DDL lease, which makes a table's writers wait at
                 // COMMIT. If one of those writers holds the requested lock, the two transactions
                 // are deadlocked. So skip the lease's next renewal. If the wait continues, the

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use catalog::AdvisoryLock;
 use locks::advisory::{Holder, Scope};
 use parking_lot::{Condvar, Mutex, MutexGuard};
-use types::{SqlError, SqlResult, sqlstate};
+use types::SqlResult;
 
 use crate::errors;
 use crate::services::advisory::report::{find_deadlock, pg_locks_rows};
@@ -16,11 +16,6 @@ use crate::services::advisory::{Lock, LockName, LockOwner, LockRequest, Waiter};
 const WAITING_TICK: Duration = Duration::from_millis(50);
 /// The longest time for which a runtime worker thread may block while it waits for the mutex.
 const SHORT_MUTEX_WAIT: Duration = Duration::from_millis(10);
-/// The maximum number of advisory locks that may be in use at the same time.
-const MAXIMUM_LOCKS: usize = 100_000;
-/// The maximum number of sessions that may wait for advisory locks at the same time. Each waiting
-/// session occupies a thread.
-const MAXIMUM_WAITING: usize = 256;
 
 /// The outcome of a request for an in-memory lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,14 +56,6 @@ impl State {
         result
     }
 
-    fn check_room(&self, name: LockName) -> SqlResult<()> {
-        if self.locks.len() < MAXIMUM_LOCKS || self.locks.contains_key(&name) {
-            return Ok(());
-        }
-        Err(SqlError::new(sqlstate::OUT_OF_MEMORY, "out of shared memory")
-            .hint(format!("A node keeps at most {MAXIMUM_LOCKS} advisory locks.")))
-    }
-
     fn awaited_by(&self, owner: LockOwner) -> Option<(&LockName, &Lock)> {
         self.locks.get_key_value(self.awaited.get(&owner)?)
     }
@@ -97,7 +84,6 @@ impl LocalLocks {
         if has_cluster() {
             return Ok(Attempt::InCluster);
         }
-        state.check_room(name)?;
         let is_granted = state.update(name, |lock| lock.try_acquire(owner, wanted.mode, scope));
         Ok(if is_granted { Attempt::Granted } else { Attempt::Busy })
     }
@@ -115,13 +101,6 @@ impl LocalLocks {
         let (name, owner, mode) = (wanted.name(), owner_of(wanted.process_id), wanted.mode);
         let deadline = waiter.timeout.map(|timeout| Instant::now() + timeout);
         let mut state = self.lock();
-        if state.awaited.len() >= MAXIMUM_WAITING {
-            return Err(SqlError::new(
-                sqlstate::CONFIGURATION_LIMIT_EXCEEDED,
-                format!("more than {MAXIMUM_WAITING} sessions are waiting for advisory locks"),
-            ));
-        }
-        state.check_room(name)?;
         let entry = locks::advisory::Waiter { owner, mode, since: waiter.now };
         state.update(name, |lock| lock.enqueue(entry));
         state.awaited.insert(owner, name);

@@ -11,6 +11,7 @@
 mod cluster;
 mod lease;
 mod local;
+mod quotas;
 mod report;
 mod rows;
 mod sessions;
@@ -21,6 +22,7 @@ use std::time::Duration;
 
 use catalog::{AdvisoryKey, AdvisoryLock};
 use locks::advisory::{ReentrantLock, Scope};
+use parking_lot::Mutex;
 use protocol::transaction::{CommitRequest, Refusal};
 use serde::{Deserialize, Serialize};
 use session::CancelRegistry;
@@ -29,9 +31,11 @@ use types::{Oid, SqlResult};
 use crate::services::Services;
 use crate::services::advisory::cluster::ClusterLocks;
 use crate::services::advisory::local::{Attempt, LocalLocks};
+use crate::services::advisory::quotas::Quotas;
 
 pub use lease::{is_fence, lost};
 pub use locks::advisory::Mode;
+pub use quotas::Quota;
 
 /// How often a single node checks whether other nodes have joined. It checks only while advisory
 /// locks are held in memory.
@@ -64,6 +68,7 @@ pub struct LockRequest {
     pub database: Oid,
     pub key: AdvisoryKey,
     pub mode: Mode,
+    pub quota: Quota,
 }
 
 impl LockRequest {
@@ -109,6 +114,9 @@ pub trait LockService: Send + Sync {
     /// The process ids of the sessions that block this session's advisory lock request, for
     /// `pg_blocking_pids`.
     fn blockers_of(&self, process_id: i32) -> Vec<i32>;
+
+    /// The number of locks that the sessions of each role hold or wait for on this node.
+    fn count_by_role(&self) -> Vec<(Oid, usize)>;
 
     /// The rows of `pg_locks`.
     fn shown(&self) -> Vec<AdvisoryLock>;
@@ -164,6 +172,7 @@ impl Drop for HeldLock {
 #[derive(Default)]
 pub struct AdvisoryLocks {
     local: LocalLocks,
+    quotas: Mutex<Quotas>,
     /// The locks that are stored in system rows, for use in a cluster. `None` only in unit tests.
     cluster: Option<ClusterLocks>,
     this: Weak<AdvisoryLocks>,
@@ -277,7 +286,12 @@ impl LockService for AdvisoryLocks {
         waiter: Option<Waiter<'_>>,
     ) -> SqlResult<bool> {
         self.check_role(wanted.process_id)?;
-        let taken = self.take_or_wait(wanted, scope, waiter)?;
+        self.quotas.lock().add(wanted, scope)?;
+        let taken = self.take_or_wait(wanted, scope, waiter);
+        if !matches!(taken, Ok(true)) {
+            self.quotas.lock().remove(wanted, scope);
+        }
+        let taken = taken?;
         // Check again, because the cluster may have been demoted to a standby in the meantime. In
         // that case the session is terminated, which releases the lock.
         self.check_role(wanted.process_id).map(|()| taken)
@@ -286,8 +300,12 @@ impl LockService for AdvisoryLocks {
     fn release(&self, wanted: &LockRequest, scope: Scope) -> bool {
         // Try the in-memory locks first. A lock that was taken while this node ran alone stays in
         // memory until it is moved to the cluster's system rows.
-        self.local.release(wanted, scope)
-            || self.cluster.as_ref().is_some_and(|cluster| cluster.release(wanted, scope))
+        let was_held = self.local.release(wanted, scope)
+            || self.cluster.as_ref().is_some_and(|cluster| cluster.release(wanted, scope));
+        if was_held {
+            self.quotas.lock().remove(wanted, scope);
+        }
+        was_held
     }
 
     fn release_session(&self, process_id: i32) {
@@ -297,6 +315,7 @@ impl LockService for AdvisoryLocks {
         if let Some(cluster) = self.cluster.as_ref() {
             cluster.release_session(process_id);
         }
+        self.quotas.lock().remove_scopes(process_id, &[Scope::Session]);
     }
 
     fn end_session(&self, process_id: i32) {
@@ -304,6 +323,11 @@ impl LockService for AdvisoryLocks {
         if let Some(cluster) = self.cluster.as_ref() {
             cluster.end_session(process_id);
         }
+        self.quotas.lock().remove_scopes(process_id, ALL_SCOPES);
+    }
+
+    fn count_by_role(&self) -> Vec<(Oid, usize)> {
+        self.quotas.lock().by_role()
     }
 
     fn sessions(&self) -> Vec<i32> {
@@ -356,7 +380,7 @@ mod tests {
 
     fn wanted(process_id: i32, object: u32, mode: Mode) -> LockRequest {
         let key = AdvisoryKey { class: 0, object, part: 1 };
-        LockRequest { process_id, database: 5, key, mode }
+        LockRequest { process_id, database: 5, key, mode, quota: Quota::default() }
     }
 
     fn registry() -> Arc<CancelRegistry> {

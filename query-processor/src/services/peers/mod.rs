@@ -17,8 +17,10 @@ use protocol::journal::BoxFuture;
 use serde::{Deserialize, Serialize};
 use types::{Oid, SqlResult};
 
+use crate::admission::UsageByRole;
 use crate::services::Services;
 use crate::services::outcome::Xid;
+use crate::services::pressure::Pressure;
 use crate::services::sequences::{BlockPosition, OrderedRequest, ValueRange};
 
 pub use sessions::{SessionFilter, Signal};
@@ -81,10 +83,16 @@ pub trait PeerNetwork: Send + Sync {
     fn send(self: Arc<Self>, node: u32, request: Request) -> BoxFuture<Option<Response>>;
 }
 
-/// Lists the sessions that run in the node's child processes (query processors). Blocks the calling
-/// thread.
+/// Describes the sessions that run in the node's child processes (query processors).
 pub(crate) trait SessionSource: Send + Sync {
+    /// Blocks the calling thread.
     fn sessions(&self) -> Vec<SessionActivity>;
+
+    /// Asks each process what its roles use. Blocks the calling thread.
+    fn role_usage(&self) -> Vec<UsageByRole>;
+
+    /// The latest report of each process.
+    fn pressure(&self) -> Vec<Pressure>;
 }
 
 /// Sends a request to every node that the request applies to, including this node.
@@ -115,6 +123,10 @@ impl Peers {
 
     pub(crate) fn network(&self) -> Option<&Arc<dyn PeerNetwork>> {
         self.network.get()
+    }
+
+    pub(crate) fn processes(&self) -> Option<&Arc<dyn SessionSource>> {
+        self.processes.get()
     }
 
     /// Registers `processes` as the source from which the node lists the sessions in its child

@@ -28,6 +28,7 @@ use types::{Severity, SqlError, SqlResult, sqlstate};
 
 use crate::services::interruptible;
 use crate::session::Session;
+use crate::session::admission::count_writes;
 use crate::session::execute::run_blocking;
 use crate::session::locking::lock_relations;
 use crate::session::output::complete_utility;
@@ -128,6 +129,7 @@ async fn copy_in(session: &mut Session, copy: &ast::Copy) -> SqlResult<()> {
     }
     let importer = insert(session, importer, chunk.freeze(), true).await?;
     let rows = run_blocking(session, move || importer.finish()).await?;
+    count_writes(session)?;
     complete_utility(session, &format!("COPY {rows}"));
     Ok(())
 }

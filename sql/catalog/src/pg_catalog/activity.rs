@@ -8,7 +8,7 @@ use types::{Datum, Oid, Row, SqlResult, oid};
 use crate::facts::text;
 use crate::privileges::{has_privileges_of, reads_all_statistics};
 use crate::scope::{Scope, array, is_system_schema, opt_text, text_array};
-use crate::system::SessionActivity;
+use crate::system::{AWAITS_THREAD, SessionActivity};
 
 fn time(value: Option<i64>) -> Datum {
     value.map_or(Datum::Null, Datum::TimestampTz)
@@ -45,6 +45,7 @@ pub fn pg_stat_activity(scope: &Scope<'_>) -> SqlResult<Vec<Row>> {
         let user = scope.catalog.role(session.user_oid);
         let waits = session.state != "active";
         let lock = session.awaited_lock.as_deref();
+        let wait_type = lock.map(|event| if event == AWAITS_THREAD { "IPC" } else { "Lock" });
         let is_visible = may_inspect(scope, &session);
         let private = |value: Datum| if is_visible { value } else { Datum::Null };
         vec![
@@ -62,7 +63,7 @@ pub fn pg_stat_activity(scope: &Scope<'_>) -> SqlResult<Vec<Row>> {
             private(time(session.transaction_started_at)),
             private(time(session.query_started_at)),
             private(Datum::TimestampTz(session.state_changed_at)),
-            private(opt_text(waits.then_some("Client").or(lock.and(Some("Lock"))))),
+            private(opt_text(waits.then_some("Client").or(wait_type))),
             private(opt_text(waits.then_some("ClientRead").or(lock))),
             private(text(&session.state)),
             Datum::Null,

@@ -1,0 +1,181 @@
+//! Applies the limits of a session's role: waits for a thread, and counts the memory of the open
+//! transaction, the temporary objects and the LISTEN channels. Prepared statements, portals and
+//! settings count their own.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use catalog::system::AWAITS_THREAD;
+use session::SessionState;
+use types::SqlResult;
+
+use crate::admission::memory::{Charge, Kept, SessionMemory};
+use crate::admission::threads::Thread;
+use crate::session::Session;
+use crate::session::block::Block;
+
+/// The longest time for which a superuser's statement waits for a thread. The permits that are
+/// reserved for superusers do not help an operator whose application logs in as the same role.
+const SUPERUSER_WAIT: Duration = Duration::from_secs(1);
+/// While the node is short of memory, a transaction that writes spills at this size.
+const EARLY_SPILL_BYTES: usize = 4 << 20;
+/// The memory of one LISTEN channel, whose name has at most 63 bytes.
+const CHANNEL_BYTES: usize = 160;
+
+/// The memory of a temporary object whose descriptor is encoded in `encoded_bytes`. The session
+/// keeps it decoded, both by itself and in its catalog.
+fn temporary_object_bytes(encoded_bytes: usize) -> usize {
+    1_024 + 4 * encoded_bytes
+}
+
+pub struct AdmissionState {
+    is_exempt: bool,
+    /// Whether the running statement has waited for `SUPERUSER_WAIT`.
+    is_overdue: bool,
+    channels: Charge,
+    temporary_objects: Charge,
+}
+
+impl AdmissionState {
+    pub fn new(memory: &Arc<SessionMemory>, state: &SessionState) -> AdmissionState {
+        let mut temporary_objects = memory.charge(Kept::Lasting);
+        let descriptors = state.temporary.descriptors.iter();
+        temporary_objects.set(descriptors.map(|one| temporary_object_bytes(one.len())).sum());
+        let channels = memory.charge(Kept::Lasting);
+        AdmissionState { is_exempt: false, is_overdue: false, channels, temporary_objects }
+    }
+
+    /// Sets whether the session's work gets a thread without waiting. Returns the previous value.
+    pub fn set_exempt(&mut self, is_exempt: bool) -> bool {
+        std::mem::replace(&mut self.is_exempt, is_exempt)
+    }
+
+    pub fn statement_begins(&mut self) {
+        self.is_overdue = false;
+    }
+}
+
+/// Takes the right to occupy one more thread. Only a session's first thread can have to wait.
+pub async fn reserve_thread(session: &mut Session) -> SqlResult<Thread> {
+    let threads = &session.cell.resources.threads;
+    if let Some(nested) = threads.nest()? {
+        return Ok(nested);
+    }
+    if session.admission.is_exempt || session.admission.is_overdue {
+        return Ok(threads.force());
+    }
+    let limit = session.cell.with_settings(|settings| settings.role_limits().active_statements);
+    if let Some(thread) = threads.try_enter(limit) {
+        return Ok(thread);
+    }
+    let began = Instant::now();
+    session.live.set_awaited_lock(Some(AWAITS_THREAD));
+    let thread = Box::pin(wait_for_thread(session, limit)).await;
+    session.live.set_awaited_lock(None);
+    metrics::histogram!("quorate_statement_queue_seconds").record(began.elapsed());
+    thread
+}
+
+/// Whether other sessions may be waiting for this one.
+fn holds_locks(session: &Session) -> bool {
+    session.cell.resources.holds_advisory_locks()
+        || session.block.transaction().is_some_and(|transaction| {
+            !transaction.has_only_read()
+                || transaction.tables.lease().is_some()
+                || !transaction.tables.locked_ids().is_empty()
+        })
+}
+
+/// Waits in the queue. A cancel request, a termination, a disconnect or a timeout ends the wait.
+async fn wait_for_thread(session: &mut Session, limit: Option<usize>) -> SqlResult<Thread> {
+    let threads = Arc::clone(&session.cell.resources.threads);
+    let mut queued = threads.enqueue(limit, holds_locks(session));
+    let mut deadlines = session.governor.deadlines();
+    deadlines.transaction = session.block.get().and_then(|block| block.timeout(&session.cell));
+    let overdue_at = threads.is_superuser().then(|| Instant::now() + SUPERUSER_WAIT);
+    let wake_at =
+        [deadlines.statement, deadlines.transaction, overdue_at].into_iter().flatten().min();
+    let handle = session.client.handle().clone();
+    loop {
+        // Subscribe to signals before checking for them, so that none is missed.
+        let (signalled, now) = (handle.signalled(), Instant::now());
+        deadlines.check(&handle, now)?;
+        if overdue_at.is_some_and(|at| now >= at) {
+            session.admission.is_overdue = true;
+            return Ok(threads.force());
+        }
+        let may_read = session.client.may_read_ahead();
+        tokio::select! {
+            biased;
+            thread = queued.admitted() => return Ok(thread),
+            () = signalled => {}
+            () = tokio::time::sleep_until(wake_at.unwrap_or(now).into()), if wake_at.is_some() => {}
+            read = session.client.read_more(), if may_read => session.client.cancel_if_closed(read),
+        }
+    }
+}
+
+/// Counts what the open transaction keeps for its later statements. Fails with 53200 if that has
+/// grown beyond the role's limit.
+pub fn count_transaction(session: &mut Session) -> SqlResult<()> {
+    let Some(block) = session.block.get_mut() else { return Ok(()) };
+    let resources = &session.cell.resources;
+    let written = resources.take_written_bytes();
+    let mut spills_at = session.services.config.limits.memory_bytes;
+    if written > 0 && limits::memory_is_short() {
+        spills_at = spills_at.min(EARLY_SPILL_BYTES);
+    }
+    block.count_memory(&resources.memory, written, spills_at, session.cell.large_objects.bytes())
+}
+
+/// Counts a statement's writes as soon as it has made them, if they are sure to outlive it.
+pub fn count_writes(session: &mut Session) -> SqlResult<()> {
+    if session.block.is_explicit() { count_transaction(session) } else { Ok(()) }
+}
+
+/// What a commit changes of the memory that its session keeps.
+#[derive(Clone, Copy, Default)]
+pub struct CommitGrowth {
+    changes_channels: bool,
+    /// The size of the temporary objects before the commit, if it changes them.
+    temporary_before: Option<usize>,
+}
+
+impl CommitGrowth {
+    pub fn of(session: &Session) -> CommitGrowth {
+        session.block.get().map_or_else(CommitGrowth::default, |block| CommitGrowth {
+            changes_channels: block.changes_listening(),
+            temporary_before: (block.defines_temporary())
+                .then(|| session.admission.temporary_objects.bytes()),
+        })
+    }
+
+    /// Counts the transaction's channels and temporary objects, or fails with 53200.
+    pub fn admit(self, session: &mut Session) -> SqlResult<()> {
+        let AdmissionState { channels, temporary_objects, .. } = &mut session.admission;
+        if self.changes_channels {
+            let added = session.block.get().map_or(0, Block::listen_count);
+            channels.resize(channels.bytes() + added * CHANNEL_BYTES)?;
+        }
+        if let Some(catalog) = session.block.catalog().filter(|_| self.temporary_before.is_some()) {
+            let sizes = catalog.temporary_objects().map(|one| one.encode().len());
+            temporary_objects.resize(sizes.map(temporary_object_bytes).sum())?;
+        }
+        Ok(())
+    }
+
+    /// Corrects the counts once the commit's outcome is known.
+    pub fn settle(self, session: &mut Session, has_committed: bool) {
+        if self.changes_channels {
+            count_channels(session);
+        }
+        if let Some(before) = self.temporary_before.filter(|_| !has_committed) {
+            session.admission.temporary_objects.set(before);
+        }
+    }
+}
+
+pub fn count_channels(session: &mut Session) {
+    let channels = session.services.shared.notifications.channels(session.cell.mailbox());
+    session.admission.channels.set(channels.len() * CHANNEL_BYTES);
+}
