@@ -8,5 +8,6 @@ mod hostile;
 mod panics;
 mod protocol;
 mod resource_limits;
+mod role_limits;
 mod security;
 mod settings;

@@ -1,0 +1,107 @@
+//! The memory that sessions keep between statements, and their advisory locks.
+
+use tests::connect::{failure, rows, sqlstate};
+use tests::wire::{Wire, errors, frontend};
+use tokio_postgres::Client;
+
+use super::{log_in, servers, set_up, wait_for_usage};
+
+const MEMORY_LIMIT: &str = "alter role app set quorate.max_role_memory = '1MB'";
+
+/// Runs `statement(0)`, `statement(1)` and so on, until one is refused for lack of memory. Returns
+/// the number of those that succeeded.
+async fn until_refused(client: &Client, statement: impl Fn(usize) -> String) -> usize {
+    for number in 0..2_000 {
+        if let Err(error) = client.batch_execute(&statement(number)).await {
+            assert_eq!(sqlstate(&error), "53200", "{:.80}", statement(number));
+            return number;
+        }
+    }
+    panic!("never refused: {:.80}", statement(0));
+}
+
+#[tokio::test]
+async fn everything_that_a_session_keeps_counts_against_its_role() {
+    let text = "x".repeat(50_000);
+    let many = |statement: &str| -> String {
+        (0..500).map(|number| format!("{statement}_{number};")).collect()
+    };
+    for server in servers(&[]) {
+        let setup = "create table t (v text); grant all on t to public; grant other to app";
+        let admin = set_up(&server, &format!("{setup}; {MEMORY_LIMIT}")).await;
+        for (begin, statement) in [
+            ("", format!("prepare p# as select '{text}'")),
+            ("set role other", "prepare p# as select repeat('x', 50000)".to_owned()),
+            ("", "declare c# cursor with hold for select repeat('x', 50000)".to_owned()),
+            ("begin", "declare c# cursor for select * from t order by v".to_owned()),
+            ("", format!("set my.v# = '{text}'")),
+            ("", "select set_config('my.v#', repeat('x', 50000), false)".to_owned()),
+            ("begin", format!("set local my.v = '{text}'")),
+            ("", many("listen c#")),
+            ("begin", many("savepoint s#")),
+            ("begin", format!("insert into t values ('{text}')")),
+            ("", format!("create temp view v# as select '{text}' v")),
+        ] {
+            let app = log_in(&server, "app").await;
+            rows(&app, begin).await;
+            let kept = until_refused(&app, |number| statement.replace('#', &number.to_string()));
+            assert!((1..=40).contains(&kept.await), "{statement:.80}");
+            rows(&app, "rollback").await;
+            rows(&app, "discard all").await;
+            wait_for_usage(&admin, "memory_bytes < 100000", "t").await;
+        }
+        wait_for_usage(&admin, "sessions, memory_bytes", "0|0").await;
+    }
+}
+
+#[tokio::test]
+async fn parsed_statements_and_bound_portals_count_against_their_role() {
+    let text = "x".repeat(50_000);
+    for server in servers(&[]) {
+        let admin = set_up(&server, MEMORY_LIMIT).await;
+        let mut wire = Wire::open(&server);
+        wire.start_up(3 << 16, &[("user", "app"), ("database", "postgres")]);
+        let sync = || frontend::message('S', &[]);
+        let bind = |number: usize| frontend::bind(&format!("c{number}"), "s", &[&text]);
+        let parse = frontend::parse("s", "select $1::text", &[]);
+        let messages: Vec<_> =
+            [parse].into_iter().chain((0..30).map(bind)).chain([sync()]).collect();
+        assert_eq!(errors(&wire.exchange(&messages)), "53200");
+        let parse =
+            |number| frontend::parse(&format!("s{number}"), &format!("select '{text}'"), &[]);
+        let messages: Vec<_> = (0..30).map(parse).chain([sync()]).collect();
+        assert_eq!(errors(&wire.exchange(&messages)), "53200");
+        wait_for_usage(&admin, "memory_bytes between 500000 and max_memory_bytes", "t").await;
+    }
+}
+
+#[tokio::test]
+async fn role_without_a_limit_is_refused_before_others_lack_memory() {
+    for server in servers(&["--max-memory=256MiB", "--cache=16MiB", "--row-cache=16MiB"]) {
+        set_up(&server, "").await;
+        let (app, other) = (log_in(&server, "app").await, log_in(&server, "other").await);
+        until_refused(&app, |number| format!("prepare p{number} as select repeat('x', 4000000)"))
+            .await;
+        rows(&other, "prepare p as select repeat('x', 4000000)").await;
+        assert_eq!(rows(&other, "select octet_length(repeat('x', 20000000))").await, ["20000000"]);
+    }
+}
+
+#[tokio::test]
+async fn advisory_locks_of_all_sessions_of_a_role_count_against_its_limit() {
+    for server in servers(&[]) {
+        let admin = set_up(&server, "alter role app set quorate.max_advisory_locks = 3").await;
+        let (one, two) = (log_in(&server, "app").await, log_in(&server, "app").await);
+        rows(&one, "select pg_advisory_lock(1), pg_advisory_lock(1), pg_advisory_lock(2)").await;
+        assert_eq!(rows(&two, "select pg_try_advisory_lock(1)").await, ["f"]);
+        rows(&two, "begin; select pg_advisory_xact_lock(3)").await;
+        wait_for_usage(&admin, "advisory_locks, max_advisory_locks", "3|3").await;
+        assert_eq!(failure(&one, "select pg_advisory_lock(4)").await, "53200");
+        rows(&log_in(&server, "other").await, "select pg_advisory_lock(5)").await;
+        rows(&two, "commit").await;
+        rows(&one, "select pg_advisory_lock(4), pg_advisory_unlock(1)").await;
+        wait_for_usage(&admin, "advisory_locks", "3").await;
+        drop(one);
+        wait_for_usage(&admin, "advisory_locks", "0").await;
+    }
+}
