@@ -8,6 +8,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 const DEFAULT_PORT: u16 = 5432;
+const MAXIMUM_BYTES: usize = 1 << 20;
+const MAXIMUM_HOSTS: usize = 10_000;
+/// libpq has fewer options than this, so a string with more has an unknown one.
+const MAXIMUM_OPTIONS: usize = 100;
 
 /// libpq's options that are accepted, but change nothing here.
 const IGNORED: &[&str] = &[
@@ -56,6 +60,10 @@ pub enum InvalidConninfo {
     Value(&'static str),
     #[error("connection option \"{0}\" is not supported")]
     Unsupported(&'static str),
+    #[error("connection string is longer than {MAXIMUM_BYTES} bytes")]
+    TooLong,
+    #[error("connection string has more than {MAXIMUM_HOSTS} hosts")]
+    TooManyHosts,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -107,6 +115,23 @@ type Pairs = HashMap<String, String>;
 
 impl Conninfo {
     pub fn parse(text: &str) -> Parsed<Conninfo> {
+        if text.len() > MAXIMUM_BYTES {
+            return Err(InvalidConninfo::TooLong);
+        }
+        let parsed = Conninfo::parse_first_hosts(text, MAXIMUM_HOSTS + 1)?;
+        match parsed.hosts.len() > MAXIMUM_HOSTS {
+            true => Err(InvalidConninfo::TooManyHosts),
+            false => Ok(parsed),
+        }
+    }
+
+    /// Parses a string that was accepted earlier, possibly by a release without the limits of
+    /// [`Conninfo::parse`]. Hosts beyond the limit are left out.
+    pub fn parse_stored(text: &str) -> Parsed<Conninfo> {
+        Conninfo::parse_first_hosts(text, MAXIMUM_HOSTS)
+    }
+
+    fn parse_first_hosts(text: &str, most_hosts: usize) -> Parsed<Conninfo> {
         let url = text.strip_prefix("postgresql://").or_else(|| text.strip_prefix("postgres://"));
         let mut pairs = url.map_or_else(|| keyword_pairs(text), url_pairs)?;
         for (name, harmless) in UNSUPPORTED {
@@ -120,7 +145,7 @@ impl Conninfo {
         let seconds = seconds.transpose().map_err(|_| InvalidConninfo::Value("connect_timeout"))?;
         let seconds = seconds.and_then(|seconds| u64::try_from(seconds).ok());
         let parsed = Conninfo {
-            hosts: hosts(take("host"), take("hostaddr"), take("port"))?,
+            hosts: hosts(take("host"), take("hostaddr"), take("port"), most_hosts)?,
             user: take("user"),
             password: take("password"),
             database: take("dbname"),
@@ -156,9 +181,10 @@ fn hosts(
     names: Option<String>,
     addresses: Option<String>,
     ports: Option<String>,
+    most: usize,
 ) -> Parsed<Vec<Host>> {
     let [names, addresses, ports] = [&names, &addresses, &ports]
-        .map(|list| list.iter().flat_map(|list| list.split(',')).collect::<Vec<_>>());
+        .map(|list| list.iter().flat_map(|list| list.split(',')).take(most).collect::<Vec<_>>());
     let count = names.len().max(addresses.len()).max(1);
     if ![0, count].contains(&names.len()) || ![0, count].contains(&addresses.len()) {
         return Err(InvalidConninfo::Syntax("the numbers of hosts and addresses differ"));
@@ -178,6 +204,11 @@ fn hosts(
         Ok(Host { name: name.unwrap_or_else(|| "localhost".to_owned()), address, port })
     };
     (0..count).map(host).collect()
+}
+
+fn insert(pairs: &mut Pairs, name: String, value: String) -> Parsed<()> {
+    pairs.insert(name, value);
+    if pairs.len() > MAXIMUM_OPTIONS { Err(InvalidConninfo::UnknownOption) } else { Ok(()) }
 }
 
 fn keyword_pairs(text: &str) -> Parsed<Pairs> {
@@ -202,7 +233,7 @@ fn keyword_pairs(text: &str) -> Parsed<Pairs> {
                 Some(letter) => value.push(letter),
             }
         }
-        pairs.insert(name.trim_ascii_end().to_owned(), value);
+        insert(&mut pairs, name.trim_ascii_end().to_owned(), value)?;
         rest = letters.as_str().trim_ascii_start();
     }
     Ok(pairs)
@@ -211,10 +242,7 @@ fn keyword_pairs(text: &str) -> Parsed<Pairs> {
 /// `url` is what follows the scheme: `user:password@host:port,host:port/database?name=value&…`.
 fn url_pairs(url: &str) -> Parsed<Pairs> {
     let mut pairs = Pairs::new();
-    let mut put = |name: &str, value: &str| {
-        pairs.insert(decoded(name)?, decoded(value)?);
-        Ok(())
-    };
+    let mut put = |name: &str, value: &str| insert(&mut pairs, decoded(name)?, decoded(value)?);
     let authority_end = url.find('/').unwrap_or(url.len());
     let rest = match url[..authority_end].rfind('@') {
         Some(at) => {
@@ -228,7 +256,7 @@ fn url_pairs(url: &str) -> Parsed<Pairs> {
     let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
     let (hosts, database) = rest.split_once('/').unwrap_or((rest, ""));
     let (mut names, mut ports) = (Vec::new(), Vec::new());
-    for host in hosts.split(',') {
+    for host in hosts.split(',').take(MAXIMUM_HOSTS + 1) {
         let (name, port) = match host.strip_prefix('[') {
             Some(bracketed) => {
                 let invalid = InvalidConninfo::Syntax("missing \"]\" after an IPv6 address");
@@ -284,6 +312,21 @@ mod tests {
         assert_eq!(parsed.password.as_deref(), Some("p/@:?x"));
         assert_eq!(parsed.database.as_deref(), Some("d b"));
         assert_eq!(parsed.connect_timeout, Some(Duration::from_secs(3)));
+    }
+
+    #[test]
+    fn oversized_string_is_refused_unless_it_is_stored() {
+        let hosts = |count: usize| vec!["a"; count].join(",");
+        for form in ["host=", "postgres://"] {
+            let most = Conninfo::parse(&format!("{form}{}", hosts(MAXIMUM_HOSTS)));
+            assert_eq!(most.expect("valid").hosts.len(), MAXIMUM_HOSTS);
+            let more = format!("{form}{}", hosts(2 * MAXIMUM_HOSTS));
+            assert_eq!(Conninfo::parse(&more).err(), Some(InvalidConninfo::TooManyHosts));
+            assert_eq!(Conninfo::parse_stored(&more).expect("valid").hosts.len(), MAXIMUM_HOSTS);
+        }
+        let long = format!("password={}", "a".repeat(MAXIMUM_BYTES));
+        assert_eq!(Conninfo::parse(&long).err(), Some(InvalidConninfo::TooLong));
+        assert!(Conninfo::parse_stored(&long).is_ok());
     }
 
     #[test]

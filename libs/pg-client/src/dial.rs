@@ -99,7 +99,9 @@ async fn open(
                 _ => Verification::None,
             };
             let ca_file = info.ca_file.as_deref();
-            stream = Box::new(tls::handshake(stream, &host.name, verification, ca_file).await?);
+            stream = Box::new(
+                tls::handshake_for_client(stream, &host.name, verification, ca_file).await?,
+            );
         } else if asks_for_tls && !is_optional {
             return Err(DialError::Other("the server does not support SSL, but SSL was required"));
         }

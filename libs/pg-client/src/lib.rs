@@ -13,6 +13,7 @@
 //! | [`blocking`], `connection` | the above on a blocking socket and on an async stream |
 //! | [`tls`] | TLS negotiation and certificate verification |
 //! | [`conninfo`], [`dial`] | libpq's connection strings, and connecting as they say |
+//! | `named_file` | reads a file that a connection string names |
 
 pub mod backend;
 pub mod blocking;
@@ -21,6 +22,7 @@ pub mod conninfo;
 mod decoder;
 pub mod dial;
 pub mod frontend;
+mod named_file;
 mod session;
 pub mod tls;
 

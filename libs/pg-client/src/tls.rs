@@ -16,7 +16,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use crate::frontend;
+use crate::{frontend, named_file};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verification {
@@ -48,14 +48,39 @@ pub async fn request(stream: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> io::
 }
 
 /// Runs the handshake of TLS 1.2 or 1.3. `ca_file` is a PEM file, needed unless nothing is
-/// verified.
+/// verified. It is read on this thread and may be a pipe, so it must be the choice of the user who
+/// runs the program.
 pub async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
     stream: S,
     host: &str,
     verification: Verification,
     ca_file: Option<&Path>,
 ) -> Result<TlsStream<S>, TlsError> {
-    let connector = TlsConnector::from(Arc::new(configuration(verification, ca_file)?));
+    connect(stream, host, configuration(verification, ca_file, |path| std::fs::read(path))?).await
+}
+
+/// Like [`handshake`], for a server that connects on behalf of a client who chose `ca_file`.
+pub(crate) async fn handshake_for_client<S: AsyncRead + AsyncWrite + Unpin>(
+    stream: S,
+    host: &str,
+    verification: Verification,
+    ca_file: Option<&Path>,
+) -> Result<TlsStream<S>, TlsError> {
+    let Some(path) = ca_file else { return handshake(stream, host, verification, None).await };
+    let own = path.to_owned();
+    let configure = move || configuration(verification, Some(&own), named_file::read);
+    let configured = named_file::on_own_thread(configure).await.map_err(|error| {
+        TlsError::InvalidCaFile { path: path.to_owned(), reason: error.to_string() }
+    })?;
+    connect(stream, host, configured?).await
+}
+
+async fn connect<S: AsyncRead + AsyncWrite + Unpin>(
+    stream: S,
+    host: &str,
+    configuration: ClientConfig,
+) -> Result<TlsStream<S>, TlsError> {
+    let connector = TlsConnector::from(Arc::new(configuration));
     let name = ServerName::try_from(host.to_owned())
         .map_err(|_| TlsError::InvalidHost(host.to_owned()))?;
     connector.connect(name, stream).await.map_err(TlsError::Handshake)
@@ -72,6 +97,7 @@ pub fn describe<S>(stream: &TlsStream<S>) -> Option<String> {
 fn configuration(
     verification: Verification,
     ca_file: Option<&Path>,
+    read: fn(&Path) -> io::Result<Vec<u8>>,
 ) -> Result<ClientConfig, TlsError> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let web_pki = match verification {
@@ -79,7 +105,8 @@ fn configuration(
         Verification::Full | Verification::Chain => {
             let path = ca_file.ok_or(TlsError::MissingCaFile)?;
             let invalid = |reason| TlsError::InvalidCaFile { path: path.to_owned(), reason };
-            let roots = Arc::new(read_roots(path).map_err(invalid)?);
+            let pem = read(path).map_err(|error| invalid(error.to_string()))?;
+            let roots = Arc::new(parse_roots(&pem).map_err(invalid)?);
             let built =
                 WebPkiServerVerifier::builder_with_provider(roots, provider.clone()).build();
             Some(built.map_err(|error| invalid(error.to_string()))?)
@@ -98,9 +125,9 @@ fn configuration(
         .with_no_client_auth())
 }
 
-fn read_roots(path: &Path) -> Result<RootCertStore, String> {
+fn parse_roots(pem: &[u8]) -> Result<RootCertStore, String> {
     let mut roots = RootCertStore::empty();
-    for certificate in CertificateDer::pem_file_iter(path).map_err(|error| error.to_string())? {
+    for certificate in CertificateDer::pem_slice_iter(pem) {
         let certificate = certificate.map_err(|error| error.to_string())?;
         roots.add(certificate).map_err(|error| error.to_string())?;
     }

@@ -80,8 +80,7 @@ pub fn type_by_name(name: &str) -> Option<&'static TypeInfo> {
 /// precision`, `timestamp with time zone` or `int[]`.
 pub fn type_by_sql_name(name: &str) -> Option<Oid> {
     let name = name.trim();
-    if let Some(element) = name.strip_suffix("[]") {
-        let element = element.trim_end_matches("[]");
+    if let Some(element) = element_name(name) {
         return array_of(type_by_sql_name(element)?);
     }
     let lower = name.to_ascii_lowercase();
@@ -91,6 +90,16 @@ pub fn type_by_sql_name(name: &str) -> Option<Oid> {
         .find(|(spelling, _)| *spelling == lower)
         .map(|(_, type_oid)| *type_oid)
         .or_else(|| type_by_name(lower).map(|info| info.oid))
+}
+
+/// The element's name in the name of an array type, such as `int[] []`. `None` for other names.
+pub fn element_name(name: &str) -> Option<&str> {
+    let mut element = name.trim_end().strip_suffix("[]")?.trim_end();
+    while let Some(shorter) = element.strip_suffix("[]") {
+        limits::check();
+        element = shorter.trim_end();
+    }
+    Some(element)
 }
 
 /// The array type whose elements have the built-in type `element`.

@@ -243,6 +243,8 @@ pub fn parse_macaddr(text: &str, is_long: bool) -> SqlResult<u64> {
     let body = text.trim_matches(|character: char| character.is_ascii_whitespace());
     let separator = body.chars().find(|character| matches!(character, ':' | '-' | '.'));
     let parts: Vec<&str> = match separator {
+        // An address has at most eight groups.
+        Some(separator) if body.split(separator).nth(8).is_some() => return Err(wrong()),
         Some(separator) => body.split(separator).collect(),
         None => vec![body],
     };

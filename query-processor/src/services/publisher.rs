@@ -58,17 +58,29 @@ pub struct Address {
     needs_password: bool,
 }
 
+fn invalid_connection(error: InvalidConninfo) -> SqlError {
+    match error {
+        InvalidConninfo::Unsupported(_) => {
+            SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, error.to_string())
+        }
+        InvalidConninfo::TooLong | InvalidConninfo::TooManyHosts => {
+            SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, error.to_string())
+        }
+        _ => {
+            let message = format!("invalid connection string syntax: {error}");
+            SqlError::new(sqlstate::SYNTAX_ERROR, message)
+        }
+    }
+}
+
 impl Address {
+    /// Checks a connection string before it is stored. Its limits do not apply to stored ones.
+    pub fn check_new(text: &str) -> SqlResult<()> {
+        Conninfo::parse(text).map(drop).map_err(invalid_connection)
+    }
+
     pub fn new(text: &str, subscription: &Subscription, catalog: &Catalog) -> SqlResult<Address> {
-        let mut info = Conninfo::parse(text).map_err(|error| match error {
-            InvalidConninfo::Unsupported(_) => {
-                SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, error.to_string())
-            }
-            _ => {
-                let message = format!("invalid connection string syntax: {error}");
-                SqlError::new(sqlstate::SYNTAX_ERROR, message)
-            }
-        })?;
+        let mut info = Conninfo::parse_stored(text).map_err(invalid_connection)?;
         let needs_password = subscription.needs_password(catalog);
         if needs_password && info.password.is_none() {
             return Err(SqlError::new(PASSWORD_REQUIRED, "password is required")

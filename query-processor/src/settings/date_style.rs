@@ -16,8 +16,12 @@ impl DateStyle {
     pub fn parse(value: &str) -> Result<DateStyle, String> {
         let mut style = DateStyle::default();
         let conflicting = || "Conflicting \"datestyle\" specifications.".to_owned();
-        let words = value.split(',').map(str::trim);
-        for word in words.filter(|_| !value.trim().is_empty()) {
+        let is_empty = value.trim().is_empty();
+        for (place, word) in value.split(',').map(str::trim).filter(|_| !is_empty).enumerate() {
+            // A stored value has two words, and reading it must not fail.
+            if place > 1 {
+                limits::check();
+            }
             if word.is_empty() || word.contains(char::is_whitespace) {
                 return Err("List syntax is invalid.".to_owned());
             }

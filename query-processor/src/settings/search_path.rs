@@ -9,30 +9,35 @@ use types::Oid;
 const USAGE: char = 'U';
 
 /// The schemas in `search_path` that exist and on which the role has USAGE. `"$user"` stands for
-/// the role's name.
+/// the role's name. As in PostgreSQL, a schema that is repeated counts once.
 pub fn resolve(setting: &str, catalog: &Catalog, role: (Oid, &str)) -> Arc<[Oid]> {
-    split_names(setting)
-        .into_iter()
-        .filter_map(|name| {
-            let name = if name == "$user" { role.1.to_owned() } else { name };
-            catalog.schema_by_name(&name)
-        })
-        .filter(|schema| {
-            catalog::privileges::has_schema_privilege(catalog, role.0, schema, USAGE, false)
-        })
-        .map(|schema| schema.oid)
-        .collect()
+    let mut path = Vec::new();
+    for name in split_names(setting) {
+        if let Some(schema) = catalog.schema_by_name(if name == "$user" { role.1 } else { &name })
+            && !path.contains(&schema.oid)
+            && catalog::privileges::has_schema_privilege(catalog, role.0, schema, USAGE, false)
+        {
+            path.push(schema.oid);
+        }
+    }
+    path.into()
 }
 
 /// The identifiers of a comma-separated list, folded unless quoted.
-pub fn split_names(list: &str) -> Vec<String> {
-    let mut names = Vec::new();
-    let mut characters = list.chars().peekable();
-    loop {
+fn split_names(list: &str) -> impl Iterator<Item = String> {
+    /// The check is rare, so that resolving a path of ordinary length never fails.
+    const CHECK_INTERVAL: usize = 4_096;
+    let check = |(count, character): (usize, char)| {
+        if count.is_multiple_of(CHECK_INTERVAL) {
+            limits::check();
+        }
+        character
+    };
+    let mut characters = (1..).zip(list.chars()).map(check).peekable();
+    std::iter::from_fn(move || {
         while characters.next_if(|c| c.is_whitespace() || *c == ',').is_some() {}
-        let Some(first) = characters.peek().copied() else { return names };
         let mut name = String::new();
-        if first == '"' {
+        if *characters.peek()? == '"' {
             characters.next();
             while let Some(c) = characters.next() {
                 if c == '"' && characters.next_if_eq(&'"').is_none() {
@@ -45,8 +50,8 @@ pub fn split_names(list: &str) -> Vec<String> {
                 name.extend(c.to_lowercase());
             }
         }
-        names.push(name);
-    }
+        Some(name)
+    })
 }
 
 #[cfg(test)]
@@ -55,7 +60,8 @@ mod tests {
 
     #[test]
     fn search_path_names_fold_unless_quoted() {
-        assert_eq!(split_names("\"$user\", Public,\"My \"\"S\""), ["$user", "public", "My \"S"]);
-        assert!(split_names(" , ").is_empty());
+        let names: Vec<String> = split_names("\"$user\", Public,\"My \"\"S\"").collect();
+        assert_eq!(names, ["$user", "public", "My \"S"]);
+        assert_eq!(split_names(" , ").next(), None);
     }
 }

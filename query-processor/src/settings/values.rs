@@ -191,11 +191,9 @@ fn canonical_text(setting: &Setting, value: &str) -> SqlResult<String> {
         }
         "restrict_nonsystem_relation_kind" => {
             let value = value.to_ascii_lowercase();
-            match value.split(',').all(|kind| matches!(kind.trim(), "" | "view" | "foreign-table"))
-            {
-                true => Ok(value),
-                false => Err(invalid(setting, &value)),
-            }
+            let is_valid = limits::Checked::checked(value.split(','))
+                .all(|kind| matches!(kind.trim(), "" | "view" | "foreign-table"));
+            if is_valid { Ok(value) } else { Err(invalid(setting, &value)) }
         }
         // Add `pg_catalog.` only to the name of a built-in text search configuration. The name of a
         // user-defined one is kept as it is, and resolved when it is used.

@@ -99,6 +99,7 @@ impl Evaluated {
     }
 
     fn set_connection(&mut self, text: &str) -> SqlResult<Address> {
+        Address::check_new(text)?;
         self.state.connection = Some(text.to_owned());
         let address = self.address()?;
         let database = self.environment.catalog.database;

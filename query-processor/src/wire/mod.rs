@@ -223,18 +223,22 @@ pub fn tuple(
 }
 
 /// The fields of an error, in the order in which PostgreSQL sends them. `text` is the SQL text to
-/// which the error's location refers.
-fn error_fields(error: &SqlError, text: &str) -> Vec<String> {
+/// which the error's location refers. A field is cut after `longest` bytes.
+fn error_fields(error: &SqlError, text: &str, longest: usize) -> Vec<String> {
     let fields = error.fields();
+    let cut = |value: &str| match value.len() > longest {
+        true => format!("{}...", &value[..value.floor_char_boundary(longest)]),
+        false => value.to_owned(),
+    };
     let mut out = vec![
         (b'S', fields.severity.as_str().to_owned()),
         (b'V', fields.severity.as_str().to_owned()),
         (b'C', fields.sqlstate.to_string()),
-        (b'M', fields.message.clone()),
+        (b'M', cut(&fields.message)),
     ];
     let mut optional = |code: u8, value: &Option<String>| {
         if let Some(value) = value {
-            out.push((code, value.clone()));
+            out.push((code, cut(value)));
         }
     };
     optional(b'D', &fields.detail);
@@ -260,11 +264,13 @@ fn error_fields(error: &SqlError, text: &str) -> Vec<String> {
 }
 
 pub fn error(output: &mut BytesMut, error: &SqlError, text: &str, charset: Charset) {
-    strings(output, b'E', &[], &error_fields(error, text), charset);
+    /// An error may quote its input. The copies made here are outside any statement's limits.
+    const LONGEST_FIELD_BYTES: usize = 8 << 20;
+    strings(output, b'E', &[], &error_fields(error, text, LONGEST_FIELD_BYTES), charset);
 }
 
 pub fn notice(output: &mut BytesMut, notice: &SqlError, charset: Charset) {
-    strings(output, b'N', &[], &error_fields(notice, ""), charset);
+    strings(output, b'N', &[], &error_fields(notice, "", usize::MAX), charset);
 }
 
 /// The contents of a NotificationResponse message.

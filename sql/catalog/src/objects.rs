@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use functions::definition::FunctionDef;
 use functions::tables;
+use limits::Checked;
 use types::{Datum, Oid, SqlError, SqlResult, oid, sqlstate};
 
 use crate::descriptor::{Routine, UserType, UserTypeKind};
@@ -15,6 +16,11 @@ use crate::pg_catalog::text_search;
 use crate::scope::{format_type, part_oid};
 use crate::snapshot::{Catalog, PG_CATALOG, TEMPORARY_SCHEMA};
 use crate::system::SystemContext;
+
+/// The most parts of a dotted name that are parsed. No object's name has nearly as many.
+const MAXIMUM_NAME_PARTS: usize = 32;
+/// The most argument types in a function's signature.
+const MAXIMUM_ARGUMENTS: usize = 100;
 
 /// The schemas of the search path, `pg_catalog` included.
 pub fn search_path(catalog: &Catalog, context: &dyn SystemContext) -> Vec<Oid> {
@@ -30,8 +36,25 @@ pub fn search_path(catalog: &Catalog, context: &dyn SystemContext) -> Vec<Oid> {
 }
 
 /// Splits a name such as `a."B".c` into its parts, and folds the unquoted ones to lower case.
-/// `None` if the syntax is invalid.
+/// `None` if the syntax is invalid, or if there are too many parts.
 pub fn parse_name(text: &str) -> Option<Vec<String>> {
+    first_parts(text).filter(|parts| parts.len() <= MAXIMUM_NAME_PARTS)
+}
+
+/// Like [`parse_name`], with PostgreSQL's errors.
+fn name_parts(text: &str) -> SqlResult<Vec<String>> {
+    match first_parts(text) {
+        Some(parts) if parts.len() <= MAXIMUM_NAME_PARTS => Ok(parts),
+        Some(_) => Err(SqlError::new(
+            sqlstate::SYNTAX_ERROR,
+            "improper qualified name (too many dotted names)",
+        )),
+        None => Err(SqlError::new(sqlstate::INVALID_NAME, "invalid name syntax")),
+    }
+}
+
+/// The parts of a name, up to one more than the maximum.
+fn first_parts(text: &str) -> Option<Vec<String>> {
     let mut parts = Vec::new();
     let mut rest = text.trim();
     loop {
@@ -39,6 +62,7 @@ pub fn parse_name(text: &str) -> Option<Vec<String>> {
             let mut part = String::new();
             let mut characters = quoted.char_indices();
             let end = loop {
+                limits::check();
                 let (position, character) = characters.next()?;
                 if character != '"' {
                     part.push(character);
@@ -60,7 +84,7 @@ pub fn parse_name(text: &str) -> Option<Vec<String>> {
             parts.push(part.to_lowercase());
             rest = rest[end..].trim_start();
         }
-        if rest.is_empty() {
+        if rest.is_empty() || parts.len() > MAXIMUM_NAME_PARTS {
             return Some(parts);
         }
         rest = rest.strip_prefix('.')?.trim_start();
@@ -171,8 +195,8 @@ pub fn type_in(catalog: &Catalog, schema: Oid, name: &str) -> Option<Oid> {
 /// Resolves a type name: SQL's spellings, arrays, and user-defined types along the search path.
 pub fn type_oid(catalog: &Catalog, context: &dyn SystemContext, name: &str) -> Option<Oid> {
     let name = name.trim();
-    if let Some(element) = name.strip_suffix("[]") {
-        let element = type_oid(catalog, context, element.trim_end_matches("[]"))?;
+    if let Some(element) = types::builtin::element_name(name) {
+        let element = type_oid(catalog, context, element)?;
         return Some(functions::type_catalog::array_type(catalog, element)).filter(|a| *a != 0);
     }
     // A type modifier, as in numeric(10,2), is ignored.
@@ -188,7 +212,7 @@ pub fn type_oid(catalog: &Catalog, context: &dyn SystemContext, name: &str) -> O
         return Some(found);
     }
     // In `interval day to second`, the fields are a type modifier, so they are ignored too.
-    let mut words = plain.split_whitespace();
+    let mut words = plain.split_whitespace().checked();
     let fields = ["year", "month", "day", "hour", "minute", "second", "to"];
     if words.next().is_some_and(|word| word.eq_ignore_ascii_case("interval"))
         && words.all(|word| fields.contains(&word.to_ascii_lowercase().as_str()))
@@ -348,6 +372,9 @@ fn signature<'t>(
     });
     let mut types = Vec::new();
     for argument in arguments.filter(|_| !list.trim().is_empty()) {
+        if types.len() == MAXIMUM_ARGUMENTS {
+            return Err(undefined(sqlstate::TOO_MANY_ARGUMENTS, "too many arguments".to_owned()));
+        }
         let argument = argument.trim();
         if argument.is_empty() {
             return Err(invalid("expected a type name"));
@@ -593,10 +620,7 @@ pub fn object_by_name(
     {
         return Ok(number);
     }
-    let parts = || {
-        parse_name(text)
-            .ok_or_else(|| undefined(sqlstate::INVALID_NAME, "invalid name syntax".to_owned()))
-    };
+    let parts = || name_parts(text);
     let shown = || parts().map(|parts| parts.join("."));
     match reg_type {
         oid::REGCLASS => {

@@ -78,6 +78,7 @@ pub(crate) fn alter_table(ddl: &mut DdlContext<'_>, alter: &AlterTable) -> SqlRe
         _ => (pass_number(action), 0),
     });
     for action in &actions {
+        limits::check();
         typed::require_untyped(&relation, action)?;
         recursion::alter_hierarchy(ddl, relation.oid, action, alter.relation.only)?;
     }

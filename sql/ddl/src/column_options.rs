@@ -18,6 +18,7 @@ const POSTGRES_OPTIONS: [&str; 2] = ["n_distinct", "n_distinct_inherited"];
 /// Validates and sets options of one column.
 pub(crate) fn set(column: &mut Column, options: &[OptionItem]) -> SqlResult<()> {
     for (name, value) in option_text(options) {
+        limits::check();
         match name.as_str() {
             "merge" if value == MERGE.1 => require_delta_type(column)?,
             "merge" => {

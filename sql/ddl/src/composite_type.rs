@@ -36,6 +36,7 @@ pub(crate) fn alter_attributes(ddl: &mut DdlContext<'_>, alter: &AlterTable) -> 
         field_names(ddl.catalog()).into_iter().enumerate().collect();
     let width = kept.len();
     for action in &alter.actions {
+        limits::check();
         release_field_dependents(ddl, found.oid, action)?;
         alter_attribute(ddl, &mut user_type, action)?;
         if let AlterTableAction::DropAttribute { name, .. } = action {

@@ -132,6 +132,7 @@ pub(crate) fn alter_default_privileges(
             continue;
         };
         for schema in &schemas {
+            limits::check();
             let plain = match schema {
                 0 => grant::default_acl(word, 0, oid),
                 _ => Vec::new(),

@@ -69,6 +69,7 @@ pub(crate) fn create_domain(ddl: &mut DdlContext<'_>, create: &CreateDomain) -> 
     let (mut not_null, mut declared_null, mut default) = (false, false, None);
     let mut checks = Vec::new();
     for constraint in &create.constraints {
+        limits::check();
         match &constraint.kind {
             ConstraintKind::NotNull { .. } => not_null = true,
             ConstraintKind::Null => declared_null = true,

@@ -36,6 +36,7 @@ pub(crate) fn drop_objects(ddl: &mut DdlContext<'_>, drop: &DropObjects) -> SqlR
     ddl.effects_mut().set_tag(&format!("DROP {}", display::object_type_tag(drop.object_type)));
     let mut targets = Vec::new();
     for object in &drop.objects {
+        limits::check();
         let target = resolve_target(ddl, drop, object)?;
         if let Some(target) = target
             && !targets.contains(&target)
@@ -330,6 +331,7 @@ pub(crate) fn drop_with_dependents(
     // messages and notices do not list the objects that are left out.
     let mut cascaded: Vec<(Object, Object)> = Vec::new();
     for found in &reached {
+        limits::check();
         let owning_table = found.object.table().map(Object::Relation);
         let is_default_of_dropped_column = matches!(found.object,
             Object::Default(table, number) if all.contains(&Object::Column(table, number)));

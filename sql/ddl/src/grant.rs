@@ -181,6 +181,7 @@ pub(crate) fn grant_or_revoke(ddl: &mut DdlContext<'_>, grant: &Grant) -> SqlRes
 pub(crate) fn resolve_grantees(scope: &Scope<'_>, grant: &Grant) -> SqlResult<Vec<Oid>> {
     let mut grantees = Vec::new();
     for grantee in &grant.grantees {
+        limits::check();
         let role = lookup::resolve_grantee(scope, grantee)?;
         if role == 0 && grant.grant_option && grant.is_grant {
             return Err(error(
@@ -198,6 +199,7 @@ fn grant_relations(ddl: &mut DdlContext<'_>, grant: &Grant, grantees: &[Oid]) ->
     match &grant.target {
         GrantTarget::AllInSchema(schemas) => {
             for schema in schemas {
+                limits::check();
                 let named = lookup::resolve_schema(ddl.catalog(), schema)?;
                 let schema = named.oid;
                 let wants_sequences = grant.object_type == ObjectType::Sequence;
@@ -219,6 +221,7 @@ fn grant_relations(ddl: &mut DdlContext<'_>, grant: &Grant, grantees: &[Oid]) ->
         }
         GrantTarget::Objects(objects) => {
             for object in objects {
+                limits::check();
                 let ObjectReference::Name(name) = object else {
                     return Err(unsupported("this object has no privileges"));
                 };
@@ -291,6 +294,7 @@ fn grant_relation(
         let mut letters = String::new();
         push_privilege(&mut letters, privilege, "column")?;
         for name in &privilege.columns {
+            limits::check();
             // A system column has no ACL of its own, so a grant on it has no effect.
             if relation.column(name).is_none()
                 && planner::logical::SYSTEM_COLUMNS.iter().any(|column| column.0 == name)
@@ -361,6 +365,7 @@ fn grant_routines(ddl: &mut DdlContext<'_>, grant: &Grant, grantees: &[Oid]) -> 
     match &grant.target {
         GrantTarget::AllInSchema(schemas) => {
             for schema in schemas {
+                limits::check();
                 let schema = lookup::resolve_schema(ddl.catalog(), schema)?.oid;
                 if schema == catalog::PG_CATALOG && grant.object_type != ObjectType::Procedure {
                     grant_built_in(
@@ -384,6 +389,7 @@ fn grant_routines(ddl: &mut DdlContext<'_>, grant: &Grant, grantees: &[Oid]) -> 
         }
         GrantTarget::Objects(objects) => {
             for object in objects {
+                limits::check();
                 if !routine_alter::is_built_in(ddl.scope(), object)? {
                     routines.push(routine_alter::resolve_routine(
                         ddl.scope(),
@@ -423,6 +429,7 @@ fn grant_types(ddl: &mut DdlContext<'_>, grant: &Grant, grantees: &[Oid]) -> Sql
         return Err(unsupported("this form of GRANT is not supported"));
     };
     for object in objects {
+        limits::check();
         let name = referenced_name(object)?;
         let (schema, last) = lookup::split_name(ddl.environment(), &name)?;
         let Some(found) = lookup::find_user_type(ddl.scope(), schema, last)? else {

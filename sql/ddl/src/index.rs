@@ -70,6 +70,7 @@ fn define_index(
     let mut columns = Vec::new();
     let mut names: Vec<String> = Vec::new();
     for element in &create.elements {
+        limits::check();
         let (column, name) = resolve_key_column(scope, table, method, element)?;
         columns.push(column);
         names.push(unique_column_name(&names, name));

@@ -147,6 +147,7 @@ fn choose_free_name(
     let mut name = object_name(first, second, label);
     let mut pass = 0_u32;
     while is_taken(&name) {
+        limits::check();
         pass += 1;
         name = object_name(first, second, &format!("{label}{pass}"));
     }

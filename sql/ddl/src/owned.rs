@@ -27,6 +27,7 @@ fn resolve_roles(scope: &Scope<'_>, roles: &[RoleName], action: &str) -> SqlResu
     let roles: Vec<Oid> =
         roles.iter().map(|role| lookup::resolve_role(scope, role)).collect::<SqlResult<_>>()?;
     for role in &roles {
+        limits::check();
         if !privileges::has_rights_of(scope, *role) {
             let name = display::role_name(scope.catalog(), *role);
             let detail = format!(
@@ -55,6 +56,7 @@ pub(crate) fn drop_owned(ddl: &mut DdlContext<'_>, drop: &DropOwned) -> SqlResul
     ddl.effects_mut().set_tag("DROP OWNED");
     let roles = resolve_roles(ddl.scope(), &drop.roles, "drop")?;
     for role in &roles {
+        limits::check();
         require_no_system_role(ddl.catalog(), *role, "drop")?;
     }
     // Drop the newest objects first, as PostgreSQL does.

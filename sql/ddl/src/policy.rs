@@ -97,6 +97,7 @@ fn put_row_security(ddl: &mut DdlContext<'_>, mut security: RowSecurity) {
 fn resolve_roles(ddl: &mut DdlContext<'_>, roles: &[RoleName]) -> SqlResult<Vec<Oid>> {
     let mut found = Vec::with_capacity(roles.len());
     for role in roles {
+        limits::check();
         let role = lookup::resolve_grantee(ddl.scope(), role)?;
         if role == 0 {
             if roles.len() > 1 {

@@ -63,6 +63,7 @@ pub(crate) fn create_role(ddl: &mut DdlContext<'_>, create: &CreateRole) -> SqlR
         match option {
             RoleOption::InRole(groups) => {
                 for group in groups {
+                    limits::check();
                     let group = lookup::resolve_role(ddl.scope(), group)?;
                     let grantor = membership::choose_grantor(ddl.scope(), group, None, "grant")?;
                     membership::add_member(ddl, group, new, grantor, &[])?;
@@ -71,6 +72,7 @@ pub(crate) fn create_role(ddl: &mut DdlContext<'_>, create: &CreateRole) -> SqlR
             RoleOption::Members(members) | RoleOption::Admins(members) => {
                 let is_admin = matches!(option, RoleOption::Admins(_));
                 for member in members {
+                    limits::check();
                     let member = lookup::resolve_role(ddl.scope(), member)?;
                     let grantor = membership::choose_grantor(ddl.scope(), new, None, "grant")?;
                     membership::add_member(
@@ -217,6 +219,7 @@ pub(crate) fn alter_role(ddl: &mut DdlContext<'_>, alter: &AlterRole) -> SqlResu
     for option in &alter.options {
         if let RoleOption::Members(members) = option {
             for member in members {
+                limits::check();
                 let member = lookup::resolve_role(ddl.scope(), member)?;
                 if alter.drop_members {
                     let grantor = membership::choose_grantor(ddl.scope(), oid, None, "revoke")?;
@@ -244,6 +247,7 @@ pub(crate) fn alter_role(ddl: &mut DdlContext<'_>, alter: &AlterRole) -> SqlResu
 pub(crate) fn drop_role(ddl: &mut DdlContext<'_>, drop: &DropRole) -> SqlResult<()> {
     ddl.effects_mut().set_tag("DROP ROLE");
     for role in &drop.roles {
+        limits::check();
         let name = match role {
             RoleName::Name(name) => name.name.clone(),
             _ => {

@@ -56,6 +56,7 @@ impl Options {
             settings: Vec::new(),
         };
         for option in &create.options {
+            limits::check();
             if create.procedure {
                 require_procedure_option(option)?;
             }
@@ -173,6 +174,7 @@ pub(crate) fn resolve_arguments(
     let mut arguments: Vec<RoutineArgument> = Vec::new();
     let mut defaulted = false;
     for parameter in parameters {
+        limits::check();
         let argument = resolve_parameter(scope, parameter, procedure)?;
         let is_input = argument.mode != 'o';
         if (is_input || procedure) && arguments.iter().any(|known| known.mode == 'v') {
@@ -221,6 +223,7 @@ fn resolve_all_parameters(
             ));
         }
         for (name, type_name) in columns {
+            limits::check();
             if arguments.iter().any(|known| known.mode == 't' && known.name == *name) {
                 return Err(invalid(format!("parameter name \"{name}\" used more than once")));
             }

@@ -309,6 +309,7 @@ pub(crate) fn alter_function(ddl: &mut DdlContext<'_>, alter: &AlterFunction) ->
     }
     let mut options = Options::of(&routine);
     for option in &alter.options {
+        limits::check();
         if routine.procedure {
             routine::require_procedure_option(option)?;
         }

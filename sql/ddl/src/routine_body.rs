@@ -136,6 +136,7 @@ fn check_sql(scope: &Scope<'_>, routine: &mut Routine) -> SqlResult<()> {
             .any(|ty| functions::type_catalog::is_polymorphic(*ty));
     let mut last: ResultColumns = None;
     for statement in &parsed {
+        limits::check();
         if let Statement::Transaction(_) = &statement.statement {
             return Err(error(
                 sqlstate::FEATURE_NOT_SUPPORTED,

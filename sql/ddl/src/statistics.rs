@@ -218,6 +218,7 @@ fn bind_expressions(
 ) -> SqlResult<Vec<String>> {
     let mut texts = Vec::new();
     for expr in create.expressions.iter().filter(|expr| plain_column(expr).is_none()) {
+        limits::check();
         scope
             .environment()
             .require_version(ClusterVersion::V2, "CREATE STATISTICS on an expression")?;

@@ -162,6 +162,7 @@ fn alter(ddl: &mut DdlContext<'_>, alter: &AlterSubscription) -> SqlResult<()> {
 
 fn add_publications(subscription: &mut Subscription, names: &[String]) -> SqlResult<()> {
     for name in distinct(names)? {
+        limits::check();
         if subscription.publications.contains(&name) {
             let message = format!(
                 "publication \"{name}\" is already in subscription \"{}\"",
@@ -176,6 +177,7 @@ fn add_publications(subscription: &mut Subscription, names: &[String]) -> SqlRes
 
 fn drop_publications(subscription: &mut Subscription, names: &[String]) -> SqlResult<()> {
     for name in distinct(names)? {
+        limits::check();
         let Some(at) = subscription.publications.iter().position(|known| *known == name) else {
             let message =
                 format!("publication \"{name}\" is not in subscription \"{}\"", subscription.name);

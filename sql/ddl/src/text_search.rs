@@ -234,6 +234,7 @@ fn alter_text_search(ddl: &mut DdlContext<'_>, alter: &AlterTextSearch) -> SqlRe
             alter_object(ddl, Class::Dictionary, &reference(name), |_, object| {
                 if let Definition::Dictionary { options, .. } = &mut object.definition {
                     for (change, text) in changes.iter().zip(option_text(changes)) {
+                        limits::check();
                         options.retain(|option| option.0 != change.name);
                         options.extend(change.value.is_some().then_some(text));
                     }
@@ -279,6 +280,7 @@ fn change_mappings(
         }
     };
     for (number, alias) in types {
+        limits::check();
         let subject = format!("mapping for token type \"{alias}\"");
         match (change, mappings.iter().any(|mapping| mapping.0 == number)) {
             (MappingChange::Add(_), true) => {

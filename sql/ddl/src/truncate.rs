@@ -17,6 +17,7 @@ pub(crate) fn truncate_tables(ddl: &mut DdlContext<'_>, truncate: &Truncate) -> 
     ddl.effects_mut().set_tag("TRUNCATE TABLE");
     let (mut tables, mut seen) = (Vec::new(), BTreeSet::new());
     for name in &truncate.tables {
+        limits::check();
         tables
             .extend(resolve_tables(ddl.scope(), name)?.into_iter().filter(|oid| seen.insert(*oid)));
     }

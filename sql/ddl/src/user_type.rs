@@ -62,6 +62,7 @@ pub(crate) fn create_type(ddl: &mut DdlContext<'_>, create: &CreateType) -> SqlR
         TypeDefinition::Enum(labels) => {
             let mut known: Vec<(String, f32)> = Vec::new();
             for label in labels {
+                limits::check();
                 require_label(label)?;
                 if known.iter().any(|(other, _)| other == label) {
                     return Err(error(
@@ -76,6 +77,7 @@ pub(crate) fn create_type(ddl: &mut DdlContext<'_>, create: &CreateType) -> SqlR
         TypeDefinition::Composite(columns) => {
             let mut fields: Vec<(String, Oid, i32)> = Vec::new();
             for column in columns {
+                limits::check();
                 if fields.iter().any(|(name, ..)| *name == column.name) {
                     return Err(error(
                         sqlstate::DUPLICATE_COLUMN,

@@ -17,6 +17,7 @@ impl Cursor {
         let cursor = format!("cursor \"{}\"", self.name);
         let mut values = vec![None; self.parameters.len()];
         for (mut position, (name, value)) in arguments.iter().enumerate() {
+            limits::check();
             if let Some(name) = name {
                 let named = self.parameters.iter().position(|parameter| parameter.0 == *name);
                 position =

@@ -59,7 +59,7 @@ fn extra_check(
 ) -> SqlResult<Option<SqlError>> {
     let lists = |setting| {
         let list = settings(setting).unwrap_or_default().to_ascii_lowercase();
-        list.split(',').any(|item| [check, "all"].contains(&item.trim()))
+        limits::Checked::checked(list.split(',')).any(|item| [check, "all"].contains(&item.trim()))
     };
     if lists("plpgsql.extra_errors") {
         return Err(problem);

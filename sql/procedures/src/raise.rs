@@ -103,6 +103,7 @@ pub(crate) fn fill(format: &str, arguments: &[String]) -> String {
     let mut arguments = arguments.iter();
     let mut characters = format.chars().peekable();
     while let Some(character) = characters.next() {
+        limits::check();
         match character {
             '%' if characters.next_if_eq(&'%').is_some() => message.push('%'),
             '%' => message.push_str(arguments.next().map_or("", String::as_str)),
@@ -121,6 +122,7 @@ pub(crate) fn build_report(
     let mut state = raise.condition.clone();
     let mut message = message;
     for (position, (name, value)) in options.iter().enumerate() {
+        limits::check();
         let is_repeated = match name.as_str() {
             "message" => message.replace(value.clone()).is_some(),
             "errcode" => state.replace(value.clone()).is_some(),

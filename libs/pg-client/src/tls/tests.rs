@@ -47,7 +47,7 @@ async fn accepts(
     std::fs::write(&path, pem.unwrap_or_default()).expect("a file");
     let (near, far) = tokio::io::duplex(16 * 1024);
     let (client, _server) = tokio::join!(
-        handshake(near, name, verification, pem.map(|_| path.as_path())),
+        handshake_for_client(near, name, verification, pem.map(|_| path.as_path())),
         TlsAcceptor::from(server.clone()).accept(far)
     );
     client.is_ok()
@@ -77,12 +77,13 @@ async fn tls_verification_levels_check_chain_and_host_name() {
 
 #[test]
 fn missing_or_empty_ca_file_is_reported() {
-    let error = configuration(Verification::Full, None).expect_err("no file");
+    let error = configuration(Verification::Full, None, named_file::read).expect_err("no file");
     assert!(error.to_string().contains("--ca-file"));
     let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path().join("empty.pem");
-    assert!(configuration(Verification::Full, Some(&path)).is_err());
+    assert!(configuration(Verification::Full, Some(&path), named_file::read).is_err());
     std::fs::write(&path, "").expect("a file");
-    let error = configuration(Verification::Full, Some(&path)).expect_err("empty");
+    let error =
+        configuration(Verification::Full, Some(&path), named_file::read).expect_err("empty");
     assert!(error.to_string().contains("contains no certificate"));
 }

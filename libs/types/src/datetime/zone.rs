@@ -55,8 +55,14 @@ fn cached(cache: &Cache, name: &str, look_up: fn(&str) -> Option<Zone>) -> SqlRe
     {
         return Ok(zone.clone());
     }
-    let zone = look_up(name.trim()).ok_or_else(|| not_recognized(name))?;
-    cache.replace(Some((name.to_owned(), zone.clone())));
+    /// PostgreSQL's `TZ_STRLEN_MAX`.
+    const MAX_NAME_BYTES: usize = 255;
+    let trimmed = Some(name.trim()).filter(|trimmed| trimmed.len() <= MAX_NAME_BYTES);
+    let zone = trimmed.and_then(look_up).ok_or_else(|| not_recognized(name))?;
+    // The cache outlives the statement, so it must not keep a name that is padded with blanks.
+    if name.len() <= MAX_NAME_BYTES {
+        cache.replace(Some((name.to_owned(), zone.clone())));
+    }
     Ok(zone)
 }
 

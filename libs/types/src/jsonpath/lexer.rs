@@ -143,6 +143,7 @@ impl<'a> Lexer<'a> {
     fn word(&mut self, start: usize) -> SqlResult<String> {
         let mut word = String::new();
         while let Some(character) = self.peek() {
+            limits::check();
             if character == '\\' {
                 self.position += 1;
                 self.escape(start, &mut word)?;

@@ -151,7 +151,7 @@ fn options(argument: Option<&Datum>) -> SqlResult<Options> {
         [_, _] => Err(null("array must not contain nulls")),
         _ => Err(invalid("array must have even number of elements")),
     };
-    array.elements.chunks(2).map(option).collect()
+    limits::Checked::checked(array.elements.chunks(2)).map(option).collect()
 }
 
 fn changes(

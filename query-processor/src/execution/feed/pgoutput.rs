@@ -1,7 +1,7 @@
 //! The `pgoutput` plugin. Protocol versions 2 to 4 add only messages for streamed and prepared
 //! transactions, which are never sent.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -38,10 +38,12 @@ fn encoded(message: &Message<'_>) -> Vec<u8> {
     bytes
 }
 
-/// Splits a list of identifiers at its commas. Unquoted names are folded to lower case.
+/// Splits a list of identifiers at its commas. Unquoted names are folded to lower case. A name
+/// that is repeated counts once.
 fn split_names(list: &str) -> Option<Vec<String>> {
     let mut is_quoted = false;
     let is_separator = |character: char| {
+        limits::check();
         is_quoted ^= character == '"';
         character == ',' && !is_quoted
     };
@@ -49,7 +51,14 @@ fn split_names(list: &str) -> Option<Vec<String>> {
         Some(quoted) => Some(quoted.strip_suffix('"')?.replace("\"\"", "\"")),
         None => Some(part.trim().to_ascii_lowercase()),
     };
-    list.split(is_separator).map(|part| name(part).filter(|name| !name.is_empty())).collect()
+    let (mut names, mut seen) = (Vec::new(), HashSet::new());
+    for part in list.split(is_separator) {
+        let name = name(part).filter(|name| !name.is_empty())?;
+        if seen.insert(name.clone()) {
+            names.push(name);
+        }
+    }
+    Some(names)
 }
 
 impl PgOutput {

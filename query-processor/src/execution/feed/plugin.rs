@@ -86,7 +86,7 @@ pub fn boolean(name: &str, value: Option<&str>) -> SqlResult<bool> {
 /// Fails if an option is given twice.
 pub fn check_distinct(options: &Options) -> SqlResult<()> {
     let mut seen = std::collections::HashSet::new();
-    match options.iter().all(|(name, _)| seen.insert(name)) {
+    match limits::Checked::checked(options.iter()).all(|(name, _)| seen.insert(name)) {
         true => Ok(()),
         false => Err(SqlError::new(sqlstate::SYNTAX_ERROR, "conflicting or redundant options")),
     }

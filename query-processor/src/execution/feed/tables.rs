@@ -164,6 +164,7 @@ impl Tables {
         let Selection::Publications(names) = &self.selection else { return Ok(Vec::new()) };
         let mut found = Vec::new();
         for name in names {
+            limits::check();
             if let Some(publication) = self.catalog.publication_by_name(name) {
                 found.push(Arc::clone(publication));
                 continue;

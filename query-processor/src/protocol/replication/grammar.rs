@@ -7,6 +7,11 @@ use types::{SqlError, SqlResult, sqlstate};
 use crate::errors;
 use crate::execution::feed::plugin::{Options, boolean, check_distinct};
 
+/// A command is parsed on the connection's thread and outside any statement's limits, so its size
+/// is limited.
+const MAXIMUM_COMMAND_BYTES: usize = 1 << 20;
+const MAXIMUM_OPTIONS: usize = 1_000;
+
 /// What `CREATE_REPLICATION_SLOT` does with the slot's first snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SnapshotAction {
@@ -29,6 +34,15 @@ fn syntax_error() -> SqlError {
 
 fn physical() -> SqlError {
     errors::unsupported("physical replication")
+}
+
+fn add_option(options: &mut Options, name: String, value: Option<String>) -> SqlResult<()> {
+    if options.len() == MAXIMUM_OPTIONS {
+        let message = format!("replication command has more than {MAXIMUM_OPTIONS} options");
+        return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message));
+    }
+    options.push((name, value));
+    Ok(())
 }
 
 /// The text that is not parsed yet.
@@ -87,7 +101,7 @@ impl<'a> Parser<'a> {
                 true => None,
                 false => Some(self.quoted('\'')?.map_or_else(|| self.identifier(), Ok)?),
             };
-            options.push((name, value));
+            add_option(&mut options, name, value)?;
             if !self.symbol(',') {
                 return self.symbol(')').then_some(options).ok_or_else(syntax_error);
             }
@@ -111,7 +125,7 @@ impl<'a> Parser<'a> {
                 "TWO_PHASE" => ("two_phase", "on"),
                 _ => return Err(syntax_error()),
             };
-            options.push((name.to_owned(), Some(value.to_owned())));
+            add_option(&mut options, name.to_owned(), Some(value.to_owned()))?;
         }
         Ok(Command::CreateSlot { name, is_temporary, plugin, snapshot: snapshot_action(&options)? })
     }
@@ -152,15 +166,20 @@ fn snapshot_action(options: &Options) -> SqlResult<SnapshotAction> {
 
 /// `None` if `text` is not a replication command.
 pub fn parse(text: &str) -> Option<SqlResult<Command>> {
-    let mut parser = Parser(text);
-    let command = match parser.word() {
-        "IDENTIFY_SYSTEM" => Ok(Command::IdentifySystem),
-        "CREATE_REPLICATION_SLOT" => parser.create_slot(),
-        "DROP_REPLICATION_SLOT" => parser.drop_slot(),
-        "START_REPLICATION" => parser.start(),
-        "BASE_BACKUP" | "READ_REPLICATION_SLOT" | "TIMELINE_HISTORY" => Err(physical()),
+    let mut parser = Parser(&text[..text.floor_char_boundary(MAXIMUM_COMMAND_BYTES)]);
+    let rest: fn(&mut Parser<'_>) -> SqlResult<Command> = match parser.word() {
+        "IDENTIFY_SYSTEM" => |_| Ok(Command::IdentifySystem),
+        "CREATE_REPLICATION_SLOT" => |parser| parser.create_slot(),
+        "DROP_REPLICATION_SLOT" => |parser| parser.drop_slot(),
+        "START_REPLICATION" => |parser| parser.start(),
+        "BASE_BACKUP" | "READ_REPLICATION_SLOT" | "TIMELINE_HISTORY" => |_| Err(physical()),
         _ => return None,
     };
+    if text.len() > MAXIMUM_COMMAND_BYTES {
+        let message = format!("replication command is longer than {MAXIMUM_COMMAND_BYTES} bytes");
+        return Some(Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message)));
+    }
+    let command = rest(&mut parser);
     parser.symbol(';');
     Some(command.and_then(|one| parser.0.trim().is_empty().then_some(one).ok_or_else(syntax_error)))
 }

@@ -5,6 +5,9 @@ use types::charset::Charset;
 
 use crate::statements::copy::options::{CopyFormat, CopyOptions};
 
+/// A table has no more columns than this, so a line with more fields is wrong whatever they hold.
+pub const MAXIMUM_FIELDS: usize = 1_600;
+
 /// One parsed field. `Default` is the marker given by the DEFAULT option.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Field<T = String> {
@@ -40,11 +43,14 @@ impl FieldSyntax {
         Fields { syntax: self, rest: Some(line), count: 0, buffer }
     }
 
-    /// Returns all fields of `line`. Fails if one is not valid UTF-8.
+    /// Returns the fields of `line`, up to one more than [`MAXIMUM_FIELDS`]. Fails if one is not
+    /// valid UTF-8.
     pub fn parse(&self, line: &[u8]) -> SqlResult<Vec<Field>> {
         let (mut buffer, mut parsed) = (Vec::new(), Vec::with_capacity(self.forced.len()));
         let mut fields = self.fields(line, &mut buffer);
-        while let Some(field) = fields.next_field() {
+        while parsed.len() <= MAXIMUM_FIELDS
+            && let Some(field) = fields.next_field()
+        {
             parsed.push(match field {
                 Field::Null => Field::Null,
                 Field::Default => Field::Default,

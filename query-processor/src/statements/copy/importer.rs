@@ -329,9 +329,12 @@ impl Importer {
         let mismatch =
             |message: String| Err(SqlError::new(sqlstate::BAD_COPY_FILE_FORMAT, message));
         if fields.len() != self.columns.len() {
+            let got = match fields.len() {
+                count @ ..=super::fields::MAXIMUM_FIELDS => count.to_string(),
+                count => format!("{count} or more"),
+            };
             return mismatch(format!(
-                "wrong number of fields in header line: got {}, expected {}",
-                fields.len(),
+                "wrong number of fields in header line: got {got}, expected {}",
                 self.columns.len()
             ));
         }

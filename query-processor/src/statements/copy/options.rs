@@ -133,7 +133,9 @@ fn single_byte(item: &OptionItem, what: &str) -> SqlResult<u8> {
 impl CopyOptions {
     pub fn read(items: &[OptionItem], is_from: bool) -> SqlResult<CopyOptions> {
         for (index, item) in items.iter().enumerate() {
-            if items[..index].iter().any(|one| one.name == item.name && one.value != item.value) {
+            limits::check();
+            let first = items[..index].iter().find(|one| one.name == item.name);
+            if first.is_some_and(|first| first.value != item.value) {
                 let message = "conflicting or redundant options";
                 return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message).at(item.location));
             }

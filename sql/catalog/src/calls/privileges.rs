@@ -1,5 +1,6 @@
 //! `has_*_privilege`, `pg_has_role`, `acldefault`.
 
+use limits::Checked;
 use types::{Datum, Oid, SqlError, SqlResult, sqlstate};
 
 use super::{Arguments, undefined_relation};
@@ -30,25 +31,31 @@ pub const WORDS: &[(char, &str)] = &[
 /// Parses a list such as `SELECT, UPDATE WITH GRANT OPTION`. Returns the ACL letter of each
 /// privilege, and whether `WITH GRANT OPTION` followed it.
 fn parse(text: &str, allowed: &str) -> SqlResult<Vec<(char, bool)>> {
-    text.split(',')
-        .map(|word| {
-            let upper = word.trim().to_uppercase();
-            let (name, option) = match upper.strip_suffix(" WITH GRANT OPTION") {
-                Some(name) => (name.trim().to_owned(), true),
-                None => (upper, false),
-            };
-            WORDS
-                .iter()
-                .find(|(letter, word)| *word == name && allowed.contains(*letter))
-                .map(|(letter, _)| (*letter, option))
-                .ok_or_else(|| {
-                    SqlError::new(
-                        sqlstate::INVALID_PARAMETER_VALUE,
-                        format!("unrecognized privilege type: \"{}\"", word.trim()),
-                    )
-                })
-        })
-        .collect()
+    let mut privileges = text.split(',').checked().map(|word| {
+        let upper = word.trim().to_uppercase();
+        let (name, option) = match upper.strip_suffix(" WITH GRANT OPTION") {
+            Some(name) => (name.trim().to_owned(), true),
+            None => (upper, false),
+        };
+        WORDS
+            .iter()
+            .find(|(letter, word)| *word == name && allowed.contains(*letter))
+            .map(|(letter, _)| (*letter, option))
+            .ok_or_else(|| {
+                SqlError::new(
+                    sqlstate::INVALID_PARAMETER_VALUE,
+                    format!("unrecognized privilege type: \"{}\"", word.trim()),
+                )
+            })
+    });
+    // A privilege that is repeated is kept, and later looked up, only once.
+    privileges.try_fold(Vec::new(), |mut distinct, privilege| {
+        let privilege = privilege?;
+        if !distinct.contains(&privilege) {
+            distinct.push(privilege);
+        }
+        Ok(distinct)
+    })
 }
 
 fn role_by_name(scope: &Scope<'_>, name: &str) -> SqlResult<Oid> {
@@ -282,7 +289,7 @@ fn has_role(scope: &Scope<'_>, arguments: &Arguments<'_>) -> SqlResult<Datum> {
     };
     let superuser = privileges::is_superuser(scope.catalog, member);
     let mut held = false;
-    for word in arguments.text(at + 1).split(',') {
+    for word in arguments.text(at + 1).split(',').checked() {
         let upper = word.trim().to_uppercase();
         held |= match upper.as_str() {
             "USAGE" => privileges::has_privileges_of(scope.catalog, member, of),
@@ -350,6 +357,7 @@ pub(super) fn explode(scope: &Scope<'_>, item: &str) -> Vec<Vec<Datum>> {
     let mut rows = Vec::new();
     let mut letters = held.chars().peekable();
     while let Some(letter) = letters.next() {
+        limits::check();
         let grantable = letters.next_if_eq(&'*').is_some();
         let word = WORDS.iter().find(|(known, _)| *known == letter).map_or("", |(_, word)| word);
         rows.push(vec![

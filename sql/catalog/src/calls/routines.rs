@@ -116,6 +116,7 @@ fn setting(name: &str, value: &str) -> String {
         true => value
             .split(',')
             .map(|item| {
+                limits::check();
                 let item = item.trim();
                 let plain = item.strip_prefix('"').and_then(|item| item.strip_suffix('"'));
                 quote_literal(&plain.unwrap_or(item).replace("\"\"", "\""))

@@ -1,5 +1,6 @@
 //! Set-returning functions that read the catalog.
 
+use limits::Checked;
 use types::{Datum, Row, SqlResult, oid};
 
 use super::{privileges, unsupported};
@@ -85,6 +86,7 @@ pub fn call_set(
             Some(Datum::Array(options)) if options.element == oid::TEXT => options
                 .elements
                 .iter()
+                .checked()
                 .filter_map(|option| match option {
                     Datum::Text(option) => {
                         let (name, value) = option.split_once('=')?;

@@ -38,6 +38,7 @@ impl UncommittedCatalog {
 
     /// Applies the changes. Each replaces an earlier change of the same object.
     pub fn apply(&mut self, changes: Vec<DescriptorChange>) {
+        limits::check();
         self.current = self.current.with_changes(&changes);
         self.usage_index.take();
         for change in changes {

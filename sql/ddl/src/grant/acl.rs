@@ -51,6 +51,7 @@ impl AclChange<'_> {
             })
         };
         for &grantee in self.grantees {
+            limits::check();
             let is_match = |entry: &Grant| (entry.grantee, entry.grantor) == (grantee, grantor);
             if !list.iter().any(is_match) {
                 list.push(Grant {
@@ -163,6 +164,7 @@ pub(crate) fn change_acl(
                 .any(|list| granted(scope.catalog(), role, list, letter, true))
     };
     for grantee in grantees.iter().filter(|_| grant.is_grant && grant.grant_option) {
+        limits::check();
         let mut others: Vec<Grant> =
             list.iter().filter(|entry| entry.grantee != *grantee).cloned().collect();
         remove_abandoned(&mut others, list, can_grant);

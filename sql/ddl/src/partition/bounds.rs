@@ -242,6 +242,7 @@ pub(crate) fn resolve_bound(
         (Strategy::List, PartitionValues::List(values)) => {
             let mut read: Vec<Datum> = Vec::with_capacity(values.len());
             for value in values {
+                limits::check();
                 let value = evaluate_bound_value(scope, value, &parts[0].0, parts[0].1)?;
                 let is_known = |known: &Datum| match (known.is_null(), value.is_null()) {
                     (false, false) => types::compare::equal(known, &value),

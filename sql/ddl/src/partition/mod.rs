@@ -93,6 +93,7 @@ pub(crate) fn apply_elements(
 ) -> SqlResult<Vec<ast::Constraint>> {
     let (mut constraints, mut seen) = (Vec::new(), std::collections::BTreeSet::new());
     for element in elements {
+        limits::check();
         let column = match element {
             TableElement::Constraint(constraint) => {
                 constraints.push(constraint.clone());

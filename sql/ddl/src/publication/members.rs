@@ -63,6 +63,7 @@ fn resolve<'s>(scope: &Scope<'_>, objects: &'s [PublicationObject]) -> SqlResult
     let mut resolved = Objects::default();
     let mut has_list = BTreeMap::new();
     for object in objects {
+        limits::check();
         let table = match object {
             PublicationObject::Table(table) => table,
             PublicationObject::Schema(name) => {

@@ -86,7 +86,9 @@ fn set_options(publication: &mut Publication, options: &[OptionItem]) -> SqlResu
 /// Parses the option `publish`, a list of identifiers that are separated by commas.
 fn parse_operations(list: &str) -> SqlResult<Operations> {
     let mut operations = Operations::default();
-    for item in list.split(',').filter(|_| !list.trim().is_empty()) {
+    let is_empty = list.trim().is_empty();
+    for item in list.split(',').filter(|_| !is_empty) {
+        limits::check();
         let Some(parts) = catalog::objects::parse_name(item) else {
             let message = "invalid list syntax in parameter \"publish\"";
             return Err(error(sqlstate::SYNTAX_ERROR, message));

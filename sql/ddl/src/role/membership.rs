@@ -41,6 +41,7 @@ pub(crate) fn grant_role(ddl: &mut DdlContext<'_>, grant: &GrantRole) -> SqlResu
             if grant.is_grant { "grant" } else { "revoke" },
         )?;
         for grantee in &grant.grantees {
+            limits::check();
             let member = lookup::resolve_role(ddl.scope(), grantee)?;
             match grant.is_grant {
                 true => add_member(ddl, group, member, grantor, &grant.options)?,

@@ -40,6 +40,7 @@ pub(crate) fn add_exclusion(
     let method = exclude.method.as_deref().unwrap_or("btree");
     let mut elements = Vec::with_capacity(exclude.elements.len());
     for (element, operator) in &exclude.elements {
+        limits::check();
         if let ast::Expr::ColumnRef(reference) = &element.expr
             && let [name] = reference.fields.as_slice()
             && table.column(name).is_none()

@@ -94,6 +94,7 @@ pub(crate) fn create_table(ddl: &mut DdlContext<'_>, create: &CreateTable) -> Sq
     };
     constraints.sort_by_key(|constraint| rank(&constraint.kind));
     for constraint in &constraints {
+        limits::check();
         constraints::add_constraint(ddl, &mut table, constraint, true)?;
     }
     for constraint in &mut table.constraints {
@@ -124,6 +125,7 @@ fn define_columns(
     let conflicts = inheritance::inherit_from_parents(ddl, table, create)?;
     let mut added = Vec::new();
     for element in &create.elements {
+        limits::check();
         match element {
             TableElement::Column(definition) => {
                 let mut column = columns::define_column(ddl, table, definition)?;

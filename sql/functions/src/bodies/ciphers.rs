@@ -32,6 +32,7 @@ impl Scheme {
         let cipher = parts.next().unwrap_or_default();
         let mut padding = "pkcs";
         for option in parts.filter(|option| !option.is_empty()) {
+            limits::check();
             padding = match option.split_once(':') {
                 Some(("pad", value)) => value,
                 Some(_) => return Err(invalid("Unknown option")),

@@ -314,8 +314,11 @@ fn word_similarity_of(left: &str, right: &str) -> f32 {
 /// The greatest similarity between `left` and any contiguous sequence of whole words of `right`.
 fn strict_similarity_of(left: &str, right: &str) -> f32 {
     let wanted = trigrams(left);
-    let words: Vec<_> =
-        right.split(|character: char| !character.is_alphanumeric()).map(trigrams).collect();
+    let words: Vec<_> = right
+        .split(|character: char| !character.is_alphanumeric())
+        .checked()
+        .map(trigrams)
+        .collect();
     let mut best = 0.0_f32;
     for start in (0..words.len()).checked().filter(|&at| !words[at].is_disjoint(&wanted)) {
         let mut seen = BTreeSet::<[char; 3]>::new();

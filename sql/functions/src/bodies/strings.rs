@@ -548,6 +548,7 @@ pub(crate) fn parse_ident(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult
             let mut part = String::new();
             let mut characters = quoted.char_indices().peekable();
             let end = loop {
+                limits::check();
                 match characters.next() {
                     Some((_, '"')) if characters.peek().is_some_and(|next| next.1 == '"') => {
                         characters.next();

@@ -117,7 +117,7 @@ fn try_input(context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Option
         None => context.object_by_name(oid::REGTYPE, plain)?,
     };
     let numbers: Vec<i32> =
-        numbers.split(',').filter_map(|number| number.trim().parse().ok()).collect();
+        numbers.split(',').checked().filter_map(|number| number.trim().parse().ok()).collect();
     let modifier = match (type_oid, numbers.as_slice()) {
         (oid::NUMERIC, [precision]) => types::numeric::numeric_modifier(*precision, 0),
         (oid::NUMERIC, [precision, scale]) => types::numeric::numeric_modifier(*precision, *scale),

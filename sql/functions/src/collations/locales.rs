@@ -30,6 +30,11 @@ const LONG_NAMES: &[(&str, &str)] = &[
 /// Converts a locale name to a BCP 47 tag. The name may be a tag, an ICU name
 /// (`de@collation=phonebook`) or a POSIX name (`de_DE.utf8`), and must denote a usable locale.
 pub fn language_tag(name: &str) -> SqlResult<String> {
+    /// Far more than any name that ICU accepts. The parser of tags cannot be interrupted.
+    const MAXIMUM_BYTES: usize = 4_096;
+    if name.len() > MAXIMUM_BYTES {
+        return Err(SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, "locale name is too long"));
+    }
     let (base, keywords) = name.split_once('@').unwrap_or((name, ""));
     let mut tag = match base.split('.').next().unwrap_or_default() {
         "" | "root" => "und".to_owned(),

@@ -40,6 +40,7 @@ pub(super) fn bind_assignments(
     let (mut subqueries, mut written) = (Vec::new(), Vec::new());
     binder.privileges.require(named, Access::Update);
     for assignment in assignments {
+        limits::check();
         let (targets, values) = binder.in_clause(Clause::UpdateSet, |binder| {
             bind_set_item(binder, assignment, &mut subqueries)
         })?;

@@ -164,6 +164,7 @@ pub(super) fn target_columns(
     }
     let mut positions = Vec::with_capacity(columns.len());
     for column in columns {
+        limits::check();
         let position = target_column(relation, column)?;
         if positions.contains(&position) && column.indirection.is_empty() {
             return Err(error(

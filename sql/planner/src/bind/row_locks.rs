@@ -113,6 +113,7 @@ impl RowLocks {
     /// not in FROM.
     pub fn check_names(&self) -> SqlResult<()> {
         for (keywords, name) in self.named() {
+            limits::check();
             if name.schema().is_some() {
                 let message = format!("{keywords} must specify unqualified relation names");
                 return Err(error(sqlstate::SYNTAX_ERROR, message, name.location));

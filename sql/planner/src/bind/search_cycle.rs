@@ -68,6 +68,7 @@ pub fn added_columns(table: &ast::CommonTable, names: &[String]) -> SqlResult<Ad
     let mut added_columns = AddedColumns::default();
     let check = |columns: &[String], kind: &str, location: u32| {
         for (position, column) in columns.iter().enumerate() {
+            limits::check();
             if !names.contains(column) {
                 let message = format!("{kind} column \"{column}\" not in WITH query column list");
                 return Err(error(sqlstate::SYNTAX_ERROR, message, location));

@@ -272,8 +272,11 @@ pub(super) fn each_array(items: &[ast::RowsFromItem]) -> Cow<'_, [ast::RowsFromI
     for item in items {
         match &item.function {
             ast::Expr::Function(call) if several(item) => {
+                let mut bare = call.clone();
+                bare.arguments.clear();
                 for argument in &call.arguments {
-                    let mut call = call.clone();
+                    limits::check();
+                    let mut call = bare.clone();
                     call.arguments = vec![argument.clone()];
                     let function = ast::Expr::Function(call);
                     each.push(ast::RowsFromItem { function, column_definitions: Vec::new() });

@@ -9,6 +9,7 @@ use crate::CatalogView;
 
 /// Resolves a type name. The modifier is encoded as in PostgreSQL.
 pub fn resolve_type(name: &ast::TypeName, catalog: &dyn CatalogView) -> SqlResult<SqlType> {
+    limits::check();
     let location = name.location;
     if name.percent_type {
         return column_type(name, catalog);

@@ -38,6 +38,7 @@ pub(super) fn bind_window_clause(
     windows: &[ast::NamedWindow],
 ) -> SqlResult<()> {
     for window in windows {
+        limits::check();
         if binder.scopes.current().named_windows.iter().any(|known| known.0 == window.name) {
             return Err(error(
                 sqlstate::WINDOWING_ERROR,
@@ -248,6 +249,7 @@ pub(super) fn project_window_keys(
 ) -> Logical {
     let mut items: Vec<(ColumnId, Expr)> = Vec::new();
     for window in windows {
+        limits::check();
         let order = window.order.iter_mut().map(|key| &mut key.expression);
         for key in window.partition.iter_mut().chain(order) {
             if !walk::has_subplan(key) && !walk::is_volatile(key) {
@@ -274,6 +276,7 @@ const MAXIMUM_WINDOWS: usize = 1_000;
 pub fn stack_windows(input: Logical, windows: Vec<BoundWindow>) -> Logical {
     let mut groups: Vec<(Vec<Expr>, Vec<SortKey>, Vec<(ColumnId, WindowCall)>)> = Vec::new();
     for window in windows {
+        limits::check();
         limits::check_depth(groups.len(), MAXIMUM_WINDOWS);
         let fits = groups.iter_mut().find(|group| {
             group.0.len() == window.partition.len()

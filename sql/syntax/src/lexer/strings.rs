@@ -50,6 +50,7 @@ pub fn quoted<'a>(
                 position += 2;
             }
             b'\'' => {
+                limits::check();
                 pieces.push((piece, position));
                 position += 1;
                 match continuation(scanner, position) {

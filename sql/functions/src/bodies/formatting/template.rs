@@ -153,6 +153,7 @@ impl NumberTemplate {
     fn quoted<'a>(&mut self, text: &'a str) -> &'a str {
         let mut characters = text.char_indices();
         while let Some((at, character)) = characters.next() {
+            limits::check();
             match character {
                 '"' => return &text[at + 1..],
                 '\\' => {

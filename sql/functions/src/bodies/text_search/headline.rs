@@ -444,6 +444,7 @@ pub(super) fn of_json(configuration: &Configuration, arguments: &[Datum]) -> Sql
     let bytes = source.as_bytes();
     let (mut out, mut at) = (String::with_capacity(source.len()), 0);
     while at < bytes.len() {
+        limits::check();
         if bytes[at].is_ascii_whitespace() {
             at += 1;
             continue;

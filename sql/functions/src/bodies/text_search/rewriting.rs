@@ -237,7 +237,10 @@ pub(crate) fn ts_stat(
                 b'd' => Some(0),
                 _ => None,
             };
-            Some(text(arguments, 1)?.bytes().filter_map(letter).collect())
+            let letters = limits::Checked::checked(text(arguments, 1)?.bytes());
+            Some(Vec::from_iter(
+                letters.filter_map(letter).collect::<std::collections::BTreeSet<u8>>(),
+            ))
         }
     };
     let (types, rows) = context.query(text(arguments, 0)?)?;
