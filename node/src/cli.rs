@@ -228,6 +228,8 @@ enum NodeCommand {
     Status(StatusOptions),
     /// Succeed if the cluster keeps its quorum without this node; otherwise exit with 4.
     SafeToStop(safe_to_stop::SafeToStopOptions),
+    /// Free the disk space of deleted rows and expired versions on this node now.
+    Compact(admin::local_node::LocalNode),
     #[command(flatten)]
     Change(NodeChange),
 }
@@ -293,6 +295,9 @@ pub async fn run(command_line: CommandLine) -> Result<ExitCode, Exit> {
         Command::Node(NodeCommand::Status(options)) => show(options, status::Part::Journals).await,
         Command::Node(NodeCommand::SafeToStop(options)) => {
             safe_to_stop::run(options).await.map(|()| ExitCode::SUCCESS)
+        }
+        Command::Node(NodeCommand::Compact(node)) => {
+            admin::compact::run(&node).await.map(|()| ExitCode::SUCCESS)
         }
         Command::Node(NodeCommand::Change(change)) => {
             change.run().await.map(|()| ExitCode::SUCCESS)

@@ -4,6 +4,7 @@
 pub mod backup;
 pub mod check;
 pub mod cluster;
+pub mod compaction;
 pub mod console;
 pub mod endpoints;
 pub mod options;

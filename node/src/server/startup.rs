@@ -256,9 +256,7 @@ fn system_platform(
     let pages = thresholds::pages(PageOptions { cache_bytes, ..PageOptions::default() });
     let disk = DiskOptions {
         cache_bytes: block_cache_bytes,
-        // Give each memtable an eighth of the cache size, within bounds. Several are in memory at
-        // once: three under steady writes, and more during a long compaction.
-        memtable_bytes: (options.cache / 8).clamp(32 << 20, 64 << 20),
+        memtable_bytes: (options.cache / 16).clamp(4 << 20, 16 << 20),
         reserve_bytes: options.disk_reserve / 2,
         open_files: files.storage_files,
         ..DiskOptions::default()

@@ -9,6 +9,7 @@ pub const TRANSACTION_MEMORY: Threshold = Threshold::unlimited(1 << 10..=32 << 1
 
 const BLOCK_CACHE_BYTES: Threshold = Threshold::unlimited(64 << 10..=2 << 20);
 const MEMTABLE_BYTES: Threshold = Threshold::unlimited(256 << 10..=4 << 20);
+const FILE_BYTES: Threshold = Threshold::unlimited(64 << 10..=1 << 20);
 const INGEST_WRITES: Threshold = Threshold::unlimited(16..=256);
 
 const PAGE_CACHE_BYTES: Threshold = Threshold::unlimited(64 << 10..=2 << 20);
@@ -27,6 +28,7 @@ pub fn disk(normal: DiskOptions) -> DiskOptions {
     DiskOptions {
         cache_bytes: BLOCK_CACHE_BYTES.cap(normal.cache_bytes),
         memtable_bytes: MEMTABLE_BYTES.cap(normal.memtable_bytes),
+        file_bytes: FILE_BYTES.cap(normal.file_bytes),
         ingest_writes: INGEST_WRITES.get().min(normal.ingest_writes),
         ..normal
     }

@@ -15,6 +15,7 @@ pub const STATUS_PATH: &str = "/api/v1/status";
 pub const CLUSTER_PATH: &str = "/api/v1/cluster";
 pub const BACKUP_PATH: &str = "/api/v1/backup";
 pub const CHECK_PATH: &str = "/api/v1/check";
+pub const COMPACTION_PATH: &str = "/api/v1/compaction";
 pub const RECOVERY_PATH: &str = "/api/v1/recovery";
 pub const REPLICATION_PATH: &str = "/api/v1/replication";
 pub const ENDPOINTS_PATH: &str = "/api/v1/endpoints";
@@ -32,6 +33,16 @@ pub const REPORT_PATH: &str = "/console/report";
 pub enum UpgradeCommand {
     Hold,
     Finalize,
+}
+
+/// The response from [`COMPACTION_PATH`].
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(tag = "outcome", rename_all = "kebab-case")]
+pub enum CompactionOutcome {
+    Finished { bytes_before: u64, bytes_after: u64 },
+    DiskFull { reason: String },
+    Corrupt { reason: String },
+    Failed { reason: String },
 }
 
 /// The body of a request to [`RECOVERY_PATH`].

@@ -6,6 +6,7 @@
 //! | [`cluster`] | `quorate node` and `quorate cluster`, with `copies`, `recover` and [`replication`] |
 //! | [`backup`], [`restore`] | `quorate backup`, `restore`, `restore --table`, `clone` |
 //! | [`check`] | `quorate check` |
+//! | [`compact`] | `quorate node compact` |
 //! | [`cert`] | `quorate cert` |
 //! | [`upgrade`], [`rollout`] | `quorate upgrade`, `rollout` |
 //!
@@ -17,6 +18,7 @@ pub mod backup;
 pub mod cert;
 pub mod check;
 pub mod cluster;
+pub mod compact;
 mod copies;
 pub mod http_client;
 pub mod local_node;
