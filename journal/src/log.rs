@@ -236,8 +236,8 @@ impl Log {
         let snapshots = metadata.values().filter_map(|metadata| metadata.snapshot.as_ref());
         let snapshot_bytes: u64 = snapshots.map(|snapshot| snapshot.len() as u64 + 256).sum();
         let first = config.segment_bytes.min(FIRST_SEGMENT_BYTES_MAX);
-        let needed = first.max(snapshot_bytes + SEGMENT_BYTES_MIN);
-        let spare = segment::prepare(&*files, path.clone(), needed, segment::Fill::Zeros)
+        let least = snapshot_bytes + SEGMENT_BYTES_MIN;
+        let spare = segment::prepare_first(&*files, &path, first.max(least), least)
             .map_err(OpenError::files(&path, "prepare"))?;
         let header =
             SegmentHeader { identity: config.identity, sequence: sequence + 1, previous_end };

@@ -1,8 +1,8 @@
 //! Tracks free space on the data directory's disk, so that commits are rejected before any
 //! component runs out of space.
 //!
-//! Storage needs room for flushes and compactions, and an engine that hits a full disk has to be
-//! reopened. So commits start to fail (SQLSTATE 53100) when the free space falls to
+//! Storage needs room to flush the commits that were accepted, and for the compactions that free
+//! space. So commits start to fail (SQLSTATE 53100) when the free space falls to
 //! `--disk-reserve`. Storage's own reserve is half of that amount. Reads continue, and commits
 //! resume when there is space again.
 
@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 /// transaction larger than 1/64 of the disk reserve always causes a new measurement.
 const REFRESH_MS: u64 = 20;
 /// The bytes of free space that are required for each byte of a transaction. Each byte is written
-/// to the journal and to the storage engine's log, and is written again by flushes and compactions.
+/// to the journal and to storage, which also keeps the version that it replaces and compacts both.
 const COPIES: u64 = 4;
 
 pub struct DiskUsage {

@@ -192,10 +192,10 @@ impl Commit for CommitService {
         }
         let bytes = request.writes.size_bytes() + size_of_row_deltas(&request.row_deltas);
         let now_ms = self.context.clock.now().latest.0 / 1_000_000;
-        // A membership change may use the reserve, because a full node needs one to drop slots.
+        // A membership change may use the reserve, because a full node needs one to drop slots, or
+        // to start with another address or release.
         let changes_membership = || {
-            self.context.membership.is_multi_node()
-                && request.row_deltas.is_empty()
+            request.row_deltas.is_empty()
                 && request.writes.iter().all(|write| table_of(write.key) == Some(NODE_TABLE))
                 && !request.writes.is_empty()
         };

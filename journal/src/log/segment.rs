@@ -20,6 +20,8 @@ use super::format::SegmentHeader;
 
 /// The size of each write when zero-filling a segment.
 const ZEROS_BYTES: usize = 1 << 20;
+/// The space that the first segment leaves for the other files that a node writes when it starts.
+const LEFT_FREE_BYTES: u64 = 64 << 10;
 /// An append or a batch of at least this many bytes is a bulk append.
 const BULK_BYTES: Threshold = Threshold::new(128 << 10, 256..=4_096);
 
@@ -93,6 +95,31 @@ pub(crate) fn prepare(
             // Ignore an error: recovery removes any spare segment file that remains.
             let _ = files.remove(&path);
             Err(error)
+        }
+    }
+}
+
+/// Creates the segment in which writing resumes after a start. If the disk has no room for `wanted`
+/// bytes, the segment is smaller, but has at least `least` bytes. So a full disk is enough: recovery
+/// has just freed the spare segment and the unused end of the last one.
+pub(crate) fn prepare_first(
+    files: &dyn Files,
+    path: &Path,
+    wanted: u64,
+    least: u64,
+) -> io::Result<Spare> {
+    let mut bytes = match files.available_bytes(path.parent().unwrap_or(path)) {
+        // A privileged process may be able to write even so.
+        Ok(0) | Err(_) => wanted,
+        Ok(free) => free.saturating_sub(LEFT_FREE_BYTES).clamp(least, wanted),
+    };
+    loop {
+        match prepare(files, path.to_owned(), bytes.next_multiple_of(8), Fill::Zeros) {
+            // Another process has been faster, or the file system needs room for itself.
+            Err(error) if error.kind() == io::ErrorKind::StorageFull && bytes > least => {
+                bytes = (bytes - bytes / 4).max(least);
+            }
+            prepared => return prepared,
         }
     }
 }

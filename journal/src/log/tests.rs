@@ -193,6 +193,19 @@ fn failed_fsync_stops_wal_permanently() {
     log.close();
 }
 
+#[test]
+fn wal_opens_again_and_again_on_a_disk_without_a_free_byte() {
+    let files = SimulatedFiles::new();
+    let config = || LogConfig { segment_bytes: 1 << 20, ..config() };
+    for index in 0..5 {
+        let log = Log::open(Arc::new(files.clone()), config()).expect("opens");
+        append(&log, 1, vec![entry(1, 1, index, 1000)]).expect("appended");
+        assert_eq!(read_all(&log, 1).len() as u64, index + 1);
+        log.close();
+        files.set_capacity(Some(files.allocated_bytes()));
+    }
+}
+
 #[tokio::test]
 async fn wal_reservation_fails_on_full_disk_until_space_is_freed() {
     let files = SimulatedFiles::new();
