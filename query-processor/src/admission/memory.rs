@@ -8,7 +8,7 @@
 //! | a role with `quorate.max_role_memory` | it would keep more than that |
 //! | other roles, except superusers | their [lasting](Kept::Lasting) memory would exceed three times what is left of the pool |
 //! | a role that keeps 3/4 of the pool | the node is above 7/8 of its memory limit |
-//! | a role that keeps 1/8 of the pool | the node is above its memory limit |
+//! | a role that keeps 1/8 of the pool, or 1 MiB if all roles together exceed the pool | the node is above its memory limit |
 //!
 //! Statements fail only above the node's limit, so a role that keeps too much is refused before it
 //! harms others. Nothing is evicted, because drivers assume that prepared statements stay.
@@ -157,7 +157,8 @@ impl SessionMemory {
         // A single transaction or portal has limits of its own, so only its company counts here.
         let held = if kept == Kept::Transient { total - before } else { total };
         let is_over = || limits::node_bytes() > limits::Budget::installed().node_bytes;
-        if held > pool / 4 * 3 && limits::memory_is_short() || held > pool / 8 && is_over() {
+        let is_cause = held > pool / 8 || held > SMALL_BYTES && self.ledger.all.total() > pool;
+        if held > pool / 4 * 3 && limits::memory_is_short() || is_cause && is_over() {
             return Err(refusal("leave the node too little of --max-memory".to_owned()));
         }
         Ok(())

@@ -72,8 +72,9 @@ impl Admission {
     pub fn new(threads: Option<usize>, kept_bytes: usize) -> Admission {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let default = THREADS_PER_CORE * cores.min(MAXIMUM_CORES);
-        let capacity =
-            Capacity { running: threads.unwrap_or(default), parked: default, nested: 2 * default };
+        // Parked and nested threads use no CPU, and a statement fails if it gets none.
+        let (parked, nested) = (2 * default, 2 * default);
+        let capacity = Capacity { running: threads.unwrap_or(default), parked, nested };
         Admission {
             gate: Arc::new(SharedGate::new(Gate::new(capacity))),
             ledger: Arc::new(Ledger::new(kept_bytes)),

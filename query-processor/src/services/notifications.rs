@@ -92,18 +92,18 @@ impl MailboxState {
     }
 }
 
-impl Drop for MailboxState {
-    fn drop(&mut self) {
-        self.take_queue();
-    }
-}
-
 /// One session's channels and undelivered notifications.
 pub struct Mailbox {
     process_id: i32,
     database: Oid,
     waiting: Mutex<MailboxState>,
     wake: Notify,
+}
+
+impl Drop for Mailbox {
+    fn drop(&mut self) {
+        self.waiting.get_mut().take_queue();
+    }
 }
 
 impl Mailbox {
