@@ -28,6 +28,9 @@ struct Named {
     child: Child,
 }
 
+/// The name and the pairs of a leaf that is not packed yet.
+type Cut<'p, 'e> = (Vec<u8>, &'p [Entry<'e>]);
+
 /// The nodes that take the place of a child; `None` if the child keeps its place.
 type Replacement = Option<Vec<Named>>;
 
@@ -188,7 +191,7 @@ impl Updater<'_> {
         mut parts: Option<&mut Parts<'_>>,
     ) -> Result<Replacement, EngineError> {
         if place.height == 0 {
-            return self.apply_to_leaf(child, place, writes);
+            return self.apply_to_leaf(child, place, writes, parts);
         }
         let node = self.make_dirty(child, place)?;
         let mut replaced = Vec::new();
@@ -223,9 +226,10 @@ impl Updater<'_> {
         child: &mut Child,
         place: Place<'_>,
         writes: &[Entry<'_>],
+        parts: Option<&mut Parts<'_>>,
     ) -> Result<Replacement, EngineError> {
         if let Some(key) = self.large_row_before(child, place, writes[0].0)? {
-            return Ok(self.add_after_large_row(child, place, &key, writes));
+            return self.add_after_large_row(child, place, &key, writes, parts);
         }
         let pinned_bytes = self.changes.pinned_bytes;
         let node = self.make_dirty(child, place)?;
@@ -247,13 +251,19 @@ impl Updater<'_> {
             }
             (node.memory_bytes(), None)
         } else {
-            let page = self.loader.page(node, place)?;
-            let mut pairs = Vec::with_capacity(page.len() + delta.len());
-            let merged = merge(page.entries(), delta.into_iter());
+            let mut pairs = Vec::with_capacity(node.page_entries() + delta.len());
+            let (page, delta) = (self.loader.page(node, place)?, node.delta.clone());
+            let merged = merge(page.entries(), merge(delta.entries(), writes.iter().copied()));
             pairs.extend(merged.filter(|(_, value)| value.is_some()));
-            let pieces = self.leaves(&pairs, place);
-            let bytes = pieces.iter().map(|(_, leaf)| leaf.memory_bytes()).sum();
-            (bytes, self.replace(node, place, pieces))
+            let mut cuts = self.cuts(&pairs, place);
+            // Two leaves decide what becomes of the old one.
+            let later = cuts.split_off(cuts.len().min(2));
+            let first = cuts.into_iter().map(|(name, pairs)| (name, self.new_leaf(pairs)));
+            let mut replacement = self.replace(node, place, first.collect());
+            if let Some(leaves) = &mut replacement {
+                self.add_leaves(leaves, later, place, parts)?;
+            }
+            (pairs.iter().map(entry_bytes).sum(), replacement)
         };
         let written_bytes: usize = writes.iter().map(entry_bytes).sum();
         self.changes.pinned_bytes =
@@ -292,19 +302,42 @@ impl Updater<'_> {
         place: Place<'_>,
         key: &[u8],
         writes: &[Entry<'_>],
-    ) -> Replacement {
+        parts: Option<&mut Parts<'_>>,
+    ) -> Result<Replacement, EngineError> {
         let pairs: Vec<_> = writes.iter().copied().filter(|(_, value)| value.is_some()).collect();
         if pairs.is_empty() {
-            return None;
+            return Ok(None);
         }
-        let added = self.leaves(&pairs, Place { name: &successor(key), ..place });
-        let kept =
-            Named { name: place.name.to_vec(), entries: 1_u32.to_le_bytes(), child: child.clone() };
-        Some([kept].into_iter().chain(added.into_iter().map(named)).collect())
+        let (name, entries) = (place.name.to_vec(), 1_u32.to_le_bytes());
+        let mut leaves = vec![Named { name, entries, child: child.clone() }];
+        let cuts = self.cuts(&pairs, Place { name: &successor(key), ..place });
+        self.add_leaves(&mut leaves, cuts, place, parts).map(|()| Some(leaves))
     }
 
-    /// Packs `pairs` into leaves of about equal size. An oversized pair gets a leaf of its own.
-    fn leaves(&self, pairs: &[Entry<'_>], place: Place<'_>) -> Vec<(Vec<u8>, Node)> {
+    /// Packs a leaf for each cut. With `parts`, each is stored before the next is packed.
+    fn add_leaves(
+        &mut self,
+        leaves: &mut Vec<Named>,
+        cuts: Vec<Cut<'_, '_>>,
+        place: Place<'_>,
+        mut parts: Option<&mut Parts<'_>>,
+    ) -> Result<(), EngineError> {
+        for (name, pairs) in cuts {
+            let mut leaf = [named((name, self.new_leaf(pairs)))];
+            if let Some(parts) = parts.as_deref_mut() {
+                self.store_all(parts, &mut leaf, place)?;
+            }
+            leaves.extend(leaf);
+        }
+        Ok(())
+    }
+
+    fn new_leaf(&self, pairs: &[Entry<'_>]) -> Node {
+        self.new_node(Page::pack(pairs), Vec::new())
+    }
+
+    /// Divides `pairs` into leaves of about equal size. An oversized pair gets a leaf of its own.
+    fn cuts<'p, 'e>(&self, pairs: &'p [Entry<'e>], place: Place<'_>) -> Vec<Cut<'p, 'e>> {
         let total: usize = pairs.iter().map(entry_bytes).sum();
         let wanted = total.div_ceil(total.div_ceil(self.options.page_bytes).max(1));
         let (mut pieces, mut start) = (Vec::new(), 0);
@@ -323,7 +356,7 @@ impl Updater<'_> {
                 _ if self.is_large_row(&pairs[start - 1]) => successor(pairs[start - 1].0),
                 _ => separator(pairs[start - 1].0, pairs[start].0).to_vec(),
             };
-            pieces.push((name, self.new_node(Page::pack(&pairs[start..end]), Vec::new())));
+            pieces.push((name, &pairs[start..end]));
             start = end;
         }
         pieces
