@@ -28,6 +28,8 @@ use crate::undo::superseded;
 
 /// The most rows examined in one call, so that the caller can check for cancellation.
 const LOOKED_AT_MAX: Threshold = Threshold::new(16 << 10, 1..=16);
+/// A call ends early once it has returned this many bytes, because a caller may copy all its rows.
+const TAKEN_BYTES_MAX: Threshold = Threshold::new(4 << 20, 256..=64 << 10);
 /// When a scan is split into parts, the split keys are interpolated from this many bytes after the
 /// keys' common prefix.
 const CUT_BYTES: usize = 8;
@@ -209,8 +211,8 @@ impl ScanCursor for Cursor {
             }
             (opened, _) => opened?,
         };
-        let looked_at_max = LOOKED_AT_MAX.get();
-        let mut progress = Progress { limit, looked_at_max, taken: 0, looked_at: 0, read_bytes: 0 };
+        let (looked_at_max, room_bytes) = (LOOKED_AT_MAX.get(), TAKEN_BYTES_MAX.get());
+        let mut progress = Progress { limit, looked_at_max, room_bytes, ..Progress::default() };
         let mut result = Ok(true);
         while matches!(result, Ok(true)) && !progress.is_enough() {
             result = self.visit_pairs(&mut open, &mut progress, visitor);
@@ -247,9 +249,11 @@ impl ScanCursor for Cursor {
 }
 
 /// The counters of one `visit` call.
+#[derive(Default)]
 struct Progress {
     limit: usize,
     looked_at_max: usize,
+    room_bytes: usize,
     taken: usize,
     looked_at: usize,
     read_bytes: u64,
@@ -257,7 +261,7 @@ struct Progress {
 
 impl Progress {
     fn is_enough(&self) -> bool {
-        self.taken >= self.limit || self.looked_at >= self.looked_at_max
+        self.taken >= self.limit || self.looked_at >= self.looked_at_max || self.room_bytes == 0
     }
 }
 
@@ -304,6 +308,7 @@ impl Cursor {
                 && visit_row(key, value, rest.filter.as_deref(), visitor)?
             {
                 progress.taken += 1;
+                progress.room_bytes = progress.room_bytes.saturating_sub(value.len());
                 rest.limit = rest.limit.map(|left| left - 1);
                 if rest.limit == Some(0) {
                     return Ok(false);

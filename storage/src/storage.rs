@@ -50,6 +50,9 @@ use crate::watches::Watches;
 const BATCH_BYTES: Threshold = Threshold::new(8 << 20, 256..=8_192);
 const BATCH_TRANSACTIONS: Threshold = Threshold::new(8_192, 1..=8);
 
+/// A value of this size has a page to itself.
+const LARGE_VALUE_BYTES: usize = 16 << 10;
+
 /// The state that is needed to apply transactions and collect garbage. The mutex `Storage::writer`
 /// protects it.
 struct Writer {
@@ -363,19 +366,22 @@ impl Storage {
     fn read_keys(&self, keys: &[Bytes], tau: Timestamp) -> Result<Vec<Option<Bytes>>, ReadError> {
         if keys.len() < SCAN_KEYS_MIN.get() || self.deletions.current().is_some() {
             self.check_horizon(tau)?;
-            return keys.iter().map(|key| self.read_key(key, tau)).collect();
+            let shared = |value: &Bytes| value.len() >= LARGE_VALUE_BYTES;
+            let own = |value| if shared(&value) { charged_copy(&value) } else { value };
+            return keys.iter().map(|key| Ok(self.read_key(key, tau)?.map(own))).collect();
         }
         let mut values = vec![None; keys.len()];
         let mut placed: Vec<(&[u8], usize)> = keys.iter().map(|key| &key[..]).zip(0..).collect();
         placed.sort_unstable();
         let sorted: Vec<&[u8]> = placed.iter().map(|(key, _)| *key).collect();
-        let stored = sorted_reads::read(self.engine.as_ref(), &sorted)?;
-        for ((key, position), stored) in placed.into_iter().zip(stored) {
-            values[position] = self.visible(key, stored, tau)?;
-            self.metrics
-                .read_bytes
-                .increment(values[position].as_ref().map_or(0, Bytes::len) as u64);
-        }
+        let (mut placed, mut read_bytes) = (placed.into_iter(), 0);
+        sorted_reads::visit(self.engine.as_ref(), &sorted, |stored| {
+            let (key, position) = placed.next().expect("each key is visited once");
+            values[position] = self.visible(key, stored.map(charged_copy), tau)?;
+            read_bytes += values[position].as_ref().map_or(0, Bytes::len) as u64;
+            Ok(())
+        })?;
+        self.metrics.read_bytes.increment(read_bytes);
         self.check_horizon(tau).map(|()| values)
     }
 
@@ -531,6 +537,15 @@ impl Storage {
         applied.positions.extend(delivery.positions.iter().copied());
         self.write_batch(writer, builder, applied)
     }
+}
+
+/// Copies one of many values for a reader that cannot know their size in advance. The copy is charged
+/// to the reader's statement, which fails here if it has too much memory.
+fn charged_copy(value: &[u8]) -> Bytes {
+    if value.len() >= LARGE_VALUE_BYTES {
+        limits::reserve(value.len());
+    }
+    Bytes::copy_from_slice(value)
 }
 
 fn has_all(slots: SlotSet, keys: &[Bytes]) -> bool {

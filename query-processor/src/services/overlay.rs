@@ -27,6 +27,9 @@ pub type Changes = Box<dyn Iterator<Item = Result<Change, ReadError>> + Send>;
 /// read-ahead as it skips stored rows that pending writes have deleted.
 const READ_AHEAD_MAX: usize = 256;
 
+/// A batch ends early once its values have this size.
+const BATCH_BYTES: Threshold = Threshold::new(4 << 20, 256..=64 << 10);
+
 /// Other nodes can aggregate the stored rows only if they are told which rows the changes replace.
 /// They are told if the changes have at most this many bytes.
 const SKIPPED_BYTES_MAX: Threshold = Threshold::new(512 << 10, 32..=512);
@@ -186,8 +189,8 @@ impl Overlay {
         limit: usize,
         pauses: bool,
     ) -> Result<bool, ReadError> {
-        let wanted = rows.len() + limit;
-        while rows.len() < wanted {
+        let (wanted, mut room_bytes) = (rows.len() + limit, BATCH_BYTES.get());
+        while rows.len() < wanted && room_bytes > 0 {
             let left = self.request.limit.map_or(u64::MAX, |limit| limit - self.yielded);
             if left == 0 {
                 return Ok(false);
@@ -220,6 +223,7 @@ impl Overlay {
                 }
             };
             if let Some(row) = row {
+                room_bytes = room_bytes.saturating_sub(row.value.len());
                 rows.push(row);
                 self.yielded += 1;
             }

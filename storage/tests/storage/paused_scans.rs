@@ -139,6 +139,18 @@ fn released_scan_resumes_at_its_snapshot_after_garbage_collection() {
     }
 }
 
+#[test]
+fn batch_of_wide_rows_is_bounded_in_bytes() {
+    let storage = open_upgraded(Arc::new(Counting::default()), short_retention(1_000));
+    let writes = (0..20).map(|row| write(&key(row), Some(&vec![7; 1 << 20]))).collect();
+    storage.apply(&delivery(vec![transaction(10, writes)], 10, 10)).expect("applies");
+    let (mut cursor, mut rows) = (open(&*storage, Direction::Ascending), Vec::new());
+    assert!(cursor.next_batch(&mut rows, 1_000).expect("reads"));
+    assert_eq!(rows.len(), 4);
+    while cursor.next_batch(&mut rows, 1_000).expect("reads") {}
+    assert_eq!(rows.len(), 20);
+}
+
 struct Ignored;
 
 impl MaintenanceEvents for Ignored {

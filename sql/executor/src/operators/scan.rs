@@ -40,6 +40,8 @@ use crate::ranges::{KeyRange, scan_ranges, whole};
 use crate::rows::{RowCodec, split_entry};
 
 const FIRST_BATCH_ROWS: Threshold = Threshold::new(64, 1..=4);
+/// Rows that are fetched by key come in batches of about this size, judging by the previous batch.
+const FETCHED_BYTES: usize = 8 << 20;
 /// A scan becomes parallel after it has examined this many rows.
 const PARALLEL_FROM_ROWS: Threshold = Threshold::new(4096, 1..=16);
 /// A parallel scan passes its partially aggregated groups to the aggregate operator once this many
@@ -287,8 +289,10 @@ impl ScanState {
                 match self.ranges.front() {
                     None => return Ok(None),
                     Some(KeyRange::Point(_)) => {
-                        let keys = self.take_points();
-                        read_points(scan, &reader.codec, from_rows, keys, context, &mut batch)?;
+                        let (keys, codec) = (self.take_points(), &reader.codec);
+                        let count = keys.len();
+                        let bytes = read_points(scan, codec, from_rows, keys, context, &mut batch)?;
+                        self.note_fetched(count, bytes);
                         self.unreported_rows += batch.len() as u64;
                     }
                     Some(KeyRange::Range { .. }) => {
@@ -339,7 +343,9 @@ impl ScanState {
                 self.cursor = Some(cursor);
             }
             self.unreported_rows += stored.len() as u64;
-            return read_entries(scan, &reader.codec, &stored, context, batch);
+            let bytes = read_entries(scan, &reader.codec, &stored, context, batch)?;
+            self.note_fetched(stored.len(), bytes);
+            return Ok(());
         }
         let filter = if is_filtered { None } else { scan.filter.as_ref() };
         let visited = reader.visit(&mut *cursor, wanted, |key, _, view| {
@@ -365,6 +371,13 @@ impl ScanState {
             self.cursor = Some(cursor);
         }
         Ok(())
+    }
+
+    /// Makes the next batch smaller if the last one had wide rows.
+    fn note_fetched(&mut self, rows: usize, bytes: usize) {
+        if let Some(fitting) = (FETCHED_BYTES * rows).checked_div(bytes) {
+            self.batch_rows = self.batch_rows.min(fitting.max(1));
+        }
     }
 
     fn take_points(&mut self) -> Vec<Bytes> {
@@ -429,7 +442,7 @@ pub(crate) fn reads_rows(scan: &Scan, codec: &RowCodec) -> SqlResult<bool> {
 }
 
 /// Reads `keys` by point lookups and appends the resulting rows to `batch`. The keys are row keys
-/// if `from_rows` is set, and otherwise keys of index entries.
+/// if `from_rows` is set, and otherwise keys of index entries. Returns the size of the fetched rows.
 pub(crate) fn read_points(
     scan: &Scan,
     codec: &RowCodec,
@@ -437,19 +450,20 @@ pub(crate) fn read_points(
     keys: Vec<Bytes>,
     context: &Context,
     batch: &mut Batch,
-) -> SqlResult<()> {
+) -> SqlResult<usize> {
     let values = match keys.as_slice() {
         [key] => vec![context.get(key)?],
         keys => context.multi_get(keys)?,
     };
     if from_rows {
         batch.reserve(values.iter().flatten().count(), scan.columns.len());
+        let bytes = values.iter().flatten().map(Bytes::len).sum();
         for (key, value) in keys.iter().zip(values) {
             if let Some(value) = value {
                 push_row(scan, codec, key, &value, scan.filter.as_ref(), context, batch)?;
             }
         }
-        return Ok(());
+        return Ok(bytes);
     }
     let stored: Vec<StoredRow> = keys
         .into_iter()
@@ -459,27 +473,29 @@ pub(crate) fn read_points(
     read_entries(scan, codec, &stored, context, batch)
 }
 
-/// Converts index entries to output rows, fetching the rows unless the scan is index-only.
+/// Converts index entries to output rows, fetching the rows unless the scan is index-only. Returns
+/// the size of the fetched rows.
 pub(super) fn read_entries(
     scan: &Scan,
     codec: &RowCodec,
     entries: &[StoredRow],
     context: &Context,
     batch: &mut Batch,
-) -> SqlResult<()> {
+) -> SqlResult<usize> {
     let filter = scan.filter.as_ref();
     batch.reserve(entries.len(), scan.columns.len());
     if scan.index_only {
         for entry in entries {
             keep(filter, context, batch, |values| decode_entry(scan, codec, entry, values))?;
         }
-        return Ok(());
+        return Ok(0);
     }
     let (keys, values) = fetch_rows(codec, entries, context)?;
+    let bytes = values.iter().map(Bytes::len).sum();
     for (key, value) in keys.iter().zip(values) {
         push_row(scan, codec, key, &value, filter, context, batch)?;
     }
-    Ok(())
+    Ok(bytes)
 }
 
 /// Decodes the output row of an index-only scan from an entry, and appends its values to `values`.

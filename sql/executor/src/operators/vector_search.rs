@@ -143,7 +143,7 @@ impl Search {
             self.cursor = Some(cursor);
         }
         match &mut self.seen {
-            None => read_entries(scan, codec, &entries, context, batch)?,
+            None => _ = read_entries(scan, codec, &entries, context, batch)?,
             Some(seen) => {
                 read_points(scan, codec, true, new_rows(codec, &entries, seen)?, context, batch)?;
                 batch.retain(|row| Ok(self.is_listed(row)))?;
