@@ -10,6 +10,7 @@ mod old_snapshots;
 mod packed;
 mod patches;
 mod scale_out;
+mod scattered;
 
 use std::time::Duration;
 
