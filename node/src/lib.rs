@@ -24,6 +24,7 @@ const BLOCKING_THREADS: usize = 512;
 
 /// Runs the command that the process's arguments name.
 pub fn run() -> ExitCode {
+    server::memory::keep_freed_memory(server::memory::LONG_PURGE_DELAY);
     let command_line = match cli::config::parse() {
         Ok(Some(command_line)) => command_line,
         Ok(None) => return ExitCode::SUCCESS,

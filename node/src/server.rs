@@ -10,7 +10,7 @@ mod identity;
 pub mod idle_collection;
 mod listeners;
 mod lost_commits;
-mod memory;
+pub mod memory;
 mod open_files;
 pub mod restart;
 mod serving;

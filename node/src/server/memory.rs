@@ -1,8 +1,11 @@
 //! The node's memory budgets. Their defaults depend on the memory of the machine or container.
 
+use std::ffi::{c_int, c_long};
 use std::path::Path;
 
 use limits::Budget;
+// Links the allocator's C library.
+use mimalloc as _;
 use rustix::process::{Resource, getrlimit};
 
 use crate::cli::StartOptions;
@@ -22,6 +25,12 @@ const LEAST_CACHE_FRACTION: u64 = 4;
 const WRITE_SET_FRACTION: u64 = 16;
 const WRITE_SET_BYTES_MIN: u64 = 4 << 20;
 
+/// A bulk change frees and allocates large buffers all the time, and the kernel has to clear every page
+/// that it got back. So freed memory is kept for long, unless less than `AMPLE_BYTES` is beside the caches.
+pub const LONG_PURGE_DELAY: c_long = 10_000;
+const SHORT_PURGE_DELAY: c_long = 10;
+const AMPLE_BYTES: u64 = 1 << 30;
+
 /// Lowers the caches and `--transaction-memory` so that they fit the node's memory limit.
 pub fn fit(options: &mut StartOptions, node_bytes: u64) {
     let wanted = [options.cache, options.row_cache];
@@ -32,8 +41,26 @@ pub fn fit(options: &mut StartOptions, node_bytes: u64) {
         tracing::warn!(limit_mib, caches_mib, "the caches are reduced to fit the memory limit");
     }
     let working = node_bytes.saturating_sub(options.cache.saturating_add(options.row_cache));
-    let memory = &mut options.transactions.transaction_memory;
-    *memory = (working / WRITE_SET_FRACTION).max(WRITE_SET_BYTES_MIN).min(*memory);
+    let write_set_bytes = (working / WRITE_SET_FRACTION).max(WRITE_SET_BYTES_MIN);
+    if write_set_bytes < options.transactions.transaction_memory {
+        options.transactions.transaction_memory = write_set_bytes;
+        tracing::info!(write_set_bytes, "--transaction-memory is reduced to fit the memory limit");
+    }
+    keep_freed_memory(if working < AMPLE_BYTES { SHORT_PURGE_DELAY } else { LONG_PURGE_DELAY });
+}
+
+/// Sets how many milliseconds the allocator keeps freed memory, unless `MIMALLOC_PURGE_DELAY` does.
+#[expect(unsafe_code, reason = "the binding has no safe way to set an option")]
+pub fn keep_freed_memory(milliseconds: c_long) {
+    const PURGE_DELAY: c_int = 15;
+    // SAFETY: this is the signature in mimalloc.h. The function accepts any option number, and stores
+    // one word that the allocator reads when it next frees a page.
+    unsafe extern "C" {
+        safe fn mi_option_set(option: c_int, value: c_long);
+    }
+    if std::env::var_os("MIMALLOC_PURGE_DELAY").is_none() {
+        mi_option_set(PURGE_DELAY, milliseconds);
+    }
 }
 
 fn fitted_caches(wanted: [u64; 2], node_bytes: u64) -> [u64; 2] {
