@@ -28,8 +28,13 @@ const PRESSURES: [fn(&Shape) -> bool; 5] = [
             && shape.rows_per_commit() > 1
             && shape.fills_memory()
     },
-    // A large load returns to each page many times.
-    |shape| shape.keys == Keys::Random && shape.load == Load::Copy && shape.rows() >= 30_000,
+    // A load that exceeds the caches returns to each page many times.
+    |shape| {
+        shape.keys == Keys::Random
+            && shape.load == Load::Copy
+            && shape.exceeds_caches()
+            && shape.rows_per_group() >= 32
+    },
     // Each small commit touches many trees at random.
     |shape| shape.keys == Keys::Random && shape.load == Load::Commits && shape.indexes >= 3,
 ];

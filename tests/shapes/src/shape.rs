@@ -157,6 +157,11 @@ impl Shape {
         self.rows() * self.row_bytes >= TABLE_BYTES / 4 * 3
     }
 
+    /// Whether the table at size 10 N is several times as large as the page cache.
+    pub fn exceeds_caches(&self) -> bool {
+        self.rows() * self.row_bytes >= TABLE_BYTES / 8
+    }
+
     pub fn pauses_scans(&self) -> bool {
         !matches!(self.idle, Idle::None | Idle::Snapshot)
     }

@@ -46,9 +46,9 @@ const INDEX_STEP: u64 = 700_000_001;
 const COPY_CHUNK_BYTES: usize = 256 << 10;
 /// How often a statement is tried that fails with 40001.
 const TRIES: usize = 3;
-/// How often an insert may read the pages that it touches, and how often an update or delete may.
-/// The latter also read the old rows, and later collect them.
-const INSERT_PASSES: f64 = 1.0;
+/// How often a load may read the pages that it touches, and how often a change of a loaded table
+/// may. A change also reads the old rows, validates them, and later collects them.
+const LOAD_PASSES: f64 = 1.0;
 const CHANGE_PASSES: f64 = 3.0;
 
 #[derive(Clone, Copy)]
@@ -61,6 +61,7 @@ struct Row {
 #[derive(Clone, Copy)]
 pub enum Width {
     Full,
+    /// Without a body. Only the second wave has such rows.
     Short,
 }
 
@@ -171,7 +172,7 @@ impl Table {
         };
         let (_, has_retried) = retry(run).await?;
         self.has_retried |= has_retried;
-        self.add(count, body_bytes);
+        self.add(count, width);
         Ok(())
     }
 
@@ -197,14 +198,19 @@ impl Table {
         }
         sink.send(chunk.into()).await?;
         expect_answer("rows copied", &[sink.finish().await? as i64], &[count as i64])?;
-        self.add(count, body_bytes);
+        self.add(count, width);
         Ok(())
     }
 
-    fn add(&mut self, count: u64, body_bytes: u64) {
+    fn add(&mut self, count: u64, width: Width) {
+        let body_bytes = self.body_bytes(width);
+        let passes = match width {
+            Width::Full => LOAD_PASSES,
+            Width::Short => CHANGE_PASSES,
+        };
         let row = Some(Row { updates: 0, body_bytes });
         self.rows.resize((self.end() + count) as usize, row);
-        self.charge(count, body_bytes, self.shape.indexes, INSERT_PASSES);
+        self.charge(count, body_bytes, self.shape.indexes, passes);
     }
 
     /// Updates the rows with these numbers by their keys, or all rows by a scan.
