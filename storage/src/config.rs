@@ -17,8 +17,8 @@ pub struct StorageOptions {
     pub retention_nanos: u64,
     /// Storage keeps the record that a transaction has committed for at least this long.
     pub outcome_retention_nanos: u64,
-    /// The interval between flushes while transactions are being applied. After a crash, the
-    /// journals redeliver the unflushed ones.
+    /// The interval between flushes while transactions are being applied; scattered writes wait a
+    /// few intervals. After a crash, the journals redeliver the unflushed ones.
     pub persist_every: Duration,
     /// The rows that this replica holds until it first gains or drops a slot. It must not change for an
     /// existing engine.

@@ -308,6 +308,12 @@ pub trait KvEngine: Send + Sync + 'static {
         false
     }
 
+    /// Whether the buffered writes are few for the pages that they have changed. Later writes will
+    /// change those pages again, so `persist` is better called a little later.
+    fn has_scattered_writes(&self) -> bool {
+        false
+    }
+
     /// Starts to store the pairs in pages, if the engine can. This needs cluster version 3, and
     /// cannot be undone. `compact` converts the existing pairs.
     fn enable_pages(&self) -> Result<(), EngineError> {

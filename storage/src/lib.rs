@@ -18,7 +18,8 @@
 //!    exactly at one watermark, and the journals redeliver from there. Applying is idempotent:
 //!    transactions at or below the watermark are skipped.
 //! 3. Storage does not fsync on the commit path. The journals keep every transaction until storage
-//!    reports it durable. A background thread flushes once a second while transactions are applied.
+//!    reports it durable. A background thread flushes every few seconds, usually every second, while
+//!    transactions are applied.
 //! 4. A read below the *horizon* is rejected. The horizon trails the watermark by the retention
 //!    period and never passes a snapshot pin or a replication slot. It advances before any version
 //!    is removed.

@@ -13,6 +13,8 @@ use crate::storage::Storage;
 
 /// The most garbage items that the maintenance thread removes between two flushes.
 pub(crate) const COLLECT_PER_ROUND: u64 = 200_000;
+/// Scattered writes are flushed after this many pauses, so that one stored delta has several of them.
+const SCATTERED_PAUSES: u32 = 8;
 
 /// How long a scan keeps one engine view, in milliseconds.
 const VIEW_LIFETIME: Threshold = Threshold::new(250, 1..=16);
@@ -117,7 +119,14 @@ impl Drop for Maintenance {
 }
 
 fn run(storage: &Storage, events: &impl MaintenanceEvents) {
+    let mut pauses = 0;
     while storage.dirty.wait(storage.options().persist_every) {
+        pauses += 1;
+        if pauses < SCATTERED_PAUSES && storage.has_scattered_writes() {
+            storage.dirty.mark();
+            continue;
+        }
+        pauses = 0;
         match round(storage, events) {
             Ok(()) => {}
             // The journals keep the transactions until there is space for a checkpoint.

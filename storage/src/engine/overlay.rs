@@ -127,6 +127,10 @@ impl KvEngine for OverlayEngine {
         self.local.should_persist()
     }
 
+    fn has_scattered_writes(&self) -> bool {
+        self.local.has_scattered_writes()
+    }
+
     fn enable_pages(&self) -> Result<(), EngineError> {
         self.local.enable_pages()
     }

@@ -63,6 +63,10 @@ use super::{EngineError, KvEngine, KvView, Space, WriteBatch};
 const IN_PLACE_WRITES: Threshold = Threshold::new(96, 1..=16);
 /// The writer itself runs a checkpoint at this multiple of the size at which one is requested.
 const DIRTY_LIMIT: usize = 3;
+/// Writes are scattered if their dirty nodes take at least this much memory, and this many times
+/// their own size.
+const SCATTERED_BYTES: usize = 1 << 20;
+const SCATTERED_RATIO: usize = 2;
 
 /// The sizes of the paged engine. They may change between starts.
 #[derive(Clone, Debug)]
@@ -161,8 +165,8 @@ impl Roots {
 struct Shared {
     base: Arc<dyn KvEngine>,
     cache: Cache,
-    /// How often files of pages were dropped, which can make a replaced page reappear, or a batch was
-    /// written through. A reader that is older than either trusts only its view.
+    /// How often a batch was written through. A reader that is older than such a batch trusts only
+    /// its view.
     file_drops: AtomicU64,
 }
 
@@ -378,6 +382,12 @@ impl KvEngine for PagedEngine {
 
     fn should_persist(&self) -> bool {
         self.wants_checkpoint.load(Ordering::Relaxed)
+    }
+
+    fn has_scattered_writes(&self) -> bool {
+        let Changes { pinned_bytes, written_bytes, .. } = self.writer.lock().changes;
+        !self.should_persist()
+            && pinned_bytes >= SCATTERED_BYTES.max(written_bytes * SCATTERED_RATIO)
     }
 
     fn enable_pages(&self) -> Result<(), EngineError> {

@@ -168,6 +168,11 @@ impl Storage {
         self.engine.reclaim(proceed)
     }
 
+    /// See [`KvEngine::has_scattered_writes`](crate::KvEngine::has_scattered_writes).
+    pub(crate) fn has_scattered_writes(&self) -> bool {
+        self.engine.has_scattered_writes()
+    }
+
     /// See [`KvEngine::is_congested`](crate::KvEngine::is_congested).
     pub fn is_congested(&self) -> bool {
         self.engine.is_congested()

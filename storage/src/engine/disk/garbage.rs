@@ -27,8 +27,7 @@ pub(super) fn estimate(runs: &[Run], round: u64) -> lsm_tree::Result<u64> {
     for (depth, run) in runs.iter().enumerate() {
         for file in run.files.iter() {
             let bytes = file_bytes(file);
-            let entry_bytes = bytes / file.metadata.item_count.max(1);
-            garbage += file.metadata.tombstone_count * entry_bytes.min(TOMBSTONE_BYTES);
+            garbage += tombstone_bytes(file);
             while offset < bytes {
                 if depth > 0 && find(&runs[..depth], &key_at(file, offset)?)?.is_some() {
                     garbage += stride;
@@ -39,6 +38,12 @@ pub(super) fn estimate(runs: &[Run], round: u64) -> lsm_tree::Result<u64> {
         }
     }
     Ok(garbage.min(total))
+}
+
+/// About how many bytes of `file` are tombstones.
+pub(super) fn tombstone_bytes(file: &Table) -> u64 {
+    let entry_bytes = file_bytes(file) / file.metadata.item_count.max(1);
+    file.metadata.tombstone_count * entry_bytes.min(TOMBSTONE_BYTES)
 }
 
 /// The last key of the block that contains the byte `offset` of `table`. A block ends with the entry

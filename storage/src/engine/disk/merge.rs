@@ -13,6 +13,7 @@ use std::collections::{HashSet, VecDeque};
 use lsm_tree::table::Scanner;
 use lsm_tree::{InternalValue, Table, TableId};
 
+use super::garbage::tombstone_bytes;
 use super::output::{Layout, Output};
 use super::store::Store;
 use super::translate;
@@ -24,8 +25,8 @@ const READ_FILES_PER_STEP: u64 = 8;
 /// A file that no other input overlaps is still rewritten if it is smaller than the usual size
 /// divided by this number, so that small files are joined.
 const SMALL_FILE_DIVISOR: u64 = 4;
-/// It is also rewritten if more than one in this many entries is a tombstone that may be dropped.
-const ENTRIES_PER_TOMBSTONE: u64 = 8;
+/// It is also rewritten if more than one in this many bytes belongs to a tombstone that may be dropped.
+const BYTES_PER_TOMBSTONE_BYTE: u64 = 16;
 /// A merge into the oldest run compresses its blocks if the inputs have this many times the size of
 /// a file. Such data is rarely rewritten.
 const COMPRESSED_FILES: u64 = 32;
@@ -158,10 +159,10 @@ impl Merge {
         let mut others = self.inputs.iter().zip(0..).filter(|(_, index)| *index != first);
         let is_overlapped =
             others.any(|(other, _)| other.next_key().is_some_and(|key| key <= last_key(file)));
-        let tombstones = if self.is_deepest { file.metadata.tombstone_count } else { 0 };
+        let droppable_bytes = if self.is_deepest { tombstone_bytes(file) } else { 0 };
         if is_overlapped
             || file_bytes(file) < store.options.file_bytes / SMALL_FILE_DIVISOR
-            || tombstones * ENTRIES_PER_TOMBSTONE > file.metadata.item_count
+            || droppable_bytes * BYTES_PER_TOMBSTONE_BYTE > file_bytes(file)
         {
             return None;
         }

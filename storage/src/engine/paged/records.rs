@@ -218,7 +218,7 @@ impl Loader<'_> {
         }
     }
 
-    /// Tries the current records first, because point reads in a long-lived view are slow.
+    /// Tries the current records first. The view has those that a later checkpoint has replaced.
     fn load(&self, place: Place<'_>, records: Records) -> Result<Node, EngineError> {
         let mut node = self.read(place, records, |key| self.shared.base.get(Space::Pages, key))?;
         if let Some((view, file_drops)) = self.view

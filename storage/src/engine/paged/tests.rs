@@ -356,9 +356,11 @@ fn fill(engine: &PagedEngine, numbers: impl Iterator<Item = u32>, tau: u64, valu
 fn checkpoint_stores_one_record_for_each_changed_leaf() {
     let (base, engine) = paged(&PageOptions::default());
     fill(&engine, 0..100_000, 1, Some(&[7; 100]));
+    assert!(!engine.has_scattered_writes());
     engine.persist().expect("persists");
     assert!(base.keys.swap(0, Ordering::Relaxed) < 1_000);
     (0..100).for_each(|number| fill(&engine, [number * 1_000].into_iter(), 2, Some(&[8; 100])));
+    assert!(engine.has_scattered_writes());
     engine.persist().expect("persists");
     assert_eq!(base.keys.swap(0, Ordering::Relaxed), 101, "a delta each, and the root record");
     engine.persist().expect("persists");
