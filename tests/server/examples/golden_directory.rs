@@ -8,8 +8,8 @@ use tests::golden::{self, ARCHIVE, ARCHIVE_KEY, Deployment, Sessions};
 use tests::wait::poll_async;
 use tests::{Server, forming, global};
 
-const USAGE: &str =
-    "usage: golden_directory RELEASE node|cluster|roles|standby|backup|encrypted|patches|answers";
+const USAGE: &str = "usage: golden_directory RELEASE \
+    node|cluster|divided|roles|standby|feed|backup|encrypted|patches|answers";
 /// Node options that the SQL scripts in `golden/` depend on.
 const LIMITS: [&str; 4] = ["--version-retention", "20s", "--transaction-memory", "4MiB"];
 const HOMES: [&str; 2] = ["--home-regions", "east,west"];
@@ -27,6 +27,8 @@ async fn main() {
     match kind.as_str() {
         "node" => node(deployment, &archive).await,
         "cluster" => cluster(deployment, &archive).await,
+        "divided" => divided(deployment, &archive).await,
+        "feed" => feed(deployment, &archive).await,
         "roles" => roles(deployment, &archive).await,
         "standby" => standby(deployment, &archive).await,
         "backup" => backup(deployment, &archive).await,
@@ -41,8 +43,9 @@ async fn node(mut deployment: Deployment, archive: &str) {
     let arguments = [&LIMITS[..], &HOMES, &["--locality", "region=east,zone=a"]].concat();
     let mut node = deployment.prepare("node", true, &arguments);
     node.restart();
-    write(&node, &OBJECTS).await;
-    write(&node, &["objects-late"]).await;
+    // The slot of `objects-6` stops the garbage collection that `flush` waits for.
+    let (late, early): (Vec<_>, Vec<_>) = OBJECTS.iter().partition(|name| **name == "objects-6");
+    write(&node, &[early, vec!["flush"], late, vec!["objects-late"]].concat()).await;
     let sessions = write(&node, &CRASH).await;
     crash([&mut node], sessions).await;
     deployment.pack(archive, &[("node", &node)]);
@@ -74,6 +77,57 @@ async fn cluster(mut deployment: Deployment, archive: &str) {
     let sessions = write(&two, &CRASH).await;
     crash([&mut two, &mut one, &mut three], sessions).await;
     deployment.pack(archive, &[("one", &one), ("two", &two), ("three", &three)]);
+}
+
+/// Writes the golden archive of five nodes that divide their rows. The last two join after the first
+/// rows are written, so they get those by slot moves, and the later ones from the journals.
+async fn divided(mut deployment: Deployment, archive: &str) {
+    let nodes = [("one", "a"), ("two", "b"), ("three", "c"), ("four", "a"), ("five", "b")];
+    let mut servers = nodes.map(|(name, zone)| {
+        let locality = ["--locality", &format!("region=east,zone={zone}")];
+        deployment.prepare(name, false, &[&LIMITS[..], &locality].concat())
+    });
+    let [one, two, three, four, five] = &mut servers;
+    one.restart();
+    start_with(two, "--join", one);
+    start_with(three, "--join", one);
+    forming::wait_formed(one, 3);
+    write(one, &["divided"]).await;
+    start_with(four, "--join", one);
+    start_with(five, "--join", one);
+    forming::assert_placed(one, [128, 128, 256, 128, 128]);
+    write(five, &["spread"]).await;
+    tokio::time::sleep(SETTLE).await;
+    let sessions = write(four, &["divided-late"]).await;
+    crash(servers.each_mut(), sessions).await;
+    let named: Vec<_> = nodes.iter().map(|(name, _)| *name).zip(&servers).collect();
+    deployment.pack(archive, &named);
+}
+
+/// Writes the golden archive of a publisher with two slots, and of its subscriber. The subscription
+/// is disabled before the last changes. It is therefore behind, and does not connect to the stored
+/// address when the archive is opened.
+async fn feed(mut deployment: Deployment, archive: &str) {
+    let [mut publisher, mut subscriber] =
+        ["publisher", "subscriber"].map(|name| deployment.prepare(name, false, &LIMITS));
+    publisher.restart();
+    subscriber.restart();
+    write(&publisher, &["feed-tables", "feed"]).await;
+    write(&subscriber, &["feed-tables"]).await;
+    let (source, target) = (connect(&publisher).await, connect(&subscriber).await);
+    let connection = golden::connection_string(&publisher);
+    let create = format!("create subscription shop connection '{connection}' publication shop");
+    rows(&target, &create).await;
+    global::converge(&publisher, &subscriber, "table orders order by 1").await;
+    rows(&source, "insert into notes values ('streamed')").await;
+    global::converge(&publisher, &subscriber, "table notes order by 1").await;
+    rows(&target, "alter subscription shop disable").await;
+    let idle = "select from pg_replication_slots having not bool_or(active)";
+    let is_idle = poll_async(global::LIMIT, || async { rows(&source, idle).await.pop() });
+    is_idle.await.expect("the subscriber disconnects");
+    let sessions = write(&publisher, &["feed-late"]).await;
+    crash([&mut publisher, &mut subscriber], sessions).await;
+    deployment.pack(archive, &[("publisher", &publisher), ("subscriber", &subscriber)]);
 }
 
 async fn roles(mut deployment: Deployment, archive: &str) {
@@ -170,12 +224,20 @@ async fn encrypted(mut deployment: Deployment, archive: &str) {
 /// Records the expected `.out` file of each golden script that has none yet. Existing files are
 /// neither changed nor checked. To check them, run the tests on the release's binary.
 async fn record_answers(release: &str) {
-    let deployment = Deployment::unpack(&format!("{release}-node"), &[]);
-    let [node] = deployment.open(["node"]);
-    for script in CRASH.iter().chain(&OBJECTS) {
+    record(&format!("{release}-node"), ["node"], &[&CRASH[..], &OBJECTS].concat()).await;
+    let five = ["one", "two", "three", "four", "five"];
+    record(&format!("{release}-divided"), five, &["divided"]).await;
+    record(&format!("{release}-feed"), ["publisher"], &["feed"]).await;
+}
+
+/// Opens the nodes of an archive, and records the first one's answers.
+async fn record<const N: usize>(archive: &str, names: [&str; N], scripts: &[&str]) {
+    let deployment = Deployment::unpack(archive, &[]);
+    let nodes = deployment.open(names);
+    for script in scripts {
         let file = golden::path(&format!("{script}-use.out"));
         if !file.exists() {
-            let transcript = golden::transcript(&node, &format!("{script}-use")).await;
+            let transcript = golden::transcript(&nodes[0], &format!("{script}-use")).await;
             std::fs::write(file, transcript).expect("written");
         }
     }

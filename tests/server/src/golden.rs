@@ -24,6 +24,12 @@ pub fn open(archive: &str, options: Options) -> Server {
     server
 }
 
+/// The connection string with which a subscription reaches `publisher`.
+pub fn connection_string(publisher: &Server) -> String {
+    let address = publisher.sql_address();
+    format!("host={} port={} user=admin dbname=postgres", address.ip(), address.port())
+}
+
 /// Extracts the given members of a golden archive into `folder`, or all members if the list is
 /// empty.
 fn extract(archive: &str, folder: &Path, members: &[&str]) {

@@ -9,7 +9,7 @@ use crate::{CRASH, OBJECTS, assert_keeps_new_rows, crash, sql, steps};
 
 /// Runs `quorate restore` or `quorate clone` (`method`) to the point `to`, and starts a node on the
 /// resulting data directory.
-fn fork(deployment: &Deployment, method: &str, to: &str) -> Server {
+pub fn fork(deployment: &Deployment, method: &str, to: &str) -> Server {
     let mut server = Server::prepare(deployment.options());
     let mut arguments = vec![method, "--to", to, "--archive", ARCHIVE];
     if deployment.path("archive.key").exists() {
@@ -20,7 +20,7 @@ fn fork(deployment: &Deployment, method: &str, to: &str) -> Server {
     server
 }
 
-async fn assert_usable(server: Server, scripts: &[&str]) {
+pub async fn assert_usable(server: Server, scripts: &[&str]) {
     assert_answers(&server, scripts).await;
     let mut nodes = [server];
     crash(&mut nodes);
