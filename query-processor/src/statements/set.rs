@@ -8,7 +8,7 @@ use planner::plan::OutputColumn;
 use syntax::ast::{self, SetItem, SetScope, SetValue, Show, TransactionMode};
 use types::{Datum, SqlError, SqlResult, sqlstate};
 
-use crate::errors::warning;
+use crate::errors::{guarded, warning};
 use crate::execution::identity;
 use crate::execution::prepared::text_column;
 use crate::execution::session_cell::SessionCell;
@@ -82,7 +82,7 @@ pub fn set_variable(session: &mut Session, set: &ast::SetVariable) -> SqlResult<
                 name @ "default_text_search_config" => {
                     session.cell.set(
                         name,
-                        Some(text_search_configuration(session, &value)?),
+                        Some(guarded(|| text_search_configuration(session, &value))?),
                         local,
                     );
                     return tag("SET");
@@ -94,8 +94,10 @@ pub fn set_variable(session: &mut Session, set: &ast::SetVariable) -> SqlResult<
                 }
                 _ => {}
             }
-            let value = session.cell.with_settings(|settings| settings.completed(name, &value));
-            let (canonical, value) = Settings::check(name, &value, acts_as_superuser(session))?;
+            let (canonical, value) = guarded(|| {
+                let value = session.cell.with_settings(|settings| settings.completed(name, &value));
+                Settings::check(name, &value, acts_as_superuser(session))
+            })?;
             let local = local || MODES.contains(&canonical.as_str());
             session.cell.set_within_limits(&canonical, value, local)?;
         }

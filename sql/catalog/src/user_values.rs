@@ -163,12 +163,7 @@ pub fn receive_value(
 ) -> SqlResult<Datum> {
     match catalog.user_type(type_oid).map(|user_type| (&user_type.kind, &user_type.name)) {
         Some((UserTypeKind::Enum(labels), name)) => {
-            let text = std::str::from_utf8(bytes).map_err(|_| {
-                SqlError::new(
-                    sqlstate::CHARACTER_NOT_IN_REPERTOIRE,
-                    "invalid byte sequence for encoding \"UTF8\"",
-                )
-            })?;
+            let text = &types::charset::Charset::UTF8.decode(bytes)?;
             return enum_value(labels, name, text);
         }
         Some((UserTypeKind::Domain { base, modifier, .. }, _)) => {

@@ -1,5 +1,7 @@
 //! The options of COPY.
 
+use std::collections::{HashMap, HashSet};
+
 use catalog::Relation;
 use syntax::ast::{OptionItem, OptionValue};
 use types::charset::Charset;
@@ -98,15 +100,19 @@ fn boolean(item: &OptionItem) -> SqlResult<bool> {
 }
 
 fn columns(item: &OptionItem) -> SqlResult<Columns> {
+    // Each name is compared with every column, so one that is repeated is kept only once.
+    let mut seen = HashSet::new();
     match &item.value {
         Some(OptionValue::Star) => Ok(Columns::All),
         Some(OptionValue::List(items)) => Ok(Columns::Some(
             items
                 .iter()
                 .filter_map(|value| match value {
-                    OptionValue::Word(text) | OptionValue::String(text) => Some(text.clone()),
+                    OptionValue::Word(text) | OptionValue::String(text) => Some(text),
                     _ => None,
                 })
+                .filter(|name| seen.insert(*name))
+                .cloned()
                 .collect(),
         )),
         Some(OptionValue::Word(text) | OptionValue::String(text)) => {
@@ -132,10 +138,9 @@ fn single_byte(item: &OptionItem, what: &str) -> SqlResult<u8> {
 
 impl CopyOptions {
     pub fn read(items: &[OptionItem], is_from: bool) -> SqlResult<CopyOptions> {
-        for (index, item) in items.iter().enumerate() {
-            limits::check();
-            let first = items[..index].iter().find(|one| one.name == item.name);
-            if first.is_some_and(|first| first.value != item.value) {
+        let mut first_values = HashMap::new();
+        for item in items {
+            if *first_values.entry(&item.name).or_insert(&item.value) != &item.value {
                 let message = "conflicting or redundant options";
                 return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message).at(item.location));
             }
