@@ -19,9 +19,7 @@ use protocol::Timestamp;
 use protocol::key::FIRST_USER_TABLE;
 use protocol::storage::Direction;
 
-use super::{
-    EngineError, KvEngine, KvView, Pair, PairStream, Pairs, Space, WriteBatch, half_open,
-};
+use super::{EngineError, KvEngine, KvView, Pair, PairStream, Pairs, Space, WriteBatch, half_open};
 use crate::layout::encode_latest;
 
 const BASE_KEY: &[u8] = b"base";

@@ -5,7 +5,7 @@
 use std::process::Stdio;
 use std::time::Duration;
 
-use tests::connect::{connect, failure, rows, sqlstate};
+use tests::connect::{connect, failure, rows, sqlstate, try_connect};
 use tests::disk::Disk;
 use tests::server::start_command;
 use tests::setup::as_root;
@@ -101,6 +101,50 @@ async fn abandon_a_slot_on_a_low_disk() {
     rows(&client, "insert into t values ('the node still accepts writes')").await;
 }
 
+/// Each round fills the disk during writes, flushes and compactions, and then starts the node on it.
+#[tokio::main(flavor = "current_thread")]
+async fn start_without_a_free_byte() {
+    let disk = Disk::mount(600).expect("a tmpfs can be mounted");
+    let options = Options { folder: Some(disk.path().to_owned()), ..Options::default() };
+    let mut server = Server::start(options.with(&["--disk-reserve", "64MiB"]));
+    let create = "create table t (id uuid primary key default gen_random_uuid(), body text)";
+    rows(&connect(&server).await, create).await;
+    let insert =
+        "insert into t (body) select repeat(md5(i::text), 20) from generate_series(1, 500) i";
+    let (count, mut kept) = ("select count(*) from t", 0);
+    for round in 0..3 {
+        let client = connect(&server).await;
+        for _ in 0..20 {
+            let written =
+                poll_async(RECOVERY_LIMIT, || async { client.batch_execute(insert).await.ok() });
+            assert!(written.await.is_some(), "writes go on by themselves");
+            kept += 500;
+        }
+        let filler = disk.fill(0);
+        for is_killed in [round != 1, round == 1] {
+            if is_killed {
+                server.kill();
+            } else {
+                server.stop();
+            }
+            disk.fill(0);
+            // A new locality must be committed to the membership table.
+            let locality = format!("zone=z{round}");
+            server.options_mut().more.splice(2.., ["--locality".to_owned(), locality]);
+            server.spawn();
+            let read = poll_async(RECOVERY_LIMIT, || async {
+                try_connect(&server).await.ok()?.query_one(count, &[]).await.ok()
+            });
+            assert_eq!(read.await.map(|row| row.get(0)), Some(kept as i64), "{}", server.log());
+            assert_eq!(failure(&connect(&server).await, insert).await, "53100");
+        }
+        std::fs::remove_file(filler).expect("space is given back");
+    }
+    server.kill();
+    server.restart();
+    assert_eq!(rows(&connect(&server).await, count).await, [kept.to_string()]);
+}
+
 fn start_on_a_read_only_disk() {
     let disk = Disk::mount(64).expect("a tmpfs can be mounted");
     disk.make_read_only();
@@ -124,6 +168,11 @@ mod needs_setup {
     #[test]
     fn full_disk_rejects_writes_serves_reads_and_recovers() {
         as_root(fill_and_free_the_disk);
+    }
+
+    #[test]
+    fn node_starts_on_a_full_disk_serves_reads_and_resumes_writes() {
+        as_root(start_without_a_free_byte);
     }
 
     #[test]

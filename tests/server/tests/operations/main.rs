@@ -8,6 +8,7 @@ mod configuration;
 mod crash;
 mod definitions;
 mod disk;
+mod disk_space;
 mod fake_kernel;
 mod health;
 mod initialization;

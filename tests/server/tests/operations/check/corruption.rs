@@ -71,16 +71,12 @@ async fn corrupt_block_keeps_the_node_unready_until_the_file_is_restored() {
 
 #[tokio::test]
 async fn startup_exits_with_8_if_storage_is_too_corrupt_to_open() {
-    const NEEDLE: &str = "needle";
     let mut server = Server::start(Options::default());
-    rows(&connect(&server).await, &format!("create table t as select '{NEEDLE}' as v")).await;
+    rows(&connect(&server).await, "create table t as select 1 as v").await;
     server.stop();
-    let journal = files(&server.data_directory().join("storage"))
-        .find(|path| path.extension().is_some_and(|extension| extension == "jnl"))
-        .expect("the engine has a journal");
-    let bytes = std::fs::read(&journal).expect("read");
-    let offset = bytes.windows(NEEDLE.len()).position(|window| window == NEEDLE.as_bytes());
-    flip_bit(&journal, offset.expect("the row is in the journal") as u64);
+    // The end of a file says where its parts are.
+    let table = largest_sstable(&server);
+    flip_bit(&table, size(&table) - 60);
     server.spawn();
     assert_eq!(server.wait_exit().code(), EXIT_CORRUPT);
 }
