@@ -108,7 +108,7 @@ pub struct DiskEngine {
 
 impl DiskEngine {
     /// Opens or creates the engine in `folder`, which must contain nothing else. Opening needs no
-    /// free space.
+    /// free space, unless an earlier release has stopped during a flush.
     pub fn open(folder: &Path, options: &DiskOptions) -> Result<DiskEngine, EngineError> {
         guarded(|| {
             let store = Arc::new(Store::new(folder, options, folder::open(folder, options)?)?);

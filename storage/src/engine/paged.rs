@@ -167,7 +167,7 @@ struct Shared {
     cache: Cache,
     /// How often a batch was written through. A reader that is older than such a batch trusts only
     /// its view.
-    file_drops: AtomicU64,
+    through_writes: AtomicU64,
 }
 
 impl Shared {
@@ -220,7 +220,7 @@ impl PagedEngine {
             shared: Arc::new(Shared {
                 base,
                 cache: Cache::new(options.cache_bytes),
-                file_drops: AtomicU64::new(0),
+                through_writes: AtomicU64::new(0),
             }),
             options: options.clone(),
             checkpointing: Mutex::default(),

@@ -1,8 +1,9 @@
 //! Writes the manifest, the list of the tree's files, in the format of lsm-tree 3.1.
 //!
 //! The library reads it at every start, and then deletes the files that it does not list. The file
-//! `current` names the manifest that is in effect. The oldest run is stored as the last level and
-//! all others as level 0, which is a tree that the library's own compaction can take over.
+//! `current` names the manifest that is in effect. The six oldest runs are stored as one level
+//! each, and the others as level 0. The library's own compaction, which an earlier release uses, can
+//! take that tree over. It merges level 0 in one step, so that level should be small.
 
 use std::fs::{self, File};
 use std::io::{self, Cursor, Write};
@@ -74,9 +75,11 @@ fn write_synced(path: &Path, bytes: &[u8]) -> io::Result<()> {
 }
 
 fn encode(runs: &[Run]) -> lsm_tree::Result<Vec<u8>> {
-    let (newer, oldest) = runs.split_at(runs.len().saturating_sub(1));
+    let lower_levels = usize::from(LEVELS) - 1;
+    let (newer, older) = runs.split_at(runs.len().saturating_sub(lower_levels));
+    let empty = std::iter::repeat_n(&[][..], lower_levels - older.len());
     let mut tables = vec![LEVELS];
-    for level in [newer, &[], &[], &[], &[], &[], oldest] {
+    for level in [newer].into_iter().chain(empty).chain(older.chunks(1)) {
         tables.push(u8::try_from(level.len()).expect("flushes wait long before 256 runs"));
         for run in level {
             tables.extend((run.files.len() as u32).to_le_bytes());

@@ -11,7 +11,7 @@
 use std::collections::{HashSet, VecDeque};
 
 use lsm_tree::table::Scanner;
-use lsm_tree::{InternalValue, Table, TableId};
+use lsm_tree::{CompressionType, InternalValue, Table, TableId};
 
 use super::garbage::tombstone_bytes;
 use super::output::{Layout, Output};
@@ -30,6 +30,8 @@ const BYTES_PER_TOMBSTONE_BYTE: u64 = 16;
 /// A merge into the oldest run compresses its blocks if the inputs have this many times the size of
 /// a file. Such data is rarely rewritten.
 const COMPRESSED_FILES: u64 = 32;
+/// So does any merge in which more than one in this many input bytes is compressed.
+const COMPRESSED_SHARE_DIVISOR: u64 = 16;
 
 /// The unread part of one run.
 struct Input {
@@ -75,9 +77,13 @@ pub(super) struct Merge {
 impl Merge {
     pub fn new(store: &Store, runs: &[Run], is_deepest: bool) -> Merge {
         let files = runs.iter().flat_map(|run| run.files.iter());
-        let entries = files.map(|file| file.metadata.item_count).sum();
+        let entries = files.clone().map(|file| file.metadata.item_count).sum();
+        let compressed =
+            files.filter(|file| file.metadata.data_block_compression != CompressionType::None);
         let bytes: u64 = runs.iter().map(|run| run.bytes).sum();
-        let is_compressed = is_deepest && bytes >= COMPRESSED_FILES * store.options.file_bytes;
+        // Compressed inputs stay compressed, because the merge might otherwise fill the disk.
+        let is_compressed = is_deepest && bytes >= COMPRESSED_FILES * store.options.file_bytes
+            || compressed.map(file_bytes).sum::<u64>() > bytes / COMPRESSED_SHARE_DIVISOR;
         let input = |run: &Run| Input { files: run.files.iter().cloned().collect(), reading: None };
         Merge {
             inputs: runs.iter().map(input).collect(),

@@ -298,6 +298,39 @@ fn batch_in_many_parts_takes_effect_at_once_or_not_at_all() {
     assert_eq!((found.len(), &found[&b"last"[..]][..]), (303, &299_u32.to_be_bytes()[..]));
 }
 
+#[test]
+fn manifest_gives_the_oldest_runs_a_level_each() {
+    for (runs, expected) in [(2, [0, 0, 0, 0, 0, 1, 1]), (9, [3, 1, 1, 1, 1, 1, 1])] {
+        let folder = folder();
+        let store = open_store(folder.path());
+        (1..=runs).for_each(|seqno| add_run(&store, seqno, [(0, seqno as usize)].into_iter()));
+        let stored = stored_contents(&store);
+        drop(store);
+        assert!(stored_contents(&open_store(folder.path())) == stored);
+        let database = Database::builder(folder.path()).worker_threads_unchecked(0);
+        let database = database.open().expect("opens");
+        let tree = database.keyspace("versions", KeyspaceCreateOptions::default).expect("opens");
+        let version = fjall::AbstractTree::current_version(&tree.tree);
+        assert!(version.iter_levels().map(|level| level.run_count()).eq(expected));
+    }
+}
+
+#[test]
+fn merge_keeps_compressed_inputs_compressed() {
+    let folder = folder();
+    let store = open_store(folder.path());
+    let layout = Layout { is_compressed: true, ..Layout::new(&store, 0, 0) };
+    let mut output = Output::new(&store, layout);
+    for key in (0..100_u32).map(|key| spaced(Space::Pages, &key.to_be_bytes())) {
+        let kind = lsm_tree::ValueType::Value;
+        let entry = lsm_tree::InternalValue::from_components(key, [7; 1_000], 1, kind);
+        output.write(entry).expect("written");
+    }
+    let run = Run::new(store.new_id(), output.finish().expect("written"));
+    let merged = Merge::new(&store, std::slice::from_ref(&run), false).finish_apart(&store);
+    assert!(merged.expect("merges").bytes < 20_000);
+}
+
 /// Earlier releases let fjall log, flush and compact.
 #[test]
 fn fjall_and_the_engine_take_over_each_others_folder() {

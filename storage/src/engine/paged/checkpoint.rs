@@ -8,10 +8,10 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::MutexGuard;
 
+use super::areas::Areas;
 use super::cache::{Cache, Slot};
 use super::node::{Child, Epoch, Node, Place};
 use super::records::{Loader, RecordWriter, delta_key, page_key, put_root};
-use super::areas::Areas;
 use super::update::Changes;
 use super::{PagedEngine, Roots};
 use crate::engine::{EngineError, Space, WriteBatch};

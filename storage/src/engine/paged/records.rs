@@ -21,10 +21,10 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
+use super::areas::{Area, Areas};
 use super::cache::Slot;
 use super::node::{Child, Epoch, Leaf, Node, Place, Tree};
 use super::page::Page;
-use super::areas::{Area, Areas};
 use super::{Roots, Shared, Stage};
 use crate::engine::{EngineError, KvEngine, KvView, Space, WriteBatch};
 use crate::layout::APPLIED_KEY;
@@ -146,7 +146,7 @@ pub(super) struct Loader<'a> {
     /// The last checkpoint that the state includes.
     pub stored: Epoch,
     pub areas: Areas,
-    /// A view of the base engine that was opened with the state, and `Shared::file_drops` at that
+    /// A view of the base engine that was opened with the state, and `Shared::through_writes` at that
     /// time. The writer needs none, because no checkpoint changes the records of a clean node in the
     /// current state.
     pub view: Option<(&'a dyn KvView, u64)>,
@@ -221,8 +221,9 @@ impl Loader<'_> {
     /// Tries the current records first. The view has those that a later checkpoint has replaced.
     fn load(&self, place: Place<'_>, records: Records) -> Result<Node, EngineError> {
         let mut node = self.read(place, records, |key| self.shared.base.get(Space::Pages, key))?;
-        if let Some((view, file_drops)) = self.view
-            && (node.is_none() || self.shared.file_drops.load(Ordering::SeqCst) != file_drops)
+        if let Some((view, through_writes)) = self.view
+            && (node.is_none()
+                || self.shared.through_writes.load(Ordering::SeqCst) != through_writes)
         {
             node = self.read(place, records, |key| view.get(Space::Pages, key))?;
         }

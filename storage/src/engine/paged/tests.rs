@@ -10,9 +10,9 @@ use protocol::storage::Direction;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
+use super::areas::Area;
 use super::node::Place;
 use super::records::{delta_key, page_key};
-use super::areas::Area;
 use super::*;
 use crate::engine::Pairs;
 use crate::engine::memory::MemoryEngine;
@@ -424,7 +424,8 @@ fn leaves_stay_in_the_areas_in_which_an_earlier_release_left_them() {
         (Area::Second, None, 1.0..1.1),
     ] {
         let (base, engine) = paged(&PageOptions::tiny());
-        engine.publish(Roots { areas: Areas { target, boundary }, ..Roots::clone(&engine.roots()) });
+        engine
+            .publish(Roots { areas: Areas { target, boundary }, ..Roots::clone(&engine.roots()) });
         fill(&engine, 0..3_000, 1, Some(b"row"));
         engine.persist().expect("persists");
         let engine = PagedEngine::open(base.clone(), &PageOptions::tiny()).expect("opens");

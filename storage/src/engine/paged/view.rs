@@ -24,16 +24,16 @@ pub(super) struct Snapshot {
 impl Snapshot {
     /// `roots` must stay the current state during this call.
     pub fn new(shared: &Arc<Shared>, roots: &Arc<Roots>) -> Snapshot {
-        let file_drops = shared.file_drops.load(Ordering::SeqCst);
-        let base = roots.frozen.is_none().then(|| (shared.base.view(), file_drops));
+        let through_writes = shared.through_writes.load(Ordering::SeqCst);
+        let base = roots.frozen.is_none().then(|| (shared.base.view(), through_writes));
         Snapshot { shared: Arc::clone(shared), roots: Arc::clone(roots), base }
     }
 
-    /// The view of the base engine, and `Shared::file_drops` when it was opened.
+    /// The view of the base engine, and `Shared::through_writes` when it was opened.
     fn base(&self) -> (&dyn KvView, u64) {
         match (&self.base, &self.roots.frozen) {
-            (Some((view, file_drops)), _) => (view.as_ref(), *file_drops),
-            (None, Some((view, file_drops))) => (view.as_ref(), *file_drops),
+            (Some((view, through_writes)), _) => (view.as_ref(), *through_writes),
+            (None, Some((view, through_writes))) => (view.as_ref(), *through_writes),
             (None, None) => unreachable!("a snapshot opens a view unless its roots have one"),
         }
     }

@@ -23,7 +23,7 @@ use crate::engine::{EngineError, KvView, PartSink, Space, WriteBatch};
 const PART_BYTES: Threshold = Threshold::new(1 << 20, 256..=16 << 10);
 
 /// The view of the base engine that readers use during [`PagedEngine::write_through`], and
-/// `Shared::file_drops` when it was opened.
+/// `Shared::through_writes` when it was opened.
 pub(super) type FrozenBase = (Arc<dyn KvView>, u64);
 
 /// Collects the records of finished nodes, and passes them on in parts.
@@ -70,10 +70,10 @@ impl PagedEngine {
         writer.check()?;
         let before = Roots::clone(&self.roots());
         let frozen =
-            (self.shared.base.view().into(), self.shared.file_drops.load(Ordering::SeqCst));
+            (self.shared.base.view().into(), self.shared.through_writes.load(Ordering::SeqCst));
         self.publish(Roots { frozen: Some(frozen), ..before.clone() });
         // The records may become visible in any order, so readers must use their views.
-        self.shared.file_drops.fetch_add(1, Ordering::SeqCst);
+        self.shared.through_writes.fetch_add(1, Ordering::SeqCst);
         let mut roots = Roots { stage, ..before.clone() };
         let mut produce = |sink: PartSink<'_>| self.produce(batch, &mut roots, &writer, sink);
         let written = self.shared.base.write_parts(&mut produce);
