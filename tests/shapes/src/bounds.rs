@@ -9,8 +9,9 @@ pub const MIB: u64 = 1 << 20;
 pub const MAX_MEMORY: u64 = 384 * MIB;
 /// Peak resident memory may be this multiple of `--max-memory`.
 pub const MEMORY_FACTOR: f64 = 1.15;
-/// `ulimit -d`. It counts reserved memory: the allocator's arena of 1 GiB, and whole thread stacks.
-pub const HARD_MEMORY_LIMIT: u64 = 2_048 * MIB;
+/// `ulimit -d`. It counts reserved memory: the allocator's arena of 1 GiB, and thread stacks of up to
+/// 32 MiB. A node with 19 threads and 290 MiB resident has reserved 1.4 GiB.
+pub const HARD_MEMORY_LIMIT: u64 = 3_072 * MIB;
 /// The stacks that one running statement reserves. The hard limit rises by this much for each of
 /// the slow statements of a shape.
 pub const STATEMENT_STACKS: u64 = 36 * MIB;

@@ -26,7 +26,7 @@ const FIXED_BYTES: u64 = 20;
 /// An upper bound on what storage adds to a row, and on the size of an index entry.
 const ENTRY_BYTES: u64 = 64;
 /// One part in this many of a body does not compress.
-const NOISE_PARTS: u64 = 4;
+const NOISE_PARTS: u64 = 2;
 /// The noise repeats after this many bytes, which is more than a compressor looks back.
 const NOISE_PERIOD: u64 = 1 << 20;
 /// An indexed column is the row's number times its factor, modulo [`MODULUS`].
