@@ -14,8 +14,8 @@
 //! harms others. Nothing is evicted, because drivers assume that prepared statements stay.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -40,7 +40,7 @@ pub fn coarse(bytes: usize) -> usize {
 }
 
 /// How long memory is kept.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Kept {
     /// Until the client frees it.
     Lasting,
@@ -115,6 +115,8 @@ pub struct SessionMemory {
     own: Arc<Counts>,
     /// `quorate.max_role_memory`, or 0.
     limit_bytes: AtomicUsize,
+    /// The charges of the query strings that statements share, by the string's address.
+    texts: Mutex<HashMap<(usize, Kept), Weak<TextCharge>>>,
 }
 
 impl SessionMemory {
@@ -126,12 +128,28 @@ impl SessionMemory {
             entry.sessions.insert(Arc::as_ptr(&own).addr(), Arc::clone(&own));
             Arc::clone(&entry.counts)
         };
-        let limit_bytes = AtomicUsize::new(0);
-        Arc::new(SessionMemory { ledger, role, is_superuser, of_role, own, limit_bytes })
+        let (limit_bytes, texts) = (AtomicUsize::new(0), Mutex::default());
+        Arc::new(SessionMemory { ledger, role, is_superuser, of_role, own, limit_bytes, texts })
     }
 
     pub fn set_limit(&self, bytes: Option<usize>) {
         self.limit_bytes.store(bytes.unwrap_or(0), Ordering::Relaxed);
+    }
+
+    pub fn limit(&self) -> Option<usize> {
+        Some(self.limit_bytes.load(Ordering::Relaxed)).filter(|limit| *limit > 0)
+    }
+
+    /// The charge that all statements of the query string `text` share. A new one has no bytes.
+    pub fn text_charge(self: &Arc<Self>, text: &Arc<str>, kept: Kept) -> Arc<TextCharge> {
+        let mut texts = self.texts.lock();
+        let known = texts.entry((text.as_ptr().addr(), kept)).or_default();
+        known.upgrade().unwrap_or_else(|| {
+            let charge = Mutex::new(self.charge(kept));
+            let new = Arc::new(TextCharge { text: Arc::clone(text), charge });
+            *known = Arc::downgrade(&new);
+            new
+        })
     }
 
     /// A charge of no bytes.
@@ -246,6 +264,20 @@ impl Charge {
 impl Drop for Charge {
     fn drop(&mut self) {
         self.set(0);
+    }
+}
+
+/// The memory of a query string, which counts once however many statements keep it.
+pub struct TextCharge {
+    /// Keeps the string's address from being reused.
+    text: Arc<str>,
+    pub charge: Mutex<Charge>,
+}
+
+impl Drop for TextCharge {
+    fn drop(&mut self) {
+        let Charge { memory, kept, .. } = self.charge.get_mut();
+        memory.texts.lock().remove(&(self.text.as_ptr().addr(), *kept));
     }
 }
 

@@ -32,8 +32,6 @@ use crate::admission::threads::{SessionThreads, SharedGate};
 const THREADS_PER_CORE: usize = 512;
 /// The numbers of threads stop growing at this many cores.
 const MAXIMUM_CORES: usize = 16;
-/// The memory that a buffered write takes beside its key and value.
-const WRITE_OVERHEAD_BYTES: usize = 256;
 
 /// What the sessions of one role use.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
@@ -86,7 +84,6 @@ impl Admission {
         SessionResources {
             memory: SessionMemory::new(Arc::clone(&self.ledger), role, is_superuser),
             threads: SessionThreads::new(Arc::clone(&self.gate), role, is_superuser),
-            written_bytes: AtomicUsize::new(0),
             session_locks: AtomicUsize::new(0),
             has_transaction_locks: AtomicBool::new(false),
         }
@@ -114,8 +111,6 @@ impl Admission {
 pub struct SessionResources {
     pub memory: Arc<SessionMemory>,
     pub threads: Arc<SessionThreads>,
-    /// The size of the writes that `memory` does not include yet.
-    written_bytes: AtomicUsize,
     /// The session-level advisory locks that were taken in this query processor. This field and the
     /// next only decide the session's place in the queue for a thread.
     session_locks: AtomicUsize,
@@ -123,15 +118,6 @@ pub struct SessionResources {
 }
 
 impl SessionResources {
-    pub fn note_write(&self, bytes: usize) {
-        self.written_bytes.fetch_add(bytes + WRITE_OVERHEAD_BYTES, Ordering::Relaxed);
-    }
-
-    /// The memory of the transaction's writes since the last call.
-    pub fn take_written_bytes(&self) -> usize {
-        self.written_bytes.swap(0, Ordering::Relaxed)
-    }
-
     pub fn advisory_locked(&self, for_transaction: bool) {
         if for_transaction {
             self.has_transaction_locks.store(true, Ordering::Relaxed);
@@ -152,7 +138,6 @@ impl SessionResources {
     }
 
     pub fn transaction_ended(&self) {
-        self.written_bytes.store(0, Ordering::Relaxed);
         self.has_transaction_locks.store(false, Ordering::Relaxed);
     }
 }

@@ -1,7 +1,8 @@
 //! Prepared statements and their cached plans.
 
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use catalog::{Catalog, Relation, RelationKind};
 use parking_lot::Mutex;
@@ -12,7 +13,7 @@ use syntax::ast::Statement;
 use types::oid::TEXT;
 use types::{Datum, Oid, SqlError, SqlResult, SqlType, sqlstate};
 
-use crate::admission::memory::{Charge, Kept, SessionMemory, UNCOUNTED_BYTES};
+use crate::admission::memory::{Charge, Kept, SessionMemory, TextCharge, UNCOUNTED_BYTES};
 use crate::execution::custom_plans::GenericPlan;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::literals::LiteralReading;
@@ -28,6 +29,8 @@ pub struct Prepared {
     pub text: Arc<str>,
     /// The statement's index in `text`, which may hold several.
     pub position: usize,
+    /// The statement's part of `text`, if that holds several.
+    pub range: Option<Range<usize>>,
     /// The parsed statement; `None` for an empty query string.
     pub statement: Option<Arc<Statement>>,
     /// The parameter types that the client specified; 0 is unspecified.
@@ -52,6 +55,8 @@ pub struct Prepared {
     plan: Mutex<Option<CachedPlan>>,
     /// Set once the statement counts against its session's memory.
     charge: Mutex<Option<Charge>>,
+    /// Counts `text` in place of `charge`, if other statements may share it.
+    text_charge: OnceLock<Arc<TextCharge>>,
     /// Set if parsing the same text again might infer different parameter types or give its
     /// literals different values. The statement then cannot be reused for a new Parse message.
     differs_from_new: AtomicBool,
@@ -92,6 +97,7 @@ impl Prepared {
         Prepared {
             text,
             position: 0,
+            range: None,
             statement,
             parameters: given_types.iter().map(|oid| SqlType::new(*oid)).collect(),
             given_types,
@@ -105,6 +111,7 @@ impl Prepared {
             syntax_bytes: 0,
             plan: Mutex::new(None),
             charge: Mutex::new(None),
+            text_charge: OnceLock::new(),
             differs_from_new: AtomicBool::new(false),
             generic_plans: AtomicI64::new(0),
             custom_plans: AtomicI64::new(0),
@@ -112,18 +119,25 @@ impl Prepared {
         }
     }
 
-    /// The memory of everything but the plan. A text that holds several statements counts for each
-    /// of them, because each has its own copy after the session has moved.
+    /// The memory of everything but the plan and a shared text.
     fn bytes_without_plan(&self) -> usize {
         let columns = self.columns.as_deref().unwrap_or_default().iter();
         let columns: usize = columns.map(|one| size_of::<OutputColumn>() + one.name.len()).sum();
         let types = size_of_val(&*self.given_types) + size_of_val(&*self.parameters);
-        2 * size_of::<Prepared>() + self.text.len() + self.syntax_bytes + columns + types
+        let text = if self.text_charge.get().is_some() { 0 } else { self.text.len() };
+        2 * size_of::<Prepared>() + text + self.syntax_bytes + columns + types
+    }
+
+    fn share_text(&self, memory: &Arc<SessionMemory>, kept: Kept) -> &TextCharge {
+        self.text_charge.get_or_init(|| memory.text_charge(&self.text, kept))
     }
 
     /// Counts the statement against its session's memory until it is dropped. Fails with 53200 if
     /// the session's role may not keep it.
     pub fn keep(&self, memory: &Arc<SessionMemory>, kept: Kept) -> SqlResult<()> {
+        if self.range.is_some() && (kept == Kept::Lasting || self.text.len() >= UNCOUNTED_BYTES) {
+            self.share_text(memory, kept).charge.lock().resize(self.text.len())?;
+        }
         let plan_bytes = self.plan.lock().as_ref().map_or(0, |cached| cached.bytes);
         let bytes = self.bytes_without_plan() + plan_bytes;
         let mut charge = memory.charge(kept);
@@ -136,6 +150,7 @@ impl Prepared {
 
     /// As [`Prepared::keep`], for a statement without a plan that cannot be refused.
     pub fn keep_regardless(&self, memory: &Arc<SessionMemory>, kept: Kept) {
+        self.share_text(memory, kept).charge.lock().set(self.text.len());
         self.charge.lock().insert(memory.charge(kept)).set(self.bytes_without_plan());
     }
 
@@ -155,7 +170,7 @@ impl Prepared {
         &self,
         usage: &Usage,
         (user, database): (Oid, Oid),
-        range: Option<std::ops::Range<usize>>,
+        range: Option<Range<usize>>,
     ) -> Arc<Counters> {
         let counted_as = (user, database, usage.epoch());
         let mut known = self.counters.lock();

@@ -408,10 +408,14 @@ impl SessionCell {
             let inner = &mut *self.inner.lock();
             let new = value_bytes(name, Some(&value));
             let old = value_bytes(name, inner.settings.values().get(name));
-            // A shorter value frees memory, and a superuser must be able to raise the limit.
-            if new >= old && name != "quorate.max_role_memory" {
-                inner.undo_charge.resize(coarse(inner.undo_bytes + new))?;
-                inner.settings_charge.resize(coarse(inner.settings.bytes() + new - old))?;
+            // A superuser must be able to raise the limit.
+            if name != "quorate.max_role_memory" {
+                // The old value moves to the undo log, which also copies a value that outlasts
+                // COMMIT. What the settings shrink by is therefore not growth of the log.
+                let logged = size_of::<Undo>() + old.min(new) + if local { 0 } else { new };
+                inner.undo_charge.resize(coarse(inner.undo_bytes + logged))?;
+                let settings_bytes = inner.settings.bytes() + new.saturating_sub(old);
+                inner.settings_charge.resize(coarse(settings_bytes))?;
             }
         }
         self.set(name, Some(value), local);

@@ -34,7 +34,7 @@ pub async fn query_message(session: &mut Session, text: Arc<str>) {
     let mut left = RETRY_BUDGET;
     loop {
         session.cell.set_may_retry(begins && left > 0);
-        session.simple_query.begin_statement(0, 1);
+        session.simple_query.begin_statement(0, 1, &text, 0..text.len());
         let ended = match run_cached(session, &text).await {
             None => run_query_string(session, &text).await,
             Some(result) => match report_statement_end(session, result, &text).await {
@@ -73,7 +73,7 @@ async fn run_query_string(session: &mut Session, text: &Arc<str>) -> SqlResult<(
         if position > 0 {
             session.restart_limits();
         }
-        session.simple_query.begin_statement(position, last + 1);
+        session.simple_query.begin_statement(position, last + 1, text, one.text_range.clone());
         let range = Some(one.text_range).filter(|_| last > 0);
         let result = run_simple_statement(session, one.statement, text, range).await;
         if !report_statement_end(session, result, text).await? {

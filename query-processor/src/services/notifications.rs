@@ -52,8 +52,9 @@ const CLEANED_ROWS: usize = 10_000;
 const MAXIMUM_WAITING: usize = 100_000;
 const MAXIMUM_WAITING_BYTES: usize = 64 << 20;
 /// The limit that applies instead while the node is short of memory, and undelivered notifications
-/// take an eighth of it.
+/// take an eighth of it. It applies only to a session that has taken none for [`STALLED_AFTER`].
 const SCARCE_WAITING_BYTES: usize = 256 << 10;
+const STALLED_AFTER: Duration = Duration::from_secs(5);
 /// The size of the header of a stored notification row: the transaction id, a process id and a
 /// database OID.
 const HEADER_BYTES: usize = 24;
@@ -80,6 +81,8 @@ struct MailboxState {
     channels: BTreeMap<String, Timestamp>,
     queue: VecDeque<Notification>,
     bytes: usize,
+    /// When the first notification in `queue` arrived.
+    oldest_at: Option<Instant>,
     overflowed: bool,
 }
 
@@ -88,6 +91,7 @@ impl MailboxState {
         if self.bytes > 0 {
             ALL_WAITING_BYTES.fetch_sub(std::mem::take(&mut self.bytes), Ordering::Relaxed);
         }
+        self.oldest_at = None;
         std::mem::take(&mut self.queue)
     }
 }
@@ -157,8 +161,10 @@ impl Mailbox {
         let bytes = notification.channel.len() + notification.payload.len();
         waiting.bytes += bytes;
         let all = ALL_WAITING_BYTES.fetch_add(bytes, Ordering::Relaxed);
-        let is_scarce =
-            all > limits::Budget::installed().node_bytes / 8 && limits::memory_is_short();
+        let oldest_at = *waiting.oldest_at.get_or_insert_with(Instant::now);
+        let is_scarce = all > limits::Budget::installed().node_bytes / 8
+            && limits::memory_is_short()
+            && oldest_at.elapsed() >= STALLED_AFTER;
         let most = if is_scarce { SCARCE_WAITING_BYTES } else { MAXIMUM_WAITING_BYTES };
         if waiting.queue.len() >= MAXIMUM_WAITING || waiting.bytes > most {
             waiting.overflowed = true;

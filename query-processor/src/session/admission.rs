@@ -17,8 +17,6 @@ use crate::session::block::Block;
 /// The longest time for which a superuser's statement waits for a thread. The permits that are
 /// reserved for superusers do not help an operator whose application logs in as the same role.
 const SUPERUSER_WAIT: Duration = Duration::from_secs(1);
-/// While the node is short of memory, a transaction that writes spills at this size.
-const EARLY_SPILL_BYTES: usize = 4 << 20;
 /// The memory of one LISTEN channel, whose name has at most 63 bytes.
 const CHANNEL_BYTES: usize = 160;
 
@@ -30,6 +28,8 @@ fn temporary_object_bytes(encoded_bytes: usize) -> usize {
 
 pub struct AdmissionState {
     is_exempt: bool,
+    /// Whether the session is committing, and not running deferred triggers.
+    is_committing: bool,
     /// Whether the running statement has waited for `SUPERUSER_WAIT`.
     is_overdue: bool,
     channels: Charge,
@@ -42,12 +42,24 @@ impl AdmissionState {
         let descriptors = state.temporary.descriptors.iter();
         temporary_objects.set(descriptors.map(|one| temporary_object_bytes(one.len())).sum());
         let channels = memory.charge(Kept::Lasting);
-        AdmissionState { is_exempt: false, is_overdue: false, channels, temporary_objects }
+        AdmissionState {
+            is_exempt: false,
+            is_committing: false,
+            is_overdue: false,
+            channels,
+            temporary_objects,
+        }
     }
 
     /// Sets whether the session's work gets a thread without waiting. Returns the previous value.
     pub fn set_exempt(&mut self, is_exempt: bool) -> bool {
         std::mem::replace(&mut self.is_exempt, is_exempt)
+    }
+
+    /// Sets whether the session does the work of a commit, which never waits for a thread. Returns
+    /// the previous value.
+    pub fn set_committing(&mut self, is_committing: bool) -> bool {
+        std::mem::replace(&mut self.is_committing, is_committing)
     }
 
     pub fn statement_begins(&mut self) {
@@ -61,7 +73,8 @@ pub async fn reserve_thread(session: &mut Session) -> SqlResult<Thread> {
     if let Some(nested) = threads.nest()? {
         return Ok(nested);
     }
-    if session.admission.is_exempt || session.admission.is_overdue {
+    let AdmissionState { is_exempt, is_committing, is_overdue, .. } = session.admission;
+    if is_exempt || is_committing || is_overdue {
         return Ok(threads.force());
     }
     let limit = session.cell.with_settings(|settings| settings.role_limits().active_statements);
@@ -116,16 +129,20 @@ async fn wait_for_thread(session: &mut Session, limit: Option<usize>) -> SqlResu
 }
 
 /// Counts what the open transaction keeps for its later statements. Fails with 53200 if that has
-/// grown beyond the role's limit.
+/// grown beyond the role's limit, even with its rows spilled to disk.
 pub fn count_transaction(session: &mut Session) -> SqlResult<()> {
     let Some(block) = session.block.get_mut() else { return Ok(()) };
-    let resources = &session.cell.resources;
-    let written = resources.take_written_bytes();
-    let mut spills_at = session.services.config.limits.memory_bytes;
-    if written > 0 && limits::memory_is_short() {
-        spills_at = spills_at.min(EARLY_SPILL_BYTES);
+    let (memory, other) = (&session.cell.resources.memory, session.cell.large_objects.bytes());
+    let spills_above = match (block.count_memory(memory, other), memory.limit()) {
+        (Err(_), _) => 0,
+        // Rows leave half of the limit to what cannot spill.
+        (Ok(()), Some(limit)) if block.counted_bytes() > limit / 2 => limit / 2,
+        (Ok(()), _) => return Ok(()),
+    };
+    if let Some(transaction) = block.transaction() {
+        transaction.spill_above(spills_above, &session.services.config.spill_directory)?;
     }
-    block.count_memory(&resources.memory, written, spills_at, session.cell.large_objects.bytes())
+    block.count_memory(memory, other)
 }
 
 /// Counts a statement's writes as soon as it has made them, if they are sure to outlive it.
@@ -134,32 +151,27 @@ pub fn count_writes(session: &mut Session) -> SqlResult<()> {
 }
 
 /// What a commit changes of the memory that its session keeps.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy)]
 pub struct CommitGrowth {
     changes_channels: bool,
-    /// The size of the temporary objects before the commit, if it changes them.
-    temporary_before: Option<usize>,
+    /// The size of the temporary objects before the commit.
+    temporary_before: usize,
 }
 
 impl CommitGrowth {
     pub fn of(session: &Session) -> CommitGrowth {
-        session.block.get().map_or_else(CommitGrowth::default, |block| CommitGrowth {
-            changes_channels: block.changes_listening(),
-            temporary_before: (block.defines_temporary())
-                .then(|| session.admission.temporary_objects.bytes()),
-        })
+        CommitGrowth {
+            changes_channels: session.block.get().is_some_and(Block::changes_listening),
+            temporary_before: session.admission.temporary_objects.bytes(),
+        }
     }
 
-    /// Counts the transaction's channels and temporary objects, or fails with 53200.
+    /// Counts the transaction's channels, or fails with 53200.
     pub fn admit(self, session: &mut Session) -> SqlResult<()> {
-        let AdmissionState { channels, temporary_objects, .. } = &mut session.admission;
         if self.changes_channels {
             let added = session.block.get().map_or(0, Block::listen_count);
+            let channels = &mut session.admission.channels;
             channels.resize(channels.bytes() + added * CHANNEL_BYTES)?;
-        }
-        if let Some(catalog) = session.block.catalog().filter(|_| self.temporary_before.is_some()) {
-            let sizes = catalog.temporary_objects().map(|one| one.encode().len());
-            temporary_objects.resize(sizes.map(temporary_object_bytes).sum())?;
         }
         Ok(())
     }
@@ -169,10 +181,22 @@ impl CommitGrowth {
         if self.changes_channels {
             count_channels(session);
         }
-        if let Some(before) = self.temporary_before.filter(|_| !has_committed) {
-            session.admission.temporary_objects.set(before);
+        if !has_committed {
+            session.admission.temporary_objects.set(self.temporary_before);
         }
     }
+}
+
+/// Counts the temporary objects that outlive the committing transaction, or fails with 53200. The
+/// ON COMMIT actions must have run.
+pub fn count_temporary_objects(session: &mut Session) -> SqlResult<()> {
+    let Some(block) = session.block.get_mut().filter(|block| block.defines_temporary()) else {
+        return Ok(());
+    };
+    block.release_temporary_bytes();
+    let Some(catalog) = block.catalog() else { return Ok(()) };
+    let sizes = catalog.temporary_objects().map(|one| one.encode().len());
+    session.admission.temporary_objects.resize(sizes.map(temporary_object_bytes).sum())
 }
 
 pub fn count_channels(session: &mut Session) {

@@ -36,6 +36,7 @@ struct Savepoint {
     drop_mark: usize,
     timing_mark: usize,
     listening_mark: usize,
+    temporary_bytes: usize,
     read_only: bool,
 }
 
@@ -69,8 +70,9 @@ pub struct Block {
     listening: Vec<ListenAction>,
     /// Whether temporary objects were created, altered or dropped.
     defines_temporary: bool,
-    /// An upper bound on the memory of the transaction's writes.
-    written_bytes: usize,
+    /// The memory of the temporary objects that the transaction has defined. They are in `catalog`
+    /// only, not among its writes.
+    temporary_bytes: usize,
     /// Set once the block keeps enough memory to be counted.
     charge: Option<Charge>,
 }
@@ -94,7 +96,7 @@ impl Block {
             changed_objects: Vec::new(),
             listening: Vec::new(),
             defines_temporary: false,
-            written_bytes: 0,
+            temporary_bytes: 0,
             charge: None,
         }
     }
@@ -302,27 +304,39 @@ impl Block {
         self.listening.iter().filter(|change| matches!(change, ListenAction::Begin(_))).count()
     }
 
-    /// Counts the block against its session's memory, or fails with 53200. `written` is the size of
-    /// its new writes, which spill to disk beyond `spills_at`. `other` is what the transaction keeps
-    /// outside the block.
-    pub fn count_memory(
-        &mut self,
-        memory: &Arc<SessionMemory>,
-        written: usize,
-        spills_at: usize,
-        other: usize,
-    ) -> SqlResult<()> {
+    /// Records that definitions of temporary objects of `old` bytes were replaced by ones of `new`
+    /// bytes. Those that a savepoint would restore stay in memory.
+    pub fn replace_temporary_bytes(&mut self, old: usize, new: usize) {
+        let saved = self.savepoints.last().map_or(0, |savepoint| savepoint.temporary_bytes);
+        self.temporary_bytes = self.temporary_bytes.saturating_sub(old).max(saved) + new;
+    }
+
+    /// Stops counting the temporary objects, which the session takes over at COMMIT.
+    pub fn release_temporary_bytes(&mut self) {
+        let bytes = std::mem::take(&mut self.temporary_bytes);
+        if let Some(charge) = &mut self.charge {
+            charge.set(charge.bytes().saturating_sub(bytes));
+        }
+    }
+
+    /// Counts the block against its session's memory, or fails with 53200. `other` is what the
+    /// transaction keeps outside the block.
+    pub fn count_memory(&mut self, memory: &Arc<SessionMemory>, other: usize) -> SqlResult<()> {
         const NAME_BYTES: usize = 64;
-        let written_bytes = (self.written_bytes + written).min(spills_at);
+        let written_bytes = self.transaction.as_ref().map_or(0, |open| open.memory_bytes());
         let lists = self.savepoints.len() * (size_of::<Savepoint>() + NAME_BYTES)
             + self.listening.len() * (size_of::<ListenAction>() + NAME_BYTES)
             + size_of_val(&*self.constraint_timing);
-        let bytes = coarse(written_bytes + lists + other);
+        let bytes = coarse(written_bytes + self.temporary_bytes + lists + other);
         if bytes > 0 || self.charge.is_some() {
             self.charge.get_or_insert_with(|| memory.charge(Kept::Transient)).resize(bytes)?;
         }
-        self.written_bytes = written_bytes;
         Ok(())
+    }
+
+    /// The memory that [`Block::count_memory`] has counted.
+    pub fn counted_bytes(&self) -> usize {
+        self.charge.as_ref().map_or(0, Charge::bytes)
     }
 
     pub fn take_listening(&mut self) -> Vec<ListenAction> {
@@ -343,6 +357,7 @@ impl Block {
             timing_mark: self.constraint_timing.len(),
             read_only: self.read_only,
             listening_mark: self.listening.len(),
+            temporary_bytes: self.temporary_bytes,
         });
     }
 
@@ -386,6 +401,7 @@ impl Block {
         self.drops.truncate(savepoint.drop_mark);
         self.constraint_timing.truncate(savepoint.timing_mark);
         self.listening.truncate(savepoint.listening_mark);
+        self.temporary_bytes = savepoint.temporary_bytes;
         self.read_only = savepoint.read_only || self.age != Age::Now;
         self.failed = false;
         Ok(savepoint.setting_mark)

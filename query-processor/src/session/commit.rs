@@ -16,7 +16,7 @@ use crate::execution::session_cell::SessionCell;
 use crate::services::commit::CommitFailure;
 use crate::services::{Services, advisory, interruptible, outcome, reclaim_key};
 use crate::session::Session;
-use crate::session::admission::CommitGrowth;
+use crate::session::admission::{CommitGrowth, count_temporary_objects};
 use crate::session::block::{Block, BlockKind};
 use crate::session::block_state::BlockState;
 use crate::session::ddl::{apply_on_commit_actions, collectable_prefixes};
@@ -76,7 +76,8 @@ pub fn roll_back(session: &mut Session) {
 }
 
 /// Commits the open transaction block. On an error the transaction is rolled back, unless the error
-/// is SQLSTATE 08007, which means that the outcome is unknown. A commit never queues for a thread.
+/// is SQLSTATE 08007, which means that the outcome is unknown. Only deferred triggers queue for a
+/// thread.
 pub async fn commit(session: &mut Session) -> SqlResult<()> {
     let growth = CommitGrowth::of(session);
     if let Err(error) = growth.admit(session) {
@@ -87,9 +88,9 @@ pub async fn commit(session: &mut Session) -> SqlResult<()> {
     let listening = begin_listening(&session.services, &session.cell, &mut session.block);
     let is_cluster_wide = must_reach_all_nodes(&session.services, &session.block);
     let mut notification_key = None;
-    let was_exempt = session.admission.set_exempt(true);
+    let was_committing = session.admission.set_committing(true);
     let result = try_commit(session, &mut notification_key).await;
-    session.admission.set_exempt(was_exempt);
+    session.admission.set_committing(was_committing);
     match (&notification_key, &result) {
         (None, _) => {}
         (Some(_), Ok(())) => Box::pin(deliver_notifications(&session.services)).await,
@@ -215,6 +216,8 @@ async fn try_commit(
     }
     let has_temporary = session.block.catalog().is_some_and(|all| all.has_temporary_objects());
     if transaction.has_only_read() && !has_temporary {
+        // The transaction may have dropped the last temporary object.
+        count_temporary_objects(session)?;
         READ_ONLY_COMMITTED.increment(1);
         return commit_xid(&session.services, &session.cell).await;
     }
@@ -296,6 +299,7 @@ async fn prepare_commit(
     if has_temporary {
         Box::pin(apply_on_commit_actions(session, transaction)).await?;
     }
+    count_temporary_objects(session)?;
     if transaction.is_read_committed()
         && let Err(refusal) = Box::pin(validate_statements(session, transaction)).await?
     {
@@ -308,10 +312,16 @@ async fn prepare_commit(
     staged.transpose().or_else(|refusal| Err(refusal_error(session, transaction, refusal)?))
 }
 
-/// Runs deferred constraint checks and triggers on a worker thread.
+/// Runs deferred constraint checks and triggers on a worker thread. Triggers run the user's code,
+/// so they wait for a thread like a statement.
 async fn run_deferred_checks(session: &mut Session, checks: Vec<DeferredCheck>) -> SqlResult<()> {
     let environment = statement_environment(session).await?;
-    run_blocking(session, move || executor::run_all_deferred(&*environment, &checks)).await
+    let has_triggers = checks.iter().any(|check| check.trigger.is_some());
+    let was_committing = session.admission.set_committing(!has_triggers);
+    let result =
+        run_blocking(session, move || executor::run_all_deferred(&*environment, &checks)).await;
+    session.admission.set_committing(was_committing);
+    result
 }
 
 /// Handles a refused commit: counts it in the statistics, records its cause for a later retry, and

@@ -62,6 +62,13 @@ pub async fn apply(
         known.is_some_and(|descriptor| descriptor.is_temporary())
     });
     let block = session.block.get_mut().expect("DDL runs in a block");
+    if defines_temporary {
+        let bytes_in = |catalog: &Catalog| {
+            let objects = changed.iter().filter_map(|oid| catalog.descriptor(*oid));
+            objects.filter(Descriptor::is_temporary).map(|one| one.encode().len()).sum()
+        };
+        block.replace_temporary_bytes(bytes_in(&environment.catalog), bytes_in(&catalog));
+    }
     block.record_ddl(Arc::clone(&catalog), &effects.work, changed, defines_temporary);
     // From here on the transaction sees the new definitions.
     transaction.finish_statement();

@@ -126,13 +126,19 @@ pub async fn next_batch(
     }
     #[cfg(debug_assertions)]
     let text = session.live.text();
-    Box::pin(run_blocking(session, move || {
+    let (running, step) = Box::pin(run_blocking(session, move || {
         #[cfg(debug_assertions)]
         crate::fault_injection::reach(&text, "step");
         let step = running.source.step(limit, sent)?;
         Ok((running, step))
     }))
-    .await
+    .await?;
+    // A query can write too, by calling a function. An inline one writes little, and the next
+    // statement counts that.
+    if step.tag.is_some() {
+        count_writes(session)?;
+    }
+    Ok((running, step))
 }
 
 /// Plans and starts a statement. A statement that changes rows runs to completion before its first

@@ -4,6 +4,7 @@
 //! Restoring them reads no catalog and needs no quorum, because the saved state includes the
 //! parameter and result types that were described to the client.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use encoding::{read_datum, write_datum};
@@ -25,6 +26,13 @@ use crate::session::state_sync::assume_state_reported;
 /// processes, because its state is sent as one message.
 pub const MAXIMUM_MOVED_CURSOR_BYTES: usize = 192 << 20;
 
+/// Each saved statement has its own copy of its query string. Of a string longer than this, only the
+/// statement's own part is saved.
+const MAXIMUM_SAVED_STRING_BYTES: usize = 16 << 10;
+
+/// The query strings of the restored statements, which share those that are equal.
+type Texts = HashSet<Arc<str>>;
+
 impl Prepared {
     pub fn saved(&self) -> PreparedStatement {
         let column = |column: &OutputColumn| ResultColumn {
@@ -34,11 +42,16 @@ impl Prepared {
             table: column.table,
             attribute: column.attribute,
         };
+        let range = self.range.clone().filter(|_| self.text.len() > MAXIMUM_SAVED_STRING_BYTES);
+        let (text, position) = match range.and_then(|range| self.text.get(range)) {
+            Some(own) => (own, 0),
+            None => (&*self.text, self.position),
+        };
         PreparedStatement {
-            text: self.text.to_string(),
+            text: text.to_owned(),
             given_types: self.given_types.clone(),
             from_sql: self.from_sql,
-            position: self.position,
+            position,
             prepared_at: self.prepared_at,
             parameters: self.parameters.iter().map(|ty| (ty.oid, ty.modifier)).collect(),
             columns: self.columns.as_ref().map(|columns| columns.iter().map(column).collect()),
@@ -46,7 +59,11 @@ impl Prepared {
         }
     }
 
-    fn restored(saved: PreparedStatement, statement: Option<Statement>) -> Prepared {
+    fn restored(
+        saved: PreparedStatement,
+        statement: Option<Statement>,
+        texts: &mut Texts,
+    ) -> Prepared {
         let PreparedStatement {
             text,
             given_types,
@@ -65,8 +82,9 @@ impl Prepared {
         };
         let parameter = |(oid, modifier)| SqlType::with_modifier(oid, modifier);
         let statement = statement.map(Arc::new);
-        let mut prepared =
-            Prepared::new(text.into(), statement, given_types, from_sql, prepared_at);
+        let text = texts.get(text.as_str()).cloned().unwrap_or_else(|| text.into());
+        texts.insert(Arc::clone(&text));
+        let mut prepared = Prepared::new(text, statement, given_types, from_sql, prepared_at);
         prepared.position = position;
         prepared.literal_settings = literal_settings.map(Arc::new);
         prepared.parameters = parameters.into_iter().map(parameter).collect();
@@ -101,13 +119,16 @@ pub fn saved_cursor(portal: &Portal, buffer: &CursorRows) -> HeldCursor {
     }
 }
 
-fn restored_cursor(saved: HeldCursor) -> Result<Portal, encoding::EncodingError> {
+fn restored_cursor(
+    saved: HeldCursor,
+    texts: &mut Texts,
+) -> Result<Portal, encoding::EncodingError> {
     let mut values = &saved.values[..];
     let row = |_| (0..saved.row_width).map(|_| read_datum(&mut values)).collect::<Result<Row, _>>();
     let rows: Vec<Row> = (0..saved.row_count).map(row).collect::<Result<_, _>>()?;
     let bytes = rows.iter().map(executor::memory::row_bytes).sum();
     Ok(Portal {
-        prepared: Arc::new(Prepared::restored(saved.statement, None)),
+        prepared: Arc::new(Prepared::restored(saved.statement, None, texts)),
         parameters: Vec::new(),
         formats: saved.formats,
         state: PortalState::Finished,
@@ -153,16 +174,17 @@ pub fn take_state(session: &mut Session) -> Box<SessionState> {
 /// Restores the prepared statements and WITH HOLD cursors of a session that has moved to this query
 /// processor.
 pub fn restore_state(session: &mut Session) {
+    let mut texts = Texts::new();
     for (name, saved) in std::mem::take(&mut session.initial_state.prepared) {
         let (statement, syntax_bytes) = limits::measure(|| parse_prepared(&saved));
-        let mut prepared = Prepared::restored(saved, statement);
+        let mut prepared = Prepared::restored(saved, statement, &mut texts);
         prepared.syntax_bytes = syntax_bytes;
         let kept = if name.is_empty() { Kept::Transient } else { Kept::Lasting };
         prepared.keep_regardless(&session.cell.resources.memory, kept);
         session.prepared.insert(name, Arc::new(prepared));
     }
     for (name, saved) in std::mem::take(&mut session.initial_state.cursors) {
-        match restored_cursor(saved) {
+        match restored_cursor(saved, &mut texts) {
             Ok(portal) => {
                 portal.prepared.keep_regardless(&session.cell.resources.memory, Kept::Lasting);
                 let cursor_position = CursorPosition::before(&portal.tables).into_held();

@@ -205,7 +205,6 @@ impl Session {
     pub fn statement_failed(&mut self) {
         let Some(block) = self.block.get_mut() else { return };
         block.fail();
-        self.cell.resources.take_written_bytes();
         if !block.is_explicit() {
             commit::roll_back(self);
         } else if block.savepoint_depth() == 0 {

@@ -76,6 +76,7 @@ pub async fn declare_cursor(
     let running =
         start_plan(session, &prepared, environment, plan, arguments.values, &formats).await?;
     prepared.columns = Some(Arc::clone(&running.columns));
+    prepared.range = session.simple_query.range_in(&prepared.text);
     prepared.syntax_bytes = syntax_bytes;
     let kept = if declare.hold { Kept::Lasting } else { Kept::Transient };
     prepared.keep(&session.cell.resources.memory, kept)?;

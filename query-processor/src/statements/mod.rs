@@ -30,6 +30,7 @@ use crate::execution::explain;
 use crate::execution::prepared::{Prepared, text_column};
 use crate::services::notifications::ListenAction;
 use crate::session::Session;
+use crate::session::admission::count_writes;
 use crate::session::ddl::drop_temporary_objects;
 use crate::session::execute::run_blocking;
 use crate::session::portal::Portals;
@@ -118,7 +119,11 @@ pub async fn run_utility(
     statement: &Statement,
     text: &Arc<str>,
 ) -> SqlResult<UtilityResult> {
-    run_utility_with(session, statement, text, Arguments::default()).await
+    let result = run_utility_with(session, statement, text, Arguments::default()).await?;
+    if ::ddl::is_ddl(statement) || matches!(statement, Statement::Do(_)) {
+        count_writes(session)?;
+    }
+    Ok(result)
 }
 
 /// As [`run_utility`], with the parameters of a Bind message.

@@ -85,6 +85,7 @@ pub(super) async fn prepare_statement(
     let mut prepared =
         analyze_statement(session, Arc::clone(text), Some(statement), given, true).await?;
     prepared.position = session.simple_query.position();
+    prepared.range = session.simple_query.range_in(text);
     prepared.syntax_bytes = syntax_bytes;
     prepared.keep(&session.cell.resources.memory, Kept::Lasting)?;
     session.prepared.insert(prepare.name.clone(), Arc::new(prepared));

@@ -144,6 +144,15 @@ impl Inner {
         }
     }
 
+    fn spillable_bytes(&self) -> usize {
+        self.writes.user_size().memory_bytes() + self.checks.user_size().memory_bytes()
+    }
+
+    fn spill(&mut self, directory: &Path) -> SqlResult<()> {
+        self.writes.spill(directory)?;
+        self.checks.spill(directory)
+    }
+
     fn version(&self, write: BufferedWrite) -> Version {
         Version { step: self.step, depth: self.frames.depth(), write }
     }
@@ -422,17 +431,33 @@ impl Transaction {
         Ok(())
     }
 
+    /// The memory of the buffered writes and locks, including those of system rows.
+    pub fn memory_bytes(&self) -> usize {
+        let inner = self.inner.lock();
+        inner.spillable_bytes()
+            + inner.writes.system_size().memory_bytes()
+            + inner.checks.system_size().memory_bytes()
+    }
+
+    /// Moves the writes and locks of user rows to temporary files in `directory`, if they take more
+    /// than `bytes` and the transaction may spill.
+    pub fn spill_above(&self, bytes: usize, directory: &Path) -> SqlResult<()> {
+        let mut inner = self.inner.lock();
+        if self.limits.may_spill && inner.spillable_bytes() > bytes {
+            inner.spill(directory)?;
+        }
+        Ok(())
+    }
+
     /// Moves writes and locks to temporary files in `directory` if they take too much memory.
     pub fn spill_if_large(&self, directory: &Path) -> SqlResult<()> {
         let inner = &mut *self.inner.lock();
-        let bytes =
-            inner.writes.user_size().memory_bytes() + inner.checks.user_size().memory_bytes();
+        let bytes = inner.spillable_bytes();
         let written_bytes = inner.size.total() + inner.fresh.written_bytes;
         let is_large = bytes > threshold::grown(self.limits.memory_bytes, written_bytes)
             || bytes > EARLY_SPILL_BYTES && limits::memory_is_short();
         if self.limits.may_spill && is_large {
-            inner.writes.spill(directory)?;
-            inner.checks.spill(directory)?;
+            inner.spill(directory)?;
         }
         self.spill_timestamps(directory)
     }

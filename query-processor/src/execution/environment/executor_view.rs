@@ -89,8 +89,6 @@ impl Environment for StatementEnvironment {
         if !self.transaction.may_spill() && !self.services.allows(protocol::ClusterVersion::V2) {
             Transaction::check_row_for_version_1(&write)?;
         }
-        let bytes = write.key.len() + write.value.as_ref().map_or(0, Bytes::len);
-        self.session.resources.note_write(bytes);
         self.transaction.write(write)?;
         self.flush_bulk()?;
         self.transaction.spill_if_large(self.spill_directory())
@@ -100,7 +98,6 @@ impl Environment for StatementEnvironment {
         if self.modes.is_read_only() && !is_temporary(&row_delta.key) {
             return Err(transaction::read_only_error("a write"));
         }
-        self.session.resources.note_write(row_delta.key.len() + value.len());
         self.transaction.add(row_delta, value)?;
         self.transaction.spill_if_large(self.spill_directory())
     }
@@ -109,7 +106,6 @@ impl Environment for StatementEnvironment {
         if self.modes.is_read_only() && !is_temporary(&check.key) {
             return Err(transaction::read_only_error("a row lock"));
         }
-        self.session.resources.note_write(check.key.len());
         self.transaction.check(check);
         self.transaction.spill_if_large(self.spill_directory())
     }

@@ -1,10 +1,11 @@
 //! The memory that sessions keep between statements, and their advisory locks.
 
 use tests::connect::{failure, rows, sqlstate};
+use tests::wait::poll_async;
 use tests::wire::{Wire, errors, frontend};
 use tokio_postgres::Client;
 
-use super::{log_in, servers, set_up, wait_for_usage};
+use super::{LIMIT, log_in, servers, set_up, wait_for_usage};
 
 const MEMORY_LIMIT: &str = "alter role app set quorate.max_role_memory = '1MB'";
 
@@ -23,11 +24,13 @@ async fn until_refused(client: &Client, statement: impl Fn(usize) -> String) -> 
 #[tokio::test]
 async fn everything_that_a_session_keeps_counts_against_its_role() {
     let text = "x".repeat(50_000);
+    let function = format!("returns text language sql as $$select '{text}'$$");
     let many = |statement: &str| -> String {
         (0..500).map(|number| format!("{statement}_{number};")).collect()
     };
     for server in servers(&[]) {
-        let setup = "create table t (v text); grant all on t to public; grant other to app";
+        let setup = "create table t (v text); grant all on t to public; grant other to app;
+             grant all on schema public to app";
         let admin = set_up(&server, &format!("{setup}; {MEMORY_LIMIT}")).await;
         for (begin, statement) in [
             ("", format!("prepare p# as select '{text}'")),
@@ -39,7 +42,13 @@ async fn everything_that_a_session_keeps_counts_against_its_role() {
             ("begin", format!("set local my.v = '{text}'")),
             ("", many("listen c#")),
             ("begin", many("savepoint s#")),
-            ("begin", format!("insert into t values ('{text}')")),
+            ("begin", "select set_config('my.v', repeat('x', 50000 - #), false)".to_owned()),
+            ("begin", format!("create function f#() {function}")),
+            ("begin", format!("create function pg_temp.f#() {function}")),
+            (
+                "begin",
+                "select pg_notify('c', repeat('x', 5000)) from generate_series(1, 10)".to_owned(),
+            ),
             ("", format!("create temp view v# as select '{text}' v")),
         ] {
             let app = log_in(&server, "app").await;
@@ -51,6 +60,49 @@ async fn everything_that_a_session_keeps_counts_against_its_role() {
             wait_for_usage(&admin, "memory_bytes < 100000", "t").await;
         }
         wait_for_usage(&admin, "sessions, memory_bytes", "0|0").await;
+    }
+}
+
+#[tokio::test]
+async fn query_string_of_many_prepared_statements_counts_once_before_and_after_a_move() {
+    let comment = "c".repeat(2_000);
+    let prepare = |number| format!("prepare p{number} as select /* {comment} */ {number};");
+    for server in servers(&["--qp-max-age=1s"]) {
+        let admin = set_up(&server, MEMORY_LIMIT).await;
+        let app = log_in(&server, "app").await;
+        rows(&app, &(0..40).map(prepare).collect::<String>()).await;
+        let moved = "select max(length(statement)) < 3000 from pg_prepared_statements";
+        let has_moved = || async { (rows(&app, moved).await == ["t"]).then_some(()) };
+        assert!(poll_async(LIMIT, has_moved).await.is_some());
+        assert_eq!(rows(&app, "execute p39").await, ["39"]);
+        wait_for_usage(&admin, "memory_bytes between 80000 and 500000", "t").await;
+    }
+}
+
+#[tokio::test]
+async fn tables_dropped_on_commit_stop_counting() {
+    let create =
+        format!("create temp table t (v text default '{}') on commit drop", "x".repeat(300_000));
+    for server in servers(&[]) {
+        let admin = set_up(&server, MEMORY_LIMIT).await;
+        let app = log_in(&server, "app").await;
+        rows(&app, &create).await;
+        wait_for_usage(&admin, "sessions, memory_bytes < 100000", "1|t").await;
+    }
+}
+
+#[tokio::test]
+async fn uncommitted_rows_spill_instead_of_exceeding_the_limit() {
+    for server in servers(&[]) {
+        let setup = "create table t (id int primary key); grant all on t to app";
+        let admin = set_up(&server, &format!("{setup}; {MEMORY_LIMIT}")).await;
+        let app = log_in(&server, "app").await;
+        rows(&app, "begin; insert into t select generate_series(1, 1000)").await;
+        wait_for_usage(&admin, "memory_bytes > 100000", "t").await;
+        rows(&app, "insert into t select generate_series(1001, 8000)").await;
+        wait_for_usage(&admin, "memory_bytes < 100000", "t").await;
+        rows(&app, "commit").await;
+        assert_eq!(rows(&app, "select count(*) from t").await, ["8000"]);
     }
 }
 

@@ -90,6 +90,29 @@ async fn queued_statement_is_visible_and_interruptible_and_commits_do_not_queue(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn deferred_triggers_wait_for_a_thread() {
+    for server in servers(&[]) {
+        let setup = "alter role app set quorate.max_active_statements = 1;
+             create table t (id int primary key); grant all on t to app;
+             create function f() returns trigger language plpgsql as 'begin return null; end';
+             create constraint trigger c after insert on t initially deferred
+                 for each row execute function f()";
+        let admin = set_up(&server, setup).await;
+        let writer = log_in(&server, "app").await;
+        rows(&writer, "begin; insert into t values (1)").await;
+        let _sleeping = start_many(&server, "app", 1, SLEEP).await;
+        wait_for_usage(&admin, STATEMENTS, "1|0|0").await;
+        let commit = start(writer, "commit");
+        wait_for_usage(&admin, STATEMENTS, "1|1|0").await;
+        let cancel = "select pg_cancel_backend(pid) from pg_stat_activity \
+                      where query ~ '^select pg_sl'";
+        rows(&admin, cancel).await;
+        assert_succeed(vec![commit]).await;
+        assert_eq!(rows(&admin, "select id from t").await, ["1"]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn statements_that_wait_for_a_lock_leave_their_threads_to_its_holder() {
     for server in servers(&[]) {
         let setup = "alter role app set quorate.max_active_statements = 1;
