@@ -143,8 +143,10 @@ fn new_environment(
         services.config.transaction_age,
         session.simple_query.is_multi_statement(),
     );
+    let handle = session.client.handle().clone();
+    // This may resolve `search_path`, which can be of any length.
     let mut environment =
-        StatementEnvironment::new(services, cell, session.client.handle().clone(), scope);
+        errors::guarded(|| Ok(StatementEnvironment::new(services, cell, handle, scope)))?;
     environment.interrupts.set_transaction_timeout(transaction_timeout);
     if let Some((role, name)) = session.functions.role() {
         environment.fix_role(*role);
