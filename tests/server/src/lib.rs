@@ -17,6 +17,7 @@
 //! | [`namespace`] | network namespaces whose packets a test forwards |
 //! | [`writers`] | clients that write a table during DDL, and a model of its contents |
 //! | [`changes`] | online schema changes under those clients, with and without a crash |
+//! | [`oversized`] | a generator of oversized arguments for every function, type and setting |
 //! | [`golden`] | data directories of earlier releases, and the scripts that write and read them |
 //! | [`command`] | other subcommands of the program, run against a node |
 //! | [`endpoint`] | a `quorate endpoint` process |
@@ -45,6 +46,7 @@ pub mod forming;
 pub mod global;
 pub mod golden;
 pub mod namespace;
+pub mod oversized;
 pub mod pgbench;
 pub mod postgres;
 pub mod rollback;

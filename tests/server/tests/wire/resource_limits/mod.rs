@@ -4,6 +4,7 @@
 mod interrupts;
 mod keys;
 mod memory;
+mod parsers;
 mod recursion;
 
 /// Joins the strings `item(1)` to `item(count)` with `separator`.
