@@ -17,6 +17,7 @@ use std::ops::{Bound, ControlFlow, RangeInclusive};
 
 use bytes::Bytes;
 use protocol::Timestamp;
+use protocol::key::FIRST_USER_TABLE;
 use protocol::storage::Direction;
 use protocol::threshold::Threshold;
 
@@ -81,7 +82,7 @@ pub struct Superseded<'a> {
     pub jumps: Option<Jumps>,
 }
 
-/// Remembers which commits have superseded any version. The rows of other commits have no chain yet,
+/// Remembers which commits have superseded a user row. The rows of other commits have no chain yet,
 /// so a bulk change need not look for their jumps.
 #[derive(Default)]
 pub struct Updating(BTreeMap<Timestamp, bool>);
@@ -91,7 +92,8 @@ impl Updating {
         if let Some(known) = self.0.get(&tau) {
             return Ok(*known);
         }
-        let (start, end) = (encode_timestamp(tau), encode_timestamp(tau.next()));
+        let start = undo_key(tau, &FIRST_USER_TABLE.to_be_bytes());
+        let end = encode_timestamp(tau.next());
         let (start, end) = (Bound::Included(&start[..]), Bound::Excluded(&end[..]));
         let mut records = engine.view().range(Space::Undo, start, end, Direction::Ascending);
         Ok(*self.0.entry(tau).or_insert(records.next()?.is_some()))

@@ -67,7 +67,8 @@ impl<'a> BatchBuilder<'a> {
                 Some((written_at, old)) => {
                     self.note_superseded(key, old);
                     let old = Superseded { key, tau: written_at, value: old, jumps: None };
-                    if old.is_recent(tau) && updating.includes(self.engine, written_at)? {
+                    let is_frequent = value.is_some() && old.is_recent(tau);
+                    if is_frequent && updating.includes(self.engine, written_at)? {
                         old.store(tau, self.engine, &mut self.batch)?;
                     } else {
                         old.store_without_jumps(tau, &mut self.batch);
