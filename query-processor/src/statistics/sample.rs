@@ -22,6 +22,8 @@ use crate::statistics::extended;
 const SAMPLE_ROWS: usize = 30_000;
 /// A sample is halved when its decoded rows, without the largest one, take this much memory.
 const SAMPLE_BYTES: usize = 64 << 20;
+/// On a small node, that size is this fraction of the node's memory limit.
+const NODE_FRACTION: usize = 16;
 /// The size of the histogram bounds in a column of long strings.
 const PREFIX_BYTES: usize = 128;
 /// How many most common values and histogram bounds are kept per column.
@@ -66,8 +68,9 @@ impl SampledRows {
         self.bytes += row.bytes;
         self.largest_bytes = self.largest_bytes.max(row.bytes);
         self.rows.push(row);
-        while self.rows.len() >= 2 * SAMPLE_ROWS || self.bytes - self.largest_bytes >= SAMPLE_BYTES
-        {
+        let most_bytes =
+            SAMPLE_BYTES.min(limits::Budget::installed().node_bytes.div_ceil(NODE_FRACTION));
+        while self.rows.len() >= 2 * SAMPLE_ROWS || self.bytes - self.largest_bytes >= most_bytes {
             self.halvings += 1;
             self.rows.retain(|one| is_sampled(one.number, self.halvings));
             let sizes = self.rows.iter().map(|one| one.bytes);
