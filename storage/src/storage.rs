@@ -4,7 +4,6 @@ mod changes;
 mod collection;
 mod moves;
 mod scans;
-mod upgrade;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,14 +19,14 @@ use protocol::storage::{
     ChangeWatch, Changed, ReadError, ReadStorage, ScanCursor, ScanRequest, SnapshotPin,
 };
 use protocol::threshold::Threshold;
-use protocol::{ActiveVersion, JournalId, Timestamp, TransactionId};
+use protocol::{ActiveVersion, ClusterVersion, JournalId, Timestamp, TransactionId};
 use runtime::fault_injection::{Mark, Site, fires, reached};
 
 use crate::apply::{BatchBuilder, is_bulk};
 use crate::collect::Queue;
 use crate::config::StorageOptions;
 use crate::cursor::as_of;
-use crate::engine::{EngineError, KvEngine, KvView, Space};
+use crate::engine::{EngineError, KvEngine, KvView, Space, WriteBatch};
 use crate::heads::{self, Heads};
 use crate::horizon::{Horizon, PinOwner};
 use crate::layout::{
@@ -207,6 +206,32 @@ impl Storage {
         // Ignore the error if a crossbar is already set: only the first call of `connect` has an
         // effect.
         let _ = self.crossbar.set(crossbar);
+    }
+
+    /// Lets storage use the formats that `version` allows, now or later. Without this call it keeps
+    /// the formats that it has. Only the first call has an effect.
+    pub fn follow_version(&self, version: ActiveVersion) {
+        // The maintenance thread starts or resumes the conversion, even if nothing is written.
+        if self.version.get_or_init(|| version).allows(ClusterVersion::V3) {
+            self.dirty.mark();
+        }
+    }
+
+    /// Switches to pages and undo records, once the cluster version allows them. The switch is stored,
+    /// because a row's versions in `History` must all be older than those in `Undo`.
+    fn upgrade(&self, writer: &mut Writer) -> Result<(), EngineError> {
+        let is_allowed = |version: &ActiveVersion| version.allows(ClusterVersion::V3);
+        if writer.is_upgraded || !self.version.get().is_some_and(is_allowed) {
+            return Ok(());
+        }
+        self.engine.enable_pages()?;
+        if !writer.uses_undo {
+            let mut batch = WriteBatch::new();
+            batch.put(Space::Meta, UNDO_KEY, &[]);
+            self.engine.write(&batch)?;
+        }
+        (writer.uses_undo, writer.is_upgraded) = (true, true);
+        Ok(())
     }
 
     /// The applied watermark and positions. The journals redeliver the entries after these

@@ -136,15 +136,21 @@ fn single_byte(item: &OptionItem, what: &str) -> SqlResult<u8> {
     }
 }
 
+/// Fails if an option is given twice with different values.
+fn refuse_conflicts(items: &[OptionItem]) -> SqlResult<()> {
+    let mut first_values = HashMap::new();
+    for item in items {
+        if *first_values.entry(&item.name).or_insert(&item.value) != &item.value {
+            let message = "conflicting or redundant options";
+            return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message).at(item.location));
+        }
+    }
+    Ok(())
+}
+
 impl CopyOptions {
     pub fn read(items: &[OptionItem], is_from: bool) -> SqlResult<CopyOptions> {
-        let mut first_values = HashMap::new();
-        for item in items {
-            if *first_values.entry(&item.name).or_insert(&item.value) != &item.value {
-                let message = "conflicting or redundant options";
-                return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message).at(item.location));
-            }
-        }
+        refuse_conflicts(items)?;
         let mut format = CopyFormat::Text;
         for item in items.iter().filter(|item| item.name == "format") {
             format = match word(item)?.as_str() {
