@@ -24,6 +24,9 @@ use crate::layout::{
 /// between batches.
 pub const REMOVALS_PER_STEP: Threshold = Threshold::new(256, 2..=16);
 
+/// A batch also ends once it has read old versions of this size, because commits wait for it.
+const UNDO_BYTES_PER_STEP: usize = 1 << 20;
+
 /// A garbage collection queue (`Garbage` or `OutcomeTimes`), and how far it has been collected.
 /// Removed records leave LSM tombstones, so scanning from the start each time would become ever
 /// slower.
@@ -126,25 +129,23 @@ pub fn collect_versions(
     Ok(removed)
 }
 
-/// Adds removals of the first records of `Undo` to `batch`: of at most `most` that are not needed at
-/// `horizon`. Returns their number.
+/// Adds removals of the first records of `Undo` to `batch`, for one step. They are not needed at
+/// `horizon`. Returns their number, and whether more such records may follow.
 pub fn take_undo(
     engine: &dyn KvEngine,
     horizon: Timestamp,
-    most: usize,
     batch: &mut WriteBatch,
-) -> Result<usize, EngineError> {
+) -> Result<(u64, bool), EngineError> {
     let end = encode_timestamp(horizon.next());
     let (start, end) = (Bound::Unbounded, Bound::Excluded(&end[..]));
     let mut records = engine.view().range(Space::Undo, start, end, Direction::Ascending);
-    let mut taken = 0;
-    while taken < most
-        && let Some((key, _)) = records.next()?
-    {
+    let (mut taken, mut bytes) = (0, 0);
+    while taken < REMOVALS_PER_STEP.get() && bytes < UNDO_BYTES_PER_STEP {
+        let Some((key, record)) = records.next()? else { return Ok((taken as u64, false)) };
         batch.remove(Space::Undo, key);
-        taken += 1;
+        (taken, bytes) = (taken + 1, bytes + record.len());
     }
-    Ok(taken)
+    Ok((taken as u64, true))
 }
 
 /// Runs one step of garbage collection for the outcomes of transactions that committed at or before
@@ -174,4 +175,22 @@ pub fn collect_outcomes(
         queue.write(engine, &batch)?;
     }
     Ok(removed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::memory::MemoryEngine;
+
+    #[test]
+    fn step_over_wide_old_versions_ends_by_their_size() {
+        let (engine, mut batch) = (MemoryEngine::new(), WriteBatch::new());
+        for tau in 1..=5 {
+            let record = vec![0; UNDO_BYTES_PER_STEP / 2];
+            batch.put(Space::Undo, &encode_timestamp(Timestamp(tau)), &[&record]);
+        }
+        engine.write(&batch).expect("written");
+        let step = |horizon| take_undo(&engine, Timestamp(horizon), &mut WriteBatch::new());
+        assert_eq!([step(1), step(5)], [Ok((1, false)), Ok((2, true))]);
+    }
 }

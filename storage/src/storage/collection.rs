@@ -10,7 +10,7 @@ use protocol::storage::{Direction, ReadStorage};
 use runtime::fault_injection::{Mark, reached};
 
 use super::{Storage, Writer};
-use crate::collect::{REMOVALS_PER_STEP, collect_outcomes, collect_versions, take_undo};
+use crate::collect::{collect_outcomes, collect_versions, take_undo};
 use crate::engine::{EngineError, Space, WriteBatch};
 use crate::layout::{HORIZON_KEY, encode_timestamp, split_latest};
 use crate::maintenance::COLLECT_PER_ROUND;
@@ -118,16 +118,16 @@ impl Storage {
         writer: &mut MutexGuard<'_, Writer>,
         horizon: Timestamp,
     ) -> Result<u64, EngineError> {
-        let (engine, most) = (self.engine.as_ref(), REMOVALS_PER_STEP.get());
+        let engine = self.engine.as_ref();
         let mut batch = WriteBatch::new();
         batch.put(Space::Meta, HORIZON_KEY, &[&encode_timestamp(horizon)]);
-        let taken = take_undo(engine, horizon, most, &mut batch)?;
+        let (taken, has_more) = take_undo(engine, horizon, &mut batch)?;
         if taken > 0 {
             engine.write(&batch)?;
         }
-        if taken < most {
+        if !has_more {
             writer.undo_collected_to = horizon;
-            return Ok(taken as u64);
+            return Ok(taken);
         }
         // The batch has stored the horizon, which must reach the disk no later than the drop.
         let end = encode_timestamp(horizon.next());
@@ -135,7 +135,7 @@ impl Storage {
             true => MutexGuard::unlocked(writer, || engine.drop_files(Space::Undo, &[], &end))?,
             false => 0,
         };
-        Ok(taken as u64 + dropped)
+        Ok(taken + dropped)
     }
 
     /// Starts to remove the rows that the range tombstone `deletion` covers, by dropping the pages
