@@ -20,7 +20,8 @@
 //! - Code that must clean up after an error wraps the failing call in [`catch`], or cleans up in
 //!   `Drop`.
 //!
-//! Outside of [`catch`] nothing unwinds. Commit, replication and storage code contains no checks.
+//! Outside of [`catch`] nothing unwinds. Commit and replication code contains no checks. Storage has
+//! one, where it copies large values for a reader.
 
 mod account;
 mod allocator;
