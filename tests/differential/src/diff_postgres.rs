@@ -37,10 +37,10 @@ pub struct Options {
     pub only: Vec<String>,
     /// Compare with PostgreSQL's stored answers (tests/differential/answers) instead of a running
     /// PostgreSQL.
-    #[arg(long, conflicts_with_all = ["postgres", "random", "random_changes"])]
+    #[arg(long, conflicts_with_all = ["postgres", "generator"])]
     stored: bool,
     /// Store PostgreSQL's current answers, without running Quorate.
-    #[arg(long, conflicts_with_all = ["stored", "quorate", "json", "listed", "record", "random", "random_changes"])]
+    #[arg(long, conflicts_with_all = ["stored", "quorate", "json", "listed", "record", "generator"])]
     update_answers: bool,
     /// The URL of a running PostgreSQL 16, as `postgresql://user@host:port/database`. Without this
     /// option, one is installed and started.
@@ -55,7 +55,7 @@ pub struct Options {
     #[command(flatten)]
     tiny: tiny_thresholds::Options,
     /// Connect through a gateway node, so that all rows are read from another node.
-    #[arg(long, conflicts_with_all = ["quorate", "update_answers", "record", "interleavings"])]
+    #[arg(long, conflicts_with_all = ["quorate", "update_answers", "record", "interleavings", "lock_order"])]
     gateway: bool,
     /// Print the report as one JSON document instead of text.
     #[arg(long)]
@@ -75,12 +75,12 @@ pub fn run(options: &Options) -> Result<(), String> {
 }
 
 fn run_comparison(options: &Options) -> Result<(), String> {
-    if options.random.random || options.random.random_changes {
+    if options.random.random || options.random.script_kind().is_some() {
         let postgres = start_postgres(options)?;
         let quorate = start_quorate(options, 1)?.remove(0);
         return random::run(&options.random, &Servers { postgres, quorate });
     }
-    if let Some(mode) = options.random.interleavings {
+    if let Some(mode) = options.random.interleaving_mode() {
         return random::interleavings::run(mode, options);
     }
     let folder = workspace::root().join("tests/differential");
@@ -126,8 +126,10 @@ pub fn start_quorate(options: &Options, count: usize) -> Result<Vec<Instance>, S
     }
     let program = options.program.clone().map_or_else(workspace::debug_program, Ok)?;
     let arguments = options.tiny.server_arguments();
-    let environment =
-        options.random.interleavings.map_or(&[][..], |_| random::interleavings::SERVER_ENVIRONMENT);
+    let environment = options
+        .random
+        .interleaving_mode()
+        .map_or(&[][..], |_| random::interleavings::SERVER_ENVIRONMENT);
     let start = |_| {
         let server = Instance::start_quorate_with(&program, &arguments, environment)?;
         if options.gateway { server.behind_gateway(&program, &arguments) } else { Ok(server) }

@@ -5,11 +5,11 @@
 //! compared between the servers; the others run only on Quorate and are checked by SQLancer's
 //! oracles.
 
-mod changes;
 mod generate;
 pub mod grammar;
 pub mod interleavings;
 mod oracles;
+mod scripts;
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -35,18 +35,26 @@ const INTERNAL_ERROR: &str = "XX000";
 #[group(id = "random_options")]
 pub struct Options {
     /// Run random queries on random schemas and rows, instead of the corpus of SQL files.
-    #[arg(long)]
+    #[arg(long, group = "generator")]
     pub random: bool,
     /// Run random DDL and DML instead of the corpus of SQL files, and compare the table contents
     /// after each step.
-    #[arg(long, conflicts_with = "random")]
-    pub random_changes: bool,
+    #[arg(long, group = "generator")]
+    random_changes: bool,
+    /// Run random PL/pgSQL programs, and compare their results, notices, SQLSTATEs and writes.
+    #[arg(long, group = "generator")]
+    programs: bool,
+    /// Run random statements with volatile calls, and compare how often each call runs.
+    #[arg(long, group = "generator")]
+    effects: bool,
+    /// Run concurrent transactions that take their locks in sorted order, and report deadlocks.
+    #[arg(long, group = "generator", conflicts_with = "only")]
+    lock_order: bool,
     /// Run randomly interleaved statements of concurrent sessions, instead of the corpus of SQL
     /// files.
-    #[arg(long, value_name = "MODE", conflicts_with_all = ["random", "random_changes", "stored", "update_answers"])]
-    pub interleavings: Option<interleavings::Mode>,
-    /// With --random-changes or --interleavings: print a short script that reproduces each
-    /// difference.
+    #[arg(long, value_name = "MODE", group = "generator")]
+    interleavings: Option<interleavings::Mode>,
+    /// With any generator but --random: print a short script that reproduces each difference.
     #[arg(long)]
     shrink: bool,
     /// How long to run random queries, in seconds.
@@ -66,6 +74,23 @@ pub struct Options {
     /// Stop after finding this many failures.
     #[arg(long, default_value_t = 20)]
     findings: usize,
+}
+
+impl Options {
+    /// The selected generator, if it is one that produces scripts for a single session.
+    pub fn script_kind(&self) -> Option<&'static scripts::Kind> {
+        let kinds = [
+            (self.random_changes, &scripts::CHANGES),
+            (self.programs, &scripts::PROGRAMS),
+            (self.effects, &scripts::EFFECTS),
+        ];
+        kinds.into_iter().find_map(|(is_selected, kind)| is_selected.then_some(kind))
+    }
+
+    /// The selected generator, if it is one that interleaves several sessions.
+    pub fn interleaving_mode(&self) -> Option<interleavings::Mode> {
+        self.interleavings.or(self.lock_order.then_some(interleavings::Mode::LockOrder))
+    }
 }
 
 /// The counters and findings that all jobs share.
@@ -155,12 +180,12 @@ fn run_job(
             return Ok(());
         }
         let round_seed = seed.wrapping_add(round);
-        if options.random_changes {
-            let summary = changes::run(round_seed, &schema, servers, options.shrink)?;
+        if let Some(kind) = options.script_kind() {
+            let summary = scripts::run(kind, round_seed, &schema, servers, options.shrink)?;
             progress.queries.fetch_add(summary.steps, Ordering::Relaxed);
             progress.refused.fetch_add(summary.refused, Ordering::Relaxed);
             if let Some(difference) = summary.difference {
-                progress.report(&difference, "--random-changes --shrink", round_seed);
+                progress.report(&difference, &format!("{} --shrink", kind.flag), round_seed);
             }
             continue;
         }

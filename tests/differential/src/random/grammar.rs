@@ -3,11 +3,19 @@
 
 use std::collections::HashMap;
 
+use launch::workspace;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 
 /// The alternative that expands to nothing.
 const EMPTY: &str = "-";
+
+/// Returns the text of `tests/differential/NAME.grammar`.
+pub fn read(name: &str) -> Result<String, String> {
+    let path = format!("tests/differential/{name}.grammar");
+    std::fs::read_to_string(workspace::root().join(&path))
+        .map_err(|error| format!("{path}: {error}"))
+}
 
 pub struct Grammar<'a> {
     rules: HashMap<&'a str, Vec<&'a str>>,

@@ -3,10 +3,11 @@
 //!
 //! A seed determines a set of tables and some episodes, which are short sequences of interleaved
 //! statements on those tables. A round runs the episodes one statement at a time. A failure can
-//! therefore be replayed from its seed alone.
+//! therefore be replayed from its seed alone. `--lock-order` runs its episodes in [`lock_order`].
 
 mod differences;
 mod history;
+mod lock_order;
 mod round;
 mod schedule;
 mod sessions;
@@ -39,19 +40,23 @@ pub enum Mode {
     Locking,
     /// Optimistic and locking sessions at all isolation levels, checked by invariants.
     Mixed,
+    /// Transactions in locking mode that take their locks in sorted order.
+    #[value(skip)]
+    LockOrder,
 }
 
 impl Mode {
-    fn name(self) -> &'static str {
+    fn flags(self) -> &'static str {
         match self {
-            Mode::Locking => "locking",
-            Mode::Mixed => "mixed",
+            Mode::Locking => "--interleavings locking",
+            Mode::Mixed => "--interleavings mixed",
+            Mode::LockOrder => "--lock-order",
         }
     }
 }
 
 pub fn run(mode: Mode, options: &Options) -> Result<(), String> {
-    let postgres = (mode == Mode::Locking).then(|| start_postgres(options)).transpose()?;
+    let postgres = (mode != Mode::Mixed).then(|| start_postgres(options)).transpose()?;
     let quorate = start_quorate(options, 1)?.remove(0);
     let postgres = postgres.as_ref().map(|instance| &instance.address);
     let limits = &options.random;
@@ -71,13 +76,16 @@ pub fn run(mode: Mode, options: &Options) -> Result<(), String> {
     {
         let seed = first_seed.wrapping_add(rounds);
         let replay = format!(
-            "replay: cargo xtask diff-postgres --interleavings {}{only} --seed {seed} --rounds 1 --shrink",
-            mode.name()
+            "replay: cargo xtask diff-postgres {}{only} --seed {seed} --rounds 1 --shrink",
+            mode.flags()
         );
         let schedule = Schedule::generate(mode, &options.only, seed)?;
         let run_episodes = |episodes: &[Episode]| {
-            round::run(&schedule, episodes, &quorate.address, postgres)
-                .map_err(|error| format!("{error}\n{replay}"))
+            let report = match postgres.filter(|_| mode == Mode::LockOrder) {
+                Some(postgres) => lock_order::run(&schedule, episodes, &quorate.address, postgres),
+                None => round::run(&schedule, episodes, &quorate.address, postgres),
+            };
+            report.map_err(|error| format!("{error}\n{replay}"))
         };
         let mut report = run_episodes(&schedule.episodes)?;
         rounds += 1;

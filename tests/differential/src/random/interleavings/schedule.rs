@@ -1,16 +1,14 @@
 //! Generates a random test from the grammars in `tests/differential/interleavings`: its tables, and
 //! the order in which the sessions run their statements.
 
-use launch::workspace;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
 use super::Mode;
-use crate::random::grammar::Grammar;
+use crate::random::grammar::{self, Grammar};
 
 /// The role that all sessions use, except for the administrator's session.
 pub const ROLE: &str = "diff_interleavings_user";
-const FOLDER: &str = "tests/differential/interleavings";
 /// The topics for which schedules of interleaved statements are generated. Consecutive seeds cycle
 /// through them.
 const TOPICS: [&str; 6] =
@@ -19,6 +17,8 @@ const EPISODES_PER_ROUND: usize = 10;
 /// The maximum number of interfering scripts: statement sequences that other sessions run during
 /// the main transaction. With more of them, the main transaction would usually fail early.
 const MOST_INTERFERENCES: usize = 4;
+/// In a script of `lock-order.grammar`, a step that lets the other sessions get ahead.
+const PAUSE: &str = "pause";
 /// An SQL comment that moves a generated statement to a third session. That session runs neither
 /// the main transaction nor the script that contains the statement.
 const THIRD_SESSION: &str = "/* third session */";
@@ -52,6 +52,7 @@ pub struct Schedule {
     /// The client sessions, by index. There is also an administrator's session, whose index is
     /// `clients.len()`.
     pub clients: Vec<Client>,
+    pub deadlock_timeout: &'static str,
     pub episodes: Vec<Episode>,
     /// The SQL query that returns the rows of all tables.
     pub contents: String,
@@ -72,12 +73,13 @@ impl Schedule {
             only.iter().map(String::as_str).collect()
         };
         let topic = format!("topics/{}", topics[(seed % topics.len() as u64) as usize]);
-        let read = |name: &str| {
-            let path = format!("{FOLDER}/{name}.grammar");
-            std::fs::read_to_string(workspace::root().join(&path))
-                .map_err(|error| format!("{path}: {error}"))
+        let files: &[&str] = match mode {
+            Mode::Locking => &["sessions", "locking", &topic],
+            Mode::Mixed => &["sessions", "mixed", &topic],
+            Mode::LockOrder => &["lock-order"],
         };
-        let text = [read("sessions")?, read(mode.name())?, read(&topic)?].concat();
+        let read = |name| grammar::read(&format!("interleavings/{name}"));
+        let text = files.iter().map(read).collect::<Result<String, _>>()?;
         let mut grammar = Grammar::parse(&text, &[("role", ROLE)]);
         let random = &mut StdRng::seed_from_u64(seed);
         grammar.fix_choices("fixed", random)?;
@@ -87,13 +89,22 @@ impl Schedule {
         let has_total = grammar.alternatives("total").is_ok();
         let total = has_total.then(|| grammar.expand("{total}", random)).transpose()?;
         let mut clients = Vec::new();
-        for _ in 0..if random.random_ratio(1, 3) { 2 } else { 3 } {
+        let is_sorted = mode == Mode::LockOrder;
+        let client_count = match is_sorted {
+            true => grammar.alternatives("scripts")?.len(),
+            false => 3 - usize::from(random.random_ratio(1, 3)),
+        };
+        for _ in 0..client_count {
             let concurrency = grammar.expand("{concurrency}", random)?;
             clients.push(Client { concurrency, recovers: random.random_bool(0.5) });
         }
+        // Where deadlocks are expected, the test breaks them itself, because the server's choice of
+        // a victim depends on timing.
+        let deadlock_timeout = if is_sorted { "200ms" } else { "1h" };
+        let episode = if is_sorted { sorted_episode } else { episode };
         let episodes = (0..EPISODES_PER_ROUND).map(|_| episode(&grammar, clients.len(), random));
         let episodes = episodes.collect::<Result<_, _>>()?;
-        Ok(Schedule { setup, clients, episodes, contents, violations, total })
+        Ok(Schedule { setup, clients, deadlock_timeout, episodes, contents, violations, total })
     }
 
     /// Returns the schema and the sessions' concurrency modes as text. The report of a failure
@@ -158,13 +169,58 @@ fn episode(grammar: &Grammar<'_>, clients: usize, random: &mut StdRng) -> Result
     Ok(Episode { reset: expand_all(grammar, "reset", ";\n", random)?, steps })
 }
 
+/// Gives each session a script of its own, and merges the scripts by a logical time.
+fn sorted_episode(
+    grammar: &Grammar<'_>,
+    clients: usize,
+    random: &mut StdRng,
+) -> Result<Episode, String> {
+    let mut timed: Vec<(usize, Step)> = Vec::new();
+    for (session, template) in (0..clients).zip(grammar.alternatives("scripts")?) {
+        let mut time = session * 100;
+        let script = number_keys(&grammar.expand(template, random)?, random)?;
+        for sql in script.split(";;").map(str::trim) {
+            if sql == PAUSE {
+                time += random.random_range(0..1_500);
+            } else if !sql.is_empty() {
+                time += random.random_range(0..80);
+                timed.push((time, Step { session, sql: sql.to_owned() }));
+            }
+        }
+    }
+    timed.sort_by_key(|(time, _)| *time);
+    let steps = timed.into_iter().map(|(_, step)| step).collect();
+    Ok(Episode { reset: expand_all(grammar, "reset", ";\n", random)?, steps })
+}
+
+/// Replaces the placeholders for keys with ascending numbers, as `lock-order.grammar` describes.
+fn number_keys(script: &str, random: &mut StdRng) -> Result<String, String> {
+    let mut pieces = script.split('@');
+    let mut text = pieces.next().unwrap_or_default().to_owned();
+    let mut key: u32 = 0;
+    for piece in pieces {
+        let rest = piece.trim_start_matches(char::is_alphabetic);
+        let next = key + random.random_range(1..=3);
+        key = match &piece[..piece.len() - rest.len()] {
+            "same" => key,
+            "any" => next,
+            "odd" => next | 1,
+            "even" => next.next_multiple_of(2),
+            "far" => (next + 3).next_multiple_of(2),
+            other => return Err(format!("no key placeholder @{other}")),
+        };
+        text.extend([&key.to_string(), rest]);
+    }
+    Ok(text)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn schedule_generation_is_deterministic_for_every_topic_and_mode() {
-        for mode in [Mode::Locking, Mode::Mixed] {
+        for mode in [Mode::Locking, Mode::Mixed, Mode::LockOrder] {
             for seed in 0..60 {
                 let schedule =
                     Schedule::generate(mode, &[], seed).expect("the grammar is complete");

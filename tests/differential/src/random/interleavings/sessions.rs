@@ -98,11 +98,7 @@ impl Session {
     fn open(address: &Address, settings: &str) -> Result<Session, String> {
         let failed = |error: io::Error| format!("{}:{}: {error}", address.host, address.port);
         let mut connection = Connection::open(address).map_err(failed)?;
-        // The test breaks deadlocks itself, because the server's choice of a victim depends on
-        // timing.
-        let sql = format!(
-            "set search_path = {SCHEMA}; set deadlock_timeout = '1h'; {settings}; select pg_backend_pid()"
-        );
+        let sql = format!("set search_path = {SCHEMA}; {settings}; select pg_backend_pid()");
         let answer = connection.simple(&sql, None).map_err(failed)?;
         let process_id = rows(&answer).pop().ok_or_else(|| format!("{sql}: {:?}", answer.error))?;
         let (statements, requests) = channel::<String>();
@@ -157,12 +153,15 @@ impl Sessions {
         // `enable_seqscan = off` adds a large cost to any sequential scan that remains, and that
         // cost would trigger JIT.
         all.query("set enable_seqscan = off; set jit = off")?;
+        let settings = |concurrency: &str| {
+            let timeout = schedule.deadlock_timeout;
+            format!("set deadlock_timeout = '{timeout}'; set quorate.concurrency = {concurrency}")
+        };
         for client in &schedule.clients {
-            let settings =
-                format!("set quorate.concurrency = {}; set role {ROLE}", client.concurrency);
+            let settings = format!("{}; set role {ROLE}", settings(&client.concurrency));
             all.sessions.push(Session::open(address, &settings)?);
         }
-        all.sessions.push(Session::open(address, "set quorate.concurrency = locking")?);
+        all.sessions.push(Session::open(address, &settings("locking"))?);
         Ok(all)
     }
 
