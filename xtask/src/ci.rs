@@ -164,6 +164,7 @@ fn client_tests(server: &Path, tester: &Path) -> Outcome {
     let [first, second] = tiers::CLIENT_PARTS;
     let random_changes = ["diff-postgres", "--random-changes", "--seed", "1", "--rounds", "4"];
     let interleavings = ["diff-postgres", "--interleavings=locking", "--seed=1", "--rounds=12"];
+    let short = |generator, rounds| differential(&["diff-postgres", generator, "--seed=1", rounds]);
     let tiny = |generator| {
         differential(&["diff-postgres", generator, "--tiny-thresholds=2", "--seed=5", "--rounds=2"])
     };
@@ -174,6 +175,8 @@ fn client_tests(server: &Path, tester: &Path) -> Outcome {
                 differential(&random_changes),
                 tiny("--random-changes"),
                 tiny("--random"),
+                short("--programs", "--rounds=6"),
+                short("--effects", "--rounds=6"),
             ])
         },
         || {
@@ -181,6 +184,7 @@ fn client_tests(server: &Path, tester: &Path) -> Outcome {
                 clients(second),
                 differential(&["diff-postgres"]),
                 differential(&interleavings),
+                short("--lock-order", "--rounds=5"),
             ])
         },
     )
