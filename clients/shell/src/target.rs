@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::str::FromStr;
 
-use pg_client::tls::Verification;
+use pg_client::tls::{self, Verification};
 use tokio_postgres::config::{Config, Host};
 
 use crate::connection::{
@@ -84,6 +84,13 @@ impl Target {
         if options.ca_file.is_some() {
             ca_file.clone_from(&options.ca_file);
         }
+        if ca_file.as_deref().is_some_and(tls::is_system) {
+            if !matches!(mode, TlsMode::Unstated | TlsMode::VerifyFull) {
+                let message = "sslrootcert=system needs sslmode=verify-full";
+                return Err(ConnectError::Options(message.to_owned()));
+            }
+            mode = TlsMode::VerifyFull;
+        }
         if options.insecure {
             if mode == TlsMode::VerifyFull || mode == TlsMode::VerifyAuthority {
                 return Err(ConnectError::Options(
@@ -108,7 +115,10 @@ impl Target {
             (_, Verification::Full) => "verify-full",
         };
         let ca_file = self.ca_file.as_ref().filter(|_| self.verification() != Verification::None);
-        let ca_file = ca_file.map(|path| std::path::absolute(path).unwrap_or(path.clone()));
+        let ca_file = ca_file.map(|path| match tls::is_system(path) {
+            true => path.clone(),
+            false => std::path::absolute(path).unwrap_or(path.clone()),
+        });
         let config = &self.config;
         let parameters = [
             ("host", Some(hosts.join(","))),
@@ -325,5 +335,9 @@ mod tests {
         };
         assert!(Target::from_options(&contradiction).is_err());
         assert!(of_url("postgresql://h/d?sslmode=sometimes").is_err());
+        assert!(of_url("postgresql://h/d?sslmode=prefer&sslrootcert=system").is_err());
+        let system = of_url("postgresql://h/d?sslrootcert=system").expect("valid");
+        let parameters = system.libpq_parameters().expect("valid");
+        assert_eq!([&parameters["sslmode"], &parameters["sslrootcert"]], ["verify-full", "system"]);
     }
 }

@@ -7,6 +7,8 @@ use std::collections::HashMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use crate::tls;
+
 const DEFAULT_PORT: u16 = 5432;
 const MAXIMUM_BYTES: usize = 1 << 20;
 const MAXIMUM_HOSTS: usize = 10_000;
@@ -144,6 +146,8 @@ impl Conninfo {
         let seconds = take("connect_timeout").map(|seconds| seconds.trim().parse::<i32>());
         let seconds = seconds.transpose().map_err(|_| InvalidConninfo::Value("connect_timeout"))?;
         let seconds = seconds.and_then(|seconds| u64::try_from(seconds).ok());
+        let ca_file = take("sslrootcert").map(PathBuf::from);
+        let is_system = ca_file.as_deref().is_some_and(tls::is_system);
         let parsed = Conninfo {
             hosts: hosts(take("host"), take("hostaddr"), take("port"), most_hosts)?,
             user: take("user"),
@@ -152,13 +156,14 @@ impl Conninfo {
             ssl_mode: match take("sslmode").as_deref() {
                 Some("disable") => SslMode::Disable,
                 Some("allow") => SslMode::Allow,
+                None if is_system => SslMode::VerifyFull,
                 Some("prefer") | None => SslMode::Prefer,
                 Some("require") => SslMode::Require,
                 Some("verify-ca") => SslMode::VerifyCa,
                 Some("verify-full") => SslMode::VerifyFull,
                 Some(_) => return Err(InvalidConninfo::Value("sslmode")),
             },
-            ca_file: take("sslrootcert").map(PathBuf::from),
+            ca_file,
             connect_timeout: seconds.filter(|seconds| *seconds > 0).map(Duration::from_secs),
             application_name: take("application_name"),
             options: take("options"),
@@ -170,6 +175,10 @@ impl Conninfo {
                 Some(_) => return Err(InvalidConninfo::Value("target_session_attrs")),
             },
         };
+        // Anyone can get a certificate from a public CA, so it proves nothing without its name.
+        if is_system && parsed.ssl_mode != SslMode::VerifyFull {
+            return Err(InvalidConninfo::Syntax("sslrootcert=system needs sslmode=verify-full"));
+        }
         match pairs.keys().all(|name| IGNORED.contains(&name.as_str())) {
             true => Ok(parsed),
             false => Err(InvalidConninfo::UnknownOption),
@@ -312,6 +321,14 @@ mod tests {
         assert_eq!(parsed.password.as_deref(), Some("p/@:?x"));
         assert_eq!(parsed.database.as_deref(), Some("d b"));
         assert_eq!(parsed.connect_timeout, Some(Duration::from_secs(3)));
+    }
+
+    #[test]
+    fn system_roots_imply_and_need_verify_full() {
+        let mode = |text| Conninfo::parse(text).map(|parsed| parsed.ssl_mode).ok();
+        assert_eq!(mode("sslrootcert=system"), Some(SslMode::VerifyFull));
+        assert_eq!(mode("sslrootcert=system sslmode=verify-ca"), None);
+        assert_eq!(mode("sslrootcert=./system"), Some(SslMode::Prefer));
     }
 
     #[test]

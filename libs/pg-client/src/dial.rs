@@ -32,13 +32,20 @@ pub enum DialError {
     Other(&'static str),
 }
 
-/// Connects to the first host that accepts the login, and returns that host too. `parameters` are
-/// further startup parameters. If all hosts fail, returns a line about each.
+pub struct Dialed {
+    pub connection: Connection<Box<dyn Stream>>,
+    pub host: Host,
+    /// Says why the connection is not encrypted although TLS was tried. The caller must show it.
+    pub warning: Option<String>,
+}
+
+/// Connects to the first host that accepts the login. `parameters` are further startup parameters.
+/// If all hosts fail, returns a line about each.
 pub async fn connect(
     info: &Conninfo,
     parameters: &[(&str, &str)],
     maximum_bytes: usize,
-) -> Result<(Connection<Box<dyn Stream>>, Host), String> {
+) -> Result<Dialed, String> {
     let user = info.user.as_deref().ok_or("the connection string has no user")?;
     let own = [("application_name", &info.application_name), ("options", &info.options)];
     let own = own.into_iter().filter_map(|(name, value)| Some((name, value.as_deref()?)));
@@ -53,8 +60,8 @@ pub async fn connect(
     for host in &info.hosts {
         let opened = tokio::time::timeout(limit, open(info, host, &login, maximum_bytes)).await;
         let error = match opened {
-            Ok(Ok(connection)) if is_wanted(info.wanted, connection.state()) => {
-                return Ok((connection, host.clone()));
+            Ok(Ok(dialed)) if is_wanted(info.wanted, dialed.connection.state()) => {
+                return Ok(dialed);
             }
             Ok(Ok(_)) => DialError::Other("the server does not match target_session_attrs"),
             Ok(Err(error)) => error,
@@ -68,7 +75,7 @@ pub async fn connect(
 
 /// Asks `host` to cancel the running statement of a session.
 pub async fn cancel(host: &Host, key: &CancelKey) -> std::io::Result<()> {
-    tokio::time::timeout(CONNECT_TIMEOUT, async { crate::cancel(socket(host).await?, key).await })
+    tokio::time::timeout(CONNECT_TIMEOUT, async { crate::cancel(socket(host).await?.0, key).await })
         .await?
 }
 
@@ -87,11 +94,16 @@ async fn open(
     host: &Host,
     login: &Login<'_>,
     maximum_bytes: usize,
-) -> Result<Connection<Box<dyn Stream>>, DialError> {
+) -> Result<Dialed, DialError> {
     let mode = if is_unix(host) { SslMode::Disable } else { info.ssl_mode };
     let is_optional = matches!(mode, SslMode::Allow | SslMode::Prefer);
+    let unencrypted = |reason: &dyn std::fmt::Display| {
+        let Host { name, port, .. } = host;
+        format!("connection to server at \"{name}\", port {port} is not encrypted: {reason}")
+    };
     let attempt = |asks_for_tls: bool| async move {
-        let mut stream = socket(host).await.map_err(Error::Io)?;
+        let (mut stream, is_local) = socket(host).await.map_err(Error::Io)?;
+        let mut warning = None;
         if asks_for_tls && tls::request(&mut stream).await.map_err(Error::Io)? {
             let verification = match mode {
                 SslMode::VerifyFull => Verification::Full,
@@ -104,30 +116,41 @@ async fn open(
             );
         } else if asks_for_tls && !is_optional {
             return Err(DialError::Other("the server does not support SSL, but SSL was required"));
+        } else if asks_for_tls && !is_local {
+            warning = Some(unencrypted(&"the server does not support SSL"));
         }
-        Ok(Connection::open(stream, login, maximum_bytes).await?.0)
+        let connection = Connection::open(stream, login, maximum_bytes).await?.0;
+        Ok(Dialed { connection, host: host.clone(), warning })
     };
     let starts_with_tls = !matches!(mode, SslMode::Disable | SslMode::Allow);
-    let first = attempt(starts_with_tls).await;
-    let may_differ = match &first {
-        Err(DialError::Session(Error::Fatal(error))) => error.code == REJECTED,
-        Err(DialError::Tls(_)) => true,
-        Ok(_) | Err(_) => false,
+    let failure = match attempt(starts_with_tls).await {
+        Ok(dialed) => return Ok(dialed),
+        Err(failure) => failure,
     };
-    match is_optional && may_differ {
-        true => attempt(!starts_with_tls).await.or(first),
-        false => first,
+    let may_differ = match &failure {
+        DialError::Session(Error::Fatal(error)) => error.code == REJECTED,
+        DialError::Tls(_) => true,
+        DialError::Session(_) | DialError::Other(_) => false,
+    };
+    if !is_optional || !may_differ {
+        return Err(failure);
     }
+    let Ok(mut dialed) = attempt(!starts_with_tls).await else { return Err(failure) };
+    if starts_with_tls {
+        dialed.warning = Some(unencrypted(&format_args!("the attempt with SSL failed: {failure}")));
+    }
+    Ok(dialed)
 }
 
 fn is_unix(host: &Host) -> bool {
     host.address.is_none() && host.name.starts_with('/')
 }
 
-async fn socket(host: &Host) -> std::io::Result<Box<dyn Stream>> {
+/// Also returns whether the server is on this machine.
+async fn socket(host: &Host) -> std::io::Result<(Box<dyn Stream>, bool)> {
     if is_unix(host) {
         let path = format!("{}/.s.PGSQL.{}", host.name, host.port);
-        return Ok(Box::new(UnixStream::connect(path).await?));
+        return Ok((Box::new(UnixStream::connect(path).await?), true));
     }
     let stream =
         TcpStream::connect((host.address.as_deref().unwrap_or(&host.name), host.port)).await?;
@@ -136,5 +159,6 @@ async fn socket(host: &Host) -> std::io::Result<Box<dyn Stream>> {
     sockopt::set_tcp_keepidle(&stream, KEEPALIVE_IDLE)?;
     sockopt::set_tcp_keepintvl(&stream, KEEPALIVE_INTERVAL)?;
     sockopt::set_tcp_keepcnt(&stream, KEEPALIVE_PROBES)?;
-    Ok(Box::new(stream))
+    let is_local = stream.peer_addr()?.ip().is_loopback();
+    Ok((Box::new(stream), is_local))
 }

@@ -11,7 +11,7 @@ use pg_client::conninfo::{Conninfo, Host, InvalidConninfo};
 use pg_client::{Connection, Diagnostic, Message, dial, frontend};
 use pgoutput::Lsn;
 use syntax::quote_always;
-use types::{SqlError, SqlResult, sqlstate};
+use types::{Severity, SqlError, SqlResult, sqlstate};
 
 /// PostgreSQL's limit for one message.
 const MAXIMUM_MESSAGE_BYTES: usize = 1 << 30;
@@ -50,6 +50,8 @@ pub struct Publisher {
     host: Host,
     /// PostgreSQL's major version.
     version: u32,
+    /// Set if the connection has fallen back to plaintext.
+    pub warning: Option<SqlError>,
 }
 
 /// Where and how a subscription connects.
@@ -93,10 +95,17 @@ impl Address {
 
     pub async fn connect(&self) -> SqlResult<Publisher> {
         let connected = dial::connect(&self.info, PARAMETERS, MAXIMUM_MESSAGE_BYTES).await;
-        let (connection, host) = connected.map_err(|reason| {
+        let dial::Dialed { connection, host, warning } = connected.map_err(|reason| {
             let message = format!("could not connect to the publisher: {reason}");
             SqlError::new(sqlstate::CONNECTION_FAILURE, message)
         })?;
+        let warning = warning.map(|message| {
+            let application_name = self.info.application_name.as_deref();
+            tracing::warn!(application_name, "a subscription's {message}");
+            SqlError::new(sqlstate::WARNING, message)
+                .severity(Severity::Warning)
+                .hint("Use sslmode=require to refuse such a connection, or sslmode=disable to ask for it.")
+        });
         if self.needs_password && !connection.state().used_password() {
             return Err(SqlError::new(PASSWORD_REQUIRED, "password is required").detail(
                 "Non-superuser cannot connect if the server does not request a password.",
@@ -105,7 +114,7 @@ impl Address {
         let version = connection.state().parameter("server_version").unwrap_or_default();
         let version = version.split(|letter: char| !letter.is_ascii_digit()).next();
         let version = version.and_then(|digits| digits.parse().ok()).unwrap_or(0);
-        let mut publisher = Publisher { connection, host, version };
+        let mut publisher = Publisher { connection, host, version, warning };
         publisher.require_version(OLDEST_VERSION, "a subscription")?;
         if version >= 17 {
             publisher.query("SET transaction_timeout = 0").await?;

@@ -130,6 +130,14 @@ async fn remotely<T>(
     session.client.wait_for_lock(waiting).await
 }
 
+async fn connect(session: &mut Session, address: &Address) -> SqlResult<Publisher> {
+    let mut publisher = remotely(session, address.connect()).await?;
+    if let Some(warning) = publisher.warning.take() {
+        session.cell.notice(warning);
+    }
+    Ok(publisher)
+}
+
 fn report(session: &Session, severity: Severity, message: String) {
     let is_notice = severity == Severity::Notice;
     let state =
@@ -148,7 +156,7 @@ async fn create(
     if !work.reads_tables {
         return evaluated.apply(session, statement).await;
     }
-    let mut publisher = remotely(session, address.connect()).await?;
+    let mut publisher = connect(session, &address).await?;
     refresh_tables(session, &mut publisher, &evaluated, work.copies).await?;
     let slot = evaluated.subscription.slot_name.clone().filter(|_| work.creates_slot);
     evaluated.apply(session, statement).await?;
@@ -202,7 +210,7 @@ async fn alter(
             _ => "ALTER SUBSCRIPTION with refresh",
         })?;
         let address = evaluated.address()?;
-        let mut publisher = remotely(session, address.connect()).await?;
+        let mut publisher = connect(session, &address).await?;
         refresh_tables(session, &mut publisher, &evaluated, work.copies).await?;
     }
     evaluated.apply(session, statement).await
@@ -267,7 +275,7 @@ async fn remove(
     if let Some(slot) = slot.filter(|_| evaluated.state.connection.is_some()) {
         session.require_no_block("DROP SUBSCRIPTION")?;
         let address = evaluated.address().map_err(|error| error.hint(DROP_HINT))?;
-        let connected = remotely(session, address.connect()).await;
+        let connected = connect(session, &address).await;
         let mut publisher = connected.map_err(|error| error.hint(DROP_HINT))?;
         evaluated.disable();
         crate::session::ddl::apply(session, evaluated.environment, evaluated.effects).await?;
