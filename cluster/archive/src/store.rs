@@ -1,6 +1,7 @@
 //! The interface to the object store. Its methods block, so each caller runs on its own thread.
 
 mod bucket;
+mod ca_bundle;
 mod directory;
 mod location;
 mod profile;

@@ -14,7 +14,7 @@ use url::Url;
 
 use super::bucket::Bucket;
 use super::requests::{Requests, UPLOAD_RATE};
-use super::{Store, profile};
+use super::{Store, ca_bundle, profile};
 use crate::error::{Error, Result};
 
 /// A directory, or `s3://BUCKET/PREFIX` with the optional parameters `endpoint`, `region` and
@@ -127,6 +127,11 @@ impl Location {
                     && !url.query_pairs().any(|pair| pair.0 == "credentials")
                 {
                     builder = profile::apply(builder, |name| std::env::var(name).ok())?;
+                }
+                if let Some(path) =
+                    std::env::var_os("AWS_CA_BUNDLE").filter(|path| !path.is_empty())
+                {
+                    builder = ca_bundle::apply(builder, path.into());
                 }
                 connect_s3(builder, url, &UPLOAD_RATE)?
             }

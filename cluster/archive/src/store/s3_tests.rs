@@ -109,6 +109,20 @@ fn s3_create_retries_on_conflict_but_not_if_the_object_exists() {
 }
 
 #[test]
+fn ca_bundle_must_be_readable_unless_the_endpoint_has_no_tls() {
+    let folder = tempfile::tempdir().expect("a directory");
+    let connect = |scheme: &str| {
+        let builder =
+            AmazonS3Builder::new().with_access_key_id("key").with_secret_access_key("secret");
+        let builder = super::ca_bundle::apply(builder, folder.path().join("missing.pem"));
+        let url = format!("s3://b/p?endpoint={scheme}://127.0.0.1:1").parse().expect("a URL");
+        connect_s3(builder, &url, &RATE).map(drop)
+    };
+    assert_eq!(connect("http"), Ok(()));
+    assert!(connect("https").is_err_and(|error| error.to_string().contains("AWS_CA_BUNDLE")));
+}
+
+#[test]
 fn throttled_upload_is_reported_as_failing_until_it_succeeds() {
     let mut script = vec![Reply::Status(200)];
     script.extend([Reply::Status(503); 6]);
