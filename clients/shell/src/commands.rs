@@ -12,6 +12,8 @@ const HELP: &str = "\
 General
   \\q                 quit
   \\?                 this help
+  \\g                 at the prompt: run the unfinished statement
+  \\r                 at the prompt: discard the unfinished statement
   \\conninfo          show the server, database, role and encryption
   \\c [DATABASE]      connect to another database, or reconnect
   \\i FILE            run the statements of a file

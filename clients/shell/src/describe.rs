@@ -1,4 +1,7 @@
 //! The `\d` family of commands, which query `pg_catalog`.
+//!
+//! The queries run under the user's search path, often as a superuser. Each operand therefore has
+//! exactly the type of a built-in operator, so that no operator of another role fits better.
 
 use std::io::Write;
 
@@ -47,18 +50,22 @@ fn relation_condition(pattern: &str) -> String {
     let (schema, name) = split_pattern(pattern);
     let mut conditions = Vec::new();
     match schema {
-        Some(schema) => {
-            conditions.push(format!("n.nspname like {}", quote_literal(&like_pattern(schema))))
-        }
+        Some(schema) => conditions.push(format!(
+            "n.nspname like {}::pg_catalog.text",
+            quote_literal(&like_pattern(schema))
+        )),
         None => conditions.push("pg_catalog.pg_table_is_visible(c.oid)".to_owned()),
     }
     if !name.is_empty() {
-        conditions.push(format!("c.relname like {}", quote_literal(&like_pattern(name))));
+        conditions.push(format!(
+            "c.relname like {}::pg_catalog.text",
+            quote_literal(&like_pattern(name))
+        ));
     }
     if pattern.is_empty() {
         conditions.push(
             "n.nspname <> 'pg_catalog' and n.nspname <> 'information_schema' \
-             and n.nspname not like 'pg_toast%'"
+             and n.nspname not like 'pg_toast%'::pg_catalog.text"
                 .to_owned(),
         );
     }
@@ -69,7 +76,7 @@ fn name_condition(column: &str, pattern: &str) -> String {
     if pattern.is_empty() {
         "true".to_owned()
     } else {
-        format!("{column} like {}", quote_literal(&like_pattern(pattern)))
+        format!("{column} like {}::pg_catalog.text", quote_literal(&like_pattern(pattern)))
     }
 }
 
@@ -154,7 +161,7 @@ pub(crate) async fn list(
 
 pub(crate) async fn list_schemas(runner: &mut Runner, pattern: &str) -> Result<bool, ShellError> {
     let hidden = if pattern.is_empty() {
-        "nspname not like 'pg\\_%' and nspname <> 'information_schema'".to_owned()
+        "nspname not like 'pg\\_%'::pg_catalog.text and nspname <> 'information_schema'".to_owned()
     } else {
         name_condition("nspname", pattern)
     };
@@ -178,7 +185,7 @@ pub(crate) async fn list_databases(runner: &mut Runner, pattern: &str) -> Result
 
 pub(crate) async fn list_roles(runner: &mut Runner, pattern: &str) -> Result<bool, ShellError> {
     let condition = if pattern.is_empty() {
-        "rolname not like 'pg\\_%'".to_owned()
+        "rolname not like 'pg\\_%'::pg_catalog.text".to_owned()
     } else {
         name_condition("rolname", pattern)
     };
@@ -253,7 +260,7 @@ async fn describe_one(
          else pg_catalog.pg_get_expr(d.adbin, d.adrelid) end \
          from pg_catalog.pg_attribute a left join pg_catalog.pg_attrdef d \
          on d.adrelid = a.attrelid and d.adnum = a.attnum \
-         where a.attrelid = {oid} and a.attnum > 0 and not a.attisdropped order by a.attnum"
+         where a.attrelid = '{oid}' and a.attnum > 0 and not a.attisdropped order by a.attnum"
     );
     let Some(columns) = runner.rows(&query).await? else { return Ok(false) };
     let title = format!("{word} \"{schema}.{name}\"");
@@ -280,10 +287,10 @@ async fn describe_one(
         sections.push((
             "Indexes",
             format!(
-                "select i.relname || case when x.indisprimary then ' PRIMARY KEY' \
+                "select i.relname::pg_catalog.text || case when x.indisprimary then ' PRIMARY KEY' \
              when x.indisunique then ' UNIQUE' else '' end || ': ' || \
              pg_catalog.pg_get_indexdef(x.indexrelid) from pg_catalog.pg_index x \
-             join pg_catalog.pg_class i on i.oid = x.indexrelid where x.indrelid = {oid} \
+             join pg_catalog.pg_class i on i.oid = x.indexrelid where x.indrelid = '{oid}' \
              order by x.indisprimary desc, i.relname"
             ),
         ));
@@ -291,18 +298,24 @@ async fn describe_one(
             sections.push((
                 heading,
                 format!(
-                    "select conname || ': ' || pg_catalog.pg_get_constraintdef(oid) \
-                 from pg_catalog.pg_constraint where conrelid = {oid} and contype = '{contype}' \
+                    "select conname::pg_catalog.text || ': ' || pg_catalog.pg_get_constraintdef(oid) \
+                 from pg_catalog.pg_constraint where conrelid = '{oid}' and contype = '{contype}' \
                  order by conname"
                 ),
             ));
         }
     }
     if kind == "i" || kind == "I" {
-        sections.push(("Definition", format!("select pg_catalog.pg_get_indexdef({oid})")));
+        sections.push((
+            "Definition",
+            format!("select pg_catalog.pg_get_indexdef('{oid}'::pg_catalog.oid)"),
+        ));
     }
     if kind == "v" || kind == "m" {
-        sections.push(("View definition", format!("select pg_catalog.pg_get_viewdef({oid})")));
+        sections.push((
+            "View definition",
+            format!("select pg_catalog.pg_get_viewdef('{oid}'::pg_catalog.oid)"),
+        ));
     }
     for (heading, query) in sections {
         let Some(rows) = runner.rows(&query).await? else { return Ok(false) };

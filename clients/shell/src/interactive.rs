@@ -6,14 +6,14 @@ use std::path::PathBuf;
 
 use pg_client::TransactionStatus;
 use reedline::{
-    FileBackedHistory, Prompt, PromptEditMode, PromptHistorySearch, PromptHistorySearchStatus,
-    Reedline, Signal, ValidationResult, Validator,
+    EditCommand, FileBackedHistory, Prompt, PromptEditMode, PromptHistorySearch,
+    PromptHistorySearchStatus, Reedline, Signal, ValidationResult, Validator,
 };
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 
 use crate::editor::{self, PaintedLine};
 use crate::runner::{Flow, Runner};
-use crate::splitter::Splitter;
+use crate::splitter::{Splitter, split_command};
 use crate::{ShellError, commands};
 
 const HISTORY_ENTRIES: usize = 5_000;
@@ -38,7 +38,8 @@ pub(crate) fn read_password() -> Result<String, ShellError> {
     Ok(line.trim_end_matches(['\r', '\n']).to_owned())
 }
 
-/// Enter submits the input if its last statement is complete, and otherwise inserts a line break.
+/// Enter submits the input if it ends with a complete statement or a command, and otherwise inserts
+/// a line break.
 struct StatementValidator;
 
 impl Validator for StatementValidator {
@@ -48,7 +49,7 @@ impl Validator for StatementValidator {
 }
 
 fn is_complete(text: &str) -> bool {
-    if text.trim().is_empty() || text.trim_start().starts_with('\\') {
+    if text.trim().is_empty() || split_command(text).is_some() {
         return true;
     }
     let mut splitter = Splitter::default();
@@ -159,7 +160,13 @@ pub(crate) async fn run(runner: &mut Runner) -> Result<Flow, ShellError> {
         .map_err(|error| ShellError::Terminal(error.to_string()))?;
         line_editor = returned;
         let flow = match signal {
-            Ok(Signal::Success(text)) => run_entry(runner, &text).await?,
+            Ok(Signal::Success(text)) => {
+                let (flow, unfinished) = run_entry(runner, &text).await?;
+                if let Some(unfinished) = unfinished {
+                    line_editor.run_edit_commands(&[EditCommand::InsertString(unfinished + "\n")]);
+                }
+                flow
+            }
             Ok(Signal::CtrlC) => Flow::Continue,
             Ok(Signal::CtrlD) => return Ok(runner.quit()),
             Err(error) => return Err(ShellError::Terminal(error.to_string())),
@@ -170,13 +177,26 @@ pub(crate) async fn run(runner: &mut Runner) -> Result<Flow, ShellError> {
     }
 }
 
-async fn run_entry(runner: &mut Runner, text: &str) -> Result<Flow, ShellError> {
-    match text.trim() {
-        "" => Ok(Flow::Continue),
-        "quit" | "exit" => Ok(runner.quit()),
-        "help" => commands::run(runner, "\\?").await,
-        _ => runner.run_text(text).await,
+/// Runs what was submitted. Also returns the unfinished statement that a command has interrupted,
+/// which the user goes on editing.
+async fn run_entry(runner: &mut Runner, text: &str) -> Result<(Flow, Option<String>), ShellError> {
+    let Some((sql, command)) = split_command(text) else {
+        return Ok((runner.run_text(text).await?, None));
+    };
+    let mut splitter = Splitter::default();
+    splitter.push(sql);
+    while let Some(statement) = splitter.next_statement() {
+        let flow = runner.run_text(&statement.text).await?;
+        if flow != Flow::Continue {
+            return Ok((flow, None));
+        }
     }
+    let unfinished = splitter.finish().map(|statement| statement.text);
+    Ok(match command.trim().trim_end_matches(';') {
+        "\\g" => (runner.run_text(&unfinished.unwrap_or_default()).await?, None),
+        "\\r" | "\\reset" => (Flow::Continue, None),
+        _ => (commands::run(runner, command).await?, unfinished),
+    })
 }
 
 #[cfg(test)]
@@ -189,6 +209,25 @@ mod tests {
         assert!(is_complete("select 1; -- done"));
         assert!(!is_complete("select 1") && !is_complete("select ';") && !is_complete("select (;"));
         assert!(!is_complete("select 1; select"));
+    }
+
+    #[test]
+    fn command_is_found_after_a_forgotten_semicolon() {
+        assert_eq!(split_command("select 1\n\\q"), Some(("select 1\n", "\\q")));
+        assert_eq!(split_command("select 1; select (2 \\g"), Some(("select 1; select (2 ", "\\g")));
+        assert_eq!(split_command("\\d t; x"), Some(("", "\\d t; x")));
+        assert_eq!(split_command("select 1 -- note\nexit"), Some(("select 1 -- note\n", "\\q")));
+        assert_eq!(split_command(" help "), Some(("", "\\?")));
+        for sql in [
+            "select '\n\\q",
+            "select E'\\\\' -- \\q",
+            "select 1 as help",
+            "select\n  help",
+            "create table t (\nhelp",
+            "do $$ begin loop\nexit",
+        ] {
+            assert!(!is_complete(sql), "{sql}");
+        }
     }
 
     #[test]

@@ -43,6 +43,8 @@ pub struct Splitter {
     has_content: bool,
     line: usize,
     start_line: usize,
+    /// The length of the text from the first backslash outside quotes and comments to its end.
+    command_bytes: Option<usize>,
 }
 
 impl Default for Splitter {
@@ -59,6 +61,7 @@ impl Default for Splitter {
             has_content: false,
             line: 1,
             start_line: 1,
+            command_bytes: None,
         }
     }
 }
@@ -209,6 +212,10 @@ impl Splitter {
                 self.state = State::Name;
                 self.position += 1;
             }
+            b'\\' => {
+                self.command_bytes.get_or_insert(self.text.len() - self.position);
+                self.position += 1;
+            }
             b'(' => {
                 self.parentheses += 1;
                 self.position += 1;
@@ -264,9 +271,35 @@ impl Splitter {
             .has_content
             .then(|| Statement { text: self.text[..end].trim().to_owned(), line: self.start_line });
         let rest = self.text.get(end + 1..).unwrap_or_default().to_owned();
-        *self = Self { text: rest, line: self.line, start_line: self.line, ..Self::default() };
+        let Self { line, command_bytes, .. } = *self;
+        *self = Self { text: rest, line, start_line: line, command_bytes, ..Self::default() };
         found
     }
+}
+
+/// Splits text that was typed at the prompt into SQL and the command that follows it, if there is
+/// one. A command begins with a backslash outside quotes and comments. It can also be a last line
+/// with one of the shell's words, unless that line is inside quotes, parentheses or a routine.
+pub(crate) fn split_command(text: &str) -> Option<(&str, &str)> {
+    let scan = |text: &str| {
+        let mut splitter = Splitter::default();
+        splitter.push(text).then(|| {
+            while splitter.next_statement().is_some() {}
+            splitter
+        })
+    };
+    if let Some(bytes) = scan(text)?.command_bytes {
+        return Some(text.split_at(text.len() - bytes));
+    }
+    let (sql, last) = text.split_at(text.trim_end().rfind('\n').map_or(0, |at| at + 1));
+    let command = match if sql.trim().is_empty() { last.trim() } else { last.trim_end() } {
+        "quit" | "exit" => "\\q",
+        "help" => "\\?",
+        _ => return None,
+    };
+    let before = scan(sql)?;
+    let is_outside = before.state == State::Plain && before.parentheses == 0 && before.bodies == 0;
+    is_outside.then_some((sql, command))
 }
 
 /// The opening `$tag$` at the start of the text, if it is one.
