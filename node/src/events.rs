@@ -21,7 +21,7 @@ use protocol::key::SystemIndex;
 use protocol::storage::ReadStorage;
 use protocol::transaction::{ConflictClass, Outcome, Write};
 use protocol::{ClusterVersion, JournalId, Timestamp};
-use query_processor::services::events::{Event, Log};
+use query_processor::services::events::{EXPIRY_BATCH, Event, Log};
 use query_processor::services::micros_of;
 use query_processor::{new_commit_id, request_at};
 use replication::{Gate, Replication};
@@ -272,15 +272,16 @@ impl Recorder {
     async fn expire(&self, log: Log) -> Result<(), String> {
         loop {
             let (storage, now) = (self.member.storage().clone(), self.now());
-            let batch = runtime::spawn_blocking(move || {
-                log.expiry_batch(&*storage, storage.watermark(), now)
-            });
+            let batch =
+                runtime::spawn_blocking(move || log.expired(&*storage, storage.watermark(), now));
             let batch = batch.await.map_err(|error| error.to_string())?;
             let deletions = batch.map_err(|error| error.to_string())?;
             if deletions.is_empty() {
                 return Ok(());
             }
-            self.commit(self.catch_up().await?, deletions).await?;
+            for batch in deletions.chunks(EXPIRY_BATCH) {
+                self.commit(self.catch_up().await?, batch.to_vec()).await?;
+            }
             self.catch_up().await?;
         }
     }

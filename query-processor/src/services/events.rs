@@ -6,11 +6,14 @@
 //!
 //! Every event has a key of its own and is written without a conflict check, so it conflicts with
 //! nothing. Events are written from cluster version 3 on.
+//!
+//! The events of one role and one kind form a *series*, as do all events of the cluster itself. Each
+//! series has its own limit, so a role cannot evict the events of another.
+
+use std::collections::HashMap;
 
 use bytes::{BufMut, Bytes};
-use protocol::key::{
-    CLUSTER_EVENT_TABLE, DEFINITION_EVENT_TABLE, PREFIX_BYTES, PRIMARY_INDEX, prefix,
-};
+use protocol::key::{CLUSTER_EVENT_TABLE, DEFINITION_EVENT_TABLE, PRIMARY_INDEX, prefix};
 use protocol::storage::{Direction, ReadError, ReadStorage, ScanRequest, StoredRow};
 use protocol::transaction::Write;
 use protocol::{TableId, Timestamp};
@@ -18,14 +21,16 @@ use serde::{Deserialize, Serialize};
 use types::Oid;
 
 const FORMAT: u8 = 1;
-/// How many events of each [`Log`] are shown.
+/// How many events of each series are shown.
 const KEPT_EVENTS: usize = 10_000;
+/// How many events of each [`Log`] are shown. Beyond that, the longest series are shortened.
+const KEPT_IN_ALL: usize = 100_000;
 /// How long an event is shown: 90 days.
 const KEPT_MICROSECONDS: i64 = 90 * 24 * 3_600 * 1_000_000;
 /// The longest event description. Longer ones are truncated.
 const DESCRIPTION_BYTES: usize = 1_000;
 /// The maximum number of expired events that one transaction deletes.
-const EXPIRY_BATCH: usize = 1_000;
+pub const EXPIRY_BATCH: usize = 1_000;
 
 /// The two parts of the event log. Each has its own size limit, so that the many DDL events of a
 /// migration do not evict the record of an outage.
@@ -88,13 +93,14 @@ impl Log {
         Write { key: self.key(happened_at, unique), value: None, class: None }
     }
 
-    /// Reads the newest `limit` event rows as of `tau`, newest first.
-    fn newest_rows(
+    /// Visits the newest `limit` event rows as of `tau`, newest first.
+    fn scan(
         self,
         storage: &dyn ReadStorage,
         tau: Timestamp,
-        limit: usize,
-    ) -> Result<Vec<StoredRow>, ReadError> {
+        limit: Option<u64>,
+        mut visit: impl FnMut(StoredRow) -> Result<(), ReadError>,
+    ) -> Result<(), ReadError> {
         let bound = |index| Bytes::copy_from_slice(&prefix(self.table(), index));
         let mut cursor = storage.scan(ScanRequest {
             start: bound(PRIMARY_INDEX),
@@ -102,11 +108,34 @@ impl Log {
             tau,
             direction: Direction::Descending,
             filter: None,
-            limit: Some(limit as u64),
+            limit,
         })?;
-        let mut rows = Vec::new();
-        while cursor.next_batch(&mut rows, EXPIRY_BATCH)? {}
-        Ok(rows)
+        let (mut rows, mut has_more) = (Vec::new(), true);
+        while has_more {
+            has_more = cursor.next_batch(&mut rows, EXPIRY_BATCH)?;
+            rows.drain(..).try_for_each(&mut visit)?;
+        }
+        Ok(())
+    }
+
+    /// Visits the events, newest first, each with its key and with whether it is within the limits.
+    fn classify(
+        self,
+        storage: &dyn ReadStorage,
+        tau: Timestamp,
+        now: i64,
+        mut visit: impl FnMut(&[u8], Event, bool),
+    ) -> Result<(), ReadError> {
+        let _pin = storage.pin_snapshot(tau);
+        let mut retention = Retention::new(now);
+        self.scan(storage, tau, None, |row| decode(&row).map(|event| retention.count(&event)))?;
+        retention.apply_limits();
+        self.scan(storage, tau, None, |row| {
+            let event = decode(&row)?;
+            let is_kept = retention.keeps(&event);
+            visit(&row.key, event, is_kept);
+            Ok(())
+        })
     }
 
     /// The key of the newest event as of `tau`. Callers compare it with an earlier result to detect
@@ -116,7 +145,12 @@ impl Log {
         storage: &dyn ReadStorage,
         tau: Timestamp,
     ) -> Result<Option<Bytes>, ReadError> {
-        Ok(self.newest_rows(storage, tau, 1)?.pop().map(|row| row.key))
+        let mut newest = None;
+        self.scan(storage, tau, Some(1), |row| {
+            newest.get_or_insert(row.key);
+            Ok(())
+        })?;
+        Ok(newest)
     }
 
     /// Reads the events that are within the log's limits on age and count, oldest first. Other
@@ -127,50 +161,121 @@ impl Log {
         tau: Timestamp,
         now: i64,
     ) -> Result<Vec<Event>, ReadError> {
-        let rows = self.newest_rows(storage, tau, KEPT_EVENTS)?;
-        let decode = |row: &StoredRow| {
-            let encoded = row.value.strip_prefix(&[FORMAT]);
-            let event = encoded.and_then(|encoded| postcard::from_bytes(encoded).ok());
-            event.ok_or_else(|| ReadError::Corrupt("invalid row in the event log".to_owned()))
-        };
-        rows[..kept(&rows, now)].iter().rev().map(decode).collect()
+        let mut events = Vec::new();
+        self.classify(storage, tau, now, |_, event, is_kept| {
+            events.extend(is_kept.then_some(event))
+        })?;
+        events.reverse();
+        Ok(events)
     }
 
-    /// The writes that delete the next batch of events beyond the log's limits on age and count.
-    /// Empty if there are no such events.
-    pub fn expiry_batch(
+    /// The writes that delete events beyond the log's limits on age and count: all of them, or
+    /// [`KEPT_IN_ALL`]. Empty if there are no such events.
+    pub fn expired(
         self,
         storage: &dyn ReadStorage,
         tau: Timestamp,
         now: i64,
     ) -> Result<Vec<Write>, ReadError> {
-        let rows = self.newest_rows(storage, tau, KEPT_EVENTS + EXPIRY_BATCH)?;
-        let expired = rows[kept(&rows, now)..].iter().take(EXPIRY_BATCH).rev();
-        Ok(expired.map(|row| Write { key: row.key.clone(), value: None, class: None }).collect())
+        let mut writes = Vec::new();
+        self.classify(storage, tau, now, |key, _, is_kept| {
+            if !is_kept && writes.len() < KEPT_IN_ALL {
+                writes.push(Write { key: Bytes::copy_from_slice(key), value: None, class: None });
+            }
+        })?;
+        writes.reverse();
+        Ok(writes)
     }
 }
 
-/// How many of the event rows, given newest first, are within the event log's limits on age and
-/// count.
-fn kept(rows: &[StoredRow], now: i64) -> usize {
-    let is_recent = |row: &StoredRow| {
-        let time = row.key.get(PREFIX_BYTES..).and_then(|columns| columns.first_chunk());
-        time.is_some_and(|time| i64::from_be_bytes(*time) >= now - KEPT_MICROSECONDS)
-    };
-    rows.partition_point(is_recent).min(KEPT_EVENTS)
+fn decode(row: &StoredRow) -> Result<Event, ReadError> {
+    let encoded = row.value.strip_prefix(&[FORMAT]);
+    let event = encoded.and_then(|encoded| postcard::from_bytes(encoded).ok());
+    event.ok_or_else(|| ReadError::Corrupt("invalid row in the event log".to_owned()))
+}
+
+/// Decides which events of a log are kept. It first counts them all, then applies the limits, and
+/// is then asked about each event, newest first.
+struct Retention {
+    oldest: i64,
+    /// The length of each series; after [`Retention::apply_limits`], how many more of it are kept.
+    counts: HashMap<Option<(Oid, String)>, usize>,
+}
+
+impl Retention {
+    fn new(now: i64) -> Retention {
+        Retention { oldest: now - KEPT_MICROSECONDS, counts: HashMap::new() }
+    }
+
+    /// The count of the event's series; `None` if the event is too old.
+    fn count_of(&mut self, event: &Event) -> Option<&mut usize> {
+        let series = event.author.as_ref().map(|author| (author.role, event.kind.clone()));
+        (event.happened_at >= self.oldest).then(|| self.counts.entry(series).or_default())
+    }
+
+    fn count(&mut self, event: &Event) {
+        if let Some(count) = self.count_of(event) {
+            *count += 1;
+        }
+    }
+
+    /// Gives each series an equal share of the room that the shorter ones have left.
+    fn apply_limits(&mut self) {
+        let mut counts: Vec<_> = self.counts.iter_mut().collect();
+        counts.sort_by(|left, right| (&left.1, left.0).cmp(&(&right.1, right.0)));
+        let (mut room, all) = (KEPT_IN_ALL, counts.len());
+        for (done, (_, count)) in counts.into_iter().enumerate() {
+            *count = (room / (all - done)).min(KEPT_EVENTS).min(*count);
+            room -= *count;
+        }
+    }
+
+    fn keeps(&mut self, event: &Event) -> bool {
+        self.count_of(event).filter(|left| **left > 0).map(|left| *left -= 1).is_some()
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    /// How many events are kept of each series. The series are given oldest first, as a role, a kind
+    /// and a length; their events are a microsecond apart, from time 1 on.
+    fn kept(series: &[(Oid, &str, i64)], now: i64) -> Vec<usize> {
+        let mut events = Vec::new();
+        for (position, &(role, kind, length)) in series.iter().enumerate() {
+            for _ in 0..length {
+                let (role_name, database_name, description) = Default::default();
+                let author = Some(Author { role, role_name, database_name });
+                let (happened_at, kind) = (events.len() as i64 + 1, kind.to_owned());
+                events
+                    .push((position, Event { happened_at, kind, node: None, author, description }));
+            }
+        }
+        let (mut retention, mut kept) = (Retention::new(now), vec![0; series.len()]);
+        events.iter().for_each(|(_, event)| retention.count(event));
+        retention.apply_limits();
+        for (position, event) in events.iter().rev() {
+            kept[*position] += usize::from(retention.keeps(event));
+        }
+        kept
+    }
+
+    #[test]
+    fn role_cannot_evict_the_events_of_another_role_or_kind() {
+        let series = [(10, "role", 1), (20, "role", 2), (20, "ddl", 10_050), (30, "role", 10_050)];
+        assert_eq!(kept(&series, 0), [1, 2, KEPT_EVENTS, KEPT_EVENTS]);
+        let mut series = vec![(10, "role", 20)];
+        series.extend((20..40).map(|role| (role, "ddl", 5_100)));
+        assert_eq!(kept(&series, 0), [&[20][..], &[4_999; 20]].concat());
+    }
+
     #[test]
     fn event_log_is_bounded_in_count_age_and_size() {
-        let row = |time| StoredRow { key: Log::Cluster.key(time, 0), value: Bytes::new() };
-        let rows: Vec<StoredRow> = (1..=12_000).rev().map(row).collect();
-        assert_eq!(kept(&rows, 12_000), KEPT_EVENTS);
-        assert_eq!(kept(&rows, KEPT_MICROSECONDS + 11_991), 10);
-        assert_eq!(kept(&rows, KEPT_MICROSECONDS + 12_001), 0);
+        let series = [(10, "ddl", 12_000)];
+        assert_eq!(kept(&series, 12_000), [KEPT_EVENTS]);
+        assert_eq!(kept(&series, KEPT_MICROSECONDS + 11_991), [10]);
+        assert_eq!(kept(&series, KEPT_MICROSECONDS + 12_001), [0]);
 
         let (kind, description) = ("ddl".to_owned(), "€".repeat(5_000));
         let event = Event { happened_at: 1, kind, node: None, author: None, description };

@@ -6,7 +6,7 @@
 
 use catalog::privileges::{has_privileges_of, reads_all_statistics};
 use catalog::{Catalog, Descriptor, DescriptorChange, Relation, Role};
-use ddl::DdlEffects;
+use ddl::{DdlEffects, RowWork};
 use protocol::ClusterVersion;
 use syntax::ast::Statement;
 use types::{Datum, Oid, Row, SqlResult};
@@ -34,7 +34,11 @@ pub fn record(
     if !services.allows(ClusterVersion::V3) {
         return Ok(());
     }
-    let Some(objects) = describe(catalog, &effects.changes) else { return Ok(()) };
+    let described = [describe(catalog, &effects.changes), describe_large_objects(&effects.work)];
+    let objects = Vec::from_iter(described.into_iter().flatten()).join(", ");
+    if objects.is_empty() {
+        return Ok(());
+    }
     let is_about_roles = matches!(
         statement,
         Statement::CreateRole(_)
@@ -152,6 +156,18 @@ fn describe(catalog: &Catalog, changes: &[DescriptorChange]) -> Option<String> {
     objects.sort_by_key(|(is_updated, _)| *is_updated);
     let mut names: Vec<String> = objects.into_iter().map(|(_, text)| text).collect();
     names.dedup();
+    names.extend((unnamed > 0).then(|| format!("and {unnamed} more")));
+    (!names.is_empty()).then(|| names.join(", "))
+}
+
+/// Lists the large objects whose owner, privileges or comment change, or that are dropped.
+fn describe_large_objects(work: &[RowWork]) -> Option<String> {
+    let mut changed = work.iter().filter_map(|work| {
+        let RowWork::AlterLargeObject { old, .. } = work else { return None };
+        Some(format!("large object {}", old.oid))
+    });
+    let mut names: Vec<String> = changed.by_ref().take(NAMED_OBJECTS).collect();
+    let unnamed = changed.count();
     names.extend((unnamed > 0).then(|| format!("and {unnamed} more")));
     (!names.is_empty()).then(|| names.join(", "))
 }

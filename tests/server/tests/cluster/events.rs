@@ -33,6 +33,7 @@ async fn ddl_events_omit_secrets_and_survive_a_crash() {
         "grant staff to ann",
         "alter role ann createdb password 'hunter3'",
         "insert into t select 1 from generate_series(1, 2)",
+        "select lo_create(7001); grant select on large object 7001 to staff",
     ] {
         rows(&admin, statement).await;
     }
@@ -52,6 +53,7 @@ async fn ddl_events_omit_secrets_and_survive_a_crash() {
         "role|admin|CREATE ROLE staff",
         "role|admin|GRANT ROLE ann (member of staff)",
         "role|admin|ALTER ROLE ann (CREATEDB, password set)",
+        "ddl|admin|GRANT large object 7001",
         "ddl|admin|CREATE TABLE public.one",
         "ddl|admin|CREATE TABLE public.two",
     ];
