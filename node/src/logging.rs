@@ -10,8 +10,8 @@ pub fn start(level: &str) {
     // dead node. The node has its own message for an unreachable peer, which it logs only once.
     let level = if level == "warn" { "warn,openraft=error" } else { level };
     // Always enable the `statements` log target. Settings such as `log_statement` decide which
-    // statements are logged.
-    let level = format!("statements=info,{level}");
+    // statements are logged. Likewise, always say why the node stops.
+    let level = format!("statements=info,shutdown=info,{level}");
     let filter = EnvFilter::try_from_env("QUORATE_LOG").unwrap_or_else(|_| EnvFilter::new(level));
     // Do not report failures to write the log. They would be reported with `eprintln!`, which
     // panics when standard error is a file on a full disk.

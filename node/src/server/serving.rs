@@ -33,6 +33,7 @@ const LEAVE_POLL: Duration = Duration::from_millis(100);
 pub struct StopSignals {
     terminate: Signal,
     interrupt: Signal,
+    has_arrived: bool,
 }
 
 impl StopSignals {
@@ -40,6 +41,7 @@ impl StopSignals {
         Ok(StopSignals {
             terminate: signals(SignalKind::terminate())?,
             interrupt: signals(SignalKind::interrupt())?,
+            has_arrived: false,
         })
     }
 
@@ -52,9 +54,16 @@ impl StopSignals {
     }
 
     pub async fn wait(&mut self) {
-        tokio::select! {
-            _ = self.terminate.recv() => {}
-            _ = self.interrupt.recv() => {}
+        let signal = tokio::select! {
+            _ = self.terminate.recv() => "SIGTERM",
+            _ = self.interrupt.recv() => "SIGINT",
+        };
+        match std::mem::replace(&mut self.has_arrived, true) {
+            false => tracing::info!(
+                target: "shutdown",
+                "received {signal}; stopping after the open transactions, or at once on a second signal"
+            ),
+            true => tracing::info!(target: "shutdown", "received {signal}; stopping at once"),
         }
     }
 }

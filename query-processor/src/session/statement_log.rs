@@ -7,7 +7,8 @@ use std::time::Instant;
 
 use session::SessionState;
 use syntax::ast::{CopyDirection, Statement};
-use types::SqlError;
+use syntax::normalize::redact;
+use types::{SqlError, sqlstate};
 
 use crate::execution::explain;
 use crate::execution::prepared::is_planned;
@@ -137,12 +138,17 @@ impl StatementLog {
             // Omit the error message if the statement may contain a secret, because the message may
             // quote the statement.
             let message = if is_sensitive(text) { "" } else { error.message() };
+            // These errors are what a secret in double quotes causes.
+            let is_misquoted =
+                [sqlstate::SYNTAX_ERROR, sqlstate::UNDEFINED_COLUMN].contains(&error.sqlstate());
+            let redacted = (is_misquoted && is_sensitive(text)).then(|| redact(text, true));
+            let text = redacted.as_deref().unwrap_or(text);
             self.write(format_args!("error {}: {message}", error.sqlstate()), Some(text), None);
         }
     }
 
     fn write(&self, event: std::fmt::Arguments<'_>, text: Option<&str>, duration_ms: Option<f64>) {
-        let redacted = text.filter(|text| is_sensitive(text)).map(syntax::normalize::normalize);
+        let redacted = text.filter(|text| is_sensitive(text)).map(|text| redact(text, false));
         let statement = redacted.as_deref().or(text);
         let (pid, user, database) = (self.process_id, &self.user, &self.database);
         tracing::info!(target: "statements", pid, %user, %database, duration_ms, statement, "{event}");

@@ -57,7 +57,7 @@ impl CurrentActivity {
         let has_secret =
             ["password", "postgres://", "postgresql://"].iter().any(|word| lower.contains(word));
         match has_secret && lower.contains("subscription") {
-            true => syntax::normalize::normalize(shown),
+            true => syntax::normalize::redact(shown, false),
             false => shown.to_owned(),
         }
     }

@@ -3,7 +3,7 @@
 
 use std::fmt::Write;
 
-use crate::lexer::{TokenKind, tokenize};
+use crate::lexer::{Token, TokenKind, tokenize};
 
 /// Replaces numeric and string constants with parameters. The new parameters are numbered after the
 /// highest `$n` that is already in `sql`. Column positions (`ORDER BY 1`) are kept. The text is cut
@@ -49,6 +49,49 @@ pub fn normalize(sql: &str) -> String {
         (before, read) = (&token.text, end);
     }
     text + &sql[copied..]
+}
+
+/// Like [`normalize`], for a text that may have a secret in the wrong quotes, or in none.
+///
+/// The text is cut off where a role's password or a subscription's connection string is not a
+/// well-formed constant. A quoted name is replaced if it looks like a connection string, or if
+/// `hides_names` is set.
+pub fn redact(sql: &str, hides_names: bool) -> String {
+    let tokens = tokenize(sql).tokens;
+    let (mut text, mut copied) = (String::with_capacity(sql.len()), 0);
+    // The keyword that introduces the secret of the current statement.
+    let mut introduction = None;
+    for (position, token) in tokens.iter().enumerate() {
+        let (start, end) = (token.start as usize, token.end as usize);
+        let follows = |distance: usize, word: Option<&str>| {
+            let earlier = position.checked_sub(distance).map(|earlier| &tokens[earlier]);
+            earlier.is_some_and(|one| one.kind == TokenKind::Keyword && Some(&*one.text) == word)
+        };
+        let is_constant =
+            |token: &Token<'_>| token.kind == TokenKind::String || token.text == "null";
+        // A quote inside the secret ends the constant early, and the rest follows without a space.
+        let is_rest = || tokens[position - 1].end == token.start && token.text != ";";
+        if token.kind == TokenKind::Invalid
+            || follows(1, introduction) && !is_constant(token)
+            || follows(2, introduction) && is_rest()
+        {
+            return normalize(&(text + &sql[copied..start.max(copied)])).trim_end().to_owned();
+        }
+        let is_object_type = follows(1, Some("create")) || follows(1, Some("alter"));
+        match &*token.text {
+            "subscription" if is_object_type => introduction = Some("connection"),
+            "role" | "user" | "group" if is_object_type => introduction = Some("password"),
+            ";" if token.kind == TokenKind::Symbol => introduction = None,
+            _ => {}
+        }
+        let is_quoted = token.kind == TokenKind::Identifier && sql[start..end].contains('"');
+        if is_quoted && (hides_names || token.text.contains('=') || token.text.contains("://")) {
+            text.push_str(&sql[copied..start]);
+            text.push_str("\"?\"");
+            copied = end;
+        }
+    }
+    normalize(&(text + &sql[copied..]))
 }
 
 /// Replaces each `$n` with the nth of `expressions`, in parentheses.
@@ -97,5 +140,23 @@ mod tests {
         ] {
             assert_eq!(normalize(sql), expected, "{sql}");
         }
+    }
+
+    #[test]
+    fn redact_hides_a_secret_in_the_wrong_quotes() {
+        for sql in [
+            r#"create subscription s connection "user=u password=hush" publication p"#,
+            r#"create subscription s conection "postgres://u:hush@h" publication p"#,
+            "alter subscription s connection password=hush",
+            "alter subscription s connection 'password=it'hush hush'",
+            "select 1; create role r password hush",
+            r#"alter user r with password "hush" login"#,
+            "create role r password 'hush",
+        ] {
+            assert!(!redact(sql, false).contains("hush"), "{sql}");
+        }
+        let valid = r#"alter role r password 'a' login; select "password", 1"#;
+        assert_eq!(redact(valid, false), normalize(valid));
+        assert_eq!(redact(r#"select crypt("hush", 'a')"#, true), r#"select crypt("?", $1)"#);
     }
 }

@@ -272,6 +272,9 @@ async fn passwords_never_reach_logs_metrics_views_or_files() {
         admin.batch_execute(&sql).await.expect("a role");
     }
     assert_eq!(failure(&admin, &format!("alter role nobody password '{CANARY}'")).await, "42704");
+    rows(&admin, "set log_min_error_statement = error").await;
+    let misquoted = format!("create subscription s connection \"password={CANARY}\" publication p");
+    assert_eq!(failure(&admin, &misquoted).await, "42601");
     let mut settings = config(&server);
     settings.user("keeper").password(format!("{CANARY}3"));
     let error = connect_as(&server, &settings).await.expect_err("a wrong password");
@@ -290,7 +293,7 @@ async fn passwords_never_reach_logs_metrics_views_or_files() {
     drop((admin, keeper));
     assert!(server.stop().success());
     let log = server.log();
-    assert!(log.len() > 200, "something is logged: {log}");
+    assert!(log.contains("create subscription") && log.contains("received SIGTERM"), "{log}");
     for secret in [CANARY, &secret] {
         assert!(!log.contains(secret), "{secret} is in the log");
     }
