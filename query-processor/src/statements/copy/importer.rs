@@ -16,6 +16,7 @@ use crate::statements::copy::binary::BinaryReader;
 use crate::statements::copy::copied;
 use crate::statements::copy::decoder::InputDecoder;
 use crate::statements::copy::fields::{Field, FieldSyntax};
+use crate::statements::copy::line_start::LineStart;
 use crate::statements::copy::lines::{LineReader, MAXIMUM_LINE_BYTES};
 use crate::statements::copy::loader::Loader;
 use crate::statements::copy::options::{CopyFormat, CopyOptions, Header, refused};
@@ -229,9 +230,9 @@ impl Importer {
                 }
                 continue;
             }
-            let fields = self.syntax.parse(line);
+            let (fields, start) = (self.syntax.parse(line), LineStart::of(line));
             self.drain_loader()?;
-            self.add_line(number, fields)?;
+            self.add_line(number, &start, fields)?;
         }
         Ok(())
     }
@@ -245,7 +246,7 @@ impl Importer {
         let Some(loader) = &mut self.loader else { return Ok(()) };
         let Some(lines) = loader.end_batch()? else { return Ok(()) };
         for (number, line) in lines.numbered() {
-            self.add_line(number, self.syntax.parse(line))?;
+            self.add_line(number, &LineStart::of(line), self.syntax.parse(line))?;
         }
         Ok(())
     }
@@ -256,10 +257,15 @@ impl Importer {
         self.loader.as_mut().map_or(Ok(()), Loader::commit)
     }
 
-    fn add_line(&mut self, line: u64, fields: SqlResult<Vec<Field>>) -> SqlResult<()> {
-        let fields = fields.map_err(|error| self.at_line(error, line))?;
+    fn add_line(
+        &mut self,
+        line: u64,
+        start: &LineStart,
+        fields: SqlResult<Vec<Field>>,
+    ) -> SqlResult<()> {
+        let fields = fields.map_err(|error| self.in_line(error, line, start))?;
         if std::mem::take(&mut self.header_pending) {
-            return self.check_header(&fields);
+            return self.check_header(&fields).map_err(|error| self.in_line(error, line, start));
         }
         match self.text_row(line, fields) {
             Ok(row) => self.add_row(line, row),
@@ -267,7 +273,7 @@ impl Importer {
                 self.skip(line, &error);
                 Ok(())
             }
-            Err(error) => Err(self.at_line(error, line)),
+            Err(error) => Err(self.in_line(error, line, start)),
         }
     }
 
@@ -320,6 +326,14 @@ impl Importer {
             return error;
         }
         error.context(format!("COPY {}, line {line}", self.table))
+    }
+
+    /// Like [`Self::at_line`], but an error in the line's format also shows its text.
+    fn in_line(&self, error: SqlError, line: u64, start: &LineStart) -> SqlError {
+        if error.sqlstate() != sqlstate::BAD_COPY_FILE_FORMAT || error.fields().context.is_some() {
+            return self.at_line(error, line);
+        }
+        error.context(format!("COPY {}, line {line}: \"{start}\"", self.table))
     }
 
     fn check_header(&self, fields: &[Field]) -> SqlResult<()> {

@@ -10,6 +10,7 @@ mod decoder;
 mod export;
 mod fields;
 pub(crate) mod importer;
+mod line_start;
 mod lines;
 mod loader;
 pub(crate) mod options;

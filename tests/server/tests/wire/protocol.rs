@@ -441,6 +441,9 @@ fn copy_works_in_a_multi_statement_query() {
         assert_eq!(wire.receive().map(|message| message.kind), Some('G'));
         wire.send(&[frontend::copy_data(bad), frontend::copy_done()].concat());
         let answer = wire.until_ready();
+        if bad == b"5\n" {
+            assert_eq!(answer[0].fields()[&'W'], "COPY wire_copy, line 1: \"5\"");
+        }
         let expected = match bad {
             b"five\ta\n" => "22P02",
             b"1\tagain\n" => "23505",
