@@ -40,16 +40,8 @@ pub(crate) fn apply_setting(
                     SetItem::String(text) | SetItem::Word(text) | SetItem::Number(text) => text,
                     SetItem::Interval { text, .. } => text,
                 })
-                // Quote each schema name of a `search_path`. In a stored default, unlike in a plain
-                // SET, one string may hold the whole path. So a string that contains commas or
-                // quotes is stored unchanged.
-                .map(|text| {
-                    if is_path && !text.contains([',', '"']) {
-                        catalog::quote_identifier(text)
-                    } else {
-                        text.clone()
-                    }
-                })
+                // As in SET, each item of a `search_path` is one name, whatever it contains.
+                .map(|text| if is_path { catalog::quote_identifier(text) } else { text.clone() })
                 .collect();
             settings.retain(|(name, _)| !name.eq_ignore_ascii_case(&setting.name));
             settings.push((setting.name.clone(), texts.join(", ")));

@@ -110,11 +110,15 @@ pub fn result(scope: &Scope<'_>, routine: &Routine) -> Option<String> {
 }
 
 fn setting(name: &str, value: &str) -> String {
+    let mut is_quoted = false;
     let value = match LISTS.contains(&name) {
         // The stored value is a comma-separated list of names, some of them double-quoted. Print
         // each name as a string literal.
         true => value
-            .split(',')
+            .split(|letter| {
+                is_quoted ^= letter == '"';
+                letter == ',' && !is_quoted
+            })
             .map(|item| {
                 limits::check();
                 let item = item.trim();

@@ -304,7 +304,7 @@ async fn sessions_start_with_the_settings_of_their_role_and_database() {
     admin
         .batch_execute(
             "create role starter login; alter role starter set work_mem = '8MB';
-             alter role starter set search_path = 'a', b; alter role starter set my.own = 'x';
+             alter role starter set search_path = 'a', b, 'c\"d', 'e,f'; alter role starter set my.own = 'x';
              alter database postgres set work_mem = '16MB';
              alter database postgres set lock_timeout = '3s'",
         )
@@ -314,7 +314,7 @@ async fn sessions_start_with_the_settings_of_their_role_and_database() {
     let one = connect_as(&server, settings.user("starter")).await.expect("may log in");
     assert_eq!(rows(&one, "show work_mem").await, ["8MB"]);
     assert_eq!(rows(&one, "show lock_timeout").await, ["3s"]);
-    assert_eq!(rows(&one, "show search_path").await, ["a, b"]);
+    assert_eq!(rows(&one, "show search_path").await, [r#"a, b, "c""d", "e,f""#]);
     assert_eq!(rows(&one, "show my.own").await, ["x"]);
     one.batch_execute("set work_mem = '1MB'; reset work_mem").await.expect("a setting");
     assert_eq!(rows(&one, "show work_mem").await, ["8MB"]);
