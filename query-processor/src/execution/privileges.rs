@@ -1,5 +1,6 @@
 //! Checks the privileges that a plan needs.
 
+pub(crate) mod run_as_owner;
 pub(crate) mod superseded;
 pub(crate) mod table_owner;
 

@@ -40,7 +40,7 @@ use self::old_rows::OldRows;
 use self::printer::{Printer, literal};
 use self::rows::RowChange;
 pub use self::script::HEADER as SCRIPT_HEADER;
-use self::script::{Replay, Script};
+use self::script::{Replay, Script, without_views};
 use self::spool::{Extent, Spool};
 use crate::errors;
 use crate::execution::large_objects::store::LARGE_OBJECT_TABLE;
@@ -533,7 +533,7 @@ impl Commits {
                     " FROM {name} WHERE last_value {behind} {value} OR last_value = {value} AND NOT is_called"
                 );
             }
-            out.replay.statements(&printer, &(text + ";\n"))?;
+            out.replay.statements(&printer, &without_views(&(text + ";\n")))?;
         }
         Ok(())
     }

@@ -87,6 +87,11 @@ impl SystemSession {
         })
     }
 
+    /// Empties the search path, so that the names of user objects are printed with their schemas.
+    pub fn qualify_names(&self) {
+        self.cell.put_setting("search_path", Some("pg_catalog".to_owned()));
+    }
+
     /// Begins a transaction at a fresh snapshot.
     pub async fn begin(&self) -> SqlResult<Arc<StatementEnvironment>> {
         if self.needs_primary && self.services.node.is_standby() {
@@ -118,6 +123,7 @@ impl SystemSession {
             transaction_deadline: Instant::now() + services.config.transaction_age,
             constraint_timing: Vec::new(),
             may_commit: false,
+            drops: 0,
         };
         let (cell, handle) = (Arc::clone(&self.cell), self.handle.clone());
         Arc::new(StatementEnvironment::new(Arc::clone(services), cell, handle, scope))

@@ -10,6 +10,7 @@ use crate::errors::{guarded, panicked};
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::lock_visibility::stale_schema;
 use crate::execution::prepared::{self, Prepared};
+use crate::execution::privileges::run_as_owner;
 use crate::execution::session_cell::SessionCell;
 use crate::execution::transaction_modes::check_read_only;
 use crate::services::Services;
@@ -225,6 +226,15 @@ pub async fn start_plan(
 pub async fn run_bound(session: &mut Session, bound: BoundPlan) -> SqlResult<Box<Running>> {
     let BoundPlan { plan, parameters, columns, formats, environment, placement } = bound;
     let kind = plan.kind;
+    if let Some(owner) = run_as_owner::writer(&environment, &plan) {
+        let context = Arc::clone(&environment);
+        let write = move || run_as_owner::write(&context, owner, plan, parameters);
+        let (rows, count) = Box::pin(run_blocking(session, write)).await?;
+        count_writes(session)?;
+        let source =
+            Source::Rows { rows: rows.into(), tag: prepared::tag(kind, count), counts: false };
+        return Ok(Box::new(Running { columns, formats, environment, source }));
+    }
     let context: Arc<dyn executor::Environment> = Arc::clone(&environment) as Arc<_>;
     if plan.is_trivial {
         let outcome = guarded(|| executor::execute_trivial(&plan, &parameters, &context))?;

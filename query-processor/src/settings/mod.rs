@@ -192,6 +192,7 @@ pub struct Settings {
     modes: Modes,
     connection: ConnectionSettings,
     is_replica: bool,
+    runs_as_owner: bool,
     /// Whether this node's cluster is a standby. If so, `in_hot_standby` reads as `on`.
     is_standby: bool,
     work_mem_bytes: usize,
@@ -263,6 +264,10 @@ impl Settings {
 
     pub fn is_replica(&self) -> bool {
         self.is_replica
+    }
+
+    pub fn runs_as_owner(&self) -> bool {
+        self.runs_as_owner
     }
 
     /// `work_mem` if it was set, else zero.
@@ -533,6 +538,7 @@ impl Settings {
         self.transaction_timeout_millis = capped(transaction, limits.transaction_timeout_millis);
         self.max_staleness_millis = staleness;
         self.is_replica = self.get("session_replication_role") == Some("replica");
+        self.runs_as_owner = self.get("quorate.run_as_owner") == Some("on");
         let work_mem = self.values.get("work_mem").or_else(|| self.reset.get("work_mem"));
         self.work_mem_bytes =
             work_mem.and_then(|value| value.parse::<usize>().ok()).unwrap_or(0) << 10;

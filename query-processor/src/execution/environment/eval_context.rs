@@ -10,6 +10,7 @@ use crate::execution::feed;
 use crate::execution::identity;
 use crate::execution::identity::set_in_function;
 use crate::execution::large_objects;
+use crate::execution::privileges::run_as_owner;
 use crate::execution::transaction_modes::change_transaction_mode;
 use crate::services::snapshots::snapshot_name;
 use crate::settings;
@@ -149,7 +150,11 @@ impl EvalContext for StatementEnvironment {
     fn check_domain(&self, domain: Oid, value: &Datum) -> SqlResult<()> {
         let check =
             self.caches.domain_check(domain, || planner::bind_domain_check(domain, self))?;
-        crate::execution::expressions::value(&check, std::slice::from_ref(value), self).map(drop)
+        let owner = self.catalog.user_type(domain).map(|domain| domain.owner);
+        run_as_owner::evaluate(self, owner, |context| {
+            crate::execution::expressions::value(&check, std::slice::from_ref(value), context)
+                .map(drop)
+        })
     }
 
     fn enum_labels(&self, type_oid: Oid) -> Option<Vec<(String, f32)>> {

@@ -20,6 +20,7 @@ use types::{Datum, Oid, Row, SqlResult};
 
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::locking::tables::lock_table_in_place;
+use crate::execution::privileges::run_as_owner::evaluate_trigger;
 use crate::settings::Settings;
 use crate::statistics::database::Counter;
 use crate::statistics::usage::RelationUse;
@@ -198,14 +199,14 @@ impl Environment for StatementEnvironment {
     }
 
     fn trigger_applies(&self, firing: &executor::modify::triggers::Firing<'_>) -> SqlResult<bool> {
-        crate::execution::routines::triggers::applies(self, firing)
+        evaluate_trigger(self, firing, crate::execution::routines::triggers::applies)
     }
 
     fn fire_trigger(
         &self,
         firing: &executor::modify::triggers::Firing<'_>,
     ) -> SqlResult<Option<Row>> {
-        crate::execution::routines::triggers::fire(self, firing)
+        evaluate_trigger(self, firing, crate::execution::routines::triggers::fire)
     }
 
     fn new_row_id(&self) -> [u8; 16] {

@@ -8,9 +8,10 @@ use std::cell::Cell;
 use std::sync::Arc;
 
 use catalog::Relation;
-use types::{SqlError, SqlResult, sqlstate};
+use types::{Oid, SqlError, SqlResult, sqlstate};
 
 use crate::execution::environment::StatementEnvironment;
+use crate::execution::privileges::run_as_owner::with_usual_path;
 use crate::transaction::Transaction;
 
 /// Runs `work` as the relation's owner. If the owner is not the current role, `work` runs as a
@@ -24,7 +25,17 @@ pub fn as_owner<T>(
     if relation.owner == environment.role.oid() {
         return work(environment);
     }
-    let mut owner = environment.for_routine(Some(relation.owner));
+    with_usual_path(environment, || as_role(environment, relation.owner, work))
+}
+
+/// Runs `work` as `role`, in a security-restricted operation.
+pub(super) fn as_role<T>(
+    environment: &StatementEnvironment,
+    role: Oid,
+    work: impl FnOnce(&Arc<StatementEnvironment>) -> SqlResult<T>,
+) -> SqlResult<T> {
+    let mut owner = environment.for_routine(Some(role));
+    owner.inherit_view(environment);
     owner.modes.set_may_flush(environment.modes.may_flush());
     let owner = Arc::new(owner);
     let (settings, triggers) =

@@ -9,7 +9,6 @@ use catalog::{
 };
 use encoding::KeyColumn;
 use executor::RowCodec;
-use functions::EvalContext;
 use protocol::key::PREFIX_BYTES;
 use types::{Datum, Oid, SqlError, SqlResult, sqlstate};
 
@@ -49,15 +48,10 @@ pub fn list(items: impl IntoIterator<Item = String>) -> String {
 impl Printer {
     pub fn new(services: &Arc<Services>, catalog: &Arc<Catalog>) -> SqlResult<Printer> {
         let session = SystemSession::in_database(services, catalog)?;
+        session.qualify_names();
         let environment = session.begin_over(services.storage.watermark(), catalog.clone());
         let database = catalog.own_database().map(|own| own.name.clone()).unwrap_or_default();
         Ok(Printer { catalog: catalog.clone(), database, environment, _session: session })
-    }
-
-    /// The `search_path` under which the printed names resolve.
-    pub fn search_path(&self) -> String {
-        let path = EvalContext::search_path(&*self.environment, false);
-        list(path.iter().map(|schema| quote_identifier(schema)).chain(["pg_temp".to_owned()]))
     }
 
     pub fn scope<'a>(&'a self, relation: &'a Relation) -> Scope<'a> {

@@ -13,7 +13,7 @@ use protocol::storage::{Direction, ScanRequest, StoredRow};
 use types::SqlResult;
 
 use super::printer::Printer;
-use super::script::{fail_if, image_expression, image_text};
+use super::script::{fail_if, image_expression, image_text, without_views};
 use crate::errors;
 use crate::services::Services;
 
@@ -69,7 +69,7 @@ pub fn check_rows(
     })?;
     let name = printer.relation(table);
     let differs = format!("{} <> '{count} {sum}'", digest_query(&name, columns.into_iter()));
-    Ok(lock(&name) + &fail_if(&differs, &message(&name)))
+    Ok(lock(&name) + &without_views(&fail_if(&differs, &message(&name))))
 }
 
 fn key_columns(table: &Relation) -> Vec<&Column> {
@@ -121,9 +121,11 @@ pub fn check_unchanged(
          original statements instead of this transaction, or add SET LOCAL replay.overwrite = on to it"
     );
     (
-        format!("{}{note_keys}{note_values}", lock(&old_name)),
-        fail_if(&keys_differ, &message(&name))
-            + &fail_if(&format!("{is_guarded} AND {values_differ}"), &values_message),
+        lock(&old_name) + &without_views(&(note_keys + &note_values)),
+        without_views(
+            &(fail_if(&keys_differ, &message(&name))
+                + &fail_if(&format!("{is_guarded} AND {values_differ}"), &values_message)),
+        ),
     )
 }
 

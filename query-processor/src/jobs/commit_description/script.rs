@@ -3,6 +3,9 @@
 //! Each transaction of the script first deletes the old versions of all its rows and then inserts
 //! the new ones, so unique values may move between rows in any order. Foreign keys and triggers are
 //! disabled, because the lost commit already contains their effects.
+//!
+//! A superuser runs the script, so it must not run the code of other roles with its privileges. Its
+//! search path has no user schema, and `quorate.run_as_owner` covers the code in definitions.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -20,7 +23,8 @@ pub const HEADER: &str = "-- Transactions lost in a failover. Review them, then 
 /// values were printed, because the replay must parse and compare those values in the same way.
 const SETTINGS: &str = "SET LOCAL session_replication_role = replica; SET LOCAL standard_conforming_strings = on; \
     SET LOCAL DateStyle = 'ISO, MDY'; SET LOCAL IntervalStyle = postgres; SET LOCAL TimeZone = 'UTC'; \
-    SET LOCAL extra_float_digits = 1; SET LOCAL bytea_output = hex; SET LOCAL check_function_bodies = off;";
+    SET LOCAL extra_float_digits = 1; SET LOCAL bytea_output = hex; SET LOCAL check_function_bodies = off; \
+    SET LOCAL search_path = pg_catalog, pg_temp; SET LOCAL quorate.run_as_owner = on;";
 /// The maximum number of rows, and of bytes, in one statement of the replay script.
 const STATEMENT_ROWS: usize = 500;
 const STATEMENT_BYTES: usize = 1 << 20;
@@ -46,6 +50,13 @@ fn block(body: &str) -> String {
 pub fn fail_if(condition: &str, message: &str) -> String {
     let raise = format!("RAISE EXCEPTION '%', {}", literal(&format!("cannot replay: {message}")));
     block(&format!("BEGIN IF {condition} THEN {raise}; END IF; END"))
+}
+
+/// Makes `statements`, which read a table or a sequence, fail if a role has put a view in its place.
+/// The view's expressions would be evaluated as the superuser.
+pub fn without_views(statements: &str) -> String {
+    let set = "SET LOCAL restrict_nonsystem_relation_kind";
+    format!("{set} = 'view';\n{statements}{set} = '';\n")
 }
 
 /// Returns two pieces of SQL. The first disables those triggers of the table that would fire even
@@ -215,10 +226,7 @@ impl Replay<'_> {
             self.write("SET client_encoding = 'UTF8';\n")?;
         }
         if !std::mem::replace(&mut self.is_open, true) {
-            let (title, path) = (self.title, printer.search_path());
-            self.write(&format!(
-                "\n-- {title}\nBEGIN;\n{SETTINGS} SET LOCAL search_path = {path};\n"
-            ))?;
+            self.write(&format!("\n-- {}\nBEGIN;\n{SETTINGS}\n", self.title))?;
         }
         Ok(())
     }

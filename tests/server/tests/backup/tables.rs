@@ -107,13 +107,17 @@ async fn table_restore_replaces_column_types_that_were_dropped_or_became_incompa
     let node = Server::start(store.options());
     let schema = "
         create type grown as enum ('a'); create type renamed as enum ('a'); create type pair as (x int, y int);
-        create domain gone as numeric(4, 1); create domain kept as int check (value > 0);
+        create role ann; create table callers (name text); grant all on callers to ann;
+        create function noted(int) returns bool language sql as 'insert into callers values (current_user) returning true';
+        create domain gone as numeric(4, 1); create domain kept as int check (noted(value));
+        alter domain kept owner to ann;
         create table t (g grown, r renamed[], p pair, d gone primary key, k kept);
         insert into t values ('a', '{a}', (1, 2), 1.5, 7);
         create table names as select 't'::regclass as relation";
     sql(&node, schema).await;
     let time = archived(&node).await;
-    let changes = "drop table t; drop domain gone; alter type grown add value 'b';
+    let changes =
+        "truncate callers; drop table t; drop domain gone; alter type grown add value 'b';
                    alter type renamed rename value 'a' to 'z';
                    drop type pair; create type pair as (y int, x int)";
     sql(&node, changes).await;
@@ -122,6 +126,7 @@ async fn table_restore_replaces_column_types_that_were_dropped_or_became_incompa
     assert_eq!(types_of(&node, &report["table"]).await, types);
     assert_eq!(report["notes"].as_array().map(Vec::len), Some(3), "{report}");
     assert_eq!(sql(&node, "table t_restored").await, ["a|{a}|(1,2)|1.5|7"]);
+    assert_eq!(sql(&node, "select distinct name from callers").await, ["ann"]);
     succeeded(restore(&node, &time, &["--table", "names"]));
     assert_eq!(sql(&node, "table names_restored").await, ["public.t"]);
 }

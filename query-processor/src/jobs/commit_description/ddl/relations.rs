@@ -236,6 +236,8 @@ impl<'a> Planner<'a> {
             created.triggers.clone_from(&after.triggers);
         } else if after.kind == RelationKind::View && before.view != after.view {
             self.view(after, "CREATE OR REPLACE");
+            // If the view was dropped after the failover, the superuser has just created it.
+            self.owner(Step::CreateView, &format!("VIEW {name}"), None, after.owner);
             created.view.clone_from(&after.view);
             created.columns.extend(after.columns.iter().skip(before.columns.len()).cloned());
         } else if let Some((old, new)) = before.sequence.as_ref().zip(after.sequence.as_ref()) {

@@ -41,6 +41,19 @@ const SCHEMA: &str = r#"
     create table ranged (v int constraint low check (v > 0) constraint high check (v < 9), a int unique, b int unique);
     create schema one; create schema two; create table one.t (v int); create table two.t (w text);
     create index blue_a on blue (a); insert into blue (a, b) values (1, 'it''s'), (2, null); insert into green (c) values ('g');
+    create role ann; create extension citext;
+    create function as_ann(anyelement) returns bool immutable language plpgsql as $$ begin
+        assert current_user = 'ann' or current_setting('session_replication_role') = 'origin'; return 'good'::mood = 'good'; end $$;
+    create function never(varchar, varchar) returns bool language plpgsql as $$ begin raise 'called'; end $$;
+    create operator = (leftarg = varchar, rightarg = varchar, function = never);
+    create domain checked as int check (as_ann(value));
+    create table owned (k varchar, c citext, d checked, g bool generated always as (as_ann(k)) stored, primary key (k, c),
+                        check (current_user = 'ann' or current_setting('session_replication_role') = 'origin'));
+    create index on owned (as_ann(k)) where as_ann(1);
+    create table owned_keyless (v int check (as_ann(v)), hits bigint default 0 with (merge = delta));
+    insert into owned values ('a', 'A', 1); insert into owned_keyless values (1);
+    alter table owned enable row level security, force row level security, owner to ann;
+    alter table owned_keyless owner to ann; alter function as_ann owner to ann; alter domain checked owner to ann;
     alter default privileges grant select on tables to reader"#;
 
 /// The transactions that the standby misses, one per entry.
@@ -90,6 +103,9 @@ const LOST: &[&str] = &[
      insert into s.loaded (v) select repeat('l', 400) from generate_series(1, 300); delete from s.loaded where id = 7",
     "create view s.few as select id from s.loaded where id < 3; comment on view s.few is 'it''s few'",
     "create table hidden (v int); revoke select on hidden from reader",
+    // The replay runs the code in these tables as their owner, and not the operator `=` of `public`.
+    "update owned set d = 2; update owned_keyless set hits = hits + 1",
+    "alter table owned add e checked default 3",
     "create function s.one() returns int language sql as 'select 1'",
 ];
 

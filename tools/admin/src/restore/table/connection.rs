@@ -16,9 +16,11 @@ const SETTINGS: &str = "\
     SET quorate.max_staleness = 0; SET row_security = off; SET quote_all_identifiers = off;
     SET DateStyle = ISO; SET IntervalStyle = postgres; SET TimeZone = UTC; SET extra_float_digits = 3;
     SET lc_monetary = 'C'; SET array_nulls = on";
-/// This setting makes the server print every name with its schema. It also ensures that function
-/// names in the restore's own queries never resolve to user-defined functions.
-pub const QUALIFY_NAMES: &str = "SET search_path = pg_catalog";
+/// The search path makes the server print every name with its schema, and keeps names in the
+/// restore's own queries from resolving to user-defined objects. `quorate.run_as_owner` keeps the
+/// checks of domains and the expressions of virtual columns from running as a superuser.
+pub const QUALIFY_NAMES: &str = "SET search_path = pg_catalog;
+    SELECT set_config('quorate.run_as_owner', 'on', false) WHERE current_setting('is_superuser')::bool";
 
 /// The connection options for one database.
 pub struct Database(ConnectOptions);

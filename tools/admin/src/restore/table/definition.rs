@@ -115,7 +115,7 @@ impl Definition {
             find(&present, name).await.map_err(sql_error)?,
         );
         let fallback_schema: Option<String> = present
-            .query_one("SELECT pg_catalog.current_schema()::text", &[])
+            .query_one("SELECT pg_catalog.current_schema()", &[])
             .await
             .map_err(sql_error)?
             .get(0);
@@ -203,7 +203,9 @@ impl Definition {
 }
 
 async fn find(client: &Client, name: &str) -> Result<Option<u32>, Error> {
-    Ok(client.query_one("SELECT pg_catalog.to_regclass($1::text)::oid", &[&name]).await?.get(0))
+    // This runs under the search path that the database's owner has chosen.
+    let query = "SELECT pg_catalog.to_regclass($1::pg_catalog.text)::pg_catalog.oid";
+    Ok(client.query_one(query, &[&name]).await?.get(0))
 }
 
 async fn has_schema(client: &Client, name: &str) -> Result<bool, Error> {
