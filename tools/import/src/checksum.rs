@@ -17,7 +17,7 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
 use crate::database::{LOCK_TIMEOUT, Session, Side, with_backoff};
 use crate::error::Error;
-use crate::inventory::{self, Tables};
+use crate::inventory::{self, Table, Tables};
 use crate::stream::Stream;
 use crate::{Import, fence};
 
@@ -84,12 +84,11 @@ pub async fn verify(
 ) -> Result<(), Error> {
     let is_large = format!("c.relkind = 'r' AND pg_table_size(c.oid) > {SMALL_TABLE_BYTES}");
     let large = inventory::names(&import.source, &is_large).await?;
+    let unsafe_to_query = inventory::unsafe_to_query(&import.source).await?;
     let (mut count, mut rows, mut different) = (0, 0, 0);
     for name in inventory::replicated(tables) {
         import.report.progress(&format!("comparing {name}"));
-        let columns: Vec<&str> = tables[name].columns.iter().map(String::as_str).collect();
-        let columns = if columns.is_empty() { "1".to_owned() } else { columns.join(", ") };
-        let copy = format!("COPY (SELECT {columns} FROM ONLY {name}) TO STDOUT");
+        let copies = copy_statements(name, &tables[name], unsafe_to_query.contains(name));
         let mut attempts = match stream.map(|stream| stream.publisher.side) {
             None => Vec::new(),
             Some(Side::Source) => vec![stream],
@@ -100,7 +99,7 @@ pub async fn verify(
         }
         let (mut source, mut target) = Default::default();
         for locking in attempts {
-            let attempt = async || read_both(import, name, &copy, locking).await;
+            let attempt = async || read_both(import, name, &copies, locking).await;
             (source, target) = import.target.retry(attempt).await?;
             if source == target {
                 break;
@@ -126,12 +125,29 @@ pub async fn verify(
     Ok(())
 }
 
+/// The statements that read a table on the source and on the target. The source's is a query only if
+/// it has to be, and if that is [safe](inventory::unsafe_to_query); otherwise generated columns are
+/// left out.
+fn copy_statements(name: &str, table: &Table, is_unsafe_to_query: bool) -> [String; 2] {
+    let compared =
+        table.columns.iter().filter(|one| !is_unsafe_to_query || !table.generated.contains(*one));
+    let columns = compared.map(String::as_str).collect::<Vec<_>>().join(", ");
+    let query = |list: &str| format!("COPY (SELECT {list} FROM ONLY {name}) TO STDOUT");
+    match columns.is_empty() {
+        true => [format!("COPY {name} TO STDOUT"), query("''")],
+        false if is_unsafe_to_query || table.generated.is_empty() => {
+            [format!("COPY {name} ({columns}) TO STDOUT"), query(&columns)]
+        }
+        false => [query(&columns), query(&columns)],
+    }
+}
+
 /// The checksums on the source and on the target. With `locking`, they are of the same point of
 /// that stream.
 async fn read_both(
     import: &Import<'_>,
     table: &str,
-    copy: &str,
+    [source_copy, target_copy]: &[String; 2],
     locking: Option<&Stream<'_>>,
 ) -> Result<(Checksum, Checksum), Error> {
     if let Some(stream) = locking {
@@ -146,21 +162,22 @@ async fn read_both(
         }
     }
     let (source, target) = (import.source.session().await?, import.target.session().await?);
-    let begin = format!(
-        "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SELECT FROM ONLY {table} LIMIT 1"
-    );
+    let begin = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY";
+    let on_source = format!("{begin}; LOCK TABLE ONLY {table} IN ACCESS SHARE MODE; SELECT 1");
+    let on_target = format!("{begin}; SELECT FROM ONLY {table} LIMIT 1");
     let take_snapshots = async {
         if let Some(stream) = locking {
             stream.drain().await?;
         }
-        tokio::try_join!(source.execute(&begin), target.execute(&begin)).map(drop)
+        tokio::try_join!(source.execute(&on_source), target.execute(&on_target)).map(drop)
     };
     match locking {
         Some(stream) => with_backoff(while_locked(import, stream, table, take_snapshots)).await?,
         None => take_snapshots.await?,
     }
     let show = |rows| import.report.progress(&format!("comparing {table}: {rows} rows"));
-    let sums = tokio::try_join!(sum(&source, copy, |_| {}), sum(&target, copy, show))?;
+    let sums =
+        tokio::try_join!(sum(&source, source_copy, |_| {}), sum(&target, target_copy, show))?;
     for session in [source, target] {
         session.execute("ROLLBACK").await?;
         session.release();

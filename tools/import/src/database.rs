@@ -6,10 +6,12 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 use shell::connection::{self, ConnectOptions};
+use tokio_postgres::error::{DbError, SqlState};
 use tokio_postgres::{Client, SimpleQueryMessage};
 
 use crate::error::Error;
@@ -26,7 +28,12 @@ const SETTINGS: &str = "\
     SET quote_all_identifiers = off; SET check_function_bodies = off; SET synchronous_commit = on;
     SELECT set_config(name, '0', false) FROM pg_settings
     WHERE name IN ('idle_session_timeout', 'transaction_timeout')";
+/// With constraint exclusion, PostgreSQL's planner would call the functions of a table's checks.
+const SOURCE_SETTINGS: &str = "SET constraint_exclusion = off";
 const TARGET_SETTINGS: &str = "SET role = none; SET quorate.max_staleness = 0";
+/// Keeps the functions in the imported definitions from running as the target's superuser.
+const RUN_AS_OWNER: &str = "SELECT set_config(name, 'on', false) FROM pg_settings
+    WHERE name = 'quorate.run_as_owner' AND current_setting('is_superuser')::bool";
 
 /// While a statement runs, a second connection checks this often that its server still answers.
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
@@ -77,6 +84,8 @@ pub struct Database<'a> {
     /// The index of the host that the next connection tries first.
     first_host: Cell<usize>,
     idle: RefCell<Vec<connection::Session>>,
+    /// The server's latest warning.
+    warning: Arc<Mutex<Option<String>>>,
 }
 
 impl<'a> Database<'a> {
@@ -89,8 +98,8 @@ impl<'a> Database<'a> {
         options.application_name = Some("quorate import".to_owned());
         let parameters =
             options.libpq_parameters().map_err(|error| Error::of_connection(side, error))?;
-        let (first_host, idle) = (Cell::new(0), RefCell::default());
-        Ok(Database { side, options, parameters, timeout, report, first_host, idle })
+        let (first_host, idle, warning) = Default::default();
+        Ok(Database { side, options, parameters, timeout, report, first_host, idle, warning })
     }
 
     /// Another database of the same servers.
@@ -151,7 +160,13 @@ impl<'a> Database<'a> {
                 return Ok(Session { database: self, inner });
             }
         }
-        let opened = Box::pin(connection::open(&self.options, self.first_host.get(), |_| {})).await;
+        let warning = Arc::clone(&self.warning);
+        let notice = move |notice: DbError| {
+            if *notice.code() == SqlState::WARNING {
+                *warning.lock().expect("no holder panics") = Some(notice.message().to_owned());
+            }
+        };
+        let opened = Box::pin(connection::open(&self.options, self.first_host.get(), notice)).await;
         let inner = opened.map_err(|error| {
             self.first_host.set(self.first_host.get() + 1);
             Error::of_connection(self.side, error)
@@ -159,12 +174,17 @@ impl<'a> Database<'a> {
         self.first_host.set(self.host_index(&inner.address));
         let session = Session { database: self, inner };
         let settings = match self.side {
-            Side::Source => SETTINGS.to_owned(),
-            Side::Target => format!("{TARGET_SETTINGS}; {SETTINGS}"),
+            Side::Source => format!("{SETTINGS}; {SOURCE_SETTINGS}"),
+            Side::Target => format!("{TARGET_SETTINGS}; {SETTINGS}; {RUN_AS_OWNER}"),
         };
         let set = tokio::time::timeout(SETUP_TIMEOUT, session.execute(&settings)).await;
         set.unwrap_or_else(|_| Err(session.silent()))?;
         Ok(session)
+    }
+
+    /// The server's latest warning since the last call.
+    pub fn take_warning(&self) -> Option<String> {
+        self.warning.lock().expect("no holder panics").take()
     }
 
     fn take_idle(&self) -> Option<connection::Session> {
@@ -240,6 +260,17 @@ pub async fn with_backoff(attempt: impl Future<Output = Result<(), Error>>) -> R
         tokio::time::sleep((begun.elapsed() * BACKOFF_FACTOR).min(MAX_BACKOFF)).await;
     }
     outcome
+}
+
+/// Statements that create one of the import's schemas unless it exists. They fail if a role that
+/// could not run the import has created it, because that role could put its own code there.
+pub fn create_schema(name: &str) -> String {
+    format!(
+        "CREATE SCHEMA IF NOT EXISTS {name};
+         DO $$BEGIN IF EXISTS (SELECT FROM pg_namespace n JOIN pg_roles r ON r.oid = n.nspowner
+           WHERE n.nspname = '{name}' AND NOT r.rolreplication AND NOT pg_has_role(r.oid, current_user, 'MEMBER'))
+         THEN RAISE EXCEPTION 'schema {name} belongs to another role; drop it'; END IF; END$$"
+    )
 }
 
 fn conninfo<'a>(parameters: impl Iterator<Item = (&'a &'static str, &'a String)>) -> String {

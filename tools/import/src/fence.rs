@@ -9,7 +9,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::database::{Database, Side};
+use crate::database::{Database, Side, create_schema};
 use crate::error::Error;
 use crate::inventory::{self, Tables};
 use crate::report::Report;
@@ -21,8 +21,9 @@ pub const FENCED: &str = "SELECT tgrelid FROM pg_trigger WHERE tgname = 'quorate
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 fn function(body: &str) -> String {
+    let schema = create_schema("quorate_import_fence");
     format!(
-        "CREATE SCHEMA IF NOT EXISTS quorate_import_fence;
+        "{schema};
          CREATE OR REPLACE FUNCTION {FUNCTION} RETURNS trigger LANGUAGE plpgsql AS $$BEGIN {body}; END$$"
     )
 }

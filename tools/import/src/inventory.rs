@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use sql_text::{quote_always, quote_identifier};
+use sql_text::{quote_always, quote_identifier, quote_literal};
 
 use crate::Import;
-use crate::database::{Database, Session};
+use crate::database::{Database, Session, Side};
 use crate::error::Error;
 use crate::state::State;
 
@@ -26,6 +26,8 @@ pub struct Table {
     pub is_replicated: bool,
     /// The quoted names of its columns.
     pub columns: BTreeSet<String>,
+    /// Those of them that are generated.
+    pub generated: BTreeSet<String>,
 }
 
 pub fn qualified(schema: &str, name: &str) -> String {
@@ -44,16 +46,17 @@ pub fn replicated(tables: &Tables) -> impl Iterator<Item = &String> {
 
 pub async fn tables_in(session: &Session<'_>) -> Result<Tables, Error> {
     let query = format!(
-        "SELECT n.nspname, c.relname, c.relkind = 'r' AND c.relpersistence = 'p', a.attname
+        "SELECT n.nspname, c.relname, c.relkind = 'r' AND c.relpersistence = 'p', a.attname, a.attgenerated <> ''
          FROM {RELATIONS}
          LEFT JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped
          WHERE c.relkind IN ('r', 'p')"
     );
     let mut tables = Tables::new();
-    for [schema, name, is_replicated, column] in session.rows(&query).await? {
+    for [schema, name, is_replicated, column, is_generated] in session.rows(&query).await? {
         let table = tables.entry(qualified(&schema, &name)).or_default();
         table.is_replicated = is_replicated == "t";
         table.columns.extend((!column.is_empty()).then(|| quote_always(&column)));
+        table.generated.extend((is_generated == "t").then(|| quote_always(&column)));
     }
     Ok(tables)
 }
@@ -73,6 +76,35 @@ pub async fn names(database: &Database<'_>, condition: &str) -> Result<BTreeSet<
     let query = format!("SELECT n.nspname, c.relname FROM {RELATIONS} WHERE {condition}");
     let rows = database.rows(&query).await?;
     Ok(rows.iter().map(|[schema, name]| qualified(schema, name)).collect())
+}
+
+/// The tables that a query must not name, because PostgreSQL's planner would call a function of
+/// another role: one in an expression of their indexes or statistics. `COPY table` plans nothing.
+pub async fn unsafe_to_query(database: &Database<'_>) -> Result<BTreeSet<String>, Error> {
+    let condition = "c.oid IN (SELECT coalesce(i.indrelid, s.stxrelid) FROM pg_depend d
+        LEFT JOIN pg_index i ON d.classid = 'pg_class'::regclass AND i.indexrelid = d.objid
+        LEFT JOIN pg_statistic_ext s ON d.classid = 'pg_statistic_ext'::regclass AND s.oid = d.objid
+        LEFT JOIN pg_operator o ON d.refclassid = 'pg_operator'::regclass AND o.oid = d.refobjid
+        JOIN pg_proc p ON p.oid = CASE d.refclassid WHEN 'pg_proc'::regclass THEN d.refobjid ELSE o.oprcode::oid END
+        WHERE NOT pg_has_role(p.proowner, current_user, 'MEMBER'))";
+    match database.side {
+        Side::Source => names(database, condition).await,
+        Side::Target => Ok(BTreeSet::new()),
+    }
+}
+
+/// Whether `table` may have a row that satisfies `condition`. For a table that is
+/// [unsafe to query](unsafe_to_query), this tells only whether it has any pages.
+pub async fn may_have_row(
+    database: &Database<'_>,
+    table: &str,
+    condition: &str,
+) -> Result<bool, Error> {
+    let query = match unsafe_to_query(database).await?.contains(table) {
+        true => format!("SELECT WHERE pg_relation_size({}) > 0", quote_literal(table)),
+        false => format!("SELECT FROM ONLY {table} WHERE {condition}"),
+    };
+    database.any(&query).await
 }
 
 /// The tables whose updates and deletes would fail once they are published.

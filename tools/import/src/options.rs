@@ -23,6 +23,9 @@ pub struct ImportOptions {
     /// With --cut-over or --retreat: stream later changes to the database that stops accepting writes.
     #[arg(long, requires = "switch")]
     pub(crate) stream_back: bool,
+    /// With --stream-back: accept that the functions of the tables' owners run as this command's role.
+    #[arg(long, requires = "stream_back")]
+    pub(crate) trust_table_owners: bool,
     /// Do not compare checksums.
     #[arg(long, conflicts_with = "verify")]
     pub(crate) no_verify: bool,

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use sql_text::quote_always;
 
 use crate::Import;
-use crate::database::Database;
+use crate::database::{Database, Side};
 use crate::error::Error;
 use crate::inventory::{self, RELATIONS, Tables, qualified};
 use crate::report::Severity;
@@ -170,7 +170,7 @@ pub async fn check_source(import: &Import<'_>) -> Result<(), Error> {
 pub async fn unstreamed(database: &Database<'_>) -> Result<BTreeSet<String>, Error> {
     let (side, mut found) = (database.side, BTreeSet::new());
     for name in inventory::names(database, "c.relkind = 'r' AND c.relpersistence = 'u'").await? {
-        if database.any(&format!("SELECT FROM ONLY {name}")).await? {
+        if inventory::may_have_row(database, &name, "true").await? {
             found.insert(format!("the rows of unlogged table {name} of the {side}"));
         }
     }
@@ -210,11 +210,8 @@ pub async fn tables_with_unsupported_values(
     let mut tables = BTreeSet::new();
     for [schema, table, column, type_name] in import.source.rows(&query).await? {
         let (table, quoted) = (qualified(&schema, &table), quote_always(&column));
-        if import
-            .source
-            .any(&format!("SELECT FROM ONLY {table} WHERE num_nulls({quoted}) = 0"))
-            .await?
-        {
+        let has_value = format!("num_nulls({quoted}) = 0");
+        if inventory::may_have_row(&import.source, &table, &has_value).await? {
             let message = format!("column {column} has values of the geometric type {type_name}");
             import.report.finding(Severity::Unsupported, &format!("table {table}"), &message);
             tables.insert(table);
@@ -234,7 +231,10 @@ pub async fn require_comparable_rows(import: &Import<'_>, tables: &Tables) -> Re
         if tables.get(&table).is_none_or(|table| table.columns.is_empty()) {
             continue;
         }
-        match source.execute(&format!("SELECT DISTINCT * FROM ONLY {table} LIMIT 0")).await {
+        // PREPARE does not plan the query, and so calls none of the table's functions.
+        let compare =
+            format!("PREPARE equal AS SELECT DISTINCT * FROM ONLY {table}; DEALLOCATE equal");
+        match source.execute(&compare).await {
             Err(Error::Sql { message, .. }) => {
                 let message = format!(
                     "has no primary key, so an update or delete would stop the stream back: {message}"
@@ -251,6 +251,46 @@ pub async fn require_comparable_rows(import: &Import<'_>, tables: &Tables) -> Re
         return Err(Error::Failed(message.to_owned()));
     }
     Ok(())
+}
+
+/// Fails if a stream back to `side` would run the code of the tables' owners as this command's role,
+/// unless the user accepts that. Returns whether the subscription needs `run_as_owner`.
+///
+/// From version 16 on, changes are applied as each table's owner, but the stream stops if row
+/// security binds that role. `run_as_owner` avoids this, and can only be set for all tables.
+pub async fn check_applying_role(
+    import: &Import<'_>,
+    side: Side,
+    tables: &Tables,
+) -> Result<bool, Error> {
+    let (subscriber, is_trusted) = (import.database(side), import.options.trust_table_owners);
+    let first = async |condition: &str| -> Result<Option<String>, Error> {
+        let names = inventory::names(subscriber, condition).await?;
+        Ok(names.into_iter().find(|name| tables.contains_key(name)))
+    };
+    let is_old = "SELECT WHERE current_setting('server_version_num')::int < 160000";
+    let is_old = subscriber.any(is_old).await?;
+    let is_forced = "c.relrowsecurity AND c.relforcerowsecurity
+        AND c.relowner NOT IN (SELECT oid FROM pg_roles WHERE rolsuper OR rolbypassrls)";
+    let reason = match first(is_forced).await? {
+        _ if is_old => "the source is older than PostgreSQL 16".to_owned(),
+        Some(table) => format!("table {table} forces row security"),
+        None => return Ok(false),
+    };
+    if let Some(table) = first("NOT pg_has_role(c.relowner, current_user, 'MEMBER')").await? {
+        let message = format!(
+            "{reason}, so the {side} would apply all changes as this command's role; the owners of \
+             tables such as {table} could gain its privileges through a check, an index or a trigger"
+        );
+        let severity = if is_trusted { Severity::Warning } else { Severity::Error };
+        import.report.finding(severity, "--stream-back", &message);
+        if !is_trusted {
+            let message =
+                "add --trust-table-owners to accept this, or switch without --stream-back";
+            return Err(Error::Failed(message.to_owned()));
+        }
+    }
+    Ok(!is_old)
 }
 
 /// Reports the tables without a replica identity, or returns them as the value of

@@ -12,15 +12,15 @@ use serde::{Deserialize, Serialize};
 use sql_text::quote_literal;
 
 use crate::Import;
-use crate::database::{Database, Side};
+use crate::database::{Database, Side, create_schema};
 use crate::error::Error;
 
 pub const CREATE_TABLE: &str = "CREATE TABLE quorate_import.state
     (writer text NOT NULL, document text NOT NULL, run text NOT NULL)";
 
 /// The source's copy of the column `run`.
-const CREATE_CLAIM: &str = "CREATE SCHEMA IF NOT EXISTS quorate_import;
-    CREATE TABLE IF NOT EXISTS quorate_import.claim (id int PRIMARY KEY, run text NOT NULL)";
+const CREATE_CLAIM: &str =
+    "CREATE TABLE IF NOT EXISTS quorate_import.claim (id int PRIMARY KEY, run text NOT NULL)";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -85,8 +85,9 @@ impl State {
         let mut state = State::read(import).await?;
         if claim {
             let [run] = target.row("SELECT gen_random_uuid()").await?;
+            let schema = create_schema("quorate_import");
             let store = format!(
-                "{CREATE_CLAIM}; INSERT INTO quorate_import.claim VALUES (1, '{run}')
+                "{schema}; {CREATE_CLAIM}; INSERT INTO quorate_import.claim VALUES (1, '{run}')
                  ON CONFLICT (id) DO UPDATE SET run = excluded.run"
             );
             source.transaction(&store).await?;

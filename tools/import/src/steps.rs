@@ -5,7 +5,7 @@ use std::time::Duration;
 use indicatif::HumanBytes;
 use sql_text::quote_literal;
 
-use crate::database::{Session, Side};
+use crate::database::{Session, Side, create_schema};
 use crate::error::Error;
 use crate::state::{Stage, State};
 use crate::stream::{self, Stream};
@@ -101,8 +101,9 @@ async fn follow(import: &Import<'_>, state: &mut State) -> Result<(), Error> {
     if is_copying {
         let id = quote_literal(&state.id);
         let marker = format!(
-            "CREATE SCHEMA IF NOT EXISTS quorate_import; {};
+            "{}; {};
              INSERT INTO quorate_import.marker VALUES ({id}, 0) ON CONFLICT DO NOTHING",
+            create_schema("quorate_import"),
             stream::CREATE_MARKER
         );
         source.transaction(&marker).await?;

@@ -16,6 +16,7 @@ use crate::Import;
 use crate::database::{Database, Side};
 use crate::error::Error;
 use crate::inventory::{self, Tables, qualified};
+use crate::report::Severity;
 use crate::state::State;
 
 pub const CREATE_MARKER: &str =
@@ -217,20 +218,26 @@ impl<'a> Stream<'a> {
                 v (name, quiet) USING (name) WHERE current_setting('is_superuser')::bool";
             session.execute(quiet).await?;
         }
-        session.execute(sql).await
+        self.subscriber.take_warning();
+        session.execute(sql).await?;
+        // For example, the subscription's connection has fallen back to plaintext.
+        if let Some(warning) =
+            self.subscriber.take_warning().filter(|_| self.subscriber.side == Side::Target)
+        {
+            let object = format!("subscription {}", self.name);
+            self.import.report.finding(Severity::Warning, &object, &warning);
+        }
+        Ok(())
     }
 
     /// Creates a disabled subscription without a slot, for databases that have the same rows.
-    pub async fn subscribe_disabled(&self) -> Result<(), Error> {
+    pub async fn subscribe_disabled(&self, runs_as_own_role: bool) -> Result<(), Error> {
         // By default PostgreSQL shows applied changes before they are durable. A retreat would then
         // remove the stream although a crash can still lose them.
         let mut options =
             "copy_data = false, enabled = false, create_slot = false, synchronous_commit = on"
                 .to_owned();
-        // PostgreSQL 16 applies changes as the table's owner, and stops if row security binds that role.
-        let is_forced = "SELECT FROM pg_class WHERE relrowsecurity AND relforcerowsecurity
-                         AND current_setting('server_version_num')::int >= 160000";
-        if self.subscriber.any(is_forced).await? {
+        if runs_as_own_role {
             options.push_str(", run_as_owner = true");
         }
         self.subscribe(&options).await

@@ -58,27 +58,30 @@ pub async fn run(import: &Import<'_>, state: &mut State) -> Result<(), Error> {
             preflight::require_comparable_rows(import, &tables).await?;
         }
     }
+    let runs_as_own_role =
+        options.stream_back && preflight::check_applying_role(import, old, &tables).await?;
     stream.catch_up().await?;
     if !options.no_verify {
         checksum::verify(import, &tables, Some(&stream)).await?;
     }
     state.enter(import, Stage::Switching).await?;
-    let paused = match Box::pin(stop_writes(import, state, &stream, &tables)).await {
-        Ok(paused) => paused,
-        Err(error) => {
-            return Err(match undo(import, state).await {
-                Ok(()) => {
-                    import.is_pausing.set(false);
-                    error
-                }
-                // A later run has undone this switch itself, and may have made its own since.
-                Err(Error::Superseded) => Error::Superseded,
-                Err(second) => {
-                    Error::Failed(format!("{error}; then {second}; run the command again"))
-                }
-            });
-        }
-    };
+    let paused =
+        match Box::pin(stop_writes(import, state, &stream, &tables, runs_as_own_role)).await {
+            Ok(paused) => paused,
+            Err(error) => {
+                return Err(match undo(import, state).await {
+                    Ok(()) => {
+                        import.is_pausing.set(false);
+                        error
+                    }
+                    // A later run has undone this switch itself, and may have made its own since.
+                    Err(Error::Superseded) => Error::Superseded,
+                    Err(second) => {
+                        Error::Failed(format!("{error}; then {second}; run the command again"))
+                    }
+                });
+            }
+        };
     (state.writer, state.streams_back) = (new, options.stream_back);
     let switched = async {
         state.enter(import, Stage::Switched).await?;
@@ -105,6 +108,7 @@ async fn stop_writes(
     state: &State,
     stream: &Stream<'_>,
     tables: &Tables,
+    runs_as_own_role: bool,
 ) -> Result<Instant, Error> {
     let Import { options, report, source, .. } = import;
     let old = stream.publisher.side;
@@ -112,7 +116,7 @@ async fn stop_writes(
     let back = Stream::out_of(import, old.other()).await?;
     if options.stream_back {
         back.publish(tables).await?;
-        back.subscribe_disabled().await?;
+        back.subscribe_disabled(runs_as_own_role).await?;
     }
     if old == Side::Source {
         fence::prepare_source(source, state, tables).await?;

@@ -285,7 +285,12 @@ async fn import_refuses_to_lose_tables_to_gain_privileges_or_to_have_two_writers
     let (postgres, quorate) = (connect(&source.server).await, connect(&nodes[0]).await);
     let import = Importer::new(&source, &nodes);
     let schema = "CREATE TABLE t (id int PRIMARY KEY); CREATE TABLE old (id int PRIMARY KEY);
-        CREATE TABLE notes (note json); CREATE ROLE ops; CREATE ROLE alice IN ROLE ops";
+        CREATE TABLE notes (note json); CREATE ROLE ops; CREATE ROLE alice IN ROLE ops;
+        CREATE FUNCTION unplanned() RETURNS bool IMMUTABLE LANGUAGE plpgsql AS $$BEGIN
+          ASSERT current_user = 'alice' OR current_setting('application_name') <> 'quorate import'; RETURN true; END$$;
+        CREATE TABLE owned (id int PRIMARY KEY, twice int GENERATED ALWAYS AS (id * 2) STORED);
+        CREATE INDEX ON owned (id) WHERE unplanned(); INSERT INTO owned VALUES (1);
+        ALTER FUNCTION unplanned OWNER TO alice; ALTER TABLE owned OWNER TO alice";
     rows(&postgres, schema).await;
     rows(&quorate, "CREATE ROLE ops SUPERUSER").await;
     assert_eq!(obstacles(&import.run(&["--replica-identity-full"], 1)), ["error role ops"]);
@@ -306,7 +311,10 @@ async fn import_refuses_to_lose_tables_to_gain_privileges_or_to_have_two_writers
     // A table appears during the pause. A first switch installs the triggers, which needs locks.
     let cut_over = ["--cut-over", "--no-verify"];
     let open = connect(&source.server).await;
-    import.run(&["--cut-over", "--stream-back", "--skip-unsupported"], 0);
+    rows(&postgres, "ALTER TABLE owned ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY").await;
+    let back = ["--cut-over", "--stream-back", "--skip-unsupported", "--trust-table-owners"];
+    assert!(obstacles(&import.run(&back[..3], 1)).contains(&"error --stream-back".to_owned()));
+    import.run(&back, 0);
     import.run(&["--retreat", "--stream-back", "--no-verify"], 0);
     rows(&quorate, &create("late")).await;
     rows(&open, &format!("BEGIN; INSERT INTO t VALUES (1); {}", create("late"))).await;
