@@ -9,6 +9,7 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
+use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::join_all;
 use parking_lot::Mutex;
@@ -80,7 +81,9 @@ impl Client {
         let request = Request::List { with_tables };
         match Arc::clone(&self.router).call(Target::Cluster, request).await.response {
             Response::Entries(entries) => entries,
-            Response::Grant(_) | Response::Done | Response::Moved => Vec::new(),
+            Response::Grant(_) | Response::Done | Response::Moved | Response::Announced(..) => {
+                Vec::new()
+            }
         }
     }
 }
@@ -139,15 +142,26 @@ impl Handle {
     /// Sends a lock request, and does not retry it. The response may grant only the first few of
     /// the requested keys.
     pub async fn acquire(&self, request: Acquire) -> Grant {
-        let sequence = request.sequence;
+        self.request(request.sequence, Request::Acquire(request)).await.0
+    }
+
+    /// Locks the key of an [announcement](crate::announcement). Also returns the nearest
+    /// announcements of other sessions in its group.
+    pub async fn announce(&self, request: Acquire) -> (Grant, Vec<Bytes>) {
+        self.request(request.sequence, Request::Announce(request)).await
+    }
+
+    async fn request(&self, sequence: u64, request: Request) -> (Grant, Vec<Bytes>) {
         let mut in_flight = InFlight(Some((self, sequence)));
-        let routed =
-            Arc::clone(&self.client.router).call(Target::Cluster, Request::Acquire(request)).await;
+        let routed = Arc::clone(&self.client.router).call(Target::Cluster, request).await;
         in_flight.0 = None;
         routed.targets.iter().for_each(|target| self.note_target(*target, sequence));
         match routed.response {
-            Response::Grant(grant) => grant,
-            Response::Done | Response::Entries(_) | Response::Moved => Grant::UNAVAILABLE,
+            Response::Grant(grant) => (grant, Vec::new()),
+            Response::Announced(grant, others) => (grant, others),
+            Response::Done | Response::Entries(_) | Response::Moved => {
+                (Grant::UNAVAILABLE, Vec::new())
+            }
         }
     }
 

@@ -24,6 +24,7 @@
 //! In a planned leader transfer, the shard's row locks and their queues move to the successor.
 
 pub mod advisory;
+pub mod announcement;
 mod client;
 pub mod deadlock;
 mod departures;

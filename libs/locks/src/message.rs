@@ -109,6 +109,8 @@ pub enum Request {
         horizon: Timestamp,
         hops: u8,
     },
+    /// Locks the key of an [announcement](crate::announcement). Needs cluster version 4.
+    Announce(Acquire),
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -120,6 +122,8 @@ pub enum Response {
     /// handed to the shard's next leader. This response occurs only after such a handover, which
     /// uses an `Import` request.
     Moved,
+    /// The grant of an announcement, and the nearest announcements of other sessions in its group.
+    Announced(Grant, Vec<Bytes>),
 }
 
 /// A lock that is held or waited for.

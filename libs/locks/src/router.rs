@@ -50,7 +50,7 @@ pub trait Network: Send + Sync {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Target {
-    /// The request goes wherever it applies: a [`Request::Acquire`] to the nodes that are
+    /// The request goes wherever it applies: a request for locks to the nodes that are
     /// responsible for its keys, and any other request to all nodes.
     Cluster,
     Node(u32),
@@ -117,6 +117,9 @@ impl Router for NodeRouter {
                 }
                 (Target::Cluster, Request::Acquire(request)) => {
                     Response::Grant(self.acquire(request, &mut targets).await)
+                }
+                (Target::Cluster, Request::Announce(request)) => {
+                    Box::pin(self.announce(request, &mut targets)).await
                 }
                 (Target::Cluster, request) => self.broadcast(request).await,
             };
@@ -193,7 +196,9 @@ impl NodeRouter {
         match self.send(node, Request::Acquire(request)).await {
             Some(Response::Grant(grant)) => Some(grant),
             Some(Response::Moved) => None,
-            Some(Response::Done | Response::Entries(_)) | None => Some(Grant::UNAVAILABLE),
+            Some(Response::Done | Response::Entries(_) | Response::Announced(..)) | None => {
+                Some(Grant::UNAVAILABLE)
+            }
         }
     }
 
@@ -218,6 +223,23 @@ impl NodeRouter {
             }
         }
         Grant::UNAVAILABLE
+    }
+
+    /// Sends an announcement to the leader of its key's shard.
+    async fn announce(&self, request: Acquire, targets: &mut Vec<Target>) -> Response {
+        let Some(key) = request.keys.first() else { return Response::Done };
+        let shard = self.network.shards().shard_of(key);
+        for _ in 0..LEADER_POLLS {
+            if let Some(node) = self.network.leader(shard) {
+                targets.push(Target::Leader { node, shards: bit(shard) });
+                match self.send(node, Request::Announce(request.clone())).await {
+                    Some(Response::Moved) => {}
+                    response => return response.unwrap_or(Response::Done),
+                }
+            }
+            tokio::time::sleep(LEADER_POLL).await;
+        }
+        Response::Done
     }
 
     /// Acquires row locks at the leaders of the keys' shards. Returns `None` if a shard is changing

@@ -6,6 +6,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 use protocol::key::ShardMap;
 use protocol::{ShardId, Timestamp};
@@ -139,6 +140,12 @@ impl Server {
             return Some(first);
         }
         self.0.lock().acquire(request)
+    }
+
+    /// Like [`Server::acquire`], for an announcement, which never waits.
+    pub(crate) fn announce(&self, request: &Acquire) -> Option<(Grant, Vec<Bytes>)> {
+        let mut state = self.0.lock();
+        (!state.departures.include_any(&request.keys)).then(|| state.table.announce(request))
     }
 
     pub(crate) fn begin_departure(&self, map: ShardMap, shard: ShardId, to: u32) -> RowLocks {

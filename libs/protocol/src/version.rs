@@ -26,11 +26,13 @@ impl ClusterVersion {
     pub const V2: ClusterVersion = ClusterVersion(2);
     /// The formats and messages that release 0.3.0 adds.
     pub const V3: ClusterVersion = ClusterVersion(3);
+    /// The formats and messages that release 0.4.0 adds.
+    pub const V4: ClusterVersion = ClusterVersion(4);
 
     /// The oldest version this binary can run at.
     pub const OLDEST: ClusterVersion = ClusterVersion::V1;
     /// The newest version this binary can run at. New clusters start here.
-    pub const LATEST: ClusterVersion = ClusterVersion::V3;
+    pub const LATEST: ClusterVersion = ClusterVersion::V4;
 }
 
 impl Default for ClusterVersion {

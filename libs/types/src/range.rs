@@ -1,7 +1,7 @@
 //! Ranges and multiranges.
 //!
-//! A range of integers or dates is always canonicalized to `[lower, upper)`, so equal ranges have
-//! equal bounds. A multirange is a sorted list of ranges that neither overlap nor touch.
+//! The built-in ranges of integers and dates are canonicalized to `[lower, upper)`, so equal ranges
+//! have equal bounds. A multirange is a sorted list of ranges that neither overlap nor touch.
 
 mod text;
 
@@ -37,6 +37,24 @@ pub struct Range {
 pub struct Multirange {
     pub element: Oid,
     pub ranges: Vec<Range>,
+}
+
+/// The subtype of a range type, and whether the type canonicalizes its values.
+#[derive(Clone, Copy, Debug)]
+pub struct Subtype {
+    pub element: Oid,
+    is_discrete: bool,
+}
+
+impl Subtype {
+    pub fn of_built_in(element: Oid) -> Subtype {
+        Subtype { element, is_discrete: matches!(element, oid::INT4 | oid::INT8 | oid::DATE) }
+    }
+
+    /// A user-defined range type has no canonical function, so it keeps its bounds as written.
+    pub fn of_user_defined(element: Oid) -> Subtype {
+        Subtype { element, is_discrete: false }
+    }
 }
 
 /// Which end of its range a bound is.
@@ -95,7 +113,8 @@ impl Range {
     }
 
     /// Validates the order of the bounds and canonicalizes the range.
-    pub fn new(element: Oid, lower: Bound, upper: Bound) -> SqlResult<Range> {
+    pub fn new(subtype: Subtype, lower: Bound, upper: Bound) -> SqlResult<Range> {
+        let Subtype { element, is_discrete } = subtype;
         if let (Some(low), Some(high)) = (&lower.value, &upper.value) {
             match compare(low, high) {
                 Ordering::Greater => {
@@ -110,7 +129,7 @@ impl Range {
             }
         }
         let mut range = Range { element, is_empty: false, lower, upper };
-        if matches!(element, oid::INT4 | oid::INT8 | oid::DATE) {
+        if is_discrete {
             if !range.lower.inclusive
                 && let Some(next) = range.lower.value.as_ref().map(successor).transpose()?.flatten()
             {
@@ -380,7 +399,7 @@ mod tests {
     use super::*;
 
     fn range(text: &str) -> Range {
-        parse_range(oid::INT4, text, &mut |text| {
+        parse_range(Subtype::of_built_in(oid::INT4), text, &mut |text| {
             Ok(Datum::Int4(text.trim().parse().expect("a number")))
         })
         .expect("valid")

@@ -110,6 +110,7 @@ fn recheck(table: &Table<'_>, constraint: Oid, key: &Bytes, values: Row) -> SqlR
         row_key: key.clone(),
         rows: CheckedRows::One,
         trigger: None,
+        group: None,
     };
     match executor::run_deferred(table.environment, &check) {
         Ok(()) => Ok(None),

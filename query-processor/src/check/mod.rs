@@ -15,6 +15,7 @@
 
 mod constraints;
 mod domains;
+mod hidden_functions;
 mod indexes;
 mod references;
 mod report;

@@ -95,7 +95,7 @@ pub fn check(system: &SystemSession, reporter: &mut Reporter) -> SqlResult<()> {
         }
         reporter.flush()?;
     }
-    Ok(())
+    super::hidden_functions::check(catalog, reporter)
 }
 
 /// Returns the descriptors of all objects in the current database. Roles and databases belong to
@@ -181,7 +181,9 @@ fn parts(catalog: &Catalog, descriptor: &Descriptor) -> Vec<Part> {
         Descriptor::Relation(relation) => return relation_parts(catalog, relation),
         Descriptor::RowSecurity(security) => return policy_parts(catalog, security),
         Descriptor::Database(one) => global("database", &one.name).owned(one.owner, &one.grants),
-        Descriptor::Schema(one) => global("schema", &one.name).owned(one.owner, &one.grants),
+        Descriptor::Schema(one) => global("schema", &one.name)
+            .owned(one.owner, &one.grants)
+            .granted(one.built_ins.values().flat_map(|change| change.grants.iter().flatten())),
         Descriptor::Subscription(one) => global("subscription", &one.name).needs(Role, [one.owner]),
         Descriptor::Extension(one) => global("extension", &one.name).needs(Schema, [one.schema]),
         Descriptor::Role(role) => {

@@ -20,9 +20,15 @@ pub enum Event {
     Progress(Progress),
     Problem(Problem),
     Skipped(Skipped),
+    /// An object that is not damaged, but may not do what its author meant.
+    Warning(Skipped),
     Restored(String),
     Finished(Totals),
-    Failed { totals: Totals, sqlstate: String, message: String },
+    Failed {
+        totals: Totals,
+        sqlstate: String,
+        message: String,
+    },
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -94,7 +100,7 @@ pub struct Problem {
     pub repair: String,
 }
 
-/// An object that was not checked, such as a NOT VALID constraint.
+/// An object that was not checked, such as a NOT VALID constraint, or that got a warning.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Skipped {
     pub database: Option<String>,
@@ -165,6 +171,10 @@ impl Reporter {
     pub fn skipped(&mut self, object: String, reason: &str) -> SqlResult<()> {
         let database = self.database.clone();
         self.send(Event::Skipped(Skipped { database, object, reason: reason.to_owned() }))
+    }
+
+    pub fn warning(&mut self, object: String, reason: String) -> SqlResult<()> {
+        self.send(Event::Warning(Skipped { database: self.database.clone(), object, reason }))
     }
 
     /// Counts one violation. It is sent by the next [`Reporter::flush`].

@@ -60,7 +60,14 @@ pub fn run(system: &SystemSession, reporter: &mut Reporter) -> SqlResult<()> {
 
 fn schema(oid: Oid) -> Descriptor {
     let name = schema_name(oid);
-    Descriptor::Schema(Schema { oid, name, owner: BOOTSTRAP_ROLE, grants: None, comment: None })
+    Descriptor::Schema(Schema {
+        oid,
+        name,
+        owner: BOOTSTRAP_ROLE,
+        grants: None,
+        comment: None,
+        built_ins: Default::default(),
+    })
 }
 
 fn role(oid: Oid) -> Descriptor {

@@ -46,6 +46,7 @@ impl GenericPlan {
     pub fn new(plan: Statement, estimates_epoch: u64, environment: &StatementEnvironment) -> Self {
         let mode = || environment.planner_setting("plan_cache_mode");
         let dependence = match (!plan.parameters.is_empty()).then(mode).flatten().as_deref() {
+            _ if plan.needs_values => Dependence::forced(Sensitivity::High),
             Some("force_custom_plan") => Dependence::forced(Sensitivity::High),
             Some("force_generic_plan") => Dependence::forced(Sensitivity::None),
             _ => parameters::dependence(&plan, environment),
@@ -86,6 +87,7 @@ impl GenericPlan {
         let mut custom = match make() {
             Ok(custom) => custom,
             Err(error) if error.sqlstate() == sqlstate::QUERY_CANCELED => return Err(error),
+            Err(error) if self.plan.needs_values => return Err(error),
             // If planning with these parameter values fails, use the generic plan. An invalid value
             // then causes an error only if the executor actually evaluates the value.
             Err(_) => return Ok(None),

@@ -67,6 +67,7 @@ pub struct StatementEnvironment {
     /// The session's `change_epoch` when this environment was created. If the session's value now
     /// differs, a function has since changed the catalog or the transaction.
     change_epoch: u64,
+    pub drops: usize,
     /// Set if this environment runs the query of a cursor. It hides the writes that the transaction
     /// makes after the cursor was opened.
     view: OnceLock<ReadView>,
@@ -88,6 +89,8 @@ pub struct StatementScope {
     /// Whether a procedure may COMMIT or ROLLBACK. It may not in an explicit transaction block, or
     /// in a query string with several statements.
     pub may_commit: bool,
+    /// The number of tables and indexes that the transaction block has dropped so far.
+    pub drops: usize,
 }
 
 impl StatementEnvironment {
@@ -133,6 +136,7 @@ impl StatementEnvironment {
             ),
             interrupts: Interrupts::new(handle, timeout, scope.transaction_deadline),
             change_epoch: session.change_epoch(),
+            drops: scope.drops,
             attempt: Attempt::new(&scope.transaction),
             services,
             transaction: scope.transaction,

@@ -18,6 +18,8 @@ use crate::admission::memory::{Charge, Kept, coarse};
 use crate::execution::current_of::CursorPosition;
 use crate::execution::current_snapshot::ReportedSnapshot;
 use crate::execution::large_objects::descriptors::Descriptors;
+use crate::execution::locking::advisory_counts::AdvisoryCounts;
+use crate::execution::routines::queries::OpenLoops;
 use crate::execution::routines::session_requests::{FunctionChange, Requester};
 use crate::execution::temporary::TemporaryObjects;
 use crate::services::notifications::Mailbox;
@@ -153,6 +155,10 @@ pub struct SessionCell {
     pub temporary_growth: TableGrowth,
     pub fetched_values: FetchedValues,
     pub large_objects: Descriptors,
+    pub advisory_counts: AdvisoryCounts,
+    pub open_loops: OpenLoops,
+    /// Counts how often a cursor was opened or moved.
+    cursor_uses: AtomicU64,
     /// Whether the running statements may be retried automatically. They must not be retried once
     /// they have had a non-transactional effect.
     may_retry: AtomicBool,
@@ -209,6 +215,9 @@ impl SessionCell {
             temporary_growth: TableGrowth::default(),
             fetched_values: FetchedValues::default(),
             large_objects: Descriptors::default(),
+            advisory_counts: AdvisoryCounts::default(),
+            open_loops: OpenLoops::default(),
+            cursor_uses: AtomicU64::new(0),
             may_retry: AtomicBool::new(false),
             xid: Mutex::new(None),
             reported_snapshot: Mutex::new(None),
@@ -493,6 +502,15 @@ impl SessionCell {
         self.epoch.load(Ordering::Acquire)
     }
 
+    pub fn cursor_uses(&self) -> u64 {
+        self.cursor_uses.load(Ordering::Relaxed)
+    }
+
+    /// Counts one use of a cursor, and returns its number.
+    pub fn count_cursor_use(&self) -> u64 {
+        self.cursor_uses.fetch_add(1, Ordering::Relaxed) + 1
+    }
+
     pub fn changed(&self) -> (u64, Option<FunctionChange>) {
         self.inner.lock().changed.clone()
     }
@@ -501,6 +519,7 @@ impl SessionCell {
     /// changes are undone unless the transaction `committed`. Also closes its large objects.
     pub fn transaction_ended(&self, committed: bool) {
         self.large_objects.close_all();
+        self.advisory_counts.clear();
         self.resources.transaction_ended();
         self.change(|inner| {
             inner.changed.1 = None;

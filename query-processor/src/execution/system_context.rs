@@ -247,6 +247,7 @@ impl SystemContext for StatementEnvironment {
         if taken {
             if !request.for_transaction {
                 self.session.set_may_retry(false);
+                self.session.advisory_counts.add((request.key, request.is_shared), 1);
             }
             self.transaction.advisory_locked(held);
             self.session.resources.advisory_locked(request.for_transaction);
@@ -258,12 +259,14 @@ impl SystemContext for StatementEnvironment {
         let was_held =
             self.services.shared.locks.release_one(&advisory_request(self, key, is_shared));
         self.session.resources.advisory_unlocked(was_held.into());
+        self.session.advisory_counts.add((key, is_shared), -i64::from(was_held));
         Ok(was_held)
     }
 
     fn advisory_unlock_all(&self) {
         self.services.shared.locks.release_session(self.interrupts.process_id());
         self.session.resources.advisory_unlocked(usize::MAX);
+        self.session.advisory_counts.note_unlock_all();
     }
 
     fn advisory_locks(&self) -> Vec<AdvisoryLock> {

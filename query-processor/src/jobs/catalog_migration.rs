@@ -84,10 +84,8 @@ impl Migrator {
                 }
             }
             for table in catalog.relations() {
-                for build in &table.index_builds {
-                    if let Some((index, reason)) =
-                        table.index_by_oid(build.index).zip(build.reindex_reason())
-                    {
+                for index in &table.indexes {
+                    if let Some(reason) = ddl::recorded_reindex_reason(table, index) {
                         let index = &index.name;
                         self.warn(format!(
                             "index {index:?} in database {database:?} needs REINDEX: {reason}"

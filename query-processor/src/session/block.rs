@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use catalog::Catalog;
+use catalog::{Catalog, DescriptorChange};
 use ddl::RowWork;
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
@@ -210,6 +210,7 @@ impl Block {
             transaction_deadline: self.begun + age_limit,
             constraint_timing: self.constraint_timing.clone(),
             may_commit: !self.is_explicit() && !is_multi_statement,
+            drops: self.drops.len(),
         }
     }
 
@@ -233,11 +234,14 @@ impl Block {
         }
     }
 
-    /// Replaces the catalog, also in all savepoints. The transaction must have no DDL of its own.
+    /// Replaces the catalog, also in all savepoints. The transaction must have no DDL of its own,
+    /// except on temporary objects.
     pub fn replace_catalog(&mut self, catalog: Arc<Catalog>) {
         let saved = self.savepoints.iter_mut().filter_map(|saved| saved.catalog.as_mut());
-        saved.for_each(|saved| *saved = Arc::clone(&catalog));
-        self.catalog = Some(catalog);
+        for own in saved.chain(&mut self.catalog) {
+            *own = with_temporary_objects(&catalog, self.defines_temporary.then_some(&**own));
+        }
+        self.catalog.get_or_insert(catalog);
     }
 
     /// Replaces the catalog like [`Block::replace_catalog`]. In addition, prevents
@@ -266,8 +270,9 @@ impl Block {
     /// than `saved`, this restores the reloaded catalog instead, because a transaction's snapshot
     /// never moves back.
     pub fn undo_ddl(&mut self, saved: Arc<Catalog>, drop_count: usize) {
-        let reloaded = self.reloaded_catalog.clone().filter(|newer| newer.version > saved.version);
-        self.catalog = reloaded.or(Some(saved));
+        let reloaded = self.reloaded_catalog.as_ref().filter(|newer| newer.version > saved.version);
+        let own = self.defines_temporary.then_some(&*saved);
+        self.catalog = reloaded.map(|newer| with_temporary_objects(newer, own)).or(Some(saved));
         self.drops.truncate(drop_count);
     }
 
@@ -277,10 +282,6 @@ impl Block {
 
     pub fn defines_temporary(&self) -> bool {
         self.defines_temporary
-    }
-
-    pub fn drop_count(&self) -> usize {
-        self.drops.len()
     }
 
     pub fn take_drops(&mut self) -> Vec<Vec<u8>> {
@@ -406,6 +407,15 @@ impl Block {
         self.failed = false;
         Ok(savepoint.setting_mark)
     }
+}
+
+/// Returns `catalog` with the temporary objects of `own`, if that is given, in place of its own.
+fn with_temporary_objects(catalog: &Arc<Catalog>, own: Option<&Catalog>) -> Arc<Catalog> {
+    let Some(own) = own else { return Arc::clone(catalog) };
+    let removed = catalog.temporary_objects().map(|object| DescriptorChange::Remove(object.oid()));
+    let changes: Vec<_> =
+        removed.chain(own.temporary_objects().map(DescriptorChange::Put)).collect();
+    Arc::new(catalog.with_own_changes(&changes))
 }
 
 /// If `work` drops the rows of a table or index, returns their key prefix. The rows become garbage

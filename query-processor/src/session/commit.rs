@@ -291,11 +291,16 @@ async fn prepare_commit(
     has_temporary: bool,
 ) -> SqlResult<Option<StagedCommit>> {
     transaction.finish_statement();
-    let deferred = transaction.take_deferred(|_| true);
-    if !deferred.is_empty() {
+    // Checks and triggers may queue further ones. Those that lock the group of an exclusion
+    // constraint run last, because other commits wait for these locks.
+    while transaction.deferred_count() > 0 {
+        let mut deferred = transaction.take_deferred(|check| check.group.is_none());
+        if deferred.is_empty() {
+            deferred = transaction.take_deferred(|_| true);
+        }
         Box::pin(run_deferred_checks(session, deferred)).await?;
+        transaction.finish_statement();
     }
-    transaction.finish_statement();
     if has_temporary {
         Box::pin(apply_on_commit_actions(session, transaction)).await?;
     }

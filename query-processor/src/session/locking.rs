@@ -23,6 +23,7 @@ use crate::execution::locking::tables::{
 };
 use crate::execution::locking::waits::acquire_locks;
 use crate::execution::prepared::Prepared;
+use crate::execution::routines::session_requests::Request;
 use crate::execution::session_cell::SessionCell;
 use crate::governor::Governor;
 use crate::services::commit::CommitFailure;
@@ -60,7 +61,7 @@ pub(super) async fn refresh_snapshot(
 }
 
 /// Reloads a READ COMMITTED transaction's catalog as of its current snapshot, unless the
-/// transaction has run DDL itself.
+/// transaction has itself run DDL on objects that are not temporary.
 pub fn follow_catalog(session: &mut Session, transaction: &Transaction) -> SqlResult<()> {
     let Some(mut timestamps) = transaction.timestamps() else { return Ok(()) };
     let (services, latest) = (&session.services, transaction.tau_start());
@@ -199,10 +200,13 @@ async fn run_attempt(
         Ok(running) => Box::pin(run_to_end(session, running)).await,
         Err(error) => Err(error),
     };
-    match environment.attempt.end() {
-        None => result.map(Ok),
-        Some(restart) => undo_attempt(&environment, &start).map(|()| Err(restart)),
+    let Some(restart) = environment.attempt.end() else { return result.map(Ok) };
+    if let Some(operation) = undo_attempt(&environment, start)? {
+        let (reply, answer) = std::sync::mpsc::sync_channel(1);
+        session.functions.handler()(session, Request { operation, reply }).await;
+        answer.try_recv().map_err(|_| not_repeatable())??;
     }
+    Ok(Err(restart))
 }
 
 /// Takes table locks for a utility statement. Returns `false` if the catalog changed meanwhile:

@@ -20,7 +20,7 @@ mod hot_keys;
 mod large_commit;
 pub(crate) mod locking;
 pub(crate) mod output;
-mod placement;
+pub(crate) mod placement;
 mod plan_cache;
 pub(crate) mod portal;
 pub(crate) mod prepared;

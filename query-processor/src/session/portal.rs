@@ -164,6 +164,17 @@ impl Portals {
         self.close_unless(cell, |portal| !portal.is_cursor);
     }
 
+    /// Closes the cursors that were opened after [`SessionCell::cursor_uses`] returned `uses`.
+    pub fn close_opened_since(&mut self, uses: u64, cell: &SessionCell) {
+        self.close_unless(cell, |portal| {
+            portal.buffer.as_ref().is_none_or(|rows| rows.opened <= uses)
+        });
+    }
+
+    pub fn has_moved_since(&self, uses: u64) -> bool {
+        self.iter().any(|(_, portal)| portal.buffer.as_ref().is_some_and(|rows| rows.moved > uses))
+    }
+
     /// After ROLLBACK TO, closes the portals created since the savepoint at `depth`.
     pub fn roll_back_to_savepoint(&mut self, depth: usize, cell: &SessionCell) {
         self.close_unless(cell, |portal| portal.savepoint_depth < depth);
@@ -239,6 +250,11 @@ pub struct CursorRows {
     pub evicted: i64,
     /// The snapshot of the query.
     pub snapshot: Timestamp,
+    /// Whether a PL/pgSQL FOR loop reads the cursor, which then outlives a COMMIT in the loop.
+    pub is_in_loop: bool,
+    /// The [`SessionCell::cursor_uses`] when the cursor was opened, and when it was last moved.
+    pub opened: u64,
+    pub moved: u64,
 }
 
 impl CursorRows {
@@ -345,7 +361,9 @@ impl Source {
     /// thread.
     pub fn is_inline(&self) -> bool {
         match self {
-            Source::Plan { placement, .. } => placement.is_inline(),
+            Source::Plan { placement, execution, .. } => {
+                placement.is_inline() || execution.lock().has_rows_ready()
+            }
             Source::Rows { .. } => true,
         }
     }

@@ -103,6 +103,7 @@ async fn start_transaction(session: &mut Session) -> SqlResult<()> {
                 ..services.config.limits
             },
         )
+        .with_past_snapshot(age != Age::Now)
         .with_cluster_version(cluster_version)
         .with_concurrency(concurrency),
     );

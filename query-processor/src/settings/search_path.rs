@@ -47,7 +47,7 @@ fn split_names(list: &str) -> impl Iterator<Item = String> {
             }
         } else {
             while let Some(c) = characters.next_if(|c| *c != ',' && !c.is_whitespace()) {
-                name.extend(c.to_lowercase());
+                name.push(c.to_ascii_lowercase());
             }
         }
         Some(name)

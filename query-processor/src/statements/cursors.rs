@@ -8,9 +8,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use executor::memory::{out_of_memory, row_bytes};
-use planner::plan::OutputColumn;
-use procedures::{NewCursor, Rows};
-use protocol::Timestamp;
+use planner::plan::{OutputColumn, StatementKind};
+use procedures::Rows;
 use syntax::ast::{self, LockStrength, Statement};
 use types::{Row, SqlError, SqlResult, SqlType, sqlstate};
 
@@ -18,13 +17,16 @@ use crate::admission::memory::Kept;
 use crate::errors::{self, guarded, no_cursor};
 use crate::execution::current_of::{CursorPosition, visible_columns, with_keys};
 use crate::execution::prepared::{BATCH_ROWS, Prepared, is_planned};
+use crate::execution::routines::queries::OpenedCursor;
 use crate::execution::session_cell::SessionCell;
 use crate::session::Session;
 use crate::session::execute::{next_batch, start_plan, start_planned};
-use crate::session::portal::{CursorRows, Portal, PortalState, Portals};
+use crate::session::placement::Placement;
+use crate::session::portal::{CursorRows, Portal, PortalState, Portals, Running, Source};
 use crate::session::snapshot::statement_environment;
 use crate::statements::arguments::Arguments;
 use crate::statements::{UtilityResult, tag};
+use crate::wire::Format;
 
 /// When the buffer of a cursor with neither SCROLL nor WITH HOLD exceeds this size, the cursor
 /// evicts the rows that it has already passed.
@@ -85,6 +87,7 @@ pub async fn declare_cursor(
         hold: declare.hold,
         is_window: !declare.hold && declare.scroll != Some(true),
         snapshot: running.environment.snapshot(),
+        opened: session.cell.count_cursor_use(),
         ..CursorRows::default()
     };
     let mut portal = Box::new(Portal {
@@ -121,6 +124,7 @@ pub async fn fetch_cursor(session: &mut Session, fetch: &ast::Fetch) -> SqlResul
             ..CursorRows::default()
         });
     }
+    portal.buffer.iter_mut().for_each(|buffer| buffer.moved = session.cell.count_cursor_use());
     let answer = fetch_from(session, &mut portal, fetch).await;
     session.portals.insert(fetch.cursor.clone(), portal);
     answer
@@ -216,36 +220,42 @@ async fn read_rows(
     Ok(())
 }
 
-/// Opens a cursor on behalf of a function, over rows that were read at `snapshot`. The result has
-/// no rows and one column. The column's name tells the caller the name of the cursor.
-pub fn open_for_function(
-    session: &mut Session,
-    opened: NewCursor,
-    snapshot: Timestamp,
-) -> SqlResult<Rows> {
-    let name = opened.name.unwrap_or_else(|| session.portals.generate_name());
+/// Opens a cursor on behalf of a function. The result has no rows and one column. The column's name
+/// tells the caller the name of the cursor.
+pub fn open_for_function(session: &mut Session, opened: OpenedCursor) -> SqlResult<Rows> {
+    let OpenedCursor { cursor, query, tables, snapshot } = opened;
+    let name = cursor.name.unwrap_or_else(|| session.portals.generate_name());
     if session.portals.contains(&name) {
         return Err(SqlError::new(
             sqlstate::DUPLICATE_CURSOR,
             format!("cursor \"{name}\" already in use"),
         ));
     }
-    let bytes = opened.rows.rows.iter().map(row_bytes).sum::<usize>();
+    let column = |(name, ty)| OutputColumn { name, ty, table: 0, attribute: 0 };
+    let columns: Arc<[OutputColumn]> = query.columns.into_iter().map(column).collect();
+    let rows = Vec::from(query.rows);
+    let bytes = rows.iter().map(row_bytes).sum::<usize>();
     let budget = session.services.config.query_memory;
     if bytes > budget {
         return Err(out_of_memory(budget));
     }
-    let column = |(name, ty)| OutputColumn { name, ty, table: 0, attribute: 0 };
-    let columns: Arc<[OutputColumn]> = opened.rows.columns.into_iter().map(column).collect();
+    let state = query.running.map_or(PortalState::Finished, |(execution, environment)| {
+        let (execution, placement) = (Box::new(execution.into()), Placement::default());
+        let source = Source::Plan { execution, kind: StatementKind::Select, placement };
+        let (columns, formats) = (Arc::clone(&columns), vec![Format::Text; columns.len()]);
+        PortalState::Running(Box::new(Running { columns, formats, environment, source }))
+    });
     let now = session.services.now();
-    let text = Arc::from(opened.query.as_str());
-    let mut prepared = Prepared::new(text, None, Vec::new(), true, now);
+    let mut prepared = Prepared::new(Arc::from(cursor.query), None, Vec::new(), true, now);
     prepared.columns = Some(columns);
     let buffer = CursorRows {
-        rows: opened.rows.rows,
+        rows,
         bytes,
-        scrolls: opened.scrolls,
+        scrolls: cursor.scrolls,
+        is_window: !cursor.scrolls || cursor.is_in_loop,
         snapshot,
+        is_in_loop: cursor.is_in_loop,
+        opened: session.cell.count_cursor_use(),
         ..CursorRows::default()
     };
     prepared.keep(&session.cell.resources.memory, Kept::Transient)?;
@@ -253,12 +263,12 @@ pub fn open_for_function(
         prepared: Arc::new(prepared),
         parameters: Vec::new(),
         formats: vec![0],
-        state: PortalState::Finished,
+        state,
         created_at: now,
         is_cursor: true,
         position: 0,
         buffer: Some(buffer),
-        tables: opened.tables,
+        tables,
         savepoint_depth: session.block.savepoint_depth(),
         charge: None,
     });
@@ -267,6 +277,23 @@ pub fn open_for_function(
     session.portals.insert(name.clone(), portal);
     let columns = vec![(name, SqlType::new(types::oid::REFCURSOR))];
     Ok(Rows { columns, ..Rows::default() })
+}
+
+/// Before a procedure's COMMIT or ROLLBACK, reads the rest of each cursor that a FOR loop is
+/// reading, and makes it outlive the transaction.
+pub async fn hold_loop_cursors(session: &mut Session) -> SqlResult<()> {
+    let needs_hold =
+        |portal: &Portal| portal.buffer.as_ref().is_some_and(|rows| rows.is_in_loop && !rows.hold);
+    let names = session.portals.iter().filter(|(_, portal)| needs_hold(portal));
+    for name in names.map(|(name, _)| name.to_owned()).collect::<Vec<_>>() {
+        let Some(mut portal) = session.portals.remove(&name) else { continue };
+        portal.buffer.iter_mut().for_each(|buffer| buffer.is_window = false);
+        read_rows(session, &mut portal, 1, i64::MAX).await?;
+        session.portals.admit(&name, &mut portal)?;
+        portal.buffer.iter_mut().for_each(|buffer| (buffer.hold, buffer.committed) = (true, true));
+        session.portals.insert(name, portal);
+    }
+    Ok(())
 }
 
 /// Runs a function's FETCH or MOVE on any cursor of the session.

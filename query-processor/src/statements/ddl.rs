@@ -49,6 +49,7 @@ pub(super) async fn run_ddl(
     let shared_statement = Arc::new(statement.clone());
     let PlannedDdl { environment, effects, jobs, detached } =
         plan_ddl(session, &shared_statement).await?;
+    finish_exclusion_checks(session, &environment, &effects).await?;
     require_no_pending_checks(&environment, &effects)?;
     events::record(&environment, statement, &effects, jobs.first())?;
     let with_triggers = match statement {
@@ -150,6 +151,29 @@ fn check_database_ddl(session: &Session, statement: &Statement) -> SqlResult<()>
         None => format!("{name} cannot run inside a transaction block"),
     };
     Err(SqlError::new(sqlstate::ACTIVE_SQL_TRANSACTION, message))
+}
+
+/// Runs the second check of the rows that passed an exclusion constraint of a table that the DDL
+/// changes. At COMMIT, the rows might no longer be found under their keys.
+async fn finish_exclusion_checks(
+    session: &mut Session,
+    environment: &Arc<StatementEnvironment>,
+    effects: &DdlEffects,
+) -> SqlResult<()> {
+    if environment.transaction.deferred_count() == 0 {
+        return Ok(());
+    }
+    let is_changed = |table: Oid| {
+        effects.changes.iter().any(|change| match change {
+            catalog::DescriptorChange::Remove(oid) => *oid == table,
+            catalog::DescriptorChange::Put(descriptor) => descriptor.oid() == table,
+        })
+    };
+    let due = environment
+        .transaction
+        .take_immediate(|check| check.group.is_some() && is_changed(check.child));
+    let environment = Arc::clone(environment);
+    run_blocking(session, move || executor::run_all_deferred(&*environment, &due)).await
 }
 
 /// Rejects DDL that rewrites or drops a table with pending deferred checks. A deferred check

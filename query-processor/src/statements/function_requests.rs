@@ -4,16 +4,22 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use catalog::Catalog;
 use procedures::Rows;
 use syntax::ast::{Statement, Transaction as Control};
 use types::{Oid, SqlResult};
 
-use crate::execution::routines::session_requests::{FunctionChange, Operation, Request};
+use crate::execution::locking::attempt::not_repeatable;
+use crate::execution::routines::session_requests::{
+    FunctionChange, Operation, Request, SessionMark,
+};
 use crate::session::Session;
+use crate::session::block::Block;
 use crate::session::commit::restart_block;
 use crate::session::snapshot::{catch_up_with_locks, statement_environment};
-use crate::statements::cursors::{close_cursor, fetch_for_function, open_for_function};
+use crate::statements::cursors::{
+    close_cursor, fetch_for_function, hold_loop_cursors, open_for_function,
+};
+use crate::statements::prepare::bind_execute;
 use crate::statements::{UtilityResult, run_utility};
 
 /// Serves one request, such as a utility statement, from a running function. The connection task
@@ -31,10 +37,16 @@ pub fn serve_function_request(
             Operation::Run { statement, text, role } => {
                 run_for_function(session, &statement, &text, role).await
             }
-            Operation::Restore { catalog, drops } => {
-                undo_function_ddl(session, catalog, drops).await.map(|()| Rows::default())
+            Operation::Bind { execute, role, bound } => {
+                let before = session.functions.replace_role(Some(role));
+                let result = bind_execute(session, &execute).await;
+                session.functions.replace_role(before);
+                result.map(|statement| drop(bound.send(statement))).map(|()| Rows::default())
             }
-            Operation::Open(cursor, snapshot) => open_for_function(session, cursor, snapshot),
+            Operation::Restore { mark, is_restart } => {
+                restore(session, mark, is_restart).await.map(|()| Rows::default())
+            }
+            Operation::Open(cursor) => open_for_function(session, *cursor),
             Operation::Fetch { cursor, direction, is_move } => {
                 fetch_for_function(session, cursor, direction, is_move).await
             }
@@ -57,8 +69,10 @@ async fn run_for_function(
 ) -> SqlResult<Rows> {
     let mut rows = Rows::default();
     let result = match statement {
-        Statement::Transaction(Control::Commit { .. }) => restart_block(session, true).await,
-        Statement::Transaction(Control::Rollback { .. }) => restart_block(session, false).await,
+        Statement::Transaction(control) => {
+            hold_loop_cursors(session).await?;
+            restart_block(session, matches!(control, Control::Commit { .. })).await
+        }
         other => {
             let before = session.functions.replace_role(Some(role));
 
@@ -78,26 +92,26 @@ async fn catch_up_for_function(session: &mut Session) -> SqlResult<()> {
     publish_change(session).await
 }
 
-async fn undo_function_ddl(
-    session: &mut Session,
-    catalog: Arc<Catalog>,
-    drops: usize,
-) -> SqlResult<()> {
-    if let Some(block) = session.block.get_mut() {
-        block.undo_ddl(catalog, drops);
+async fn restore(session: &mut Session, mark: SessionMark, is_restart: bool) -> SqlResult<()> {
+    session.portals.close_opened_since(mark.cursor_uses, &session.cell);
+    if is_restart && session.portals.has_moved_since(mark.cursor_uses) {
+        return Err(not_repeatable());
     }
+    let is_changed =
+        |block: &&mut Block| !block.catalog().is_some_and(|now| Arc::ptr_eq(now, &mark.catalog));
+    let Some(block) = session.block.get_mut().filter(is_changed) else { return Ok(()) };
+    block.undo_ddl(mark.catalog, mark.drops);
     publish_change(session).await
 }
 
 async fn publish_change(session: &mut Session) -> SqlResult<()> {
     let environment = statement_environment(session).await?;
     environment.transaction.track_reads();
-    let drops = session.block.get().map_or(0, |block| block.drop_count());
     session.cell.set_changed(FunctionChange {
         catalog: Arc::clone(&environment.catalog),
         catalog_at: environment.attempt.catalog_at(),
         transaction: Arc::clone(&environment.transaction),
-        drops,
+        drops: environment.drops,
     });
     Ok(())
 }

@@ -84,8 +84,11 @@ pub(super) async fn prepare_statement(
     let (statement, syntax_bytes) = limits::measure(|| Arc::new(prepare.statement.clone()));
     let mut prepared =
         analyze_statement(session, Arc::clone(text), Some(statement), given, true).await?;
-    prepared.position = session.simple_query.position();
-    prepared.range = session.simple_query.range_in(text);
+    // A function passes the text of this statement alone.
+    if !session.functions.is_active() {
+        prepared.position = session.simple_query.position();
+        prepared.range = session.simple_query.range_in(text);
+    }
     prepared.syntax_bytes = syntax_bytes;
     prepared.keep(&session.cell.resources.memory, Kept::Lasting)?;
     session.prepared.insert(prepare.name.clone(), Arc::new(prepared));

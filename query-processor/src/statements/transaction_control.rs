@@ -270,9 +270,9 @@ pub async fn set_constraints(
     block.set_constraint_timing(&chosen);
     if !set.deferred {
         let all = chosen.iter().any(|(oid, _)| *oid == 0);
-        let due = environment
-            .transaction
-            .take_immediate(|check| all || chosen.iter().any(|(oid, _)| *oid == check.constraint));
+        let due = environment.transaction.take_immediate(|check| {
+            check.group.is_none() && (all || chosen.iter().any(|(oid, _)| *oid == check.constraint))
+        });
         run_blocking(session, move || executor::run_all_deferred(&*environment, &due)).await?;
     }
     tag("SET CONSTRAINTS")

@@ -210,6 +210,7 @@ pub struct Transaction {
     pub(crate) tables: TableAccess,
     pub(crate) locks: HeldLocks,
     is_locking: bool,
+    is_past: bool,
     /// For each written or locked key, the timestamp after which another transaction's commit
     /// counts as a conflict. Set only under READ COMMITTED.
     timestamps: Option<Box<Mutex<ReadTimestamps>>>,
@@ -240,6 +241,7 @@ impl Transaction {
             tables: TableAccess::default(),
             locks: HeldLocks::default(),
             is_locking: false,
+            is_past: false,
             timestamps: None,
             storage,
             limits,
@@ -277,6 +279,16 @@ impl Transaction {
     pub(crate) fn with_cluster_version(mut self, version: ClusterVersion) -> Transaction {
         self.first_cluster_version = version;
         self
+    }
+
+    pub(crate) fn with_past_snapshot(mut self, is_past: bool) -> Transaction {
+        self.is_past = is_past;
+        self
+    }
+
+    /// Whether the snapshot is historical, imported or stale, instead of the current one.
+    pub fn is_past(&self) -> bool {
+        self.is_past
     }
 
     /// The id of the transaction's commit. It is generated on first use, from the cluster time
@@ -508,6 +520,11 @@ impl Transaction {
         let due = taken.iter().map(|(_, check)| check.clone()).collect();
         inner.undo.push(Undo::Immediate(taken));
         due
+    }
+
+    pub fn deferred_count(&self) -> usize {
+        let inner = self.inner.lock();
+        inner.deferred.len() + inner.statement_deferred.len()
     }
 
     pub fn has_deferred_on(&self, table: types::Oid) -> bool {

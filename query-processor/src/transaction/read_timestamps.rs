@@ -39,6 +39,7 @@ enum TableClaim {
 pub struct TimestampMark {
     records: usize,
     tables: usize,
+    has_own_ddl: bool,
 }
 
 pub struct ReadTimestamps {
@@ -98,7 +99,7 @@ impl ReadTimestamps {
         self.catalog = tau;
     }
 
-    /// Records that the transaction has run DDL. From then on, it no longer switches to newer
+    /// Records that the transaction has changed a shared object. From then on, it no longer switches to newer
     /// catalogs.
     pub fn note_own_ddl(&mut self) {
         self.has_own_ddl = true;
@@ -176,10 +177,15 @@ impl ReadTimestamps {
     }
 
     pub fn mark(&self) -> TimestampMark {
-        TimestampMark { records: self.records.end(), tables: self.tables.len() }
+        TimestampMark {
+            records: self.records.end(),
+            tables: self.tables.len(),
+            has_own_ddl: self.has_own_ddl,
+        }
     }
 
     pub fn roll_back_to(&mut self, mark: TimestampMark) {
+        self.has_own_ddl = mark.has_own_ddl;
         self.records.truncate(mark.records);
         for (claim, _) in self.tables.drain(mark.tables.min(self.tables.len())..) {
             if let TableClaim::Definition(id) = claim {

@@ -8,7 +8,12 @@ use crate::transaction::Transaction;
 use crate::transaction::write_set::Step;
 
 #[derive(Clone)]
-pub struct ReadView(Step);
+pub struct ReadView {
+    step: Step,
+    /// See [`LockHorizon::beyond`](super::lock_horizon::LockHorizon::beyond). A later lock does not
+    /// change what the cursor must see.
+    pub(super) lock_horizon: Option<Timestamp>,
+}
 
 /// What a read sees: storage at `snapshot`, overlaid with the transaction's own writes. If the read
 /// belongs to a cursor, writes that are newer than the cursor are hidden.
@@ -19,14 +24,15 @@ pub struct View<'a> {
 }
 
 impl ReadView {
-    /// A view of the writes of all statements that have finished.
+    /// A view of the writes that the running statement sees.
     pub fn open(transaction: &Transaction) -> ReadView {
-        ReadView(transaction.inner.lock().step)
+        let lock_horizon = transaction.lock_horizon.beyond(transaction.tau_start());
+        ReadView { step: transaction.inner.lock().frames.start(), lock_horizon }
     }
 
     /// The first step (like PostgreSQL's command id) whose writes this view does not see.
     pub(super) fn step(&self) -> Step {
-        self.0
+        self.step
     }
 }
 

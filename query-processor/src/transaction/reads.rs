@@ -46,11 +46,13 @@ impl Transaction {
         inner: &Inner,
         key: &[u8],
         below: Step,
-        snapshot: Timestamp,
+        View { cursor, snapshot }: View<'_>,
     ) -> (Timestamp, Option<Timestamp>) {
+        let of_cursor =
+            cursor.map(|cursor| cursor.lock_horizon.filter(|horizon| *horizon > snapshot));
         match inner.fresh.read_at(key, below, snapshot) {
             Some(tau) => (tau, None),
-            None => (snapshot, self.lock_horizon.beyond(snapshot)),
+            None => (snapshot, of_cursor.unwrap_or_else(|| self.lock_horizon.beyond(snapshot))),
         }
     }
 
@@ -91,7 +93,7 @@ impl Transaction {
         latest: bool,
     ) -> SqlResult<Source> {
         let below = inner.visible_below(view.cursor, key, latest);
-        let (tau, horizon) = self.read_at(inner, key, below, view.snapshot);
+        let (tau, horizon) = self.read_at(inner, key, below, view);
         let written = inner.writes.get(key, below)?;
         if let Some(horizon) = horizon {
             checked_reads::check_key(&*self.storage, key, tau, horizon)?;
@@ -173,7 +175,7 @@ impl Transaction {
         let timestamps: Vec<_> = {
             let inner = self.inner.lock();
             let below = |key: &[u8]| inner.visible_below(view.cursor, key, latest);
-            keys.iter().map(|key| self.read_at(&inner, key, below(key), view.snapshot).0).collect()
+            keys.iter().map(|key| self.read_at(&inner, key, below(key), view).0).collect()
         };
         let (absent, present, bytes) = AbsentKeys::look_up(&*self.storage, keys, &timestamps)?;
         let mut inner = self.inner.lock();
@@ -188,7 +190,7 @@ impl Transaction {
         let Some((start, _)) = reads.ranges.first() else { return Ok(Vec::new()) };
         let inner = self.inner.lock();
         let below = inner.visible_below(view.cursor, start, false);
-        let (tau, _) = self.read_at(&inner, start, below, view.snapshot);
+        let (tau, _) = self.read_at(&inner, start, below, view);
         drop(inner);
         let found = self.storage.read_ranges(&reads, tau).map_err(errors::from_read)?;
         let rows = found.iter().flatten().flatten().cloned().collect();
@@ -223,7 +225,7 @@ impl Transaction {
         self.tables.note_key(&request.start);
         let ReadRequest { start, end, direction, filter, limit } = request;
         let below = inner.visible_below(view.cursor, &start, latest);
-        let (tau, horizon) = self.read_at(&inner, &start, below, view.snapshot);
+        let (tau, horizon) = self.read_at(&inner, &start, below, view);
         let mut request = ScanRequest { start, end, tau, direction, filter, limit };
         if horizon.is_none() && !is_system_key(&request.start) && !inner.writes.is_empty() {
             let storage = &*self.storage;

@@ -109,6 +109,7 @@ pub fn initial_schemas() -> Vec<Descriptor> {
             owner,
             grants: None,
             comment: Some(comment.to_owned()),
+            built_ins: Default::default(),
         })
     };
     let system = |oid, name, comment| schema(oid, name, BOOTSTRAP_ROLE, comment);

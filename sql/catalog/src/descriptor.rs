@@ -70,6 +70,8 @@ pub struct Schema {
     pub owner: Oid,
     pub grants: Option<Vec<Grant>>,
     pub comment: Option<String>,
+    /// Empty except in `pg_catalog`.
+    pub built_ins: crate::built_in_functions::Changes,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

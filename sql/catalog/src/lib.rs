@@ -6,6 +6,7 @@
 //! `information_schema` are computed from it.
 
 pub mod bound;
+pub mod built_in_functions;
 mod calls;
 pub mod collations;
 pub mod databases;
@@ -37,7 +38,9 @@ mod test_support;
 #[cfg(test)]
 mod tests;
 pub mod triggers;
+pub mod type_names;
 pub mod user_values;
+pub mod visibility;
 
 pub use descriptor::*;
 pub use information_schema::domains::information_schema_type;

@@ -16,6 +16,7 @@ use crate::pg_catalog::text_search;
 use crate::scope::{format_type, part_oid};
 use crate::snapshot::{Catalog, PG_CATALOG, TEMPORARY_SCHEMA};
 use crate::system::SystemContext;
+use crate::visibility;
 
 /// The most parts of a dotted name that are parsed. No object's name has nearly as many.
 const MAXIMUM_NAME_PARTS: usize = 32;
@@ -81,7 +82,7 @@ fn first_parts(text: &str) -> Option<Vec<String>> {
             if part.is_empty() || part.contains('"') {
                 return None;
             }
-            parts.push(part.to_lowercase());
+            parts.push(part.to_ascii_lowercase());
             rest = rest[end..].trim_start();
         }
         if rest.is_empty() || parts.len() > MAXIMUM_NAME_PARTS {
@@ -98,7 +99,10 @@ fn in_path<T>(
     find: impl Fn(Oid, &str) -> Option<T>,
 ) -> Option<T> {
     match parts {
-        [name] => search_path(catalog, context).into_iter().find_map(|schema| find(schema, name)),
+        [name] => {
+            let path = visibility::path_for_relation(search_path(catalog, context), name);
+            path.into_iter().find_map(|schema| find(schema, name))
+        }
         [schema, name] | [_, schema, name] => find(catalog.schema_by_name(schema)?.oid, name),
         _ => None,
     }
@@ -181,15 +185,13 @@ pub fn type_in(catalog: &Catalog, schema: Oid, name: &str) -> Option<Oid> {
     if let Some(user_type) = catalog.user_type_by_name(schema, name) {
         return Some(user_type.oid);
     }
-    if let Some(element) = name.strip_prefix('_')
-        && let Some(user_type) = catalog.user_type_by_name(schema, element)
-    {
-        return Some(user_type.array_oid);
-    }
-    catalog
-        .relation_by_name(schema, name)
-        .map(|relation| relation.type_oid)
-        .filter(|row_type| *row_type != 0)
+    let row_type = catalog.relation_by_name(schema, name).map(|relation| relation.type_oid);
+    let array = || {
+        let element = name.strip_prefix('_')?;
+        let of_type = catalog.user_type_by_name(schema, element).map(|found| found.array_oid);
+        of_type.or_else(|| Some(catalog.relation_by_name(schema, element)?.array_type_oid))
+    };
+    row_type.or_else(array).filter(|ty| *ty != 0)
 }
 
 /// Resolves a type name: SQL's spellings, arrays, and user-defined types along the search path.
@@ -207,7 +209,7 @@ pub fn type_oid(catalog: &Catalog, context: &dyn SystemContext, name: &str) -> O
         _ => name.to_owned(),
     };
     if let Some(found) = types::builtin::type_by_sql_name(&plain)
-        && functions::extensions::is_usable(catalog, functions::extensions::of_type(found))
+        && functions::extensions::of_type(found).is_none()
     {
         return Some(found);
     }
@@ -219,7 +221,10 @@ pub fn type_oid(catalog: &Catalog, context: &dyn SystemContext, name: &str) -> O
     {
         return Some(types::oid::INTERVAL);
     }
-    in_path(catalog, context, &parse_name(&plain)?, |schema, name| type_in(catalog, schema, name))
+    match parse_name(&plain)?.as_slice() {
+        [name] => visibility::find_type(catalog, &search_path(catalog, context), name),
+        parts => in_path(catalog, context, parts, |schema, name| type_in(catalog, schema, name)),
+    }
 }
 
 pub fn type_is_visible(
@@ -234,16 +239,11 @@ fn is_visible_along(catalog: &Catalog, path: &[Oid], type_oid: Oid) -> Option<bo
     if types::builtin::type_info(type_oid).is_some() {
         return Some(true);
     }
-    let (schema, name) = if let Some(user_type) = catalog.user_type(type_oid) {
-        (user_type.schema, &user_type.name)
-    } else if let Some(relation) = catalog.relation_of_row_type(type_oid) {
-        (relation.schema, &relation.name)
-    } else {
+    let Some((_, name)) = user_defined_type_parts(catalog, type_oid) else {
         let element = functions::type_catalog::element_type(catalog, type_oid);
         return if element == 0 { None } else { is_visible_along(catalog, path, element) };
     };
-    let found = path.iter().find(|candidate| type_in(catalog, **candidate, name).is_some());
-    Some(found == Some(&schema))
+    Some(visibility::find_type(catalog, path, name) == Some(type_oid))
 }
 
 /// The qualifier for an object of an extension: its schema and a dot, or nothing if the schema is
@@ -275,7 +275,7 @@ pub fn type_name(catalog: &Catalog, context: &dyn SystemContext, type_oid: Oid) 
 
 /// The schema and the name of a user-defined type or a relation's row type; `None` for an array
 /// type.
-pub(crate) fn user_defined_type_parts(catalog: &Catalog, type_oid: Oid) -> Option<(Oid, &str)> {
+pub fn user_defined_type_parts(catalog: &Catalog, type_oid: Oid) -> Option<(Oid, &str)> {
     match catalog.user_type(type_oid) {
         Some(user_type) => Some((user_type.schema, &user_type.name)),
         None => catalog.relation_of_row_type(type_oid).map(|one| (one.schema, one.name.as_str())),
@@ -389,6 +389,16 @@ fn signature<'t>(
         })?);
     }
     Ok((name.trim_end(), types))
+}
+
+/// The built-in functions of this name that the session's own functions hide.
+pub(crate) fn hidden_functions(
+    catalog: &Catalog,
+    context: &dyn SystemContext,
+    name: &str,
+) -> Vec<Oid> {
+    let path = search_path(catalog, context);
+    visibility::hidden_functions(catalog, &path, &crate::routines::candidates(catalog, &path, name))
 }
 
 /// Whether an unqualified call finds the routine.
@@ -507,11 +517,12 @@ pub fn operator_is_visible(
 ) -> Option<bool> {
     let operator = catalog.operator(operator)?;
     let operands = (operator.left, operator.right);
-    let hidden = tables::operators_named(&operator.name)
-        .iter()
-        .any(|known| (known.left, known.right) == operands);
     let path = search_path(catalog, context);
     let found = crate::operators::candidates(catalog, &path, &operator.name);
+    let later = visibility::hidden_operators(catalog, &path, &found);
+    let hidden = tables::operators_named(&operator.name)
+        .iter()
+        .any(|known| (known.left, known.right) == operands && !later.contains(&known.oid));
     let found = found.iter().find(|known| (known.left, known.right) == operands);
     Some(!hidden && found.is_some_and(|found| found.oid == operator.oid))
 }

@@ -184,7 +184,9 @@ fn with_access(mut past: Descriptor, now: Option<Descriptor>) -> Descriptor {
             (past.owner, past.grants) = (now.owner, now.grants)
         }
         (Type(past), Some(Type(now))) => (past.owner, past.grants) = (now.owner, now.grants),
-        (Schema(past), Some(Schema(now))) => (past.owner, past.grants) = (now.owner, now.grants),
+        (Schema(past), Some(Schema(now))) => {
+            (past.owner, past.grants, past.built_ins) = (now.owner, now.grants, now.built_ins)
+        }
         (Relation(past), Some(Relation(now))) => relation_access(past, Some(&now)),
         (Relation(past), _) => relation_access(past, None),
         (Routine(past), Some(Routine(now))) => routine_access(past, Some(&now)),

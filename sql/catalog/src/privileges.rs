@@ -40,16 +40,6 @@ const SUPERUSER_RELATIONS: &[&str] = &[
     "pg_shmem_allocations",
 ];
 
-/// Functions of `pg_catalog` that only superusers may call: they show configuration files or change
-/// the server's state.
-const SUPERUSER_FUNCTIONS: &[&str] = &[
-    "pg_hba_file_rules",
-    "pg_config",
-    "pg_reload_conf",
-    "pg_stat_reset",
-    "pg_stat_statements_reset",
-];
-
 pub fn is_superuser(catalog: &Catalog, role: Oid) -> bool {
     catalog.role(role).is_some_and(|role| role.superuser)
 }
@@ -185,7 +175,7 @@ pub fn type_grants(user_type: &UserType) -> Vec<Grant> {
     user_type.grants.clone().unwrap_or_else(plain)
 }
 
-fn holds(
+pub(crate) fn holds(
     catalog: &Catalog,
     role: Oid,
     owner: Oid,
@@ -370,20 +360,6 @@ pub fn check_database(
         return Ok(());
     }
     Err(denied(format!("permission denied for database {}", database.name)))
-}
-
-/// Whether only superusers may call this built-in function.
-pub fn requires_superuser(name: &str) -> bool {
-    SUPERUSER_FUNCTIONS.contains(&name)
-}
-
-/// Fails with 42501 if only superusers may call this built-in function and the role is not a
-/// superuser.
-pub fn check_system_function(catalog: &Catalog, role: Oid, name: &str) -> SqlResult<()> {
-    match requires_superuser(name) && !is_superuser(catalog, role) {
-        true => Err(denied(format!("permission denied for function {name}"))),
-        false => Ok(()),
-    }
 }
 
 /// Whether the role may execute the routine. If `grant_option` is set, returns whether the role may

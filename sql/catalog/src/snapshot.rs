@@ -180,6 +180,7 @@ impl Catalog {
             owner: BOOTSTRAP_ROLE,
             grants: None,
             comment: None,
+            built_ins: Default::default(),
         }));
         catalog.schema_names.insert("pg_temp".to_owned(), TEMPORARY_SCHEMA);
         for descriptor in descriptors {

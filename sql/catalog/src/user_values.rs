@@ -4,7 +4,7 @@
 use functions::context::TypeLayout;
 use functions::input_output::{input, receive};
 use functions::{EvalContext, TypeCatalog};
-use types::range::{parse_multirange, parse_range};
+use types::range::{Subtype, parse_multirange, parse_range};
 use types::{Datum, Oid, SqlError, SqlResult, sqlstate};
 
 use crate::descriptor::UserTypeKind;
@@ -122,10 +122,11 @@ pub fn read_value(
         }
         Some((kind @ (UserTypeKind::Range(_) | UserTypeKind::Multirange { .. }), _)) => {
             let element = range_element(catalog, type_oid).ok_or_else(|| unknown_type(type_oid))?;
+            let subtype = Subtype::of_user_defined(element);
             let read = &mut |text: &str| input(context, element, text, -1);
             return Ok(match kind {
-                UserTypeKind::Range(_) => Datum::Range(parse_range(element, text, read)?.into()),
-                _ => Datum::Multirange(parse_multirange(element, text, read)?.into()),
+                UserTypeKind::Range(_) => Datum::Range(parse_range(subtype, text, read)?.into()),
+                _ => Datum::Multirange(parse_multirange(subtype, text, read)?.into()),
             });
         }
         _ => {}

@@ -1,5 +1,6 @@
 //! CREATE AGGREGATE: resolves an aggregate's state type and support functions.
 
+use catalog::visibility::hidden_functions;
 use catalog::{AggregateParts, MovingParts, Routine, RoutineArgument};
 use functions::type_catalog::{is_polymorphic, is_polymorphic_compatible as is_compatible_family};
 use functions::{Call, FunctionKind, FunctionRef, Resolution, resolve_function};
@@ -214,7 +215,12 @@ fn resolve_support_function(
         error(sqlstate::UNDEFINED_FUNCTION, message)
     };
     let concrete: Vec<Oid> = given.iter().map(|ty| concrete_example(*ty)).collect();
+    let hidden = match name.schema() {
+        Some(_) => Vec::new(),
+        None => hidden_functions(scope.catalog(), &scope.search_path(), &routines),
+    };
     let call = Call {
+        hidden: &hidden,
         name: name.name(),
         arguments: &concrete,
         routines: &routines,
@@ -265,6 +271,7 @@ fn resolve_support_function(
     if let Some(routine) = scope.catalog().routine(definition.oid) {
         catalog::privileges::check_routine(scope.catalog(), scope.role(), routine)?;
     }
+    catalog::built_in_functions::check_execute(scope.catalog(), scope.role(), &definition)?;
     let is_polymorphic_result =
         is_polymorphic(definition.result) && given.iter().any(|ty| is_polymorphic(*ty));
     let result = if is_polymorphic_result { definition.result } else { found.result.oid };

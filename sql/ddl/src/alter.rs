@@ -245,17 +245,7 @@ fn reset_parameters(
 /// parameters that have an effect in Quorate.
 fn put_with_parameters(ddl: &mut DdlContext<'_>, mut relation: Relation) -> SqlResult<()> {
     if let Some(view) = &mut relation.view {
-        let is_on = |wanted: &str| {
-            relation.options.iter().any(|(name, value)| {
-                name == wanted
-                    && matches!(value.to_lowercase().as_str(), "true" | "on" | "1" | "yes")
-            })
-        };
-        view.security_barrier = is_on("security_barrier");
-        view.security_invoker = is_on("security_invoker");
-        if let Some((_, value)) = relation.options.iter().find(|(name, _)| name == "check_option") {
-            view.check_option = Some(value.to_lowercase());
-        }
+        storage_parameters::apply_to_view(view, &relation.options);
     }
     let old = lookup::relation_by_oid(ddl.catalog(), relation.oid)?;
     // The table id encodes the table's `home_region`, so changing that parameter requires a rewrite

@@ -121,7 +121,18 @@ pub(crate) fn alter_column(
     let is_view = matches!(table.kind, RelationKind::View);
     let for_views =
         matches!(action, AlterColumnAction::SetDefault(_) | AlterColumnAction::DropDefault);
-    if (is_view && !for_views) || table.kind == RelationKind::Sequence {
+    let keeps_definition = matches!(
+        action,
+        AlterColumnAction::SetStatistics(_)
+            | AlterColumnAction::SetStorage(_)
+            | AlterColumnAction::SetCompression(_)
+            | AlterColumnAction::SetOptions(_)
+            | AlterColumnAction::ResetOptions(_)
+    );
+    if (is_view && !for_views)
+        || table.kind == RelationKind::MaterializedView && !keeps_definition
+        || table.kind == RelationKind::Sequence
+    {
         return Err(unsupported_action("ALTER COLUMN", &table));
     }
     let column = &mut table.columns[position];

@@ -17,6 +17,7 @@ use crate::{
 pub(crate) fn is_ddl(statement: &Statement) -> bool {
     match statement {
         Statement::Query(query) => view::has_into(query),
+        Statement::Update(update) => crate::catalog_update::marks_not_valid(update),
         Statement::Truncate(_)
         | Statement::CreateTable(_)
         | Statement::CreateTableAs(_)
@@ -53,6 +54,7 @@ pub(crate) fn is_ddl(statement: &Statement) -> bool {
         | Statement::AlterDatabase(_)
         | Statement::DropDatabase(_)
         | Statement::CreateExtension(_)
+        | Statement::UpdateExtension { .. }
         | Statement::AlterTable(_)
         | Statement::Rename(_)
         | Statement::AlterOwner(_)
@@ -173,6 +175,10 @@ pub(crate) fn run_statement(ddl: &mut DdlContext<'_>, statement: &Statement) -> 
         Statement::AlterDatabase(alter) => database::alter_database(ddl, alter),
         Statement::DropDatabase(drop) => database::drop_database(ddl, drop),
         Statement::CreateExtension(create) => extension::create_extension(ddl, create),
+        Statement::UpdateExtension { name, version } => {
+            extension::update_extension(ddl, name, version.as_deref())
+        }
+        Statement::Update(update) => crate::catalog_update::mark_not_valid(ddl, update),
         Statement::AlterTable(alter) => alter::alter_table(ddl, alter),
         Statement::Rename(rename) => rename::rename_object(ddl, rename),
         Statement::AlterOwner(alter) => set_owner::alter_owner(ddl, alter),

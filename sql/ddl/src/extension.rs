@@ -1,4 +1,4 @@
-//! CREATE EXTENSION, ALTER EXTENSION SET SCHEMA, and the members of an extension.
+//! CREATE EXTENSION, ALTER EXTENSION, and the members of an extension.
 
 use catalog::pg_catalog::routines::AVAILABLE_EXTENSIONS;
 use catalog::{Catalog, Descriptor, Extension, PUBLIC};
@@ -12,6 +12,10 @@ use crate::context::{DdlContext, Scope};
 use crate::dependents::Object;
 use crate::errors::{error, must_be_owner, unsupported};
 use crate::{lookup, privileges, set_schema};
+
+/// The extensions that only a superuser can create, as in PostgreSQL. `vector` is not among them:
+/// it is built in, and applications create it in their migrations.
+const UNTRUSTED: [&str; 3] = ["moddatetime", "pg_stat_statements", "pgstattuple"];
 
 /// Fails unless the current role counts as the extension's owner. Any superuser, and any role with
 /// CREATE on the database, counts as the owner.
@@ -63,6 +67,43 @@ pub(crate) fn set_extension_schema(
     Ok(())
 }
 
+/// ALTER EXTENSION … UPDATE. An extension is built in, so only its recorded version changes.
+pub(crate) fn update_extension(
+    ddl: &mut DdlContext<'_>,
+    name: &str,
+    version: Option<&str>,
+) -> SqlResult<()> {
+    ddl.effects_mut().set_tag("ALTER EXTENSION");
+    let found = ddl.catalog().extensions().find(|known| known.name == name).cloned();
+    if found.is_none() && name != "plpgsql" {
+        return Err(error(
+            sqlstate::UNDEFINED_OBJECT,
+            format!("extension \"{name}\" does not exist"),
+        ));
+    }
+    require_extension_owner(ddl.scope(), name)?;
+    let latest =
+        AVAILABLE_EXTENSIONS.iter().find(|known| known.0 == name).map_or("1.0", |one| one.1);
+    let installed = found.as_ref().map_or(latest, |extension| &extension.version);
+    let wanted = version.unwrap_or(latest);
+    let Some(extension) = found.as_ref().filter(|_| wanted != installed && wanted == latest) else {
+        if wanted != installed {
+            let message = format!(
+                "extension \"{name}\" has no update path from version \"{installed}\" to version \"{wanted}\""
+            );
+            return Err(error(sqlstate::INVALID_PARAMETER_VALUE, message));
+        }
+        let message = format!("version \"{wanted}\" of extension \"{name}\" is already installed");
+        ddl.effects_mut().notice(sqlstate::SUCCESSFUL_COMPLETION, message);
+        return Ok(());
+    };
+    ddl.put(Descriptor::Extension(Extension {
+        version: wanted.to_owned(),
+        ..(**extension).clone()
+    }));
+    Ok(())
+}
+
 pub(crate) fn create_extension(
     ddl: &mut DdlContext<'_>,
     create: &CreateExtension,
@@ -87,12 +128,19 @@ pub(crate) fn create_extension(
                 "The extension must first be installed on the system where PostgreSQL is running.",
             ));
     };
-    if !privileges::is_superuser(ddl.scope()) && !privileges::can_create_in_database(ddl.scope()) {
+    let (is_allowed, needed) = match UNTRUSTED.contains(&name.as_str()) {
+        true => (false, "be superuser"),
+        false => (
+            privileges::can_create_in_database(ddl.scope()),
+            "have CREATE privilege on current database",
+        ),
+    };
+    if !is_allowed && !privileges::is_superuser(ddl.scope()) {
         return Err(error(
             sqlstate::INSUFFICIENT_PRIVILEGE,
             format!("permission denied to create extension \"{name}\""),
         )
-        .hint("Must have CREATE privilege on current database to create this extension."));
+        .hint(format!("Must {needed} to create this extension.")));
     }
     let schema = match &create.schema {
         Some(schema) => lookup::resolve_schema(ddl.catalog(), schema)?.oid,

@@ -12,7 +12,7 @@ use crate::context::{DdlContext, EffectLog, Scope};
 use crate::display::dotted_name;
 use crate::errors::{error, undefined_column, undefined_type, unsupported, without_position};
 use crate::lookup::{self, is_system_schema, referenced_name};
-use crate::{large_object, privileges, routine_alter};
+use crate::{built_in_functions, large_object, privileges, routine_alter};
 
 /// All privilege letters, in the order of an access control list (ACL).
 const ORDER: &str = "arwdDxtXUCTc";
@@ -361,20 +361,14 @@ fn grant_system_relation(
 }
 
 fn grant_routines(ddl: &mut DdlContext<'_>, grant: &Grant, grantees: &[Oid]) -> SqlResult<()> {
-    let mut routines = Vec::new();
+    let (mut routines, mut built_ins) = (Vec::new(), Vec::new());
     match &grant.target {
         GrantTarget::AllInSchema(schemas) => {
             for schema in schemas {
                 limits::check();
                 let schema = lookup::resolve_schema(ddl.catalog(), schema)?.oid;
-                if schema == catalog::PG_CATALOG && grant.object_type != ObjectType::Procedure {
-                    grant_built_in(
-                        ddl.effects_mut(),
-                        grant,
-                        grantees,
-                        ("function", "pg_catalog.*"),
-                        "X",
-                    )?;
+                if grant.object_type != ObjectType::Procedure {
+                    built_ins.extend(built_in_functions::in_schema(ddl.catalog(), schema));
                 }
                 let all = ddl.catalog().routines().filter(|routine| {
                     routine.schema == schema
@@ -396,17 +390,10 @@ fn grant_routines(ddl: &mut DdlContext<'_>, grant: &Grant, grantees: &[Oid]) -> 
                         grant.object_type,
                         object,
                     )?);
+                } else if let Some(function) = built_in_functions::find(ddl.scope(), object)? {
+                    built_ins.push(function);
                 } else if let ObjectReference::Routine { name, .. } = object {
-                    let name = name.name();
-                    let public_privileges =
-                        if catalog::privileges::requires_superuser(name) { "" } else { "X" };
-                    grant_built_in(
-                        ddl.effects_mut(),
-                        grant,
-                        grantees,
-                        ("function", name),
-                        public_privileges,
-                    )?;
+                    grant_fixed_function(ddl.effects_mut(), grant, grantees, name.name())?;
                 }
             }
         }
@@ -421,7 +408,18 @@ fn grant_routines(ddl: &mut DdlContext<'_>, grant: &Grant, grantees: &[Oid]) -> 
         changed.grants = updated_acl(ddl, grant, grantees, described, &routine.grants)?;
         ddl.put(Descriptor::Routine(Box::new(changed)));
     }
-    Ok(())
+    built_in_functions::grant_or_revoke(ddl, grant, grantees, &built_ins)
+}
+
+/// Like [`grant_built_in`], for a function whose privileges cannot be stored.
+pub(crate) fn grant_fixed_function(
+    effects: &mut EffectLog,
+    grant: &Grant,
+    grantees: &[Oid],
+    name: &str,
+) -> SqlResult<()> {
+    let of_public = if catalog::built_in_functions::is_restricted(name) { "" } else { "X" };
+    grant_built_in(effects, grant, grantees, ("function", name), of_public)
 }
 
 fn grant_types(ddl: &mut DdlContext<'_>, grant: &Grant, grantees: &[Oid]) -> SqlResult<()> {

@@ -28,6 +28,7 @@ pub(crate) fn create_index(ddl: &mut DdlContext<'_>, create: &CreateIndex) -> Sq
         .detail(format!("This operation is not supported for {kind}s.")));
     }
     privileges::require_relation_owner(ddl.scope(), &relation)?;
+    privileges::require_create_in(ddl.scope(), relation.schema)?;
     index_method::require_method(method, create)?;
     let mut table = (*relation).clone();
     if create.elements.len() + create.including.len() > MAXIMUM_INDEX_COLUMNS {

@@ -19,7 +19,9 @@ use protocol::transaction::SchemaUse;
 use syntax::ast::Statement;
 use types::{Oid, SqlError, SqlResult};
 
-pub use stored::{Migration, StaleIndex, migrate, stale_indexes, unmigrated};
+pub use stored::{
+    Migration, StaleIndex, migrate, recorded_reindex_reason, stale_indexes, unmigrated,
+};
 
 /// The services that DDL needs from the session that runs it.
 pub trait DdlEnvironment: CatalogView {
@@ -58,6 +60,11 @@ pub trait DdlEnvironment: CatalogView {
     /// evaluate expressions.
     fn evaluate(&self, _expr: &planner::expression::Expr) -> SqlResult<Option<types::Datum>> {
         Ok(None)
+    }
+
+    /// Runs a query over the system catalogs.
+    fn query(&self, _sql: &str) -> SqlResult<Vec<types::Row>> {
+        Ok(Vec::new())
     }
 
     /// The catalog of another database.
@@ -197,7 +204,9 @@ mod aggregate;
 mod alter;
 mod alter_column;
 mod alter_index;
+mod built_in_functions;
 mod cast;
+mod catalog_update;
 mod collation;
 mod column_options;
 mod comment;

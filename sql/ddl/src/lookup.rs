@@ -84,8 +84,7 @@ pub(crate) fn find_relation_or_index(
             resolve_schema(scope.catalog(), schema).map_err(|failure| failure.at(name.location))?;
         return Ok(find_in_schema(scope.catalog(), schema.oid, last));
     }
-    Ok(scope
-        .search_path()
+    Ok(catalog::visibility::path_for_relation(scope.search_path(), last)
         .into_iter()
         .find_map(|schema| find_in_schema(scope.catalog(), schema, last)))
 }

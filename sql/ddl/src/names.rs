@@ -77,6 +77,21 @@ pub(crate) fn require_free(catalog: &Catalog, schema: Oid, name: &str) -> SqlRes
     Ok(())
 }
 
+/// Fails if a type or a relation's row type has this name. `place` ends the error message.
+pub(crate) fn require_free_type_name(
+    catalog: &Catalog,
+    schema: Oid,
+    name: &str,
+    place: &str,
+) -> SqlResult<()> {
+    let is_row_type = catalog.relation_by_name(schema, name).is_some_and(|one| one.type_oid != 0);
+    if is_row_type || catalog.user_type_by_name(schema, name).is_some() {
+        let message = format!("type \"{name}\" already exists{place}");
+        return Err(error(sqlstate::DUPLICATE_OBJECT, message));
+    }
+    Ok(())
+}
+
 /// Whether a relation or index in `schema` is called `name`. Also checks the names of `table` and
 /// its indexes, because the current version of `table` is not in the catalog yet.
 pub(crate) fn is_taken(

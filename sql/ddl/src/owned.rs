@@ -136,7 +136,11 @@ fn revoke_everywhere(ddl: &mut DdlContext<'_>, role: Oid) {
     }
     for schema in ddl.catalog().schemas() {
         let mut schema: Schema = (**schema).clone();
-        if revoke_all(&mut schema.grants, schema.owner, role) {
+        let mut lost = revoke_all(&mut schema.grants, schema.owner, role);
+        for change in schema.built_ins.values_mut() {
+            lost |= revoke_all(&mut change.grants, catalog::BOOTSTRAP_ROLE, role);
+        }
+        if lost {
             changed.push(Descriptor::Schema(schema));
         }
     }

@@ -55,6 +55,28 @@ pub(crate) fn require_create(scope: &Scope<'_>, schema: &Schema) -> SqlResult<()
     ))
 }
 
+/// Like [`require_create`], for a new name beside an existing object. A temporary object needs no
+/// privilege.
+pub(crate) fn require_create_in(scope: &Scope<'_>, schema: Oid) -> SqlResult<()> {
+    let schema = scope.catalog().schema(schema).filter(|one| one.oid != catalog::TEMPORARY_SCHEMA);
+    schema.map_or(Ok(()), |schema| require_create(scope, schema))
+}
+
+/// Fails unless `owner` could have created an object in the schema, or the current role is a
+/// superuser.
+pub(crate) fn require_may_own_in(scope: &Scope<'_>, schema: Oid, owner: Oid) -> SqlResult<()> {
+    match scope.catalog().schema(schema) {
+        Some(schema)
+            if !is_superuser(scope)
+                && !has_schema_privilege(scope.catalog(), schema, 'C', owner) =>
+        {
+            let message = format!("permission denied for schema {}", schema.name);
+            Err(error(sqlstate::INSUFFICIENT_PRIVILEGE, message))
+        }
+        _ => Ok(()),
+    }
+}
+
 pub(crate) fn has_schema_privilege(
     catalog: &Catalog,
     schema: &Schema,

@@ -87,9 +87,7 @@ fn rename_type(ddl: &mut DdlContext<'_>, rename: &RenameObject) -> SqlResult<()>
     let name = referenced_name(&rename.object)?;
     let mut user_type = user_type::find_for_update(ddl.scope(), &name)?;
     privileges::require_type_owner(ddl.scope(), &user_type)?;
-    if ddl.catalog().user_type_by_name(user_type.schema, new).is_some() {
-        return Err(error(sqlstate::DUPLICATE_OBJECT, format!("type \"{new}\" already exists")));
-    }
+    names::require_free_type_name(ddl.catalog(), user_type.schema, new, "")?;
     user_type.name.clone_from(new);
     ddl.put_type(user_type);
     Ok(())
@@ -104,6 +102,10 @@ fn rename_attribute(ddl: &mut DdlContext<'_>, rename: &RenameObject) -> SqlResul
     let UserTypeKind::Composite(fields) = &mut user_type.kind else {
         return Err(undefined_type(&dotted_name(&name)));
     };
+    if fields.iter().any(|(field, ..)| field == new) {
+        let message = format!("column \"{new}\" of relation \"{}\" already exists", name.name());
+        return Err(error(sqlstate::DUPLICATE_COLUMN, message));
+    }
     let Some(field) = fields.iter_mut().find(|(field, ..)| field == part) else {
         return Err(undefined_column(part, name.name()));
     };
@@ -137,6 +139,7 @@ fn rename_relation(
                 lookup::require_relation_kind(rename.object_type, &relation)?;
             }
             privileges::require_relation_owner(ddl.scope(), &relation)?;
+            privileges::require_create_in(ddl.scope(), relation.schema)?;
             names::require_free(ddl.catalog(), relation.schema, new)?;
             ddl.update_relation(relation.oid, |relation| relation.name.clone_from(new))?;
             ddl.effects_mut().record_schema_change(relation.oid, Rows::Unaffected);
@@ -144,6 +147,7 @@ fn rename_relation(
         }
         Some(RelationOrIndex::Index(table, index)) => {
             privileges::require_relation_owner(ddl.scope(), &table)?;
+            privileges::require_create_in(ddl.scope(), table.schema)?;
             rename_index(ddl, &table, index, new)
         }
     }

@@ -15,7 +15,7 @@ use crate::display::{self, dotted_name};
 use crate::errors::{error, must_be_owner, unsupported, without_position};
 use crate::grant::acl;
 use crate::routine::{self, DUPLICATE_FUNCTION, Options};
-use crate::{lookup, privileges, set_schema, settings, type_names};
+use crate::{built_in_functions, lookup, privileges, set_schema, settings, type_names};
 
 /// The error for an aggregate that is named where a plain function is required.
 fn aggregate_error(reference: &ObjectReference, routine: &Routine) -> SqlError {
@@ -110,13 +110,16 @@ pub(crate) fn find_owned_routine(
     Ok(routine)
 }
 
-/// Whether the name matches built-in functions and no user-defined ones.
+/// Whether the name is that of built-in functions, and no user-defined function matches the
+/// reference.
 pub(crate) fn is_built_in(scope: &Scope<'_>, reference: &ObjectReference) -> SqlResult<bool> {
     let ObjectReference::Routine { name, .. } = reference else {
         return Ok(false);
     };
     Ok(!functions::tables::functions_named(name.name()).is_empty()
-        && user_defined_candidates(scope, name.schema(), name.name()).is_empty())
+        && (user_defined_candidates(scope, name.schema(), name.name()).is_empty()
+            || find_routine(scope, ObjectType::Routine, reference)?.is_err()
+                && built_in_functions::find(scope, reference)?.is_some()))
 }
 
 /// Finds a routine. If it does not exist, the inner `Err` holds the error message.
@@ -198,7 +201,10 @@ fn schemas_to_search(scope: &Scope<'_>, name: &ObjectName) -> SqlResult<Vec<Oid>
     })
 }
 
-fn resolve_input_types(scope: &Scope<'_>, arguments: &[FunctionParameter]) -> SqlResult<Vec<Oid>> {
+pub(crate) fn resolve_input_types(
+    scope: &Scope<'_>,
+    arguments: &[FunctionParameter],
+) -> SqlResult<Vec<Oid>> {
     let inputs = arguments.iter().filter(|argument| argument.mode != ParameterMode::Out);
     let ty = |argument: &FunctionParameter| {
         let found = type_names::resolve_type(scope, &mut argument.type_name.clone());
@@ -284,15 +290,7 @@ pub(crate) fn set_routine_owner(
 ) -> SqlResult<()> {
     let routine = find_owned_routine(ddl.scope(), kind, reference)?;
     privileges::require_can_set_role(ddl.scope(), owner)?;
-    let schema = routine_schema(ddl.catalog(), &routine)?;
-    if !privileges::is_superuser(ddl.scope())
-        && !privileges::has_schema_privilege(ddl.catalog(), &schema, 'C', owner)
-    {
-        return Err(error(
-            sqlstate::INSUFFICIENT_PRIVILEGE,
-            format!("permission denied for schema {}", schema.name),
-        ));
-    }
+    privileges::require_may_own_in(ddl.scope(), routine.schema, owner)?;
     let mut changed = (*routine).clone();
     acl::transfer_ownership(&mut changed.grants, routine.owner, owner);
     changed.owner = owner;
@@ -303,6 +301,11 @@ pub(crate) fn set_routine_owner(
 pub(crate) fn alter_function(ddl: &mut DdlContext<'_>, alter: &AlterFunction) -> SqlResult<()> {
     ddl.effects_mut()
         .set_tag(&format!("ALTER {}", display::object_type_name(alter.object_type).to_uppercase()));
+    if is_built_in(ddl.scope(), &alter.function)?
+        && let Some(function) = built_in_functions::find(ddl.scope(), &alter.function)?
+    {
+        return built_in_functions::alter(ddl, alter, function);
+    }
     let routine = find_owned_routine(ddl.scope(), alter.object_type, &alter.function)?;
     if routine.aggregate.is_some() {
         return Err(aggregate_error(&alter.function, &routine));

@@ -59,8 +59,14 @@ pub(crate) fn create_schema(ddl: &mut DdlContext<'_>, create: &CreateSchema) -> 
         }
         return Err(error(sqlstate::DUPLICATE_SCHEMA, message));
     }
-    let schema =
-        Schema { oid: ddl.allocate_oid()?, name: name.clone(), owner, grants: None, comment: None };
+    let schema = Schema {
+        oid: ddl.allocate_oid()?,
+        name: name.clone(),
+        owner,
+        grants: None,
+        comment: None,
+        built_ins: Default::default(),
+    };
     let oid = schema.oid;
     ddl.put(Descriptor::Schema(schema));
     let mut elements = create.elements.clone();

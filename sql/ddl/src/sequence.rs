@@ -145,6 +145,7 @@ pub(crate) fn create_column_sequence(
     type_oid: Oid,
     options: &[SequenceOption],
 ) -> SqlResult<Relation> {
+    privileges::require_create_in(ddl.scope(), table.schema)?;
     let mut parsed = parse_options(ddl.scope(), options, true)?;
     parsed.type_oid.get_or_insert(type_oid);
     let name = match &parsed.name {
@@ -168,6 +169,13 @@ pub(crate) fn create_column_sequence(
     }
     relation.marks.unlogged = parsed.logged.map_or(table.marks.unlogged, |logged| !logged);
     ddl.put_relation(relation.clone());
+    if let Some(next) = parsed.restart.flatten() {
+        set_sequence_options(
+            ddl,
+            relation.oid,
+            &[SequenceOption::Restart(Some(next.to_string()))],
+        )?;
+    }
     Ok(relation)
 }
 

@@ -16,15 +16,7 @@ use crate::{
 pub(crate) fn set_relation_owner(ddl: &mut DdlContext<'_>, oid: Oid, owner: Oid) -> SqlResult<()> {
     privileges::require_can_set_role(ddl.scope(), owner)?;
     let relation = lookup::relation_by_oid(ddl.catalog(), oid)?;
-    if !privileges::is_superuser(ddl.scope())
-        && let Some(schema) = ddl.catalog().schema(relation.schema)
-        && !privileges::has_schema_privilege(ddl.catalog(), schema, 'C', owner)
-    {
-        return Err(error(
-            sqlstate::INSUFFICIENT_PRIVILEGE,
-            format!("permission denied for schema {}", schema.name),
-        ));
-    }
+    privileges::require_may_own_in(ddl.scope(), relation.schema, owner)?;
     for relation in [oid].into_iter().chain(sequence::owned_sequences(ddl.catalog(), oid)) {
         ddl.update_relation(relation, |relation| {
             let old = relation.owner;
@@ -66,6 +58,7 @@ pub(crate) fn alter_owner(ddl: &mut DdlContext<'_>, alter: &AlterOwner) -> SqlRe
             let mut user_type = user_type::find_for_update(ddl.scope(), &name)?;
             privileges::require_type_owner(ddl.scope(), &user_type)?;
             privileges::require_can_set_role(ddl.scope(), owner)?;
+            privileges::require_may_own_in(ddl.scope(), user_type.schema, owner)?;
             acl::transfer_ownership(&mut user_type.grants, user_type.owner, owner);
             user_type.owner = owner;
             ddl.put_type(user_type);

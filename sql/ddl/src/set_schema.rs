@@ -34,6 +34,9 @@ pub(crate) fn alter_object_schema(
         privileges::require_type_owner(ddl.scope(), &user_type)?;
         privileges::require_create(ddl.scope(), &schema)?;
         require_same_persistence(user_type.schema, schema.oid)?;
+        if user_type.schema != schema.oid {
+            require_free_type_name(ddl.catalog(), &schema, &user_type.name)?;
+        }
         user_type.schema = schema.oid;
         ddl.put_type(user_type);
         return Ok(());
@@ -83,10 +86,22 @@ pub(crate) fn alter_object_schema(
                 format!("relation \"{name}\" already exists in schema \"{}\"", schema.name),
             ));
         }
+        if relation.type_oid != 0 {
+            require_free_type_name(ddl.catalog(), &schema, &relation.name)?;
+        }
         ddl.update_relation(relation.oid, |relation| relation.schema = schema.oid)?;
         ddl.effects_mut().record_schema_change(relation.oid, Rows::Unaffected);
     }
     Ok(())
+}
+
+fn require_free_type_name(
+    catalog: &catalog::Catalog,
+    schema: &catalog::Schema,
+    name: &str,
+) -> SqlResult<()> {
+    let place = format!(" in schema \"{}\"", schema.name);
+    crate::names::require_free_type_name(catalog, schema.oid, name, &place)
 }
 
 /// Fails if an object would move into or out of the temporary schema.

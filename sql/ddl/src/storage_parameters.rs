@@ -81,6 +81,26 @@ pub(crate) fn validate(options: &[OptionItem], is_view: bool) -> SqlResult<Vec<(
     Ok(texts)
 }
 
+/// Reads a boolean parameter. As in PostgreSQL, a unique prefix of a word is enough.
+fn boolean(value: &str) -> Option<bool> {
+    let word = value.to_ascii_lowercase();
+    let abbreviates = |words: [&str; 4]| words.iter().any(|known| known.starts_with(&word));
+    let (is_true, is_false) =
+        (abbreviates(["true", "on", "yes", "1"]), abbreviates(["false", "off", "no", "0"]));
+    (is_true != is_false).then_some(is_true)
+}
+
+/// Applies the validated parameters of a view.
+pub(crate) fn apply_to_view(view: &mut catalog::View, options: &[(String, String)]) {
+    let value = |wanted: &str| options.iter().find(|option| option.0 == wanted).map(|one| &one.1);
+    let is_on = |name| value(name).is_some_and(|value| boolean(value) == Some(true));
+    view.security_barrier = is_on("security_barrier");
+    view.security_invoker = is_on("security_invoker");
+    if let Some(value) = value("check_option") {
+        view.check_option = Some(value.to_ascii_lowercase());
+    }
+}
+
 fn check_parameter(known: &[(&str, ValidValues)], name: &str, value: &str) -> SqlResult<()> {
     let invalid = |message: String| error(sqlstate::INVALID_PARAMETER_VALUE, message);
     let own = match name.split_once('.') {
@@ -107,12 +127,7 @@ impl ValidValues {
         };
         match self {
             ValidValues::Region => Ok(()),
-            ValidValues::Boolean => {
-                let word = value.to_ascii_lowercase();
-                let is_known =
-                    ["true", "false", "on", "off", "yes", "no", "1", "0"].contains(&word.as_str());
-                if is_known { Ok(()) } else { Err(not_a("boolean")) }
-            }
+            ValidValues::Boolean => boolean(value).map(drop).ok_or_else(|| not_a("boolean")),
             ValidValues::Integer(low, high) => {
                 let number = value.parse::<i64>().map_err(|_| not_a("integer"))?;
                 match (low..=high).contains(&number) {

@@ -1,114 +1,35 @@
-//! Resolves type names and type modifiers.
+//! The types that DDL statements name, and the checks on them.
 
+use catalog::type_names::{TypeScope, written_schema};
 use catalog::{Catalog, UserTypeKind};
-use functions::type_catalog::{array_type, builtin_type_by_name};
 use functions::{CastContext, CastPath, TypeCatalog, TypeKind};
-use syntax::ast::{Expr, IntervalFields, Literal, LiteralValue, ObjectName, TypeName};
+use syntax::ast::TypeName;
 use types::{Oid, SqlResult, SqlType, oid, sqlstate};
 
 use crate::context::Scope;
-use crate::display;
-use crate::errors::{error, undefined_type};
-use crate::lookup::{self, RelationOrIndex};
+use crate::errors::error;
+use crate::{display, privileges};
 
 /// Resolves a type and its modifier. Qualifies the name of a user-defined type in place, so that it
 /// can be stored as text.
 pub(crate) fn resolve_type(scope: &Scope<'_>, name: &mut TypeName) -> SqlResult<SqlType> {
-    let location = name.location;
-    let resolved = resolve_without_position(scope, name);
-    resolved.map_err(|failure| failure.at(location))
-}
-
-fn resolve_without_position(scope: &Scope<'_>, name: &mut TypeName) -> SqlResult<SqlType> {
+    let (catalog, path) = (scope.catalog(), &scope.search_path());
+    privileges::check_schema_usage(scope, written_schema(name))?;
+    let ty = TypeScope { catalog, path, is_stored: scope.is_in_stored_text() }.resolve(name)?;
     if name.percent_type {
-        return type_of_column(scope, name);
+        return Ok(ty);
     }
-    let (schema, last) = match name.names.as_slice() {
-        [] => return Err(error(sqlstate::SYNTAX_ERROR, "a type needs a name")),
-        [last] => (None, last.clone()),
-        [.., schema, last] => (Some(schema.clone()), last.clone()),
-    };
-    let builtin = builtin_type_by_name(&last).filter(|found| match schema.as_deref() {
-        None | Some("pg_catalog") => functions::extensions::is_usable(
-            scope.catalog(),
-            functions::extensions::of_type(*found),
-        ),
-        Some(schema) => functions::extensions::of_type(*found)
-            .is_some_and(|extension| scope.catalog().has_extension(schema, extension)),
-    });
-    let alias = catalog::information_schema_type(&name.names).filter(|_| name.modifiers.is_empty());
-    let mut ty = match (builtin, alias) {
-        (_, Some(alias)) => alias,
-        (Some(builtin), None) => {
-            // If the type belongs to an extension, store its name without a schema, because the
-            // extension's schema may be renamed.
-            if functions::extensions::of_type(builtin).is_some() {
-                name.names = vec![last.clone()];
-            }
-            SqlType::with_modifier(builtin, encode_modifier(builtin, name)?)
-        }
-        (None, None) => {
-            let found = find_named_type(scope, schema.as_deref(), &last)?;
-            let Some((oid, schema)) = found else {
-                return Err(undefined_type(&name.names.join(".")));
-            };
-            if !name.modifiers.is_empty() {
-                return Err(error(
-                    sqlstate::SYNTAX_ERROR,
-                    format!("type modifier is not allowed for type \"{last}\""),
-                ));
-            }
-            name.names = vec![display::schema_name(scope.catalog(), schema), last.clone()];
-            SqlType::new(oid)
-        }
-    };
-    if !name.array_bounds.is_empty() {
-        let array = array_type(scope.catalog(), ty.oid);
-        if array == 0 {
-            return Err(error(
-                sqlstate::UNDEFINED_OBJECT,
-                format!("could not find array type for data type {last}"),
-            ));
-        }
-        ty.oid = array;
+    let last = name.name().to_owned();
+    let parts = |ty| catalog::objects::user_defined_type_parts(catalog, ty);
+    let element = functions::type_catalog::element_type(catalog, ty.oid);
+    let is_array = !name.array_bounds.is_empty();
+    if let Some((schema, _)) = parts(ty.oid).filter(|_| !is_array).or_else(|| parts(element)) {
+        name.names = vec![display::schema_name(catalog, schema), last];
+    } else if functions::extensions::of_type(ty.oid).is_some() {
+        // An extension's schema may be renamed.
+        name.names = vec![last];
     }
     Ok(ty)
-}
-
-/// The OID and schema of a user-defined type or of a relation's row type.
-fn find_named_type(
-    scope: &Scope<'_>,
-    schema: Option<&str>,
-    name: &str,
-) -> SqlResult<Option<(Oid, Oid)>> {
-    if let Some(found) = lookup::find_user_type(scope, schema, name)? {
-        return Ok(Some((found.oid, found.schema)));
-    }
-    let parts = schema.into_iter().chain(Some(name)).map(str::to_owned).collect();
-    let name = ObjectName { parts, location: 0 };
-    Ok(match lookup::find_relation_or_index(scope, &name)? {
-        Some(RelationOrIndex::Relation(relation)) if relation.type_oid != 0 => {
-            Some((relation.type_oid, relation.schema))
-        }
-        _ => None,
-    })
-}
-
-fn type_of_column(scope: &Scope<'_>, name: &TypeName) -> SqlResult<SqlType> {
-    let Some((column, table)) = name.names.split_last().filter(|(_, rest)| !rest.is_empty()) else {
-        return Err(error(sqlstate::SYNTAX_ERROR, "improper %TYPE reference"));
-    };
-    let relation = lookup::resolve_relation(
-        scope,
-        &ObjectName { parts: table.to_vec(), location: name.location },
-    )?;
-    let found = relation.column(column).ok_or_else(|| {
-        error(
-            sqlstate::UNDEFINED_COLUMN,
-            format!("column \"{column}\" of relation \"{}\" does not exist", relation.name),
-        )
-    })?;
-    Ok(SqlType::with_modifier(found.type_oid, found.modifier))
 }
 
 /// Resolves a column's type. Rejects pseudo-types, and checks the USAGE privilege.
@@ -184,115 +105,6 @@ pub(crate) fn composite_fields(catalog: &Catalog, ty: Oid) -> Option<Vec<(String
                 .collect(),
         ),
         _ => None,
-    }
-}
-
-fn modifier_values(name: &TypeName) -> SqlResult<Vec<i32>> {
-    fn number(expr: &Expr) -> Option<i32> {
-        match expr {
-            Expr::Literal(Literal { value: LiteralValue::Integer(number), .. }) => Some(*number),
-            Expr::Literal(Literal {
-                value: LiteralValue::String(text) | LiteralValue::Numeric(text),
-                ..
-            }) => text.parse().ok(),
-            Expr::Operator(sign) if sign.left.is_none() && sign.name == "-" => {
-                number(&sign.right).map(|number| -number)
-            }
-            _ => None,
-        }
-    }
-    let bad = || {
-        error(
-            sqlstate::INVALID_PARAMETER_VALUE,
-            "type modifiers must be simple constants or identifiers",
-        )
-    };
-    name.modifiers.iter().map(|modifier| number(modifier).ok_or_else(bad)).collect()
-}
-
-fn encode_modifier(ty: Oid, name: &TypeName) -> SqlResult<i32> {
-    if name.modifiers.is_empty() && name.interval_fields.is_none() {
-        return Ok(-1);
-    }
-    let invalid = |message: String| Err(error(sqlstate::INVALID_PARAMETER_VALUE, message));
-    let given = modifier_values(name)?;
-    match (ty, given.as_slice()) {
-        (oid::VARCHAR | oid::BPCHAR, [length]) => {
-            let word = if ty == oid::VARCHAR { "varchar" } else { "char" };
-            match *length {
-                ..1 => invalid(format!("length for type {word} must be at least 1")),
-                10_485_761.. => invalid(format!("length for type {word} cannot exceed 10485760")),
-                length => Ok(length + 4),
-            }
-        }
-        (oid::NUMERIC, [precision] | [precision, _]) => {
-            let scale = given.get(1).copied().unwrap_or(0);
-            if !(1..=1000).contains(precision) {
-                return invalid(format!(
-                    "NUMERIC precision {precision} must be between 1 and 1000"
-                ));
-            }
-            if !(-1000..=1000).contains(&scale) {
-                return invalid(format!("NUMERIC scale {scale} must be between -1000 and 1000"));
-            }
-            Ok(((precision << 16) | (scale & 0x7ff)) + 4)
-        }
-        (oid::NUMERIC, _) => invalid("invalid NUMERIC type modifier".to_owned()),
-        (oid::VECTOR | oid::VECTOR_ARRAY, [dimensions]) => {
-            types::vector::modifier(*dimensions).or_else(invalid)
-        }
-        (oid::BIT | oid::VARBIT, [length]) => {
-            let word = if ty == oid::BIT { "bit" } else { "varbit" };
-            match *length {
-                ..1 => invalid(format!("length for type {word} must be at least 1")),
-                length => Ok(length),
-            }
-        }
-        (oid::TIME | oid::TIMETZ | oid::TIMESTAMP | oid::TIMESTAMPTZ, [precision]) => {
-            if *precision < 0 {
-                let word = match ty {
-                    oid::TIME => "TIME",
-                    oid::TIMETZ => "TIME WITH TIME ZONE",
-                    oid::TIMESTAMP => "TIMESTAMP",
-                    _ => "TIMESTAMP WITH TIME ZONE",
-                };
-                return invalid(format!("{word}({precision}) precision must not be negative"));
-            }
-            Ok((*precision).min(6))
-        }
-        (oid::INTERVAL, _) => {
-            let fields = name.interval_fields.map_or(0x7fff, interval_mask);
-            let precision = given.first().map_or(0xffff, |precision| (*precision).clamp(0, 6));
-            Ok((fields << 16) | precision)
-        }
-        _ => Err(error(
-            sqlstate::SYNTAX_ERROR,
-            format!("type modifier is not allowed for type \"{}\"", name.name()),
-        )),
-    }
-}
-
-fn interval_mask(fields: IntervalFields) -> i32 {
-    const MONTH: i32 = 1 << 1;
-    const YEAR: i32 = 1 << 2;
-    const DAY: i32 = 1 << 3;
-    const HOUR: i32 = 1 << 10;
-    const MINUTE: i32 = 1 << 11;
-    const SECOND: i32 = 1 << 12;
-    match fields {
-        IntervalFields::Year => YEAR,
-        IntervalFields::Month => MONTH,
-        IntervalFields::Day => DAY,
-        IntervalFields::Hour => HOUR,
-        IntervalFields::Minute => MINUTE,
-        IntervalFields::Second => SECOND,
-        IntervalFields::YearToMonth => YEAR | MONTH,
-        IntervalFields::DayToHour => DAY | HOUR,
-        IntervalFields::DayToMinute => DAY | HOUR | MINUTE,
-        IntervalFields::DayToSecond => DAY | HOUR | MINUTE | SECOND,
-        IntervalFields::HourToMinute => HOUR | MINUTE,
-        IntervalFields::HourToSecond => HOUR | MINUTE | SECOND,
-        IntervalFields::MinuteToSecond => MINUTE | SECOND,
     }
 }
 

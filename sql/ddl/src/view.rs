@@ -149,19 +149,20 @@ pub(crate) fn create_view(ddl: &mut DdlContext<'_>, create: &CreateView) -> SqlR
     }
     let columns = output_columns(ddl.scope(), &stored.outputs, &create.columns)?;
     let options = storage_parameters::validate(&create.options, true)?;
-    let is_on = |wanted: &str| {
-        options.iter().any(|(name, value)| {
-            name == wanted && matches!(value.as_str(), "true" | "on" | "1" | "yes")
-        })
+    let check_option = create.check_option.as_ref().map(|option| match option {
+        CheckOption::Local => "local".to_owned(),
+        CheckOption::Cascaded => "cascaded".to_owned(),
+    });
+    let mut view = View {
+        updatable: stored.updatable,
+        query: stored.text,
+        check_option,
+        security_barrier: false,
+        security_invoker: false,
+        depends_on: stored.depends_on,
     };
-    let check_option = match create.check_option {
-        Some(CheckOption::Local) => Some("local".to_owned()),
-        Some(CheckOption::Cascaded) => Some("cascaded".to_owned()),
-        None => {
-            options.iter().find(|(name, _)| name == "check_option").map(|(_, value)| value.clone())
-        }
-    };
-    if check_option.is_some()
+    storage_parameters::apply_to_view(&mut view, &options);
+    if view.check_option.is_some()
         && let Some(detail) = planner::bind::view_writes::not_updatable(&create.query)
     {
         return Err(unsupported(
@@ -169,14 +170,6 @@ pub(crate) fn create_view(ddl: &mut DdlContext<'_>, create: &CreateView) -> SqlR
         )
         .hint(detail));
     }
-    let view = View {
-        updatable: stored.updatable,
-        query: stored.text,
-        check_option,
-        security_barrier: is_on("security_barrier"),
-        security_invoker: is_on("security_invoker"),
-        depends_on: stored.depends_on,
-    };
     let old = ddl.catalog().relation_by_name(schema, name).cloned();
     if let (Some(old), true) = (&old, create.or_replace) {
         return replace_view(ddl, old, columns, view, options);
@@ -326,12 +319,16 @@ pub(crate) fn create_table_as(ddl: &mut DdlContext<'_>, create: &CreateTableAs) 
 /// Runs SELECT INTO by converting it to the equivalent CREATE TABLE AS.
 pub(crate) fn select_into(ddl: &mut DdlContext<'_>, query: &Query) -> SqlResult<()> {
     let mut query = query.clone();
-    let QueryBody::Select(select) = &mut query.body else {
-        return Err(error(sqlstate::SYNTAX_ERROR, "not a SELECT INTO statement"));
+    let mut body = &mut query.body;
+    let into = loop {
+        body = match body {
+            QueryBody::Select(select) => break select.into.take(),
+            QueryBody::Values { .. } => break None,
+            QueryBody::Nested(inner) => &mut inner.body,
+            QueryBody::SetOperation(operation) => &mut operation.left,
+        };
     };
-    let Some(into) = select.into.take() else {
-        return Err(error(sqlstate::SYNTAX_ERROR, "not a SELECT INTO statement"));
-    };
+    let into = into.ok_or_else(|| error(sqlstate::SYNTAX_ERROR, "not a SELECT INTO statement"))?;
     let location = into.name.location;
     create_table_as(
         ddl,
@@ -379,9 +376,17 @@ pub(crate) fn refresh_materialized_view(
     Ok(())
 }
 
-/// Whether the query is SELECT INTO.
+/// Whether the query is SELECT INTO. In a set operation, INTO follows the first SELECT.
 pub(crate) fn has_into(query: &Query) -> bool {
-    matches!(&query.body, QueryBody::Select(select) if select.into.is_some())
+    let mut body = &query.body;
+    loop {
+        body = match body {
+            QueryBody::Select(select) => return select.into.is_some(),
+            QueryBody::Values { .. } => return false,
+            QueryBody::Nested(inner) => &inner.body,
+            QueryBody::SetOperation(operation) => &operation.left,
+        };
+    }
 }
 
 /// `CREATE RECURSIVE VIEW v (a) AS q` means `CREATE VIEW v AS WITH RECURSIVE v (a) AS (q) SELECT a

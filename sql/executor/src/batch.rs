@@ -155,7 +155,7 @@ impl Batch {
     }
 
     /// Removes the rows that `keep` rejects, in place. It calls `keep` for each row in order, and
-    /// stops at the first error, after which the caller must discard the batch.
+    /// stops at the first error, which leaves the rows that were accepted before.
     pub(crate) fn retain(
         &mut self,
         mut keep: impl FnMut(&[Datum]) -> SqlResult<bool>,
@@ -163,8 +163,13 @@ impl Batch {
         let (width, mut kept) = (self.width, 0);
         for row in 0..self.len {
             let (before, rest) = self.values.split_at_mut(row * width);
-            if !keep(&rest[..width])? {
-                continue;
+            match keep(&rest[..width]) {
+                Ok(true) => {}
+                Ok(false) => continue,
+                Err(error) => {
+                    self.truncate(kept);
+                    return Err(error);
+                }
             }
             if kept < row {
                 before[kept * width..][..width].swap_with_slice(&mut rest[..width]);

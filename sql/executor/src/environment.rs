@@ -259,6 +259,9 @@ pub struct DeferredCheck {
     /// The constraint trigger to fire, if this entry stands for a deferred trigger instead of a
     /// constraint check.
     pub trigger: Option<Arc<DeferredTrigger>>,
+    /// Set if the row has passed an exclusion constraint without locking its group, the rows that
+    /// are equal in the `=` columns. COMMIT then locks this key and checks the row again.
+    pub group: Option<Bytes>,
 }
 
 /// Selects the child rows that a foreign key check applies to. Only rows whose foreign key columns

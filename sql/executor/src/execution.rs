@@ -82,6 +82,11 @@ impl Execution {
         self.context.memory().used()
     }
 
+    /// Whether the next fetch returns rows that are already computed.
+    pub fn has_rows_ready(&self) -> bool {
+        !self.pending.is_exhausted()
+    }
+
     /// As [`Execution::fetch`], with each row in its own vector, for a caller that keeps the rows.
     pub fn next_batch(&mut self, max_rows: usize) -> SqlResult<Option<Vec<Row>>> {
         Ok(self.fetch(max_rows)?.map(Vec::from_iter))

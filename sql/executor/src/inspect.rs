@@ -66,6 +66,12 @@ pub fn mark_columns(expression: &Expr, used: &mut [bool]) {
 /// Whether an expression calls a volatile user-defined function outside its subqueries. Such a
 /// function sees the rows that its statement has written so far.
 pub fn calls_volatile_routine(expression: &Expr) -> bool {
+    calls_routine(expression, |volatility| volatility == Volatility::Volatile)
+}
+
+/// Whether the expression, without its subqueries, calls a user-defined function of a volatility
+/// that `counts`.
+pub fn calls_routine(expression: &Expr, counts: impl Fn(Volatility) -> bool) -> bool {
     planner::walk::any(expression, &|part| {
         let function = match part {
             Expr::Call(call) => Some(&call.function),
@@ -97,8 +103,7 @@ pub fn calls_volatile_routine(expression: &Expr) -> bool {
             | Expr::Assign(_) => None,
         };
         function.is_some_and(|function| {
-            function.volatility == Volatility::Volatile
-                && matches!(function.body, FunctionBody::Routine { .. })
+            counts(function.volatility) && matches!(function.body, FunctionBody::Routine { .. })
         })
     })
 }

@@ -15,6 +15,7 @@
 
 pub mod batch;
 pub mod bulk;
+mod candidates;
 pub mod context;
 mod counted;
 mod ctes;

@@ -37,6 +37,17 @@ pub enum OnDuplicate {
     ReadRow,
 }
 
+/// Why a statement has stopped reading candidates.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CandidatesEnd {
+    /// All rows were read, and the filter depends only on each row's own values.
+    OwnFilter,
+    /// All rows were read, and the filter also depends on other rows.
+    DependentFilter,
+    /// Under a LIMIT, only the first rows were read.
+    Prefix,
+}
+
 pub trait Locks {
     fn locks_writes(&self) -> bool;
 
@@ -75,8 +86,22 @@ pub trait Locks {
     /// took.
     fn unlock_if(&self, search: &mut dyn FnMut() -> SqlResult<bool>) -> SqlResult<()>;
 
+    /// Announces an uncommitted `row` in a `group` of an exclusion constraint, after waiting for the
+    /// announced rows of other transactions that `conflicts` accepts. Returns `false` if the caller
+    /// must lock the group instead.
+    fn announce(
+        &self,
+        group: &Bytes,
+        row: &[u8],
+        conflicts: &dyn Fn(&[u8]) -> SqlResult<bool>,
+    ) -> SqlResult<bool>;
+
     /// Locks a table that the statement uses implicitly, such as the other side of a foreign key.
     fn lock_relation(&self, relation: &Relation, mode: Mode) -> SqlResult<()>;
+
+    /// Asks whether the plan node at the address `node` is the one whose rows are the statement's
+    /// candidates. Only that node may call the methods below.
+    fn claim_candidates(&self, node: usize) -> bool;
 
     /// Whether the statement may change the row at `key`. In the statement's first execution this
     /// is always true. In a READ COMMITTED retry, it is true only if the row satisfied the
@@ -88,10 +113,10 @@ pub trait Locks {
     /// uses this record to consider the row under its new key.
     fn note_new_key(&self, key: &Bytes);
 
-    /// Signals that [`Locks::is_candidate`] has been called for every row that satisfies the
-    /// statement's filter. If READ COMMITTED then retries the statement, the retry considers only
-    /// those rows. Without this call, it considers all rows.
-    fn end_candidates(&self);
+    /// Signals that [`Locks::is_candidate`] will not be called again. If READ COMMITTED then retries
+    /// the statement, the retry considers only the rows that it was called for. Without this call,
+    /// it considers all rows. In a retry, fails with [`outdated`] if those rows were not enough.
+    fn end_candidates(&self, end: CandidatesEnd) -> SqlResult<()>;
 
     /// Whether the statement must finish reading its rows before it is retried. That is the case if
     /// the retry needs the complete set of rows that satisfy the statement's filter in this

@@ -6,10 +6,11 @@
 use planner::expression::Expr;
 use planner::plan::{Operator, Plan};
 use protocol::threshold::Threshold;
-use types::{Datum, Row, SqlResult};
+use types::{Datum, Row, SqlError, SqlResult};
 
 use crate::batch::{Batch, BatchReader, RowSlices};
 use crate::context::{Context, internal};
+use crate::inspect::calls_routine;
 use crate::memory::Reservation;
 use crate::operators::aggregate::AggregateState;
 use crate::operators::distinct::{DistinctOnState, DistinctState};
@@ -269,11 +270,12 @@ impl Node {
         limits::check();
         match (&mut self.state, &plan.operator) {
             (State::Scan(state), _) => state.expect_rows(rows),
+            (State::Values(state), _) => state.expect_few_rows(),
             (State::Project(state), Operator::Project { input, .. }) => {
-                state.node.expect_rows(input, rows)
+                state.expect_rows(input, rows)
             }
             (State::Filter(state), Operator::Filter { input, .. }) => {
-                state.input().expect_rows(input, rows)
+                state.expect_rows(input, rows)
             }
             (State::Limit(state), _) => state.expect_rows(rows),
             (State::Sort(state), Operator::Sort { input, presorted: 1.., .. }) => {
@@ -300,9 +302,7 @@ impl Node {
                 state.expect_rows(inputs, rows)
             }
             (State::LockRows(state), Operator::LockRows { input, .. }) => {
-                // Expect a few extra input rows, because rows that other transactions have locked
-                // may be skipped.
-                state.input().expect_rows(input, rows.saturating_add(3))
+                state.expect_rows(input, rows)
             }
             // Other operators have no use for the expected number of rows.
             _ => {}
@@ -452,25 +452,39 @@ impl Node {
 pub(crate) struct Input {
     pub node: Node,
     rows: BatchReader,
+    /// Whether the consumer may stop before the last row.
+    may_stop: bool,
+    /// The error of a row whose predecessors were returned first.
+    error: Option<SqlError>,
 }
 
 impl Input {
     pub fn new(plan: &Plan) -> Input {
-        Input { node: Node::new(plan), rows: BatchReader::default() }
+        Input { node: Node::new(plan), rows: BatchReader::default(), may_stop: false, error: None }
     }
 
-    /// Returns the next rows to evaluate `expressions` over. If those are volatile or run a
-    /// correlated subquery, rows are returned one at a time, so that rows beyond a LIMIT are not
-    /// evaluated.
+    pub fn expect_rows(&mut self, plan: &Plan, rows: usize) {
+        self.may_stop = true;
+        self.node.expect_rows(plan, rows);
+    }
+
+    /// Returns the next rows to evaluate `expressions` over. Rows are returned one at a time if a
+    /// user could tell that rows beyond a LIMIT were evaluated.
     pub fn next_for(
         &mut self,
         expressions: &[Expr],
         plan: &Plan,
         context: &Context,
     ) -> SqlResult<Option<Batch>> {
+        if let Some(error) = self.error.take() {
+            return Err(error);
+        }
         if self.rows.is_exhausted() {
+            let may_stop = self.may_stop;
             let is_lazy = |expr: &Expr| {
-                planner::walk::is_volatile(expr) || planner::walk::has_correlated_subplan(expr)
+                planner::walk::is_volatile(expr)
+                    || planner::walk::has_correlated_subplan(expr)
+                    || may_stop && calls_routine(expr, |_| true)
             };
             match self.node.next(plan, context)? {
                 Some(batch) if batch.len() > 1 && expressions.iter().any(is_lazy) => {
@@ -480,6 +494,17 @@ impl Input {
             }
         }
         Ok(self.rows.next_batch(1))
+    }
+
+    /// Keeps the error of a row until the next call of [`Input::next_for`], so that a consumer that
+    /// stops before that row never sees it. An error of a nested statement, of the transaction or
+    /// of the node is returned at once.
+    pub fn postpone(&mut self, error: SqlError) -> SqlResult<()> {
+        if !error.sqlstate().starts_with('2') || error.fields().context.is_some() {
+            return Err(error);
+        }
+        self.error = Some(error);
+        Ok(())
     }
 
     /// The rows of the current batch that [`Input::next_row`] has yet to return.
@@ -523,7 +548,7 @@ impl Input {
     }
 
     pub fn rescan(&mut self, plan: &Plan, changed: bool) {
-        self.rows = BatchReader::default();
+        (self.rows, self.may_stop, self.error) = (BatchReader::default(), false, None);
         self.node.rescan(plan, changed);
     }
 }

@@ -35,6 +35,12 @@ pub fn is_usable(catalog: &dyn TypeCatalog, extension: Option<&str>) -> bool {
     extension.is_none_or(|extension| !needs_creation(extension) || catalog.is_installed(extension))
 }
 
+/// Whether the OID of a built-in function or operator is beyond those of PostgreSQL 16's
+/// `pg_catalog`. Such an object belongs to an extension, to a later release or to Quorate.
+pub fn is_addition(object: Oid) -> bool {
+    (6_400..oid::FIRST_USER_OID).contains(&object)
+}
+
 pub fn of_type(type_oid: Oid) -> Option<&'static str> {
     match type_oid {
         oid::CITEXT | oid::CITEXT_ARRAY => Some(CITEXT),

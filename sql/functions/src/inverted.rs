@@ -34,6 +34,7 @@ pub use classes::OperatorClass;
 
 use crate::bodies::arguments::wrong_kind;
 use crate::bodies::extensions::trigrams;
+use crate::bodies::strings::lower_char;
 
 /// An index entry of up to `MAXIMUM_ENTRY_BYTES` is stored whole. A longer entry is stored as its
 /// first `CUT_ENTRY_BYTES` bytes, followed by a hash of the whole entry.
@@ -331,8 +332,8 @@ fn pattern_trigrams(pattern: &str) -> Vec<[char; 3]> {
         limits::check();
         match letter {
             '%' | '_' => pieces.push(None),
-            '\\' => pieces.extend(letters.next().map(Some)),
-            letter => pieces.extend(letter.to_lowercase().map(Some)),
+            '\\' => pieces.extend(letters.next().map(lower_char).map(Some)),
+            letter => pieces.push(Some(lower_char(letter))),
         }
     }
     let mut found = Vec::new();

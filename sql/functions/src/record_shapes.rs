@@ -137,6 +137,14 @@ pub fn names(type_oid: Oid) -> Option<Vec<String>> {
     shape_of(type_oid).map(|shape| shape.0.clone())
 }
 
+/// The type that [`identifier`] has encoded.
+pub fn identified(type_oid: Oid) -> SqlType {
+    match type_oid.checked_sub(FIRST_RECORD_SHAPE) {
+        Some(number) => SqlType::with_modifier(RECORD, number as i32),
+        None => SqlType::new(type_oid),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use limits::Retained;

@@ -12,7 +12,7 @@ use types::{Oid, SqlError, SqlType, oid, sqlstate};
 use crate::candidates::{matching, select};
 use crate::coercion::find_cast;
 use crate::definition::{CastContext, FunctionDef, FunctionKind, FunctionRef, OperatorDef};
-use crate::extensions::{is_usable, of_function, of_operator};
+use crate::extensions::{is_usable, of_function, of_operator, of_type};
 use crate::polymorphism::{Bindings, bind};
 use crate::tables;
 use crate::type_catalog::{
@@ -131,6 +131,8 @@ pub struct Call<'a> {
     /// If set, built-in functions are not considered, because the name is qualified with a user
     /// schema.
     pub routines_only: bool,
+    /// The built-in functions that count only if no other function fits the call.
+    pub hidden: &'a [Oid],
 }
 
 /// Where one argument of the function comes from.
@@ -210,12 +212,26 @@ pub fn resolve_function(
     types: &dyn TypeCatalog,
     call: &Call<'_>,
 ) -> Result<Resolution, ResolveError> {
+    match resolve_visible_function(types, call) {
+        Err(ResolveError::UndefinedFunction { .. }) if !call.hidden.is_empty() => {
+            resolve_visible_function(types, &Call { hidden: &[], ..*call })
+        }
+        resolved => resolved,
+    }
+}
+
+fn resolve_visible_function(
+    types: &dyn TypeCatalog,
+    call: &Call<'_>,
+) -> Result<Resolution, ResolveError> {
     let mut found: Vec<Candidate> = Vec::new();
     let built_in: &[&'static FunctionDef] =
         if call.routines_only { &[] } else { tables::functions_named(call.name) };
     for definition in built_in
         .iter()
-        .filter(|known| is_usable(types, of_function(known.oid)))
+        .filter(|known| {
+            is_usable(types, of_function(known.oid)) && !call.hidden.contains(&known.oid)
+        })
         .copied()
         .map(FunctionRef::BuiltIn)
         .chain(call.routines.iter().cloned())
@@ -370,7 +386,8 @@ fn coercion_target(types: &dyn TypeCatalog, call: &Call<'_>) -> Option<Oid> {
         return None;
     }
     let target = builtin_type_by_name(call.name)?;
-    if types.facts(target).is_none_or(|facts| facts.kind == TypeKind::Pseudo) {
+    let is_hidden = of_type(target).is_some() && !call.routines.is_empty();
+    if is_hidden || types.facts(target).is_none_or(|facts| facts.kind == TypeKind::Pseudo) {
         return None;
     }
     if *source == oid::UNKNOWN {
@@ -469,6 +486,8 @@ pub struct UserDefinedOperators {
     /// If set, built-in operators are not considered, because the name is qualified with a user
     /// schema.
     pub only: bool,
+    /// The built-in operators that count only if no other operator fits the operands.
+    pub hidden: Vec<Oid>,
 }
 
 /// Like [`resolve_operator`], but also considers user-defined operators.
@@ -479,12 +498,27 @@ pub fn resolve_operator_among(
     right: Oid,
     user_defined: &UserDefinedOperators,
 ) -> Result<ResolvedOperator, ResolveError> {
+    match resolve_visible_operator(types, name, (left, right), user_defined, &user_defined.hidden) {
+        Err(ResolveError::UndefinedOperator { .. }) if !user_defined.hidden.is_empty() => {
+            resolve_visible_operator(types, name, (left, right), user_defined, &[])
+        }
+        resolved => resolved,
+    }
+}
+
+fn resolve_visible_operator(
+    types: &dyn TypeCatalog,
+    name: &str,
+    (left, right): (Option<Oid>, Oid),
+    user_defined: &UserDefinedOperators,
+    hidden: &[Oid],
+) -> Result<ResolvedOperator, ResolveError> {
     let given: Vec<Oid> = left.into_iter().chain(Some(right)).collect();
     let built_in: &[&OperatorDef] =
         if user_defined.only { &[] } else { tables::operators_named(name) };
     let operators: Vec<&OperatorDef> = built_in
         .iter()
-        .filter(|known| is_usable(types, of_operator(known.oid)))
+        .filter(|known| is_usable(types, of_operator(known.oid)) && !hidden.contains(&known.oid))
         .copied()
         .chain(&user_defined.operators)
         .filter(|operator| (operator.left == 0) == left.is_none())

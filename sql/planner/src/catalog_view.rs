@@ -78,12 +78,18 @@ pub trait CatalogView {
 
     fn schema_name(&self, schema: Oid) -> Option<String>;
 
-    /// A user-defined type by name, using the search path. A relation's row type is returned as a
-    /// composite type.
-    fn user_type(&self, schema: Option<&str>, name: &str) -> Option<Arc<UserType>>;
+    /// The schemas in which an unqualified name is looked up, including the implicit ones.
+    fn lookup_path(&self) -> Vec<Oid> {
+        vec![catalog::PG_CATALOG]
+    }
 
-    /// Like [`CatalogView::user_type`], by OID. Returns `None` for array types, which
-    /// [`CatalogView::types`] describes.
+    /// Fails with 42501 unless the current role may call this built-in function.
+    fn check_execute(&self, _function: &functions::FunctionDef) -> SqlResult<()> {
+        Ok(())
+    }
+
+    /// A user-defined type. A relation's row type is returned as a composite type. Returns `None`
+    /// for array types, which [`CatalogView::types`] describes.
     fn user_type_by_oid(&self, type_oid: Oid) -> Option<Arc<UserType>>;
 
     /// A collation by name, along the search path if no schema is given.

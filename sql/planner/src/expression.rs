@@ -222,6 +222,8 @@ pub struct SubPlan {
     /// and its result is cached.
     pub parameters: Vec<(ExecParameter, Expr)>,
     pub ty: SqlType,
+    /// Whether the subquery calls a volatile function or locks rows, at any depth.
+    pub is_volatile: bool,
 }
 
 #[derive(Clone)]

@@ -64,12 +64,20 @@ pub struct Columns {
     /// there was none, a whole-row reference to that side must be NULL.
     pub unused_markers: std::collections::BTreeSet<ColumnId>,
     pub facts: Vec<ColumnFacts>,
+    /// The columns that a subquery, view or WITH query has passed on to an enclosing query.
+    pub derived: std::collections::BTreeSet<ColumnId>,
+    /// For a column that is a copy of another one, the original. It decides which table column the
+    /// client is told.
+    pub originals: std::collections::BTreeMap<ColumnId, ColumnId>,
     pub subqueries: Vec<Option<Subquery>>,
     pub ctes: Vec<BoundCte>,
     pub exec_parameters: usize,
     pub relations: Vec<RelationUse>,
     /// The user-defined functions that the statement calls.
     pub routines: Vec<types::Oid>,
+    /// See [`crate::plan::Statement::needs_values`].
+    pub needs_values: bool,
+    pub effects: crate::plan::Effects,
     /// The number of working tables allocated so far. Each recursive query has one.
     pub working_tables: usize,
     /// For the working table of each recursive query, how many times the query's recursive term
@@ -156,13 +164,21 @@ impl Columns {
     }
 
     pub fn output(&self, id: ColumnId) -> OutputColumn {
-        let facts = &self.facts[id];
+        let (facts, original) = (&self.facts[id], &self.facts[self.original(id)]);
         OutputColumn {
             name: facts.name.clone(),
             ty: facts.ty,
-            table: facts.table,
-            attribute: facts.attribute,
+            table: original.table,
+            attribute: original.attribute,
         }
+    }
+
+    fn original(&self, id: ColumnId) -> ColumnId {
+        self.originals.get(&id).copied().unwrap_or(id)
+    }
+
+    pub fn note_copy(&mut self, copy: ColumnId, of: ColumnId) {
+        self.originals.insert(copy, self.original(of));
     }
 }
 

@@ -201,6 +201,20 @@ pub struct Statement {
     /// executions finish quickly, the statement may run directly on the task that serves the
     /// connection, like a statement with `is_trivial`.
     pub is_self_contained: bool,
+    /// Whether the statement's meaning depends on its parameter values, because they select the
+    /// partial index of ON CONFLICT. This plan must not run; only a custom plan may.
+    pub needs_values: bool,
+    pub effects: Effects,
+}
+
+/// What a statement does besides computing its rows. It decides whether rows may be computed before
+/// they are asked for.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Effects {
+    /// The statement calls a volatile function or locks rows.
+    pub is_volatile: bool,
+    /// The statement has a locking clause without SKIP LOCKED.
+    pub waits_for_rows: bool,
 }
 
 pub struct Cte {

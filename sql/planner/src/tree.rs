@@ -3,8 +3,8 @@
 use functions::Volatility;
 
 use crate::expression::Expr;
-use crate::logical::{Bound, ColumnId, Logical, Subquery};
-use crate::plan::{Operator, SetCall};
+use crate::logical::{Bound, ColumnId, Columns, Logical, Subquery};
+use crate::plan::{Effects, LockWait, Operator, SetCall};
 use crate::walk;
 
 type Subqueries = [Option<Subquery>];
@@ -67,16 +67,21 @@ pub fn used_columns(node: &mut Logical, found: &mut Vec<ColumnId>) {
 
 /// Whether the tree calls a volatile function or locks rows, so that the number of its evaluations
 /// matters.
-pub fn is_volatile(node: &mut Logical, subqueries: &mut Subqueries) -> bool {
-    let mut found = false;
-    each_node(node, subqueries, &mut |node| found = found || is_volatile_node(node));
-    found
+pub fn is_volatile(node: &mut Logical) -> bool {
+    limits::check();
+    is_volatile_node(node) || node.inputs_mut().into_iter().any(is_volatile)
 }
 
-/// Like [`walk::is_volatile`], but also examines the subqueries of the expression.
-pub fn is_volatile_expression(expr: &Expr, subqueries: &mut Subqueries) -> bool {
-    let mut found = walk::is_volatile(expr);
-    each_node_in(expr, subqueries, &mut |node| found = found || is_volatile_node(node));
+/// The effects of a whole statement, with its subqueries and WITH queries.
+pub fn effects(root: &mut Bound, columns: &mut Columns) -> Effects {
+    let mut found = Effects::default();
+    for bound in columns.ctes.iter_mut().map(|cte| &mut cte.bound).chain([root]) {
+        each_statement_node(bound, &mut columns.subqueries, &mut |node| {
+            found.is_volatile = found.is_volatile || is_volatile_node(node);
+            found.waits_for_rows |= matches!(node, Logical::Lock { tables, .. }
+                if tables.iter().any(|table| table.3 != LockWait::SkipLocked));
+        });
+    }
     found
 }
 
@@ -103,7 +108,7 @@ fn is_volatile_node(node: &mut Logical) -> bool {
         | Logical::SetOperation(_)
         | Logical::Recursive(_) => false,
     };
-    node.expressions_mut(&mut |expr| found = found || walk::is_volatile(expr));
+    node.expressions_mut(&mut |expr| found = found || walk::has_effects(expr));
     found
 }
 

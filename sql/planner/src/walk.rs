@@ -276,6 +276,9 @@ fn own_volatility(expr: &Expr) -> Volatility {
         | Expr::NullIf { equal: function, .. }
         | Expr::InList { equal: function, .. }
         | Expr::AnyAll { function, .. } => function.volatility,
+        Expr::SubPlan(plan) if plan.is_volatile && !plan.parameters.is_empty() => {
+            Volatility::Volatile
+        }
         Expr::SubPlan(_) => Volatility::Stable,
         Expr::Constant { .. }
         | Expr::Column { .. }
@@ -300,8 +303,27 @@ fn own_volatility(expr: &Expr) -> Volatility {
     }
 }
 
+/// Whether each evaluation of the expression may have an effect or give another value. A subquery
+/// without parameters does not count, because it runs once and keeps its result.
 pub fn is_volatile(expr: &Expr) -> bool {
     any(expr, &|part| own_volatility(part) == Volatility::Volatile)
+}
+
+/// Whether the expression calls a volatile function or locks rows, also in a subquery that runs
+/// once. Such an expression must not be copied, or dropped while its value is in use.
+pub fn has_effects(expr: &Expr) -> bool {
+    any(expr, &|part| {
+        own_volatility(part) == Volatility::Volatile
+            || matches!(part, Expr::SubPlan(plan) if plan.is_volatile)
+    })
+}
+
+/// Like [`is_volatile`], but ignores what subqueries call. As in PostgreSQL, such a value may be an
+/// index key, which is computed once for each scan.
+pub fn calls_volatile_function(expr: &Expr) -> bool {
+    any(expr, &|part| {
+        !matches!(part, Expr::SubPlan(_)) && own_volatility(part) == Volatility::Volatile
+    })
 }
 
 /// Whether evaluating the expression could reveal column values other than through its result: by
@@ -365,19 +387,20 @@ pub fn same(left: &Expr, right: &Expr) -> bool {
 }
 
 /// Whether two expressions are structurally equal, even if they are volatile. ORDER BY and GROUP BY
-/// items are matched to the select list this way.
+/// items are matched to the select list this way. The collations of results are not compared,
+/// because they do not change a value.
 pub fn same_text(left: &Expr, right: &Expr) -> bool {
     limits::check();
     let heads = match (left, right) {
         (Expr::Constant { value: a, ty: x }, Expr::Constant { value: b, ty: y }) => {
-            return x == y && same_datum(a, b);
+            return x.is_like(*y) && same_datum(a, b);
         }
         (Expr::Column { index: a, .. }, Expr::Column { index: b, .. }) => return a == b,
         (Expr::Parameter { number: a, ty: x }, Expr::Parameter { number: b, ty: y }) => {
             return a == b && x == y;
         }
         (Expr::ExecParameter { id: a, .. }, Expr::ExecParameter { id: b, .. }) => return a == b,
-        (Expr::Call(a), Expr::Call(b)) => a.function == b.function && a.ty == b.ty,
+        (Expr::Call(a), Expr::Call(b)) => a.function == b.function && a.ty.is_like(b.ty),
         (Expr::And(_), Expr::And(_))
         | (Expr::Or(_), Expr::Or(_))
         | (Expr::Not(_), Expr::Not(_)) => true,
@@ -397,7 +420,7 @@ pub fn same_text(left: &Expr, right: &Expr) -> bool {
         (Expr::Coalesce { .. }, Expr::Coalesce { .. }) => true,
         (Expr::NullIf { equal: a, .. }, Expr::NullIf { equal: b, .. }) => a == b,
         (Expr::Extreme { greatest: a, .. }, Expr::Extreme { greatest: b, .. }) => a == b,
-        (Expr::Cast(a), Expr::Cast(b)) => a.ty == b.ty,
+        (Expr::Cast(a), Expr::Cast(b)) => a.ty.is_like(b.ty),
         (
             Expr::InList { list: a, negated: x, equal: e, .. },
             Expr::InList { list: b, negated: y, equal: f, .. },

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use types::{Array, ArrayDimension, Datum, Oid, SqlResult, SqlType, oid, sqlstate};
+use types::{Array, ArrayDimension, Datum, Oid, SqlError, SqlResult, SqlType, oid, sqlstate};
 
-use crate::host::{NewCursor, Rows};
+use crate::host::NewCursor;
 use crate::interpreter::{Flow, Interpreter, error, in_statement};
 use crate::tree::{Cursor, CursorArguments, Direction, Kind, Opened, Source, Sql, Statement, Step};
 
@@ -70,7 +70,7 @@ impl Interpreter<'_> {
 
     pub(crate) fn open(&mut self, path: &[String], what: &Opened) -> SqlResult<()> {
         let index = self.cursor_variable(path)?;
-        let opened = match what {
+        match what {
             Opened::Bound(arguments) => {
                 let Some(cursor) = self.variables[index].cursor.clone() else {
                     return Err(error(
@@ -78,39 +78,50 @@ impl Interpreter<'_> {
                         format!("cursor variable \"{}\" must be bound", path.join(".")),
                     ));
                 };
-                self.rows_of(&cursor, arguments)?
+                self.open_bound(index, &cursor, arguments, false)
             }
             Opened::Query { source, scrolls } => {
-                let (rows, tables) = match source {
-                    Source::Sql(sql) => self.keyed(sql.text())?,
-                    Source::Dynamic(_) => (self.source(source)?, Vec::new()),
+                let name = match source {
+                    Source::Sql(sql) => {
+                        self.open_in_scope(self.new_cursor(index, sql.text(), *scrolls)?)?
+                    }
+                    Source::Dynamic(dynamic) => {
+                        let (text, bindings, values) = self.dynamic(dynamic)?;
+                        let cursor = self.new_cursor(index, &text, *scrolls)?;
+                        let opened = self.host.open_cursor(cursor, &bindings, values);
+                        opened.map_err(|failure| in_query(failure, &text))?
+                    }
                 };
-                let query = source.text().to_owned();
-                NewCursor { name: None, query, scrolls: *scrolls, rows, tables }
+                self.values[index] = Datum::text(name);
+                Ok(())
             }
-        };
-        self.open_as(index, opened)
+        }
     }
 
-    fn open_as(&mut self, index: usize, mut opened: NewCursor) -> SqlResult<()> {
-        if opened.rows.columns.is_empty() {
-            return Err(error("42P11", "cannot open a statement that returns no rows as cursor"));
-        }
-        opened.name = match &self.values[index] {
+    /// Describes the cursor that the variable at `index` is about to name.
+    fn new_cursor(&self, index: usize, query: &str, scrolls: bool) -> SqlResult<NewCursor> {
+        let name = match &self.values[index] {
             Datum::Text(name) => Some(name.to_string()),
-            _ => None,
+            _ => self.variables[index].require_assignable().map(|()| None)?,
         };
-        if opened.name.is_none() {
-            self.variables[index].require_assignable()?;
-        }
-        let name = self.host.open_cursor(opened)?;
-        self.values[index] = Datum::text(name);
-        Ok(())
+        Ok(NewCursor { name, query: query.to_owned(), scrolls, is_in_loop: false })
     }
 
-    /// Evaluates the arguments of a cursor that was declared with a query (`CURSOR FOR …`), and
-    /// runs that query.
-    fn rows_of(&mut self, cursor: &Cursor, arguments: &CursorArguments) -> SqlResult<NewCursor> {
+    fn open_in_scope(&self, cursor: NewCursor) -> SqlResult<String> {
+        let (scope, text) = (self.scope(), cursor.query.clone());
+        let opened = self.host.open_cursor(cursor, &scope.bindings, self.parameters(&scope));
+        opened.map_err(|failure| in_query(self.explain_missing_field(failure, &text), &text))
+    }
+
+    /// Opens a cursor that was declared with a query (`CURSOR FOR …`). The names in the query refer
+    /// to the cursor's parameters and to the variables that were declared before it.
+    fn open_bound(
+        &mut self,
+        index: usize,
+        cursor: &Cursor,
+        arguments: &CursorArguments,
+        is_in_loop: bool,
+    ) -> SqlResult<()> {
         let values =
             cursor.ordered(arguments).map_err(|message| error(sqlstate::SYNTAX_ERROR, message))?;
         let mut computed = Vec::with_capacity(values.len());
@@ -118,23 +129,39 @@ impl Interpreter<'_> {
             let ty = self.declared_type(type_name)?.ty;
             computed.push((name, ty, self.evaluate_as(value, ty)?));
         }
-        let outer = self.variables.len();
-        for (name, ty, value) in computed {
-            self.push(name, Some(cursor.name.clone()), ty, value);
-        }
-        let result = self.keyed(&cursor.query);
-        self.truncate_variables(outer);
-        let (rows, tables) = result?;
-        let query = cursor.query.clone();
-        Ok(NewCursor { name: None, query, scrolls: cursor.scrolls, rows, tables })
-    }
-
-    /// Runs a cursor's query. If possible, the rows include the row keys that `WHERE CURRENT OF`
-    /// needs. Also returns the tables that those keys belong to.
-    fn keyed(&self, text: &str) -> SqlResult<(Rows, Vec<Oid>)> {
-        let scope = self.scope();
-        let keyed = self.host.query_with_row_keys(text, &scope.bindings, self.parameters(&scope));
-        keyed.map_err(|failure| in_statement(self.explain_missing_field(failure, text), text))
+        let open_among = |this: &mut Self, visible: usize| {
+            let new =
+                NewCursor { is_in_loop, ..this.new_cursor(index, &cursor.query, cursor.scrolls)? };
+            let (variables, values) =
+                (this.variables.split_off(visible), this.values.split_off(visible));
+            let opened = limits::catch(|| {
+                for (name, ty, value) in &computed {
+                    this.push(name, Some(cursor.name.clone()), *ty, value.clone());
+                }
+                this.open_in_scope(new)
+            });
+            this.truncate_variables(visible);
+            this.variables.extend(variables);
+            this.values.extend(values);
+            opened
+        };
+        let all = self.variables.len();
+        // Releases up to 0.3.0 let the query name later variables, and such a query keeps working.
+        let name = open_among(self, index + 1).or_else(|failure| match failure.sqlstate() {
+            sqlstate::UNDEFINED_COLUMN | sqlstate::UNDEFINED_TABLE
+                if all > index + 1
+                    && failure
+                        .fields()
+                        .context
+                        .as_ref()
+                        .is_some_and(|own| !own.contains("PL/pgSQL")) =>
+            {
+                open_among(self, all)
+            }
+            _ => Err(failure),
+        })?;
+        self.values[index] = Datum::text(name);
+        Ok(())
     }
 
     pub(crate) fn fetch(
@@ -183,19 +210,21 @@ impl Interpreter<'_> {
                 "cursor FOR loop must use a bound cursor variable",
             ));
         };
-        let opened = self.rows_of(&bound, arguments)?;
         let before = self.values[index].clone();
-        self.open_as(index, opened)?;
+        self.open_bound(index, &bound, arguments, true)?;
         let Datum::Text(name) = self.values[index].clone() else {
             return Ok(Flow::Next);
         };
         let outer = self.variables.len();
         self.push(variable, label.clone(), SqlType::new(oid::RECORD), Datum::Null);
         self.variables[outer].is_record = true;
-        let ended = self.run_cursor_loop(&name, variable, label.as_ref(), body);
+        let ended = limits::catch(|| self.run_cursor_loop(&name, variable, label.as_ref(), body));
         self.truncate_variables(outer);
+        // Close the cursor after an error too, because a COMMIT in the loop has made it outlive its
+        // transaction.
+        let closed = self.host.close_cursor(&name);
         let (flow, any) = ended?;
-        self.host.close_cursor(&name)?;
+        closed?;
         self.values[index] = before;
         self.found = any;
         Ok(flow)
@@ -264,6 +293,14 @@ impl Interpreter<'_> {
             return Ok((array.elements.clone(), SqlType::with_modifier(element, ty.modifier)));
         }
         Ok((split_slices(&array, slice, element), ty))
+    }
+}
+
+/// Adds the query's text to the CONTEXT of an error, unless the error is about the cursor.
+fn in_query(failure: SqlError, text: &str) -> SqlError {
+    match failure.sqlstate() {
+        sqlstate::DUPLICATE_CURSOR | "42P11" => failure,
+        _ => in_statement(failure, text),
     }
 }
 

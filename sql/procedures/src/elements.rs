@@ -70,7 +70,11 @@ fn check_length(length: i64) -> SqlResult<()> {
 
 /// Adds an element to a one-dimensional array, as [`set_element`] does.
 pub(crate) fn append(array: &mut Arc<Array>, value: Datum) -> SqlResult<()> {
-    check_length(i64::from(array.dimensions[0].length) + 1)?;
+    let ArrayDimension { length, lower } = array.dimensions[0];
+    check_length(i64::from(length) + 1)?;
+    if lower.checked_add(length + 1).is_none() {
+        return Err(error("54000", format!("array lower bound is too large: {lower}")));
+    }
     let changed = Arc::make_mut(array);
     changed.elements.push(value);
     changed.dimensions[0].length += 1;

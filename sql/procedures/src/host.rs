@@ -68,10 +68,33 @@ pub struct NewCursor {
     /// The query, as `pg_cursors` shows it.
     pub query: String,
     pub scrolls: bool,
-    pub rows: Rows,
-    /// The tables whose row keys are appended to each row of the cursor, after its columns; see
-    /// [`Host::query_with_row_keys`].
-    pub tables: Vec<Oid>,
+    /// Whether a FOR loop reads the cursor.
+    pub is_in_loop: bool,
+}
+
+/// How many rows of a statement are computed and returned.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RowLimit {
+    /// A query stops after this many rows.
+    StopAfter(usize),
+    /// The statement runs to its end. Further rows are only counted.
+    KeepFirst(usize),
+}
+
+impl RowLimit {
+    pub const ALL: RowLimit = RowLimit::KeepFirst(usize::MAX);
+    pub const DISCARD: RowLimit = RowLimit::KeepFirst(0);
+}
+
+/// A query whose rows are computed as they are asked for. It does not see later writes.
+pub trait RowSource {
+    fn columns(&self) -> Vec<(String, SqlType)>;
+
+    /// Appends up to `limit` rows. Returns `false`, and appends none, at the end.
+    fn fetch(&mut self, limit: usize, rows: &mut Vec<Row>) -> SqlResult<bool>;
+
+    /// Whether a loop may fetch rows ahead. As in PostgreSQL, it may not if it could commit.
+    fn may_prefetch(&self) -> bool;
 }
 
 /// An expression that reads no table and calls no user-defined function, so it needs no statement
@@ -103,15 +126,14 @@ pub trait Expression {
 
 /// The interface through which a running function uses its session and transaction.
 pub trait Host {
-    /// Runs SQL until it has returned `limit` rows. A limit of 0 runs it to completion and only
-    /// counts the rows. `values` holds the values of the variables, by [`Binding::parameter`].
+    /// Runs SQL. `values` holds the values of the variables, by [`Binding::parameter`].
     fn execute(
         &self,
         sql: &str,
         id: Option<StatementId>,
         variables: &[Binding],
         values: Vec<Datum>,
-        limit: usize,
+        limit: RowLimit,
     ) -> SqlResult<(Command, Rows)>;
 
     /// Runs SQL like [`Host::execute`], but without a statement id, and returns only the rows.
@@ -120,7 +142,7 @@ pub trait Host {
         sql: &str,
         variables: &[Binding],
         values: Vec<Datum>,
-        limit: usize,
+        limit: RowLimit,
     ) -> SqlResult<Rows> {
         self.execute(sql, None, variables, values, limit).map(|(_, rows)| rows)
     }
@@ -140,15 +162,14 @@ pub trait Host {
 
     fn setting(&self, name: &str) -> Option<String>;
 
-    /// Runs a cursor's query so that each result row ends with the row keys of the tables that the
-    /// query reads, and also returns those tables. There are no keys or tables if the keys cannot
-    /// be determined, or if adding them would change the result.
-    fn query_with_row_keys(
+    /// Starts SQL like [`Host::execute`], without computing its rows yet.
+    fn start(
         &self,
         sql: &str,
+        id: Option<StatementId>,
         variables: &[Binding],
         values: Vec<Datum>,
-    ) -> SqlResult<(Rows, Vec<Oid>)>;
+    ) -> SqlResult<Box<dyn RowSource>>;
 
     /// Converts a value as an assignment to a variable of type `to` does.
     fn coerce(&self, value: Datum, from: Oid, to: SqlType) -> SqlResult<Datum>;
@@ -183,8 +204,13 @@ pub trait Host {
     /// text; array positions are integers.
     fn with_json_part(&self, json: &Datum, path: &[Datum], value: Datum) -> SqlResult<Datum>;
 
-    /// Creates a cursor over the rows and returns its name. An unnamed cursor gets an unused name.
-    fn open_cursor(&self, cursor: NewCursor) -> SqlResult<String>;
+    /// Starts the cursor's query, and returns the cursor's name. An unnamed cursor gets an unused one.
+    fn open_cursor(
+        &self,
+        cursor: NewCursor,
+        variables: &[Binding],
+        values: Vec<Datum>,
+    ) -> SqlResult<String>;
 
     /// Fetches from one of the session's cursors. With `is_move`, only the row count is returned.
     fn fetch(&self, cursor: &str, direction: Direction, is_move: bool) -> SqlResult<Rows>;

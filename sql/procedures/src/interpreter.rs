@@ -6,12 +6,13 @@ use types::{Datum, SqlError, SqlResult, SqlType, oid, sqlstate};
 use crate::call_stack::CallFrame;
 use crate::conditions::covers;
 use crate::expressions::Site;
-use crate::host::{Binding, Command, Host, Rows};
+use crate::host::{Binding, Command, Host, RowLimit, RowSource, Rows};
 use crate::scopes::Scopes;
 use crate::tree::{Block, CASE_OPERAND, Destination, Dynamic, Kind, Source, Sql, Statement};
 use crate::variables::anonymous_fields;
 
-const ALL: usize = usize::MAX;
+/// The rows that a FOR loop fetches first, and then at a time. These are PostgreSQL's numbers.
+const LOOP_ROWS: (usize, usize) = (10, 50);
 /// The number of statements and loop iterations between checks for cancellation. An SQL statement
 /// checks for cancellation itself while it runs.
 const STEPS_PER_CHECK: u32 = 16;
@@ -54,6 +55,8 @@ pub(crate) struct Variable {
     pub is_record: bool,
     pub constant: bool,
     pub not_null: bool,
+    /// Whether the name alone does not refer to the variable.
+    pub needs_qualifier: bool,
     /// For `ALIAS FOR`: the index of the original variable.
     pub alias_of: Option<usize>,
     /// The query that a cursor variable is bound to.
@@ -119,6 +122,7 @@ impl<'a> Interpreter<'a> {
                 fields: argument.fields.or_else(|| anonymous_fields(&argument.value)),
                 constant: false,
                 not_null: false,
+                needs_qualifier: false,
                 alias_of: None,
                 cursor: None,
             });
@@ -161,6 +165,15 @@ impl<'a> Interpreter<'a> {
         let (index, ty) = (self.variables.len(), self.signature.result);
         self.push("$0", None, ty, Datum::Null);
         self.variables[index].fields = self.host.fields_of(ty);
+    }
+
+    /// Declares `OLD.tableoid` and `NEW.tableoid` for a trigger function.
+    pub fn declare_table_oid(&mut self, table: types::Oid) {
+        for row in ["old", "new"] {
+            let index = self.variables.len();
+            self.push("tableoid", Some(row.to_owned()), SqlType::new(oid::OID), Datum::Oid(table));
+            self.variables[index].needs_qualifier = true;
+        }
     }
 
     /// Runs the function's body. Returns its result, or all its results if the function returns a
@@ -261,7 +274,7 @@ impl<'a> Interpreter<'a> {
     }
 
     /// Asks the host to execute an SQL statement or an expression from the function's body.
-    fn execute(&self, sql: &Sql, limit: usize) -> SqlResult<(Command, Rows)> {
+    fn execute(&self, sql: &Sql, limit: RowLimit) -> SqlResult<(Command, Rows)> {
         let (scope, text) = (self.scope_of(sql), sql.statement());
         self.host
             .execute(text, scope.id_of(sql), &scope.bindings, self.parameters(&scope), limit)
@@ -294,7 +307,7 @@ impl<'a> Interpreter<'a> {
 
     /// The value of an expression, with its type.
     pub(crate) fn evaluate(&self, expression: &Sql) -> SqlResult<(Datum, SqlType)> {
-        let (_, rows) = self.execute(expression, 2)?;
+        let (_, rows) = self.execute(expression, RowLimit::StopAfter(2))?;
         let [(_, ty)] = rows.columns.as_slice() else {
             return Err(error(
                 sqlstate::SYNTAX_ERROR,
@@ -413,12 +426,14 @@ impl<'a> Interpreter<'a> {
             }
             Kind::ReturnQuery(source) => self.return_query(source)?,
             Kind::Perform(query) => {
-                let (_, rows) = self.sql(query, 0)?;
+                let (_, rows) = self.sql(query, RowLimit::DISCARD)?;
                 self.record_row_count(rows.count);
             }
             Kind::Execute { source, into } => {
-                let limit = if into.is_some() { 2 } else { 0 };
-                let rows = self.dynamic(source, limit)?;
+                let limit = RowLimit::KeepFirst(if into.is_some() { 2 } else { 0 });
+                let (text, bindings, values) = self.dynamic(source)?;
+                let rows = self.host.query(&text, &bindings, values, limit);
+                let rows = rows.map_err(|failure| in_statement(failure, &text))?;
                 self.row_count = rows.count;
                 if let Some(into) = into {
                     self.into(into, rows)?;
@@ -440,14 +455,25 @@ impl<'a> Interpreter<'a> {
         source: &Source,
         body: &[Statement],
     ) -> SqlResult<Flow> {
-        let rows = self.source(source)?;
-        let any = !rows.rows.is_empty();
-        for row in rows.rows {
-            self.assign_row(targets, &rows.columns, Some(row))?;
-            if let Some(flow) = self.run_iteration(label, body)? {
-                self.found = true;
-                return Ok(flow);
+        let mut query = self.start(source)?;
+        let (columns, mut rows, mut any) = (query.columns(), Vec::new(), false);
+        let (mut wanted, later) = if query.may_prefetch() { LOOP_ROWS } else { (1, 1) };
+        loop {
+            while rows.len() < wanted && query.fetch(wanted - rows.len(), &mut rows)? {}
+            if rows.is_empty() {
+                break;
             }
+            (any, wanted) = (true, later);
+            for row in rows.drain(..) {
+                self.assign_row(targets, &columns, Some(row))?;
+                if let Some(flow) = self.run_iteration(label, body)? {
+                    self.found = true;
+                    return Ok(flow);
+                }
+            }
+        }
+        if !any {
+            self.assign_row(targets, &columns, None)?;
         }
         self.found = any;
         Ok(Flow::Next)
@@ -504,8 +530,14 @@ impl<'a> Interpreter<'a> {
     }
 
     fn sql_statement(&mut self, sql: &Sql, into: Option<&Destination>) -> SqlResult<()> {
-        let (command, rows) = self.sql(sql, 2)?;
+        let counts_rows =
+            into.is_some_and(|into| into.strict || self.has_extra_check("too_many_rows"));
+        let (command, rows) = self.sql(sql, RowLimit::StopAfter(1 + usize::from(counts_rows)))?;
         let count = if into.is_some() { rows.count.min(1) } else { rows.count };
+        self.row_count = count;
+        if command != Command::Utility {
+            self.found = count > 0;
+        }
         match into {
             None if rows.columns.is_empty() => {}
             None => {
@@ -516,7 +548,7 @@ impl<'a> Interpreter<'a> {
                 )
                 .hint(hint));
             }
-            Some(_) if command == Command::Write && rows.rows.len() > 1 => {
+            Some(_) if command == Command::Write && rows.count > 1 && !rows.columns.is_empty() => {
                 return Err(too_many_rows());
             }
             Some(into) => {
@@ -526,16 +558,12 @@ impl<'a> Interpreter<'a> {
                 self.into(into, rows)?;
             }
         }
-        self.row_count = count;
-        if command != Command::Utility {
-            self.found = count > 0;
-        }
         Ok(())
     }
 
     fn call(&mut self, sql: &Sql) -> SqlResult<()> {
         let targets = self.host.call_targets(sql.statement(), &self.scope_of(sql).bindings)?;
-        let (_, Rows { columns, rows, .. }) = self.sql(sql, 1)?;
+        let (_, Rows { columns, rows, .. }) = self.sql(sql, RowLimit::StopAfter(1))?;
         let mut outputs = targets.iter().zip(rows.into_iter().flatten()).zip(columns);
         outputs.try_for_each(|((target, value), (_, ty))| self.assign(target, value, ty))
     }
@@ -605,11 +633,15 @@ impl<'a> Interpreter<'a> {
     }
 
     /// Runs a SQL statement, and adds its text to the CONTEXT of any error.
-    fn sql(&self, sql: &Sql, limit: usize) -> SqlResult<(Command, Rows)> {
+    fn sql(&self, sql: &Sql, limit: RowLimit) -> SqlResult<(Command, Rows)> {
         self.execute(sql, limit).map_err(|failure| in_statement(failure, sql.statement()))
     }
 
-    fn dynamic(&self, dynamic: &Dynamic, limit: usize) -> SqlResult<Rows> {
+    /// The text of a dynamic statement, with the bindings and the values of its USING clause.
+    pub(crate) fn dynamic(
+        &self,
+        dynamic: &Dynamic,
+    ) -> SqlResult<(String, Vec<Binding>, Vec<Datum>)> {
         let Some(text) = self.text_of(&dynamic.text)? else {
             return Err(error("22004", "query string argument of EXECUTE is null"));
         };
@@ -627,14 +659,24 @@ impl<'a> Interpreter<'a> {
             });
             values.push(value);
         }
-        let result = self.host.query(&text, &bindings, values, limit);
-        result.map_err(|failure| in_statement(failure, &text))
+        Ok((text, bindings, values))
     }
 
-    pub(crate) fn source(&self, source: &Source) -> SqlResult<Rows> {
+    pub(crate) fn start(&self, source: &Source) -> SqlResult<Box<dyn RowSource>> {
         match source {
-            Source::Sql(sql) => self.sql(sql, ALL).map(|(_, rows)| rows),
-            Source::Dynamic(dynamic) => self.dynamic(dynamic, ALL),
+            Source::Sql(sql) => {
+                let (scope, text) = (self.scope_of(sql), sql.statement());
+                self.host
+                    .start(text, scope.id_of(sql), &scope.bindings, self.parameters(&scope))
+                    .map_err(|failure| {
+                        in_statement(self.explain_missing_field(failure, text), text)
+                    })
+            }
+            Source::Dynamic(dynamic) => {
+                let (text, bindings, values) = self.dynamic(dynamic)?;
+                let started = self.host.start(&text, None, &bindings, values);
+                started.map_err(|failure| in_statement(failure, &text))
+            }
         }
     }
 

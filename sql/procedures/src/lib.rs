@@ -30,7 +30,8 @@ mod variables;
 pub use call_stack::CallFrame;
 pub use compile::{CompileContext, Returns};
 pub use host::{
-    Binding, Command, Expression, Host, Mark, NewCursor, Rows, Shape, SliceBounds, StatementId,
+    Binding, Command, Expression, Host, Mark, NewCursor, RowLimit, RowSource, Rows, Shape,
+    SliceBounds, StatementId,
 };
 pub use interpreter::{Argument, Interpreter, Signature};
 pub use options::VariableConflict;

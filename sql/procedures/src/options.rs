@@ -57,14 +57,20 @@ fn extra_check(
     check: &str,
     problem: SqlError,
 ) -> SqlResult<Option<SqlError>> {
-    let lists = |setting| {
-        let list = settings(setting).unwrap_or_default().to_ascii_lowercase();
-        limits::Checked::checked(list.split(',')).any(|item| [check, "all"].contains(&item.trim()))
-    };
-    if lists("plpgsql.extra_errors") {
+    let [errors, warnings] = SETTINGS;
+    if lists(settings, errors, check) {
         return Err(problem);
     }
-    Ok(lists("plpgsql.extra_warnings").then(|| problem.severity(Severity::Warning)))
+    Ok(lists(settings, warnings, check).then(|| problem.severity(Severity::Warning)))
+}
+
+const SETTINGS: [&str; 2] = ["plpgsql.extra_errors", "plpgsql.extra_warnings"];
+
+fn lists(settings: Settings<'_>, setting: &str, check: &str) -> bool {
+    let list = settings(setting).unwrap_or_default();
+    let is_check =
+        |item: &str| [check, "all"].iter().any(|one| item.trim().eq_ignore_ascii_case(one));
+    limits::Checked::checked(list.split(',')).any(is_check)
 }
 
 impl Block {
@@ -85,6 +91,11 @@ impl Interpreter<'_> {
             self.host.notice(warning);
         }
         Ok(())
+    }
+
+    pub(crate) fn has_extra_check(&self, check: &str) -> bool {
+        let settings = |name: &str| self.host.setting(name);
+        SETTINGS.iter().any(|setting| lists(&settings, setting, check))
     }
 
     pub(crate) fn checks_asserts(&self) -> bool {

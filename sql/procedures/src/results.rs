@@ -8,6 +8,7 @@ use crate::tree::{Raise, Source, Sql};
 
 /// The maximum number of rows that RETURN NEXT and RETURN QUERY may accumulate.
 const MAXIMUM_RETURNED_ROWS: usize = 1_000_000;
+const BATCH_ROWS: usize = 1_000;
 const TRIGGER_MISMATCH: &str =
     "returned row structure does not match the structure of the triggering table";
 
@@ -99,39 +100,43 @@ impl Interpreter<'_> {
 
     pub(crate) fn return_query(&mut self, source: &Source) -> SqlResult<()> {
         self.require_set("RETURN QUERY")?;
-        let rows = self.source(source)?;
-        if rows.columns.is_empty() {
+        let mut query = self.start(source)?;
+        let columns = query.columns();
+        if columns.is_empty() {
             return Err(error(sqlstate::SYNTAX_ERROR, "query does not return tuples"));
         }
         let result = self.signature.result.oid;
         // `width` is `None` if the query's only column is the result value. Otherwise it is the
         // number of result fields, each of which comes from one column.
-        let width = match (&self.signature.fields, rows.columns.as_slice()) {
+        let width = match (&self.signature.fields, columns.as_slice()) {
             (_, [(_, only)]) if only.oid == result => None,
             (Some(fields), _) => Some(fields.len()),
             (None, columns) => (result == oid::RECORD).then_some(columns.len()),
         };
-        if rows.columns.len() != width.unwrap_or(1) {
+        if columns.len() != width.unwrap_or(1) {
             return Err(error(
                 sqlstate::DATATYPE_MISMATCH,
                 "structure of query does not match function result type",
             )
             .detail(format!(
                 "Number of returned columns ({}) does not match expected column count ({}).",
-                rows.columns.len(),
+                columns.len(),
                 width.unwrap_or(1)
             )));
         }
-        let count = rows.rows.len() as u64;
-        for mut row in rows.rows {
-            let value = if width.is_some() {
-                let fields: Vec<_> =
-                    rows.columns.iter().map(|column| column.1.oid).zip(row).collect();
-                self.result_value(Datum::record(fields), SqlType::new(oid::RECORD))?
-            } else {
-                self.result_value(row.swap_remove(0), rows.columns[0].1)?
-            };
-            self.gather(value)?;
+        let (mut rows, mut count) = (Vec::new(), 0);
+        while query.fetch(BATCH_ROWS, &mut rows)? {
+            count += rows.len() as u64;
+            for mut row in rows.drain(..) {
+                let value = if width.is_some() {
+                    let fields: Vec<_> =
+                        columns.iter().map(|column| column.1.oid).zip(row).collect();
+                    self.result_value(Datum::record(fields), SqlType::new(oid::RECORD))?
+                } else {
+                    self.result_value(row.swap_remove(0), columns[0].1)?
+                };
+                self.gather(value)?;
+            }
         }
         self.record_row_count(count);
         Ok(())

@@ -119,10 +119,11 @@ pub fn scan(body: &str) -> Vec<Token> {
         } else if bytes[at] == b'$' && dollar_end(body, at).is_some() {
             dollar_end(body, at).unwrap_or(at + 1)
         } else if bytes[at].is_ascii_digit() {
+            let is_parameter = bytes[..at].ends_with(b"$");
             let mut end = at + 1;
             while end < bytes.len()
                 && (bytes[end].is_ascii_alphanumeric()
-                    || (bytes[end] == b'.' && bytes.get(end + 1) != Some(&b'.')))
+                    || (bytes[end] == b'.' && bytes.get(end + 1) != Some(&b'.') && !is_parameter))
             {
                 end += 1;
             }

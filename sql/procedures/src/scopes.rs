@@ -167,7 +167,11 @@ impl Interpreter<'_> {
         };
         Binding {
             qualifiers: qualifier.into_iter().cloned().collect(),
-            bare: !matches!(slot, Slot::Field { .. }),
+            bare: match slot {
+                Slot::Found => true,
+                Slot::Variable { named, .. } => !self.variables[named].needs_qualifier,
+                Slot::Field { .. } => false,
+            },
             name: name.to_owned(),
             ty,
             parameter,

@@ -47,6 +47,7 @@ impl Interpreter<'_> {
             is_record: false,
             constant: false,
             not_null: false,
+            needs_qualifier: false,
             alias_of: None,
             cursor: None,
         });
@@ -83,6 +84,7 @@ impl Interpreter<'_> {
             is_record: ty.oid == oid::RECORD,
             constant: declaration.constant,
             not_null: declaration.not_null,
+            needs_qualifier: false,
             alias_of: None,
             cursor: declaration.cursor.clone(),
         });

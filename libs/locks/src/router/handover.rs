@@ -97,10 +97,11 @@ impl NodeRouter {
         match request {
             Request::Acquire(request) => match self.server.acquire(&request).await {
                 Some(grant) => return Response::Grant(grant),
-                None => {
-                    self.server.reopen(|shard| self.leads(shard));
-                    return Response::Moved;
-                }
+                None => return self.moved(),
+            },
+            Request::Announce(request) => match self.server.announce(&request) {
+                Some((grant, others)) => return Response::Announced(grant, others),
+                None => return self.moved(),
             },
             Request::List { with_tables } => {
                 return Response::Entries(self.server.list(with_tables));
@@ -120,6 +121,11 @@ impl NodeRouter {
             }
         }
         Response::Done
+    }
+
+    fn moved(&self) -> Response {
+        self.server.reopen(|shard| self.leads(shard));
+        Response::Moved
     }
 
     fn leads(&self, shard: ShardId) -> bool {

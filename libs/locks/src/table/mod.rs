@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use self::horizons::Horizons;
 pub use self::transfer::RowLocks;
+use crate::announcement::Announcements;
 use crate::deadlock::shortest_path;
 use crate::lease::Leases;
 use crate::lock::Claimant;
@@ -111,6 +112,7 @@ pub struct LockTable {
     /// Each session's lease. Its expiry time is a value of the counter `ticks`.
     leases: Leases<Owner, u64, OwnerLocks>,
     horizons: Horizons,
+    announcements: Announcements,
     /// The sessions whose wait for a lock has ended, and which have not been woken yet.
     woken: Vec<Owner>,
     ticks: u64,
@@ -130,6 +132,7 @@ impl LockTable {
             locks: HashMap::new(),
             leases: Leases::default(),
             horizons: Horizons::new(maximum_bytes >> 12),
+            announcements: Announcements::default(),
             woken: Vec::new(),
             ticks: 0,
             lease_ticks: LEASE_TICKS,
@@ -173,6 +176,14 @@ impl LockTable {
         grant
     }
 
+    /// Locks the key of an announcement, and returns the nearest announcements of other sessions.
+    /// Those that were released have other keys, so the grant's horizon covers all releases.
+    pub fn announce(&mut self, request: &Acquire) -> (Grant, Vec<Bytes>) {
+        let grant = Grant { horizon: self.horizons.latest(), ..self.acquire(request) };
+        let others = request.keys.first().map(|key| self.announcements.near(request.owner, key));
+        (grant, others.unwrap_or_default())
+    }
+
     fn acquire_key(&mut self, request: &Acquire, claim: Claim, key: &Bytes) -> Status {
         let lock = self.locks.get(key);
         if lock.is_some_and(|lock| lock.holders.contains(&claim)) {
@@ -210,6 +221,7 @@ impl LockTable {
             .take_if(|waiting| waiting.sequence == claim.sequence && waiting.key == key);
         lease.hold(claim.sequence, key.clone());
         self.held_bytes += cost(&key);
+        self.announcements.add(claim.owner, &key);
         let lock = self.locks.entry(key.clone()).or_default();
         lock.holders.push(claim);
         if was_waiting.is_some() {
@@ -277,6 +289,9 @@ impl LockTable {
             let is_released = |held: &Claim| (held.owner, held.sequence) == (owner, sequence);
             if let Some(position) = lock.holders.iter().position(is_released) {
                 self.horizons.raise(&key, lock.holders.remove(position).mode, horizon);
+            }
+            if lock.holders.iter().all(|held| held.owner != owner) {
+                self.announcements.remove(owner, &key);
             }
             self.grant_waiters(key);
         }

@@ -83,6 +83,7 @@ impl LockTable {
             }
             for held in lock.holders.iter().filter(|held| is_for_row(held)) {
                 self.held_bytes -= cost(key);
+                self.announcements.remove(held.owner, key);
                 owners.insert(held.owner);
             }
             for waiter in lock.queue.iter().filter(|waiter| is_for_row(&waiter.claim)) {
@@ -115,6 +116,7 @@ impl LockTable {
                 let lease = self.leases.get_or_insert(claim.owner);
                 lease.held.push(RequestedKey { sequence: claim.sequence, key: key.clone() });
                 self.held_bytes += cost(&key);
+                self.announcements.add(claim.owner, &key);
                 self.locks.entry(key.clone()).or_default().holders.push(claim);
             }
             waits.extend(queue.into_iter().map(|waiter| (key.clone(), waiter)));

@@ -17,7 +17,7 @@ use crate::json::{self, Json};
 use crate::network::Inet;
 use crate::numeric::Numeric;
 use crate::oid::{self, Oid};
-use crate::range::{Bound, Multirange, Range};
+use crate::range::{Bound, Multirange, Range, Subtype};
 use crate::{Array, ArrayDimension, Datum, Interval, datetime, sqlstate, vector};
 
 /// Version byte of `jsonb`'s binary form.
@@ -188,13 +188,13 @@ fn send_range(range: &Range, formats: &Formats, out: &mut BytesMut) -> SqlResult
 
 /// Reads the binary form of a range. `value` reads one length-prefixed bound.
 fn receive_range(
-    element: Oid,
+    subtype: Subtype,
     reader: &mut Reader<'_>,
     value: &mut dyn FnMut(&mut Reader<'_>) -> SqlResult<Datum>,
 ) -> SqlResult<Range> {
     let flags = reader.array::<1>()?[0];
     if flags & RANGE_EMPTY != 0 {
-        return Ok(Range::empty(element));
+        return Ok(Range::empty(subtype.element));
     }
     let mut bound = |inclusive: u8, infinite: u8| -> SqlResult<Bound> {
         if flags & infinite != 0 {
@@ -205,11 +205,11 @@ fn receive_range(
     };
     let lower = bound(LOWER_INCLUSIVE, LOWER_INFINITE)?;
     let upper = bound(UPPER_INCLUSIVE, UPPER_INFINITE)?;
-    Range::new(element, lower, upper)
+    Range::new(subtype, lower, upper)
 }
 
 fn receive_multirange(
-    element: Oid,
+    subtype: Subtype,
     reader: &mut Reader<'_>,
     value: &mut dyn FnMut(&mut Reader<'_>) -> SqlResult<Datum>,
 ) -> SqlResult<Multirange> {
@@ -222,12 +222,12 @@ fn receive_multirange(
         limits::check();
         let length = usize::try_from(reader.i32()?).map_err(|_| too_short())?;
         let mut part = Reader(reader.take(length)?);
-        ranges.push(receive_range(element, &mut part, value)?);
+        ranges.push(receive_range(subtype, &mut part, value)?);
         if !part.0.is_empty() {
             return Err(wrong_format());
         }
     }
-    Ok(Multirange::new(element, ranges))
+    Ok(Multirange::new(subtype.element, ranges))
 }
 
 fn receive_inet(reader: &mut Reader<'_>, is_cidr: bool) -> SqlResult<Inet> {
@@ -432,11 +432,13 @@ fn receive_value(
 fn receive_range_type(type_oid: Oid, reader: &mut Reader<'_>, depth: usize) -> SqlResult<Datum> {
     if let Some(element) = range_of(type_oid) {
         let value = &mut |reader: &mut Reader<'_>| receive_field(element, reader, -1, depth);
-        return Ok(Datum::Range(Arc::new(receive_range(element, reader, value)?)));
+        let subtype = Subtype::of_built_in(element);
+        return Ok(Datum::Range(Arc::new(receive_range(subtype, reader, value)?)));
     }
     let element = multirange_of(type_oid).ok_or_else(|| unsupported(type_oid, "receive"))?;
     let value = &mut |reader: &mut Reader<'_>| receive_field(element, reader, -1, depth);
-    Ok(Datum::Multirange(Arc::new(receive_multirange(element, reader, value)?)))
+    let subtype = Subtype::of_built_in(element);
+    Ok(Datum::Multirange(Arc::new(receive_multirange(subtype, reader, value)?)))
 }
 
 fn receive_jsonb(reader: &mut Reader<'_>) -> SqlResult<Datum> {
@@ -578,7 +580,7 @@ fn is_read_as(sent: Oid, expected: Oid) -> bool {
     sent == expected || sent.max(expected) >= FIRST_UNSTABLE_OID
 }
 
-/// Like [`receive_elements`], for a range or multirange with subtype `element`.
+/// Like [`receive_elements`], for a user-defined range or multirange with subtype `element`.
 pub fn receive_bounds(
     element: Oid,
     is_multirange: bool,
@@ -590,9 +592,10 @@ pub fn receive_bounds(
         Some(bytes) => member(element, bytes),
         None => Err(wrong_format()),
     };
+    let subtype = Subtype::of_user_defined(element);
     let datum = match is_multirange {
-        true => Datum::Multirange(Arc::new(receive_multirange(element, &mut reader, value)?)),
-        false => Datum::Range(Arc::new(receive_range(element, &mut reader, value)?)),
+        true => Datum::Multirange(Arc::new(receive_multirange(subtype, &mut reader, value)?)),
+        false => Datum::Range(Arc::new(receive_range(subtype, &mut reader, value)?)),
     };
     if reader.0.is_empty() { Ok(datum) } else { Err(wrong_format()) }
 }

@@ -130,11 +130,13 @@ pub fn input(
 fn parse_range_type(type_oid: Oid, text: &str, context: &InputContext<'_>) -> SqlResult<Datum> {
     if let Some(element) = range_of(type_oid) {
         let mut read = |text: &str| input(element, text, -1, context);
-        return Ok(Datum::Range(Arc::new(range::parse_range(element, text, &mut read)?)));
+        let subtype = range::Subtype::of_built_in(element);
+        return Ok(Datum::Range(Arc::new(range::parse_range(subtype, text, &mut read)?)));
     }
     let element = multirange_of(type_oid).ok_or_else(|| unsupported(type_oid, "accept"))?;
     let mut read = |text: &str| input(element, text, -1, context);
-    Ok(Datum::Multirange(Arc::new(range::parse_multirange(element, text, &mut read)?)))
+    let subtype = range::Subtype::of_built_in(element);
+    Ok(Datum::Multirange(Arc::new(range::parse_multirange(subtype, text, &mut read)?)))
 }
 
 fn anonymous_record() -> SqlError {

@@ -1,9 +1,8 @@
 //! Literals of ranges and multiranges: `[1,5)`, `("a b",)`, `empty`, `{[1,2),[5,)}`.
 
-use super::{Bound, Multirange, Range};
+use super::{Bound, Multirange, Range, Subtype};
 use crate::error::{SqlError, SqlResult};
 use crate::numeric::is_space;
-use crate::oid::Oid;
 use crate::{Datum, sqlstate};
 
 fn malformed(kind: &str, text: &str, detail: &str) -> SqlError {
@@ -45,7 +44,7 @@ fn bound_text<'a>(rest: &'a str, whole: &str) -> SqlResult<(Option<String>, &'a 
 
 /// Parses one range at the start of `text`. Returns the range and the remaining input.
 fn take_range<'a>(
-    element_type: Oid,
+    subtype: Subtype,
     text: &'a str,
     whole: &str,
     element: &mut dyn FnMut(&str) -> SqlResult<Datum>,
@@ -70,7 +69,7 @@ fn take_range<'a>(
     };
     let lower = bound(lower, lower_inclusive)?;
     let upper = bound(upper, upper_inclusive)?;
-    Ok((Range::new(element_type, lower, upper)?, &rest[1..]))
+    Ok((Range::new(subtype, lower, upper)?, &rest[1..]))
 }
 
 fn strip_empty(text: &str) -> Option<&str> {
@@ -80,7 +79,7 @@ fn strip_empty(text: &str) -> Option<&str> {
 
 /// Reads a range; `element` reads the text of a bound.
 pub fn parse_range(
-    element_type: Oid,
+    subtype: Subtype,
     text: &str,
     element: &mut dyn FnMut(&str) -> SqlResult<Datum>,
 ) -> SqlResult<Range> {
@@ -89,9 +88,9 @@ pub fn parse_range(
         if !skip_space(rest).is_empty() {
             return Err(malformed("range", text, "Junk after \"empty\" key word."));
         }
-        return Ok(Range::empty(element_type));
+        return Ok(Range::empty(subtype.element));
     }
-    let (range, rest) = take_range(element_type, body, text, element)?;
+    let (range, rest) = take_range(subtype, body, text, element)?;
     if !skip_space(rest).is_empty() {
         return Err(malformed("range", text, "Junk after right parenthesis or bracket."));
     }
@@ -100,7 +99,7 @@ pub fn parse_range(
 
 /// Reads a multirange.
 pub fn parse_multirange(
-    element_type: Oid,
+    subtype: Subtype,
     text: &str,
     element: &mut dyn FnMut(&str) -> SqlResult<Datum>,
 ) -> SqlResult<Multirange> {
@@ -118,7 +117,7 @@ pub fn parse_multirange(
             if let Some(after) = strip_empty(rest) {
                 rest = after;
             } else if rest.starts_with(['[', '(']) {
-                let (range, after) = take_range(element_type, rest, text, element)?;
+                let (range, after) = take_range(subtype, rest, text, element)?;
                 ranges.push(range);
                 rest = after;
             } else if rest.is_empty() {
@@ -142,7 +141,7 @@ pub fn parse_multirange(
     if !skip_space(rest).is_empty() {
         return Err(wrong("Junk after closing right brace."));
     }
-    Ok(Multirange::new(element_type, ranges))
+    Ok(Multirange::new(subtype.element, ranges))
 }
 
 fn write_bound(text: &str, out: &mut String) {

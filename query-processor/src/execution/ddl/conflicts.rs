@@ -68,7 +68,15 @@ pub fn record(environment: &StatementEnvironment, effects: &DdlEffects) {
 /// writers: no row of the table may have changed since the statement's snapshot.
 pub fn record_timestamps(environment: &StatementEnvironment, effects: &DdlEffects) {
     let Some(mut timestamps) = environment.transaction.timestamps() else { return };
-    timestamps.note_own_ddl();
+    let is_temporary = |change: &catalog::DescriptorChange| match change {
+        catalog::DescriptorChange::Put(descriptor) => descriptor.is_temporary(),
+        catalog::DescriptorChange::Remove(oid) => {
+            environment.catalog.descriptor(*oid).is_some_and(|dropped| dropped.is_temporary())
+        }
+    };
+    if !effects.changes.iter().all(is_temporary) {
+        timestamps.note_own_ddl();
+    }
     let locked =
         effects.locks.modes.iter().filter(|(_, mode)| ddl::locks::excludes_writers(**mode));
     let claimed =

@@ -48,6 +48,10 @@ impl DdlEnvironment for StatementEnvironment {
         expressions::value(expr, &[], self).map(Some)
     }
 
+    fn query(&self, sql: &str) -> SqlResult<Vec<types::Row>> {
+        crate::execution::routines::statements::query(self, sql).map(|(_, rows)| rows)
+    }
+
     fn with_catalog(&self, catalog: Catalog, search_path: Vec<Oid>) -> Box<dyn DdlEnvironment> {
         let mut other = self.again();
         other.catalog = Arc::new(catalog);

@@ -7,7 +7,7 @@ use catalog::{BOOTSTRAP_DATABASE, Descriptor, DescriptorChange, Relation};
 use ddl::RowWork;
 use executor::bulk::RowCopier;
 use executor::evaluate::Scope;
-use executor::modify::exclusion::{conflicting, creation_error, violation};
+use executor::modify::exclusion::{Search, creation_error, violation};
 use executor::modify::partitions::belongs;
 use executor::modify::writer::index_values;
 use executor::{Environment, Execution, RowCodec};
@@ -400,7 +400,9 @@ fn validate_exclusion(
                 continue;
             };
             let (env, own) = (&**environment, [&row.key]);
-            let found = conflicting(env, &codec, exclusion, &values, &own, &scope)?;
+            let search =
+                Search { env, codec: &codec, exclusion, values: &values, own: &own, scope: &scope };
+            let found = search.with_group_lock()?;
             let Some((_, other)) = found else { continue };
             return Err(match exclusion.is_key {
                 true => {

@@ -101,7 +101,7 @@ impl CatalogView for StatementEnvironment {
         {
             return Ok(Some(Arc::clone(&table.relation)));
         }
-        let path = self.catalog.complete_path(self.role.search_path());
+        let path = catalog::visibility::path_for_relation(self.lookup_path(), name);
         self.catalog.find_relation(&path, name)
     }
 
@@ -161,19 +161,12 @@ impl CatalogView for StatementEnvironment {
         self.catalog.schema(schema).map(|schema| schema.name.clone())
     }
 
-    fn user_type(&self, schema: Option<&str>, name: &str) -> Option<Arc<UserType>> {
-        let schemas = match schema {
-            Some(schema) => vec![self.catalog.schema_by_name(schema)?.oid],
-            None => self.catalog.complete_path(self.role.search_path()),
-        };
-        schemas.iter().find_map(|schema| {
-            if let Some(found) = self.catalog.user_type_by_name(*schema, name) {
-                return Some(Arc::clone(found));
-            }
-            self.catalog
-                .relation_by_name(*schema, name)
-                .map(|relation| crate::execution::ddl::context::row_type(relation))
-        })
+    fn lookup_path(&self) -> Vec<Oid> {
+        self.catalog.complete_path(self.role.search_path())
+    }
+
+    fn check_execute(&self, function: &functions::FunctionDef) -> SqlResult<()> {
+        catalog::built_in_functions::check_execute(&self.catalog, self.role.oid(), function)
     }
 
     fn user_type_by_oid(&self, type_oid: Oid) -> Option<Arc<UserType>> {

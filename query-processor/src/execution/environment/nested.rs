@@ -48,6 +48,7 @@ impl StatementEnvironment {
             transaction_deadline: self.interrupts.age_deadline(),
             constraint_timing: self.modes.constraint_timing().to_vec(),
             may_commit: self.modes.may_commit(),
+            drops: changed.as_ref().map_or(self.drops, |changed| changed.drops),
         };
         let mut inner = StatementEnvironment::new(
             Arc::clone(&self.services),

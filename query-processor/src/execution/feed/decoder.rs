@@ -295,6 +295,7 @@ impl Decoder {
                 transaction_deadline: Instant::now() + services.config.transaction_age,
                 constraint_timing: Vec::new(),
                 may_commit: false,
+                drops: 0,
             };
             let (services, cell) = (Arc::clone(services), Arc::clone(cell));
             let mut environment = StatementEnvironment::new(services, cell, handle.clone(), scope);

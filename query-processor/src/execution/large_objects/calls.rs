@@ -103,9 +103,19 @@ impl Call<'_> {
         Ok(self.environment.transaction.suspend_statement())
     }
 
-    fn check_privileges(&self, header: &Header, privileges: &str) -> SqlResult<()> {
+    /// Reads a header from `store`, and gives it the object's present owner and privileges.
+    fn present_header(store: Store<'_>, oid: Oid) -> SqlResult<Header> {
+        let mut header = store.header(oid)?;
+        store.apply_present_access(std::slice::from_mut(&mut header))?;
+        Ok(header)
+    }
+
+    /// Reads a header from `store`. Fails unless the role has the privileges now.
+    fn permitted(&self, store: Store<'_>, oid: Oid, privileges: &str) -> SqlResult<Header> {
         let (catalog, role) = (&self.environment.catalog, self.environment.role.oid());
-        privileges.chars().try_for_each(|one| header.object.check_privilege(catalog, role, one))
+        let header = Call::present_header(store, oid)?;
+        privileges.chars().try_for_each(|one| header.object.check_privilege(catalog, role, one))?;
+        Ok(header)
     }
 
     /// The result of a function that returns a position as `integer`.
@@ -144,9 +154,9 @@ impl Call<'_> {
         let _caller = self.begin_change()?;
         let (catalog, role) = (&self.environment.catalog, self.environment.role.oid());
         // Check before locking too, so that only an owner can make other writers wait.
-        self.store.header(oid)?.object.check_owner(catalog, role)?;
+        Call::present_header(self.store, oid)?.object.check_owner(catalog, role)?;
         let object = self.store.lock(oid)?.object;
-        object.check_owner(catalog, role)?;
+        Call::present_header(self.store, oid)?.object.check_owner(catalog, role)?;
         self.environment.session.large_objects.close_object(oid);
         self.store.delete(&object)
     }
@@ -182,14 +192,13 @@ impl Call<'_> {
             .map_err(|_| invalid("requested length cannot be negative".to_owned()))?;
         let snapshot = Snapshot::take(self.environment);
         let store = self.store.at(Some(&snapshot));
-        let header = store.header(oid)?;
-        self.check_privileges(&header, "r")?;
+        let header = self.permitted(store, oid, "r")?;
         Ok(Datum::Bytea(self.read_at(store, &header, position(offset, "seek")?, count)?.into()))
     }
 
     fn put(&self, oid: Oid, offset: i64, data: &[u8]) -> SqlResult<()> {
         let _caller = self.begin_change()?;
-        self.check_privileges(&self.store.header(oid)?, "rw")?;
+        self.permitted(self.store, oid, "rw")?;
         self.write_at(oid, position(offset, "seek")?, data)
     }
 
@@ -203,8 +212,7 @@ impl Call<'_> {
             return Err(read_only_error("lo_open(INV_WRITE)"));
         }
         let snapshot = (!writes).then(|| Arc::new(Snapshot::take(self.environment)));
-        let header = self.store.at(snapshot.as_deref()).header(oid)?;
-        self.check_privileges(&header, if writes { "rw" } else { "r" })?;
+        self.permitted(self.store.at(snapshot.as_deref()), oid, if writes { "rw" } else { "r" })?;
         Ok(self.environment.session.large_objects.open(OpenObject { oid, offset: 0, snapshot }))
     }
 

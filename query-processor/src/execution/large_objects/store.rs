@@ -46,13 +46,16 @@ const KIND_POSITION: usize = PREFIX_BYTES + size_of::<Oid>();
 /// The first byte of a stored header.
 const HEADER_FORMAT: u8 = 1;
 
+const COUNTER_BITS: u32 = 24;
+
 /// The order of the fields is part of the stored format.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub struct Header {
     pub object: LargeObject,
     pub length: u64,
-    /// A random number that each write replaces. A conflict check that compares stored values then
-    /// notices a change of the pages alone.
+    /// The low [`COUNTER_BITS`] count the writes, so that a conflict check that compares stored
+    /// values notices a change of the pages alone. The others are random, and tell the object from
+    /// another that has had its OID.
     stamp: u64,
 }
 
@@ -61,6 +64,15 @@ fn corrupt() -> SqlError {
 }
 
 impl Header {
+    fn identity(&self) -> u64 {
+        self.stamp >> COUNTER_BITS
+    }
+
+    fn has_access_of(&self, other: &Header) -> bool {
+        (self.identity(), self.object.owner, &self.object.grants)
+            == (other.identity(), other.object.owner, &other.object.grants)
+    }
+
     fn encode(&self) -> Bytes {
         postcard::to_extend(self, vec![HEADER_FORMAT]).expect("a vector has no size limit").into()
     }
@@ -188,13 +200,53 @@ impl<'a> Store<'a> {
         self.environment.write(Write { key, value, class })
     }
 
-    fn put_header(&self, object: LargeObject, length: u64) -> SqlResult<()> {
-        let key = self.key(HEADER, &[object.oid]);
-        self.put(key, Some(Header { object, length, stamp: rand::random() }.encode()))
+    fn put_header(&self, header: Header) -> SqlResult<()> {
+        let count = header.stamp.wrapping_add(1) % (1 << COUNTER_BITS);
+        let header = Header { stamp: header.identity() << COUNTER_BITS | count, ..header };
+        self.put(self.key(HEADER, &[header.object.oid]), Some(header.encode()))
     }
 
+    /// The objects that the transaction sees, with their present owners and privileges.
     pub fn objects(&self, only: Option<Oid>) -> SqlResult<Vec<LargeObject>> {
-        self.collect(HEADER, only, |row| Ok(Header::decode(&row.value)?.object))
+        let mut headers = self.collect(HEADER, only, |row| Header::decode(&row.value))?;
+        for batch in headers.chunks_mut(BATCH_ROWS.get()) {
+            limits::check();
+            self.apply_present_access(batch)?;
+        }
+        Ok(headers.into_iter().map(|header| header.object).collect())
+    }
+
+    /// Replaces the owners and privileges of the transaction's snapshot with the newest ones, as the
+    /// catalog does for other objects. The transaction's own changes of them are kept.
+    pub fn apply_present_access(&self, headers: &mut [Header]) -> SqlResult<()> {
+        let storage = &self.environment.services.storage;
+        let (snapshot, newest) = (self.environment.transaction.tau_start(), storage.watermark());
+        if newest <= snapshot {
+            return Ok(());
+        }
+        let keys: Vec<Bytes> =
+            headers.iter().map(|one| self.key(HEADER, &[one.object.oid])).collect();
+        let found = storage.multi_get(&keys, newest).map_err(errors::from_read)?;
+        let decode = |value: Option<Bytes>| value.as_deref().map(Header::decode).transpose();
+        for ((header, key), present) in headers.iter_mut().zip(&keys).zip(found) {
+            let present = decode(present)?.filter(|one| one.identity() == header.identity());
+            if present.as_ref().is_some_and(|present| present.has_access_of(header)) {
+                continue;
+            }
+            let stored = decode(storage.get(key, snapshot).map_err(errors::from_read)?)?;
+            if !stored.is_some_and(|stored| stored.has_access_of(header)) {
+                continue;
+            }
+            match present {
+                Some(Header { object, .. }) => {
+                    (header.object.owner, header.object.grants) = (object.owner, object.grants);
+                }
+                // The past of a deleted object is left to its owner.
+                None if self.environment.transaction.is_past() => header.object.grants = None,
+                None => {}
+            }
+        }
+        Ok(())
     }
 
     pub fn comments(&self, only: Option<Oid>) -> SqlResult<Vec<(Oid, String)>> {
@@ -250,7 +302,8 @@ impl<'a> Store<'a> {
             return Ok(false);
         }
         self.depend_on_role(owner);
-        self.put_header(LargeObject { oid, owner, grants: None, comment: None }, 0)?;
+        let object = LargeObject { oid, owner, grants: None, comment: None };
+        self.put_header(Header { object, length: 0, stamp: rand::random() })?;
         Ok(true)
     }
 
@@ -284,7 +337,7 @@ impl<'a> Store<'a> {
             self.put(key, Some(bytes.into()))?;
             position += piece.len() as u64;
         }
-        self.put_header(header.object, header.length.max(position))
+        self.put_header(Header { length: header.length.max(position), ..header })
     }
 
     /// Shortens the object, or extends it with zeros. `header` comes from [`Store::lock`].
@@ -297,7 +350,7 @@ impl<'a> Store<'a> {
         if !bytes.is_empty() {
             self.put(key, Some(bytes.into()))?;
         }
-        self.put_header(header.object, length)
+        self.put_header(Header { length, ..header })
     }
 
     fn remove(&self, row: StoredRow) -> SqlResult<()> {
@@ -333,7 +386,7 @@ impl<'a> Store<'a> {
         if new.owner != old.owner {
             self.depend_on_role(new.owner);
         }
-        self.put_header(new.clone(), header.length)
+        self.put_header(Header { object: new.clone(), ..header })
     }
 
     /// Copies all objects to a new database.

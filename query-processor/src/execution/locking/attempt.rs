@@ -6,22 +6,23 @@
 //! statement that finds a lock busy and must not block its thread is also undone. It waits for the
 //! lock outside the executor and then runs again.
 
-use std::collections::{BTreeSet, HashSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use catalog::SystemContext;
 use executor::locking::outdated;
 use locks::{Mode, Wait};
 use parking_lot::Mutex;
-use protocol::key::table_of;
-use protocol::{TableId, Timestamp};
+use protocol::Timestamp;
 use types::{SqlError, SqlResult};
 
 use crate::execution::environment::StatementEnvironment;
+use crate::execution::locking::advisory_counts;
+use crate::execution::locking::candidates::CandidateScan;
 use crate::execution::locking::waits::{Outcome, WaitingThread, acquire_locks, block_on_lock};
+use crate::execution::routines::session_requests::{Operation, SessionMark};
 use crate::services::interruptible;
-use crate::transaction::held_locks::MAXIMUM_LOCKS;
 use crate::transaction::{Mark, Transaction};
 
 /// A statement that keeps being restarted fails with 40001 after this many executions.
@@ -54,23 +55,7 @@ struct State {
     /// function. `None` while the statement cannot be restarted.
     runner: Option<Runner>,
     restart: Option<Restart>,
-    /// The keys of the rows that have matched the statement in this execution. A restart processes
-    /// only these rows. `None` if this execution does not collect them.
-    seen: Option<Vec<Bytes>>,
-    /// Whether `seen` holds the key of every row that matches the statement. This stays false if
-    /// the execution ends before it has read all rows.
-    has_seen_all: bool,
-    candidates: Option<Candidates>,
-    /// The tables in which a primary key was updated between the snapshot of `candidates` and the
-    /// current snapshot. The set is loaded when it is first needed.
-    key_changes: Option<BTreeSet<TableId>>,
-}
-
-/// The keys of the rows that matched in an earlier execution of a statement. When the statement is
-/// restarted, it processes only these rows.
-struct Candidates {
-    keys: HashSet<Bytes>,
-    snapshot: Timestamp,
+    candidates: CandidateScan,
 }
 
 /// The state of the current execution of a statement. In locking mode, a statement may be
@@ -111,26 +96,21 @@ impl Attempt {
     fn begin(&self, runner: Runner) {
         let mut state = self.state.lock();
         state.runner = Some(runner);
-        state.seen = state.candidates.is_none().then(Vec::new);
+        state.candidates.begin();
     }
 
     pub fn end(&self) -> Option<Restart> {
         let mut state = self.state.lock();
         let ended = std::mem::take(&mut *state);
-        state.candidates = match &ended.restart {
+        state.candidates = CandidateScan::after(match &ended.restart {
             None => None,
-            // A restarted statement normally processes only the rows that matched before the
-            // restart. A wait for a table lock does not add this restriction. As in PostgreSQL, the
-            // statement sees the rows that were committed while it waited for the table.
-            Some(Restart::WaitFor(_, mode)) if mode.is_for_table() => ended.candidates,
+            // A wait for a table lock does not restrict the restart. As in PostgreSQL, the statement
+            // sees the rows that were committed while it waited for the table.
+            Some(Restart::WaitFor(_, mode)) if mode.is_for_table() => ended.candidates.finish(None),
             Some(Restart::Outdated | Restart::WaitFor(..)) => {
-                let seen = ended.seen.filter(|_| ended.has_seen_all);
-                let snapshot = self.snapshot();
-                ended
-                    .candidates
-                    .or(seen.map(|keys| Candidates { keys: HashSet::from_iter(keys), snapshot }))
+                ended.candidates.finish(Some(self.snapshot()))
             }
-        };
+        });
         ended.restart
     }
 
@@ -150,7 +130,7 @@ impl Attempt {
     pub(super) fn note_outdated(&self, keeps_candidates: bool) -> bool {
         let mut state = self.state.lock();
         if !keeps_candidates {
-            (state.seen, state.candidates) = (None, None);
+            state.candidates.discard();
         }
         if state.runner.is_some() {
             state.restart.get_or_insert(Restart::Outdated);
@@ -158,41 +138,29 @@ impl Attempt {
         state.runner.is_some()
     }
 
-    /// Whether a restarted statement may process the row at `key`. It may if the row matched in the
-    /// statement's first execution. A row that matched may have moved to a new key since then, and
-    /// such moves are tracked only per table. So all rows of a table are allowed if any of its
-    /// primary keys has been updated.
-    ///
-    /// The callback `key_changes` finds the tables with such updates, given the snapshot and the
-    /// matching keys of the first execution. If it returns `None`, all rows are allowed.
-    pub(super) fn is_candidate(
+    /// Runs `work` on the statement's candidates. Restarts the statement over all rows if they then
+    /// prove too few.
+    pub(super) fn with_candidates<T>(
         &self,
-        key: &Bytes,
-        key_changes: impl FnOnce(Timestamp, Vec<Bytes>) -> SqlResult<Option<BTreeSet<TableId>>>,
-    ) -> SqlResult<bool> {
-        let state = &mut *self.state.lock();
-        state.seen.take_if(|seen| seen.len() >= MAXIMUM_LOCKS);
-        state.seen.iter_mut().for_each(|seen| seen.push(key.clone()));
-        let others = state.candidates.as_ref().filter(|candidates| !candidates.keys.contains(key));
-        let Some(candidates) = others else { return Ok(true) };
-        if state.key_changes.is_none() {
-            let keys = candidates.keys.iter().cloned().collect();
-            state.key_changes = key_changes(candidates.snapshot, keys)?;
+        work: impl FnOnce(&mut CandidateScan) -> SqlResult<T>,
+    ) -> SqlResult<T> {
+        let mut state = self.state.lock();
+        let result = work(&mut state.candidates)?;
+        if !state.candidates.has_too_few() {
+            return Ok(result);
         }
-        let Some(tables) = &state.key_changes else {
-            state.candidates = None;
-            return Ok(true);
-        };
-        Ok(table_of(key).is_some_and(|table| tables.contains(&table)))
+        state.candidates.discard();
+        state.restart.get_or_insert(Restart::Outdated);
+        Err(outdated())
     }
 
-    pub(super) fn end_candidates(&self) {
-        self.state.lock().has_seen_all = true;
+    pub(super) fn claim_candidates(&self, node: usize) -> bool {
+        self.state.lock().candidates.claim(node)
     }
 
     pub(super) fn awaits_candidates(&self) -> bool {
         let state = self.state.lock();
-        state.restart.is_some() && state.seen.is_some()
+        state.restart.is_some() && state.candidates.is_collecting()
     }
 
     fn must_not_block(&self) -> bool {
@@ -258,26 +226,39 @@ pub(super) fn acquire_in_place(
 }
 
 /// Rolls back the effects of one execution of a statement, so that the statement can be executed
-/// again.
-pub fn undo_attempt(environment: &StatementEnvironment, start: &AttemptStart) -> SqlResult<()> {
+/// again. If its functions have run DDL or used cursors, returns the operation with which the
+/// session undoes that.
+pub fn undo_attempt(
+    environment: &StatementEnvironment,
+    start: AttemptStart,
+) -> SqlResult<Option<Operation>> {
     environment.check_interrupts_now()?;
     metrics::counter!("quorate_statement_restarts_total").increment(1);
-    if environment.session.change_epoch() != start.change_epoch
-        || environment.session.large_objects.changes() != start.descriptor_changes
-        || !environment.transaction.undo_for_restart(start.mark)
-    {
+    let session = &environment.session;
+    let taken = session.advisory_counts.taken_since(&start.advisory_locks);
+    let Some(taken) = taken.filter(|_| {
+        session.large_objects.changes() == start.descriptor_changes
+            && environment.transaction.undo_for_restart(start.mark)
+    }) else {
         return Err(not_repeatable());
+    };
+    for (key, is_shared) in taken {
+        environment.advisory_unlock(key, is_shared)?;
     }
-    environment.session.undo_settings(start.settings);
-    environment.session.truncate_notices(start.notices);
+    session.undo_settings(start.settings);
+    session.truncate_notices(start.notices);
     environment.usage.forget_touched();
-    Ok(())
+    let is_changed = session.change_epoch() != start.change_epoch
+        || session.cursor_uses() != start.session.cursor_uses;
+    Ok(is_changed.then_some(Operation::Restore { mark: start.session, is_restart: true }))
 }
 
 pub fn begin_attempt(environment: &StatementEnvironment, runner: Runner) -> AttemptStart {
     environment.attempt.begin(runner);
     AttemptStart {
         mark: environment.transaction.mark(),
+        session: SessionMark::of(environment),
+        advisory_locks: environment.session.advisory_counts.mark(),
         settings: environment.session.setting_mark(),
         notices: environment.session.notice_count(),
         change_epoch: environment.session.change_epoch(),
@@ -289,6 +270,8 @@ pub fn begin_attempt(environment: &StatementEnvironment, runner: Runner) -> Atte
 /// restart.
 pub struct AttemptStart {
     mark: Mark,
+    session: SessionMark,
+    advisory_locks: advisory_counts::Counts,
     settings: usize,
     notices: usize,
     change_epoch: u64,

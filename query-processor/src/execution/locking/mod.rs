@@ -9,7 +9,9 @@
 //! | [`key_changes`] | which rows a restarted statement must follow to their new keys |
 //! | [`views`] | `pg_locks` and `pg_blocking_pids` |
 
+pub(crate) mod advisory_counts;
 pub(crate) mod attempt;
+mod candidates;
 mod key_changes;
 mod rows;
 pub(crate) mod tables;

@@ -12,12 +12,13 @@
 use bytes::Bytes;
 use catalog::Relation;
 use executor::environment::Environment;
-use executor::locking::{Locked, Locks, OnDuplicate, outdated};
-use locks::{Mode, Wait};
+use executor::locking::{CandidatesEnd, Locked, Locks, OnDuplicate, outdated};
+use locks::{Mode, Wait, announcement};
 use planner::plan::LockWait;
 use protocol::ClusterVersion;
 use protocol::key::table_of;
 use protocol::storage::Changed;
+use protocol::threshold::Threshold;
 use protocol::transaction::ConflictClass;
 use smallvec::SmallVec;
 use types::SqlResult;
@@ -28,8 +29,14 @@ use crate::execution::environment::modes::StatementModes;
 use crate::execution::locking::attempt::{acquire_in_place, not_repeatable};
 use crate::execution::locking::key_changes;
 use crate::execution::locking::tables::lock_table_in_place;
-use crate::execution::locking::waits::{Outcome, acquire_locks, block_on_lock, lock_handle};
+use crate::execution::locking::waits::{
+    Outcome, acquire_locks, announce, block_on_lock, lock_handle,
+};
 use crate::transaction::Transaction;
+
+/// Each announcement costs a lock request and a second check at COMMIT. A transaction with this many
+/// pending checks locks the groups of its further rows instead.
+const MAXIMUM_ANNOUNCEMENTS: Threshold = Threshold::new(1_000, 8..=64);
 
 type Keys = SmallVec<[Bytes; 1]>;
 
@@ -239,12 +246,54 @@ impl Locks for StatementEnvironment {
         Ok(())
     }
 
+    fn announce(
+        &self,
+        group: &Bytes,
+        row: &[u8],
+        conflicts: &dyn Fn(&[u8]) -> SqlResult<bool>,
+    ) -> SqlResult<bool> {
+        let (transaction, held) = (&self.transaction, &self.transaction.locks);
+        if !self.services.allows(ClusterVersion::V4)
+            || shared_keys(transaction, &self.modes, std::slice::from_ref(group)).is_empty()
+            || held.holds(group, Mode::KeyWrite)
+            || transaction.deferred_count() >= MAXIMUM_ANNOUNCEMENTS.get()
+        {
+            return Ok(false);
+        }
+        // The session's nonce keeps the keys of equal rows apart.
+        let nonce = lock_handle(self).owner().nonce.to_be_bytes();
+        let key = announcement::key(group, &[row, &nonce].concat());
+        while !held.holds(&key, Mode::KeyWrite) {
+            let mark = transaction.concurrency_mark();
+            let Some(others) = block_on_lock(&self.services, announce(self, &key))? else {
+                return Ok(false);
+            };
+            for other in others {
+                let row = announcement::parts(&other).map_or(&[][..], |parts| parts.1);
+                if conflicts(&row[..row.len().saturating_sub(nonce.len())])? {
+                    transaction.unlock_since(mark);
+                    if acquire_in_place(self, &[other], Mode::Probe, Mode::Probe)?
+                        != Outcome::Granted
+                    {
+                        return Ok(false);
+                    }
+                    break;
+                }
+            }
+        }
+        Ok(true)
+    }
+
     fn lock_relation(&self, relation: &Relation, mode: Mode) -> SqlResult<()> {
         lock_table_in_place(self, relation, mode)
     }
 
+    fn claim_candidates(&self, node: usize) -> bool {
+        self.attempt.claim_candidates(node)
+    }
+
     fn is_candidate(&self, key: &Bytes) -> SqlResult<bool> {
-        self.attempt.is_candidate(key, |since, mut keys| {
+        let key_changes = |since, mut keys: Vec<Bytes>| {
             let (storage, now) = (&self.services.storage, self.snapshot());
             // A transaction that changes primary keys announces the change by locking a marker key
             // of the table. Nodes that run release 0.2.0 do not lock that key, and a cluster may
@@ -264,7 +313,8 @@ impl Locks for StatementEnvironment {
                 }
             }
             key_changes::tables(storage, (since, now)).map(Some).map_err(errors::from_read)
-        })
+        };
+        self.attempt.with_candidates(|candidates| candidates.allows(key, key_changes))
     }
 
     fn note_new_key(&self, key: &Bytes) {
@@ -273,8 +323,11 @@ impl Locks for StatementEnvironment {
         }
     }
 
-    fn end_candidates(&self) {
-        self.attempt.end_candidates();
+    fn end_candidates(&self, end: CandidatesEnd) -> SqlResult<()> {
+        self.attempt.with_candidates(|candidates| {
+            candidates.end(end);
+            Ok(())
+        })
     }
 
     fn awaits_candidates(&self) -> bool {

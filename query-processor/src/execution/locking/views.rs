@@ -11,7 +11,8 @@ use crate::services::Services;
 /// The OID of the relation that a lock belongs to, for `pg_locks`. For a row lock in another
 /// database, `catalog` does not know the table, so the result is the table's storage id instead.
 fn relation_of_lock(catalog: &Catalog, entry: &Entry) -> Oid {
-    let Some(table) = table_of(&entry.key) else { return 0 };
+    let key = locks::announcement::parts(&entry.key).map_or(&entry.key[..], |(group, _)| group);
+    let Some(table) = table_of(key) else { return 0 };
     let stored = catalog.relation_of_table(table).filter(|_| !entry.mode.is_for_table());
     stored.map_or(table.0, |relation| relation.oid)
 }

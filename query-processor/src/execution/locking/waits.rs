@@ -213,21 +213,56 @@ async fn send_request(
     request: &mut Acquire,
     deadline: Option<Instant>,
 ) -> SqlResult<Grant> {
-    let mut answer = pin!(lock_handle(environment).acquire(request.clone()));
-    let mut grant = answer.as_mut().now_or_never();
-    while grant.is_none() {
+    let answer = lock_handle(environment).acquire(request.clone());
+    let grant = await_answer(environment, answer, deadline).await?;
+    environment.transaction.locks.raise_horizon(grant.horizon);
+    request.keys.drain(..grant.granted.min(request.keys.len()));
+    Ok(grant)
+}
+
+async fn await_answer<T>(
+    environment: &StatementEnvironment,
+    answer: impl Future<Output = T>,
+    deadline: Option<Instant>,
+) -> SqlResult<T> {
+    let mut answer = pin!(answer);
+    let mut received = answer.as_mut().now_or_never();
+    loop {
+        if let Some(received) = received {
+            return Ok(received);
+        }
         environment.check_interrupts_now()?;
         let left = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
         if left == Some(Duration::ZERO) {
             return Err(errors::lock_timeout());
         }
         let pause = left.map_or(POLL_INTERVAL, |left| left.min(POLL_INTERVAL));
-        grant = Box::pin(tokio::time::timeout(pause, &mut answer)).await.ok();
+        received = Box::pin(tokio::time::timeout(pause, &mut answer)).await.ok();
     }
-    let grant = grant.unwrap_or(Grant::UNAVAILABLE);
-    environment.transaction.locks.raise_horizon(grant.horizon);
-    request.keys.drain(..grant.granted.min(request.keys.len()));
-    Ok(grant)
+}
+
+/// Locks the key of an [announcement](locks::announcement), and returns those of other sessions
+/// near it. On return, storage has applied the commits of the sessions that have released theirs.
+/// `None` if the lock was not granted.
+pub(super) async fn announce(
+    environment: &StatementEnvironment,
+    key: &Bytes,
+) -> SqlResult<Option<Vec<Bytes>>> {
+    let held = &environment.transaction.locks;
+    if !held.has_room() {
+        return Ok(None);
+    }
+    let request = new_request(environment, vec![key.clone()], Mode::KeyWrite, Wait::No);
+    let answer = lock_handle(environment).announce(request.clone());
+    let (grant, others) = await_answer(environment, answer, None).await?;
+    if grant.status != Status::Granted {
+        withdraw(environment, &request);
+        return Ok(None);
+    }
+    held.raise_horizon(grant.horizon);
+    held.add(&request.keys, Mode::KeyWrite);
+    catch_up_with_holders(&environment.services, &environment.transaction).await?;
+    Ok(Some(others))
 }
 
 async fn wait_for_grant(

@@ -24,20 +24,24 @@ impl Call {
             return Ok(value);
         }
         let environment = &*self.environment();
-        let converted = if value.is_null() {
-            value
-        } else if let Some(cast) = self.assignment_cast(from, to)? {
-            return expressions::value(&cast, &[value], environment);
-        } else if let (Datum::Record(values), Some(fields)) = (&value, self.fields_of(to)) {
-            self.coerce_fields(
-                values,
-                &fields.into_iter().map(|field| field.1).collect::<Vec<_>>(),
-            )?
-        } else {
-            let text = input_output::output(environment, from, &value)?;
-            return input_output::input(environment, to.oid, &text, to.modifier)
-                .or_else(|failure| self.cast_explicitly(value, from, to).ok_or(failure));
-        };
+        // A user-defined cast may give NULL a value.
+        let converted =
+            if value.is_null() && environment.catalog.cast_between(from, to.oid).is_none() {
+                value
+            } else if let Some(cast) = self.assignment_cast(from, to)? {
+                return expressions::value(&cast, &[value], environment);
+            } else if value.is_null() {
+                value
+            } else if let (Datum::Record(values), Some(fields)) = (&value, self.fields_of(to)) {
+                self.coerce_fields(
+                    values,
+                    &fields.into_iter().map(|field| field.1).collect::<Vec<_>>(),
+                )?
+            } else {
+                let text = input_output::output(environment, from, &value)?;
+                return input_output::input(environment, to.oid, &text, to.modifier)
+                    .or_else(|failure| self.cast_explicitly(value, from, to).ok_or(failure));
+            };
         if self.base_type(to).oid != to.oid {
             environment.check_domain(to.oid, &converted)?;
         }

@@ -4,7 +4,6 @@
 use std::sync::Arc;
 
 use planner::plan::Statement;
-use procedures::Rows;
 use types::{Datum, SqlResult};
 
 use crate::execution::lock_visibility::{follow_catalog_in_function, stale_schema};
@@ -12,19 +11,21 @@ use crate::execution::locking::attempt::{
     MAXIMUM_ATTEMPTS, Runner, begin_attempt, not_repeatable, refresh_in_function, undo_attempt,
 };
 use crate::execution::locking::tables::{Changes, lock_plan_in_function, takes_row_locks};
+use crate::execution::routines::queries::{Fetching, Query};
+use crate::execution::routines::session_requests;
 use crate::execution::routines::statements::Call;
 
 pub(super) fn run_locking(
     call: &Call,
     mut plan: Arc<Statement>,
-    replan: impl Fn() -> SqlResult<Arc<Statement>>,
+    replan: impl Fn(&[Datum]) -> SqlResult<Arc<Statement>>,
     parameters: &[Datum],
-    limit: usize,
-) -> SqlResult<Rows> {
+    fetching: Fetching,
+) -> SqlResult<Query> {
     if !call.is_volatile() {
         return match lock_plan_in_function(&call.environment(), &plan)? {
             Changes::Definitions => Err(stale_schema()),
-            Changes::None | Changes::Rows => call.run(plan, parameters.to_vec(), limit),
+            Changes::None | Changes::Rows => call.run(plan, parameters.to_vec(), fetching),
         };
     }
     call.environment().attempt.forget();
@@ -36,15 +37,18 @@ pub(super) fn run_locking(
             Changes::None => {}
             Changes::Rows => environment.attempt.set_snapshot(transaction.tau_start()),
             Changes::Definitions if follow_catalog_in_function(&environment, true)? => {
-                plan = replan()?;
+                plan = replan(parameters)?;
                 continue;
             }
             Changes::Definitions => return Err(stale_schema()),
         }
         let start = takes_row_locks(&plan).then(|| begin_attempt(&environment, Runner::Function));
-        let result = call.run(Arc::clone(&plan), parameters.to_vec(), limit);
+        let result = call.run(Arc::clone(&plan), parameters.to_vec(), fetching);
         if let Some((start, _)) = start.zip(environment.attempt.end()) {
-            undo_attempt(&environment, &start)?;
+            if let Some(operation) = undo_attempt(&environment, start)? {
+                session_requests::send(&environment, operation)?;
+                plan = replan(parameters)?;
+            }
             continue;
         }
         match &result {

@@ -10,6 +10,7 @@ mod compiled;
 mod conversions;
 mod expressions;
 mod locking;
+pub(crate) mod queries;
 pub(crate) mod session_requests;
 mod sql_functions;
 pub(crate) mod statements;
@@ -17,12 +18,13 @@ pub(crate) mod triggers;
 mod utility;
 
 use catalog::Routine;
-use functions::RoutineCall;
 use functions::type_catalog::{is_polymorphic, name_of};
+use functions::{RoutineCall, record_shapes};
 use procedures::{Argument, CompileContext, Interpreter, Returns, Scopes, Signature};
 use types::{Datum, Oid, Row, SqlError, SqlResult, SqlType, oid, sqlstate};
 
 use crate::execution::environment::StatementEnvironment;
+use crate::execution::privileges::run_as_owner;
 use crate::execution::privileges::superseded::check_superseded_call;
 use crate::execution::routines::compiled::{Body, Compiled, compiled_routine, with_escapes};
 use crate::execution::routines::statements::{Call, Source, fields_of, refused};
@@ -65,7 +67,9 @@ pub fn call(environment: &StatementEnvironment, called: &RoutineCall<'_>) -> Sql
     }
     catalog::privileges::check_routine(&environment.catalog, environment.role.oid(), &routine)?;
     check_superseded_call(environment, &routine)?;
-    with_stack(environment, || execute(environment, &routine, called))
+    run_as_owner::evaluate(environment, [routine.owner], |environment| {
+        with_stack(environment, || execute(environment, &routine, called))
+    })
 }
 
 /// Runs one nested call, on a new stack if little of the current one is left.
@@ -112,22 +116,22 @@ fn execute(
         _ => Some(routine.outputs().map(|output| SqlType::new(output.type_oid)).collect()),
     };
     let compiled = compiled_routine(&inner, declared)?;
-    let (arguments, plans) = (called.arguments, &compiled.plans);
+    let plans = &compiled.plans;
     let mut values = match &compiled.body {
         Body::Sql { text, statements } => {
             let call = Call::for_sql(inner, routine.volatility == 'v', false).sharing(plans);
             let statements = statements.iter().map(|range| Source::Text(&text[range.clone()]));
-            sql_functions::run(&call, routine, statements, fields.as_deref(), arguments)?
+            sql_functions::run(&call, routine, statements, fields.as_deref(), called)?
         }
         Body::Bound(statements) => {
             let call = Call::for_sql(inner, routine.volatility == 'v', true).sharing(plans);
             let statements = statements.iter().enumerate();
             let statements =
                 statements.map(|(position, syntax)| Source::Bound { position, syntax });
-            sql_functions::run(&call, routine, statements, fields.as_deref(), arguments)?
+            sql_functions::run(&call, routine, statements, fields.as_deref(), called)?
         }
         Body::Procedural(block) => {
-            run_plpgsql(inner, declared, routine, (block, &compiled), fields, arguments)?
+            run_plpgsql(inner, declared, routine, (block, &compiled), fields, called)?
         }
     };
     if !routine.returns_set {
@@ -151,7 +155,7 @@ fn run_plpgsql(
     routine: &Routine,
     (block, compiled): (&procedures::Block, &Compiled),
     fields: Option<Vec<SqlType>>,
-    arguments: &[Datum],
+    called: &RoutineCall<'_>,
 ) -> SqlResult<Vec<Datum>> {
     let types: Vec<String> =
         declared.inputs().map(|input| name_of(&*environment.catalog, input.type_oid)).collect();
@@ -164,26 +168,21 @@ fn run_plpgsql(
         procedure: routine.procedure,
         routine: routine.oid,
     };
-    let mut given = arguments.iter();
-    let arguments = routine
-        .arguments
-        .iter()
-        .map(|argument| Argument {
-            name: argument.name.clone(),
-            ty: SqlType::new(argument.type_oid),
-            fields: fields_of(&environment, argument.type_oid),
-            value: match argument.mode {
-                't' => Datum::Null,
-                'o' => {
-                    // Skip the placeholder argument that CALL passes for each OUT parameter.
-                    let _ = routine.procedure.then(|| given.next());
-                    Datum::Null
-                }
-                _ => given.next().cloned().unwrap_or_default(),
-            },
-            output: matches!(argument.mode, 'o' | 'b' | 't'),
-        })
-        .collect();
+    let mut given = called.arguments.iter().enumerate();
+    let argument = |argument: &catalog::RoutineArgument| {
+        // CALL passes a placeholder for each OUT parameter.
+        let is_given = argument.mode != 't' && (argument.mode != 'o' || routine.procedure);
+        let (ty, value) = match is_given.then(|| given.next()).flatten() {
+            Some((position, value)) if argument.mode != 'o' => {
+                (argument_type(argument.type_oid, called, position), value.clone())
+            }
+            _ => (SqlType::new(argument.type_oid), Datum::Null),
+        };
+        let fields = fields_of(&environment, ty.oid).or_else(|| record_shapes::fields(ty));
+        let output = matches!(argument.mode, 'o' | 'b' | 't');
+        Argument { name: argument.name.clone(), ty, fields, value, output }
+    };
+    let arguments = routine.arguments.iter().map(argument).collect();
     let call =
         Call::for_block(environment, routine.volatility == 'v', block).sharing(&compiled.plans);
     let mut interpreter = Interpreter::new(&call, &signature, &compiled.scopes, arguments);
@@ -191,6 +190,15 @@ fn run_plpgsql(
         interpreter.declare_result();
     }
     interpreter.run(block)
+}
+
+/// The type of the argument at `position` in the function's body. A `record` has the fields of the
+/// row that was passed.
+fn argument_type(declared: Oid, called: &RoutineCall<'_>, position: usize) -> SqlType {
+    match called.argument_types.get(position) {
+        Some(given) if declared == oid::RECORD => record_shapes::identified(*given),
+        _ => SqlType::new(declared),
+    }
 }
 
 /// Returns a copy of the routine in which the actual types of this call replace the polymorphic
@@ -205,8 +213,9 @@ fn resolve_polymorphic(
         .iter()
         .filter(|argument| routine.procedure || !matches!(argument.mode, 'o' | 't'));
     let declared: Vec<Oid> = given.map(|argument| argument.type_oid).collect();
+    let actual = called.argument_types.iter().map(|ty| record_shapes::identified(*ty).oid);
     let bindings =
-        functions::polymorphism::bind(environment, called.argument_types, &declared, true)?;
+        functions::polymorphism::bind(environment, &actual.collect::<Vec<_>>(), &declared, true)?;
     let mut routine = routine.clone();
     let types = routine.arguments.iter_mut().map(|argument| &mut argument.type_oid);
     for ty in types.chain([&mut routine.result]) {

@@ -11,9 +11,11 @@ use catalog::Catalog;
 use procedures::Rows;
 use syntax::ast::{FetchDirection, Statement, Transaction as Control};
 use tokio::sync::mpsc;
-use types::{Oid, SqlError, SqlResult, sqlstate};
+use types::{Datum, Oid, SqlError, SqlResult, sqlstate};
 
 use crate::execution::environment::StatementEnvironment;
+use crate::execution::prepared::Prepared;
+use crate::execution::routines::queries::OpenedCursor;
 use crate::transaction::Transaction;
 
 /// How often a waiting function checks for cancellation.
@@ -40,9 +42,13 @@ pub enum Operation {
         text: Arc<str>,
         role: (Oid, Arc<str>),
     },
-    /// Opens a cursor over rows that the function has already read. The timestamp is the snapshot
-    /// at which it read them.
-    Open(procedures::NewCursor, protocol::Timestamp),
+    /// Evaluates the arguments of EXECUTE, and sends them with the prepared statement to `bound`.
+    Bind {
+        execute: Box<syntax::ast::Execute>,
+        role: (Oid, Arc<str>),
+        bound: SyncSender<(Arc<Prepared>, Vec<Datum>)>,
+    },
+    Open(Box<OpenedCursor>),
     Fetch {
         cursor: String,
         direction: FetchDirection,
@@ -57,11 +63,27 @@ pub enum Operation {
     /// Refreshes the privileges that the running function sees, because another transaction may
     /// have changed them.
     FollowAccess,
-    /// Restores an earlier catalog, to undo DDL when a PL/pgSQL exception handler catches an error.
+    /// Undoes the DDL since `mark` and closes the cursors that were opened since, for an exception
+    /// handler or for the restart of a statement.
     Restore {
-        catalog: Arc<Catalog>,
-        drops: usize,
+        mark: SessionMark,
+        is_restart: bool,
     },
+}
+
+/// The state of the session that [`Operation::Restore`] returns to.
+#[derive(Clone)]
+pub struct SessionMark {
+    pub catalog: Arc<Catalog>,
+    pub drops: usize,
+    pub cursor_uses: u64,
+}
+
+impl SessionMark {
+    pub fn of(environment: &StatementEnvironment) -> SessionMark {
+        let (catalog, drops) = (Arc::clone(&environment.catalog), environment.drops);
+        SessionMark { catalog, drops, cursor_uses: environment.session.cursor_uses() }
+    }
 }
 
 pub struct Request {
@@ -132,6 +154,7 @@ pub fn check(statement: &Statement) -> SqlResult<()> {
         | Statement::Declare(_)
         | Statement::Fetch(_)
         | Statement::Close(_)
+        | Statement::Prepare(_)
         | Statement::Deallocate(_)
         | Statement::Set(_)
         | Statement::SetConstraints(_)

@@ -1,7 +1,8 @@
 //! Runs functions and procedures written in SQL.
 
 use catalog::Routine;
-use procedures::{Binding, Host, Rows};
+use functions::RoutineCall;
+use procedures::{Binding, Host, RowLimit, Rows};
 use types::{Datum, SqlError, SqlResult, SqlType, oid, sqlstate};
 
 use crate::execution::routines::statements::{Call, Source};
@@ -13,21 +14,22 @@ pub fn run<'t>(
     routine: &Routine,
     statements: impl ExactSizeIterator<Item = Source<'t>>,
     fields: Option<&[SqlType]>,
-    arguments: &[Datum],
+    called: &RoutineCall<'_>,
 ) -> SqlResult<Vec<Datum>> {
     let given = routine
         .arguments
         .iter()
         .filter(|argument| routine.procedure || !matches!(argument.mode, 'o' | 't'));
-    let inputs = given.zip(arguments).filter(|(argument, _)| argument.mode != 'o');
-    let values: Vec<Datum> = inputs.clone().map(|(_, value)| value.clone()).collect();
+    let inputs =
+        given.zip(called.arguments.iter().enumerate()).filter(|(argument, _)| argument.mode != 'o');
+    let values: Vec<Datum> = inputs.clone().map(|(_, (_, value))| value.clone()).collect();
     let bindings: Vec<Binding> = inputs
         .enumerate()
-        .map(|(parameter, (argument, _))| Binding {
+        .map(|(parameter, (argument, (position, _)))| Binding {
             qualifiers: vec![routine.name.clone()],
             bare: !argument.name.is_empty(),
             name: argument.name.clone(),
-            ty: SqlType::new(argument.type_oid),
+            ty: super::argument_type(argument.type_oid, called, position),
             parameter,
             positional: true,
         })
@@ -35,9 +37,9 @@ pub fn run<'t>(
     let (mut last, count) = (Rows::default(), statements.len());
     for (number, source) in (1..).zip(statements) {
         let limit = match routine.returns_set || routine.result == oid::VOID {
-            _ if number < count => 0,
-            true => usize::MAX,
-            false => 1,
+            _ if number < count => RowLimit::DISCARD,
+            true => RowLimit::ALL,
+            false => RowLimit::StopAfter(1),
         };
         let executed = call.execute_source(source, &bindings, values.clone(), limit);
         last = executed.map(|(_, rows)| rows).map_err(|failure| {

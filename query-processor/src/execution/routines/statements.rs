@@ -3,39 +3,33 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use executor::{Environment, Execution};
 use functions::{EvalContext, input_output};
 use parking_lot::Mutex;
 use planner::bind::Variable;
 use planner::expression::Expr;
 use planner::plan::StatementKind;
 use procedures::{
-    Binding, Command, Direction, Expression, Host, NewCursor, Rows, Shape, SliceBounds,
-    StatementId, VariableConflict,
+    Binding, Command, Direction, Expression, Host, NewCursor, RowLimit, RowSource, Rows, Shape,
+    SliceBounds, StatementId, VariableConflict,
 };
 use protocol::threshold::Threshold;
 use syntax::ast::{self, FetchDirection, Statement};
 use types::{Datum, Oid, Row, SqlError, SqlResult, SqlType, sqlstate};
 
-use crate::execution::current_of::with_keys;
 use crate::execution::custom_plans::GenericPlan;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::explain;
 use crate::execution::lock_visibility::{catch_up_in_function, stale_schema};
-use crate::execution::locking::attempt::refresh_in_function;
 use crate::execution::prepared::is_planned;
 use crate::execution::privileges::follow_access_in_function;
 use crate::execution::routines::compiled::{CachedStatement, PlanKey, Plans, with_escapes};
 use crate::execution::routines::expressions::SimpleExpression;
-use crate::execution::routines::session_requests;
+use crate::execution::routines::queries::{Fetching, Query};
+use crate::execution::routines::session_requests::{self, SessionMark};
 use crate::transaction::nesting::Suspension;
 
-/// The size limit for the rows that one statement returns to its function.
-const MAXIMUM_RESULT_BYTES: usize = 256 << 20;
 /// The number of plans cached per function.
 const MAXIMUM_PLANS: Threshold = Threshold::new(1_000, 1..=8);
-/// The number of rows that a function fetches from one of its statements at a time.
-const BATCH_ROWS: Threshold = Threshold::new(1_000, 1..=16);
 
 /// A cache of assignment casts, by source and target type.
 type Casts = HashMap<(Oid, SqlType), Option<Arc<Expr>>>;
@@ -110,8 +104,7 @@ pub struct Call {
 struct Subtransaction {
     mark: crate::transaction::Mark,
     settings: usize,
-    catalog: Arc<catalog::Catalog>,
-    drops: usize,
+    session: SessionMark,
 }
 
 pub fn refused(what: &str) -> SqlError {
@@ -246,6 +239,7 @@ impl Call {
             Statement::Explain(explain) if is_planned(&explain.statement) => {
                 Ok(Planned::Explain(explain))
             }
+            Statement::Execute(execute) => Ok(Planned::Execute(execute)),
             statement if !is_planned(&statement) => Ok(Planned::Utility(Box::new(statement))),
             statement => {
                 let epoch = environment.estimates_epoch();
@@ -326,14 +320,27 @@ impl Call {
         Ok(planned)
     }
 
-    /// Plans and runs a statement, and returns at most `limit` of its rows.
+    /// Plans and runs a statement.
     pub(super) fn execute_source(
         &self,
         source: Source<'_>,
         variables: &[Binding],
         parameters: Vec<Datum>,
-        limit: usize,
+        limit: RowLimit,
     ) -> SqlResult<(Command, Rows)> {
+        let mut query = self.start_source(source, variables, parameters, Fetching::Now(limit))?;
+        let rows = Vec::from(std::mem::take(&mut query.rows));
+        Ok((query.command, Rows { columns: query.columns, rows, count: query.count }))
+    }
+
+    /// Plans a statement, and runs it unless `fetching` lets its rows be computed later.
+    pub(super) fn start_source(
+        &self,
+        source: Source<'_>,
+        variables: &[Binding],
+        mut parameters: Vec<Datum>,
+        fetching: Fetching,
+    ) -> SqlResult<Query> {
         if self.volatile {
             catch_up_in_function(&self.environment())?;
             follow_access_in_function(&self.environment())?;
@@ -354,50 +361,70 @@ impl Call {
             Source::Bound { .. } => (source, ""),
             Source::Keyed { sql, .. } => (source, sql),
         };
+        let mut prepared = None;
         let plan = match self.plan(source, variables, &parameters)? {
             Planned::Rows(plan) => plan,
+            Planned::Execute(execute) => {
+                let statement;
+                (statement, parameters) = self.bind_prepared(execute).map_err(without_position)?;
+                let plan = statement.plan_for(&parameters, &self.environment());
+                prepared = Some(statement);
+                plan.map_err(without_position)?
+            }
             Planned::Utility(statement) => {
                 let rows = self.utility(*statement, sql, variables, parameters);
-                return Ok((Command::Utility, rows.map_err(without_position)?));
+                return Ok(Query::finished(Command::Utility, rows.map_err(without_position)?));
             }
             Planned::Explain(explain) => {
-                return Ok((Command::Query, self.explain(&explain, variables, parameters)?));
+                let rows = self.explain(&explain, variables, parameters)?;
+                return Ok(Query::finished(Command::Query, rows));
             }
             Planned::Script(statements) => {
-                let nothing = (Command::Utility, Rows::default());
-                return statements.into_iter().try_fold(nothing, |_, one| {
+                let (nothing, limit) = ((Command::Utility, Rows::default()), fetching.limit());
+                let (command, rows) = statements.into_iter().try_fold(nothing, |_, one| {
                     self.execute(&sql[one.text_range], None, variables, parameters.clone(), limit)
-                });
+                })?;
+                return Ok(Query::finished(command, rows));
             }
         };
-        let command =
-            if plan.kind == StatementKind::Select { Command::Query } else { Command::Write };
+        let replan = |values: &[Datum]| match &prepared {
+            Some(prepared) => prepared.plan_again_for(values, &self.environment()),
+            None => match self.plan(source, variables, values)? {
+                Planned::Rows(plan) => Ok(plan),
+                Planned::Execute(_)
+                | Planned::Utility(_)
+                | Planned::Explain(_)
+                | Planned::Script(_) => Err(stale_schema()),
+            },
+        };
+        self.start_plan(plan, parameters, replan, fetching).map_err(without_position)
+    }
+
+    fn start_plan(
+        &self,
+        plan: Arc<planner::plan::Statement>,
+        parameters: Vec<Datum>,
+        replan: impl Fn(&[Datum]) -> SqlResult<Arc<planner::plan::Statement>>,
+        fetching: Fetching,
+    ) -> SqlResult<Query> {
         // A SELECT that uses no table and no user-defined function is a plain expression, so it
         // skips the snapshot and locking below.
         let is_plain = plan.kind == StatementKind::Select
             && plan.relations.is_empty()
             && plan.routines.is_empty();
         if !is_plain && self.environment().transaction.is_locking() {
-            let replan = || match self.plan(source, variables, &parameters)? {
-                Planned::Rows(plan) => Ok(plan),
-                Planned::Utility(_) | Planned::Explain(_) | Planned::Script(_) => {
-                    Err(stale_schema())
-                }
-            };
-            let rows = super::locking::run_locking(self, plan, replan, &parameters, limit);
-            return Ok((command, rows.map_err(without_position)?));
+            return super::locking::run_locking(self, plan, replan, &parameters, fetching);
         }
         if is_plain || !self.volatile {
-            return Ok((command, self.run(plan, parameters, limit).map_err(without_position)?));
+            return self.run(plan, parameters, fetching);
         }
         let environment = self.begin_statement();
-        let transaction = &environment.transaction;
-        let result = self.run(plan, parameters, limit).map_err(without_position);
+        let result = self.run(plan, parameters, fetching);
         match &result {
-            Ok(_) => transaction.finish_statement(),
-            Err(_) => transaction.abandon_statement(),
+            Ok(_) => environment.transaction.finish_statement(),
+            Err(_) => environment.transaction.abandon_statement(),
         }
-        Ok((command, result?))
+        result
     }
 
     /// Runs EXPLAIN and returns its lines as rows.
@@ -437,8 +464,8 @@ impl Call {
         &self,
         plan: Arc<planner::plan::Statement>,
         parameters: Vec<Datum>,
-        limit: usize,
-    ) -> SqlResult<Rows> {
+        fetching: Fetching,
+    ) -> SqlResult<Query> {
         let mut environment = self.environment();
         if plan.kind == StatementKind::Call {
             environment = self.for_nested_call(environment);
@@ -451,48 +478,16 @@ impl Call {
             let word = format!("{:?}", plan.kind).to_uppercase();
             return Err(refused(&format!("{word} is not allowed in a non-volatile function")));
         }
-        let columns = plan.root.columns.iter().map(|column| (column.name.clone(), column.ty));
-        let columns: Vec<(String, SqlType)> = columns.collect();
-        let kind = plan.kind;
         environment.transaction.tables.note_plan(&plan);
-        let _pinned = environment.catalog_pin.hold_for(&plan);
-        let context: Arc<dyn Environment> = Arc::clone(&environment) as Arc<_>;
-        let mut execution = Execution::start(plan, parameters, context)?;
-        let mut rows: Vec<Row> = Vec::new();
-        let mut bytes = 0;
-        let mut discarded = 0;
-        while limit == 0
-            && let Some(batch) = execution.next_batch(BATCH_ROWS.get())?
-        {
-            discarded += batch.len();
-        }
-        while rows.len() < limit {
-            match execution.next_batch(BATCH_ROWS.get().min(limit - rows.len()))? {
-                Some(batch) => {
-                    bytes += batch.iter().map(executor::memory::row_bytes).sum::<usize>();
-                    if bytes > MAXIMUM_RESULT_BYTES {
-                        return Err(SqlError::new(
-                            "54000",
-                            "result of a statement in a function exceeds 256 MB",
-                        ));
-                    }
-                    rows.extend(batch);
-                }
-                None => break,
-            }
-        }
-        execution.finish()?;
-        let count = match kind {
-            StatementKind::Select | StatementKind::Call => (rows.len() + discarded) as u64,
-            _ => execution.affected_rows(),
-        };
-        Ok(Rows { columns, rows, count })
+        Query::start(environment, plan, parameters, fetching)
     }
 }
 
 /// A function's statement, prepared for execution according to its kind.
 enum Planned {
     Rows(Arc<planner::plan::Statement>),
+    /// EXECUTE of one of the session's prepared statements.
+    Execute(ast::Execute),
     Utility(Box<Statement>),
     Explain(Box<ast::Explain>),
     /// The statements in the string of a PL/pgSQL EXECUTE, if there are several or none.
@@ -517,7 +512,7 @@ impl Host for Call {
         id: Option<StatementId>,
         variables: &[Binding],
         values: Vec<Datum>,
-        limit: usize,
+        limit: RowLimit,
     ) -> SqlResult<(Command, Rows)> {
         self.execute_source(Source::new(sql, id), variables, values, limit)
     }
@@ -543,28 +538,15 @@ impl Host for Call {
         self.environment().session.with_settings(|settings| settings.get(name).map(str::to_owned))
     }
 
-    fn query_with_row_keys(
+    fn start(
         &self,
         sql: &str,
+        id: Option<StatementId>,
         variables: &[Binding],
         values: Vec<Datum>,
-    ) -> SqlResult<(Rows, Vec<Oid>)> {
-        let keyed = || {
-            let environment = self.environment();
-            let parsed = syntax::parse(&with_escapes(&environment.session, sql)).ok()?;
-            let [one] = <[syntax::ParsedStatement; 1]>::try_from(parsed).ok()?;
-            let Statement::Query(query) = one.statement else { return None };
-            let can_be_planned =
-                |statement: &Statement| self.plan_parsed(statement, variables).is_ok();
-            with_keys(&query, &environment, can_be_planned)
-        };
-        let Some((query, tables)) = keyed() else {
-            return Ok((self.query(sql, variables, values, usize::MAX)?, Vec::new()));
-        };
-        let statement = Statement::Query(Box::new(query));
-        let source = Source::Keyed { sql, syntax: &statement };
-        let (_, rows) = self.execute_source(source, variables, values, usize::MAX)?;
-        Ok((rows, tables))
+    ) -> SqlResult<Box<dyn RowSource>> {
+        let query = self.start_source(Source::new(sql, id), variables, values, Fetching::InCall)?;
+        Ok(query.into_row_source(&self.environment()))
     }
 
     fn coerce(&self, value: Datum, from: Oid, to: SqlType) -> SqlResult<Datum> {
@@ -615,16 +597,13 @@ impl Host for Call {
         executor::evaluate::assignment::with_json_part(json, path, value)
     }
 
-    fn open_cursor(&self, cursor: NewCursor) -> SqlResult<String> {
-        let snapshot = self.environment().snapshot();
-        if self.volatile {
-            refresh_in_function(&self.environment())?;
-        }
-        let opened = session_requests::send(
-            &self.environment(),
-            session_requests::Operation::Open(cursor, snapshot),
-        )?;
-        Ok(opened.columns.into_iter().next().map(|(name, _)| name).unwrap_or_default())
+    fn open_cursor(
+        &self,
+        cursor: NewCursor,
+        variables: &[Binding],
+        values: Vec<Datum>,
+    ) -> SqlResult<String> {
+        super::queries::open_cursor(self, cursor, variables, values)
     }
 
     fn fetch(&self, cursor: &str, direction: Direction, is_move: bool) -> SqlResult<Rows> {
@@ -658,13 +637,11 @@ impl Host for Call {
             drop(environment.transaction.suspend_statement());
         }
         let mark = environment.transaction.mark();
-        let drops = environment.session.changed().1.map_or(0, |changed| changed.drops);
         let mut marks = self.marks.lock();
         marks.push(Subtransaction {
             mark,
             settings: environment.session.setting_mark(),
-            catalog: Arc::clone(&environment.catalog),
-            drops,
+            session: SessionMark::of(&environment),
         });
         marks.len() - 1
     }
@@ -679,12 +656,13 @@ impl Host for Call {
         drop(caller);
         environment.session.undo_settings(subtransaction.settings);
         environment.usage.forget_touched();
-        if Arc::ptr_eq(&subtransaction.catalog, &environment.catalog) {
+        let mark = subtransaction.session.clone();
+        if Arc::ptr_eq(&mark.catalog, &environment.catalog)
+            && mark.cursor_uses == environment.session.cursor_uses()
+        {
             return Ok(());
         }
-        let catalog = Arc::clone(&subtransaction.catalog);
-        let operation =
-            session_requests::Operation::Restore { catalog, drops: subtransaction.drops };
+        let operation = session_requests::Operation::Restore { mark, is_restart: false };
         session_requests::send(&environment, operation).map(drop)
     }
 
@@ -707,7 +685,7 @@ pub fn query(environment: &StatementEnvironment, sql: &str) -> SqlResult<(Vec<Oi
     let mut inner = environment.for_routine(None);
     inner.inherit_view(environment);
     let call = Call::new(Arc::new(inner), false, VariableConflict::UseColumn);
-    let result = call.query(sql, &[], Vec::new(), usize::MAX)?;
+    let result = call.query(sql, &[], Vec::new(), RowLimit::ALL)?;
     Ok((result.columns.iter().map(|column| column.1.oid).collect(), result.rows))
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use catalog::triggers::{BEFORE, INSTEAD, ROW};
 use catalog::{Relation, RelationKind, Routine, bound};
 use executor::modify::triggers::{Event, Firing};
-use procedures::{Argument, Binding, Host, Interpreter, Signature};
+use procedures::{Argument, Binding, Host, Interpreter, RowLimit, Signature};
 use syntax::ast;
 use types::{Array, Datum, Oid, Row, SqlError, SqlResult, SqlType, oid, sqlstate};
 
@@ -149,9 +149,14 @@ fn condition_holds(call: &Call, firing: &Firing<'_>, condition: &str) -> SqlResu
             let syntax =
                 select_of(bound::expression(&call.environment().catalog, owner, condition)?);
             let source = Source::Bound { position: 0, syntax: &syntax };
-            call.execute_source(source, &bindings, parameters, 1)?.1
+            call.execute_source(source, &bindings, parameters, RowLimit::StopAfter(1))?.1
         }
-        false => call.query(&format!("SELECT {condition}"), &bindings, parameters, 1)?,
+        false => call.query(
+            &format!("SELECT {condition}"),
+            &bindings,
+            parameters,
+            RowLimit::StopAfter(1),
+        )?,
     };
     Ok(matches!(result.rows.first().and_then(|row| row.first()), Some(Datum::Bool(true))))
 }
@@ -243,8 +248,11 @@ fn run(
         return Err(refused("SQL functions cannot be called as triggers"));
     };
     let call = Call::for_block(inner, routine.volatility == 'v', block).sharing(&compiled.plans);
-    let mut result =
-        Interpreter::for_trigger(&call, &signature, &compiled.scopes, declared).run(block)?;
+    let mut interpreter = Interpreter::for_trigger(&call, &signature, &compiled.scopes, declared);
+    if ["tableoid", "TABLEOID"].iter().any(|name| routine.body.contains(name)) {
+        interpreter.declare_table_oid(relation.oid);
+    }
+    let mut result = interpreter.run(block)?;
 
     Ok(match result.pop() {
         Some(Datum::Record(_)) if firing.event == Event::Delete => firing.old.cloned(),

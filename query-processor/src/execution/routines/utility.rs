@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use catalog::quote_identifier;
 use planner::CatalogView;
-use procedures::{Binding, Host, Rows};
+use procedures::{Binding, Host, RowLimit, Rows};
 use syntax::ast::{self, CreateTableAs, Statement, Transaction as Control};
 use types::{Datum, SqlError, SqlResult, oid, sqlstate};
 
 use crate::execution::locking::attempt::refresh_in_function;
+use crate::execution::prepared::{Prepared, is_planned};
 use crate::execution::routines::session_requests::{self, Operation};
 use crate::execution::routines::statements::{Call, parse, refused};
 use crate::execution::routines::{run_block, with_stack};
@@ -44,6 +45,10 @@ impl Call {
                     format!("cannot {verb} while a subtransaction is active"),
                 ))
             }
+            Statement::Transaction(_) => {
+                environment.session.open_loops.finish_queries()?;
+                self.in_session(statement, sql)
+            }
             Statement::Set(set)
                 if environment.role.is_fixed()
                     && matches!(set.name.as_str(), "role" | "session_authorization") =>
@@ -75,6 +80,26 @@ impl Call {
             &environment,
             Operation::Run { statement: Arc::new(statement), text: sql.into(), role },
         )
+    }
+
+    /// The prepared statement that EXECUTE names, and the values of its arguments.
+    pub(super) fn bind_prepared(
+        &self,
+        execute: ast::Execute,
+    ) -> SqlResult<(Arc<Prepared>, Vec<Datum>)> {
+        let environment = self.environment();
+        let role = (environment.role.oid(), Arc::clone(environment.role.name()));
+        let (bound, answer) = std::sync::mpsc::sync_channel(1);
+        session_requests::send(
+            &environment,
+            Operation::Bind { execute: Box::new(execute), role, bound },
+        )?;
+        let bound = answer.try_recv().ok();
+        bound
+            .filter(|(prepared, _)| prepared.statement.as_deref().is_some_and(is_planned))
+            .ok_or_else(|| {
+                refused("a prepared utility statement cannot be executed from a function")
+            })
     }
 
     fn needs_variables(&self, create: &CreateTableAs, variables: &[Binding]) -> bool {
@@ -128,7 +153,7 @@ impl Call {
         }
         let target = catalog::qualified(&after.schema_name(table.schema).unwrap_or_default(), name);
         let query = syntax::deparse(&create.source).unwrap_or_default();
-        self.query(&format!("INSERT INTO {target} {query}"), variables, values, 0)
+        self.query(&format!("INSERT INTO {target} {query}"), variables, values, RowLimit::DISCARD)
     }
 
     /// The variables that a CALL passes for the procedure's output parameters.

@@ -12,6 +12,7 @@ mod renames;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use catalog::built_in_functions;
 use catalog::privileges::{relation_grants, routine_grants, schema_grants};
 use catalog::{
     Catalog, Descriptor, Grant, Relation, RelationKind, Routine, Schema, UserType, UserTypeKind,
@@ -454,6 +455,22 @@ impl<'a> Planner<'a> {
         let before = before.unwrap_or(&plain);
         let owners = (before.owner, after.owner);
         self.grants((&object, ""), owners, &schema_grants(before), &schema_grants(after));
+        for (signature, change) in &after.built_ins {
+            let old = before.built_ins.get(signature);
+            let Some(function) = built_in_functions::find(signature) else { continue };
+            let types = function.arguments.iter().map(|ty| types::builtin::format_type(*ty, -1));
+            let types = types.flatten().collect::<Vec<_>>().join(", ");
+            let object =
+                format!("FUNCTION pg_catalog.{}({types})", quote_identifier(&function.name));
+            let [granted, now] =
+                [old, Some(change)].map(|one| built_in_functions::grants(&function.name, one));
+            let owners = (catalog::BOOTSTRAP_ROLE, catalog::BOOTSTRAP_ROLE);
+            self.grants((&object, ""), owners, &granted, &now);
+            if old.is_some_and(|old| old.is_immutable) != change.is_immutable {
+                let word = if change.is_immutable { "IMMUTABLE" } else { "STABLE" };
+                self.add(Step::CreateSchema, format!("ALTER {object} {word}"));
+            }
+        }
         self.comment(&object, before.comment.as_ref(), after.comment.as_ref());
     }
 
@@ -509,7 +526,8 @@ impl<'a> Planner<'a> {
         let execute = format!("BEGIN EXECUTE {}; END", literal(&definition));
         self.add(Step::CreateRoutine, format!("DO {}", literal(&execute)));
         let object = format!("ROUTINE {}", signature(self.new, after)?);
-        self.owner(Step::CreateRoutine, &object, before.map(|one| one.owner), after.owner);
+        // If the function was dropped after the failover, the superuser has just created it.
+        self.owner(Step::CreateRoutine, &object, None, after.owner);
         if before.is_none() {
             self.revoke_defaults('f', &object, after.owner);
         }

@@ -6,6 +6,9 @@ use types::Oid;
 
 /// The version of the ICU data crates. A test compares it with `Cargo.lock`.
 pub(super) const ICU_VERSION: &str = "2.4";
+/// Releases up to 0.3.0 lack this suffix. They left `İ` and the Greek letters with a subscript iota
+/// unchanged in `lower` and `upper`, and used the full case mapping for trigrams.
+const CASE_MAPPING: &str = ", simple case mapping";
 
 /// Records how an index was built. The record is stored only if the index depends on Unicode data,
 /// or if its entries may not match its definition (see `suspicion`).
@@ -24,14 +27,18 @@ pub struct IndexBuild {
 /// Identifies the case mapping, character class and collation tables of this binary.
 pub fn unicode_version() -> String {
     let (major, minor, _) = char::UNICODE_VERSION;
-    format!("Unicode {major}.{minor}, ICU4X {ICU_VERSION}")
+    format!("Unicode {major}.{minor}, ICU4X {ICU_VERSION}{CASE_MAPPING}")
 }
 
 impl IndexBuild {
-    /// Why the index needs REINDEX, if it does.
-    pub fn reindex_reason(&self) -> Option<String> {
+    /// Why the index needs REINDEX, if it does. `is_only_citext` says that its entries depend on
+    /// Unicode data only through `citext` values, which have their own case mapping.
+    pub fn reindex_reason(&self, is_only_citext: bool) -> Option<String> {
         let current = unicode_version();
-        let outdated = self.unicode_version.as_ref().filter(|built| **built != current);
+        let is_current = |built: &str| {
+            built == current || is_only_citext && current.strip_suffix(CASE_MAPPING) == Some(built)
+        };
+        let outdated = self.unicode_version.as_ref().filter(|built| !is_current(built));
         let outdated = outdated.map(|built| format!("built with {built}; this node has {current}"));
         self.suspicion.clone().or(outdated)
     }

@@ -42,8 +42,11 @@ fn stored_expression_list_is_not_split_at_commas_in_constants() {
 #[test]
 fn unicode_version_change_requires_reindex() {
     let built = |version| IndexBuild { index: 1, unicode_version: version, suspicion: None };
-    assert_eq!(built(Some(unicode_version())).reindex_reason(), None);
-    assert!(built(Some("Unicode 9.0".to_owned())).reindex_reason().is_some());
+    assert_eq!(built(Some(unicode_version())).reindex_reason(false), None);
+    assert!(built(Some("Unicode 9.0".to_owned())).reindex_reason(true).is_some());
+    let released = built(unicode_version().rsplit_once(", ").map(|(start, _)| start.to_owned()));
+    assert!(released.reindex_reason(false).is_some());
+    assert_eq!(released.reindex_reason(true), None);
 }
 
 #[test]

@@ -231,11 +231,9 @@ fn serial_sequence(scope: &Scope<'_>, arguments: &Arguments<'_>) -> SqlResult<Da
 
 fn owned_sequence<'a>(scope: &Scope<'a>, relation: &Relation, number: i16) -> Option<&'a Relation> {
     let column = relation.column_by_number(number)?;
-    if let Some(sequence) = column.owned_sequence {
-        return scope.catalog.relation(sequence).map(|sequence| &**sequence);
-    }
-    scope
-        .user_relations()
+    // The column's own entry is stale after ALTER SEQUENCE … OWNED BY.
+    let recorded = column.owned_sequence.and_then(|sequence| scope.catalog.relation(sequence));
+    (recorded.into_iter().chain(scope.user_relations()))
         .find(|candidate| {
             candidate.sequence.as_ref().is_some_and(|s| s.owned_by == Some((relation.oid, number)))
         })

@@ -15,8 +15,8 @@ mod tuples;
 
 use types::{Datum, Oid, SqlError, SqlResult, sqlstate};
 
+use crate::built_in_functions::check_restricted;
 use crate::facts;
-use crate::privileges::check_system_function;
 use crate::scope::Scope;
 use crate::snapshot::{Catalog, PG_CATALOG};
 use crate::system::SystemContext;
@@ -80,7 +80,7 @@ pub fn call(
         .iter()
         .find(|relation| relation.schema == PG_CATALOG)
         .expect("pg_catalog has relations");
-    check_system_function(catalog, context.current_role(), name)?;
+    check_restricted(catalog, context.current_role(), name)?;
     let scope = Scope { catalog, context, relation, equals: &[] };
     let arguments = Arguments(arguments);
     let groups = [

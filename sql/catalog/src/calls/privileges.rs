@@ -181,10 +181,11 @@ fn routine(scope: &Scope<'_>, arguments: &Arguments<'_>) -> SqlResult<Datum> {
         arguments.oid(at)
     };
     let wanted = parse(arguments.text(at + 1), "X")?;
-    // Every role may execute built-in functions.
     let Some(routine) = scope.catalog.routine(oid) else {
-        let known = functions::tables::function(oid).is_some();
-        return Ok(if known { Datum::Bool(true) } else { Datum::Null });
+        let Some(function) = functions::tables::function(oid) else { return Ok(Datum::Null) };
+        return Ok(any(wanted.into_iter().map(|(_, option)| {
+            crate::built_in_functions::has_privilege(scope.catalog, role, function, option)
+        })));
     };
     Ok(any(wanted.into_iter().map(|(_, option)| {
         privileges::has_routine_privilege(scope.catalog, role, routine, option)

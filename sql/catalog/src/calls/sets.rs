@@ -4,9 +4,9 @@ use limits::Checked;
 use types::{Datum, Row, SqlResult, oid};
 
 use super::{privileges, unsupported};
+use crate::built_in_functions::check_restricted;
 use crate::facts::{self, text};
 use crate::pg_catalog;
-use crate::privileges::check_system_function;
 use crate::scope::Scope;
 use crate::snapshot::{Catalog, PG_CATALOG};
 use crate::system::SystemContext;
@@ -34,7 +34,7 @@ pub fn call_set(
             .iter()
             .find(|relation| relation.schema == PG_CATALOG && relation.name == name)
     };
-    check_system_function(catalog, context.current_role(), name)?;
+    check_restricted(catalog, context.current_role(), name)?;
     if let Some((_, view)) = VIEWS.iter().find(|(function, _)| *function == name)
         && let Some(relation) = relation_named(view)
     {

@@ -28,6 +28,9 @@ pub fn pg_shdepend(scope: &Scope<'_>) -> Vec<Row> {
     catalog.schemas().for_each(|one| add(NAMESPACE_CATALOG, one.oid, 0, one.owner, &one.grants));
     catalog.user_types().for_each(|one| add(TYPE_CATALOG, one.oid, 0, one.owner, &one.grants));
     catalog.routines().for_each(|one| add(PROC_CATALOG, one.oid, 0, one.owner, &one.grants));
+    for (function, change) in crate::built_in_functions::all_changes(catalog) {
+        add(PROC_CATALOG, function.oid, 0, crate::BOOTSTRAP_ROLE, &change.grants);
+    }
     catalog.publications().for_each(|one| add(PUBLICATION_CATALOG, one.oid, 0, one.owner, &None));
     for table in scope.user_relations() {
         add(CLASS_CATALOG, table.oid, 0, table.owner, &table.grants);

@@ -1,11 +1,14 @@
 //! The rows of `pg_proc`, and the list of available extensions.
 
+use std::collections::HashMap;
+
 use std::borrow::Cow;
 
 use functions::definition::{FunctionBody, FunctionDef, FunctionKind, Volatility};
 use functions::tables;
 use types::{Datum, Oid, Row, oid};
 
+use crate::built_in_functions::all_changes;
 use crate::descriptor::Routine;
 use crate::facts::{self, TypeFunction, text};
 use crate::scope::{Scope, array, letter, oid_vector, opt_acl, opt_text, text_array};
@@ -224,6 +227,16 @@ pub fn pg_proc(scope: &Scope<'_>) -> Vec<Row> {
     } else {
         rows = tables::all_functions().map(function_row).collect();
         rows.extend(others(&|_| true));
+    }
+    let changes: HashMap<Oid, _> =
+        all_changes(scope.catalog).map(|(function, change)| (function.oid, change)).collect();
+    for row in &mut rows {
+        let Datum::Oid(function) = row[0] else { continue };
+        let Some(change) = changes.get(&function) else { continue };
+        row[29] = opt_acl(scope.catalog, change.grants.as_ref());
+        if change.is_immutable {
+            row[14] = letter('i');
+        }
     }
     let wanted_oid = scope.equal_oid("oid");
     let wanted_name = scope.equal_text("proname");

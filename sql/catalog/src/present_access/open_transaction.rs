@@ -18,7 +18,8 @@ use std::sync::Arc;
 use types::Oid;
 
 use super::{PresentAccess, superseded};
-use crate::descriptor::{Database, Descriptor, Grant, Relation, Role, Routine};
+use crate::built_in_functions::grants;
+use crate::descriptor::{Database, Descriptor, Grant, Relation, Role, Routine, Schema};
 use crate::privileges::{
     database_grants, relation_grants, routine_grants, schema_grants, type_grants,
 };
@@ -218,6 +219,16 @@ impl Merge<'_> {
             .schemas()
             .filter_map(|one| versions(one, now.schema(one.oid), || own.schema(one.oid)))
         {
+            let signatures: BTreeSet<_> =
+                base.built_ins.keys().chain(now.built_ins.keys()).collect();
+            for signature in signatures {
+                let of = |schema: &Schema| grants(&signature.0, schema.built_ins.get(signature));
+                let versions = [&own, base, now].map(of);
+                self.grants(
+                    &mut own.built_ins.entry(signature.clone()).or_default().grants,
+                    versions,
+                );
+            }
             let grants = [&own, base, now].map(schema_grants);
             self.grants(&mut own.grants, grants);
             self.owner(&mut own.owner, base.owner, now.owner);

@@ -48,6 +48,10 @@ fn describe_in_database(scope: &Scope<'_>, role: Oid) -> Vec<String> {
     for schema in scope.catalog().schemas() {
         note(schema.owner, &schema.grants, format!("schema {}", schema.name));
     }
+    for (function, change) in catalog::built_in_functions::all_changes(scope.catalog()) {
+        let shown = catalog::objects::function_signature(scope.catalog(), function);
+        note(0, &change.grants, format!("function {shown}"));
+    }
     for relation in scope.catalog().relations().filter(|relation| !relation.is_virtual()) {
         let kind = display::relation_kind_name(relation.kind);
         let shown = display::relation_name(scope, relation);

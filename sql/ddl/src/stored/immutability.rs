@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use catalog::Routine;
 use catalog::bound::tree::{Body, Root};
 use catalog::bound::{Owner, Usage};
+use catalog::built_in_functions::change_of;
 use functions::{FunctionKind, Volatility};
 use planner::bind::stored::BoundDefinition;
 use types::{Oid, oid};
@@ -26,8 +27,10 @@ fn is_immutable_inlined(
     cache: &mut BTreeMap<Oid, bool>,
 ) -> bool {
     limits::check();
-    let mut mutable =
-        bound.properties.functions.iter().filter(|one| one.volatility != Volatility::Immutable);
+    let mut mutable = bound.properties.functions.iter().filter(|one| {
+        one.volatility != Volatility::Immutable
+            && !change_of(scope.catalog(), one).is_some_and(|change| change.is_immutable)
+    });
     !bound.properties.reads_session
         && mutable.all(|function| {
             if let Some(known) = cache.get(&function.oid) {

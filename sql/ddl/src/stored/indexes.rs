@@ -24,9 +24,7 @@ pub fn stale_indexes(session: &dyn DdlEnvironment) -> Vec<StaleIndex> {
     let mut stale = Vec::new();
     for table in session.catalog().relations() {
         for index in &table.indexes {
-            let recorded = table.index_builds.iter().find(|build| build.index == index.oid);
-            let reason = recorded
-                .and_then(IndexBuild::reindex_reason)
+            let reason = recorded_reindex_reason(table, index)
                 .or_else(|| stale_reason(&scope, table, index));
             stale.extend(reason.map(|reason| StaleIndex {
                 table: table.oid,
@@ -36,6 +34,12 @@ pub fn stale_indexes(session: &dyn DdlEnvironment) -> Vec<StaleIndex> {
         }
     }
     stale
+}
+
+/// Why the record of an index's build says that it needs REINDEX, if it does.
+pub fn recorded_reindex_reason(table: &Relation, index: &Index) -> Option<String> {
+    let build = table.index_builds.iter().find(|build| build.index == index.oid)?;
+    build.reindex_reason(!maps_text(table, index))
 }
 
 fn expressions<'a>(table: &'a Relation, index: &Index) -> impl Iterator<Item = Stored<'a>> {
@@ -55,10 +59,15 @@ pub(crate) fn uses_unicode(catalog: &Catalog, table: &Relation, index: &Index) -
             IndexKey::Expression { type_oid, .. } => type_oid,
         };
         matches!(base_type(catalog, ty), oid::CITEXT | oid::CITEXT_ARRAY)
-            || part.operator_class.as_ref().is_some_and(|class| class.ends_with("trgm_ops"))
     });
+    !table.is_partitioned() && (folds_case || maps_text(table, index))
+}
+
+/// Whether the index has trigrams, or an expression that depends on Unicode data.
+fn maps_text(table: &Relation, index: &Index) -> bool {
+    let mut classes = index.columns.iter().flat_map(|part| &part.operator_class);
     let mut trees = expressions(table, index).filter_map(|stored| Tree::decode(stored.text));
-    !table.is_partitioned() && (folds_case || trees.any(|tree| tree.uses_unicode))
+    classes.any(|class| class.ends_with("trgm_ops")) || trees.any(|tree| tree.uses_unicode)
 }
 
 /// Whether this built-in function's results have changed since Quorate's first release, for at

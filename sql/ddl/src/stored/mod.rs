@@ -21,7 +21,7 @@ use crate::DdlEnvironment;
 use crate::context::Scope;
 use crate::errors::error;
 
-pub use indexes::{StaleIndex, stale_indexes};
+pub use indexes::{StaleIndex, recorded_reindex_reason, stale_indexes};
 pub use migration::{Migration, migrate, unmigrated};
 
 /// Builds the context for binding a stored definition against the session's catalog.

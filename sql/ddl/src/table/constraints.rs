@@ -12,7 +12,7 @@ use crate::inheritance::merge;
 use crate::option_values::option_text;
 use crate::stored::expressions;
 use crate::table::{exclusion, foreign_keys, rewrite};
-use crate::{DdlEnvironment, RowWork, display, names, partition, table_ids};
+use crate::{DdlEnvironment, RowWork, display, names, partition, privileges, table_ids};
 
 /// The maximum number of columns in an index.
 pub(crate) const MAXIMUM_INDEX_COLUMNS: usize = 32;
@@ -57,10 +57,39 @@ pub(crate) fn add_constraint(
             Ok(())
         }
         ast::ConstraintKind::Exclude(exclude) => {
+            privileges::require_create_in(ddl.scope(), table.schema)?;
             exclusion::add_exclusion(ddl, table, constraint, exclude, is_new)
         }
         _ => Err(error(sqlstate::SYNTAX_ERROR, "not a table constraint")),
     }
+}
+
+/// Merges the PRIMARY KEY and UNIQUE constraints of one CREATE TABLE that would need equal indexes.
+/// The first of them remains, with the first name that was given.
+pub(crate) fn merge_equal_keys(constraints: Vec<ast::Constraint>) -> Vec<ast::Constraint> {
+    let mut merged: Vec<ast::Constraint> = Vec::with_capacity(constraints.len());
+    let mut positions = std::collections::HashMap::new();
+    for constraint in constraints {
+        let (key, nulls_not_distinct, is_primary) = match &constraint.kind {
+            ast::ConstraintKind::PrimaryKey(key) => (key, false, true),
+            ast::ConstraintKind::Unique { nulls_not_distinct, key } => {
+                (key, *nulls_not_distinct, false)
+            }
+            _ => {
+                merged.push(constraint);
+                continue;
+            }
+        };
+        let timing = (constraint.deferrable, constraint.initially_deferred);
+        let index = (key.columns.clone(), key.including.clone(), nulls_not_distinct, timing);
+        let position = *positions.entry(index).or_insert(merged.len());
+        // A second primary key stays, and is then rejected.
+        match merged.get_mut(position).filter(|_| !is_primary) {
+            Some(first) => first.name = first.name.take().or(constraint.name),
+            None => merged.push(constraint),
+        }
+    }
+    merged
 }
 
 fn add_check(
@@ -158,6 +187,7 @@ fn add_key(
     if let Some(name) = &key.using_index {
         return add_key_using_index(ddl, table, constraint, name, is_primary);
     }
+    privileges::require_create_in(ddl.scope(), table.schema)?;
     let columns = resolve_key_columns(table, &key.columns, what, constraint.location)?;
     partition::require_partition_key(
         table,

@@ -83,7 +83,7 @@ fn resolve_referenced_key(parent: &Relation, names: &[String]) -> SqlResult<(Vec
     if sorted.windows(2).any(|pair| pair[0] == pair[1]) {
         return Err(invalid("foreign key referenced-columns list must not contain duplicates"));
     }
-    let found = parent.indexes.iter().find(|index| {
+    let fitting = parent.indexes.iter().filter(|index| {
         let mut key = plain(index).unwrap_or_default();
         key.sort_unstable();
         parent.is_key(index)
@@ -91,7 +91,7 @@ fn resolve_referenced_key(parent: &Relation, names: &[String]) -> SqlResult<(Vec
             && index.state == IndexState::Valid
             && key == sorted
     });
-    match found {
+    match fitting.min_by_key(|index| parent.deferrable_key(index).is_some()) {
         Some(index) if parent.deferrable_key(index).is_some() => {
             deferrable_error("unique constraint")
         }

@@ -93,7 +93,7 @@ pub(crate) fn create_table(ddl: &mut DdlContext<'_>, create: &CreateTable) -> Sq
         _ => 3,
     };
     constraints.sort_by_key(|constraint| rank(&constraint.kind));
-    for constraint in &constraints {
+    for constraint in &constraints::merge_equal_keys(constraints) {
         limits::check();
         constraints::add_constraint(ddl, &mut table, constraint, true)?;
     }

@@ -87,11 +87,8 @@ impl CatalogView for Session {
         catalog::routines::by_oid(&self.catalog, function)
     }
 
-    fn user_type(&self, schema: Option<&str>, name: &str) -> Option<Arc<UserType>> {
-        self.schemas(schema)
-            .iter()
-            .find_map(|schema| self.catalog.user_type_by_name(*schema, name))
-            .cloned()
+    fn lookup_path(&self) -> Vec<Oid> {
+        self.catalog.complete_path(&self.path)
     }
 
     fn user_type_by_oid(&self, type_oid: Oid) -> Option<Arc<UserType>> {

@@ -3,9 +3,12 @@
 //! The backing index starts with the columns that must be equal. A new row is compared with the
 //! rows in the index range that could conflict with it. At every isolation level, COMMIT checks
 //! that range again, so that two transactions cannot miss each other's inserts. It fails with 40001
-//! if another transaction has added an entry there. Transactions in locking mode avoid this failure
-//! by locking the equality values. Removing an entry takes no such lock. A concurrent removal also
-//! makes COMMIT fail, except under READ COMMITTED.
+//! if another transaction has added an entry there. A concurrent removal also makes COMMIT fail,
+//! except under READ COMMITTED.
+//!
+//! In locking mode, a writer announces its row and waits only for the uncommitted rows that conflict
+//! with it. Its COMMIT locks the row's *group*, the equality values, and repeats the search, so that
+//! rows added meanwhile cause no 40001. A writer that cannot announce locks the group at once.
 //!
 //! One comparison is usually enough. With `=` columns and one `&&` on ranges, the stored ranges for
 //! the same equality values never overlap. So only the last one that starts before the new range
@@ -18,7 +21,7 @@
 //! ```
 
 use bytes::Bytes;
-use encoding::key;
+use encoding::{key, spill};
 use planner::plan::{Exclusion, Target};
 use protocol::key::{prefix, prefix_end};
 use protocol::storage::Direction;
@@ -30,7 +33,7 @@ use types::{Datum, Row, SqlError, SqlResult, sqlstate};
 use super::errors;
 use super::writer::index_values;
 use crate::context::{internal, read_error};
-use crate::environment::{Environment, ReadRequest};
+use crate::environment::{CheckedRows, DeferredCheck, Environment, ReadRequest};
 use crate::evaluate::{Scope, holds};
 use crate::locking::{self, Mode};
 use crate::rows::{RowCodec, indexed_part, split_entry};
@@ -101,24 +104,103 @@ fn search_range(
     Ok(Some(SearchRange { lock, start, end, last_decides: true }))
 }
 
-/// Finds a row that conflicts with `values`, and returns its key and its index values. `own` holds
-/// the keys of the row being written, so that the row does not conflict with itself.
-pub fn conflicting(
-    env: &dyn Environment,
-    codec: &RowCodec,
-    exclusion: &Exclusion,
-    values: &[Datum],
-    own: &[&Bytes],
-    scope: &Scope<'_>,
-) -> SqlResult<Option<(Bytes, Row)>> {
-    if !exclusion.keys.index.nulls_not_distinct && values.iter().any(Datum::is_null) {
-        return Ok(None);
+/// The longest announcement. Larger values lock their group instead.
+const MAXIMUM_ANNOUNCED_BYTES: usize = 2_048;
+
+/// The check of one row against a constraint.
+pub struct Search<'a> {
+    pub env: &'a dyn Environment,
+    pub codec: &'a RowCodec,
+    pub exclusion: &'a Exclusion,
+    /// The row's values in the constraint's index.
+    pub values: &'a [Datum],
+    /// The keys of the row being written, so that the row does not conflict with itself.
+    pub own: &'a [&'a Bytes],
+    pub scope: &'a Scope<'a>,
+}
+
+/// The key and the index values of a conflicting row.
+type Conflict = Option<(Bytes, Row)>;
+
+impl Search<'_> {
+    fn range(&self) -> SqlResult<Option<SearchRange>> {
+        if !self.exclusion.keys.index.nulls_not_distinct && self.values.iter().any(Datum::is_null) {
+            return Ok(None);
+        }
+        search_range(self.codec, self.exclusion, self.values)
     }
-    let Some(search) = search_range(codec, exclusion, values)? else { return Ok(None) };
-    locking::lock_key(env, &search.lock, Mode::KeyWrite)?;
+
+    /// Finds a conflicting row. If there is none, the transaction cannot commit beside one.
+    pub fn with_group_lock(&self) -> SqlResult<Conflict> {
+        let Some(range) = self.range()? else { return Ok(None) };
+        locking::lock_key(self.env, &range.lock, Mode::KeyWrite)?;
+        scan(self, &range, true)
+    }
+
+    /// Like [`Search::with_group_lock`], but does not make the writers of other rows in the group
+    /// wait. `row_key` is the key under which the row is stored, or `None` if it is not written yet.
+    pub fn run(&self, row_key: Option<&Bytes>) -> SqlResult<Conflict> {
+        let locks = locking::for_writes(self.env).filter(|_| self.exclusion.condition.is_some());
+        let Some(locks) = locks else { return self.with_group_lock() };
+        let Some(range) = self.range()? else { return Ok(None) };
+        let Some(row) = self.announcement() else { return self.with_group_lock() };
+        let (mut is_announced, mut found) = (false, None);
+        locks.unlock_if(&mut || {
+            is_announced =
+                locks.announce(&range.lock, &row, &|other| self.conflicts_with(other))?;
+            found = if is_announced { scan(self, &range, false)? } else { None };
+            Ok(found.is_some())
+        })?;
+        if !is_announced {
+            return self.with_group_lock();
+        }
+        if let (None, Some(row_key)) = (&found, row_key) {
+            self.env.defer(DeferredCheck {
+                constraint: self.exclusion.constraint,
+                child: self.codec.relation().oid,
+                values: Row::new(),
+                row_key: row_key.clone(),
+                rows: CheckedRows::One,
+                trigger: None,
+                group: Some(range.lock),
+            })?;
+        }
+        Ok(found)
+    }
+
+    /// Encodes the row for other writers: a sort key, its values, and the length of the sort key.
+    fn announcement(&self) -> Option<Vec<u8>> {
+        let (index, mut bytes) = (self.codec.index(self.exclusion.index).ok()?, Vec::new());
+        for (value, column) in self.values.iter().zip(&index.columns).skip(self.exclusion.equal) {
+            key::encode_column(value, column, &mut bytes).ok()?;
+        }
+        let length = u16::try_from(bytes.len()).ok()?;
+        self.values.iter().for_each(|value| spill::write_datum(value, &mut bytes));
+        bytes.extend(length.to_be_bytes());
+        let fits =
+            bytes.len() <= MAXIMUM_ANNOUNCED_BYTES && self.values.iter().all(spill::is_decodable);
+        fits.then_some(bytes)
+    }
+
+    fn conflicts_with(&self, announcement: &[u8]) -> SqlResult<bool> {
+        let malformed = || internal("malformed announcement of a row");
+        let (rest, length) = announcement.split_last_chunk().ok_or_else(malformed)?;
+        let mut rest =
+            rest.get(usize::from(u16::from_be_bytes(*length))..).ok_or_else(malformed)?;
+        let mut both = self.values.to_vec();
+        while !rest.is_empty() {
+            both.push(spill::read_datum(&mut rest).map_err(|_| malformed())?);
+        }
+        holds(self.exclusion.condition.as_ref(), &both, self.scope)
+    }
+}
+
+/// Searches the index. With `guards`, COMMIT checks that the searched gap has stayed empty.
+fn scan(checked: &Search<'_>, search: &SearchRange, guards: bool) -> SqlResult<Conflict> {
+    let Search { env, codec, exclusion, values, own, scope } = *checked;
     let guard_from = |start: Bytes| {
         let range = RangeCheck { start, end: search.end.clone() };
-        env.guard(Gap { floor: search.start.clone(), range })
+        if guards { env.guard(Gap { floor: search.start.clone(), range }) } else { Ok(()) }
     };
     let mut cursor = env.scan_latest(ReadRequest {
         start: search.start.clone(),
@@ -168,8 +250,9 @@ pub fn run_deferred(
     env: &dyn Environment,
     target: &Target,
     exclusion: &Exclusion,
-    row_key: &Bytes,
+    check: &DeferredCheck,
 ) -> SqlResult<()> {
+    let row_key = &check.row_key;
     let Some(row) = env.get_latest(row_key)? else { return Ok(()) };
     let codec = RowCodec::cached(&target.relation)?;
     let row = codec.decode(&row)?;
@@ -178,7 +261,13 @@ pub fn run_deferred(
     let Some(values) = index_values(&codec, bound, exclusion.index, &row, &scope)? else {
         return Ok(());
     };
-    match conflicting(env, &codec, exclusion, &values, &[row_key], &scope)? {
+    let search =
+        Search { env, codec: &codec, exclusion, values: &values, own: &[row_key], scope: &scope };
+    if check.group.is_some() {
+        // A transaction that announced nothing got to its commit first.
+        return search.with_group_lock()?.map_or(Ok(()), |_| Err(crate::locking::outdated()));
+    }
+    match search.run(Some(row_key))? {
         Some((_, other)) => Err(violation(env, &codec, exclusion, &values, &other)?),
         None => Ok(()),
     }

@@ -11,7 +11,8 @@ mod prefetch;
 mod values;
 
 use std::cell::RefCell;
-use std::collections::VecDeque;
+use std::collections::hash_map::Entry;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -40,9 +41,12 @@ const MAXIMUM_ACTIONS: u64 = 10_000_000;
 /// The constraint checks, referential actions and triggers queued for the end of a statement.
 #[derive(Default)]
 pub struct EventQueue {
-    /// The queued checks that a referenced row exists, by foreign key and then by referenced value.
-    /// Child rows that reference the same value share one check.
-    parents: FastMap<Oid, std::collections::HashMap<HashKey, ParentCheck>>,
+    /// The queued checks that a referenced row exists. They run, and lock their parents, in the
+    /// order of the child rows and then of the constraints.
+    parents: Vec<ParentCheck>,
+    /// The position in `parents` by foreign key and referenced value. Child rows that reference the
+    /// same value share one check.
+    parent_positions: FastMap<Oid, std::collections::HashMap<HashKey, usize>>,
     changes: VecDeque<ParentChange>,
     /// The changes of referenced rows that need a NO ACTION check. These checks run after all
     /// referential actions.
@@ -58,6 +62,7 @@ pub struct EventQueue {
 struct ParentCheck {
     key: Arc<OutgoingKey>,
     child: Arc<Relation>,
+    values: Row,
     row_key: Bytes,
     rows: CheckedRows,
 }
@@ -123,19 +128,25 @@ impl EventQueue {
                 row_key: row_key.clone(),
                 rows: CheckedRows::One,
                 trigger: None,
+                group: None,
             });
         }
-        self.parents
-            .entry(key.constraint.oid)
-            .or_default()
-            .entry(HashKey::new(values))
-            .and_modify(|check| check.rows = CheckedRows::Written)
-            .or_insert_with(|| ParentCheck {
-                key: Arc::clone(key),
-                child: Arc::clone(child),
-                row_key: row_key.clone(),
-                rows: CheckedRows::One,
-            });
+        let positions = self.parent_positions.entry(key.constraint.oid).or_default();
+        match positions.entry(HashKey::new(values)) {
+            Entry::Occupied(known) => self.parents[*known.get()].rows = CheckedRows::Written,
+            Entry::Vacant(new) => {
+                let values = new.key().values.clone();
+                new.insert(self.parents.len());
+                let (key, child, row_key) = (Arc::clone(key), Arc::clone(child), row_key.clone());
+                self.parents.push(ParentCheck {
+                    key,
+                    child,
+                    values,
+                    row_key,
+                    rows: CheckedRows::One,
+                });
+            }
+        }
         Ok(())
     }
 
@@ -189,6 +200,7 @@ pub fn run_events(env: &dyn Environment, queue: &RefCell<EventQueue>) -> SqlResu
             continue;
         }
         let parents = std::mem::take(&mut queue.borrow_mut().parents);
+        queue.borrow_mut().parent_positions.clear();
         let last = std::mem::take(&mut queue.borrow_mut().last);
         let rows = std::mem::take(&mut queue.borrow_mut().rows);
         if parents.is_empty() && last.is_empty() && rows.is_empty() {
@@ -198,18 +210,16 @@ pub fn run_events(env: &dyn Environment, queue: &RefCell<EventQueue>) -> SqlResu
                 false => triggers::after_statement(env, pending),
             };
         }
-        let mut parents = parents.into_values().flatten().peekable();
-        while parents.peek().is_some() {
-            let batch: Vec<_> = parents.by_ref().take(KEYS.get()).collect();
+        for batch in parents.chunks(KEYS.get()) {
             if batch.len() > 1 && env.reads_remotely() {
-                let keys = batch.iter().filter_map(|(values, check)| {
-                    prefetch::parent_key(env, &check.child, &check.key, &values.values)
+                let keys = batch.iter().filter_map(|check| {
+                    prefetch::parent_key(env, &check.child, &check.key, &check.values)
                 });
                 env.prefetch_rows(keys.collect(), true)?;
             }
-            for (values, check) in batch {
+            for check in batch {
                 let rows = (check.rows, &check.row_key);
-                require_parent(env, &check.child, &check.key, &values.values, rows)?;
+                require_parent(env, &check.child, &check.key, &check.values, rows)?;
             }
         }
         for changes in last.chunks(RANGES.get()) {
@@ -364,6 +374,7 @@ fn run_no_action(env: &dyn Environment, change: &ParentChange) -> SqlResult<()> 
                 row_key,
                 rows: CheckedRows::All,
                 trigger: None,
+                group: None,
             })?;
         }
     }
@@ -372,6 +383,11 @@ fn run_no_action(env: &dyn Environment, change: &ParentChange) -> SqlResult<()> 
 
 /// Runs deferred constraint checks and triggers in order.
 pub fn run_all_deferred(env: &dyn Environment, checks: &[DeferredCheck]) -> SqlResult<()> {
+    // Lock the groups of exclusion constraints in key order, so that commits cannot deadlock.
+    let groups: BTreeSet<&Bytes> = checks.iter().flat_map(|check| &check.group).collect();
+    if let Some(locks) = locking::for_writes(env).filter(|_| !groups.is_empty()) {
+        locks.lock_keys(&groups.into_iter().cloned().collect::<Vec<_>>(), Mode::KeyWrite)?;
+    }
     for checks in checks.chunks(KEYS.get()) {
         if checks.len() > 1 && env.reads_remotely() {
             prefetch::deferred_parents(env, checks)?;
@@ -389,7 +405,7 @@ pub fn run_deferred(env: &dyn Environment, check: &DeferredCheck) -> SqlResult<(
     }
     let mut exclusions = target.exclusions.iter();
     if let Some(found) = exclusions.find(|known| known.constraint == check.constraint) {
-        return exclusion::run_deferred(env, &target, found, &check.row_key);
+        return exclusion::run_deferred(env, &target, found, check);
     }
     let Some(key) =
         target.outgoing.iter().find(|outgoing| outgoing.constraint.oid == check.constraint)

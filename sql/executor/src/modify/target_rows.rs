@@ -2,12 +2,12 @@
 //! locks.
 
 use bytes::Bytes;
-use planner::plan::{IndexRange, LockWait, Operator, Plan, Scan, Update};
-use planner::walk::has_subplan;
+use planner::plan::{Access, LockWait, Plan, Update};
 use types::{Datum, SqlResult};
 
 use super::prefetch;
 use crate::batch::Batch;
+use crate::candidates;
 use crate::context::{Context, internal};
 use crate::locking::{self, Locked, Locks, Mode};
 use crate::node::Node;
@@ -33,20 +33,18 @@ impl<'a> TargetRows<'a> {
     /// Calls `change` with each row to update or delete, and with the row's key.
     ///
     /// READ COMMITTED may retry the statement at a later snapshot. As in PostgreSQL, the retry
-    /// changes only the rows that satisfy the statement's filter at both the original and the later
-    /// snapshot. Limiting the retry to those rows also avoids a second retry. The retry is limited
-    /// only if the filter depends on nothing but the row's own values.
+    /// changes only the rows that satisfy the statement's filter at both snapshots.
     pub fn for_each(
         mut self,
         context: &Context,
         mut change: impl FnMut(&[Datum], Bytes) -> SqlResult<()>,
     ) -> SqlResult<()> {
         let locks = locking::for_writes(context.env());
-        let candidates = locks.filter(|locks| {
-            locks.reads_latest()
-                && context.statement().ctes.is_empty()
-                && filters_one_table(self.plan)
-        });
+        // If a locking clause or a WITH query selects the rows, it decides what a retry considers.
+        let statement = context.statement();
+        let selects_rows = statement.ctes.is_empty()
+            && statement.relations.iter().all(|used| used.access != Access::Lock);
+        let candidates = selects_rows.then(|| candidates::claim(self.plan, context)).flatten();
         let (mode, update, mut is_outdated) = (self.mode, self.update, false);
         let mut change_batch = |rows: Batch, keys: Vec<Bytes>| -> SqlResult<()> {
             if let Some(locks) = locks {
@@ -84,7 +82,7 @@ impl<'a> TargetRows<'a> {
     ) -> SqlResult<Option<(Batch, Vec<Bytes>)>> {
         let Some(mut rows) = self.node.next(self.plan, context)? else {
             if let Some(locks) = candidates {
-                locks.end_candidates();
+                locks.end_candidates(candidates::end_of(self.plan))?;
             }
             return Ok(None);
         };
@@ -110,22 +108,4 @@ impl<'a> TargetRows<'a> {
             ends.into_iter().map(|end| buffer.slice(std::mem::replace(&mut start, end)..end));
         Ok(Some((rows, keys.collect())))
     }
-}
-
-fn filters_one_table(plan: &Plan) -> bool {
-    match &plan.operator {
-        Operator::Scan(scan) => {
-            !scan.filter.as_ref().is_some_and(has_subplan) && !has_computed_range(scan)
-        }
-        Operator::Filter { input, condition, .. } => {
-            !has_subplan(condition) && filters_one_table(input)
-        }
-        Operator::Project { input, .. } => filters_one_table(input),
-        Operator::Append { inputs, .. } => inputs.iter().all(filters_one_table),
-        _ => false,
-    }
-}
-
-fn has_computed_range(scan: &Scan) -> bool {
-    scan.ranges.iter().flat_map(IndexRange::values).any(has_subplan)
 }

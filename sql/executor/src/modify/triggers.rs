@@ -420,6 +420,7 @@ fn deferred(
     pending: &PendingRow,
 ) -> DeferredCheck {
     DeferredCheck {
+        group: None,
         constraint: trigger.oid,
         child: relation.oid,
         values: Row::new(),

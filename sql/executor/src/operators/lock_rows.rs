@@ -6,24 +6,38 @@ use protocol::transaction::{Check, ConflictClass};
 use types::{Row, SqlError, SqlResult, sqlstate};
 
 use crate::batch::Batch;
+use crate::candidates;
 use crate::context::{Context, internal};
-use crate::locking::{Locked, Mode, outdated};
-use crate::node::{BATCH_ROWS, Input, Node};
+use crate::locking::{CandidatesEnd, Locked, Locks, Mode, outdated};
+use crate::node::{BATCH_ROWS, Input};
+
+/// How many rows beyond a LIMIT a restart may use in place of those that no longer match.
+const SPARE_ROWS: usize = 64;
 
 pub struct LockRowsState {
     input: Input,
     /// The number of rows to lock in the next batch. It doubles with each batch, so that a client
     /// that stops fetching early leaves most rows unlocked.
     batch_rows: usize,
+    expected_rows: usize,
+    /// Whether this node's rows are the statement's candidates. `None` before the first row.
+    has_candidates: Option<bool>,
 }
 
 impl LockRowsState {
     pub fn new(input: &Plan) -> LockRowsState {
-        LockRowsState { input: Input::new(input), batch_rows: 1 }
+        LockRowsState {
+            input: Input::new(input),
+            batch_rows: 1,
+            expected_rows: 0,
+            has_candidates: None,
+        }
     }
 
-    pub fn input(&mut self) -> &mut Node {
-        &mut self.input.node
+    pub fn expect_rows(&mut self, input: &Plan, rows: usize) {
+        self.expected_rows = rows;
+        // Expect a few extra rows, because rows that other transactions have locked may be skipped.
+        self.input.node.expect_rows(input, rows.saturating_add(3));
     }
 
     /// Locks and returns the next batch of rows. Under a LIMIT (`is_limited`), rows are locked one
@@ -35,17 +49,47 @@ impl LockRowsState {
         is_limited: bool,
         context: &Context,
     ) -> SqlResult<Option<Batch>> {
+        let has_candidates = *self.has_candidates.get_or_insert_with(|| {
+            // A node that may run once for each outer row has no single set of candidates.
+            tables.iter().all(|table| table.wait == LockWait::Block)
+                && (context.statement().exec_parameters == 0 || candidates::has_own_filter(input))
+                && candidates::claim(input, context).is_some()
+        });
+        let rows = Rows {
+            input,
+            tables,
+            context,
+            locks: context.env().locks().filter(|_| has_candidates),
+        };
+        self.lock_next(&rows, is_limited).or_else(|error| {
+            // Give a restart the candidates that this execution has not reached.
+            let Some(locks) = rows.locks.filter(|locks| locks.awaits_candidates()) else {
+                return Err(error);
+            };
+            let count =
+                if is_limited { self.expected_rows.saturating_add(SPARE_ROWS) } else { usize::MAX };
+            for _ in 0..count {
+                if rows.next(&mut self.input)?.is_none() {
+                    return Err(error);
+                }
+            }
+            locks.end_candidates(CandidatesEnd::Prefix).and(Err(error))
+        })
+    }
+
+    fn lock_next(&mut self, source: &Rows<'_>, is_limited: bool) -> SqlResult<Option<Batch>> {
+        let tables = source.tables;
         let may_batch = !is_limited && matches!(tables, [only] if only.wait == LockWait::Block);
         let mut is_outdated = false;
-        while let Some(first) = self.input.next_row(input, context)? {
+        while let Some(first) = source.next(&mut self.input)? {
             let mut rows = vec![first];
             if may_batch {
-                for _ in 0..self.input.buffered().len().min(self.batch_rows - 1) {
-                    rows.extend(self.input.next_row(input, context)?);
+                while rows.len() < self.batch_rows && self.input.buffered().len() > 0 {
+                    rows.extend(source.next(&mut self.input)?);
                 }
                 self.batch_rows = (self.batch_rows * 2).min(BATCH_ROWS.get());
             }
-            match lock(&rows, tables, context)? {
+            match lock(&rows, tables, source.context)? {
                 Locked::Current => return Ok(Some(Batch::from_iter(rows))),
                 Locked::Busy => {}
                 Locked::Outdated if is_limited => return Err(outdated()),
@@ -53,6 +97,32 @@ impl LockRowsState {
             }
         }
         if is_outdated { Err(outdated()) } else { Ok(None) }
+    }
+}
+
+/// The rows to lock. With `locks`, a restarted statement gets only its candidates.
+struct Rows<'a> {
+    input: &'a Plan,
+    tables: &'a [LockTarget],
+    context: &'a Context,
+    locks: Option<&'a dyn Locks>,
+}
+
+impl Rows<'_> {
+    fn next(&self, reader: &mut Input) -> SqlResult<Option<Row>> {
+        let Some(locks) = self.locks else { return reader.next_row(self.input, self.context) };
+        while let Some(row) = reader.next_row(self.input, self.context)? {
+            let mut is_candidate = true;
+            for table in self.tables {
+                for key in keys_of(std::slice::from_ref(&row), table)? {
+                    is_candidate &= locks.is_candidate(&key)?;
+                }
+            }
+            if is_candidate {
+                return Ok(Some(row));
+            }
+        }
+        locks.end_candidates(candidates::end_of(self.input)).map(|()| None)
     }
 }
 

@@ -3,7 +3,7 @@
 use planner::expression::Expr;
 use planner::partitions::Pruning;
 use planner::plan::Plan;
-use planner::walk::has_subplan;
+use planner::walk::{has_subplan, is_constant};
 use types::{Datum, SqlResult};
 
 use crate::batch::Batch;
@@ -15,9 +15,14 @@ use crate::node::{BATCH_ROWS, Input, Node};
 #[derive(Default)]
 pub struct ValuesState {
     position: usize,
+    may_stop: bool,
 }
 
 impl ValuesState {
+    pub fn expect_few_rows(&mut self) {
+        self.may_stop = true;
+    }
+
     pub fn next(&mut self, rows: &[Vec<Expr>], context: &Context) -> SqlResult<Option<Batch>> {
         if self.position >= rows.len() {
             return Ok(None);
@@ -34,7 +39,11 @@ impl ValuesState {
             calls_volatile_routine(expression) || has_routines && has_subplan(expression)
         };
         for expressions in &rows[self.position..end] {
-            if !batch.is_empty() && expressions.iter().any(sees_earlier_rows) {
+            // If the consumer may stop, only constants are computed ahead.
+            let is_computed = |expression: &Expr| self.may_stop && !is_constant(expression);
+            if !batch.is_empty()
+                && expressions.iter().any(|one| is_computed(one) || sees_earlier_rows(one))
+            {
                 break;
             }
             batch.push_with(|values| project_row(expressions, &[], &scope, values))?;
@@ -57,6 +66,10 @@ impl FilterState {
 
     pub fn input(&mut self) -> &mut Node {
         &mut self.input.node
+    }
+
+    pub fn expect_rows(&mut self, input: &Plan, rows: usize) {
+        self.input.expect_rows(input, rows);
     }
 
     pub fn rescan(&mut self, input: &Plan, changed: bool) {
@@ -83,7 +96,9 @@ impl FilterState {
             self.input.next_for(std::slice::from_ref(condition), input, context)?
         {
             let looked_at = batch.len();
-            batch.retain(|row| is_true(condition, row, &scope))?;
+            if let Err(error) = batch.retain(|row| is_true(condition, row, &scope)) {
+                self.input.postpone(error)?;
+            }
             context.count_removed(looked_at - batch.len());
             if !batch.is_empty() {
                 return Ok(Some(batch));
@@ -112,7 +127,11 @@ pub(crate) fn project(
     let scope = context.scope();
     let mut projected = Batch::with_capacity(batch.len(), expressions.len());
     for row in &batch {
-        projected.push_with(|values| project_row(expressions, row, &scope, values))?;
+        match projected.push_with(|values| project_row(expressions, row, &scope, values)) {
+            Ok(()) => {}
+            Err(error) if projected.is_empty() => return Err(error),
+            Err(error) => return rows.postpone(error).map(|()| Some(projected)),
+        }
     }
     Ok(Some(projected))
 }

@@ -61,7 +61,13 @@ fn project(input: Plan, expressions: Vec<Expr>) -> Plan {
 }
 
 fn subplan(kind: SubPlanKind, plan: Plan, parameters: Vec<(usize, Expr)>) -> Expr {
-    Expr::SubPlan(Box::new(SubPlan { kind, plan: Arc::new(plan), parameters, ty: INT4 }))
+    Expr::SubPlan(Box::new(SubPlan {
+        kind,
+        plan: Arc::new(plan),
+        parameters,
+        ty: INT4,
+        is_volatile: false,
+    }))
 }
 
 fn any(plan: Plan, hashable: bool, all: bool) -> Expr {
@@ -174,6 +180,8 @@ fn with_ctes(root: Plan, ctes: Vec<Cte>) -> Arc<Statement> {
         routines: Vec::new(),
         is_trivial: false,
         is_self_contained: false,
+        needs_values: false,
+        effects: Default::default(),
     })
 }
 

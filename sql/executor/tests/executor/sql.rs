@@ -38,10 +38,6 @@ impl CatalogView for Catalog {
         Some("public".to_owned())
     }
 
-    fn user_type(&self, _: Option<&str>, _: &str) -> Option<Arc<UserType>> {
-        None
-    }
-
     fn user_type_by_oid(&self, _: Oid) -> Option<Arc<UserType>> {
         None
     }

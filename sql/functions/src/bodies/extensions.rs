@@ -123,7 +123,9 @@ pub(crate) fn pg_crypt(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Da
     let invalid = || invalid_parameter("invalid salt");
     let version = match salt.get(..4) {
         Some(version @ ("$2a$" | "$2x$" | "$2y$" | "$2b$")) => version,
-        _ if salt.starts_with('$') || salt.len() < 2 => return Err(invalid()),
+        _ if salt.starts_with('$') && !salt.starts_with("$1$") || salt.len() < 2 => {
+            return Err(invalid());
+        }
         _ => {
             return Err(SqlError::new(
                 sqlstate::FEATURE_NOT_SUPPORTED,
@@ -145,21 +147,31 @@ pub(crate) fn pg_crypt(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Da
     if rounds < MINIMUM_ROUNDS {
         return Err(invalid());
     }
-    let hash = bcrypt_base64().encode(bcrypt(password, rounds, &bytes));
+    let hash = bcrypt_base64().encode(bcrypt(&bcrypt_key(password, version), rounds, &bytes));
     Ok(Datum::text(format!("{version}{rounds:02}${}{hash}", bcrypt_base64().encode(bytes))))
+}
+
+/// The password with its terminating zero, repeated to fill the 18 words of Blowfish's key. `$2x$`
+/// marks the hashes of an old implementation, which extended the sign of each byte over its word.
+fn bcrypt_key(password: &str, version: &str) -> Vec<u8> {
+    const KEY_BYTES: usize = 72;
+    let mut key: Vec<u8> = password.bytes().chain([0]).cycle().take(KEY_BYTES).collect();
+    for word in key.chunks_mut(4).filter(|_| version == "$2x$") {
+        let last_negative = word.iter().rposition(|byte| !byte.is_ascii());
+        word[..last_negative.unwrap_or(0)].fill(0xFF);
+    }
+    key
 }
 
 /// bcrypt (Provos and Mazières, 1999). The loop of `2^cost` key expansions is implemented here
 /// instead of in a library, so that it can be cancelled.
-fn bcrypt(password: &str, cost: u32, salt: &[u8; 16]) -> Vec<u8> {
-    const KEY_BYTES: usize = 72;
+fn bcrypt(key: &[u8], cost: u32, salt: &[u8; 16]) -> Vec<u8> {
     const HASH_BYTES: usize = 23;
-    let key: Vec<u8> = password.bytes().chain([0]).take(KEY_BYTES).collect();
     let mut cipher = blowfish::Blowfish::bc_init_state();
-    cipher.salted_expand_key(salt, &key);
+    cipher.salted_expand_key(salt, key);
     for _ in 0..1_u32 << cost {
         limits::check();
-        cipher.bc_expand_key(&key);
+        cipher.bc_expand_key(key);
         cipher.bc_expand_key(salt);
     }
     let blocks = [[*b"Orph", *b"eanB"], [*b"ehol", *b"derS"], [*b"cryD", *b"oubt"]];
@@ -238,24 +250,10 @@ pub(crate) fn uuid_generate_v1mc(context: &dyn EvalContext, _: &[Datum]) -> SqlR
     Ok(uuid(Uuid::from_bytes(bytes)))
 }
 
-/// Converts to lower case with [`str::to_lowercase`], in chunks of 4 MiB so that the work can be
-/// cancelled.
-fn lower_words(mut value: &str) -> String {
-    let mut lower = String::new();
-    while let Some((piece, rest)) =
-        (1..=value.len().min(4 << 20)).rev().find_map(|end| value.split_at_checked(end))
-    {
-        limits::check();
-        lower.push_str(&piece.to_lowercase());
-        value = rest;
-    }
-    lower
-}
-
 /// The trigrams of each word, after padding the word with two blanks before and one after.
 pub(crate) fn trigrams(value: &str) -> BTreeSet<[char; 3]> {
     let mut set = BTreeSet::new();
-    let lower = lower_words(value);
+    let lower = super::strings::lower_case(value);
     for word in lower.split(|character: char| !character.is_alphanumeric()) {
         limits::check();
         if word.is_empty() {
@@ -277,7 +275,7 @@ fn similarity_of(left: &str, right: &str) -> f32 {
 /// The greatest similarity between `left` and any contiguous sequence of trigrams of `right`.
 fn word_similarity_of(left: &str, right: &str) -> f32 {
     let wanted = trigrams(left);
-    let lower = lower_words(right);
+    let lower = super::strings::lower_case(right);
     let mut sequence: Vec<[char; 3]> = Vec::new();
     for word in lower.split(|character: char| !character.is_alphanumeric()) {
         limits::check();

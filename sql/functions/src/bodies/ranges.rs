@@ -6,7 +6,7 @@ use std::cmp::Ordering;
 use std::sync::Arc;
 
 use types::builtin::{multirange_of, range_of};
-use types::range::{Bound, Multirange, Range};
+use types::range::{Bound, Multirange, Range, Subtype};
 use types::{Datum, Oid, Row, SqlError, SqlResult, sqlstate};
 
 use crate::bodies::aggregates_collect::datum_bytes;
@@ -69,8 +69,11 @@ fn constructed(
         value: (!value.is_null()).then(|| value.clone()),
         inclusive,
     };
-    let element = element_of(context, result)?;
-    Range::new(element, bound(&arguments[0], lower), bound(&arguments[1], upper)).map(range_datum)
+    let subtype = match range_of(result) {
+        Some(element) => Subtype::of_built_in(element),
+        None => Subtype::of_user_defined(element_of(context, result)?),
+    };
+    Range::new(subtype, bound(&arguments[0], lower), bound(&arguments[1], upper)).map(range_datum)
 }
 
 pub(crate) fn range_constructor2(
@@ -177,7 +180,8 @@ pub(crate) fn range_canonical(_: &dyn EvalContext, arguments: &[Datum]) -> SqlRe
     if value.is_empty {
         return Ok(arguments[0].clone());
     }
-    Range::new(value.element, value.lower.clone(), value.upper.clone()).map(range_datum)
+    let subtype = Subtype::of_built_in(value.element);
+    Range::new(subtype, value.lower.clone(), value.upper.clone()).map(range_datum)
 }
 
 pub(crate) use range_canonical as int4range_canonical;

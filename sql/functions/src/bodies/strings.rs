@@ -18,8 +18,7 @@ macro_rules! text_functions {
     )*};
 }
 
-/// Converts text to lower case, one character at a time, as `towlower` does. A character whose
-/// lower case would have several characters is unchanged.
+/// Converts text to lower case by Unicode's simple case mapping, as `towlower` does.
 pub(crate) fn lower_case(value: &str) -> String {
     if value.is_ascii() {
         return value.to_ascii_lowercase();
@@ -27,20 +26,22 @@ pub(crate) fn lower_case(value: &str) -> String {
     value.chars().checked().map(lower_char).collect()
 }
 
+/// Only `İ` has a full lower case of several characters, and its simple one is the first of them.
 pub(crate) fn lower_char(character: char) -> char {
-    let mut mapped = character.to_lowercase();
-    match (mapped.next(), mapped.next()) {
-        (Some(single), None) => single,
-        _ => character,
-    }
+    character.to_lowercase().next().unwrap_or(character)
 }
 
+/// Unicode's simple upper case. If the full upper case has several characters, there is a simple
+/// one only for the Greek letters with a subscript iota.
 pub(crate) fn upper_char(character: char) -> char {
     let mut mapped = character.to_uppercase();
-    match (mapped.next(), mapped.next()) {
-        (Some(single), None) => single,
-        _ => character,
-    }
+    let offset = match (mapped.next(), mapped.next(), u32::from(character)) {
+        (Some(single), None, _) => return single,
+        (.., 0x1f80..=0x1f87 | 0x1f90..=0x1f97 | 0x1fa0..=0x1fa7) => 8,
+        (.., 0x1fb3 | 0x1fc3 | 0x1ff3) => 9,
+        _ => 0,
+    };
+    char::from_u32(u32::from(character) + offset).unwrap_or(character)
 }
 
 fn upper_case(value: &str) -> String {

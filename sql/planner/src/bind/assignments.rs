@@ -98,6 +98,8 @@ pub(super) fn bind_assignments(
     if let (Some(through), Some(row)) = (through, &row) {
         require_view_writes(binder, through, row, Access::Update, &written);
     }
+    // PostgreSQL computes the new values in the order of the table's columns.
+    bound.sort_by_key(|assignment| assignment.0);
     // The subqueries of `SET (a, b) = (SELECT …)` must run only once. Attach them to the first
     // assigned value, which stores each result in a parameter slot. The later values read the
     // results from these slots.

@@ -2,10 +2,10 @@
 //! function.
 
 use catalog::bound::Owner;
+use functions::extensions::is_addition;
 use functions::polymorphism::bind;
 use functions::{
     ArgumentSource, Call as GivenCall, FunctionBody, FunctionKind, Resolution, ResolvedFunction,
-    resolve_function,
 };
 use syntax::ast;
 use types::{Oid, SqlError, SqlResult, SqlType, oid, sqlstate};
@@ -18,6 +18,7 @@ use super::collations::{collate_call, with_derived_collation};
 use super::expressions::{bind_expr, location_of, select_field, typed_array};
 use super::json::{populated_fields, row_shape, takes_fields};
 use super::locales::locale_variant;
+use super::overloads::resolve_overload;
 use super::qualified_name::QualifiedName;
 use super::stored::notes::note_call;
 use super::window::bind_window_call;
@@ -162,18 +163,8 @@ fn resolves_to_aggregate(
     };
     let types: Vec<Oid> = arguments.iter().map(|argument| type_of(argument).oid).collect();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
-    let schema = call.name.schema().filter(|schema| *schema != "pg_catalog");
-    let routines = QualifiedName::of_call(call).user_routines(binder.catalog);
-    let given = GivenCall {
-        name: call.name.name(),
-        arguments: &types,
-        names: &names,
-        variadic: call.variadic,
-        routines: &routines,
-        routines_only: schema.is_some() && !routines.is_empty(),
-    };
     matches!(
-        resolve_function(binder.catalog.types(), &given),
+        resolve_overload(binder, QualifiedName::of_call(call), &types, &names, call.variadic),
         Ok(Resolution::Function(found)) if found.definition.kind == FunctionKind::Aggregate
     )
 }
@@ -189,7 +180,7 @@ fn as_field_selection(
         return Ok(None);
     };
     let takes_row = |routine: &functions::FunctionRef| *routine.arguments == [type_of(only).oid];
-    if !functions::tables::functions_named(name).is_empty()
+    if functions::tables::functions_named(name).iter().any(|known| !is_addition(known.oid))
         || catalog.routines(None, name).iter().any(takes_row)
     {
         return Ok(None);
@@ -249,7 +240,26 @@ pub(super) fn resolve_written_call(
 ) -> SqlResult<CallOrCast> {
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let (function, places) = (QualifiedName::of_call(call), argument_places(call));
-    resolve_call(binder, function, arguments, &names, &places, call.variadic, call.location)
+    let resolved =
+        resolve_call(binder, function, arguments, &names, &places, call.variadic, call.location)?;
+    if let CallOrCast::Call(coerced) = &resolved {
+        binder.check_execute(&coerced.resolved.definition)?;
+    }
+    Ok(resolved)
+}
+
+/// Binds `value.name` as the call `name(value)`.
+pub(super) fn bind_attribute_call(
+    binder: &mut Binder<'_>,
+    name: &str,
+    value: Expr,
+    location: u32,
+) -> SqlResult<Expr> {
+    let bound = call_qualified(binder, QualifiedName::unqualified(name), vec![value], location)?;
+    if let Expr::Call(call) = &bound {
+        binder.check_execute(&call.function)?;
+    }
+    Ok(bound)
 }
 
 /// Resolves a call and coerces its arguments. `places` holds the arguments' text locations, and
@@ -265,18 +275,9 @@ fn resolve_call(
 ) -> SqlResult<CallOrCast> {
     let name = function.name;
     let types: Vec<Oid> = arguments.iter().map(|argument| type_of(argument).oid).collect();
-    let routines = function.user_routines(binder.catalog);
-    binder.origin.check_schema_usage(binder.catalog, function.schema, location)?;
     let schema = function.schema.filter(|schema| *schema != "pg_catalog");
-    let given = GivenCall {
-        name,
-        arguments: &types,
-        names,
-        variadic,
-        routines: &routines,
-        routines_only: schema.is_some() && !routines.is_empty(),
-    };
-    let resolution = resolve_function(binder.catalog.types(), &given)
+    binder.origin.check_schema_usage(binder.catalog, schema, location)?;
+    let resolution = resolve_overload(binder, function, &types, names, variadic)
         .map_err(|failure| failure.located(location))?;
     let resolved = match resolution {
         Resolution::Coercion { target } => {
@@ -474,15 +475,16 @@ pub(super) fn procedure_in_expression(
     error(sqlstate::WRONG_OBJECT_TYPE, message, location).hint("To call a procedure, use CALL.")
 }
 
-/// Binds a function call that the binder itself adds to an expression. The function is looked up by
-/// its unqualified name.
+/// Binds a function call that the binder itself adds to an expression. It is always a built-in
+/// function.
 pub(super) fn call_by_name(
     binder: &mut Binder<'_>,
     name: &str,
     arguments: Vec<Expr>,
     location: u32,
 ) -> SqlResult<Expr> {
-    call_qualified(binder, QualifiedName::unqualified(name), arguments, location)
+    let function = QualifiedName { name, schema: Some("pg_catalog"), pin: None };
+    call_qualified(binder, function, arguments, location)
 }
 
 /// Like [`call_by_name`], for a name that may have a schema.

@@ -89,6 +89,11 @@ pub(crate) fn try_coerce(
     let Some(path) = find_cast(binder.catalog.types(), source.oid, target.oid, context) else {
         return Ok(None);
     };
+    if let CastPath::Function { cast } = &path
+        && let Some(function) = functions::tables::function(cast.function)
+    {
+        binder.check_execute(function)?;
+    }
     Ok(Some(cast_node(
         binder.catalog,
         &mut binder.privileges,
@@ -142,7 +147,8 @@ fn parse_literal(
     };
     // Parse a string or bit string without its length limit. A cast applies the limit afterwards,
     // so that a value that is too long fails in an assignment and is truncated by an explicit cast.
-    let string = matches!(target.oid, oid::VARCHAR | oid::BPCHAR | oid::BIT | oid::VARBIT);
+    let scalar = types::builtin::element_of(target.oid).unwrap_or(target.oid);
+    let string = matches!(scalar, oid::VARCHAR | oid::BPCHAR | oid::BIT | oid::VARBIT);
     let modifier = if string { -1 } else { target.modifier };
     let evaluation = binder.catalog.evaluation();
     let read = match target.oid {

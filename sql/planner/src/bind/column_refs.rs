@@ -3,8 +3,9 @@
 use syntax::ast;
 use types::{SqlError, SqlResult, SqlType, sqlstate};
 
-use super::calls::call_by_name;
+use super::calls::bind_attribute_call;
 use super::expressions::select_field;
+use super::overloads::takes_only;
 use super::records::fields_of;
 use super::scope::{Clause, Level, ScopeColumn};
 use super::state::{Scopes, TextOrigin, Variables};
@@ -186,11 +187,9 @@ fn resolve_qualified(
     }
     // As in PostgreSQL, if `t` has no column `f`, then `t.f` may be the function call `f(t)`.
     let row_type = binder.scopes.levels()[level].items[item].row_type;
-    if binder.catalog.routines(None, column).iter().any(|routine| {
-        routine.kind == functions::FunctionKind::Scalar && *routine.arguments == [row_type]
-    }) {
+    if takes_only(binder, column, if row_type == 0 { types::oid::RECORD } else { row_type }) {
         let row = resolve_whole_row(binder, level, item, location)?;
-        return call_by_name(binder, column, vec![row], location);
+        return bind_attribute_call(binder, column, row, location);
     }
     Err(error(
         sqlstate::UNDEFINED_COLUMN,

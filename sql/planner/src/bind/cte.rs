@@ -127,9 +127,6 @@ fn bind_common_table(
     table: &ast::CommonTable,
     recursive: bool,
 ) -> SqlResult<CteKind> {
-    if let ast::Statement::Query(query) = &*table.statement {
-        super::select::reject_select_into(query)?;
-    }
     let working_uses = binder.columns.working_uses.clone();
     binder.scopes.push(Boundary::SubPlan(Vec::new())).of_with = true;
     let bound = binder.nested(|binder| bind_common_statement(binder, table, recursive));
@@ -140,7 +137,7 @@ fn bind_common_table(
     {
         if !recursive
             && let Bound::Query { mut input, outputs } = bound
-            && crate::tree::is_volatile(&mut input, &mut binder.columns.subqueries)
+            && crate::tree::is_volatile(&mut input)
         {
             let columns = outputs
                 .iter()
@@ -178,7 +175,7 @@ fn bind_common_table(
         && !recursive
         && binder.columns.working_uses.starts_with(&working_uses)
         && let Bound::Query { input, .. } = &mut bound
-        && !crate::tree::is_volatile(input, &mut binder.columns.subqueries)
+        && !crate::tree::is_volatile(input)
     {
         return Ok(CteKind::Inline {
             table: Rc::new(table.clone()),
@@ -266,6 +263,10 @@ pub(super) fn bind_cte_reference(
             }
             let outputs = allocate_outputs(&mut binder.columns, columns);
             let columns = outputs.iter().map(|output| output.id).collect();
+            let originals = binder.columns.ctes[id].bound.outputs().to_vec();
+            for (copy, original) in outputs.iter().zip(originals) {
+                binder.columns.note_copy(copy.id, original.id);
+            }
             BoundQuery { input: Logical::Cte { id, columns }, outputs }
         }
         CteKind::Working { id, columns, hidden, term } => {

@@ -7,7 +7,7 @@ use syntax::ast;
 use types::{Datum, SqlResult, SqlType, oid, sqlstate};
 
 use super::aggregate::bind_grouping_call;
-use super::calls::{bind_function_call, call_by_name};
+use super::calls::{bind_attribute_call, bind_function_call, call_by_name};
 use super::coerce::{
     coerce_to_boolean, coerce_to_common_type, display_type, domain_base, element_of, explicit_cast,
     relabel, try_coerce, unknown_to_text,
@@ -20,15 +20,16 @@ use super::operators::{
     OperandLocations, apply_operator_at, apply_scalar_operator, bind_between, bind_is_distinct,
     bind_like, bind_operator_chain, bind_quantified,
 };
+use super::overloads::takes_only;
 use super::qualified_name::QualifiedName;
+use super::record_names::is_anonymous;
 use super::records::{fields_of, star_columns};
 use super::state::Scopes;
 use super::stored::notes::note_expr;
 use super::subqueries::bind_subquery;
-use super::type_names::resolve_type;
 use super::{Binder, error, unsupported};
 use crate::CatalogView;
-use crate::expression::{Call, Expr, Subscript, SubscriptBounds};
+use crate::expression::{Call, Cast, Expr, Subscript, SubscriptBounds};
 use crate::walk::{is_constant, type_of};
 
 /// The text location at which an expression begins, as far as the syntax tree records it.
@@ -98,9 +99,12 @@ pub(crate) fn bind_expr(binder: &mut Binder<'_>, expr: &ast::Expr) -> SqlResult<
 fn bind_expr_node(binder: &mut Binder<'_>, expr: &ast::Expr) -> SqlResult<Expr> {
     match expr {
         ast::Expr::ColumnRef(reference) => bind_column_ref(binder, reference),
-        ast::Expr::Parameter { number, location } => {
-            binder.parameters.reference(*number, binder.variables.last_positional(), *location)
-        }
+        ast::Expr::Parameter { number, location } => match binder.variables.numbered(*number) {
+            Some(variable) => Ok(variable),
+            None => {
+                binder.parameters.reference(*number, binder.variables.last_positional(), *location)
+            }
+        },
         ast::Expr::Literal(literal) => bind_literal(binder.catalog, literal),
         ast::Expr::TypeCast(cast) => bind_type_cast(binder, cast),
         ast::Expr::Operator(operator) => bind_operator_chain(binder, operator),
@@ -198,7 +202,7 @@ fn bind_literal(catalog: &dyn CatalogView, literal: &ast::Literal) -> SqlResult<
 }
 
 fn bind_type_cast(binder: &mut Binder<'_>, cast: &ast::TypeCast) -> SqlResult<Expr> {
-    let target = resolve_type(&cast.type_name, binder.catalog)?;
+    let target = binder.resolve_type(&cast.type_name)?;
     // A cast of an ARRAY constructor applies to each element, which gives `ARRAY[]::int[]` a
     // type.
     if let ast::Expr::Array { elements, .. } = &cast.expr
@@ -222,6 +226,9 @@ fn bind_type_cast(binder: &mut Binder<'_>, cast: &ast::TypeCast) -> SqlResult<Ex
     {
         return Ok(operand);
     }
+    if source == target.oid && target.modifier < 0 {
+        return Ok(with_modifier(operand, -1, cast.location));
+    }
     // By default, an error's position is that of the operand, which suits an invalid literal. If
     // the cast does not exist, report the position of the cast expression instead.
     explicit_cast(binder, operand, target, location).map_err(|mut error| {
@@ -240,19 +247,48 @@ fn bind_array_as(
 ) -> SqlResult<Expr> {
     let element = element_type(binder.catalog.types(), array.oid);
     let mut bound = Vec::with_capacity(elements.len());
-    let mut nested = false;
     for item in elements {
-        if let ast::Expr::Array { elements, location } = item {
-            nested = true;
-            bound.push(bind_array_as(binder, elements, array, *location)?);
-        } else {
-            let value = bind_expr(binder, item)?;
-            let ty = SqlType::with_modifier(element, array.modifier);
-            bound.push(explicit_cast(binder, value, ty, location_of(item))?);
+        bound.push(match item {
+            ast::Expr::Array { elements, location } => {
+                binder.nested(|binder| bind_array_as(binder, elements, array, *location))?
+            }
+            _ => bind_expr(binder, item)?,
+        });
+    }
+    let nested = has_subarrays(binder.catalog, &bound) && element_of(binder.catalog, element) == 0
+        || elements.iter().any(|item| matches!(item, ast::Expr::Array { .. }));
+    let member = if nested { array } else { SqlType::with_modifier(element, array.modifier) };
+    let members = bound.into_iter().zip(elements);
+    let members =
+        members.map(|(value, item)| explicit_cast(binder, value, member, location_of(item)));
+    let built = Expr::Array { elements: members.collect::<SqlResult<_>>()?, element, nested };
+    Ok(with_modifier(typed_array(built, array.oid, location), array.modifier, location))
+}
+
+/// Whether the members of an array constructor are arrays, which become a further dimension.
+fn has_subarrays(catalog: &dyn CatalogView, members: &[Expr]) -> bool {
+    members
+        .iter()
+        .map(type_of)
+        .any(|ty| element_of(catalog, ty.oid) != 0 && domain_base(catalog, ty).oid == ty.oid)
+}
+
+/// Declares the type modifier of a value that already satisfies it. The modifier of an anonymous
+/// record identifies its fields, and stays.
+fn with_modifier(value: Expr, modifier: i32, location: u32) -> Expr {
+    let ty = type_of(&value);
+    if ty.modifier == modifier || is_anonymous(ty.oid) {
+        return value;
+    }
+    let ty = SqlType { modifier, ..ty };
+    match value {
+        Expr::Column { index, .. } => Expr::Column { index, ty },
+        Expr::Constant { value, .. } => Expr::Constant { value, ty },
+        operand => {
+            let path = functions::CastPath::Relabel { target: ty.oid };
+            Expr::Cast(Box::new(Cast { operand, path, ty, explicit: true, location }))
         }
     }
-    let built = Expr::Array { elements: bound, element, nested };
-    Ok(typed_array(built, array.oid, location))
 }
 
 /// Attaches the type `array` to an array constructor. This is needed for user-defined element
@@ -278,15 +314,12 @@ fn bind_array(binder: &mut Binder<'_>, elements: &[ast::Expr], location: u32) ->
     for element in elements {
         bound.push(bind_expr(binder, element)?);
     }
-    let nested = elements.iter().all(|element| matches!(element, ast::Expr::Array { .. }))
-        || bound.iter().map(type_of).all(|ty| {
-            element_of(binder.catalog, ty.oid) != 0 && domain_base(binder.catalog, ty).oid == ty.oid
-        });
+    let nested = has_subarrays(binder.catalog, &bound);
     let (bound, ty) = coerce_to_common_type(binder, bound, "ARRAY", &locations)?;
     if nested {
         let element = element_of(binder.catalog, ty.oid);
         let built = Expr::Array { elements: bound, element, nested: true };
-        return Ok(typed_array(built, ty.oid, location));
+        return Ok(with_modifier(typed_array(built, ty.oid, location), ty.modifier, location));
     }
     let array = array_type(binder.catalog.types(), ty.oid);
     if array == 0 {
@@ -300,7 +333,7 @@ fn bind_array(binder: &mut Binder<'_>, elements: &[ast::Expr], location: u32) ->
         ));
     }
     let built = Expr::Array { elements: bound, element: ty.oid, nested: false };
-    Ok(typed_array(built, array, location))
+    Ok(with_modifier(typed_array(built, array, location), ty.modifier, location))
 }
 
 /// Binds the fields of a row constructor, expanding `t.*`.
@@ -566,19 +599,7 @@ fn bind_indirection(binder: &mut Binder<'_>, indirection: &ast::Indirection) -> 
             }
             ast::IndirectionStep::Field { name, .. } => {
                 current = apply_subscripts(binder.catalog, current, &mut bounds, location)?;
-                current =
-                    select_field(binder.catalog, current, name, location).map_err(|failure| {
-                        match &whole_row {
-                            Some(relation) if failure.sqlstate() == sqlstate::UNDEFINED_COLUMN => {
-                                error(
-                                    sqlstate::UNDEFINED_COLUMN,
-                                    format!("column {relation}.{name} does not exist"),
-                                    location,
-                                )
-                            }
-                            _ => failure,
-                        }
-                    })?;
+                current = bind_field(binder, current, name, whole_row.as_deref(), location)?;
             }
             ast::IndirectionStep::Star { location } => {
                 return Err(unsupported(
@@ -589,6 +610,28 @@ fn bind_indirection(binder: &mut Binder<'_>, indirection: &ast::Indirection) -> 
         }
     }
     apply_subscripts(binder.catalog, current, &mut bounds, location)
+}
+
+/// Binds `(value).name`, which is a field or else the call `name(value)`. `relation` is the name of
+/// the relation if `value` is a whole row.
+fn bind_field(
+    binder: &mut Binder<'_>,
+    value: Expr,
+    name: &str,
+    relation: Option<&str>,
+    location: u32,
+) -> SqlResult<Expr> {
+    let is_field = fields_of(binder.catalog, &value).iter().flatten().any(|field| field.0 == name);
+    if !is_field && takes_only(binder, name, type_of(&value).oid) {
+        return bind_attribute_call(binder, name, value, location);
+    }
+    select_field(binder.catalog, value, name, location).map_err(|failure| match relation {
+        Some(relation) if failure.sqlstate() == sqlstate::UNDEFINED_COLUMN => {
+            let message = format!("column {relation}.{name} does not exist");
+            error(sqlstate::UNDEFINED_COLUMN, message, location)
+        }
+        _ => failure,
+    })
 }
 
 /// Returns the relation's name if the expression is a whole-row reference.

@@ -248,10 +248,12 @@ pub(super) fn query_as_source(
         // a grouping set may make one copy NULL and not the other.
         if !seen.insert(output.id) {
             let copy = plan_columns.add(&output.name, crate::walk::type_of(&expr));
+            plan_columns.note_copy(copy, output.id);
             copies.push((copy, std::mem::replace(&mut expr, plan_columns.column(copy))));
         }
         columns.push(ScopeColumn { name: output.name.clone(), expr });
     }
+    plan_columns.derived.extend(seen);
     let name = alias.map_or(default, |alias| alias.name.as_str()).to_owned();
     rename(&mut columns, alias, &name)?;
     let item = Item::derived(name, columns.clone());
@@ -259,7 +261,6 @@ pub(super) fn query_as_source(
 }
 
 fn bind_derived_table(binder: &mut Binder<'_>, subquery: &ast::FromSubquery) -> SqlResult<Source> {
-    super::select::reject_select_into(&subquery.query)?;
     let name = subquery.alias.as_ref().map(|alias| alias.name.as_str());
     let lock = binder.row_locks.lock_for(name, binder.enclosing)?;
     if binder.scopes.depth() > 0 && !subquery.lateral {

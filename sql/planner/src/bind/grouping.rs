@@ -312,7 +312,10 @@ pub(super) fn add_aggregation(
             if known || !input.makes(id) {
                 continue;
             }
-            if depends_on_keys(binder.catalog, &binder.columns, id, &keys, &sets) {
+            // A subquery's columns have no primary key. Releases up to 0.3.0 assumed that of the
+            // table, and the definitions that they stored keep doing so.
+            let is_of_table = !binder.columns.derived.contains(&id) || binder.origin.is_stored();
+            if is_of_table && depends_on_keys(binder.catalog, &binder.columns, id, &keys, &sets) {
                 note_functional_dependency(binder, id);
                 for set in &mut sets {
                     set.push(keys.len());
@@ -337,6 +340,13 @@ pub(super) fn add_aggregation(
         let value = grouping_value(binder, &arguments, &keys, mask)?;
         items.push((id, value));
     }
+    // Compute a volatile key once, because both a sort and the aggregation may read it.
+    let mut computed = Vec::new();
+    for (_, key) in keys.iter_mut().filter(|key| walk::is_volatile(&key.1)) {
+        let id = binder.columns.add("?column?", type_of(key));
+        computed.push((id, std::mem::replace(key, binder.columns.column(id))));
+    }
+    let input = input.projected(computed);
     // HAVING without GROUP BY or aggregates needs no input rows.
     let input = if keys.is_empty() && aggregates.is_empty() { Logical::one_row() } else { input };
     let aggregation = Aggregation { input, keys, sets, aggregates, mask, failed: None };

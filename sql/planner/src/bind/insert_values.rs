@@ -24,7 +24,7 @@ use super::{Binder, error};
 use crate::expression::Expr;
 use crate::logical::{ColumnId, Logical, column_type};
 use crate::plan::Access;
-use crate::walk::type_of;
+use crate::walk::{is_volatile, type_of};
 
 /// The target of an INSERT.
 pub struct InsertInto<'s> {
@@ -90,7 +90,6 @@ fn bind_insert_query(
     into: &InsertInto<'_>,
     query: &ast::Query,
 ) -> SqlResult<(Logical, Vec<Expr>)> {
-    super::select::reject_select_into(query)?;
     let bound = bind_query(binder, query, true)?;
     let locations = super::setops::item_locations(&query.body, query.location);
     let given = bound.outputs.iter().enumerate().map(|(place, output)| ColumnValue {
@@ -134,22 +133,33 @@ fn bind_insert_values(
         given.push(coerce_values(binder, into, &mapping, values)?);
     }
     // If a column is DEFAULT in every row, leave it out of the Values node, and compute its default
-    // in a projection above that node.
+    // in a projection above that node. Several volatile values must be computed row by row, because
+    // one may depend on another, as `currval` does.
+    let place_of = |position| {
+        mapping.place_of(position).filter(|place| given.iter().any(|row| row[*place].is_some()))
+    };
+    let places: Vec<Option<usize>> = (0..into.table().columns.len()).map(place_of).collect();
+    let mut defaults = Vec::with_capacity(places.len());
+    for (position, place) in places.iter().enumerate() {
+        let is_needed = place.is_none_or(|place| given.iter().any(|row| row[place].is_none()));
+        defaults
+            .push(is_needed.then(|| insert_default(binder, into, &mapping, position)).transpose()?);
+    }
+    let has_volatile_value = given.iter().flatten().flatten().any(is_volatile);
+    let volatile_defaults = defaults.iter().flatten().filter(|value| is_volatile(value)).count();
+    let is_row_by_row = volatile_defaults + usize::from(has_volatile_value) > 1;
     let mut rows = vec![Vec::new(); given.len()];
     let (mut columns, mut row) = (Vec::new(), Vec::new());
-    for (position, column) in into.table().columns.iter().enumerate() {
-        let Some(place) = mapping
-            .place_of(position)
-            .filter(|place| given.iter().any(|row| row[*place].is_some()))
-        else {
-            row.push(insert_default(binder, into, &mapping, position)?);
+    for ((column, place), mut default) in into.table().columns.iter().zip(places).zip(defaults) {
+        let is_lifted =
+            |value: &mut Expr| place.is_none() && !(is_row_by_row && is_volatile(value));
+        if let Some(default) = default.take_if(is_lifted) {
+            row.push(default);
             continue;
-        };
+        }
         for (row, given) in rows.iter_mut().zip(&mut given) {
-            row.push(match given[place].take() {
-                Some(value) => value,
-                None => insert_default(binder, into, &mapping, position)?,
-            });
+            limits::check();
+            row.extend(place.and_then(|place| given[place].take()).or_else(|| default.clone()));
         }
         let id = binder.columns.add(&column.name, column_type(column));
         columns.push(id);

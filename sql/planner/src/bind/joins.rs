@@ -174,12 +174,16 @@ fn merged_column(
     if kind != JoinKind::Full && type_of(&left).oid == type_of(&right).oid {
         return Ok(if kind == JoinKind::Right { right } else { left });
     }
+    let right_type = type_of(&right).oid;
     let (mut arguments, ty) =
         coerce_to_common_type(binder, vec![left, right], "JOIN/USING", &[location])?;
     Ok(if kind == JoinKind::Full {
         Expr::Coalesce { arguments, ty }
     } else {
-        arguments.remove(usize::from(kind == JoinKind::Right))
+        // An inner join takes the side that needs no cast.
+        let takes_right =
+            kind == JoinKind::Right || kind == JoinKind::Inner && right_type == ty.oid;
+        arguments.remove(usize::from(takes_right))
     })
 }
 

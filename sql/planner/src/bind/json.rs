@@ -13,7 +13,6 @@ use types::{Datum, Oid, SqlError, SqlResult, SqlType, oid, sqlstate};
 use super::calls::{bind_function_call, call_by_name};
 use super::coerce::{coerce, composite_fields, display_type, explicit_cast};
 use super::expressions::{bind_expr, constant};
-use super::type_names::resolve_type;
 use super::{Binder, error, unsupported};
 use crate::CatalogView;
 use crate::expression::Expr;
@@ -166,7 +165,7 @@ fn apply_json_returning(
 ) -> SqlResult<Expr> {
     let location = json.location;
     let ty = match &json.returning {
-        Some(returning) => resolve_type(returning, binder.catalog)?,
+        Some(returning) => binder.resolve_type(returning)?,
         None if type_of(&built).oid == default => return Ok(built),
         None => SqlType::new(default),
     };
@@ -248,7 +247,7 @@ fn bind_json_aggregate(
     let written = |word: &str| json.modifiers.iter().any(|modifier| modifier == word);
     let strict = if is_list { !written("null on null") } else { written("absent on null") };
     let binary = match &json.returning {
-        Some(returning) => resolve_type(returning, binder.catalog)?.oid == oid::JSONB,
+        Some(returning) => binder.resolve_type(returning)?.oid == oid::JSONB,
         None => false,
     };
     let mut name = if binary { "jsonb".to_owned() } else { "json".to_owned() };

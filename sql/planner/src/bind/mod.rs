@@ -29,6 +29,7 @@ mod merge;
 mod on_conflict;
 mod operators;
 mod output;
+mod overloads;
 mod partial_assignment;
 mod partitions;
 mod qualified_name;
@@ -95,7 +96,7 @@ pub(crate) fn bind(
         variables: Variables::new(options.variables, options.prefers_variables),
         origin: if is_stored { TextOrigin::Catalog } else { TextOrigin::Statement },
         policies: PolicyExpansion::new(options.ignores_policies),
-        statement: StatementContext::new(options.fills),
+        statement: StatementContext::new(options.fills, options.parameter_values),
         ..Binder::new(catalog)
     };
     let root = statements::bind_statement(&mut binder, statement)?;
@@ -115,7 +116,7 @@ pub(crate) struct Binder<'a> {
     scopes: Scopes,
     ctes: CteScope,
     variables: Variables<'a>,
-    statement: StatementContext,
+    statement: StatementContext<'a>,
     origin: TextOrigin,
     nesting: Nesting,
     enclosing: Enclosing,
@@ -156,6 +157,12 @@ impl<'a> Binder<'a> {
         let result = stacker::maybe_grow(STACK_RESERVE_BYTES, STACK_SEGMENT_BYTES, || run(self));
         self.nesting.leave(sibling_height);
         result
+    }
+
+    /// Checks the EXECUTE privilege on a built-in function. A definition that is being stored needs
+    /// none until it is used.
+    fn check_execute(&self, function: &functions::FunctionDef) -> SqlResult<()> {
+        if self.notes.is_some() { Ok(()) } else { self.catalog.check_execute(function) }
     }
 
     /// Runs `run` with `clause` as the current clause.

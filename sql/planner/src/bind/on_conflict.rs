@@ -111,7 +111,25 @@ fn bind_arbiters(
                 super::target::shift_columns(expr, first);
             }
             let target = bind_write_target(binder, relation)?;
-            infer_arbiters(binder.catalog, &target, &keys, terms)
+            let values = binder.statement.parameter_values();
+            for term in &mut terms {
+                walk::replace(term, &mut |part| match part {
+                    Expr::Parameter { number, ty } => {
+                        Some(Expr::Constant { value: values.get(*number)?.clone(), ty: *ty })
+                    }
+                    _ => None,
+                });
+            }
+            let is_parameter = |part: &Expr| matches!(part, Expr::Parameter { .. });
+            let has_parameters = terms.iter().any(|term| walk::any(term, &is_parameter));
+            infer_arbiters(binder.catalog, &target, &keys, Some(terms)).or_else(|failure| {
+                if !has_parameters {
+                    return Err(failure);
+                }
+                // This plan only describes the statement. Each execution is planned for its values.
+                binder.columns.needs_values = true;
+                infer_arbiters(binder.catalog, &target, &keys, None)
+            })
         }
     }
 }
@@ -151,12 +169,14 @@ fn constraint_arbiter(
 
 /// Infers the arbiter indexes of ON CONFLICT. Returns the positions of the unique indexes that have
 /// exactly these keys, and whose predicate, if any, follows from the conditions in `terms`.
+/// Without `terms`, predicates are ignored.
 fn infer_arbiters(
     catalog: &dyn CatalogView,
     target: &Target,
     keys: &[Expr],
-    mut terms: Vec<Expr>,
+    terms: Option<Vec<Expr>>,
 ) -> SqlResult<Vec<usize>> {
+    let (takes_any_predicate, mut terms) = (terms.is_none(), terms.unwrap_or_default());
     for term in &mut terms {
         fold(term, catalog.evaluation());
     }
@@ -169,7 +189,8 @@ fn infer_arbiters(
             && index.keys.iter().all(|key| keys.iter().any(|expr| walk::same(key, expr)))
             && index.predicate.clone().is_none_or(|mut predicate| {
                 fold(&mut predicate, catalog.evaluation());
-                condition.as_ref().is_some_and(|given| walk::same(given, &predicate))
+                takes_any_predicate
+                    || condition.as_ref().is_some_and(|given| walk::same(given, &predicate))
                     || implied(catalog.types(), &predicate, &terms)
             })
     };

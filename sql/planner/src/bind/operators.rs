@@ -232,7 +232,14 @@ pub(super) fn lookup_operator(
     {
         operators.clear();
     }
-    let candidates = UserDefinedOperators { operators, only: schema.is_some() };
+    let hidden = match written.is_some() || operators.is_empty() {
+        true => Vec::new(),
+        false => {
+            let (catalog, path) = (binder.catalog.catalog_snapshot(), binder.catalog.lookup_path());
+            catalog::visibility::hidden_operators(catalog, &path, &operators)
+        }
+    };
+    let candidates = UserDefinedOperators { operators, only: schema.is_some(), hidden };
     let types = binder.catalog.types();
     let shown = schema.map(|schema| format!("{schema}.{name}"));
     let undefined = || ResolveError::UndefinedOperator {
@@ -257,6 +264,7 @@ pub(super) fn lookup_operator(
         .function(resolved.definition.function)
         .ok_or_else(|| undefined().located(location))?;
     binder.privileges.require_execute(&function);
+    binder.check_execute(&function)?;
     Ok((resolved, function))
 }
 

@@ -4,13 +4,12 @@
 //! needs them. They are then evaluated in sort order, and only for the rows that LIMIT keeps.
 
 use super::Binder;
-use super::record_names::shaped_type;
+use super::record_names::{is_anonymous, shaped_type};
 use super::select::Target;
 use super::state::Scopes;
 use crate::expression::Expr;
 use crate::logical::{ColumnId, Columns, Logical, Output};
 use crate::plan::SetCall;
-use crate::tree;
 use crate::walk::{self, type_of};
 
 type Items = Vec<(ColumnId, Expr)>;
@@ -69,6 +68,7 @@ pub(super) fn output_columns(
             && (input.makes(*index)
                 || binder.scopes.current().sets.iter().any(|set| set.0 == *index))
             && binder.columns.facts[*index].ty.collation == ty.collation.of_column()
+            && (binder.columns.facts[*index].ty.modifier == ty.modifier || is_anonymous(ty.oid))
         {
             *index
         } else {
@@ -104,7 +104,6 @@ pub(super) fn key_column(plan_columns: &mut Columns, key: &Expr, items: &mut Ite
 /// from `items` and from the current scope. These parts are volatile items, set-returning calls,
 /// and items that use such calls. Anything that the sort `keys` need is left in place.
 pub(super) fn postpone_past_sort(
-    plan_columns: &mut Columns,
     scopes: &mut Scopes,
     items: &mut Items,
     keys: &[ColumnId],
@@ -119,9 +118,7 @@ pub(super) fn postpone_past_sort(
         sets = std::mem::take(&mut scopes.current().sets);
     }
     let (late, early) = std::mem::take(items).into_iter().partition(|(id, expr)| {
-        !keys.contains(id)
-            && (uses(expr, &set_ids)
-                || tree::is_volatile_expression(expr, &mut plan_columns.subqueries))
+        !keys.contains(id) && (uses(expr, &set_ids) || walk::has_effects(expr))
     });
     *items = early;
     Postponed { sets, items: late }

@@ -13,13 +13,19 @@ use crate::walk::type_of;
 /// from `record` to an OID that identifies the names.
 pub fn refine(resolved: &mut ResolvedFunction, argument_types: &mut [Oid], arguments: &[Expr]) {
     let function = &resolved.definition;
+    let is_user_defined = function.oid >= oid::FIRST_USER_OID;
+    if is_user_defined && function.aggregate.is_none() {
+        let records =
+            argument_types.iter_mut().zip(arguments).filter(|pair| *pair.0 == oid::RECORD);
+        records.for_each(|(ty, argument)| *ty = identifier(shaped_type(argument)));
+    }
     if resolved.result.oid == oid::RECORD && !resolved.columns.is_empty() {
         let fields =
             resolved.columns.iter().map(|column| (column.0.clone(), SqlType::new(column.1)));
         resolved.result = typed_row(fields);
         return;
     }
-    if function.oid >= oid::FIRST_USER_OID {
+    if is_user_defined {
         return;
     }
     if is_anonymous(resolved.result.oid) && function.result != resolved.result.oid {

@@ -225,6 +225,10 @@ fn bind_select(
             location_of(as_of),
         ));
     }
+    if let Some(into) = &select.into {
+        let message = "SELECT ... INTO is not allowed here";
+        return Err(error(sqlstate::SYNTAX_ERROR, message, into.name.location));
+    }
     let mut input = bind_from_list(binder, &select.from)?;
     if let Some(filter) = &select.filter {
         let condition = bind_condition(binder, filter, Clause::Where, "WHERE")?;
@@ -338,8 +342,16 @@ fn project_and_sort(
     let mut key_ids = Vec::new();
     let keys = order.iter_mut().map(|key| &mut key.expression).chain(&mut distinct_on);
     for (key, target) in keys.zip(key_targets) {
-        *key = match target {
-            Some(target) if !matches!(key, Expr::Column { .. }) => {
+        // After DISTINCT, only the output columns are left to sort by.
+        let is_distinct = select.distinct == ast::Distinct::Distinct;
+        let is_key = |item: &&(ColumnId, Expr)| {
+            is_distinct
+                && walk::same_text(&item.1, key)
+                && walk::type_of(&item.1).collation == walk::type_of(key).collation
+        };
+        *key = match (target, items.iter().find(is_key).map(|item| item.0)) {
+            (None, Some(id)) => binder.columns.column(id),
+            (Some(target), _) if is_distinct || !matches!(key, Expr::Column { .. }) => {
                 binder.columns.column(outputs[target].id)
             }
             _ => key_column(&mut binder.columns, key, &mut items),
@@ -350,7 +362,7 @@ fn project_and_sort(
     let postponed = if order.is_empty() || select.distinct == ast::Distinct::Distinct {
         Postponed::default()
     } else {
-        postpone_past_sort(&mut binder.columns, &mut binder.scopes, &mut items, &key_ids)
+        postpone_past_sort(&mut binder.scopes, &mut items, &key_ids)
     };
     input = with_sets(input, std::mem::take(&mut binder.scopes.current().sets)).projected(items);
     match &select.distinct {
@@ -559,30 +571,6 @@ fn check_locking(
         return row_locks.check_names();
     };
     row_locks.forbid(what)
-}
-
-/// Rejects SELECT INTO in a nested query.
-pub fn reject_select_into(query: &ast::Query) -> SqlResult<()> {
-    let mut pending = vec![&query.body];
-    while let Some(body) = pending.pop() {
-        match body {
-            ast::QueryBody::Select(select) => {
-                if let Some(into) = &select.into {
-                    return Err(error(
-                        sqlstate::SYNTAX_ERROR,
-                        "SELECT ... INTO is not allowed here",
-                        into.name.location,
-                    ));
-                }
-            }
-            ast::QueryBody::Nested(query) => pending.push(&query.body),
-            ast::QueryBody::SetOperation(operation) => {
-                pending.extend([&operation.left, &operation.right])
-            }
-            ast::QueryBody::Values { .. } => {}
-        }
-    }
-    Ok(())
 }
 
 /// Returns the position of the select-list item that equals `expr`, if `expr` contains a subquery.

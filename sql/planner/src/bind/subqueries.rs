@@ -23,7 +23,6 @@ fn bind_inner_query(
     binder: &mut Binder<'_>,
     query: &ast::Query,
 ) -> SqlResult<(BoundQuery, Vec<(ExecParameter, Expr)>)> {
-    super::select::reject_select_into(query)?;
     binder.scopes.push(Boundary::SubPlan(Vec::new()));
     let bound = binder.nested(|binder| bind_query(binder, query, false));
     let boundary = binder.scopes.pop();
@@ -37,17 +36,18 @@ fn bind_inner_query(
 pub(super) fn make_subplan(
     plan_columns: &mut Columns,
     kind: SubPlanKind,
-    bound: BoundQuery,
+    mut bound: BoundQuery,
     parameters: Vec<(ExecParameter, Expr)>,
     ty: SqlType,
 ) -> Expr {
+    let is_volatile = crate::tree::is_volatile(&mut bound.input);
     let first_row_only = matches!(kind, SubPlanKind::Exists);
     let plan = plan_columns.unplanned(Subquery {
         input: bound.input,
         columns: bound.outputs.iter().map(|output| output.id).collect(),
         first_row_only,
     });
-    Expr::SubPlan(Box::new(SubPlan { kind, plan, parameters, ty }))
+    Expr::SubPlan(Box::new(SubPlan { kind, plan, parameters, ty, is_volatile }))
 }
 
 /// Binds a single-row subquery as a record. Also returns the types of its fields.
@@ -104,7 +104,7 @@ pub(super) fn bind_subquery(
             let (mut bound, parameters) = bind_inner_query(binder, &subquery.query)?;
             // EXISTS does not evaluate the select list, so drop its volatile items.
             if let Logical::Project { items, .. } = &mut bound.input {
-                for (_, value) in items.iter_mut().filter(|item| crate::walk::is_volatile(&item.1))
+                for (_, value) in items.iter_mut().filter(|item| crate::walk::has_effects(&item.1))
                 {
                     *value = null_of(type_of(value));
                 }

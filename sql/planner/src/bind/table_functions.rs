@@ -149,7 +149,7 @@ fn spread_fields(
 
 fn function_shape(
     catalog: &dyn CatalogView,
-    statement_context: &StatementContext,
+    statement_context: &StatementContext<'_>,
     function: &mut RowFunction,
     definitions: &[ast::ColumnDefinition],
     location: u32,

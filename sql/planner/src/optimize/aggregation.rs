@@ -55,12 +55,8 @@ pub(super) fn plan_groups(
     let sorted = !key_order.is_empty() && {
         let presorted = planner.presorted(&planned, &key_order);
         let stops_early = goal.is_some_and(|goal| goal < groups) && presorted.streams();
-        // If the input is sorted, the aggregation can stop as soon as a LIMIT above it is
-        // satisfied. Do not sort for that reason alone if a grouping key is volatile, because the
-        // sort would evaluate that key a second time.
-        let is_volatile = keys.iter().any(|key| walk::is_volatile(&key.1));
         presorted.is_complete()
-            || stops_early && !is_volatile
+            || stops_early
             || planner.settings.is_reference
             || !planner.settings.hash_aggregate
     };

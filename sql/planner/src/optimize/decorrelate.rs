@@ -62,7 +62,7 @@ pub fn within(expr: &mut Expr, current: &mut Logical, columns: &mut Columns) {
 fn joined(plan: &SubPlan, current: &mut Logical, columns: &mut Columns) -> Option<Expr> {
     let is_outer = |id: ColumnId| current.makes(id);
     let (mut groups, mut value) = plain_aggregate(plan, &is_outer, columns)?;
-    let projections = postpone::detach(&mut groups.input, &mut columns.subqueries);
+    let projections = postpone::detach(&mut groups.input);
     let mut correlation = Vec::new();
     sublinks::extract(&mut groups.input, &|term| uses_any_of(term, &is_outer), &mut correlation);
     let mut left_over =
@@ -126,7 +126,7 @@ fn plain_aggregate(
     };
     let mut value = columns.column(*output);
     let mut node = subquery.input.clone();
-    if tree::is_volatile(&mut node, &mut columns.subqueries) {
+    if tree::is_volatile(&mut node) {
         return None;
     }
     sublinks::substitute(&mut node, plan);

@@ -30,10 +30,7 @@ pub(super) fn extreme_probes(
     }
     let keys = whole.aggregates.iter().map(|(_, call)| extreme_key(planner.catalog, call));
     let keys: Vec<SortKey> = keys.collect::<Option<_>>()?;
-    if keys.is_empty()
-        || !is_scan(&whole.input)
-        || tree::is_volatile(&mut whole.input, &mut planner.columns.subqueries)
-    {
+    if keys.is_empty() || !is_scan(&whole.input) || tree::is_volatile(&mut whole.input) {
         return None;
     }
     let (rows, mut budget) = size(planner, &whole.input);

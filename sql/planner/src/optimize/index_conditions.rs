@@ -36,7 +36,7 @@ pub enum KeyConstraint {
 /// because it runs only once.
 pub fn is_known(value: &Expr, table: &Table) -> bool {
     walk::all_columns(value, &|id| !(table.first..table.end()).contains(&id))
-        && !walk::is_volatile(value)
+        && !walk::calls_volatile_function(value)
 }
 
 /// Whether values of the type contain a `tsvector` or `tsquery`. An index orders such values by

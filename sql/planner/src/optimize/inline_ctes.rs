@@ -33,7 +33,7 @@ pub fn inline_ctes(root: &mut Bound, columns: &mut Columns) {
         if reads[id] == 1
             && !cte.modifies
             && !cte.materialized
-            && !tree::is_volatile(cte.bound.input_mut(), subqueries)
+            && !tree::is_volatile(cte.bound.input_mut())
         {
             inlined[id] = Some(take(cte));
         }

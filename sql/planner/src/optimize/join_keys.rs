@@ -55,7 +55,7 @@ pub(super) fn parameterized_by_keys(
 ) -> Option<ParameterizedSide> {
     if matches!(right, Logical::Table(_))
         || runs * cost_by_keys(planner, right, on)? >= size(planner, right).1
-        || tree::is_volatile(right, &mut planner.columns.subqueries)
+        || tree::is_volatile(right)
     {
         return None;
     }

@@ -446,8 +446,12 @@ fn nested_loop(
         width: 0,
     };
     let mut inner = right_plan.plan;
-    let repeated = parameters.is_empty() && !matches!(inner.operator, Operator::Values { .. });
-    if repeated && settings.materialize {
+    // An inner side without parameters must give the same rows for each outer row. Only a list of
+    // plain values is cheap and safe to compute again.
+    let is_plain = matches!(&inner.operator, Operator::Values { rows }
+        if !rows.iter().flatten().any(|value| walk::is_volatile(value) || walk::has_subplan(value)));
+    let may_materialize = settings.materialize || planner.columns.effects.is_volatile;
+    if parameters.is_empty() && !is_plain && may_materialize {
         let estimate = Estimate {
             total_cost: inner.estimate.total_cost + right_rows * settings.cpu_operator,
             ..inner.estimate

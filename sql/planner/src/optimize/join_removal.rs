@@ -3,7 +3,7 @@
 
 use catalog::{IndexKey, IndexState};
 
-use super::physical::{Need, Planner};
+use super::physical::Need;
 use super::selectivity::{Comparison, as_column, comparison};
 use crate::expression::Expr;
 use crate::families::Family;
@@ -11,17 +11,16 @@ use crate::logical::{ColumnId, Join, Logical};
 use crate::plan::JoinKind;
 use crate::{tree, walk};
 
-pub fn is_removable(planner: &mut Planner<'_>, join: &mut Join, need: &Need) -> bool {
+pub fn is_removable(join: &mut Join, need: &Need) -> bool {
     if join.kind != JoinKind::Left || need.columns.iter().any(|id| join.right.makes(*id)) {
         return false;
     }
     let is_outside = |id: ColumnId| !join.right.makes(id);
     let equated: Vec<ColumnId> =
         join.on.iter().filter_map(|term| equated_column(term, &is_outside)).collect();
-    let subqueries = &mut planner.columns.subqueries;
     is_unique(&join.right, equated)
-        && !join.on.iter().any(|term| tree::is_volatile_expression(term, subqueries))
-        && !tree::is_volatile(&mut join.right, subqueries)
+        && !join.on.iter().any(walk::has_effects)
+        && !tree::is_volatile(&mut join.right)
 }
 
 /// If the condition equates a column of a join input with a value from outside that input, returns

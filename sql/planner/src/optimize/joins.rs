@@ -16,7 +16,7 @@ pub fn plan_join(planner: &mut Planner<'_>, mut join: Join, need: &Need) -> SqlR
     if planner.settings.is_reference {
         return plan_pair(planner, join, need);
     }
-    if join_removal::is_removable(planner, &mut join, need) {
+    if join_removal::is_removable(&mut join, need) {
         return planner.plan(join.left, need);
     }
     if join.kind != JoinKind::Inner && !filters_cluster(&join) {

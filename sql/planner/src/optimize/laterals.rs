@@ -13,8 +13,7 @@ pub fn flatten(node: &mut Logical, subqueries: &mut [Option<Subquery>]) {
     let Logical::Join(join) = node else { return };
     let Join { kind: JoinKind::Inner, left, right, on } = &mut **join else { return };
     let is_left = |id| left.makes(id);
-    if !only_filters(right) || !uses_outer(right, &is_left) || tree::is_volatile(right, subqueries)
-    {
+    if !only_filters(right) || !uses_outer(right, &is_left) || tree::is_volatile(right) {
         return;
     }
     let (mut plain, mut correlation) = (right.clone(), Vec::new());

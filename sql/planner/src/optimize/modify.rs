@@ -25,7 +25,8 @@ pub fn plan_statement(
     catalog: &dyn CatalogView,
     is_cursor: bool,
 ) -> SqlResult<Statement> {
-    let BoundStatement { root: mut bound, columns, parameter_types: parameters } = statement;
+    let BoundStatement { root: mut bound, mut columns, parameter_types: parameters } = statement;
+    columns.effects = crate::tree::effects(&mut bound, &mut columns);
     let mut planner = Planner::new(catalog, columns);
     if !planner.settings.is_reference {
         inline_ctes(&mut bound, &mut planner.columns);
@@ -60,6 +61,8 @@ pub fn plan_statement(
         kind,
         relations,
         routines: planner.columns.routines,
+        needs_values: planner.columns.needs_values,
+        effects: planner.columns.effects,
     })
 }
 

@@ -170,7 +170,7 @@ impl<'a> Planner<'a> {
         laterals::flatten(&mut node, &mut self.columns.subqueries);
         sublinks::flatten(&mut node, &mut self.columns);
         let mut node = push::push(node, Vec::new());
-        postpone::projections(&mut node, &mut self.columns.subqueries);
+        postpone::projections(&mut node);
         semi_join::drive_by_subqueries(self, &mut node);
         self.plan(node, need)
     }

@@ -8,7 +8,7 @@
 use super::failures::may_fail;
 use super::push::substituted;
 use crate::expression::Expr;
-use crate::logical::{ColumnId, Join, Logical, Subquery};
+use crate::logical::{ColumnId, Join, Logical};
 use crate::plan::JoinKind;
 use crate::{tree, walk};
 
@@ -17,11 +17,11 @@ pub type Items = Vec<(ColumnId, Expr)>;
 
 /// Moves projections that may raise an error above joins and filters, so that they are not
 /// evaluated for rows that are dropped. Works from the bottom of the tree up.
-pub fn projections(node: &mut Logical, subqueries: &mut [Option<Subquery>]) {
+pub fn projections(node: &mut Logical) {
     for input in node.inputs_mut() {
-        projections(input, subqueries);
+        projections(input);
     }
-    let mut lift = Lift { subqueries, lifted: Vec::new() };
+    let mut lift = Lift { lifted: Vec::new() };
     if let Logical::Filter { input, conditions } = node {
         if has_fallible_projection(input) {
             lift.take(input, conditions, Vec::new(), false);
@@ -46,8 +46,8 @@ pub fn projections(node: &mut Logical, subqueries: &mut [Option<Subquery>]) {
 
 /// Detaches the projections at the top of the tree if one of them may raise an error, so that the
 /// caller can evaluate them later. Returns the items of each detached projection, outermost first.
-pub fn detach(node: &mut Logical, subqueries: &mut [Option<Subquery>]) -> Vec<Items> {
-    projections(node, subqueries);
+pub fn detach(node: &mut Logical) -> Vec<Items> {
+    projections(node);
     let mut detached = Vec::new();
     if has_fallible_projection(node) {
         while let Logical::Project { input, items } = node {
@@ -111,14 +111,13 @@ fn is_filtered_by_subquery(mut node: &Logical) -> bool {
         if matches!(join.kind, JoinKind::Semi | JoinKind::Anti | JoinKind::NullAwareAnti))
 }
 
-struct Lift<'a> {
-    subqueries: &'a mut [Option<Subquery>],
+struct Lift {
     /// The projections that were removed from the inputs of a join or filter, and that will be
     /// placed above it instead. The outermost comes first.
     lifted: Vec<Items>,
 }
 
-impl Lift<'_> {
+impl Lift {
     /// Removes expressions that can be computed later from the projections at the top of `side`,
     /// which is an input of a join or filter. Adds the removed expressions to `self.lifted`. If one
     /// of `conditions` uses the column that a removed expression computes, the expression is
@@ -139,7 +138,7 @@ impl Lift<'_> {
             let stays = pinned.contains(&id)
                 || walk::all_columns(&value, &|_| false)
                 || !walk::all_columns(&value, &|used| input.makes(used))
-                || tree::is_volatile_expression(&value, self.subqueries)
+                || walk::has_effects(&value)
                 || is_null_extended && !is_strict(&value)
                 // Keep an expression in place if it may raise an error, a condition uses it, and an
                 // EXISTS or IN below it filters the rows. Moving the expression up would inline it

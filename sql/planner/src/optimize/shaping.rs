@@ -7,7 +7,7 @@ use super::push;
 use crate::expression::{Expr, SortKey};
 use crate::logical::{ColumnId, Logical};
 use crate::plan::{Operator, ProjectSetItem};
-use crate::{tree, walk};
+use crate::walk;
 
 pub(super) fn plan_projection(
     planner: &mut Planner<'_>,
@@ -16,13 +16,8 @@ pub(super) fn plan_projection(
     need: &Need,
 ) -> SqlResult<Physical> {
     // A volatile function is called for its effects even if its result is not used.
-    let items: Vec<(ColumnId, Expr)> = items
-        .into_iter()
-        .filter(|item| {
-            need.has(item.0)
-                || tree::is_volatile_expression(&item.1, &mut planner.columns.subqueries)
-        })
-        .collect();
+    let items: Vec<(ColumnId, Expr)> =
+        items.into_iter().filter(|item| need.has(item.0) || walk::has_effects(&item.1)).collect();
     let mut inner = need.clone();
     inner.columns.retain(|id| items.iter().all(|item| item.0 != *id));
     let passed = inner.columns.clone();

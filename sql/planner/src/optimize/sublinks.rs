@@ -137,7 +137,7 @@ fn as_join(
         if is_exists {
             input = any_rows(input);
         }
-        if !is_plain(&input) || tree::is_volatile(&mut input, &mut columns.subqueries) {
+        if !is_plain(&input) || tree::is_volatile(&mut input) {
             return None;
         }
         substitute(&mut input, plan);
@@ -149,7 +149,7 @@ fn as_join(
                 return None;
             }
         } else {
-            on = correlated_in(&mut input, on, &is_outer, columns);
+            on = correlated_in(&mut input, on, &is_outer);
         }
         if uses_outer(&mut input, &is_outer) {
             return None;
@@ -194,9 +194,8 @@ fn correlated_in(
     input: &mut Logical,
     mut tests: Vec<Expr>,
     is_outer: &dyn Fn(ColumnId) -> bool,
-    columns: &mut Columns,
 ) -> Vec<Expr> {
-    let projections = postpone::detach(input, &mut columns.subqueries);
+    let projections = postpone::detach(input);
     tests.iter_mut().for_each(|test| postpone::inline(test, &projections));
     let fails = |term: &Expr| may_fail_for(term, &|id| !is_outer(id));
     let mut terms = Vec::new();

@@ -248,10 +248,6 @@ impl CatalogView for Catalog {
         (schema == 2_200).then(|| "public".to_owned())
     }
 
-    fn user_type(&self, _schema: Option<&str>, _name: &str) -> Option<Arc<UserType>> {
-        None
-    }
-
     fn user_type_by_oid(&self, _type_oid: Oid) -> Option<Arc<UserType>> {
         None
     }

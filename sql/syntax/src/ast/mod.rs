@@ -153,6 +153,11 @@ pub enum Statement {
     AlterRole(AlterRole),
     AlterRoleSetting(AlterRoleSetting),
     CreateExtension(CreateExtension),
+    /// `ALTER EXTENSION name UPDATE [TO version]`.
+    UpdateExtension {
+        name: String,
+        version: Option<String>,
+    },
     CreateDatabase(CreateDatabase),
     AlterDatabase(AlterDatabase),
     AlterDatabaseSetting(AlterDatabaseSetting),

@@ -164,6 +164,12 @@ impl Parser<'_> {
             (ObjectType::Subscription, ObjectReference::Name(name)) if name.parts.len() == 1 => {
                 super::subscription::alter(self, name.name().to_owned())
             }
+            (ObjectType::Extension, ObjectReference::Name(name)) => {
+                self.expect("update")?;
+                let version = self.accept("to").then(|| self.nonreserved_word_or_string());
+                let name = name.name().to_owned();
+                Ok(Statement::UpdateExtension { name, version: version.transpose()? })
+            }
             (ObjectType::Operator, operator) => {
                 self.expect("set")?;
                 let options = self.definition_list()?;

@@ -80,13 +80,21 @@ impl Parser<'_> {
                 break;
             }
         }
-        let bare = query.with.is_none()
-            && query.order_by.is_empty()
-            && query.limit.is_none()
-            && query.offset.is_none()
-            && query.locking.is_empty();
+        // The clauses belong to a parenthesized query, unless it has a clause of the same kind.
         match query.body {
-            QueryBody::Nested(inner) if bare => Ok(*inner),
+            QueryBody::Nested(mut inner)
+                if (query.with.is_none() || inner.with.is_none())
+                    && (query.order_by.is_empty() || inner.order_by.is_empty())
+                    && (query.limit.is_none() || inner.limit.is_none())
+                    && (query.offset.is_none() || inner.offset.is_none()) =>
+            {
+                inner.with = inner.with.or(query.with);
+                inner.order_by.append(&mut query.order_by);
+                inner.limit = inner.limit.or(query.limit);
+                inner.offset = inner.offset.or(query.offset);
+                inner.locking.append(&mut query.locking);
+                Ok(*inner)
+            }
             body => Ok(Query { body, ..query }),
         }
     }

@@ -65,6 +65,8 @@ async fn pgstattuple_counts_live_rows_and_entries() {
         create view v as table t; create table empty (id int); create role plain";
     client.batch_execute(tables).await.expect("the tables are created");
     assert_eq!(failure(&client, "select pgstattuple('t')").await, "42883");
+    let untrusted = "grant create on database postgres to plain; set local role plain; create extension pgstattuple";
+    assert_eq!(failure(&client, untrusted).await, "42501");
     client
         .batch_execute("create extension pgstattuple with schema public")
         .await

@@ -80,6 +80,51 @@ const PRIVILEGES: &[Case] = &[
 async fn large_object_privileges_match_postgresql() {
     let server = Server::start(Options::default());
     check_cases(&connect(&server).await, PRIVILEGES).await;
+    old_snapshots_follow_present_privileges(&server).await;
+}
+
+async fn old_snapshots_follow_present_privileges(server: &Server) {
+    let (admin, clerk) = (connect(server).await, connect(server).await);
+    let objects =
+        "create role clerk; select lo_from_bytea(oid, 'a') from generate_series(7101, 7105) oid;
+        grant all on large object 7101, 7105 to clerk; alter large object 7102 owner to clerk";
+    rows(&admin, objects).await;
+    rows(&clerk, "set role clerk").await;
+    let open = connect(server).await;
+    rows(
+        &open,
+        "set role clerk; commit; begin isolation level repeatable read; select lo_get(7101)",
+    )
+    .await;
+    let snapshot = rows(&open, "select pg_export_snapshot(); savepoint s").await.remove(0);
+    let then = rows(&admin, "select now()").await.remove(0);
+    let changes = "revoke all on large object 7101 from clerk; alter large object 7102 owner to admin;
+        grant select on large object 7103 to clerk; select lo_put(7103, 0, 'b'), lo_unlink(7104), lo_unlink(7105)";
+    rows(&admin, changes).await;
+    // The privileges on a new object do not apply to an earlier one with the same OID.
+    rows(&clerk, "select lo_create(7104)").await;
+
+    let reads = ["select lo_get(7101)", "select lo_open(7102, 262144)", "select lo_get(7104)"];
+    let writes = [
+        "select lo_put(7101, 0, 'c')",
+        "select lo_unlink(7102)",
+        "alter large object 7102 owner to clerk",
+    ];
+    for sql in reads.iter().chain(&writes) {
+        assert_eq!(failure(&open, sql).await, "42501", "{sql}");
+        rows(&open, "rollback to s").await;
+    }
+    let past = format!("begin as of system time '{then}'");
+    let imported =
+        format!("begin isolation level repeatable read; set transaction snapshot '{snapshot}'");
+    for begin in [&past, &imported] {
+        for sql in reads.into_iter().chain((*begin == past).then_some("select lo_get(7105)")) {
+            rows(&clerk, begin).await;
+            assert_eq!(rows(&clerk, "select lo_get(7103)").await, [r"\x61"]);
+            assert_eq!(failure(&clerk, sql).await, "42501", "{begin}; {sql}");
+            rows(&clerk, "rollback").await;
+        }
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

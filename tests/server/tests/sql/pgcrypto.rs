@@ -9,6 +9,8 @@ use crate::cases::{Case, check_cases};
 #[rustfmt::skip]
 const CIPHERS: &[Case] = &[
     ("create extension pgcrypto", ""),
+    ("select crypt('é', '$2x$06$......................')", "$2x$06$......................BpDF.R6tVkh27iZbWD0DQzmYmpAeigu"),
+    ("select crypt('é', '$2a$06$......................')", "$2a$06$......................7wSdb8VzGWTEXUKhSyAjRjsDSTYKP9C"),
     ("select encrypt('a message of two blocks', 'key', 'aes'), encrypt('', 'key', 'aes')", "\\x3cca02808188c1df931a0ff0aa41d98e8e542152d6cda5d06ff44a0cb07e3d0d|\\xc717530f41f320757b4aa1bfaf11c42e"),
     ("select encrypt('text', 'a key of twenty bytes', 'AES-ecb'), encrypt('text', repeat('k', 40)::bytea, 'rijndael-cbc/pad:pkcs')", "\\x360b23f4fea55c038868d38ec4094427|\\xecb5efc457888851094c047cd3f7caf6"),
     ("select encrypt_iv('0123456789abcdef', 'key', 'iv', 'aes/pad:none')", "\\x734c265c5a54b676f1ce513b48d7616e"),

@@ -23,6 +23,7 @@ struct Document {
     checked: Totals,
     problems: Vec<Problem>,
     skipped: Vec<Skipped>,
+    warnings: Vec<Skipped>,
     restored: Vec<String>,
 }
 
@@ -68,6 +69,11 @@ impl Output {
                 let Skipped { database, object, reason } = skipped;
                 self.line(&format!("{}skipped {object}: {reason}", within(database)));
                 self.document.skipped.push(skipped.clone());
+            }
+            Event::Warning(warning) => {
+                let Skipped { database, object, reason } = warning;
+                self.line(&format!("{}warning: {object}: {reason}", within(database)));
+                self.document.warnings.push(warning.clone());
             }
             Event::Restored(object) => {
                 self.line(&format!("created {object}"));

@@ -73,14 +73,24 @@ impl Printer<'_> {
     pub(super) fn function_name(&self, function: &Callee) -> Option<String> {
         match function {
             Callee::Builtin { name, schema, extension } => {
-                Some(self.builtin_prefix(*schema, extension.as_deref())? + &quote_identifier(name))
+                let mut prefix = self.builtin_prefix(*schema, extension.as_deref())?;
+                if let Style::Display { session, .. } = self.style
+                    && prefix.is_empty()
+                    && !objects::hidden_functions(self.catalog, session, name).is_empty()
+                {
+                    prefix.push_str("pg_catalog.");
+                }
+                Some(prefix + &quote_identifier(name))
             }
             Callee::Constructor(ty) => self.type_name(Type::new(*ty)),
             Callee::Routine(oid) => {
                 let routine = self.catalog.routine(*oid)?;
                 let prefix = self.prefix(routine.schema, |session| {
                     let mut builtins = tables::functions_named(&routine.name).iter();
-                    let is_hidden = builtins.any(|one| one.arguments == routine.input_types());
+                    let later = objects::hidden_functions(self.catalog, session, &routine.name);
+                    let is_hidden = builtins.any(|one| {
+                        one.arguments == routine.input_types() && !later.contains(&one.oid)
+                    });
                     Some(!is_hidden && objects::routine_is_visible(self.catalog, session, *oid)?)
                 })?;
                 Some(prefix + &quote_identifier(&routine.name))

@@ -11,6 +11,7 @@ use super::{TableWriter, index_values};
 use crate::context::internal;
 use crate::environment::{CheckedRows, DeferredCheck};
 use crate::locking::{self, Mode, OnDuplicate, find_unique};
+use crate::modify::exclusion::Search;
 use crate::modify::{errors, exclusion};
 use crate::rows::{IndexEntry, split_entry};
 
@@ -32,7 +33,8 @@ impl TableWriter<'_> {
                 None => None,
             };
             let is_same = |old: Row| old.iter().zip(&values).all(|(a, b)| identical(a, b));
-            let loses_pending_check = exclusion.deferrable && !before.contains(&key);
+            let may_be_pending = exclusion.deferrable || locking::for_writes(self.env).is_some();
+            let loses_pending_check = may_be_pending && !before.contains(&key);
             if old_values.is_some_and(is_same) && !loses_pending_check {
                 continue;
             }
@@ -42,9 +44,15 @@ impl TableWriter<'_> {
             // check for every row.
             if !exclusion.deferrable || exclusion.is_key {
                 let own = [before, &[key]].concat();
-                let found =
-                    exclusion::conflicting(env, codec, exclusion, &values, &own, &self.scope)?;
-                let Some((_, other)) = found else { continue };
+                let search = Search {
+                    env,
+                    codec,
+                    exclusion,
+                    values: &values,
+                    own: &own,
+                    scope: &self.scope,
+                };
+                let Some((_, other)) = search.run(Some(key))? else { continue };
                 if !exclusion.deferrable {
                     return Err(exclusion::violation(env, codec, exclusion, &values, &other)?);
                 }
@@ -56,6 +64,7 @@ impl TableWriter<'_> {
                 row_key: key.clone(),
                 rows: CheckedRows::One,
                 trigger: None,
+                group: None,
             };
             match env.is_deferred(exclusion.constraint, exclusion.initially_deferred) {
                 true => env.defer(check)?,
@@ -118,8 +127,15 @@ impl TableWriter<'_> {
                 Some(exclusion) => {
                     let Some(values) = self.index_values(position, row)? else { continue };
                     let (env, codec) = (self.env, &self.codec);
-                    exclusion::conflicting(env, codec, exclusion, &values, &[], &self.scope)?
-                        .map(|(key, _)| key)
+                    let search = Search {
+                        env,
+                        codec,
+                        exclusion,
+                        values: &values,
+                        own: &[],
+                        scope: &self.scope,
+                    };
+                    search.run(None)?.map(|(key, _)| key)
                 }
                 None if index.unique => self.find_duplicate(position, row)?,
                 None => None,

@@ -413,6 +413,8 @@ pub fn statement(root: Plan, kind: StatementKind) -> Arc<Statement> {
         routines: Vec::new(),
         is_trivial: false,
         is_self_contained: false,
+        needs_values: false,
+        effects: Default::default(),
     })
 }
 

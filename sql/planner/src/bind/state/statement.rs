@@ -2,20 +2,27 @@
 //! has an AS OF SYSTEM TIME clause, or fills a materialized view.
 
 use syntax::ast;
+use types::Datum;
 
 use crate::bind::location_of;
 
 #[derive(Default)]
-pub struct StatementContext {
+pub struct StatementContext<'a> {
+    parameter_values: &'a [Datum],
     fills_materialized_view: bool,
     is_call: bool,
     /// The text location of the top-level AS OF SYSTEM TIME clause.
     as_of: Option<u32>,
 }
 
-impl StatementContext {
-    pub fn new(fills_materialized_view: bool) -> StatementContext {
-        StatementContext { fills_materialized_view, ..StatementContext::default() }
+impl<'a> StatementContext<'a> {
+    pub fn new(fills_materialized_view: bool, parameter_values: &'a [Datum]) -> Self {
+        StatementContext { fills_materialized_view, parameter_values, ..Self::default() }
+    }
+
+    /// The values of the parameters in a custom plan. Empty in a generic plan.
+    pub fn parameter_values(&self) -> &'a [Datum] {
+        self.parameter_values
     }
 
     /// Records the top-level statement, before it is bound.

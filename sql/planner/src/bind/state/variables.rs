@@ -49,6 +49,20 @@ impl<'a> Variables<'a> {
         self.any_declared().then(|| self.declared.iter().filter(|one| one.positional).count())
     }
 
+    /// The variable `$number`, if it is more than the parameter of that number: the result variable
+    /// `$0`, or an anonymous record, whose type identifies its fields.
+    pub fn numbered(&self, number: u32) -> Option<Expr> {
+        let found = self.declared.iter().find(|variable| match number {
+            0 => variable.name == "$0",
+            _ => {
+                variable.positional
+                    && variable.parameter + 1 == number as usize
+                    && variable.ty.oid == types::oid::RECORD
+            }
+        })?;
+        Some(Expr::Parameter { number: found.parameter, ty: found.ty })
+    }
+
     pub fn hide_columns(&self) -> bool {
         self.hide_columns
     }

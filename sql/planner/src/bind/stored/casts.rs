@@ -101,6 +101,20 @@ pub(super) fn assign_to(builder: &mut Builder<'_>, value: Typed, to: SqlType) ->
     }
 }
 
+/// If `node` is a row constructor for a value of the composite type `ty`, ties its members to the
+/// type's fields, so that it stays valid when fields are added or dropped.
+pub(super) fn name_fields(builder: &mut Builder<'_>, node: Node, ty: Oid) -> Node {
+    let ty = base_type(builder.context.catalog, ty);
+    match (node, composite_fields(builder.context.catalog, ty)) {
+        (Node::Row(members), Some(fields)) if members.len() == fields.len() => {
+            builder.depends_on_type(ty);
+            let names = fields.iter().map(|field| builder.field(ty, &field.0));
+            Node::Composite { ty, fields: names.zip(members).collect() }
+        }
+        (node, _) => node,
+    }
+}
+
 pub(super) fn resolve_unknown(builder: &mut Builder<'_>, value: Typed) -> SqlResult<Typed> {
     match value.ty.oid {
         oid::UNKNOWN => add_cast(builder, value, SqlType::new(oid::TEXT)),

@@ -18,7 +18,6 @@ use super::operators::{
 use super::{Builder, Typed, unstorable};
 use crate::bind::coerce::composite_fields;
 use crate::bind::column_names::figure_name;
-use crate::resolve_type;
 
 pub(super) fn boolean(node: Node) -> Typed {
     Typed { node, ty: SqlType::new(oid::BOOL) }
@@ -50,7 +49,7 @@ pub(super) fn build_expr(builder: &mut Builder<'_>, expr: &Expr) -> SqlResult<Ty
             return build_explicit_cast(
                 builder,
                 &cast.expr,
-                resolve_type(&cast.type_name, builder.context.view)?,
+                builder.binder.resolve_type(&cast.type_name)?,
             );
         }
         Expr::Operator(operator) => return build_operator_chain(builder, operator),
@@ -327,9 +326,12 @@ fn build_explicit_cast(builder: &mut Builder<'_>, operand: &Expr, to: SqlType) -
 
 fn build_array(builder: &mut Builder<'_>, elements: &[Expr], ty: SqlType) -> SqlResult<Node> {
     let catalog = builder.context.catalog;
+    let is_array = |ty: Oid| element_type(catalog, ty) != 0;
+    let is_subarray = |ty: Oid| is_array(ty) && base_type(catalog, ty) == ty;
     let is_nested = elements.iter().any(|element| {
         matches!(element, Expr::Array { .. })
-            || builder.notes.of(element).is_some_and(|note| element_type(catalog, note.ty.oid) != 0)
+            || !is_array(element_type(catalog, ty.oid))
+                && builder.notes.of(element).is_some_and(|note| is_subarray(note.ty.oid))
     });
     let member = if is_nested { ty } else { SqlType { oid: element_type(catalog, ty.oid), ..ty } };
     let elements = builder.each(elements, |builder, element| match member.oid {

@@ -17,7 +17,6 @@ use super::{Builder, unstorable};
 use crate::bind::coerce::composite_fields;
 use crate::bind::column_names::figure_name;
 use crate::bind::from::lookup_relation;
-use crate::resolve_type;
 
 /// The state that the builder keeps for a FROM item, in addition to the item's [`Range`] (range
 /// table entry). The builder needs it to build references to the item's columns.
@@ -167,7 +166,7 @@ fn build_functions(
         let definitions = builder.each(definitions, |builder, definition| {
             let name =
                 definition.type_name.as_ref().ok_or_else(|| unstorable("an untyped column"))?;
-            let ty = resolve_type(name, builder.context.view)?;
+            let ty = builder.binder.resolve_type(name)?;
             builder.depends_on_type(ty.oid);
             Ok((definition.name.clone(), ty.into()))
         })?;

@@ -38,7 +38,7 @@ use super::{Binder, Variable, location_of};
 use crate::CatalogView;
 use crate::expression::Expr;
 use crate::walk::type_of;
-use casts::assign_to;
+use casts::{assign_to, name_fields};
 use expressions::build_expr;
 use modifications::build_statement;
 use notes::{note_own_row, note_statement};
@@ -177,7 +177,8 @@ impl<'a> Context<'a> {
         let node = match self.usage {
             _ if !is_assignable => value.node,
             Usage::Default(to) | Usage::Generated(to) | Usage::Transform(to) => {
-                assign_to(&mut builder, value, to)?
+                let node = assign_to(&mut builder, value, to)?;
+                name_fields(&mut builder, node, to.oid)
             }
             _ => assign_to(&mut builder, value, ty)?,
         };

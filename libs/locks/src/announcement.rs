@@ -1,0 +1,148 @@
+//! Announcements of uncommitted rows under an exclusion constraint.
+//!
+//! Whether two such rows conflict depends on the constraint's operators, which the lock table does
+//! not know. So a writer locks a key that contains its row's values, and gets back the keys that
+//! other sessions hold in the same *group*: the rows that agree in the constraint's `=` columns.
+//! It evaluates the operators itself, and waits only for a key that conflicts.
+//!
+//! ```text
+//! key = table (4) ‖ index number 0 (2) ‖ TAG ‖ hash of group (8) ‖ length of group (4) ‖ group ‖ row
+//! ```
+//!
+//! The bytes up to the hash determine the shard, so one lock table sees the whole group.
+
+use std::collections::{BTreeSet, HashMap};
+use std::ops::Bound::{Excluded, Unbounded};
+
+use bytes::Bytes;
+use protocol::TableId;
+use protocol::key::{PREFIX_BYTES, home_of, prefix, table_of};
+
+use crate::message::Owner;
+
+/// Distinguishes announcements from the other keys with index number zero.
+const TAG: u8 = 2;
+const HEADER_BYTES: usize = PREFIX_BYTES + 1 + 8 + 4;
+/// How many keys of each other session are returned on each side of a new key. Rows sort by their
+/// values, so one on each side suffices for a constraint on one range.
+const NEIGHBOURS: usize = 16;
+
+/// The key that announces `row` in `group`. `group` is a prefix of the constraint's index keys.
+pub fn key(group: &[u8], row: &[u8]) -> Bytes {
+    // The shard of an ordinary table's key may depend on all its bytes. That of table 0 does not.
+    let table = table_of(group).filter(|table| home_of(*table).is_some()).unwrap_or(TableId(0));
+    let fnv_1a = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
+    let hash = group.iter().fold(0xcbf2_9ce4_8422_2325, fnv_1a).to_le_bytes();
+    let length = (group.len() as u32).to_be_bytes();
+    [&prefix(table, 0)[..], &[TAG], &hash, &length, group, row].concat().into()
+}
+
+/// The group and the row of an announcement; `None` for any other key.
+pub fn parts(key: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (header, rest) = key.split_at_checked(HEADER_BYTES)?;
+    if header[PREFIX_BYTES - 2..=PREFIX_BYTES] != [0, 0, TAG] {
+        return None;
+    }
+    rest.split_at_checked(u32::from_be_bytes(*header.last_chunk()?) as usize)
+}
+
+/// The announcements that are locked in one lock table.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Announcements(HashMap<Owner, BTreeSet<Bytes>>);
+
+impl Announcements {
+    /// Records that `owner` holds `key`, if it is an announcement.
+    pub fn add(&mut self, owner: Owner, key: &Bytes) {
+        if parts(key).is_some() {
+            self.0.entry(owner).or_default().insert(key.clone());
+        }
+    }
+
+    pub fn remove(&mut self, owner: Owner, key: &[u8]) {
+        if parts(key).is_some()
+            && self.0.get_mut(&owner).is_some_and(|keys| keys.remove(key) && keys.is_empty())
+        {
+            self.0.remove(&owner);
+        }
+    }
+
+    /// The keys in the group of `key` that sessions other than `owner` hold, in ascending order.
+    pub fn near(&self, owner: Owner, key: &[u8]) -> Vec<Bytes> {
+        let Some((group, _)) = parts(key) else { return Vec::new() };
+        let is_in_group = |other: &&Bytes| other.starts_with(&key[..HEADER_BYTES + group.len()]);
+        let mut found = Vec::new();
+        for (_, keys) in self.0.iter().filter(|(other, _)| **other != owner) {
+            let below = keys.range::<[u8], _>((Unbounded, Excluded(key))).rev();
+            found.extend(below.take(NEIGHBOURS).take_while(is_in_group).cloned());
+            let above = keys.range::<[u8], _>((Excluded(key), Unbounded));
+            found.extend(above.take(NEIGHBOURS).take_while(is_in_group).cloned());
+        }
+        found.sort_unstable();
+        found
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::Timestamp;
+    use protocol::key::{ShardMap, spread_table};
+
+    use super::*;
+    use crate::{Acquire, LockTable, Mode, Wait};
+
+    fn group(room: u8) -> Vec<u8> {
+        [&prefix(spread_table(20_000), 2)[..], &[room]].concat()
+    }
+
+    fn owner(process_id: i32) -> Owner {
+        Owner { process_id, nonce: 0, database: 5 }
+    }
+
+    /// Announces a row of one byte, and returns the rows that the lock table reports.
+    fn announce(
+        table: &mut LockTable,
+        (session, sequence): (i32, u64),
+        room: u8,
+        row: u8,
+    ) -> Vec<u8> {
+        let (owner, keys) = (owner(session), vec![key(&group(room), &[row])]);
+        let (mode, wait) = (Mode::KeyWrite, Wait::No);
+        let request = Acquire { owner, sequence, mode, keys, wait, since: 0, check_at: 0 };
+        let (_, others) = table.announce(&request);
+        others.iter().map(|other| parts(other).expect("an announcement").1[0]).collect()
+    }
+
+    #[test]
+    fn announcement_returns_the_rows_that_other_sessions_hold_in_its_group() {
+        let table = &mut LockTable::new(1 << 20);
+        assert_eq!(announce(table, (1, 0), 1, 5), []);
+        assert_eq!(announce(table, (1, 1), 1, 9), []);
+        assert_eq!(announce(table, (2, 0), 2, 6), []);
+        assert_eq!(announce(table, (3, 0), 1, 7), [5, 9]);
+        // The session repeats an announcement before the release of the first one arrives.
+        announce(table, (1, 2), 1, 9);
+        table.release(owner(1), 0..2, Timestamp::ZERO);
+        assert_eq!(announce(table, (2, 1), 1, 8), [7, 9]);
+        let mut successor = LockTable::new(1 << 20);
+        successor.import(|_| true, table.export(|_| true, 1 << 20));
+        assert_eq!(announce(&mut successor, (4, 0), 1, 1), [7, 8, 9]);
+        table.remove_rows(|_| true);
+        assert_eq!(announce(table, (4, 0), 1, 1), []);
+    }
+
+    #[test]
+    fn announcement_reports_a_bounded_number_of_rows_of_a_large_transaction() {
+        let table = &mut LockTable::new(1 << 20);
+        (0..100).for_each(|row| drop(announce(table, (1, row.into()), 1, 2 * row)));
+        let near = announce(table, (2, 0), 1, 101);
+        assert!(near.len() == 2 * NEIGHBOURS && near.contains(&100) && near.contains(&102));
+    }
+
+    #[test]
+    fn announcements_of_one_group_share_a_shard() {
+        let map = ShardMap::new(16);
+        let shard = |room, row: u8| map.shard_of(&key(&group(room), &[row; 20]));
+        assert!((0..50).all(|row| shard(1, row) == shard(1, 0)));
+        assert!((0..50).any(|room| shard(room, 0) != shard(0, 0)));
+    }
+}

@@ -1,0 +1,249 @@
+//! The rows of a function's statements. FOR, RETURN QUERY and OPEN compute them as they are fetched;
+//! other statements compute them at once.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Weak};
+
+use executor::{Environment, Execution};
+use parking_lot::Mutex;
+use planner::plan::{Statement, StatementKind};
+use procedures::{Binding, Command, NewCursor, RowLimit, RowSource, Rows};
+use protocol::Timestamp;
+use protocol::threshold::Threshold;
+use syntax::ast;
+use types::{Datum, Oid, Row, SqlError, SqlResult, SqlType};
+
+use crate::execution::current_of::with_keys;
+use crate::execution::environment::StatementEnvironment;
+use crate::execution::locking::attempt::refresh_in_function;
+use crate::execution::privileges::run_as_owner;
+use crate::execution::routines::compiled::with_escapes;
+use crate::execution::routines::session_requests::{self, Operation};
+use crate::execution::routines::statements::{Call, Source};
+
+/// The size limit for the rows that one statement keeps for its function.
+const MAXIMUM_RESULT_BYTES: usize = 256 << 20;
+/// The number of rows that a function fetches from one of its statements at a time.
+const BATCH_ROWS: Threshold = Threshold::new(1_000, 1..=16);
+
+/// When the rows of a statement are wanted.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Fetching {
+    Now(RowLimit),
+    /// Before the function returns.
+    InCall,
+    /// Through a cursor, perhaps after the function has returned.
+    ByCursor,
+}
+
+impl Fetching {
+    /// The limit for a statement that must run at once.
+    pub fn limit(self) -> RowLimit {
+        match self {
+            Fetching::Now(limit) => limit,
+            Fetching::InCall | Fetching::ByCursor => RowLimit::ALL,
+        }
+    }
+
+    /// Whether the rows of `plan` are computed as they are fetched.
+    fn is_lazy(self, plan: &Statement, environment: &StatementEnvironment) -> bool {
+        let is_query =
+            plan.kind == StatementKind::Select && plan.ctes.iter().all(|cte| !cte.modifies);
+        // A query that waits for a row may have to be restarted, so no row of it can be used before
+        // all are locked.
+        let may_restart = plan.effects.waits_for_rows && environment.transaction.is_locking();
+        match self {
+            Fetching::Now(_) => false,
+            Fetching::InCall => is_query && !may_restart,
+            // The functions in the query of a SECURITY DEFINER function must not run under the
+            // settings of whoever fetches from the cursor.
+            Fetching::ByCursor => {
+                is_query
+                    && !may_restart
+                    && (plan.routines.is_empty() || !environment.role.is_fixed())
+            }
+        }
+    }
+}
+
+/// A statement that a function has started.
+pub struct Query {
+    pub command: Command,
+    pub columns: Vec<(String, SqlType)>,
+    /// The rows that are computed and not yet fetched.
+    pub rows: VecDeque<Row>,
+    /// The number of rows returned or changed, if the statement has ended.
+    pub count: u64,
+    /// Computes the remaining rows.
+    pub running: Option<(Execution, Arc<StatementEnvironment>)>,
+}
+
+impl Query {
+    pub fn finished(command: Command, Rows { columns, rows, count }: Rows) -> Query {
+        Query { command, columns, rows: rows.into(), count, running: None }
+    }
+
+    pub fn start(
+        environment: Arc<StatementEnvironment>,
+        plan: Arc<Statement>,
+        parameters: Vec<Datum>,
+        fetching: Fetching,
+    ) -> SqlResult<Query> {
+        let command =
+            if plan.kind == StatementKind::Select { Command::Query } else { Command::Write };
+        let columns = plan.root.columns.iter().map(|column| (column.name.clone(), column.ty));
+        let mut query =
+            Query::finished(command, Rows { columns: columns.collect(), ..Rows::default() });
+        if let Some(owner) = run_as_owner::writer(&environment, &plan) {
+            let (rows, count) = run_as_owner::write(&environment, owner, plan, parameters)?;
+            return Ok(Query { rows: rows.into(), count, ..query });
+        }
+        if fetching.is_lazy(&plan, &environment) {
+            let mut own = environment.again();
+            own.modes.set_may_commit(false);
+            if fetching == Fetching::ByCursor {
+                own.interrupts.set_statement_timeout(None);
+            }
+            own.catalog_pin.set_free(false);
+            own.freeze();
+            let own = Arc::new(own);
+            let execution = Execution::start(plan, parameters, Arc::clone(&own) as Arc<_>)?;
+            return Ok(Query { running: Some((execution, own)), ..query });
+        }
+        let _pinned = environment.catalog_pin.hold_for(&plan);
+        let returns_count = matches!(plan.kind, StatementKind::Select | StatementKind::Call);
+        let context: Arc<dyn Environment> = Arc::clone(&environment) as Arc<_>;
+        let mut execution = Execution::start(plan, parameters, context)?;
+        let returned = read(&mut execution, fetching.limit(), &mut query.rows)?;
+        query.count = if returns_count { returned } else { execution.affected_rows() };
+        Ok(query)
+    }
+
+    /// Hands the query to a FOR loop or RETURN QUERY, whose function has this environment.
+    pub fn into_row_source(self, environment: &StatementEnvironment) -> Box<dyn RowSource> {
+        let (query, may_commit) = (Arc::new(Mutex::new(self)), environment.modes.may_commit());
+        if may_commit {
+            let mut loops = environment.session.open_loops.0.lock();
+            loops.retain(|open| open.strong_count() > 0);
+            loops.push(Arc::downgrade(&query));
+        }
+        Box::new(Loop { query, may_commit })
+    }
+}
+
+/// Runs a statement as far as `limit` says, and appends the rows to keep. Returns how many rows it
+/// has computed.
+fn read(execution: &mut Execution, limit: RowLimit, rows: &mut VecDeque<Row>) -> SqlResult<u64> {
+    let (kept, last) = match limit {
+        RowLimit::StopAfter(count) => (count, count),
+        RowLimit::KeepFirst(count) => (count, usize::MAX),
+    };
+    let (mut count, mut bytes) = (0, 0);
+    while count < last
+        && let Some(batch) = execution.fetch(BATCH_ROWS.get().min(last - count))?
+    {
+        let wanted = kept.saturating_sub(count);
+        count += batch.len();
+        for row in batch.into_iter().take(wanted) {
+            bytes += executor::memory::row_bytes(&row);
+            rows.push_back(row);
+        }
+        if bytes > MAXIMUM_RESULT_BYTES {
+            return Err(SqlError::new(
+                "54000",
+                "result of a statement in a function exceeds 256 MB",
+            ));
+        }
+    }
+    execution.finish().map(|()| count as u64)
+}
+
+struct Loop {
+    query: Arc<Mutex<Query>>,
+    may_commit: bool,
+}
+
+impl RowSource for Loop {
+    fn columns(&self) -> Vec<(String, SqlType)> {
+        self.query.lock().columns.clone()
+    }
+
+    fn fetch(&mut self, limit: usize, rows: &mut Vec<Row>) -> SqlResult<bool> {
+        let (query, before) = (&mut *self.query.lock(), rows.len());
+        rows.extend(query.rows.drain(..limit.min(query.rows.len())));
+        if let Some((execution, _)) = &mut query.running {
+            match execution.fetch(limit).map_err(super::statements::without_position)? {
+                Some(batch) => rows.extend(batch),
+                None => query.running = None,
+            }
+        }
+        Ok(rows.len() > before)
+    }
+
+    fn may_prefetch(&self) -> bool {
+        !self.may_commit
+    }
+}
+
+/// The queries of the running FOR loops in which a procedure may commit.
+#[derive(Default)]
+pub struct OpenLoops(Mutex<Vec<Weak<Mutex<Query>>>>);
+
+impl OpenLoops {
+    /// Computes the remaining rows of each query, before its transaction ends.
+    pub fn finish_queries(&self) -> SqlResult<()> {
+        let loops = std::mem::take(&mut *self.0.lock());
+        for query in loops.iter().filter_map(Weak::upgrade) {
+            let query = &mut *query.lock();
+            if let Some((mut execution, _)) = query.running.take() {
+                read(&mut execution, RowLimit::ALL, &mut query.rows)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// A cursor that a function hands to its session.
+pub struct OpenedCursor {
+    pub cursor: NewCursor,
+    pub query: Query,
+    /// The tables whose row keys end each row, for `WHERE CURRENT OF`.
+    pub tables: Vec<Oid>,
+    pub snapshot: Timestamp,
+}
+
+pub(super) fn open_cursor(
+    call: &Call,
+    cursor: NewCursor,
+    variables: &[Binding],
+    values: Vec<Datum>,
+) -> SqlResult<String> {
+    let sql = cursor.query.as_str();
+    let keyed = || {
+        let environment = call.environment();
+        let parsed = syntax::parse(&with_escapes(&environment.session, sql)).ok()?;
+        let [one] = <[syntax::ParsedStatement; 1]>::try_from(parsed).ok()?;
+        let ast::Statement::Query(query) = one.statement else { return None };
+        let can_be_planned =
+            |statement: &ast::Statement| call.plan_parsed(statement, variables).is_ok();
+        let (query, tables) = with_keys(&query, &environment, can_be_planned)?;
+        Some((ast::Statement::Query(Box::new(query)), tables))
+    };
+    let (syntax, tables) = keyed().unzip();
+    let source = syntax.as_ref().map_or(Source::Text(sql), |syntax| Source::Keyed { sql, syntax });
+    let query = call.start_source(source, variables, values, Fetching::ByCursor)?;
+    if query.columns.is_empty() {
+        return Err(SqlError::new(
+            "42P11",
+            "cannot open a statement that returns no rows as cursor",
+        ));
+    }
+    let environment = call.environment();
+    let (tables, snapshot) = (tables.unwrap_or_default(), environment.snapshot());
+    if call.is_volatile() {
+        refresh_in_function(&environment)?;
+    }
+    let opened = Box::new(OpenedCursor { cursor, query, tables, snapshot });
+    let reply = session_requests::send(&environment, Operation::Open(opened))?;
+    Ok(reply.columns.into_iter().next().map(|(name, _)| name).unwrap_or_default())
+}
