@@ -226,7 +226,7 @@ fn rollout_raises_the_cluster_version_only_if_its_policy_sets_finalize() {
     );
     assert_eq!(read()["format"], 3);
     Policy::write(&folder, &format!("finalize = true\n{}", text("0s", "1min"))).run(&new, &[], 0);
-    assert_eq!(read()["cluster_version"], 3);
+    assert_eq!(read()["cluster_version"], 4);
 }
 
 #[test]

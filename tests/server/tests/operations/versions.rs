@@ -45,7 +45,7 @@ fn wait_for(node: &Server, active: u32, pending: &str) {
 async fn paused_upgrade_finalization_stays_paused_after_a_restart() {
     const SHOW: &str = "SELECT active FROM sys.cluster_version";
     let mut node = Server::start(Options::default().with(&["--qp-isolation", "process"]));
-    assert_eq!(rows(&connect(&node).await, SHOW).await, ["3"], "new clusters start at the latest");
+    assert_eq!(rows(&connect(&node).await, SHOW).await, ["4"], "new clusters start at the latest");
     restart_at_version_1(&mut node, 3);
     wait_for(&node, 1, "finalizing in");
     assert!(cluster(&node, "hold").status.success());
@@ -57,8 +57,8 @@ async fn paused_upgrade_finalization_stays_paused_after_a_restart() {
     let client = connect(&node).await;
     assert_eq!(rows(&client, SHOW).await, ["1"]);
     assert!(cluster(&node, "finalize").status.success());
-    assert_eq!(rows(&client, SHOW).await, ["3"]);
-    assert_eq!(marker(&node)["format"], 6);
+    assert_eq!(rows(&client, SHOW).await, ["4"]);
+    assert_eq!(marker(&node)["format"], 7);
 }
 
 #[test]
@@ -77,26 +77,49 @@ fn upgrade_is_finalized_automatically_once_every_node_allows_it() {
     first.kill();
     first.options_mut().more = vec!["--finalize-after=1s".to_owned()];
     first.restart();
-    others.iter().chain([&first]).for_each(|node| wait_for(node, 3, "null"));
+    others.iter().chain([&first]).for_each(|node| wait_for(node, 4, "null"));
 
     // Imitate a node that crashed between the two phases of finalizing a cluster version: it has
     // prepared the new version, but not activated it. Another node is down at the same time.
     others[1].kill();
-    restart_at_version_1(&mut others[0], 6);
-    wait_for(&others[0], 3, "null");
+    restart_at_version_1(&mut others[0], 7);
+    wait_for(&others[0], 4, "null");
     let late = forming::join(&first, vec![Options::default().with(&["--finalize-after=never"])]);
-    assert_eq!(marker(&late[0])["cluster_version"], 3);
+    assert_eq!(marker(&late[0])["cluster_version"], 4);
+}
+
+fn start_at(version: u32) -> Server {
+    let mut node = Server::start(Options::default().with(&["--finalize-after=never"]));
+    node.kill();
+    let mut marker = marker(&node);
+    (marker["format"], marker["cluster_version"]) = ((version + 3).into(), version.into());
+    std::fs::write(node.data_directory().join("quorate.json"), marker.to_string())
+        .expect("writable");
+    node.restart();
+    node
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn changes_of_built_in_functions_are_refused_until_version_4() {
+    let node = start_at(3);
+    let client = connect(&node).await;
+    rows(&client, "CREATE EXTENSION unaccent; GRANT EXECUTE ON FUNCTION md5(text) TO admin").await;
+    let statements = [
+        "REVOKE EXECUTE ON FUNCTION md5(text) FROM PUBLIC",
+        "ALTER FUNCTION unaccent(text) IMMUTABLE",
+    ];
+    for statement in statements {
+        assert_eq!(failure(&client, statement).await, "55000", "{statement}");
+    }
+    assert!(cluster(&node, "finalize").status.success());
+    for statement in statements {
+        rows(&client, statement).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn logical_replication_and_new_extensions_are_refused_until_version_3() {
-    let mut node = Server::start(Options::default().with(&["--finalize-after=never"]));
-    node.kill();
-    let mut marker = marker(&node);
-    (marker["format"], marker["cluster_version"]) = (5.into(), 2.into());
-    std::fs::write(node.data_directory().join("quorate.json"), marker.to_string())
-        .expect("writable");
-    node.restart();
+    let node = start_at(2);
     let client = connect(&node).await;
     assert_eq!(rows(&client, "SELECT active FROM sys.cluster_version").await, ["2"]);
     let statements = [

@@ -1,5 +1,6 @@
 //! SQL features, through a client connection.
 
+mod built_in_functions;
 mod cases;
 mod catalog_tools;
 mod catalogs;
@@ -8,6 +9,7 @@ mod collations;
 mod computed_columns;
 mod current_snapshot;
 mod databases;
+mod descriptions;
 mod dumps;
 mod estimates;
 mod exclusion;

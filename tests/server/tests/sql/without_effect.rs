@@ -24,13 +24,11 @@ async fn unsupported_locale_is_rejected_only_where_it_affects_results() {
 }
 
 #[tokio::test]
-async fn privileges_of_built_in_objects_cannot_be_revoked() {
+async fn privileges_of_catalogs_and_built_in_types_cannot_be_revoked() {
     let server = Server::start(Options::default());
     let client = connect(&server).await;
     rows(&client, "create role guest").await;
     for privilege in [
-        "execute on function pg_sleep(float8)",
-        "all on all functions in schema pg_catalog",
         "select on pg_stat_activity",
         "select (rolname) on pg_roles",
         "all on all tables in schema information_schema",

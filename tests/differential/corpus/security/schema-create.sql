@@ -1,0 +1,22 @@
+-- Moving or giving away an object needs CREATE on its schema.
+create role creator_a; create role creator_b; grant creator_b to creator_a;
+create schema creator_open; create schema creator_closed;
+grant usage, create on schema creator_open to creator_a; grant usage on schema creator_closed to creator_a;
+set role creator_a;
+create type creator_open.mood as enum ('calm');
+create table creator_open.t (id int);
+create function creator_open.f() returns int language sql as 'select 1';
+alter type creator_open.mood set schema creator_closed;
+alter table creator_open.t set schema creator_closed;
+alter function creator_open.f set schema creator_closed;
+alter type creator_open.mood owner to creator_b;
+alter table creator_open.t owner to creator_b;
+alter function creator_open.f owner to creator_b;
+reset role;
+revoke create on schema creator_open from creator_a;
+set role creator_a;
+alter table creator_open.t rename to u;
+create index on creator_open.t (id);
+reset role;
+drop schema creator_open, creator_closed cascade;
+drop role creator_a, creator_b;
