@@ -68,12 +68,13 @@ impl CandidateScan {
         (self.seen, self.earlier) = (None, None);
     }
 
-    /// A second claim means that several scans select the statement's rows, so none of them counts.
+    /// The first node to ask has the candidates. If it runs a second time, the statement has none.
     pub fn claim(&mut self, node: usize) -> bool {
-        if self.node.replace(node).is_some() {
-            self.seen = None;
+        if let Some(first) = self.node {
+            self.seen.take_if(|_| first == node);
             return false;
         }
+        self.node = Some(node);
         self.earlier.as_ref().map_or(self.seen.is_some(), |earlier| earlier.node == node)
     }
 

@@ -43,7 +43,8 @@ impl<'a> TargetRows<'a> {
         // If a locking clause or a WITH query selects the rows, it decides what a retry considers.
         let statement = context.statement();
         let selects_rows = statement.ctes.is_empty()
-            && statement.relations.iter().all(|used| used.access != Access::Lock);
+            && (statement.relations.iter().all(|used| used.access != Access::Lock)
+                || candidates::has_own_filter(self.plan));
         let candidates = selects_rows.then(|| candidates::claim(self.plan, context)).flatten();
         let (mode, update, mut is_outdated) = (self.mode, self.update, false);
         let mut change_batch = |rows: Batch, keys: Vec<Bytes>| -> SqlResult<()> {
