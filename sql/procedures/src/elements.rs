@@ -1,10 +1,11 @@
 //! Implements assignment to part of a variable. The part can be a field, an array element, an array
-//! slice, or a path in a `jsonb` value.
+//! slice, a path in a `jsonb` value, or a key of an `hstore`.
 
 use std::sync::Arc;
 
 use types::{Array, ArrayDimension, Datum, Oid, SqlResult, SqlType, oid, sqlstate};
 
+use crate::host::{Binding, RowLimit};
 use crate::interpreter::{Interpreter, error};
 use crate::tree::{Part, Sql};
 
@@ -109,6 +110,7 @@ impl Interpreter<'_> {
                 };
                 self.with_field(old, &fields, position, rest, new)?
             }
+            [Part::Index(key)] if base.oid == oid::HSTORE => self.with_hstore_key(old, key, new)?,
             _ if base.oid == oid::JSONB => self.with_json_path(old, parts, new)?,
             _ => self.with_subscripts(old, base, parts, new)?,
         };
@@ -146,6 +148,24 @@ impl Interpreter<'_> {
         }
         let value = self.host.coerce(new.0, new.1.oid, SqlType::new(oid::JSONB))?;
         self.host.with_json_part(old, &path, value)
+    }
+
+    fn with_hstore_key(&self, old: &Datum, key: &Sql, new: Typed) -> SqlResult<Datum> {
+        let text = SqlType::new(oid::TEXT);
+        let key = self.evaluate_as(key, text)?;
+        let values = vec![old.clone(), key, self.host.coerce(new.0, new.1.oid, text)?];
+        let types = [SqlType::new(oid::HSTORE), text, text].into_iter().enumerate();
+        let bindings = types.map(|(parameter, ty)| Binding {
+            qualifiers: Vec::new(),
+            bare: false,
+            name: String::new(),
+            ty,
+            parameter,
+            positional: true,
+        });
+        let sql = "SELECT pg_catalog.hstore_assign($1, $2, $3)";
+        let result = self.host.query(sql, &bindings.collect::<Vec<_>>(), values, RowLimit::ALL)?;
+        Ok(result.rows.into_iter().flatten().next().unwrap_or_default())
     }
 
     fn with_subscripts(

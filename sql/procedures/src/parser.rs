@@ -115,6 +115,12 @@ impl Parser<'_> {
         self.tokens.get(self.at + ahead).map_or("", |token| token.text.as_str())
     }
 
+    /// Whether the current token is one of the keywords `words`. A quoted name is no keyword.
+    fn at_keyword(&self, words: &[&str]) -> bool {
+        let token = self.tokens.get(self.at);
+        token.is_some_and(|token| token.word && words.contains(&token.text.as_str()))
+    }
+
     pub(crate) fn line(&self) -> u32 {
         self.tokens.get(self.at).or(self.tokens.last()).map_or(1, |token| token.line)
     }
@@ -221,11 +227,15 @@ impl Parser<'_> {
             {
                 break;
             }
+            let is_alias = self.tokens[start..self.at]
+                .last()
+                .is_some_and(|previous| previous.word && previous.text == "as");
             match token.text.as_str() {
+                _ if token.name && (is_alias || !token.word) => {}
                 "(" | "[" => depth += 1,
                 ")" | "]" => depth = depth.saturating_sub(1),
-                "case" if token.word => cases += 1,
-                "end" if token.word => cases = cases.saturating_sub(1),
+                "case" => cases += 1,
+                "end" => cases = cases.saturating_sub(1),
                 ";" => return Err(self.unexpected()),
                 _ => {}
             }
@@ -296,7 +306,7 @@ impl Parser<'_> {
     fn block_inside(&mut self, label: Option<String>) -> Parse<Block> {
         let mut block = Block { label, ..Block::default() };
         while self.accept("declare") {
-            while self.peek(0) != "begin" && self.peek(0) != "declare" {
+            while !self.at_keyword(&["begin", "declare"]) {
                 let start = self.at;
                 let declaration = self.declaration()?;
                 if block.declarations.iter().any(|known| known.name == declaration.name) {
@@ -416,7 +426,7 @@ impl Parser<'_> {
         }
         self.depth += 1;
         let mut statements = Vec::new();
-        while !ends.contains(&self.peek(0)) {
+        while !self.at_keyword(ends) {
             if self.at >= self.tokens.len() {
                 return Err(self.unexpected());
             }
@@ -471,6 +481,7 @@ impl Parser<'_> {
                 Kind::Leave { is_continue, label, condition }
             }
             Some("return") => self.return_statement()?,
+            Some("perform") if self.peek(0) == ";" => Kind::Perform(self.number_expression("")),
             Some("perform") => Kind::Perform(self.expression(&[";"])?),
             Some("execute") => self.execute_statement()?,
             Some("raise") => Kind::Raise(self.raise_statement()?),

@@ -36,8 +36,8 @@ impl Parser<'_> {
                 while self.accept(",") {
                     raise.arguments.push(self.expression(&[",", "using", ";"])?);
                 }
-                let written = raise.format.as_deref().unwrap_or_default().replace("%%", "");
-                let placeholders = written.matches('%').count();
+                let format = raise.format.as_deref().unwrap_or_default();
+                let placeholders = count_placeholders(format, token.text.starts_with(['e', 'E']));
                 if placeholders > raise.arguments.len() {
                     return Err(self
                         .error("too few parameters specified for RAISE")
@@ -95,6 +95,25 @@ fn unquote(written: &str) -> String {
     }
     let inside = &written.trim_start_matches(['e', 'E'])[1..];
     inside.strip_suffix('\'').unwrap_or(inside).replace("''", "'")
+}
+
+/// Counts the placeholders in a format. With `has_escapes`, as in `E''`, a percent sign may be
+/// written as an octal, hexadecimal or Unicode escape.
+fn count_placeholders(format: &str, has_escapes: bool) -> usize {
+    const PERCENT_ESCAPES: [&str; 5] = ["\\%", "\\045", "\\x25", "\\u0025", "\\U00000025"];
+    let mut format = format.to_owned();
+    if has_escapes {
+        // An escaped backslash starts no escape, and `\45` is complete only before a character that
+        // is not an octal digit.
+        format = format.replace("\\\\", " ");
+        for digit in '0'..='7' {
+            format = format.replace(&format!("\\45{digit}"), " ");
+        }
+        for escape in PERCENT_ESCAPES.iter().chain(&["\\45"]) {
+            format = format.replace(escape, "%");
+        }
+    }
+    format.replace("%%", "").matches('%').count()
 }
 
 /// Replaces each `%` in the format with the next argument, and `%%` with `%`.

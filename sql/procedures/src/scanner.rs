@@ -1,6 +1,9 @@
 //! Splits the body of a PL/pgSQL routine into tokens, so that the parser can find where embedded
 //! SQL ends.
 
+/// Longer names are truncated, as in SQL.
+const MAXIMUM_NAME_BYTES: usize = 63;
+
 /// A word, literal or symbol in the body of a PL/pgSQL routine.
 #[derive(Clone, Debug)]
 pub struct Token {
@@ -134,13 +137,16 @@ pub fn scan(body: &str) -> Vec<Token> {
         };
         if blank == start {
             let raw = &body[start..end];
-            let text = match (word, name) {
+            let mut text = match (word, name) {
                 (true, _) => raw.to_ascii_lowercase(),
                 (false, true) => {
                     raw[1..].strip_suffix('"').unwrap_or(&raw[1..]).replace("\"\"", "\"")
                 }
                 _ => raw.to_owned(),
             };
+            if name {
+                text.truncate(text.floor_char_boundary(MAXIMUM_NAME_BYTES));
+            }
             tokens.push(Token { text, word, name, start, end, line });
         }
         line += bytes[start..end].iter().filter(|byte| **byte == b'\n').count() as u32;
