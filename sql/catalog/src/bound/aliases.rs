@@ -32,6 +32,8 @@ pub(super) struct Aliases<'a> {
     columns: HashMap<(usize, AttributeNumber), String>,
     /// The column alias lists that must be printed.
     lists: HashMap<usize, Vec<String>>,
+    /// The current columns of each join whose whole row is read and that has gained columns.
+    widened_joins: HashMap<usize, Columns>,
     visible_ranges: Vec<String>,
     /// Names that are printed without a qualifier, and which no other column in scope may have.
     bare_names: Vec<String>,
@@ -70,6 +72,7 @@ impl<'a> Aliases<'a> {
             ranges: HashMap::new(),
             columns: HashMap::new(),
             lists: HashMap::new(),
+            widened_joins: HashMap::new(),
             visible_ranges: Vec::new(),
             bare_names: Vec::new(),
         }
@@ -104,6 +107,12 @@ impl<'a> Aliases<'a> {
 
     pub fn column_list(&self, range: usize) -> Vec<String> {
         self.lists.get(&range).cloned().unwrap_or_default()
+    }
+
+    /// If the whole row of the join `range` is read, and the join has gained columns that this row
+    /// must not show, returns all of its current columns.
+    pub fn widened_join(&self, range: usize) -> Option<&Columns> {
+        self.widened_joins.get(&range)
     }
 
     /// Chooses the names of the FROM items and columns of a query.
@@ -230,7 +239,7 @@ impl<'a> Aliases<'a> {
             }
         };
         let is_join = matches!(item.source, Source::Join(_));
-        let named = match is_join && range.alias.is_none() {
+        let mut named = match is_join && range.alias.is_none() {
             true => natural.clone(),
             false => self.distinct_names(item.range, range, &natural, reserved),
         };
@@ -252,6 +261,11 @@ impl<'a> Aliases<'a> {
                 .take_while(|column| omits_added && !(1..=last).contains(&column.0));
             let listed = named[..named.len() - added.count()].iter();
             self.lists.insert(item.range, listed.map(|column| column.1.clone()).collect());
+        }
+        let has_added = named.iter().any(|column| column.0 == 0);
+        if is_join && has_added && self.is_executable && range.reads_whole_row {
+            self.widened_joins.insert(item.range, named.clone());
+            named.retain(|column| column.0 != 0);
         }
         let known = named.iter().filter(|column| column.0 != 0);
         self.columns.extend(known.map(|(number, name)| ((item.range, *number), name.clone())));

@@ -150,7 +150,11 @@ impl Lowering<'_> {
             return self
                 .cast(literal(LiteralValue::String(table.to_string())), Type::new(oid::OID));
         }
-        Some(column_reference(qualifier.into_iter().chain(name).map(str::to_owned).collect()))
+        let fields: Vec<String> = qualifier.into_iter().chain(name).map(str::to_owned).collect();
+        // A bare name means the whole row only if no column has that name.
+        let star = name.is_none()
+            && self.owner.relation().is_some_and(|table| table.column(&fields[0]).is_some());
+        Some(Expr::ColumnRef(ast::ColumnRef { fields, star, location: NOWHERE }))
     }
 
     fn parameter(&self, number: usize) -> Option<Expr> {

@@ -2,7 +2,8 @@
 
 use syntax::ast::{self, JoinConstraint, JoinType};
 
-use super::{Lowering, NOWHERE, literal, object_name};
+use super::{Lowering, NOWHERE, column_reference, literal, object_name};
+use crate::AttributeNumber;
 use crate::bound::looks_like_call;
 use crate::bound::tree::{FromItem, Join, Node, Query, Sample, Source, Type};
 
@@ -124,14 +125,18 @@ impl Lowering<'_> {
             _ => return None,
         };
         let [left, right] = &join.sides;
-        Some(ast::FromItem::Join(Box::new(ast::Join {
+        let join = ast::Join {
             join_type,
             left: self.range_item(left)?,
             right: self.range_item(right)?,
             constraint: self.join_constraint(range, join, join_type)?,
             alias: self.alias(range),
             location: NOWHERE,
-        })))
+        };
+        match self.aliases.widened_join(range) {
+            Some(columns) => without_added_columns(join, columns),
+            None => Some(ast::FromItem::Join(Box::new(join))),
+        }
     }
 
     fn join_constraint(
@@ -154,4 +159,47 @@ impl Lowering<'_> {
             None => JoinConstraint::On(literal(ast::LiteralValue::Boolean(true))),
         })
     }
+}
+
+/// Wraps a join in a subquery that has the join's alias, and selects only the columns that existed
+/// when the definition was bound. Those that were added later have number 0 in `columns`.
+fn without_added_columns(
+    mut join: ast::Join,
+    columns: &[(AttributeNumber, String)],
+) -> Option<ast::FromItem> {
+    // The join's own column names may repeat, so the subquery refers to them by generated names.
+    let alias = join.alias.as_mut()?;
+    alias.columns = (1..=columns.len()).map(|number| format!("column{number}")).collect();
+    let kept = columns.iter().zip(&alias.columns).filter(|(column, _)| column.0 != 0);
+    let items = kept.zip(0..).map(|(((_, name), generated), location)| ast::SelectItem {
+        expr: column_reference(vec![alias.name.clone(), generated.clone()]),
+        alias: Some(name.clone()),
+        location,
+    });
+    let items = items.collect();
+    let alias = Some(ast::Alias { name: alias.name.clone(), columns: Vec::new() });
+    let select = ast::Select {
+        distinct: ast::Distinct::All,
+        items,
+        into: None,
+        from: vec![ast::FromItem::Join(Box::new(join))],
+        as_of: None,
+        filter: None,
+        group_by: Vec::new(),
+        group_distinct: false,
+        having: None,
+        windows: Vec::new(),
+        location: NOWHERE,
+    };
+    let query = ast::Query {
+        with: None,
+        body: ast::QueryBody::Select(Box::new(select)),
+        order_by: Vec::new(),
+        limit: None,
+        offset: None,
+        locking: Vec::new(),
+        location: NOWHERE,
+    };
+    let subquery = ast::FromSubquery { lateral: true, query, alias, location: NOWHERE };
+    Some(ast::FromItem::Subquery(Box::new(subquery)))
 }

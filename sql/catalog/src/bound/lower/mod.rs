@@ -126,13 +126,25 @@ fn integer(value: i32) -> ast::Expr {
 
 /// Builds the expression `ROW(a, b)`.
 fn explicit_row(fields: Vec<ast::Expr>) -> ast::Expr {
-    ast::Expr::Row { fields, explicit: true, location: NOWHERE }
+    ast::Expr::Row { fields: unexpanded(fields), explicit: true, location: NOWHERE }
 }
 
 /// Builds the row `(a, b)`. A single field is returned as it is, without a row around it.
 fn implicit_row(mut fields: Vec<ast::Expr>) -> Option<ast::Expr> {
     match fields.len() {
         0 | 1 => fields.pop(),
-        _ => Some(ast::Expr::Row { fields, explicit: false, location: NOWHERE }),
+        _ => {
+            Some(ast::Expr::Row { fields: unexpanded(fields), explicit: false, location: NOWHERE })
+        }
     }
+}
+
+/// Wraps each `t.*` among a row's fields in COALESCE, so that it stays one field.
+fn unexpanded(mut fields: Vec<ast::Expr>) -> Vec<ast::Expr> {
+    for field in &mut fields {
+        if matches!(field, ast::Expr::ColumnRef(reference) if reference.star) {
+            *field = ast::Expr::Coalesce { arguments: vec![field.clone()], location: NOWHERE };
+        }
+    }
+    fields
 }
