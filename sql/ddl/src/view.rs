@@ -54,14 +54,18 @@ fn bind_stored_query(scope: &Scope<'_>, query: &Query) -> SqlResult<StoredQuery>
 /// features that are not supported in a stored query such as a view's.
 fn bind_source_query(scope: &Scope<'_>, query: &Query) -> SqlResult<StoredQuery> {
     match bind_stored_query(scope, query) {
-        Err(failure) if failure.sqlstate() == sqlstate::FEATURE_NOT_SUPPORTED => Ok(StoredQuery {
-            text: query.to_string(),
-            outputs: stored::with_binder(scope, Owner::None, Usage::Query, |context| {
-                context.columns(&Statement::Query(Box::new(query.clone())))
-            })?,
-            depends_on: Vec::new(),
-            updatable: Vec::new(),
-        }),
+        Err(failure) if failure.sqlstate() == sqlstate::FEATURE_NOT_SUPPORTED => {
+            stored::with_binder(scope, Owner::None, Usage::Query, |context| {
+                Ok(StoredQuery {
+                    outputs: context.columns(&Statement::Query(Box::new(query.clone())))?,
+                    // The text is bound again once the new table exists, which may hide a table
+                    // that the query reads.
+                    text: context.qualified(&query.to_string())?,
+                    depends_on: Vec::new(),
+                    updatable: Vec::new(),
+                })
+            })
+        }
         stored => stored,
     }
 }

@@ -4,10 +4,14 @@
 use std::sync::Arc;
 
 use catalog::quote_identifier;
+use functions::collations::{name_of, stored_name};
 use planner::CatalogView;
+use planner::bind::Variable;
+use planner::bind::stored::qualify_relations;
+use planner::syntax_walk::{self, Place};
 use procedures::{Binding, Host, RowLimit, Rows};
 use syntax::ast::{self, CreateTableAs, Statement, Transaction as Control};
-use types::{Datum, SqlError, SqlResult, oid, sqlstate};
+use types::{Datum, SqlError, SqlResult, SqlType, oid, sqlstate};
 
 use crate::execution::locking::attempt::refresh_in_function;
 use crate::execution::prepared::{Prepared, is_planned};
@@ -66,7 +70,7 @@ impl Call {
                 with_stack(&environment, || run_block(&environment, &block.body))
                     .map(|()| Rows::default())
             }
-            Statement::CreateTableAs(create) if self.needs_variables(create, variables) => {
+            Statement::CreateTableAs(create) if self.reads_function_state(create, variables) => {
                 self.create_table_as(create, variables, values)
             }
             _ => self.in_session(statement, sql),
@@ -102,15 +106,34 @@ impl Call {
             })
     }
 
-    fn needs_variables(&self, create: &CreateTableAs, variables: &[Binding]) -> bool {
-        !create.materialized_view
-            && matches!(*create.source, Statement::Query(_))
-            && !variables.is_empty()
-            && self.plan_parsed(&create.source, &[]).is_err()
+    /// Whether the query may refer to a variable or a transition table. The session knows neither.
+    fn reads_function_state(&self, create: &CreateTableAs, variables: &[Binding]) -> bool {
+        if create.materialized_view || !matches!(*create.source, Statement::Query(_)) {
+            return false;
+        }
+        let environment = self.environment();
+        let is_variable = |name: &String| {
+            variables.iter().any(|one| one.name == *name || one.qualifiers.contains(name))
+        };
+        let is_transition_table = |name: &ast::ObjectName| {
+            let mut tables = environment.calls.transitions().iter();
+            name.schema().is_none() && tables.any(|table| table.relation.name == name.name())
+        };
+        let mut found = false;
+        syntax_walk::statement(&mut (*create.source).clone(), &mut |place| {
+            if let Place::Expr(ast::Expr::ColumnRef(reference)) = &place {
+                found |= reference.fields.first().is_some_and(is_variable);
+            } else if let Place::From(ast::FromItem::Table(table)) = &place {
+                found |= is_transition_table(&table.relation.name);
+            } else {
+                found |= matches!(place, Place::Expr(ast::Expr::Parameter { .. }));
+            }
+        });
+        found
     }
 
-    /// Runs CREATE TABLE AS with a query that refers to PL/pgSQL variables. DDL cannot have
-    /// parameters, so the table is created empty and then filled by an INSERT.
+    /// Runs CREATE TABLE AS with a query that refers to variables or transition tables. DDL can
+    /// read neither, so the table is created empty and then filled by an INSERT.
     fn create_table_as(
         &self,
         create: &CreateTableAs,
@@ -119,19 +142,17 @@ impl Call {
     ) -> SqlResult<Rows> {
         let (before, name) = (self.environment(), create.name.name());
         let plan = self.plan_parsed(&create.source, variables)?;
-        let format_type = functions::tables::functions_named("format_type")[0];
-        let mut columns = Vec::new();
-        for column in plan.root.columns.iter() {
-            let arguments = [Datum::Oid(column.ty.oid), Datum::Int4(column.ty.modifier)];
-            let ty = functions::invoke(format_type, &arguments, &[], oid::TEXT, &*before)?;
-            columns.push(format!(
-                "NULL::{} AS {}",
-                self.text(&ty, oid::TEXT)?,
-                quote_identifier(&column.name)
-            ));
+        let columns = plan.root.columns.iter().map(|column| {
+            Ok(format!("{} AS {}", self.typed_null(column.ty)?, quote_identifier(&column.name)))
+        });
+        let columns = columns.collect::<SqlResult<Vec<_>>>()?.join(", ");
+        let mut query = syntax::deparse(&create.source).unwrap_or_default();
+        // The new table may hide a relation that the query reads.
+        if before.relation(None, name)?.is_some() {
+            let variables: Vec<Variable> = variables.iter().map(planner_variable).collect();
+            query = qualify_relations(&*before, &query, &variables)?;
         }
-        let source =
-            Box::new(parse(&format!("SELECT {}", columns.join(", ")))?.swap_remove(0).statement);
+        let source = Box::new(parse(&format!("SELECT {columns}"))?.swap_remove(0).statement);
         let empty = CreateTableAs { source, with_data: false, ..create.clone() };
         self.in_session(Statement::CreateTableAs(Box::new(empty)), "")?;
         let after = self.environment();
@@ -139,21 +160,44 @@ impl Call {
             .catalog
             .relations()
             .find(|table| table.name == name && before.catalog.relation(table.oid).is_none());
-        let Some(table) = created.filter(|_| create.with_data) else { return Ok(Rows::default()) };
-        if self
-            .plan_parsed(&create.source, variables)?
-            .relations
-            .iter()
-            .any(|used| used.relation.oid == table.oid)
-        {
-            return Err(refused(
-                "CREATE TABLE AS with variables cannot hide a table that it reads",
-            )
-            .hint("Qualify that table with its schema."));
-        }
-        let target = catalog::qualified(&after.schema_name(table.schema).unwrap_or_default(), name);
-        let query = syntax::deparse(&create.source).unwrap_or_default();
-        self.query(&format!("INSERT INTO {target} {query}"), variables, values, RowLimit::DISCARD)
+        let (Some(table), Statement::Query(mut query)) =
+            (created.filter(|_| create.with_data), parse(&query)?.swap_remove(0).statement)
+        else {
+            return Ok(Rows::default());
+        };
+        let parts = vec![after.schema_name(table.schema).unwrap_or_default(), name.to_owned()];
+        let insert = ast::Insert {
+            // A WITH clause that modifies data must be at the top level of the statement.
+            with: query.with.take(),
+            table: ast::ObjectName { parts, location: 0 },
+            alias: None,
+            columns: Vec::new(),
+            overriding: ast::Overriding::None,
+            source: ast::InsertSource::Query(query),
+            on_conflict: None,
+            returning: None,
+            location: 0,
+        };
+        self.query(&insert.to_string(), variables, values, RowLimit::DISCARD)
+    }
+
+    /// The SQL for a NULL with the type, modifier and collation of `ty`.
+    fn typed_null(&self, ty: SqlType) -> SqlResult<String> {
+        let environment = self.environment();
+        let format_type = functions::tables::functions_named("format_type")[0];
+        let arguments = [Datum::Oid(ty.oid), Datum::Int4(ty.modifier)];
+        let name = functions::invoke(format_type, &arguments, &[], oid::TEXT, &*environment)?;
+        let null = format!("NULL::{}", self.text(&name, oid::TEXT)?);
+        let Some(collation) = ty.collation.applied().filter(|own| stored_name(*own).is_some())
+        else {
+            return Ok(null);
+        };
+        let (schema, name) = match environment.catalog.collation(collation) {
+            Some(found) => (found.schema, found.name.as_str()),
+            None => (catalog::PG_CATALOG, name_of(collation)),
+        };
+        let schema = environment.schema_name(schema).unwrap_or_default();
+        Ok(format!("{null} COLLATE {}", catalog::qualified(&schema, name)))
     }
 
     /// The variables that a CALL passes for the procedure's output parameters.
@@ -189,5 +233,17 @@ impl Call {
             }
         });
         targets.collect()
+    }
+}
+
+fn planner_variable(variable: &Binding) -> Variable {
+    Variable {
+        qualifiers: variable.qualifiers.clone(),
+        bare: variable.bare,
+        name: variable.name.clone(),
+        parameter: variable.parameter,
+        positional: variable.positional,
+        ty: variable.ty,
+        conflicts: false,
     }
 }

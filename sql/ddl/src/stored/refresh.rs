@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use catalog::bound::{self, Stored, Tree, Usage};
+use catalog::bound::{self, Owner, Stored, Tree, Usage};
 use catalog::user_values::composite_fields;
 use catalog::{Descriptor, DescriptorChange};
 use planner::bind::stored::{Context, Input};
@@ -35,7 +35,10 @@ pub(crate) fn refresh_definitions(ddl: &mut DdlContext<'_>, statement: &Statemen
         let before: HashMap<&str, &Stored<'_>> = before.iter().map(|one| (one.text, one)).collect();
         let mut texts = Vec::new();
         for stored in bound::stored_in(ddl.catalog(), oid) {
-            let text = match before.get(stored.text) {
+            // CREATE OR REPLACE resolves the names of a body again, even if its text is unchanged.
+            let is_replaced =
+                matches!(statement, Statement::CreateFunction(_)) && written.contains(&oid);
+            let text = match before.get(stored.text).filter(|_| !is_replaced) {
                 Some(old) => regenerate(ddl.scope(), old, &stored, &effect, statement),
                 None => encode_new(ddl.scope(), &stored),
             };
@@ -91,16 +94,22 @@ fn name_effect(scope: &Scope<'_>, statement: &Statement) -> NameEffect {
     NameEffect::Reshapes(reshaped)
 }
 
-/// Encodes, in the stored tree format, a definition that this statement wrote or copied. Returns
-/// `None` if the SQL text should be kept as it is, as for a function body that cannot be stored as
-/// a tree.
+/// Encodes, in the stored tree format, a definition that this statement wrote or copied. A
+/// function body that cannot be stored as a tree stays SQL text, with its names qualified. Returns
+/// `None` if the SQL text should be kept as it is.
 fn encode_new(scope: &Scope<'_>, stored: &Stored<'_>) -> Option<String> {
     if let Some(tree) = Tree::decode(stored.text) {
         return tree.encode(scope.catalog(), stored.owner, stored.usage).ok();
     }
     let bind = |context: Context<'_>| {
         let context = Context { input: Input::Migration, ..context };
-        stored::store(scope, context, &context.text(stored.text)?)
+        let tree = context.text(stored.text).and_then(|tree| stored::store(scope, context, &tree));
+        match tree {
+            Err(_) if stored.usage == Usage::Query && matches!(stored.owner, Owner::Routine(_)) => {
+                context.qualified(stored.text)
+            }
+            tree => tree,
+        }
     };
     stored::stores_trees(scope.environment())
         .then(|| stored::with_binder(scope, stored.owner, stored.usage, bind).ok())?

@@ -14,6 +14,7 @@ use super::column_refs::reference_at_level;
 use super::expressions::bind_expr;
 use super::scope::Clause;
 use super::state::Scopes;
+use super::subqueries::register_key_subqueries;
 use super::{Binder, error};
 use crate::CatalogView;
 use crate::expression::{Aggregate, Expr, SortKey};
@@ -101,12 +102,17 @@ fn bind_at_level(
 
 /// Resolves and validates an aggregate call, and binds its arguments, ORDER BY and FILTER.
 fn bind_aggregate(binder: &mut Binder<'_>, call: &ast::FunctionCall) -> SqlResult<Aggregate> {
+    let outer_keys = binder.scopes.current().key_subqueries.len();
+    if call.distinct {
+        register_key_subqueries(binder, call.order_by.iter().map(|item| &item.expr))?;
+    }
     let (mut arguments, names) = bind_call_arguments(binder, call)?;
     let mut order_by: Vec<SortKey> = Vec::with_capacity(call.order_by.len());
     for item in &call.order_by {
         let expression = bind_expr(binder, &item.expr)?;
         order_by.push(bind_sort_key(binder, expression, item)?);
     }
+    binder.scopes.current().key_subqueries.truncate(outer_keys);
     let direct_count = arguments.len();
     let uncoerced = if call.distinct { arguments.clone() } else { Vec::new() };
     if call.within_group {

@@ -48,7 +48,7 @@ pub(super) fn bind_assignments(
             let place = target_column(named, target)?;
             binder.privileges.require_written_columns(named.oid, Access::Update, &[place]);
             let position = written_position(named, row.as_ref(), target, ViewWrite::Update)?;
-            written.push(position);
+            written.push(place);
             let column = &relation.columns[position];
             if !is_assigned(column, &given)? {
                 continue;

@@ -21,6 +21,7 @@ use super::locales::locale_variant;
 use super::overloads::resolve_overload;
 use super::qualified_name::QualifiedName;
 use super::stored::notes::note_call;
+use super::stored::qualify::note_function_name;
 use super::window::bind_window_call;
 use super::{Binder, error, unsupported};
 use crate::CatalogView;
@@ -244,6 +245,7 @@ pub(super) fn resolve_written_call(
         resolve_call(binder, function, arguments, &names, &places, call.variadic, call.location)?;
     if let CallOrCast::Call(coerced) = &resolved {
         binder.check_execute(&coerced.resolved.definition)?;
+        note_function_name(binder, call, &coerced.resolved.definition);
     }
     Ok(resolved)
 }

@@ -9,6 +9,7 @@ use super::collations::{is_collatable, with_derived_collation};
 use super::expressions::bind_expr;
 use super::scope::Clause;
 use super::state::{Privileges, TextOrigin};
+use super::stored::qualify::{Object, note_name};
 use super::{Binder, error};
 use crate::expression::{Cast, DomainCheck, Expr};
 use crate::walk::type_of;
@@ -165,6 +166,9 @@ fn parse_literal(
         ty => binder.catalog.read_literal(ty, text, modifier),
     };
     let read = read.map_err(|failure| failure.at(location))?;
+    if let (oid::REGCLASS, Datum::Oid(relation)) = (target.oid, &read) {
+        note_name(binder, text, location, Object::RelationLiteral(*relation));
+    }
     let constant = Expr::Constant { value: read, ty: SqlType::with_modifier(target.oid, modifier) };
     if string && target.modifier >= 0 {
         let path = CastPath::Relabel { target: target.oid };

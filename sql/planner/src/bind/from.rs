@@ -22,6 +22,7 @@ use super::sample::bind_sample;
 use super::scope::{Boundary, Clause, Item, ScopeColumn};
 use super::select::{BoundQuery, bind_item_query};
 use super::stored::notes::{note_item, note_star};
+use super::stored::qualify::{Object, note_name};
 use super::table_functions::bind_table_function;
 use super::target::row_columns;
 use super::views::{bind_sequence_query, bind_view_query};
@@ -103,6 +104,9 @@ pub(super) fn lookup_relation(
         Err(failure) if failure.sqlstate() == sqlstate::INVALID_SCHEMA_NAME => None,
         found => found.map_err(|failure| failure.at(location))?,
     };
+    if let Some(relation) = found.as_ref().filter(|_| name.schema().is_none()) {
+        note_name(binder, name.name(), location, Object::Relation(relation.oid));
+    }
     found.ok_or_else(|| {
         let shown = match name.schema() {
             Some(schema) => format!("{schema}.{}", name.name()),

@@ -11,6 +11,7 @@ use super::scope::Clause;
 use super::select::{Target, position, repeated_target, require_equality};
 use super::state::Scopes;
 use super::stored::notes::note_functional_dependency;
+use super::subqueries::register_key_subqueries;
 use super::{Binder, error};
 use crate::CatalogView;
 use crate::expression::Expr;
@@ -31,6 +32,27 @@ pub struct Groups {
 
 /// PostgreSQL's limit on the number of expanded grouping sets.
 const MAXIMUM_SETS: usize = 4_096;
+
+/// Makes the subqueries among the GROUP BY items recognizable in the clauses that are bound later.
+pub(super) fn register_group_subqueries(
+    binder: &mut Binder<'_>,
+    items: &[ast::GroupItem],
+) -> SqlResult<()> {
+    for item in items {
+        limits::check();
+        let keys = match item {
+            ast::GroupItem::Expr(expr) => std::slice::from_ref(expr),
+            ast::GroupItem::Empty { .. } => continue,
+            ast::GroupItem::Rollup { items, .. } | ast::GroupItem::Cube { items, .. } => items,
+            ast::GroupItem::GroupingSets { sets, .. } => {
+                register_group_subqueries(binder, sets)?;
+                continue;
+            }
+        };
+        binder.in_clause(Clause::GroupBy, |binder| register_key_subqueries(binder, keys))?;
+    }
+    Ok(())
+}
 
 pub(super) fn bind_group_by(
     binder: &mut Binder<'_>,

@@ -229,7 +229,7 @@ fn map_values(
     let first = binder.columns.add_table(&through.base);
     let row = bind_view_row(binder, through, first)?;
     let mut positions = Vec::with_capacity(places.len());
-    for (number, place) in places.into_iter().enumerate() {
+    for (number, &place) in places.iter().enumerate() {
         let implied = || ast::TargetColumn {
             name: into.named.columns[place].name.clone(),
             indirection: Vec::new(),
@@ -242,7 +242,7 @@ fn map_values(
         }
         positions.push(position);
     }
-    require_view_writes(binder, through, &row, Access::Insert, &positions);
+    require_view_writes(binder, through, &row, Access::Insert, &places);
     Ok(Mapping { positions, defaults: row.defaults(binder.catalog)? })
 }
 

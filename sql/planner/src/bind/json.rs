@@ -13,9 +13,13 @@ use types::{Datum, Oid, SqlError, SqlResult, SqlType, oid, sqlstate};
 use super::calls::{bind_function_call, call_by_name};
 use super::coerce::{coerce, composite_fields, display_type, explicit_cast};
 use super::expressions::{bind_expr, constant};
+use super::scope::Boundary;
+use super::state::Scopes;
+use super::subqueries::bind_subquery;
 use super::{Binder, error, unsupported};
 use crate::CatalogView;
 use crate::expression::Expr;
+use crate::syntax_walk::{self, Place};
 use crate::walk::type_of;
 
 /// `json_populate_record`, `json_populate_recordset` and their `jsonb` forms.
@@ -189,7 +193,7 @@ pub(super) fn bind_json_constructor(
     let flag = |value: bool| constant(Datum::Bool(value), oid::BOOL);
     let location = json.location;
     // The result is `jsonb` if any argument is.
-    let mut has_jsonb = false;
+    let has_jsonb;
     let built = match json.function.as_str() {
         "json_object" => {
             let mut arguments = vec![flag(modifier("absent on null")), flag(unique)];
@@ -206,15 +210,10 @@ pub(super) fn bind_json_constructor(
         "json_array" => match &json.query {
             Some(query) => {
                 // Binding the query as a scalar subquery checks that it has exactly one column.
-                if let Ok(scalar) = syntax::parse_expression(&format!("({query})")) {
-                    has_jsonb = type_of(&bind_expr(binder, &scalar)?).oid == oid::JSONB;
-                }
-                let aggregate = format!(
-                    "(SELECT json_agg_strict(json_array_query.item) FROM ({query}) AS json_array_query(item))"
-                );
-                let parsed = syntax::parse_expression(&aggregate)
-                    .map_err(|_| unsupported("this JSON_ARRAY is not supported", location))?;
-                bind_expr(binder, &parsed)?
+                let (kind, query) = (ast::SubqueryKind::Scalar, query.clone());
+                let scalar = ast::SubqueryExpr { kind, query, location };
+                bind_subquery(binder, &scalar)?;
+                return bind_expr(binder, &array_as_aggregate(json, scalar.query));
             }
             None => {
                 let mut arguments = vec![flag(!modifier("null on null"))];
@@ -225,7 +224,11 @@ pub(super) fn bind_json_constructor(
                 call_by_name(binder, "json_array_constructor", arguments, location)?
             }
         },
-        "json_arrayagg" | "json_objectagg" => bind_json_aggregate(binder, json, unique)?,
+        "json_arrayagg" | "json_objectagg" => {
+            let call = bind_json_aggregate(binder, json, unique)?;
+            has_jsonb = aggregated_types(&binder.scopes, &call).contains(&oid::JSONB);
+            call
+        }
         other => {
             return Err(unsupported(
                 format!("{} is not supported", other.to_uppercase()),
@@ -234,6 +237,50 @@ pub(super) fn bind_json_constructor(
         }
     };
     apply_json_returning(binder, built, json, if has_jsonb { oid::JSONB } else { oid::JSON })
+}
+
+/// Rewrites `json`, which is `JSON_ARRAY(query)`, as `JSON_ARRAYAGG` over the query.
+pub(super) fn array_as_aggregate(json: &ast::JsonExpr, query: ast::Query) -> ast::Expr {
+    let mut expr = syntax::parse_expression("(SELECT JSON_ARRAYAGG(q.a) FROM (SELECT) q(a))")
+        .expect("the template is valid");
+    let mut query = Some(query);
+    syntax_walk::expression(&mut expr, &mut |place| {
+        if query.is_none() {
+            return;
+        }
+        if let Place::Expr(ast::Expr::Json(aggregate)) = place {
+            aggregate.arguments[0].format_json =
+                json.modifiers.iter().any(|one| one == "format json");
+            aggregate.returning.clone_from(&json.returning);
+            aggregate.returning_format = json.returning_format;
+            aggregate.returning_encoding.clone_from(&json.returning_encoding);
+            aggregate.location = json.location;
+        } else if let Place::From(ast::FromItem::Subquery(source)) = place
+            && let Some(query) = query.take()
+        {
+            source.query = query;
+        }
+    });
+    expr
+}
+
+/// The argument types of the aggregate or window call whose result `result` reads.
+fn aggregated_types<'a>(scopes: &'a Scopes, mut result: &'a Expr) -> &'a [Oid] {
+    for level in scopes.levels().iter().rev() {
+        if let Expr::Column { index, .. } = result {
+            let aggregates = level.aggregates.iter().map(|(id, call)| (id, &call.argument_types));
+            let windows = level.windows.iter().map(|one| (&one.id, &one.call.argument_types));
+            if let Some((_, types)) = aggregates.chain(windows).find(|call| call.0 == index) {
+                return types;
+            }
+        } else if let Expr::ExecParameter { id, .. } = result
+            && let Boundary::SubPlan(parameters) = &level.boundary
+            && let Some((_, outer)) = parameters.iter().find(|parameter| parameter.0 == *id)
+        {
+            result = outer;
+        }
+    }
+    &[]
 }
 
 /// Binds `JSON_ARRAYAGG` or `JSON_OBJECTAGG` as the equivalent `json_agg` or `json_object_agg`
@@ -289,7 +336,8 @@ fn bind_json_aggregate(
         (value, ..) => value,
     };
     let values = argument.key.iter().cloned().chain([value]).collect();
-    let name = ast::ObjectName { parts: vec![name], location: json.location };
+    let name =
+        ast::ObjectName { parts: vec!["pg_catalog".to_owned(), name], location: json.location };
     let mut call = ast::FunctionCall::new(name, values);
     call.order_by = json.order_by.clone();
     call.filter = json.filter.clone();

@@ -1,9 +1,13 @@
 //! Binds operators, and the constructs defined by operators: LIKE, BETWEEN, IS DISTINCT FROM, ANY,
 //! ALL and row comparisons.
 
+use std::sync::Arc;
+
 use functions::resolve::operator_signature;
+use functions::type_catalog::is_polymorphic;
 use functions::{
-    FunctionRef, ResolveError, ResolvedOperator, UserDefinedOperators, resolve_operator_among,
+    FunctionDef, FunctionRef, ResolveError, ResolvedOperator, UserDefinedOperators,
+    resolve_operator_among,
 };
 use syntax::ast;
 use types::{Oid, SqlResult, SqlType, oid, sqlstate};
@@ -20,6 +24,7 @@ use super::qualified_name::QualifiedName;
 use super::records::{
     check_comparable, coerce_like_record, compare_row_with_subquery, constructor_fields, fields_of,
 };
+use super::stored::qualify::{Object, note_name};
 use super::tids::{resolve_tid, rewrite_xmin_comparison, selects_row_keys};
 use super::{Binder, error};
 use crate::CatalogView;
@@ -265,7 +270,25 @@ pub(super) fn lookup_operator(
         .ok_or_else(|| undefined().located(location))?;
     binder.privileges.require_execute(&function);
     binder.check_execute(&function)?;
+    if written.is_none() {
+        note_name(binder, name, location, Object::Operator(resolved.definition.oid));
+    }
+    let function = with_operand_types(function, &resolved);
     Ok((resolved, function))
+}
+
+/// Replaces the polymorphic parameter types of a user-defined binary operator's function with the
+/// types of its operands. Constructs such as ANY and NULLIF call it with its parameter types.
+fn with_operand_types(function: FunctionRef, resolved: &ResolvedOperator) -> FunctionRef {
+    match (&function, &*function.arguments) {
+        (FunctionRef::UserDefined(declared), &[left, right])
+            if is_polymorphic(left) || is_polymorphic(right) =>
+        {
+            let arguments = vec![resolved.left, resolved.right].into();
+            FunctionRef::UserDefined(Arc::new(FunctionDef { arguments, ..(**declared).clone() }))
+        }
+        _ => function,
+    }
 }
 
 fn compare_rows(

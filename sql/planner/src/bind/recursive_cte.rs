@@ -9,7 +9,7 @@ use super::expressions::location_of;
 use super::scope::{Boundary, ScopeColumn};
 use super::search_cycle::{bind_start_columns, bind_step_columns};
 use super::select::{BoundQuery, bind_query};
-use super::setops::item_locations;
+use super::setops::{item_locations, literal};
 use super::state::{Enclosing, Scopes};
 use super::{Binder, error, search_cycle, unsupported};
 use crate::CatalogView;
@@ -34,7 +34,7 @@ pub(super) fn bind_recursive_union(
     operation: &ast::SetOperation,
 ) -> SqlResult<Option<Bound>> {
     binder.ctes.push(&table.name, CteKind::Forbidden { place: "its non-recursive term" });
-    let start = bind_term(binder, &operation.left);
+    let start = bind_term(binder, &operation.left, false);
     binder.ctes.pop();
     let start = start?;
     let columns = working_columns(&binder.columns, table, &start)?;
@@ -61,7 +61,7 @@ pub(super) fn bind_recursive_union(
     let kind = CteKind::Working { id, columns: columns.clone(), hidden: hidden.clone(), term };
     binder.ctes.push(&table.name, kind);
     let first_inner = binder.columns.ctes.len();
-    let step = bind_term(binder, &operation.right);
+    let step = bind_term(binder, &operation.right, true);
     binder.ctes.pop();
     let step = step?;
     if binder.columns.working_uses[id] == 0 {
@@ -97,7 +97,11 @@ pub(super) fn bind_recursive_union(
     Ok(Some(Bound::Query { input: Logical::Recursive(Box::new(node)), outputs }))
 }
 
-fn bind_term(binder: &mut Binder<'_>, body: &ast::QueryBody) -> SqlResult<BoundQuery> {
+fn bind_term(
+    binder: &mut Binder<'_>,
+    body: &ast::QueryBody,
+    keep_unknown: bool,
+) -> SqlResult<BoundQuery> {
     let query = ast::Query {
         with: None,
         body: body.clone(),
@@ -107,7 +111,7 @@ fn bind_term(binder: &mut Binder<'_>, body: &ast::QueryBody) -> SqlResult<BoundQ
         locking: Vec::new(),
         location: 0,
     };
-    bind_query(binder, &query, false)
+    bind_query(binder, &query, keep_unknown)
 }
 
 /// The names and types of the working table's columns, which the non-recursive term determines.
@@ -148,8 +152,10 @@ fn coerce_recursive_term(
     let mut ids: Vec<ColumnId> = step.outputs.iter().map(|output| output.id).collect();
     let mut casts = Vec::new();
     let written = item_locations(&operation.left, operation.location);
+    let places = item_locations(&operation.right, operation.location);
     for (position, (name, ty)) in columns.iter().enumerate() {
-        let column = binder.columns.column(ids[position]);
+        let id = ids[position];
+        let column = literal(&step.input, id).unwrap_or_else(|| binder.columns.column(id));
         let source = type_of(&column);
         // Coerce to the column's type without its type modifier. If the recursive and non-recursive
         // terms have different modifiers, the UNION's result column has no modifier. If the
@@ -157,7 +163,8 @@ fn coerce_recursive_term(
         // reports an error.
         let target = SqlType::new(ty.oid);
         let context = functions::CastContext::Implicit;
-        let cast = try_coerce(binder, column, target, context, operation.location)?;
+        let place = places.get(position).copied().unwrap_or(operation.location);
+        let cast = try_coerce(binder, column, target, context, place)?;
         let overall = if cast.is_some() { target } else { source };
         let loses_modifier = ty.modifier >= 0
             && source.modifier != ty.modifier

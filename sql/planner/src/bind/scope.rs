@@ -203,6 +203,9 @@ pub struct Level {
     pub last_set: u32,
     /// GROUPING() calls: the output column of each, and its arguments with their text locations.
     pub groupings: Vec<(ColumnId, Vec<(Expr, u32)>)>,
+    /// The subqueries that are grouping keys, or sort keys of the current DISTINCT aggregate, with
+    /// their SQL text. A subquery with the same text is bound as a copy, and so equals the key.
+    pub key_subqueries: Vec<(String, Expr)>,
     pub in_aggregate: bool,
     pub in_window: bool,
     /// Columns referenced outside aggregates, with their text locations.
@@ -242,6 +245,7 @@ impl Level {
             sets: Vec::new(),
             last_set: 0,
             groupings: Vec::new(),
+            key_subqueries: Vec::new(),
             in_aggregate: false,
             in_window: false,
             references: Vec::new(),

@@ -11,7 +11,9 @@ use super::cte::with_ctes;
 use super::cte_buffers::add_buffers;
 use super::expressions::{bind_expr, location_of};
 use super::from::{bind_from_list, bind_row_count};
-use super::grouping::{Groups, add_aggregation, bind_group_by, merge_set_calls};
+use super::grouping::{
+    Groups, add_aggregation, bind_group_by, merge_set_calls, register_group_subqueries,
+};
 use super::output::{Postponed, key_column, output_columns, postpone_past_sort, with_sets};
 use super::records::star_columns;
 use super::row_locks::{RowLock, RowLocks, with_row_locks};
@@ -234,6 +236,7 @@ fn bind_select(
         let condition = bind_condition(binder, filter, Clause::Where, "WHERE")?;
         input = input.filtered(condition);
     }
+    register_group_subqueries(binder, &select.group_by)?;
     bind_window_clause(binder, &select.windows)?;
     let mut clauses = bind_output_clauses(binder, select, query, keep_unknown)?;
     let level = binder.scopes.current();

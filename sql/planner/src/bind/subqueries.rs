@@ -84,10 +84,40 @@ pub(super) fn pack_into_record(
     (bound, types)
 }
 
+/// Binds those of `keys` that are subqueries, so that their repetitions in the current query level
+/// are recognized. Bound subqueries are equal only if they share their plan.
+pub(super) fn register_key_subqueries<'e>(
+    binder: &mut Binder<'_>,
+    keys: impl IntoIterator<Item = &'e ast::Expr>,
+) -> SqlResult<()> {
+    for key in keys {
+        if let ast::Expr::Subquery(subquery) = key {
+            let bound = bind_subquery(binder, subquery)?;
+            binder.scopes.current().key_subqueries.push((text_of(subquery), bound));
+        }
+    }
+    Ok(())
+}
+
 pub(super) fn bind_subquery(
     binder: &mut Binder<'_>,
     subquery: &ast::SubqueryExpr,
 ) -> SqlResult<Expr> {
+    // Bind a repetition too, because a stored definition needs the resolution of each node.
+    let bound = bind_new_subquery(binder, subquery)?;
+    let keys = &binder.scopes.current().key_subqueries;
+    if keys.is_empty() {
+        return Ok(bound);
+    }
+    let text = text_of(subquery);
+    Ok(keys.iter().find(|key| key.0 == text).map_or(bound, |key| key.1.clone()))
+}
+
+fn text_of(subquery: &ast::SubqueryExpr) -> String {
+    ast::Expr::Subquery(Box::new(subquery.clone())).to_string()
+}
+
+fn bind_new_subquery(binder: &mut Binder<'_>, subquery: &ast::SubqueryExpr) -> SqlResult<Expr> {
     let location = subquery.location;
     let clause = binder.scopes.current().clause;
     if !clause.allows_subqueries() {

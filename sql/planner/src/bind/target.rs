@@ -64,11 +64,15 @@ pub(crate) fn bind_write_target(
                     .iter()
                     .any(|column| matches!(column.key, IndexKey::Expression { .. }))
         });
+    let called = binder.privileges.routines().len();
     let first = if needs_scope { Some(open_row_scope(binder, relation)?) } else { None };
     let built = bind_target_parts(binder, relation, first.as_ref().map_or(0, |first| first.0));
     if let Some((_, outer)) = first {
         binder.scopes = outer;
     }
+    // A write evaluates only some of these definitions. EXECUTE on their functions is checked when
+    // they are called.
+    binder.privileges.truncate_routines(called);
     built
 }
 
@@ -181,6 +185,8 @@ fn bind_target_parts(
             | ConstraintKind::Exclude(_) => {}
         }
     }
+    // As in PostgreSQL, checks run in the order of their names, so that one can guard another.
+    checks.sort_by(|left, right| left.name.cmp(&right.name));
     let indexes = bind_target_indexes(binder, relation, first)?;
     let exclusions = bind_exclusions(binder, relation, &indexes)?;
     let mut generated = stored_generated_columns(binder, relation, first)?;

@@ -5,6 +5,7 @@ use syntax::ast;
 use types::{SqlResult, SqlType};
 
 use super::Binder;
+use super::stored::qualify::{Object, note_name};
 use crate::CatalogView;
 
 /// Resolves a type name that a user has written.
@@ -14,10 +15,14 @@ pub fn resolve_type(name: &ast::TypeName, view: &dyn CatalogView) -> SqlResult<S
 }
 
 impl Binder<'_> {
-    pub(super) fn resolve_type(&self, name: &ast::TypeName) -> SqlResult<SqlType> {
+    pub(super) fn resolve_type(&mut self, name: &ast::TypeName) -> SqlResult<SqlType> {
         let schema = written_schema(name).filter(|schema| *schema != "pg_catalog");
         self.origin.check_schema_usage(self.catalog, schema, name.location)?;
         let (catalog, path) = (self.catalog.catalog_snapshot(), &self.catalog.lookup_path());
-        TypeScope { catalog, path, is_stored: self.origin.is_stored() }.resolve(name)
+        let ty = TypeScope { catalog, path, is_stored: self.origin.is_stored() }.resolve(name)?;
+        if let [only] = name.names.as_slice() {
+            note_name(self, only, name.location, Object::Type(ty.oid));
+        }
+        Ok(ty)
     }
 }

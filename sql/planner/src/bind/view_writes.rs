@@ -56,6 +56,29 @@ struct Layer {
     checked: bool,
 }
 
+impl Layer {
+    /// For each of this view's columns, the position of the column of the view `inner` that it
+    /// shows. `positions` are their positions in the base table, and `columns` are the columns of
+    /// `inner`. If `inner` shows a base column twice, the name in the select list decides.
+    fn sources(
+        &self,
+        positions: &[Option<usize>],
+        inner: &BoundLayer,
+        columns: &[ScopeColumn],
+    ) -> Vec<Option<usize>> {
+        let source = |(place, position): (usize, &Option<usize>)| {
+            let copies = (0..inner.positions.len())
+                .filter(|at| position.is_some() && inner.positions[*at] == *position);
+            let is_named = |at: &usize| {
+                matches!(self.items.get(place).map(|item| &item.expr),
+                    Some(ast::Expr::ColumnRef(name)) if name.fields.last() == Some(&columns[*at].name))
+            };
+            copies.clone().find(is_named).or(copies.min())
+        };
+        positions.iter().enumerate().map(source).collect()
+    }
+}
+
 /// The target of a write through views: the nested views that the write passes through, and the
 /// relation that receives it. That relation is a table, or a view with an INSTEAD OF trigger.
 pub struct WritableView {
@@ -116,6 +139,8 @@ struct BoundLayer {
     /// For each column of the view, the position of the base table column that it shows, or `None`
     /// if it is computed.
     positions: Vec<Option<usize>>,
+    /// Like `positions`, but for the relation directly below the view.
+    sources: Vec<Option<usize>>,
 }
 
 /// The columns for which a view's default overrides the base table's default. Each entry is a
@@ -342,26 +367,18 @@ pub(super) fn resolve_writable_view(
 
 /// Records the privileges that a write through views needs. For each view, the privilege `access`
 /// is needed on the written columns of the relation below that view. The privilege is checked for
-/// the view's owner, or for the current user if the view has `security_invoker`. `positions` are
-/// column positions in the base table.
+/// the view's owner, or for the current user if the view has `security_invoker`. `places` are
+/// column positions in the outermost view.
 pub(super) fn require_view_writes(
     binder: &mut Binder<'_>,
     through: &WritableView,
     row: &ViewRow,
     access: Access,
-    positions: &[usize],
+    places: &[usize],
 ) {
-    for (role, below) in through.steps() {
-        let columns: Vec<usize> = match row.layers.iter().find(|layer| layer.view.oid == below.oid)
-        {
-            Some(layer) => positions
-                .iter()
-                .filter_map(|position| {
-                    layer.positions.iter().position(|known| *known == Some(*position))
-                })
-                .collect(),
-            None => positions.to_vec(),
-        };
+    let mut columns = places.to_vec();
+    for ((role, below), layer) in through.steps().zip(row.layers.iter().rev()) {
+        columns = columns.iter().filter_map(|place| *layer.sources.get(*place)?).collect();
         binder.as_role(role, |binder| {
             binder.privileges.require(below, access);
             binder.privileges.require_written_columns(below.oid, access, &columns);
@@ -500,11 +517,17 @@ fn bind_each_layer(
             let Expr::Column { index, .. } = &target.expr else { return None };
             index.checked_sub(first).filter(|position| *position < base.columns.len())
         });
+        let positions: Vec<_> = positions.collect();
+        let sources = match layers.last() {
+            Some(inner) => layer.sources(&positions, inner, &binder.scopes.current().columns),
+            None => positions.clone(),
+        };
         layers.push(BoundLayer {
             view: Arc::clone(&layer.view),
             checked: layer.checked,
             terms,
-            positions: positions.collect(),
+            positions,
+            sources,
         });
         columns = layer
             .view

@@ -11,7 +11,7 @@ use super::collations::{collate_aggregate, collation_key, string_from_key};
 use super::expressions::bind_expr;
 use super::scope::Clause;
 use super::state::Scopes;
-use super::window_frames::{bind_frame, default_frame};
+use super::window_frames::{bind_frame, default_frame, same_frame};
 use super::{Binder, error};
 use crate::expression::{Expr, SortKey, WindowCall};
 use crate::logical::{ColumnId, Columns, Logical};
@@ -31,6 +31,25 @@ pub struct BoundWindow {
     pub partition: Vec<Expr>,
     pub order: Vec<SortKey>,
     pub call: WindowCall,
+}
+
+impl BoundWindow {
+    /// Whether `call` over the window `over` repeats this call, and so can share its column.
+    fn is_same(&self, call: &WindowCall, over: &WindowSpecification) -> bool {
+        let own = &self.call;
+        own.function == call.function
+            && own.ty == call.ty
+            && all_same(&own.arguments, &call.arguments)
+            && all_same(own.filter.as_slice(), call.filter.as_slice())
+            && all_same(&self.partition, &over.partition)
+            && same_order(&self.order, &over.order)
+            && same_frame(&own.frame, &call.frame)
+    }
+}
+
+fn all_same(left: &[Expr], right: &[Expr]) -> bool {
+    left.len() == right.len()
+        && left.iter().zip(right).all(|(a, b)| walk::same_text(a, b) && type_of(a) == type_of(b))
 }
 
 pub(super) fn bind_window_clause(
@@ -178,8 +197,12 @@ pub(super) fn bind_window_call(
         return Err(error(sqlstate::WRONG_OBJECT_TYPE, message, location));
     }
     window.1.frame = bind_frame(binder, &specification)?;
-    let id = binder.columns.add(&window.0.name, window.1.ty);
     let below = super::collations::type_behind_key(&window.1.arguments);
+    let mut earlier = binder.scopes.current().windows.iter();
+    if let Some(known) = earlier.find(|known| known.is_same(&window.1, &specification)) {
+        return Ok(string_from_key(binder.columns.column(known.id), &window.0, below, location));
+    }
+    let id = binder.columns.add(&window.0.name, window.1.ty);
     binder.scopes.current().windows.push(BoundWindow {
         id,
         partition: specification.partition,

@@ -4,14 +4,14 @@ use functions::{resolve_operator, tables};
 use syntax::ast;
 use types::{SqlResult, oid, sqlstate};
 
-use super::coerce::{coerce, display_type, try_coerce};
+use super::coerce::{coerce, display_type, domain_base, try_coerce};
 use super::expressions::{bind_expr, location_of};
 use super::scope::Clause;
 use super::window::WindowSpecification;
 use super::{Binder, error};
 use crate::CatalogView;
 use crate::expression::{Expr, Frame, FrameBound, FrameExclusion, FrameMode, RangeOffset};
-use crate::walk::type_of;
+use crate::walk::{same_text, type_of};
 
 pub(super) fn bind_frame(
     binder: &mut Binder<'_>,
@@ -104,14 +104,16 @@ fn bind_frame_bound(
                 location,
             ));
         };
-        let ty = type_of(&key.expression).oid;
+        let ty = domain_base(binder.catalog, type_of(&key.expression)).oid;
+        let offset_type = domain_base(binder.catalog, type_of(&offset)).oid;
+        let offset = coerce(binder, offset, offset_type, offset_location)?;
         let offset = coerce_range_offset(binder, offset, ty, offset_location)?;
         let range = range_arithmetic(binder.catalog, ty, type_of(&offset).oid, offset_location)?;
         (offset, Some(range))
     } else {
         let source = type_of(&offset).oid;
         let ty = types::SqlType::new(oid::INT8);
-        let context = functions::CastContext::Implicit;
+        let context = functions::CastContext::Assignment;
         let Some(offset) = try_coerce(binder, offset, ty, context, offset_location)? else {
             let source = display_type(binder.catalog, source);
             let message = format!("argument of {word} must be type bigint, not type {source}");
@@ -197,4 +199,18 @@ fn takes_offsets(ty: types::Oid) -> bool {
             | oid::TIMESTAMPTZ
             | oid::INTERVAL
     )
+}
+
+pub(super) fn same_frame(left: &Frame, right: &Frame) -> bool {
+    let same_bound = |left: &FrameBound, right: &FrameBound| match (left, right) {
+        (FrameBound::Preceding(left, _), FrameBound::Preceding(right, _))
+        | (FrameBound::Following(left, _), FrameBound::Following(right, _)) => {
+            same_text(left, right)
+        }
+        (left, right) => std::mem::discriminant(left) == std::mem::discriminant(right),
+    };
+    left.mode == right.mode
+        && left.exclusion == right.exclusion
+        && same_bound(&left.start, &right.start)
+        && same_bound(&left.end, &right.end)
 }

@@ -262,10 +262,10 @@ impl Parser<'_> {
         Ok(inside)
     }
 
-    /// Parses an optional alias, `[AS] name [(columns)]`. `AS OF SYSTEM TIME` is not taken as an
-    /// alias.
+    /// Parses an optional alias, `[AS] name [(columns)]`. `AS OF SYSTEM TIME` and `FORMAT JSON` are
+    /// not taken as an alias.
     pub fn optional_alias(&mut self) -> Parse<Option<Alias>> {
-        if self.at_words(&["as", "of", "system", "time"]) {
+        if self.at_words(&["as", "of", "system", "time"]) || self.at_words(&["format", "json"]) {
             return Ok(None);
         }
         if !self.accept("as") && !self.is_column_name(0) {

@@ -120,6 +120,9 @@ impl Parser<'_> {
         let ends = self.at_symbol(")") || self.at_any(&["returning", "absent"]);
         if word == "json_array" && super::starts_query(self.token()) {
             json.query = Some(self.query()?);
+            if self.accept_words(&["format", "json"]) {
+                json.modifiers.push("format json".to_owned());
+            }
         } else if !ends && !self.at_words(&["null", "on"]) {
             json.arguments = self.comma_list(Self::json_argument)?;
         }

@@ -323,7 +323,7 @@ impl Parser<'_> {
         let alias = if self.at("as") && !self.at_words(&["as", "of", "system"]) {
             self.skip(1);
             Some(self.label()?)
-        } else if self.is_bare_label() {
+        } else if self.is_bare_label() && !self.at_words(&["format", "json"]) {
             Some(self.take_text())
         } else {
             None

@@ -94,6 +94,11 @@ impl Privileges {
         &self.routines
     }
 
+    /// Removes all but the first `count` of [`Privileges::routines`].
+    pub fn truncate_routines(&mut self, count: usize) {
+        self.routines.truncate(count);
+    }
+
     /// The relations and the user-defined functions that the statement uses.
     pub fn finish(self) -> (Vec<RelationUse>, Vec<Oid>) {
         (self.relations, self.routines)

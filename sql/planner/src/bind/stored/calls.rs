@@ -294,7 +294,9 @@ fn build_frame(builder: &mut Builder<'_>, frame: &ast::WindowFrame, key: Oid) ->
         ast::FrameUnit::Range if category(builder.context.catalog, key) == 'D' => {
             ("RANGE", oid::INTERVAL)
         }
-        ast::FrameUnit::Range => ("RANGE", key),
+        ast::FrameUnit::Range => {
+            ("RANGE", functions::type_catalog::base_type(builder.context.catalog, key))
+        }
     };
     let bounds =
         builder.each(std::iter::once(&frame.start).chain(&frame.end), |builder, bound| {

@@ -46,11 +46,8 @@ pub(super) fn build_expr(builder: &mut Builder<'_>, expr: &Expr) -> SqlResult<Ty
     let node = match expr {
         Expr::Literal(_) => return build_literal(builder, expr),
         Expr::TypeCast(cast) => {
-            return build_explicit_cast(
-                builder,
-                &cast.expr,
-                builder.binder.resolve_type(&cast.type_name)?,
-            );
+            let to = builder.binder.resolve_type(&cast.type_name)?;
+            return build_explicit_cast(builder, &cast.expr, to);
         }
         Expr::Operator(operator) => return build_operator_chain(builder, operator),
         Expr::Function(call) => return build_function(builder, call, ty),

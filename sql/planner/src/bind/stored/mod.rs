@@ -13,6 +13,7 @@ mod modifications;
 pub(super) mod notes;
 mod numbering;
 mod operators;
+pub(super) mod qualify;
 mod queries;
 
 use std::collections::{BTreeSet, HashMap};
@@ -45,6 +46,7 @@ use notes::{note_own_row, note_statement};
 
 pub use casts::is_mutable_cast;
 pub(super) use notes::Notes;
+pub use qualify::qualify_relations;
 
 /// The origin of the syntax tree being bound.
 #[derive(Clone, Copy, PartialEq, Eq)]

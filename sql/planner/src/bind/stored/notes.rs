@@ -11,6 +11,7 @@ use syntax::ast;
 use types::{Oid, SqlType};
 
 use super::numbering::{self, FIRST, Key};
+use super::qualify::UnqualifiedName;
 use crate::bind::Binder;
 use crate::bind::column_refs::find_item;
 use crate::bind::from::Source;
@@ -35,6 +36,7 @@ pub struct Notes {
     /// table, and the `excluded` row of ON CONFLICT. Each entry has the row's name and the number
     /// of its syntax node.
     targets: Vec<(String, u32)>,
+    pub(super) unqualified: Vec<UnqualifiedName>,
 }
 
 /// Identifies a column or relation in scope by its name and the id of its first plan column.

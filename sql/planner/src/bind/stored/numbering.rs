@@ -137,10 +137,6 @@ fn expand_json_array(expr: &mut Expr) {
     if let Expr::Json(json) = expr
         && let Some(query) = &json.query
     {
-        let returning = json.returning.as_ref().map_or("json".to_owned(), ToString::to_string);
-        let text = format!("(SELECT JSON_ARRAYAGG(q.a RETURNING {returning}) FROM ({query}) q(a))");
-        if let Ok(expanded) = syntax::parse_expression(&text) {
-            *expr = expanded;
-        }
+        *expr = crate::bind::json::array_as_aggregate(json, query.clone());
     }
 }
