@@ -160,6 +160,20 @@ pub trait Environment: EvalContext {
     /// referencing tables of foreign keys.
     fn target(&self, relation: types::Oid) -> SqlResult<Arc<Target>>;
 
+    /// Whether `role` is the role that the statement runs as.
+    fn runs_as(&self, _role: types::Oid) -> bool {
+        true
+    }
+
+    /// Runs `work` as part of this statement, but as `role`.
+    fn run_as(
+        &self,
+        _role: types::Oid,
+        _work: &mut dyn FnMut(&dyn Environment) -> SqlResult<()>,
+    ) -> SqlResult<()> {
+        Err(internal("the role cannot be changed here"))
+    }
+
     /// Evaluates a trigger's WHEN condition.
     fn trigger_applies(&self, _firing: &Firing<'_>) -> SqlResult<bool> {
         Ok(true)

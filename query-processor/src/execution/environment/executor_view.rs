@@ -20,7 +20,7 @@ use types::{Datum, Oid, Row, SqlResult};
 
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::locking::tables::lock_table_in_place;
-use crate::execution::privileges::run_as_owner::evaluate_trigger;
+use crate::execution::privileges::run_as_owner::{evaluate, evaluate_trigger};
 use crate::settings::Settings;
 use crate::statistics::database::Counter;
 use crate::statistics::usage::RelationUse;
@@ -196,6 +196,23 @@ impl Environment for StatementEnvironment {
 
     fn vector_lists(&self, codec: &RowCodec, position: usize) -> SqlResult<Arc<Lists>> {
         crate::execution::vector_indexes::lists(self, codec, position)
+    }
+
+    fn runs_as(&self, role: Oid) -> bool {
+        self.role.oid() == role
+    }
+
+    fn run_as(
+        &self,
+        role: Oid,
+        work: &mut dyn FnMut(&dyn Environment) -> SqlResult<()>,
+    ) -> SqlResult<()> {
+        evaluate(self, [role], |outer| {
+            let mut inner = outer.for_routine(Some(role));
+            inner.inherit_view(outer);
+            inner.modes.set_may_flush(outer.modes.may_flush());
+            work(&inner)
+        })
     }
 
     fn trigger_applies(&self, firing: &executor::modify::triggers::Firing<'_>) -> SqlResult<bool> {

@@ -5,9 +5,13 @@
 //! new child row must have a parent, and no removed parent may have children. RESTRICT is never
 //! deferred. Checking a child row also registers a key share conflict check on its parent, so that
 //! a concurrent transaction cannot remove the parent.
+//!
+//! An action runs as the owner of the referencing table, and so do its BEFORE triggers. Its AFTER
+//! triggers are queued, and run as the statement's role.
 
 mod children;
 mod prefetch;
+mod user_code;
 mod values;
 
 use std::cell::RefCell;
@@ -17,7 +21,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use catalog::{ConstraintKind, ForeignKey, ReferentialAction, Relation};
-use planner::plan::{IncomingKey, OutgoingKey};
+use planner::plan::{IncomingKey, OutgoingKey, Target};
 use protocol::transaction::{Check, ConflictClass};
 use types::{Datum, Oid, Row, SqlError, SqlResult, compare, sqlstate};
 
@@ -265,8 +269,40 @@ fn run_action(
         return Ok(());
     }
     let target = env.target(table.oid)?;
-    let writers = Writers::new(env, move || Scope::detached(env, &[], &[]), &target, queue)?;
-    let assigned = assigned_columns(&change, &table)?;
+    if env.runs_as(table.owner) || !user_code::may_run(env, &target, &change.key.child, deletes)? {
+        change_children(env, queue, &change, &target, children)?;
+    } else {
+        // Only the statement's own environment can restart it after a wait for a table lock.
+        env.touch(&table)?;
+        if !children.is_empty() {
+            env.touch(&change.key.child)?;
+        }
+        let mut children = children;
+        env.run_as(table.owner, &mut |owner| {
+            change_children(owner, queue, &change, &target, std::mem::take(&mut children))
+        })?;
+    }
+    if action == ReferentialAction::SetDefault {
+        // After SET DEFAULT, the default may equal the parent key that was just removed. So queue a
+        // final check that no child row still references that key.
+        queue.borrow_mut().last.push(change);
+    }
+    Ok(())
+}
+
+/// Deletes or updates the locked `children` of a changed parent row. `target` is the table that
+/// declares the foreign key.
+fn change_children(
+    env: &dyn Environment,
+    queue: &RefCell<EventQueue>,
+    change: &ParentChange,
+    target: &Target,
+    children: Vec<(Bytes, Row)>,
+) -> SqlResult<()> {
+    let action = action_of(change)?;
+    let deletes = action == ReferentialAction::Cascade && change.new.is_none();
+    let writers = Writers::new(env, move || Scope::detached(env, &[], &[]), target, queue)?;
+    let assigned = assigned_columns(change, &target.relation)?;
     let numbers: Vec<i16> = assigned.iter().map(|(_, column)| column.number).collect();
     writers.table.begin_statement(if deletes { Event::Delete } else { Event::Update }, &numbers)?;
     for (row_key, old) in children {
@@ -296,11 +332,6 @@ fn run_action(
             }
         }
         writers.update(&destination, &row_key, (&old, new), &[], &|_| Ok(()))?;
-    }
-    if action == ReferentialAction::SetDefault {
-        // After SET DEFAULT, the default may equal the parent key that was just removed. So queue a
-        // final check that no child row still references that key.
-        queue.borrow_mut().last.push(change);
     }
     Ok(())
 }

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use catalog::Relation;
-use catalog::triggers::{DELETE, INSERT, TRUNCATE, Trigger, UPDATE};
+use catalog::triggers::{BEFORE, DELETE, INSERT, ROW, TRUNCATE, Trigger, UPDATE};
 use types::{Datum, Oid, Row, SqlError, SqlResult};
 
 use crate::environment::{CheckedRows, DeferredCheck, DeferredTrigger, Environment};
@@ -100,9 +100,15 @@ pub fn any(relation: &Relation, event: Event) -> bool {
     relation.triggers.iter().any(|trigger| trigger.kind & event.bit() != 0)
 }
 
-/// Whether a generated column is computed from one of `columns`.
+/// Whether `column` is a generated column that an update of `columns` may change. A BEFORE ROW
+/// trigger may change any of its inputs.
 fn is_generated_from(relation: &Relation, column: i16, columns: &[i16]) -> bool {
+    const BEFORE_ROW_UPDATE: i16 = BEFORE | ROW | UPDATE;
     let column = relation.column_by_number(column).filter(|column| column.is_generated());
+    let changes_rows = |trigger: &Trigger| trigger.kind & BEFORE_ROW_UPDATE == BEFORE_ROW_UPDATE;
+    if column.is_some() && relation.triggers.iter().any(changes_rows) {
+        return true;
+    }
     let tree = column.and_then(|column| catalog::bound::Tree::decode(column.default.as_ref()?));
     tree.is_some_and(|tree| {
         tree.own_columns()
