@@ -1,9 +1,12 @@
 //! CREATE AGGREGATE: resolves an aggregate's state type and support functions.
 
 use catalog::visibility::hidden_functions;
-use catalog::{AggregateParts, MovingParts, Routine, RoutineArgument};
+use catalog::{AggregateParts, Catalog, MovingParts, Routine, RoutineArgument};
 use functions::type_catalog::{is_polymorphic, is_polymorphic_compatible as is_compatible_family};
-use functions::{Call, FunctionKind, FunctionRef, Resolution, resolve_function};
+use functions::{
+    Call, FunctionKind, FunctionRef, Resolution, TypeCatalog, TypeFacts, TypeKind, resolve_function,
+};
+use protocol::ClusterVersion;
 use syntax::ast::{CreateDefinition, ObjectName, OptionItem, TypeName};
 use types::{Oid, SqlResult, oid, sqlstate};
 
@@ -13,6 +16,9 @@ use crate::errors::{error, unsupported, without_position};
 use crate::option_values::{parse_boolean, parse_integer, parse_name, parse_text, parse_type};
 use crate::routine::{self, invalid};
 use crate::{DdlEnvironment, lookup, operator, privileges, routine_alter, type_names};
+
+/// `int8inc`, `int8inc_any`, `int8dec` and `int8dec_any`, which nodes of cluster version 3 lack.
+const COUNTING_FUNCTIONS: [Oid; 4] = [1219, 2804, 3546, 3547];
 
 /// The options, as written, for one of an aggregate's two implementations: the plain one (`SFUNC`,
 /// …) or the moving-aggregate one (`MSFUNC`, …).
@@ -142,9 +148,12 @@ impl Attributes {
     }
 }
 
-/// A concrete type to substitute for a polymorphic one during function resolution.
-fn concrete_example(ty: Oid) -> Oid {
+/// A concrete type to substitute for a polymorphic one during function resolution. If
+/// `has_enum`, the `anyelement` family stands for an enum; see [`WithEnumExample`].
+fn concrete_example(ty: Oid, has_enum: bool) -> Oid {
     match ty {
+        oid::ANYELEMENT | oid::ANYNONARRAY if has_enum => oid::ANYENUM,
+        oid::ANYARRAY if has_enum => oid::ANYARRAY,
         oid::ANYELEMENT | oid::ANYNONARRAY | oid::ANYCOMPATIBLE | oid::ANYCOMPATIBLENONARRAY => {
             oid::INT4
         }
@@ -152,6 +161,37 @@ fn concrete_example(ty: Oid) -> Oid {
         oid::ANYRANGE | oid::ANYCOMPATIBLERANGE => oid::INT4RANGE,
         oid::ANYMULTIRANGE | oid::ANYCOMPATIBLEMULTIRANGE => oid::INT4MULTIRANGE,
         other => other,
+    }
+}
+
+/// The catalog's types, with `anyenum` as an enum type. No built-in type can be its example.
+struct WithEnumExample<'a>(&'a Catalog);
+
+impl TypeCatalog for WithEnumExample<'_> {
+    fn facts(&self, ty: Oid) -> Option<TypeFacts> {
+        let facts = self.0.facts(ty)?;
+        let example = TypeFacts { kind: TypeKind::Enum, array: oid::ANYARRAY, ..facts };
+        Some(if ty == oid::ANYENUM { example } else { facts })
+    }
+
+    fn type_name(&self, ty: Oid) -> Option<String> {
+        TypeCatalog::type_name(self.0, ty)
+    }
+
+    fn range_row(&self, ty: Oid) -> Option<(Oid, Oid, Oid)> {
+        self.0.range_row(ty)
+    }
+
+    fn is_installed(&self, extension: &str) -> bool {
+        self.0.is_installed(extension)
+    }
+
+    fn routine_schema(&self, routine: Oid) -> Option<Oid> {
+        self.0.routine_schema(routine)
+    }
+
+    fn user_defined_cast(&self, source: Oid, target: Oid) -> Option<functions::CastDef> {
+        self.0.user_defined_cast(source, target)
     }
 }
 
@@ -214,7 +254,8 @@ fn resolve_support_function(
         let message = format!("function {} does not exist", signature(given));
         error(sqlstate::UNDEFINED_FUNCTION, message)
     };
-    let concrete: Vec<Oid> = given.iter().map(|ty| concrete_example(*ty)).collect();
+    let has_enum = given.contains(&oid::ANYENUM);
+    let concrete: Vec<Oid> = given.iter().map(|ty| concrete_example(*ty, has_enum)).collect();
     let hidden = match name.schema() {
         Some(_) => Vec::new(),
         None => hidden_functions(scope.catalog(), &scope.search_path(), &routines),
@@ -227,7 +268,9 @@ fn resolve_support_function(
         routines_only: schema.is_some(),
         ..Call::default()
     };
-    let Ok(Resolution::Function(found)) = resolve_function(scope.catalog(), &call) else {
+    let Ok(Resolution::Function(found)) =
+        resolve_function(&WithEnumExample(scope.catalog()), &call)
+    else {
         return Err(undefined());
     };
     let definition = found.definition;
@@ -271,6 +314,9 @@ fn resolve_support_function(
     if let Some(routine) = scope.catalog().routine(definition.oid) {
         catalog::privileges::check_routine(scope.catalog(), scope.role(), routine)?;
     }
+    if COUNTING_FUNCTIONS.contains(&definition.oid) {
+        scope.environment().require_version(ClusterVersion::V4, &format!("function {shown}"))?;
+    }
     catalog::built_in_functions::check_execute(scope.catalog(), scope.role(), &definition)?;
     let is_polymorphic_result =
         is_polymorphic(definition.result) && given.iter().any(|ty| is_polymorphic(*ty));
@@ -305,9 +351,9 @@ fn resolve_state_type(
 ) -> SqlResult<Oid> {
     let Some(name) = name else { return Ok(0) };
     let ty = type_names::resolve_type(scope, &mut name.clone()).map_err(without_position)?.oid;
-    let kind = functions::TypeCatalog::facts(scope.catalog(), ty).map(|facts| facts.kind);
+    let kind = scope.catalog().facts(ty).map(|facts| facts.kind);
     let shown = display::type_name(scope, ty);
-    if kind == Some(functions::TypeKind::Pseudo) && !is_polymorphic(ty) {
+    if kind == Some(TypeKind::Pseudo) && !is_polymorphic(ty) {
         return Err(invalid(format!("aggregate transition data type cannot be {shown}")));
     }
     match undetermined_result_detail(ty, &shown, arguments) {

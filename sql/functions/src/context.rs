@@ -9,11 +9,19 @@ use crate::bodies::text_search::{Dictionary, Mappings};
 pub struct RoutineCall<'a> {
     pub routine: Oid,
     pub arguments: &'a [Datum],
-    /// The actual argument types, which polymorphic functions need.
+    /// The actual argument types, which polymorphic functions need. If an aggregate makes the call,
+    /// its OID follows them.
     pub argument_types: &'a [Oid],
     pub result: Oid,
     /// The types of the result columns; empty for a scalar result.
     pub columns: &'a [types::SqlType],
+}
+
+impl RoutineCall<'_> {
+    /// The aggregate that calls its transition or final function.
+    pub fn aggregate(&self) -> Option<Oid> {
+        self.argument_types.get(self.arguments.len()).copied()
+    }
 }
 
 /// The structure of a user-defined type.

@@ -147,9 +147,11 @@ impl FunctionDef {
         argument_types: &[Oid],
     ) -> Box<dyn Accumulator> {
         match &self.aggregate {
-            Some(aggregate) => {
-                Box::new(UserDefinedAccumulator::new(Arc::clone(aggregate), argument_types))
-            }
+            Some(aggregate) => Box::new(UserDefinedAccumulator::new(
+                self.oid,
+                Arc::clone(aggregate),
+                argument_types,
+            )),
             None => (definition.start)(argument_types),
         }
     }

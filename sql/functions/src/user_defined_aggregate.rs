@@ -11,15 +11,17 @@ use types::{Datum, Oid, SqlResult};
 
 use crate::bodies::aggregates_collect::datum_bytes;
 use crate::context::EvalContext;
-use crate::definition::{Accumulator, UserDefinedAggregate};
+use crate::definition::{Accumulator, FunctionRef, UserDefinedAggregate};
 use crate::input_output;
 use crate::invoke::invoke;
 
 /// The transition state of a user-defined aggregate for one group.
 pub(crate) struct UserDefinedAccumulator {
+    oid: Oid,
     aggregate: Arc<UserDefinedAggregate>,
     /// The aggregate's state type, followed by its argument types.
     types: Vec<Oid>,
+    transition_types: Vec<Oid>,
     result: Oid,
     /// The transition state. It is `None` until the first call of `add` or `result`.
     state: Option<Datum>,
@@ -29,12 +31,26 @@ pub(crate) struct UserDefinedAccumulator {
     direct: Vec<Datum>,
 }
 
+/// The argument types with which `aggregate` calls a support function; see
+/// [`crate::RoutineCall::aggregate`].
+fn call_types(aggregate: Oid, function: &FunctionRef, state: Oid, others: &[Oid]) -> Vec<Oid> {
+    let caller = matches!(function, FunctionRef::UserDefined(_)).then_some(aggregate);
+    [state].into_iter().chain(others.iter().copied()).chain(caller).collect()
+}
+
 impl UserDefinedAccumulator {
     /// `types` holds the argument types, followed by the state type and the result type.
-    pub fn new(aggregate: Arc<UserDefinedAggregate>, types: &[Oid]) -> UserDefinedAccumulator {
+    pub fn new(
+        oid: Oid,
+        aggregate: Arc<UserDefinedAggregate>,
+        types: &[Oid],
+    ) -> UserDefinedAccumulator {
         let (arguments, appended) = types.split_at(types.len().saturating_sub(2));
         let state = appended.first().copied().unwrap_or(aggregate.state);
+        let aggregated = arguments.get(aggregate.direct..).unwrap_or_default();
         UserDefinedAccumulator {
+            oid,
+            transition_types: call_types(oid, &aggregate.transition, state, aggregated),
             aggregate,
             types: [&[state], arguments].concat(),
             result: appended.last().copied().unwrap_or(state),
@@ -77,11 +93,7 @@ impl Accumulator for UserDefinedAccumulator {
         let mut given = Vec::with_capacity(arguments.len() + 1);
         given.push(self.state.take().unwrap_or_default());
         given.extend_from_slice(arguments);
-        let state = self.types[0];
-        let types = match self.aggregate.direct {
-            0 => &self.types,
-            direct => &[&[state], &self.types[direct + 1..]].concat(),
-        };
+        let (state, types) = (self.types[0], &self.transition_types);
         self.state = Some(invoke(transition, &given, types, state, context)?);
         Ok(())
     }
@@ -96,10 +108,11 @@ impl Accumulator for UserDefinedAccumulator {
         if self.aggregate.finish_extra {
             given.resize(self.types.len(), Datum::Null);
         }
-        invoke(finish, &given, &self.types[..given.len()], self.result, context)
+        let types = call_types(self.oid, finish, self.types[0], &self.types[1..given.len()]);
+        invoke(finish, &given, &types, self.result, context)
     }
 
     fn size_bytes(&self) -> usize {
-        size_of::<Self>() + 8 * self.types.len() + self.state.as_ref().map_or(0, datum_bytes)
+        size_of::<Self>() + 16 * self.types.len() + self.state.as_ref().map_or(0, datum_bytes)
     }
 }

@@ -65,7 +65,10 @@ pub fn call(environment: &StatementEnvironment, called: &RoutineCall<'_>) -> Sql
     if routine.result == oid::TRIGGER {
         return Err(refused("trigger functions can only be called as triggers"));
     }
-    catalog::privileges::check_routine(&environment.catalog, environment.role.oid(), &routine)?;
+    // The caller of an aggregate needs EXECUTE on it, and its owner on the support functions.
+    let aggregate = called.aggregate().and_then(|oid| environment.catalog.routine(oid));
+    let role = aggregate.map_or(environment.role.oid(), |aggregate| aggregate.owner);
+    catalog::privileges::check_routine(&environment.catalog, role, &routine)?;
     check_superseded_call(environment, &routine)?;
     run_as_owner::evaluate(environment, [routine.owner], |environment| {
         with_stack(environment, || execute(environment, &routine, called))

@@ -113,6 +113,8 @@ unary_functions! {
     int2um: value => narrow2(value.checked_neg());
     int4um: value => narrow4(value.checked_neg());
     int8um: value => narrow8(value.checked_neg());
+    int8inc: value => narrow8(value.checked_add(1));
+    int8dec: value => narrow8(value.checked_sub(1));
     int2up: value => narrow2(Some(value));
     int4up: value => narrow4(Some(value));
     int8up: value => narrow8(Some(value));
