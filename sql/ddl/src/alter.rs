@@ -9,14 +9,14 @@ use syntax::ast::{
 };
 use types::{Oid, SqlResult, sqlstate};
 
-use crate::context::{DdlContext, Rows};
+use crate::context::{DdlContext, Rows, Scope};
 use crate::dependents::Object;
 use crate::display::{self, dotted_name};
 use crate::errors::{
     error, undefined_column, undefined_constraint, undefined_relation, unsupported,
     unsupported_action,
 };
-use crate::inheritance::{self, recursion};
+use crate::inheritance::{self, cascade, recursion};
 use crate::lookup::{self, RelationOrIndex};
 use crate::option_values::option_text;
 use crate::partition::attach;
@@ -288,7 +288,15 @@ fn drop_column(
         ddl.effects_mut().notice(sqlstate::SUCCESSFUL_COMPLETION, message);
         return Ok(());
     };
-    drop::drop_with_dependents(ddl, vec![Object::Column(table.oid, column.number)], behavior)
+    let column = Object::Column(table.oid, column.number);
+    require_owner_of_copies(ddl.scope(), column)?;
+    drop::drop_with_dependents(ddl, vec![column], behavior)
+}
+
+/// Fails unless the current role owns the descendants that lose a column or check with their parent.
+fn require_owner_of_copies(scope: &Scope<'_>, object: Object) -> SqlResult<()> {
+    let copies = cascade::inherited_copies(scope.catalog(), object).into_iter();
+    copies.filter_map(Object::table).try_for_each(|table| recursion::require_owner(scope, table))
 }
 
 fn drop_constraint(
@@ -307,7 +315,11 @@ fn drop_constraint(
         ddl.effects_mut().notice(sqlstate::SUCCESSFUL_COMPLETION, message);
         return Ok(());
     };
-    drop::drop_with_dependents(ddl, vec![Object::Constraint(table.oid, constraint.oid)], behavior)
+    let object = Object::Constraint(table.oid, constraint.oid);
+    if constraint.is_inheritable_check() {
+        require_owner_of_copies(ddl.scope(), object)?;
+    }
+    drop::drop_with_dependents(ddl, vec![object], behavior)
 }
 
 fn alter_constraint(

@@ -2,6 +2,7 @@
 
 use catalog::Descriptor;
 use catalog::operators::Cast;
+use catalog::visibility::hidden_functions;
 use functions::{FunctionDef, FunctionRef, TypeCatalog, TypeKind, tables};
 use syntax::ast::{
     CastContext, CastMethod, CreateCast, DropObjects, FunctionParameter, ObjectName,
@@ -102,19 +103,20 @@ fn find_built_in_function(
 ) -> SqlResult<Option<&'static FunctionDef>> {
     let schema = name.schema();
     let known = tables::functions_named(name.name());
-    let may_be_built_in = match schema {
-        None => routine_alter::user_defined_candidates(scope, None, name.name()).is_empty(),
-        Some(schema) => schema == "pg_catalog",
-    };
-    if !may_be_built_in || known.is_empty() {
+    if known.is_empty() || schema.is_some_and(|schema| schema != "pg_catalog") {
         return Ok(None);
     }
-    let Some(arguments) = arguments else { return Ok(known.first().copied()) };
+    let routines = routine_alter::user_defined_candidates(scope, schema, name.name());
+    let Some(arguments) = arguments else {
+        return Ok(known.first().copied().filter(|_| routines.is_empty()));
+    };
     let mut wanted = Vec::new();
     for argument in arguments {
         wanted.push(type_names::resolve_type(scope, &mut argument.type_name.clone())?.oid);
     }
-    Ok(known.iter().find(|function| function.arguments == wanted).copied())
+    let hidden = hidden_functions(scope.catalog(), &scope.search_path(), &routines);
+    let found = known.iter().copied().find(|function| function.arguments == wanted);
+    Ok(found.filter(|function| !hidden.contains(&function.oid)))
 }
 
 pub(crate) fn create_cast(ddl: &mut DdlContext<'_>, create: &CreateCast) -> SqlResult<()> {

@@ -15,6 +15,8 @@ use crate::display::{self, dotted_name};
 use crate::errors::{error, must_be_owner, unsupported, without_position};
 use crate::lookup::{self, referenced_name};
 use crate::option_values::{parse_boolean, parse_name, parse_text};
+use crate::privileges::Intent;
+use crate::table::typed;
 use crate::{index_method, privileges, set_schema};
 
 /// The `locale` and `libc` fields of a [`Collation`]. The first is the language tag of the sort
@@ -123,11 +125,15 @@ fn put_collation(ddl: &mut DdlContext<'_>, collation: Collation) -> SqlResult<()
     Ok(())
 }
 
-fn find_owned_collation(scope: &Scope<'_>, object: &ObjectReference) -> SqlResult<Collation> {
+fn find_owned_collation(
+    scope: &Scope<'_>,
+    object: &ObjectReference,
+    intent: Intent,
+) -> SqlResult<Collation> {
     let name = referenced_name(object)?;
     let found = scope.catalog().collation(find_collation(scope, &name).map_err(without_position)?);
     let owned = found
-        .filter(|found| privileges::has_rights_of(scope, found.owner))
+        .filter(|found| privileges::may_change(scope, intent, found.owner, found.schema))
         .map(|found| (**found).clone());
     owned.ok_or_else(|| must_be_owner("collation", &dotted_name(&name)))
 }
@@ -138,11 +144,13 @@ pub(crate) fn alter_collation(
     object: &ObjectReference,
     change: impl FnOnce(&mut Collation),
 ) -> SqlResult<()> {
-    let old = find_owned_collation(ddl.scope(), object)?;
+    let old = find_owned_collation(ddl.scope(), object, Intent::Alter)?;
     let mut new = old.clone();
     change(&mut new);
-    if (new.owner, new.schema) != (old.owner, old.schema) {
-        privileges::require_can_set_role(ddl.scope(), new.owner)?;
+    if new.owner != old.owner {
+        privileges::require_may_transfer(ddl.scope(), new.schema, new.owner)?;
+    }
+    if new.schema != old.schema {
         privileges::require_create(
             ddl.scope(),
             &*lookup::resolve_schema(
@@ -159,7 +167,7 @@ pub(crate) fn resolve_drop_target(
     scope: &Scope<'_>,
     object: &ObjectReference,
 ) -> SqlResult<Option<Object>> {
-    Ok(Some(Object::Collation(find_owned_collation(scope, object)?.oid)))
+    Ok(Some(Object::Collation(find_owned_collation(scope, object, Intent::Drop)?.oid)))
 }
 
 /// The columns, indexes and types that are declared with the collation.
@@ -178,8 +186,15 @@ pub(crate) fn collation_dependents(catalog: &Catalog, oid: Oid) -> Vec<(Object, 
         found.extend(keys.any(uses).then_some(Object::Relation(table.oid)));
     }
     for user_type in catalog.user_types() {
-        let uses = user_type.collations.iter().any(|(_, name)| Some(name) == stored.as_ref());
-        found.extend(uses.then_some(Object::Type(user_type.oid)));
+        let declared =
+            user_type.collations.iter().filter(|(_, name)| Some(name) == stored.as_ref());
+        for (part, _) in declared {
+            let fields = typed::composite_columns(catalog, user_type.oid).unwrap_or_default();
+            let field = fields.iter().find(|field| field.name == *part);
+            found.push(field.map_or(Object::Type(user_type.oid), |field| {
+                Object::Attribute(user_type.oid, field.number)
+            }));
+        }
     }
     found.into_iter().map(|object| (object, false)).collect()
 }

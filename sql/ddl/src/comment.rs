@@ -6,16 +6,13 @@ use syntax::ast::{Comment, ObjectName, ObjectReference, ObjectType};
 use types::{SqlResult, sqlstate};
 
 use crate::context::DdlContext;
-use crate::display::dotted_name;
-use crate::errors::{
-    error, must_be_owner, undefined_column, undefined_relation, undefined_type, unsupported,
-};
+use crate::errors::{error, must_be_owner, undefined_column, undefined_relation, unsupported};
 use crate::lookup::{self, RelationOrIndex, referenced_name};
 use crate::role::membership;
 use crate::table::typed;
 use crate::{
-    cast, collation, large_object, operator, policy, privileges, publication, routine_alter,
-    statistics, user_type,
+    cast, collation, display, large_object, operator, policy, privileges, publication,
+    routine_alter, statistics, user_type,
 };
 
 pub(crate) fn set_comment(ddl: &mut DdlContext<'_>, comment: &Comment) -> SqlResult<()> {
@@ -140,6 +137,9 @@ fn comment_constraint(
     let relation = lookup::resolve_relation(ddl.scope(), table)?;
     privileges::require_relation_owner(ddl.scope(), &relation)?;
     if !relation.constraints.iter().any(|constraint| constraint.name == *name) {
+        if relation.triggers.iter().any(|trigger| trigger.constraint && trigger.name == *name) {
+            return refuse_comment(text, "the constraint of a constraint trigger", "TRIGGER");
+        }
         return Err(error(
             sqlstate::UNDEFINED_OBJECT,
             format!("constraint \"{name}\" for table \"{}\" does not exist", relation.name),
@@ -151,6 +151,14 @@ fn comment_constraint(
                 constraint.comment.clone_from(&text);
             }
         }
+    })
+}
+
+/// Fails unless the statement removes the comment of an object that cannot have one.
+fn refuse_comment(text: Option<String>, object: &str, instead: &str) -> SqlResult<()> {
+    text.map_or(Ok(()), |_| {
+        Err(unsupported(format!("comments on {object} are not supported"))
+            .hint(format!("Use COMMENT ON {instead} instead.")))
     })
 }
 
@@ -212,8 +220,16 @@ fn comment_other(
             ddl.put(Descriptor::Schema(changed));
         }
         ObjectType::Type | ObjectType::Domain => {
-            let mut user_type = user_type::find_for_update(ddl.scope(), &name)
-                .map_err(|_| undefined_type(&dotted_name(&name)))?;
+            let found = user_type::find_for_update(ddl.scope(), &name);
+            if found.is_err()
+                && comment.object_type == ObjectType::Type
+                && let Some(relation) = lookup::find_row_type(ddl.scope(), &name)
+            {
+                privileges::require_relation_owner(ddl.scope(), &relation)?;
+                let instead = display::relation_kind_name(relation.kind).to_uppercase();
+                return refuse_comment(text, "the row type of a relation", &instead);
+            }
+            let mut user_type = found?;
             privileges::require_type_owner(ddl.scope(), &user_type)?;
             user_type.comment = text;
             ddl.put_type(user_type);

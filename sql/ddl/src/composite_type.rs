@@ -8,6 +8,7 @@ use syntax::ast::{AlterTable, AlterTableAction, DropBehavior};
 use types::{Oid, SqlResult, sqlstate};
 
 use crate::context::{DdlContext, Scope};
+use crate::dependents::Object;
 use crate::errors::{error, undefined_column, undefined_relation, unsupported};
 use crate::table::{retype, rewrite, typed};
 use crate::{
@@ -44,6 +45,10 @@ pub(crate) fn alter_attributes(ddl: &mut DdlContext<'_>, alter: &AlterTable) -> 
             user_type.rename_part(name, None);
         }
     }
+    if ddl.catalog().user_type(found.oid) != Some(&found) {
+        let message = format!("cannot alter type \"{last}\" because the drop cascades back to it");
+        return Err(unsupported(message).hint("Drop the dependent objects first."));
+    }
     ddl.put_type(user_type);
     if kept.len() == width && field_names(ddl.catalog()).len() == width {
         return Ok(());
@@ -54,10 +59,28 @@ pub(crate) fn alter_attributes(ddl: &mut DdlContext<'_>, alter: &AlterTable) -> 
     )
 }
 
+/// Removes the fields that a DROP has cascaded to, unless the whole type was dropped.
+pub(crate) fn remove_attributes(ddl: &mut DdlContext<'_>, composite: Oid, numbers: &[i16]) {
+    let Some(old) = ddl.catalog().user_type(composite).cloned() else { return };
+    let UserTypeKind::Composite(old_fields) = &old.kind else { return };
+    let (mut new, mut fields, mut kept) = ((*old).clone(), Vec::new(), Vec::new());
+    for (number, (position, field)) in (1..).zip(old_fields.iter().enumerate()) {
+        if numbers.contains(&number) {
+            new.collations.retain(|(of, _)| *of != field.0);
+            new.rename_part(&field.0, None);
+        } else {
+            fields.push(field.clone());
+            kept.push(position);
+        }
+    }
+    ddl.put_type(UserType { kind: UserTypeKind::Composite(fields), ..new });
+    ddl.effects_mut().record_kept_fields(composite, kept);
+}
+
 /// If this statement added or dropped columns of a relation, converts the stored values of that
-/// relation's row type to the new list of fields.
+/// relation's row type to the new list of fields. Does the same for [`remove_attributes`].
 pub(crate) fn rewrite_row_types(ddl: &mut DdlContext<'_>) -> SqlResult<()> {
-    let mut sources = FieldSources::new();
+    let mut sources = ddl.effects_mut().take_kept_fields();
     for change in ddl.scope().changes() {
         let DescriptorChange::Put(Descriptor::Relation(new)) = change else { continue };
         let Some(old) = ddl.environment().catalog().relation(new.oid) else { continue };
@@ -119,8 +142,7 @@ fn release_field_dependents(
     let Some(user) = users.first().map(|user| display::describe_object(ddl.scope(), user.0)) else {
         return Ok(());
     };
-    let field =
-        format!("column {name} of composite type {}", display::type_name(ddl.scope(), composite));
+    let field = display::describe_object(ddl.scope(), Object::Attribute(composite, column.number));
     match behavior {
         Some(DropBehavior::Cascade) => drop::drop_with_dependents(
             ddl,

@@ -19,6 +19,8 @@ pub(crate) enum Object {
     Index(Oid, Oid),
     Constraint(Oid, Oid),
     Type(Oid),
+    /// A field of a standalone composite type, by its 1-based number.
+    Attribute(Oid, i16),
     /// A domain's check constraint, by its position in the domain's list.
     DomainCheck(Oid, usize),
     Schema(Oid),
@@ -82,7 +84,9 @@ impl Object {
             | Object::Constraint(_, oid)
             | Object::Trigger(_, oid)
             | Object::Policy(_, oid) => (oid, 0),
-            Object::Column(table, number) | Object::Default(table, number) => (table, number),
+            Object::Column(oid, number)
+            | Object::Default(oid, number)
+            | Object::Attribute(oid, number) => (oid, number),
         };
         (oid, std::cmp::Reverse(part))
     }
@@ -172,6 +176,7 @@ fn declared_dependents(catalog: &Catalog, object: Object) -> SqlResult<Vec<Depen
             .collect()),
         Object::Cast(_)
         | Object::PublicationMember(_)
+        | Object::Attribute(..)
         | Object::DomainCheck(..)
         | Object::Default(..)
         | Object::Trigger(..)
@@ -303,7 +308,12 @@ fn type_dependents(catalog: &Catalog, oid: Oid) -> SqlResult<Vec<Dependent>> {
     for other in catalog.user_types() {
         let uses = match &other.kind {
             UserTypeKind::Domain { base, .. } => *base == oid,
-            UserTypeKind::Composite(fields) => fields.iter().any(|(_, ty, _)| *ty == oid),
+            UserTypeKind::Composite(fields) => {
+                let typed = fields.iter().zip(1..).filter(|((_, ty, _), _)| *ty == oid);
+                found
+                    .extend(typed.map(|(_, number)| (Object::Attribute(other.oid, number), false)));
+                false
+            }
             UserTypeKind::Range(parts) => parts.subtype == oid,
             UserTypeKind::Enum(_) | UserTypeKind::Multirange { .. } => false,
         };

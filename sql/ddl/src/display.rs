@@ -7,6 +7,7 @@ use types::{Oid, SqlType, oid};
 
 use crate::context::Scope;
 use crate::dependents::Object;
+use crate::table::typed;
 use crate::{publication, text_search};
 
 /// The object as PostgreSQL describes it in messages.
@@ -91,6 +92,7 @@ pub(crate) fn describe_object(scope: &Scope<'_>, object: Object) -> String {
         }
         Object::TextSearch(oid) => text_search::describe(scope, oid),
         Object::Type(oid) => format!("type {}", type_name(scope, oid)),
+        Object::Attribute(oid, number) => describe_attribute(scope, oid, number),
         Object::DomainCheck(oid, position) => {
             match scope.catalog().user_type(oid).map(|domain| &domain.kind) {
                 Some(UserTypeKind::Domain { checks, .. }) => {
@@ -105,6 +107,12 @@ pub(crate) fn describe_object(scope: &Scope<'_>, object: Object) -> String {
             format!("extension {}", found.map_or("", |extension| &extension.name))
         }
     }
+}
+
+fn describe_attribute(scope: &Scope<'_>, composite: Oid, number: i16) -> String {
+    let fields = typed::composite_columns(scope.catalog(), composite).unwrap_or_default();
+    let name = fields.iter().find(|field| field.number == number).map_or("", |field| &field.name);
+    format!("column {name} of composite type {}", type_name(scope, composite))
 }
 
 fn describe_routine(scope: &Scope<'_>, oid: Oid) -> String {

@@ -1,6 +1,6 @@
 //! DROP: resolves the named objects, then removes them and their dependents.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use catalog::{Column, ConstraintKind, DescriptorChange, Generated, UserTypeKind};
 use syntax::ast::{DropBehavior, DropObjects, ObjectName, ObjectReference, ObjectType};
@@ -12,10 +12,11 @@ use crate::descriptors::constraint_index;
 use crate::display::{self, dotted_name};
 use crate::errors::{error, must_be_owner};
 use crate::lookup::{self, RelationOrIndex, is_system_schema, referenced_name};
+use crate::privileges::Intent;
 use crate::table::rewrite;
 use crate::{
-    RowWork, cast, collation, extension, operator, policy, privileges, publication, routine_alter,
-    statistics, text_search, trigger,
+    RowWork, cast, collation, composite_type, extension, operator, policy, privileges, publication,
+    routine_alter, statistics, text_search, trigger,
 };
 
 /// The maximum number of dependent objects that an error or notice of DROP lists.
@@ -186,7 +187,9 @@ fn resolve_named_target(
                     format!("\"{}\" is not a domain", dotted_name(name)),
                 ));
             }
-            privileges::require_type_owner(ddl.scope(), &found)?;
+            if !privileges::owns_schema(ddl.scope(), found.schema) {
+                privileges::require_type_owner(ddl.scope(), &found)?;
+            }
             if let UserTypeKind::Multirange { range } = found.kind {
                 let range = display::describe_object(ddl.scope(), Object::Type(range));
                 let multirange = display::describe_object(ddl.scope(), Object::Type(found.oid));
@@ -253,7 +256,9 @@ fn resolve_relation_target(
                 let is = display::relation_kind_name(relation.kind);
                 failure.hint(format!("Use DROP {} to remove a {is}.", is.to_uppercase()))
             })?;
-            privileges::require_relation_owner(ddl.scope(), &relation)?;
+            if relation.is_virtual() || !privileges::owns_schema(ddl.scope(), relation.schema) {
+                privileges::require_relation_owner(ddl.scope(), &relation)?;
+            }
             if let Some((table, number)) =
                 dependents::owning_identity_column(ddl.catalog(), &relation)
             {
@@ -277,7 +282,7 @@ fn resolve_relation_target(
                 )
                 .hint("Use DROP INDEX to remove an index."));
             }
-            if !privileges::has_rights_of(ddl.scope(), table.owner) {
+            if !privileges::may_change(ddl.scope(), Intent::Drop, table.owner, table.schema) {
                 return Err(must_be_owner("index", name.name()));
             }
             let above = table.partition.as_ref().and_then(|of| {
@@ -332,14 +337,17 @@ pub(crate) fn drop_with_dependents(
     let mut cascaded: Vec<(Object, Object)> = Vec::new();
     for found in &reached {
         limits::check();
-        let owning_table = found.object.table().map(Object::Relation);
+        let whole = match found.object {
+            Object::Attribute(composite, _) => Some(Object::Type(composite)),
+            part => part.table().map(Object::Relation),
+        };
         let is_default_of_dropped_column = matches!(found.object,
             Object::Default(table, number) if all.contains(&Object::Column(table, number)));
         if let Some(on) = found.on
             && !is_default_of_dropped_column
             && !found.is_automatic
             && !targets.contains(&found.object)
-            && !owning_table.is_some_and(|table| all.contains(&table))
+            && !whole.is_some_and(|whole| all.contains(&whole))
         {
             cascaded.push((found.object, on));
         }
@@ -421,7 +429,8 @@ fn remove_objects(ddl: &mut DdlContext<'_>, all: &[Object]) -> SqlResult<()> {
     let mut changes = Vec::new();
     let mut tables: BTreeMap<Oid, Vec<Object>> = BTreeMap::new();
     let mut policies: BTreeMap<Oid, Vec<Oid>> = BTreeMap::new();
-    let mut domain_checks = std::collections::BTreeSet::new();
+    let mut domain_checks = BTreeSet::new();
+    let mut attributes: BTreeMap<Oid, Vec<i16>> = BTreeMap::new();
     let mut operators = Vec::new();
     for object in all {
         match *object {
@@ -474,6 +483,9 @@ fn remove_objects(ddl: &mut DdlContext<'_>, all: &[Object]) -> SqlResult<()> {
             Object::DomainCheck(domain, position) => {
                 domain_checks.insert((domain, position));
             }
+            Object::Attribute(composite, number) => {
+                attributes.entry(composite).or_default().push(number);
+            }
             Object::Policy(table, policy) => {
                 if !is_dropped(table) {
                     policies.entry(table).or_default().push(policy);
@@ -490,15 +502,9 @@ fn remove_objects(ddl: &mut DdlContext<'_>, all: &[Object]) -> SqlResult<()> {
     }
     ddl.apply(changes);
     operators.into_iter().for_each(|operator| operator::unlink_operator(ddl, operator));
-    for (domain, position) in domain_checks.into_iter().rev() {
-        let Some(mut domain) = ddl.catalog().user_type(domain).map(|domain| (**domain).clone())
-        else {
-            continue;
-        };
-        if let catalog::UserTypeKind::Domain { checks, .. } = &mut domain.kind {
-            checks.remove(position);
-        }
-        ddl.put_type(domain);
+    remove_domain_checks(ddl, domain_checks);
+    for (composite, numbers) in attributes {
+        composite_type::remove_attributes(ddl, composite, &numbers);
     }
     for (table, dropped) in policies {
         policy::remove_policies(ddl, table, &dropped)?;
@@ -507,6 +513,21 @@ fn remove_objects(ddl: &mut DdlContext<'_>, all: &[Object]) -> SqlResult<()> {
         remove_table_parts(ddl, table, &parts)?;
     }
     Ok(())
+}
+
+/// Removes checks, each given by its domain and position, from the domains that still exist.
+fn remove_domain_checks(ddl: &mut DdlContext<'_>, dropped: BTreeSet<(Oid, usize)>) {
+    for (domain, position) in dropped.into_iter().rev() {
+        let Some(mut domain) = ddl.catalog().user_type(domain).map(|domain| (**domain).clone())
+        else {
+            continue;
+        };
+        if let UserTypeKind::Domain { checks, .. } = &mut domain.kind {
+            let (name, _) = checks.remove(position);
+            domain.rename_part(&name, None);
+        }
+        ddl.put_type(domain);
+    }
 }
 
 /// Removes columns, indexes, constraints and other parts from a table. Also removes the table's

@@ -3,6 +3,8 @@
 
 pub(crate) mod acl;
 
+use std::borrow::Cow;
+
 use acl::AclObject;
 use catalog::{Descriptor, PUBLIC, Relation, RelationKind, UserTypeKind};
 use syntax::ast::{Grant, GrantTarget, ObjectReference, ObjectType, Privilege};
@@ -248,10 +250,32 @@ fn grant_relations(ddl: &mut DdlContext<'_>, grant: &Grant, grantees: &[Oid]) ->
     }
     for oid in relations {
         let mut relation = (*lookup::relation_by_oid(ddl.catalog(), oid)?).clone();
-        grant_relation(ddl, &mut relation, grant, grantees)?;
+        let mut grant = Cow::Borrowed(grant);
+        if relation.kind == RelationKind::Sequence
+            && grant.object_type == ObjectType::Table
+            && grant.privileges.iter().any(is_for_tables_only)
+        {
+            let message = format!(
+                "sequence \"{}\" only supports USAGE, SELECT, and UPDATE privileges",
+                relation.name
+            );
+            ddl.effects_mut().warning(INVALID_GRANT_OPERATION, message);
+            grant.to_mut().privileges.retain(|privilege| !is_for_tables_only(privilege));
+            if grant.privileges.is_empty() {
+                continue;
+            }
+        }
+        grant_relation(ddl, &mut relation, &grant, grantees)?;
         ddl.put_relation(relation);
     }
     Ok(())
+}
+
+/// Whether tables have this privilege, but sequences do not.
+fn is_for_tables_only(privilege: &Privilege) -> bool {
+    let letter = privilege.name.as_deref().and_then(privilege_letter);
+    let exists = |kind| letter.is_some_and(|letter| allowed_privileges(kind).contains(letter));
+    privilege.columns.is_empty() && exists("table") && !exists("sequence")
 }
 
 fn grant_relation(
@@ -422,6 +446,23 @@ pub(crate) fn grant_fixed_function(
     grant_built_in(effects, grant, grantees, ("function", name), of_public)
 }
 
+/// Like [`grant_built_in`], for the row type of a relation. PUBLIC always has USAGE on it.
+fn grant_row_type(
+    effects: &mut EffectLog,
+    grant: &Grant,
+    grantees: &[Oid],
+    name: &str,
+) -> SqlResult<()> {
+    if grant.object_type == ObjectType::Domain {
+        return Err(error(sqlstate::WRONG_OBJECT_TYPE, format!("\"{name}\" is not a domain")));
+    }
+    if !grant.is_grant && !grant.grant_option && grantees.contains(&0) {
+        return Err(unsupported(format!("cannot revoke privileges on row type \"{name}\""))
+            .detail("Every role may use the row type of a table or view."));
+    }
+    grant_built_in(effects, grant, grantees, ("type", name), "U")
+}
+
 fn grant_types(ddl: &mut DdlContext<'_>, grant: &Grant, grantees: &[Oid]) -> SqlResult<()> {
     let GrantTarget::Objects(objects) = &grant.target else {
         return Err(unsupported("this form of GRANT is not supported"));
@@ -431,6 +472,10 @@ fn grant_types(ddl: &mut DdlContext<'_>, grant: &Grant, grantees: &[Oid]) -> Sql
         let name = referenced_name(object)?;
         let (schema, last) = lookup::split_name(ddl.environment(), &name)?;
         let Some(found) = lookup::find_user_type(ddl.scope(), schema, last)? else {
+            if lookup::find_row_type(ddl.scope(), &name).is_some() {
+                grant_row_type(ddl.effects_mut(), grant, grantees, last)?;
+                continue;
+            }
             if types::builtin::type_by_sql_name(last).is_some()
                 && privileges::is_superuser(ddl.scope())
             {

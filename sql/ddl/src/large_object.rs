@@ -94,7 +94,14 @@ pub(crate) fn drop_owned(ddl: &mut DdlContext<'_>, roles: &[Oid]) -> SqlResult<(
     for old in ddl.environment().large_objects(ddl.catalog().database, None)? {
         let mut new = old.clone();
         if let Some(grants) = &mut new.grants {
-            roles.iter().for_each(|role| acl::remove_role(grants, old.owner, *role));
+            let name = old.oid.to_string();
+            let object =
+                acl::AclObject { kind: KIND, name: &name, owner: old.owner, inherited: &[] };
+            for role in roles {
+                if !acl::remove_role(ddl.scope(), object, grants, *role)? {
+                    acl::warn_not_revoked(ddl.effects_mut(), &name);
+                }
+            }
         }
         let new = (!roles.contains(&old.owner)).then_some(new);
         replace(ddl, old, new);
@@ -104,7 +111,8 @@ pub(crate) fn drop_owned(ddl: &mut DdlContext<'_>, roles: &[Oid]) -> SqlResult<(
 
 pub(crate) fn reassign_owned(ddl: &mut DdlContext<'_>, roles: &[Oid], owner: Oid) -> SqlResult<()> {
     for old in ddl.environment().large_objects(ddl.catalog().database, None)? {
-        if roles.contains(&old.owner) {
+        if roles.contains(&old.owner) && old.owner != owner {
+            privileges::require_can_set_role(ddl.scope(), owner)?;
             let mut new = old.clone();
             transfer(&mut new, owner);
             replace(ddl, old, Some(new));

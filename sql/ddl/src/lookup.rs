@@ -122,6 +122,7 @@ pub(crate) fn find_user_type(
     schema: Option<&str>,
     name: &str,
 ) -> SqlResult<Option<Arc<UserType>>> {
+    privileges::check_schema_usage(scope, schema)?;
     if let Some(schema) = schema {
         let schema = resolve_schema(scope.catalog(), schema)?;
         return Ok(scope.catalog().user_type_by_name(schema.oid, name).cloned());
@@ -131,6 +132,14 @@ pub(crate) fn find_user_type(
         .into_iter()
         .find_map(|schema| scope.catalog().user_type_by_name(schema, name))
         .cloned())
+}
+
+/// The relation whose row type has this name.
+pub(crate) fn find_row_type(scope: &Scope<'_>, name: &ObjectName) -> Option<Arc<Relation>> {
+    match find_ignoring_errors(scope, name)? {
+        RelationOrIndex::Relation(relation) => (relation.type_oid != 0).then_some(relation),
+        RelationOrIndex::Index(..) => None,
+    }
 }
 
 /// Returns the schema in which to create a relation, as [`creation_schema`] does for other objects.

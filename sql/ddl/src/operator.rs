@@ -17,6 +17,7 @@ use crate::dependents::Object;
 use crate::display::{self, dotted_name};
 use crate::errors::{error, must_be_owner, unsupported, without_position};
 use crate::option_values::{parse_boolean, parse_name, parse_type};
+use crate::privileges::Intent;
 use crate::routine::{DUPLICATE_FUNCTION, invalid};
 use crate::{lookup, privileges, routine_alter, type_names, uses};
 
@@ -111,6 +112,7 @@ fn find_exact_operator(
     if let Some(schema) = schema {
         lookup::resolve_schema(scope.catalog(), schema)?;
     }
+    privileges::check_schema_usage(scope, schema)?;
     let fits = |known: &&OperatorDef| (known.left, known.right) == (left, right);
     let built_in = match schema {
         None | Some("pg_catalog") => tables::operators_named(name.name()),
@@ -232,6 +234,9 @@ pub(crate) fn create_operator(
         let message = format!("operator {name} already exists");
         return Err(error(DUPLICATE_FUNCTION, message));
     }
+    if before.is_some_and(|shell| !privileges::has_rights_of(ddl.scope(), shell.owner)) {
+        return Err(must_be_owner("operator", &name));
+    }
     let before = before.cloned();
     let mut operator = Operator {
         oid: match &before {
@@ -277,6 +282,11 @@ fn find_or_create_shell(
     (left, right): (Oid, Oid),
 ) -> SqlResult<Oid> {
     if let Some(found) = find_exact_operator(ddl.scope(), name, left, right)? {
+        // The other operator gets a link to this one.
+        let other = ddl.catalog().operator(found);
+        if other.is_some_and(|other| !privileges::has_rights_of(ddl.scope(), other.owner)) {
+            return Err(must_be_owner("operator", &dotted_name(name)));
+        }
         return Ok(found);
     }
     let schema = lookup::creation_schema(ddl.scope(), name).map_err(without_position)?;
@@ -350,12 +360,18 @@ fn resolve_reference(
     Ok((name.clone(), left, right))
 }
 
-/// Finds an operator that the current role owns.
-fn find_owned_operator(scope: &Scope<'_>, reference: &ObjectReference) -> SqlResult<Operator> {
+/// Finds an operator that the current role may change.
+fn find_owned_operator(
+    scope: &Scope<'_>,
+    reference: &ObjectReference,
+    intent: Intent,
+) -> SqlResult<Operator> {
     let (name, left, right) = resolve_reference(scope, reference)?;
     let found = resolve_operator(scope, &name, left, right)?;
     match scope.catalog().operator(found) {
-        Some(found) if privileges::has_rights_of(scope, found.owner) => Ok((**found).clone()),
+        Some(found) if privileges::may_change(scope, intent, found.owner, found.schema) => {
+            Ok((**found).clone())
+        }
         None if privileges::is_superuser(scope) => {
             let operands = format!(
                 "{},{}",
@@ -381,7 +397,7 @@ pub(crate) fn resolve_drop_target(
 ) -> SqlResult<Option<Object>> {
     let missing =
         [sqlstate::UNDEFINED_FUNCTION, sqlstate::UNDEFINED_OBJECT, sqlstate::INVALID_SCHEMA_NAME];
-    match find_owned_operator(ddl.scope(), reference) {
+    match find_owned_operator(ddl.scope(), reference, Intent::Drop) {
         Err(failure) if drop.if_exists && missing.contains(&failure.sqlstate()) => {
             let message = match (failure.sqlstate(), reference) {
                 (sqlstate::UNDEFINED_FUNCTION, ObjectReference::Operator { name, .. }) => {
@@ -419,7 +435,7 @@ pub(crate) fn unlink_operator(ddl: &mut DdlContext<'_>, dropped: Oid) {
 /// ALTER OPERATOR … SET (RESTRICT = …, JOIN = …).
 pub(crate) fn alter_operator(ddl: &mut DdlContext<'_>, alter: &AlterOperator) -> SqlResult<()> {
     ddl.effects_mut().set_tag("ALTER OPERATOR");
-    let mut operator = find_owned_operator(ddl.scope(), &alter.operator)?;
+    let mut operator = find_owned_operator(ddl.scope(), &alter.operator, Intent::Alter)?;
     for item in &alter.options {
         let is_none = matches!(&item.value, Some(OptionValue::Word(word)) if word == "none");
         let name = match is_none || item.value.is_none() {
@@ -457,8 +473,10 @@ pub(crate) fn set_operator_owner(
     reference: &ObjectReference,
     owner: Oid,
 ) -> SqlResult<()> {
-    let operator = find_owned_operator(ddl.scope(), reference)?;
-    privileges::require_can_set_role(ddl.scope(), owner)?;
+    let operator = find_owned_operator(ddl.scope(), reference, Intent::Alter)?;
+    if operator.owner != owner {
+        privileges::require_may_transfer(ddl.scope(), operator.schema, owner)?;
+    }
     ddl.put(Descriptor::Operator(Operator { owner, ..operator }));
     Ok(())
 }
@@ -468,7 +486,7 @@ pub(crate) fn set_operator_schema(
     reference: &ObjectReference,
     schema: &str,
 ) -> SqlResult<()> {
-    let operator = find_owned_operator(ddl.scope(), reference)?;
+    let operator = find_owned_operator(ddl.scope(), reference, Intent::Alter)?;
     let schema = lookup::resolve_schema(ddl.catalog(), schema)?;
     privileges::require_create(ddl.scope(), &schema)?;
     if schema.oid == operator.schema {
@@ -502,7 +520,7 @@ pub(crate) fn comment_operator(
     reference: &ObjectReference,
     comment: Option<String>,
 ) -> SqlResult<()> {
-    let operator = find_owned_operator(ddl.scope(), reference)?;
+    let operator = find_owned_operator(ddl.scope(), reference, Intent::Alter)?;
     ddl.put(Descriptor::Operator(Operator { comment, ..operator }));
     Ok(())
 }

@@ -7,20 +7,12 @@ use types::{Oid, SqlResult, oid, sqlstate};
 use crate::context::{DdlContext, Scope};
 use crate::dependents::Object;
 use crate::errors::error;
-use crate::grant::acl;
+use crate::grant::acl::{self, AclObject};
 use crate::role::membership;
 use crate::{
-    default_privileges, display, drop, large_object, lookup, policy, privileges, text_search,
+    default_privileges, display, drop, large_object, lookup, policy, privileges, publication,
+    subscription, text_search,
 };
-
-/// Removes the role's privileges from an ACL, with the grants that depend on them. Returns whether
-/// any entry was removed.
-fn revoke_all(grants: &mut Option<Vec<Grant>>, owner: Oid, role: Oid) -> bool {
-    let Some(list) = grants else { return false };
-    let before = list.len();
-    acl::remove_role(list, owner, role);
-    list.len() != before
-}
 
 /// Resolves the statement's roles. The current role must have the privileges of each.
 fn resolve_roles(scope: &Scope<'_>, roles: &[RoleName], action: &str) -> SqlResult<Vec<Oid>> {
@@ -67,7 +59,7 @@ pub(crate) fn drop_owned(ddl: &mut DdlContext<'_>, drop: &DropOwned) -> SqlResul
     }
     large_object::drop_owned(ddl, &roles)?;
     for role in roles {
-        revoke_everywhere(ddl, role);
+        revoke_everywhere(ddl, role)?;
         membership::revoke_memberships_granted_by(ddl, role);
         policy::remove_role(ddl, role)?;
         default_privileges::remove_role(ddl, role);
@@ -108,13 +100,25 @@ fn objects_owned_by(catalog: &Catalog, roles: &[Oid]) -> Vec<Object> {
         .collect()
 }
 
-fn revoke_everywhere(ddl: &mut DdlContext<'_>, role: Oid) {
-    let mut changed = Vec::new();
-    for relation in ddl.catalog().relations().filter(|relation| !relation.is_virtual()) {
-        let mut relation = (**relation).clone();
-        let mut lost = revoke_all(&mut relation.grants, relation.owner, role);
+fn revoke_everywhere(ddl: &mut DdlContext<'_>, role: Oid) -> SqlResult<()> {
+    let (mut changed, mut not_revoked) = (Vec::new(), Vec::new());
+    // Returns whether the ACL has changed.
+    let mut revoke = |object: AclObject<'_>, grants: &mut Option<Vec<Grant>>| -> SqlResult<bool> {
+        let Some(list) = grants else { return Ok(false) };
+        let before = list.clone();
+        if !acl::remove_role(ddl.scope(), object, list, role)? {
+            not_revoked.push(object.name.to_owned());
+        }
+        Ok(*list != before)
+    };
+    let object = |kind, name, owner| AclObject { kind, name, owner, inherited: &[] };
+    for old in ddl.catalog().relations().filter(|relation| !relation.is_virtual()) {
+        let mut relation = (**old).clone();
+        let table = object(display::relation_kind_name(old.kind), &old.name, old.owner);
+        let mut lost = revoke(table, &mut relation.grants)?;
+        let inherited = old.grants.as_deref().unwrap_or_default();
         for column in &mut relation.columns {
-            lost |= revoke_all(&mut column.grants, relation.owner, role);
+            lost |= revoke(AclObject { inherited, ..table }, &mut column.grants)?;
             // Store a column's ACL as `None` once it has no grants left.
             column.grants = column.grants.take().filter(|grants| !grants.is_empty());
         }
@@ -122,35 +126,38 @@ fn revoke_everywhere(ddl: &mut DdlContext<'_>, role: Oid) {
             changed.push(Descriptor::Relation(Box::new(relation)));
         }
     }
-    for routine in ddl.catalog().routines() {
-        let mut routine: Routine = (**routine).clone();
-        if revoke_all(&mut routine.grants, routine.owner, role) {
+    for old in ddl.catalog().routines() {
+        let mut routine: Routine = (**old).clone();
+        if revoke(object(old.kind_word(), &old.name, old.owner), &mut routine.grants)? {
             changed.push(Descriptor::Routine(Box::new(routine)));
         }
     }
-    for user_type in ddl.catalog().user_types() {
-        let mut user_type = (**user_type).clone();
-        if revoke_all(&mut user_type.grants, user_type.owner, role) {
+    for old in ddl.catalog().user_types() {
+        let mut user_type = (**old).clone();
+        if revoke(object("type", &old.name, old.owner), &mut user_type.grants)? {
             changed.push(Descriptor::Type(user_type));
         }
     }
-    for schema in ddl.catalog().schemas() {
-        let mut schema: Schema = (**schema).clone();
-        let mut lost = revoke_all(&mut schema.grants, schema.owner, role);
-        for change in schema.built_ins.values_mut() {
-            lost |= revoke_all(&mut change.grants, catalog::BOOTSTRAP_ROLE, role);
+    for old in ddl.catalog().schemas() {
+        let mut schema: Schema = (**old).clone();
+        let mut lost = revoke(object("schema", &old.name, old.owner), &mut schema.grants)?;
+        for ((name, _), change) in old.built_ins.keys().zip(schema.built_ins.values_mut()) {
+            lost |= revoke(object("function", name, catalog::BOOTSTRAP_ROLE), &mut change.grants)?;
         }
         if lost {
             changed.push(Descriptor::Schema(schema));
         }
     }
-    for database in ddl.catalog().databases() {
-        let mut database = (**database).clone();
-        if revoke_all(&mut database.grants, database.owner, role) {
+    for old in ddl.catalog().databases() {
+        let mut database = (**old).clone();
+        if revoke(object("database", &old.name, old.owner), &mut database.grants)? {
             changed.push(Descriptor::Database(database));
         }
     }
+    not_revoked.dedup();
+    not_revoked.iter().for_each(|name| acl::warn_not_revoked(ddl.effects_mut(), name));
     changed.into_iter().for_each(|descriptor| ddl.put(descriptor));
+    Ok(())
 }
 
 pub(crate) fn reassign_owned(ddl: &mut DdlContext<'_>, reassign: &ReassignOwned) -> SqlResult<()> {
@@ -167,9 +174,38 @@ pub(crate) fn reassign_owned(ddl: &mut DdlContext<'_>, reassign: &ReassignOwned)
     large_object::reassign_owned(ddl, &roles, new)?;
     for old in roles {
         require_no_system_role(ddl.catalog(), old, "reassign ownership of")?;
-        reassign_objects(ddl, old, new);
+        if old != new {
+            require_may_reassign(ddl.scope(), old, new)?;
+            reassign_objects(ddl, old, new);
+        }
     }
     Ok(())
+}
+
+/// Makes the checks of ALTER … OWNER TO for the objects of `old`. As in PostgreSQL, relations and
+/// types are exempt.
+fn require_may_reassign(scope: &Scope<'_>, old: Oid, new: Oid) -> SqlResult<()> {
+    let catalog = scope.catalog();
+    let routines = catalog.routines().map(|one| (one.owner, one.schema));
+    let in_schemas = routines
+        .chain(catalog.operators().map(|one| (one.owner, one.schema)))
+        .chain(catalog.collations().map(|one| (one.owner, one.schema)))
+        .chain(catalog.text_search_objects().map(|one| (one.owner, one.schema)))
+        .chain(catalog.extended_statistics().map(|one| (one.owner, one.schema)));
+    for (_, schema) in in_schemas.filter(|(owner, _)| *owner == old) {
+        privileges::require_may_transfer(scope, schema, new)?;
+    }
+    if catalog.schemas().any(|one| one.owner == old) {
+        privileges::require_may_transfer_schema(scope, new)?;
+    }
+    if catalog.databases().any(|one| one.owner == old) {
+        privileges::require_can_set_role(scope, new)?;
+    }
+    for one in catalog.publications().filter(|one| one.owner == old) {
+        publication::require_may_transfer(scope, one, new)?;
+    }
+    let mut subscriptions = catalog.subscriptions().filter(|one| one.owner == old);
+    subscriptions.try_for_each(|one| subscription::require_may_transfer(scope, one, new))
 }
 
 fn reassign_objects(ddl: &mut DdlContext<'_>, old: Oid, new: Oid) {

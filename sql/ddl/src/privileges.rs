@@ -5,8 +5,8 @@ use catalog::{Catalog, PUBLIC, Relation, Schema, UserType};
 use types::{Oid, SqlResult, sqlstate};
 
 use crate::context::Scope;
-use crate::display;
 use crate::errors::{error, must_be_owner};
+use crate::{display, lookup};
 
 pub(crate) fn is_superuser(scope: &Scope<'_>) -> bool {
     scope.catalog().role(scope.role()).is_some_and(|role| role.superuser)
@@ -15,6 +15,26 @@ pub(crate) fn is_superuser(scope: &Scope<'_>) -> bool {
 /// Whether the current role has the privileges of the role `owner`.
 pub(crate) fn has_rights_of(scope: &Scope<'_>, owner: Oid) -> bool {
     has_privileges_of(scope.catalog(), scope.role(), owner)
+}
+
+/// What a statement does with an object in a schema.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Intent {
+    Alter,
+    Drop,
+}
+
+/// Whether the current role may alter or drop an object of `owner` in `schema`. The owner of a
+/// schema may drop any object in it.
+pub(crate) fn may_change(scope: &Scope<'_>, intent: Intent, owner: Oid, schema: Oid) -> bool {
+    has_rights_of(scope, owner) || intent == Intent::Drop && owns_schema(scope, schema)
+}
+
+/// Whether the current role owns the schema, and so may drop the objects of other roles in it.
+pub(crate) fn owns_schema(scope: &Scope<'_>, schema: Oid) -> bool {
+    schema != catalog::TEMPORARY_SCHEMA
+        && !lookup::is_system_schema(schema)
+        && scope.catalog().schema(schema).is_some_and(|schema| has_rights_of(scope, schema.owner))
 }
 
 pub(crate) fn require_relation_owner(scope: &Scope<'_>, relation: &Relation) -> SqlResult<()> {
@@ -115,6 +135,20 @@ pub(crate) fn require_can_set_role(scope: &Scope<'_>, owner: Oid) -> SqlResult<(
         sqlstate::INSUFFICIENT_PRIVILEGE,
         format!("must be able to SET ROLE \"{}\"", display::role_name(scope.catalog(), owner)),
     ))
+}
+
+/// Fails unless the current role may give an object in `schema` to `owner`.
+pub(crate) fn require_may_transfer(scope: &Scope<'_>, schema: Oid, owner: Oid) -> SqlResult<()> {
+    require_can_set_role(scope, owner)?;
+    require_may_own_in(scope, schema, owner)
+}
+
+/// Fails unless the current role may give a schema to `owner`.
+pub(crate) fn require_may_transfer_schema(scope: &Scope<'_>, owner: Oid) -> SqlResult<()> {
+    require_can_set_role(scope, owner)?;
+    scope.catalog().own_database().map_or(Ok(()), |database| {
+        catalog::privileges::check_database(scope.catalog(), scope.role(), database, 'C')
+    })
 }
 
 pub(crate) fn can_create_in_database(scope: &Scope<'_>) -> bool {

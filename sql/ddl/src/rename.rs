@@ -191,7 +191,9 @@ fn rename_columns(
         rename.only,
         parents,
     )? {
-        rename_column(ddl, &*lookup::relation_by_oid(ddl.catalog(), oid)?, old, &rename.new_name)?;
+        let table = lookup::relation_by_oid(ddl.catalog(), oid)?;
+        privileges::require_relation_owner(ddl.scope(), &table)?;
+        rename_column(ddl, &table, old, &rename.new_name)?;
     }
     Ok(())
 }
@@ -220,6 +222,7 @@ fn rename_constraints(
     )? {
         let table = lookup::relation_by_oid(ddl.catalog(), oid)?;
         if table.constraint(old).is_some() {
+            privileges::require_relation_owner(ddl.scope(), &table)?;
             rename_constraint(ddl, &table, old, &rename.new_name)?;
         }
     }

@@ -5,9 +5,9 @@ mod shared_dependents;
 
 use std::sync::Arc;
 
-use catalog::{Database, Descriptor, Role};
+use catalog::{BOOTSTRAP_ROLE, Database, Descriptor, Role};
 use syntax::ast::{AlterRole, CreateRole, DropBehavior, DropRole, RoleKind, RoleName, RoleOption};
-use types::{SqlError, SqlResult, oid, sqlstate};
+use types::{Oid, SqlError, SqlResult, oid, sqlstate};
 
 use crate::context::{DdlContext, Scope};
 use crate::errors::{error, unsupported};
@@ -55,7 +55,7 @@ pub(crate) fn create_role(ddl: &mut DdlContext<'_>, create: &CreateRole) -> SqlR
         requires_admin_option: true,
         comment: None,
     };
-    set_attributes(ddl.scope(), &mut role, &create.options, "create")?;
+    set_attributes(ddl, &mut role, &create.options, "create")?;
     let new = role.oid;
     ddl.put(Descriptor::Role(role));
     membership::grant_to_creator(ddl, new)?;
@@ -91,12 +91,12 @@ pub(crate) fn create_role(ddl: &mut DdlContext<'_>, create: &CreateRole) -> SqlR
 }
 
 fn set_attributes(
-    scope: &Scope<'_>,
+    ddl: &mut DdlContext<'_>,
     role: &mut Role,
     options: &[RoleOption],
     verb: &str,
 ) -> SqlResult<()> {
-    let current = current_role_descriptor(scope).cloned();
+    let current = current_role_descriptor(ddl.scope()).cloned();
     let superuser = current.as_ref().is_some_and(|role| role.superuser);
     let require = |has: bool, attribute: &str| {
         if superuser || has {
@@ -129,6 +129,7 @@ fn set_attributes(
                 if *value || verb == "alter" {
                     require(false, "SUPERUSER")?;
                 }
+                require_bootstrap_superuser(role, *value)?;
                 role.superuser = *value;
             }
             RoleOption::CreateDatabase(value) => {
@@ -167,14 +168,9 @@ fn set_attributes(
                         )
                     })?;
             }
-            RoleOption::Password(password) => {
-                role.verifier = match password {
-                    None => None,
-                    Some(text) => Some(scope.environment().scram_verifier(text)?),
-                };
-            }
+            RoleOption::Password(password) => role.verifier = verifier(ddl, password.as_deref())?,
             RoleOption::ValidUntil(text) => {
-                let context = scope.environment().evaluation();
+                let context = ddl.environment().evaluation();
                 let read = functions::input_output::input(context, oid::TIMESTAMPTZ, text, -1)?;
                 role.valid_until = match read {
                     types::Datum::TimestampTz(time) => Some(time),
@@ -188,6 +184,32 @@ fn set_attributes(
         }
     }
     Ok(())
+}
+
+fn verifier(ddl: &mut DdlContext<'_>, password: Option<&str>) -> SqlResult<Option<String>> {
+    if password == Some("") {
+        let message = "empty string is not a valid password, clearing password";
+        ddl.effects_mut().notice(sqlstate::SUCCESSFUL_COMPLETION, message);
+        return Ok(None);
+    }
+    password.map(|text| ddl.environment().scram_verifier(text)).transpose()
+}
+
+/// Fails if the bootstrap role would lose SUPERUSER.
+fn require_bootstrap_superuser(role: &Role, stays_superuser: bool) -> SqlResult<()> {
+    if role.oid == BOOTSTRAP_ROLE && role.superuser && !stays_superuser {
+        return Err(unsupported("permission denied to alter role")
+            .detail("The bootstrap user must have the SUPERUSER attribute."));
+    }
+    Ok(())
+}
+
+pub(crate) fn require_not_predefined(role: &Role) -> SqlResult<()> {
+    require_role_name(&role.name).map_err(|failure| failure.detail("Cannot alter reserved roles."))
+}
+
+fn is_session_user(scope: &Scope<'_>, role: Oid) -> bool {
+    lookup::resolve_role(scope, &RoleName::SessionUser).is_ok_and(|user| user == role)
 }
 
 pub(crate) fn alter_role(ddl: &mut DdlContext<'_>, alter: &AlterRole) -> SqlResult<()> {
@@ -239,7 +261,8 @@ pub(crate) fn alter_role(ddl: &mut DdlContext<'_>, alter: &AlterRole) -> SqlResu
             return Ok(());
         }
     }
-    set_attributes(ddl.scope(), &mut role, &alter.options, "alter")?;
+    require_not_predefined(&role)?;
+    set_attributes(ddl, &mut role, &alter.options, "alter")?;
     ddl.put(Descriptor::Role(role));
     Ok(())
 }
@@ -269,6 +292,9 @@ pub(crate) fn drop_role(ddl: &mut DdlContext<'_>, drop: &DropRole) -> SqlResult<
         if oid == ddl.role() {
             return Err(error(sqlstate::OBJECT_IN_USE, "current user cannot be dropped"));
         }
+        if is_session_user(ddl.scope(), oid) {
+            return Err(error(sqlstate::OBJECT_IN_USE, "session user cannot be dropped"));
+        }
         if !membership::can_administer(ddl.scope(), oid) {
             return Err(denied(
                 "permission denied to drop role",
@@ -277,6 +303,11 @@ pub(crate) fn drop_role(ddl: &mut DdlContext<'_>, drop: &DropRole) -> SqlResult<
                      \"{name}\" may drop this role."
                 ),
             ));
+        }
+        if oid < oid::FIRST_USER_OID {
+            let message =
+                format!("cannot drop role {name} because it is required by the database system");
+            return Err(error(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message));
         }
         let mut uses = shared_dependents::describe_dependents(ddl.scope(), oid)?;
         for (group, member) in membership::memberships_granted_by(ddl.catalog(), oid) {
@@ -337,9 +368,13 @@ pub(crate) fn rename_role(ddl: &mut DdlContext<'_>, old: &str, new: &str) -> Sql
     let Some(role) = ddl.catalog().role_by_name(old).cloned() else {
         return Err(error(sqlstate::UNDEFINED_OBJECT, format!("role \"{old}\" does not exist")));
     };
-    if role.oid == ddl.role() {
+    if is_session_user(ddl.scope(), role.oid) {
         return Err(unsupported("session user cannot be renamed"));
     }
+    if role.oid == ddl.role() {
+        return Err(unsupported("current user cannot be renamed"));
+    }
+    require_role_name(old)?;
     if ddl.catalog().role_by_name(new).is_some() {
         return Err(error(sqlstate::DUPLICATE_OBJECT, format!("role \"{new}\" already exists")));
     }

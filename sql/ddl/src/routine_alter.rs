@@ -61,7 +61,9 @@ pub(crate) fn resolve_drop_target(
                 return Err(aggregate_error(reference, &found)
                     .hint("Use DROP AGGREGATE to drop aggregate functions."));
             }
-            require_routine_owner(ddl.scope(), &found)?;
+            if !privileges::owns_schema(ddl.scope(), found.schema) {
+                require_routine_owner(ddl.scope(), &found)?;
+            }
             Ok(Some(Object::Routine(found.oid)))
         }
         Err(message) if drop.if_exists => {
@@ -149,29 +151,34 @@ fn find_routine(
                 && known.arguments.iter().map(|one| &one.type_oid).eq(types)
     };
     let shown = dotted_name(name);
+    let fits = |known: &Routine| match kind {
+        ObjectType::Function => !known.procedure,
+        ObjectType::Procedure => known.procedure,
+        ObjectType::Aggregate => known.aggregate.is_some(),
+        _ => true,
+    };
+    let mut found: Vec<&Arc<Routine>> = Vec::new();
     for schema in schemas_to_search(scope, name)? {
-        let found: Vec<_> = scope
-            .catalog()
-            .routines_named(schema, name.name())
-            .into_iter()
-            .filter(|known| wanted.as_ref().is_none_or(|types| has_types(known, types)))
-            .cloned()
-            .collect();
-        if found.len() > 1 {
-            return Err(error(
-                sqlstate::AMBIGUOUS_FUNCTION,
-                format!("{word} name \"{shown}\" is not unique"),
-            )
-            .hint(format!("Specify the argument list to select the {word} unambiguously.")));
+        for known in scope.catalog().routines_named(schema, name.name()) {
+            // A routine hides those with the same signature later on the path.
+            let is_hidden = found.iter().any(|first| first.input_types() == known.input_types());
+            if !is_hidden && wanted.as_ref().is_none_or(|types| has_types(known, types)) {
+                found.push(known);
+            }
         }
-        let Some(found) = found.first() else { continue };
-        let fits = match kind {
-            ObjectType::Function => !found.procedure,
-            ObjectType::Procedure => found.procedure,
-            ObjectType::Aggregate => found.aggregate.is_some(),
-            _ => true,
-        };
-        if !fits {
+    }
+    if wanted.is_none() {
+        found.retain(|known| fits(known));
+    }
+    if found.len() > 1 {
+        return Err(error(
+            sqlstate::AMBIGUOUS_FUNCTION,
+            format!("{word} name \"{shown}\" is not unique"),
+        )
+        .hint(format!("Specify the argument list to select the {word} unambiguously.")));
+    }
+    if let Some(found) = found.pop() {
+        if !fits(found) {
             let mut shown = display::signature_with_name(scope, &found.name, found);
             if kind == ObjectType::Aggregate {
                 shown = format!("function {}", shown.replace(',', ", "));
@@ -195,7 +202,9 @@ fn find_routine(
 }
 
 fn schemas_to_search(scope: &Scope<'_>, name: &ObjectName) -> SqlResult<Vec<Oid>> {
-    Ok(match lookup::split_name(scope.environment(), name)?.0 {
+    let (schema, _) = lookup::split_name(scope.environment(), name)?;
+    privileges::check_schema_usage(scope, schema)?;
+    Ok(match schema {
         Some(schema) => vec![lookup::resolve_schema(scope.catalog(), schema)?.oid],
         None => scope.search_path(),
     })
@@ -289,8 +298,7 @@ pub(crate) fn set_routine_owner(
     owner: Oid,
 ) -> SqlResult<()> {
     let routine = find_owned_routine(ddl.scope(), kind, reference)?;
-    privileges::require_can_set_role(ddl.scope(), owner)?;
-    privileges::require_may_own_in(ddl.scope(), routine.schema, owner)?;
+    privileges::require_may_transfer(ddl.scope(), routine.schema, owner)?;
     let mut changed = (*routine).clone();
     acl::transfer_ownership(&mut changed.grants, routine.owner, owner);
     changed.owner = owner;

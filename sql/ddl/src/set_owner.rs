@@ -48,7 +48,9 @@ pub(crate) fn alter_owner(ddl: &mut DdlContext<'_>, alter: &AlterOwner) -> SqlRe
         ObjectType::Schema => {
             let schema = lookup::resolve_schema(ddl.catalog(), name.name())?;
             privileges::require_schema_owner(ddl.scope(), &schema)?;
-            privileges::require_can_set_role(ddl.scope(), owner)?;
+            if schema.owner != owner {
+                privileges::require_may_transfer_schema(ddl.scope(), owner)?;
+            }
             let mut changed = catalog::Schema { owner, ..(*schema).clone() };
             acl::transfer_ownership(&mut changed.grants, schema.owner, owner);
             ddl.put(Descriptor::Schema(changed));
@@ -57,8 +59,7 @@ pub(crate) fn alter_owner(ddl: &mut DdlContext<'_>, alter: &AlterOwner) -> SqlRe
         ObjectType::Type | ObjectType::Domain => {
             let mut user_type = user_type::find_for_update(ddl.scope(), &name)?;
             privileges::require_type_owner(ddl.scope(), &user_type)?;
-            privileges::require_can_set_role(ddl.scope(), owner)?;
-            privileges::require_may_own_in(ddl.scope(), user_type.schema, owner)?;
+            privileges::require_may_transfer(ddl.scope(), user_type.schema, owner)?;
             acl::transfer_ownership(&mut user_type.grants, user_type.owner, owner);
             user_type.owner = owner;
             ddl.put_type(user_type);

@@ -126,6 +126,7 @@ pub(crate) fn alter_role_setting(
     let Some(mut role) = ddl.catalog().role(oid).map(|role| (**role).clone()) else {
         return Ok(());
     };
+    crate::role::require_not_predefined(&role)?;
     if oid != ddl.role() && !membership::can_administer(ddl.scope(), oid) {
         return Err(error(sqlstate::INSUFFICIENT_PRIVILEGE, "permission denied to alter role"));
     }

@@ -13,6 +13,7 @@ use crate::context::{DdlContext, Scope};
 use crate::dependents::Object;
 use crate::display::{self, dotted_name};
 use crate::errors::{error, must_be_owner, unsupported, without_position};
+use crate::privileges::Intent;
 use crate::table::constraints;
 use crate::{lookup, names, privileges, stored};
 
@@ -252,9 +253,14 @@ pub(crate) fn rebind_statistics(ddl: &mut DdlContext<'_>, table: &Relation) -> S
     Ok(())
 }
 
-/// Finds a statistics object by name. Fails unless the current role has the rights of its owner.
-fn find_owned_statistics(scope: &Scope<'_>, name: &ObjectName) -> SqlResult<ExtendedStatistics> {
+/// Finds a statistics object by name. Fails unless the current role may change it.
+fn find_owned_statistics(
+    scope: &Scope<'_>,
+    name: &ObjectName,
+    intent: Intent,
+) -> SqlResult<ExtendedStatistics> {
     let (schema, last) = lookup::split_name(scope.environment(), name)?;
+    privileges::check_schema_usage(scope, schema)?;
     let schemas = match schema {
         Some(schema) => vec![lookup::resolve_schema(scope.catalog(), schema)?.oid],
         None => scope.search_path(),
@@ -262,7 +268,7 @@ fn find_owned_statistics(scope: &Scope<'_>, name: &ObjectName) -> SqlResult<Exte
     let mut found = schemas.iter();
     let found = found.find_map(|schema| scope.catalog().statistics_by_name(*schema, last));
     let found = found.ok_or_else(|| undefined_statistics(name))?;
-    if !privileges::has_rights_of(scope, found.owner) {
+    if !privileges::may_change(scope, intent, found.owner, found.schema) {
         return Err(must_be_owner("statistics object", &dotted_name(name)));
     }
     Ok((**found).clone())
@@ -282,7 +288,7 @@ pub(crate) fn alter_statistics(ddl: &mut DdlContext<'_>, alter: &AlterStatistics
             format!("lowering statistics target to {TARGET_MAX}"),
         );
     }
-    let mut statistics = match find_owned_statistics(ddl.scope(), &alter.name) {
+    let mut statistics = match find_owned_statistics(ddl.scope(), &alter.name, Intent::Alter) {
         Err(failure) if alter.if_exists && failure.sqlstate() == sqlstate::UNDEFINED_OBJECT => {
             let message = format!("{}, skipping", failure.message());
             ddl.effects_mut().notice(sqlstate::SUCCESSFUL_COMPLETION, message);
@@ -311,7 +317,7 @@ pub(crate) fn rename_statistics(
     name: &ObjectName,
     new: &str,
 ) -> SqlResult<()> {
-    let mut statistics = find_owned_statistics(ddl.scope(), name)?;
+    let mut statistics = find_owned_statistics(ddl.scope(), name, Intent::Alter)?;
     require_statistics_name_is_free(ddl.catalog(), statistics.schema, new)?;
     new.clone_into(&mut statistics.name);
     ddl.put(Descriptor::Statistics(statistics));
@@ -323,8 +329,10 @@ pub(crate) fn set_statistics_owner(
     name: &ObjectName,
     owner: Oid,
 ) -> SqlResult<()> {
-    let mut statistics = find_owned_statistics(ddl.scope(), name)?;
-    privileges::require_can_set_role(ddl.scope(), owner)?;
+    let mut statistics = find_owned_statistics(ddl.scope(), name, Intent::Alter)?;
+    if statistics.owner != owner {
+        privileges::require_may_transfer(ddl.scope(), statistics.schema, owner)?;
+    }
     statistics.owner = owner;
     ddl.put(Descriptor::Statistics(statistics));
     Ok(())
@@ -335,7 +343,7 @@ pub(crate) fn set_statistics_schema(
     name: &ObjectName,
     schema: &str,
 ) -> SqlResult<()> {
-    let mut statistics = find_owned_statistics(ddl.scope(), name)?;
+    let mut statistics = find_owned_statistics(ddl.scope(), name, Intent::Alter)?;
     let schema = lookup::resolve_schema(ddl.catalog(), schema)?;
     privileges::require_create(ddl.scope(), &schema)?;
     if statistics.schema != schema.oid {
@@ -351,7 +359,7 @@ pub(crate) fn comment_statistics(
     name: &ObjectName,
     text: Option<String>,
 ) -> SqlResult<()> {
-    let mut statistics = find_owned_statistics(ddl.scope(), name)?;
+    let mut statistics = find_owned_statistics(ddl.scope(), name, Intent::Alter)?;
     statistics.comment = text;
     ddl.put(Descriptor::Statistics(statistics));
     Ok(())
@@ -363,7 +371,7 @@ pub(crate) fn resolve_drop_target(
     drop: &DropObjects,
     name: &ObjectName,
 ) -> SqlResult<Option<Object>> {
-    match find_owned_statistics(ddl.scope(), name) {
+    match find_owned_statistics(ddl.scope(), name, Intent::Drop) {
         Err(failure)
             if drop.if_exists
                 && [sqlstate::UNDEFINED_OBJECT, sqlstate::INVALID_SCHEMA_NAME]

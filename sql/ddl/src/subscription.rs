@@ -67,10 +67,9 @@ pub(crate) fn try_statement(
         Statement::AlterOwner(one) if one.object_type == KIND => {
             let result = change(ddl, &one.object, |scope, subscription| {
                 let owner = crate::lookup::resolve_role(scope, &one.owner)?;
-                require_may_alter(scope, subscription)?;
-                privileges::require_can_set_role(scope, owner)?;
+                require_may_transfer(scope, subscription, owner)?;
                 subscription.owner = owner;
-                require_create_in_database(scope)
+                Ok(())
             });
             ("ALTER SUBSCRIPTION", result)
         }
@@ -266,6 +265,17 @@ fn require_may_alter(scope: &Scope<'_>, subscription: &Subscription) -> SqlResul
                 or modified by the superuser.";
     Err(error(sqlstate::INSUFFICIENT_PRIVILEGE, "password_required=false is superuser-only")
         .hint(hint))
+}
+
+/// Fails unless the current role may give the subscription to `owner`.
+pub(crate) fn require_may_transfer(
+    scope: &Scope<'_>,
+    subscription: &Subscription,
+    owner: Oid,
+) -> SqlResult<()> {
+    require_may_alter(scope, subscription)?;
+    privileges::require_can_set_role(scope, owner)?;
+    require_create_in_database(scope)
 }
 
 fn distinct(names: &[String]) -> SqlResult<Vec<String>> {

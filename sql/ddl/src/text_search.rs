@@ -17,6 +17,7 @@ use crate::dependents::Object;
 use crate::errors::{error, must_be_owner, unsupported};
 use crate::lookup::{self, referenced_name};
 use crate::option_values::option_text;
+use crate::privileges::Intent;
 use crate::{display, privileges, set_schema};
 
 fn class_of(object_type: ObjectType) -> Option<Class> {
@@ -52,8 +53,11 @@ pub(crate) fn try_statement(
         }
         Statement::AlterOwner(alter) => {
             alter_object(ddl, class_of(alter.object_type)?, &alter.object, |ddl, object| {
-                object.owner = lookup::resolve_role(ddl.scope(), &alter.owner)?;
-                privileges::require_can_set_role(ddl.scope(), object.owner)
+                let owner = lookup::resolve_role(ddl.scope(), &alter.owner)?;
+                if std::mem::replace(&mut object.owner, owner) == owner {
+                    return Ok(());
+                }
+                privileges::require_may_transfer(ddl.scope(), object.schema, owner)
             })
         }
         Statement::AlterSchema(alter) => {
@@ -113,9 +117,10 @@ fn find_owned_object(
     scope: &Scope<'_>,
     class: Class,
     object: &ObjectReference,
+    intent: Intent,
 ) -> SqlResult<TextSearchObject> {
     let found = find_object(scope, class, &referenced_name(object)?.parts)?;
-    if !privileges::has_rights_of(scope, found.owner) {
+    if !privileges::may_change(scope, intent, found.owner, found.schema) {
         return Err(must_be_owner(class.word(), &found.name));
     }
     if found.oid < oid::FIRST_USER_OID {
@@ -166,7 +171,7 @@ fn alter_object(
     change: impl FnOnce(&mut DdlContext<'_>, &mut TextSearchObject) -> SqlResult<()>,
 ) -> SqlResult<()> {
     ddl.effects_mut().set_tag(&format!("ALTER {}", class.word().to_uppercase()));
-    let mut object = find_owned_object(ddl.scope(), class, object)?;
+    let mut object = find_owned_object(ddl.scope(), class, object, Intent::Alter)?;
     change(ddl, &mut object)?;
     put_object(ddl, object, sqlstate::DUPLICATE_OBJECT)
 }
@@ -306,7 +311,9 @@ pub(crate) fn resolve_drop_target(
     object: &ObjectReference,
 ) -> SqlResult<Option<Object>> {
     class_of(drop.object_type)
-        .map(|class| Ok(Object::TextSearch(find_owned_object(scope, class, object)?.oid)))
+        .map(|class| {
+            Ok(Object::TextSearch(find_owned_object(scope, class, object, Intent::Drop)?.oid))
+        })
         .transpose()
 }
 

@@ -107,6 +107,15 @@ fn partitioned_table_error(relation: &Relation, message: &str) -> SqlResult<()> 
     Err(unsupported(message).detail(detail))
 }
 
+fn require_trigger_privilege(scope: &Scope<'_>, relation: &Relation) -> SqlResult<()> {
+    let grants = relation.grants.as_deref();
+    if privileges::has_privilege(scope.catalog(), grants, relation.owner, 't', scope.role()) {
+        return Ok(());
+    }
+    let message = format!("permission denied for table {}", relation.name);
+    Err(error(sqlstate::INSUFFICIENT_PRIVILEGE, message))
+}
+
 pub(crate) fn create_trigger(ddl: &mut DdlContext<'_>, create: &CreateTrigger) -> SqlResult<()> {
     ddl.effects_mut().set_tag("CREATE TRIGGER");
     let relation =
@@ -139,18 +148,14 @@ pub(crate) fn create_trigger(ddl: &mut DdlContext<'_>, create: &CreateTrigger) -
         }
     }
     let kind = kind_bits(create)?;
-    let allowed = privileges::has_privilege(
-        ddl.catalog(),
-        relation.grants.as_deref(),
-        relation.owner,
-        't',
-        ddl.role(),
-    );
-    if !allowed {
-        return Err(error(
-            sqlstate::INSUFFICIENT_PRIVILEGE,
-            format!("permission denied for table {}", relation.name),
-        ));
+    require_trigger_privilege(ddl.scope(), &relation)?;
+    // Each partition gets a copy of a row trigger.
+    let partitions = locks::partition_tree(ddl.catalog(), &relation).into_iter().skip(1);
+    for partition in partitions.filter(|_| create.for_each_row) {
+        require_trigger_privilege(
+            ddl.scope(),
+            &*lookup::relation_by_oid(ddl.catalog(), partition)?,
+        )?;
     }
     if relation.is_partitioned() && create.for_each_row && !create.transitions.is_empty() {
         let message = "ROW triggers with transition tables are not supported on partitioned tables";
@@ -312,7 +317,11 @@ fn build_trigger(
         constraint: create.constraint,
         deferrable: create.deferrable,
         other_table: match &create.referenced_table {
-            Some(name) => lookup::resolve_relation(scope, name).map_err(without_position)?.oid,
+            Some(name) => {
+                let other = lookup::resolve_relation(scope, name).map_err(without_position)?;
+                require_trigger_privilege(scope, &other)?;
+                other.oid
+            }
             None => 0,
         },
         old_table,
@@ -461,13 +470,12 @@ fn rename_trigger_tree(
     Ok(())
 }
 
-/// Enables or disables the foreign keys of a table and its partitions. A request to disable them
-/// has no effect unless the current role is a superuser and the cluster version is at least 2.
-/// PostgreSQL also requires a superuser to disable foreign keys, because it enforces them with
-/// internal triggers.
-fn set_foreign_keys_disabled(
+/// Enables or disables the foreign keys of one table. A request to disable them has no effect unless
+/// the current role is a superuser and the cluster version is at least 2. PostgreSQL also requires a
+/// superuser to disable foreign keys, because it enforces them with internal triggers.
+pub(crate) fn set_foreign_keys_disabled(
     ddl: &mut DdlContext<'_>,
-    table: &Relation,
+    table: Oid,
     disabled: bool,
 ) -> SqlResult<()> {
     let is_supported = ddl
@@ -477,11 +485,8 @@ fn set_foreign_keys_disabled(
     if disabled && !(privileges::is_superuser(ddl.scope()) && is_supported) {
         return Ok(());
     }
-    for oid in locks::partition_tree(ddl.catalog(), table) {
-        ddl.update_relation(oid, |table| table.foreign_keys_disabled = disabled)?;
-        ddl.effects_mut().record_schema_change(oid, Rows::Unaffected);
-    }
-    Ok(())
+    ddl.effects_mut().record_schema_change(table, Rows::Unaffected);
+    ddl.update_relation(table, |table| table.foreign_keys_disabled = disabled)
 }
 
 /// ALTER TABLE … ENABLE and DISABLE TRIGGER.
@@ -525,7 +530,7 @@ pub(crate) fn set_firing_mode(
         return Err(undefined_trigger(name, &relation.name));
     }
     if matches!(target, TriggerSelector::All) {
-        set_foreign_keys_disabled(ddl, &relation, enabled == 'D')?;
+        set_foreign_keys_disabled(ddl, oid, enabled == 'D')?;
     }
     ddl.update_relation(oid, |relation| {
         for trigger in &mut relation.triggers {

@@ -89,7 +89,9 @@ pub(crate) fn definitions_using(scope: &Scope<'_>, object: Object) -> Vec<(Objec
         scope,
         match object {
             Object::Relation(oid) | Object::Index(_, oid) => Reference::Relation(oid),
-            Object::Column(table, number) => Reference::Column(table, number),
+            Object::Column(of, number) | Object::Attribute(of, number) => {
+                Reference::Column(of, number)
+            }
             Object::Constraint(_, oid) => Reference::Constraint(oid),
             Object::Type(oid) => Reference::Type(oid),
             Object::Routine(oid) => Reference::Routine(oid),

@@ -32,6 +32,8 @@ pub(crate) struct EffectLog {
     schema_uses: Vec<SchemaUse>,
     named_tables: Vec<Oid>,
     work: Vec<RowWork>,
+    /// The composite types that lost fields by CASCADE, and whose stored values await conversion.
+    kept_fields: FieldSources,
 }
 
 impl EffectLog {
@@ -137,10 +139,22 @@ impl EffectLog {
         }
     }
 
+    /// Records that a composite type has lost all fields but those at the positions `kept`.
+    pub fn record_kept_fields(&mut self, composite: Oid, mut kept: Vec<usize>) {
+        if let Some(earlier) = self.kept_fields.get(&composite) {
+            kept = kept.iter().filter_map(|position| earlier.get(*position).copied()).collect();
+        }
+        self.kept_fields.insert(composite, kept);
+    }
+
+    pub fn take_kept_fields(&mut self) -> FieldSources {
+        std::mem::take(&mut self.kept_fields)
+    }
+
     /// Returns the statement's effects. Of `DdlEffects::locks`, only the list of tables that the
     /// statement names is filled in; the caller adds the lock modes and dependencies.
     pub(super) fn finish(self, changes: Vec<DescriptorChange>) -> DdlEffects {
-        let EffectLog { tag, notices, schema_uses, named_tables, mut work } = self;
+        let EffectLog { tag, notices, schema_uses, named_tables, mut work, .. } = self;
         // A validation may read any index or partition that the statement fills, so validations run
         // last.
         work.sort_by_key(|work| {

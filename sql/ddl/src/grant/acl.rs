@@ -106,13 +106,44 @@ fn holds_option(list: &[Grant], role: Oid, letter: char) -> bool {
     list.iter().any(|entry| entry.grantee == role && entry.grantable.contains(letter))
 }
 
-/// Removes a role's privileges and all grants that depend on them.
-pub(crate) fn remove_role(list: &mut Vec<Grant>, owner: Oid, role: Oid) {
+/// For DROP OWNED, removes a role's privileges and all grants that depend on them. Unless the
+/// current role owns the object, it removes only what its REVOKE would. Returns `false` if it may
+/// revoke nothing.
+pub(crate) fn remove_role(
+    scope: &Scope<'_>,
+    object: AclObject<'_>,
+    list: &mut Vec<Grant>,
+    role: Oid,
+) -> SqlResult<bool> {
+    let involves = |entry: &Grant| entry.grantee == role || entry.grantor == role;
+    if role == object.owner || !list.iter().any(involves) {
+        return Ok(true);
+    }
+    if !privileges::has_rights_of(scope, object.owner) {
+        let revoke = ast::Grant {
+            is_grant: false,
+            privileges: Vec::new(),
+            object_type: ast::ObjectType::Table,
+            target: ast::GrantTarget::Objects(Vec::new()),
+            grantees: Vec::new(),
+            grant_option: false,
+            granted_by: None,
+            behavior: DropBehavior::Cascade,
+            location: 0,
+        };
+        let all = grant::letters_in_order(|_| true);
+        return Ok(change_acl(scope, &revoke, &[role], object, list, &all)? > 0);
+    }
     let before = list.clone();
-    list.retain(|entry| entry.grantee != role && entry.grantor != role);
+    list.retain(|entry| !involves(entry));
     remove_abandoned(list, &before, |list, role, letter| {
-        role == owner || holds_option(list, role, letter)
+        role == object.owner || holds_option(list, role, letter)
     });
+    Ok(true)
+}
+
+pub(crate) fn warn_not_revoked(effects: &mut EffectLog, name: &str) {
+    effects.warning(WARNING_NOT_REVOKED, format!("no privileges could be revoked for \"{name}\""));
 }
 
 /// Chooses the role to record as grantor, and returns it with the subset of `wanted` that it may

@@ -68,7 +68,7 @@ pub(crate) fn hierarchy_dependents(
 
 /// The inherited copies of `object` in descendant tables that must be dropped with it, because no
 /// other parent supplies them.
-fn inherited_copies(catalog: &Catalog, object: Object) -> Vec<Object> {
+pub(crate) fn inherited_copies(catalog: &Catalog, object: Object) -> Vec<Object> {
     let mut losing: BTreeSet<Oid> = object.table().into_iter().collect();
     let (mut pending, mut found) = (vec![object], Vec::new());
     while let Some(object) = pending.pop() {

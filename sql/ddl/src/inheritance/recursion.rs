@@ -1,17 +1,19 @@
 //! Applies an ALTER TABLE action to a table, and then to its partitions or inheritance children.
 //!
 //! Validating a partitioned table reads all of its partitions. Inheritance children are validated
-//! one by one.
+//! one by one. The current role must own each descendant whose columns or checks change.
 
-use catalog::{Column, Relation};
-use syntax::ast::{AlterColumnAction, AlterTableAction, TriggerSelector};
+use catalog::{Column, Constraint, Relation};
+use syntax::ast::{
+    AlterColumnAction, AlterTableAction, ColumnSelector, FiringMode, TriggerSelector,
+};
 use types::{Oid, SqlResult, sqlstate};
 
-use crate::context::{DdlContext, Rows};
+use crate::context::{DdlContext, Rows, Scope};
 use crate::inheritance::{merge, restrictions};
 use crate::partition::{self, InheritReason, indexes};
 use crate::table::{retype, rewrite};
-use crate::{RowWork, alter, alter_column, locks, lookup};
+use crate::{RowWork, alter, alter_column, locks, lookup, privileges, trigger};
 
 pub(crate) fn alter_hierarchy(
     ddl: &mut DdlContext<'_>,
@@ -38,13 +40,27 @@ pub(crate) fn alter_hierarchy(
             propagate_not_null(ddl, &before)?;
             propagate_new_objects(ddl, &before)
         }
-        AlterTableAction::AlterColumn { action: of_column, .. } if recurses(&before, of_column) => {
+        AlterTableAction::AlterColumn { column, action: of_column }
+            if recurses(&before, of_column) =>
+        {
             for descendant in ddl.catalog().with_descendants(oid).into_iter().skip(1) {
+                if needs_ownership(&before, column, of_column) {
+                    require_owner(ddl.scope(), descendant)?;
+                }
                 alter_table_alone(ddl, descendant, action)?;
             }
             Ok(())
         }
-        AlterTableAction::Trigger { target, .. } => {
+        AlterTableAction::Trigger { mode, target } => {
+            if matches!(target, TriggerSelector::All) {
+                for partition in locks::partition_tree(ddl.catalog(), &before).into_iter().skip(1) {
+                    trigger::set_foreign_keys_disabled(
+                        ddl,
+                        partition,
+                        matches!(mode, FiringMode::Disable),
+                    )?;
+                }
+            }
             let selected = before.triggers.iter().filter(|trigger| match target {
                 TriggerSelector::Name(name) => trigger.name == *name,
                 TriggerSelector::All | TriggerSelector::User => true,
@@ -57,6 +73,20 @@ pub(crate) fn alter_hierarchy(
         // of the dropped object, and all other actions affect only this table.
         _ => Ok(()),
     }
+}
+
+pub(crate) fn require_owner(scope: &Scope<'_>, table: Oid) -> SqlResult<()> {
+    privileges::require_relation_owner(scope, &*lookup::relation_by_oid(scope.catalog(), table)?)
+}
+
+/// Whether a column action on `table` needs the ownership of its descendants. It does not where
+/// PostgreSQL leaves them alone.
+fn needs_ownership(table: &Relation, column: &ColumnSelector, action: &AlterColumnAction) -> bool {
+    let is_not_null = matches!(column, ColumnSelector::Name(column)
+        if table.column(&column.name).is_some_and(|column| column.not_null));
+    let is_set_below = table.is_partitioned() && is_not_null;
+    !(matches!(action, AlterColumnAction::SetOptions(_) | AlterColumnAction::ResetOptions(_))
+        || matches!(action, AlterColumnAction::SetNotNull) && is_set_below)
 }
 
 /// Applies the action to one table. If the action's lock mode blocks writers, also makes the
@@ -155,6 +185,7 @@ fn propagate_not_null(ddl: &mut DdlContext<'_>, before: &Relation) -> SqlResult<
     for (_, column) in pairs.filter(|(old, new)| new.not_null && !old.not_null) {
         for oid in ddl.catalog().with_descendants(before.oid).into_iter().skip(1) {
             let table = (*lookup::relation_by_oid(ddl.catalog(), oid)?).clone();
+            privileges::require_relation_owner(ddl.scope(), &table)?;
             alter_column::alter_column(ddl, table, &column.name, &AlterColumnAction::SetNotNull)?;
         }
     }
@@ -172,6 +203,7 @@ fn propagate_column(ddl: &mut DdlContext<'_>, parent: Oid, name: &str) -> SqlRes
     let value = rewritten.and_then(|columns| columns.get(column.number as usize - 1)?.clone());
     for child in parent.children() {
         let old = (*lookup::relation_by_oid(ddl.catalog(), child)?).clone();
+        privileges::require_relation_owner(ddl.scope(), &old)?;
         if let Some(own) = old.column(name) {
             merge::require_same_type(&old, own, column)?;
             let message =
@@ -225,6 +257,9 @@ pub(crate) fn propagate_new_objects(ddl: &mut DdlContext<'_>, before: &Relation)
     added.triggers.retain(|new| before.triggers.iter().all(|old| old.oid != new.oid));
     for child in after.children() {
         let old = lookup::relation_by_oid(ddl.catalog(), child)?;
+        if added.constraints.iter().any(Constraint::is_inheritable_check) {
+            privileges::require_relation_owner(ddl.scope(), &old)?;
+        }
         let mut table = (*old).clone();
         if after.is_partitioned() {
             partition::inherit_objects(ddl, &added, &mut table, InheritReason::Altered)?;

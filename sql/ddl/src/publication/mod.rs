@@ -163,24 +163,35 @@ pub(crate) fn set_comment(
 }
 
 pub(crate) fn set_owner(ddl: &mut DdlContext<'_>, name: &str, owner: Oid) -> SqlResult<()> {
-    let catalog = ddl.catalog();
-    if publications::find(catalog, name)?.owner == owner {
+    if publications::find(ddl.catalog(), name)?.owner == owner {
         return Ok(());
     }
     let old = find_owned(ddl.scope(), name)?;
-    if !privileges::is_superuser(ddl.scope()) {
-        privileges::require_can_set_role(ddl.scope(), owner)?;
-        require_create_in_database(catalog, owner)?;
-        let has_schemas = publications::members(catalog, old.oid).any(|member| member.is_schema);
-        let is_superuser = catalog.role(owner).is_some_and(|role| role.superuser);
-        if (old.all_tables || has_schemas) && !is_superuser {
-            let kind = if old.all_tables { "ALL TABLES" } else { "TABLES IN SCHEMA" };
-            let message = format!("permission denied to change owner of publication \"{name}\"");
-            return Err(error(sqlstate::INSUFFICIENT_PRIVILEGE, message)
-                .hint(format!("The owner of a FOR {kind} publication must be a superuser.")));
-        }
-    }
+    require_may_transfer(ddl.scope(), &old, owner)?;
     ddl.put(Descriptor::Publication(Publication { owner, ..old }));
+    Ok(())
+}
+
+/// Fails unless the current role may give the publication to `owner`.
+pub(crate) fn require_may_transfer(
+    scope: &Scope<'_>,
+    old: &Publication,
+    owner: Oid,
+) -> SqlResult<()> {
+    if privileges::is_superuser(scope) {
+        return Ok(());
+    }
+    let (catalog, name) = (scope.catalog(), &old.name);
+    privileges::require_can_set_role(scope, owner)?;
+    require_create_in_database(catalog, owner)?;
+    let has_schemas = publications::members(catalog, old.oid).any(|member| member.is_schema);
+    let is_superuser = catalog.role(owner).is_some_and(|role| role.superuser);
+    if (old.all_tables || has_schemas) && !is_superuser {
+        let kind = if old.all_tables { "ALL TABLES" } else { "TABLES IN SCHEMA" };
+        let message = format!("permission denied to change owner of publication \"{name}\"");
+        return Err(error(sqlstate::INSUFFICIENT_PRIVILEGE, message)
+            .hint(format!("The owner of a FOR {kind} publication must be a superuser.")));
+    }
     Ok(())
 }
 
