@@ -9,6 +9,8 @@
 //! key = table (4) ‖ index number 0 (2) ‖ TAG ‖ hash of group (8) ‖ length of group (4) ‖ group ‖ row
 //! ```
 //!
+//! An empty row stands for the whole group, and conflicts with every row.
+//!
 //! The bytes up to the hash determine the shard, so one lock table sees the whole group.
 
 use std::collections::{BTreeSet, HashMap};
@@ -69,15 +71,18 @@ impl Announcements {
     /// The keys in the group of `key` that sessions other than `owner` hold, in ascending order.
     pub fn near(&self, owner: Owner, key: &[u8]) -> Vec<Bytes> {
         let Some((group, _)) = parts(key) else { return Vec::new() };
-        let is_in_group = |other: &&Bytes| other.starts_with(&key[..HEADER_BYTES + group.len()]);
+        let whole = &key[..HEADER_BYTES + group.len()];
+        let is_in_group = |other: &&Bytes| other.starts_with(whole);
         let mut found = Vec::new();
         for (_, keys) in self.0.iter().filter(|(other, _)| **other != owner) {
+            found.extend(keys.get(whole).cloned());
             let below = keys.range::<[u8], _>((Unbounded, Excluded(key))).rev();
             found.extend(below.take(NEIGHBOURS).take_while(is_in_group).cloned());
             let above = keys.range::<[u8], _>((Excluded(key), Unbounded));
             found.extend(above.take(NEIGHBOURS).take_while(is_in_group).cloned());
         }
         found.sort_unstable();
+        found.dedup();
         found
     }
 }

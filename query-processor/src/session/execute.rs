@@ -21,7 +21,9 @@ use crate::session::locking::run_locking;
 use crate::session::placement::Placement;
 use crate::session::portal::{Running, Source, Step};
 use crate::session::prepared::publish_system_views;
-use crate::session::snapshot::{statement_environment, unpin_catalog};
+use crate::session::snapshot::{
+    has_outdated_functions, publish_change, statement_environment, unpin_catalog,
+};
 use crate::session::statement_timer::StatementTimer;
 use crate::wire;
 
@@ -124,6 +126,9 @@ pub async fn next_batch(
     if running.source.is_inline() {
         let step = guarded(|| running.source.step(limit, sent))?;
         return Ok((running, step));
+    }
+    if has_outdated_functions(session, &running.environment) {
+        Box::pin(publish_change(session)).await?;
     }
     #[cfg(debug_assertions)]
     let text = session.live.text();

@@ -10,6 +10,7 @@ use crate::errors;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::lock_visibility::{catch_up, may_cross_ddl, move_past_ddl, stale_schema};
 use crate::execution::locking::waits::refresh_with_permits;
+use crate::execution::routines::session_requests::FunctionChange;
 use crate::services::node::TransactionLimits;
 use crate::services::snapshots::Age;
 use crate::services::{interruptible, micros_of};
@@ -23,6 +24,28 @@ use crate::session::retry::may_retry_after;
 use crate::session::table_locks::{Wait, lease_ids};
 use crate::settings::Concurrency;
 use crate::transaction::Transaction;
+
+/// Makes running functions continue with the session's present catalog and transaction.
+pub async fn publish_change(session: &mut Session) -> SqlResult<()> {
+    let environment = statement_environment(session).await?;
+    environment.transaction.track_reads();
+    session.cell.set_changed(FunctionChange {
+        catalog: Arc::clone(&environment.catalog),
+        catalog_at: environment.attempt.catalog_at(),
+        transaction: Arc::clone(&environment.transaction),
+        drops: environment.drops,
+    });
+    Ok(())
+}
+
+/// Whether the functions that a statement calls would miss DDL of the transaction, or its rollback.
+/// That happens when other statements have run since a cursor or a portal was opened.
+pub fn has_outdated_functions(session: &Session, environment: &StatementEnvironment) -> bool {
+    session.block.get().and_then(|block| block.catalog()).is_some_and(|catalog| {
+        let (_, changed) = environment.change_since_start();
+        !Arc::ptr_eq(catalog, changed.as_ref().map_or(&environment.catalog, |new| &new.catalog))
+    })
+}
 
 /// Builds the environment of the next statement. Opens a transaction block and takes its snapshot
 /// if needed.

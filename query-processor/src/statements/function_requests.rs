@@ -9,13 +9,11 @@ use syntax::ast::{Statement, Transaction as Control};
 use types::{Oid, SqlResult};
 
 use crate::execution::locking::attempt::not_repeatable;
-use crate::execution::routines::session_requests::{
-    FunctionChange, Operation, Request, SessionMark,
-};
+use crate::execution::routines::session_requests::{Operation, Request, SessionMark};
 use crate::session::Session;
 use crate::session::block::Block;
 use crate::session::commit::restart_block;
-use crate::session::snapshot::{catch_up_with_locks, statement_environment};
+use crate::session::snapshot::{catch_up_with_locks, publish_change};
 use crate::statements::cursors::{
     close_cursor, fetch_for_function, hold_loop_cursors, open_for_function,
 };
@@ -102,18 +100,6 @@ async fn restore(session: &mut Session, mark: SessionMark, is_restart: bool) -> 
     let Some(block) = session.block.get_mut().filter(is_changed) else { return Ok(()) };
     block.undo_ddl(mark.catalog, mark.drops);
     publish_change(session).await
-}
-
-async fn publish_change(session: &mut Session) -> SqlResult<()> {
-    let environment = statement_environment(session).await?;
-    environment.transaction.track_reads();
-    session.cell.set_changed(FunctionChange {
-        catalog: Arc::clone(&environment.catalog),
-        catalog_at: environment.attempt.catalog_at(),
-        transaction: Arc::clone(&environment.transaction),
-        drops: environment.drops,
-    });
-    Ok(())
 }
 
 fn rows_of(answer: UtilityResult) -> Rows {

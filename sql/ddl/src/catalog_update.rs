@@ -22,6 +22,11 @@ pub(crate) fn marks_not_valid(update: &Update) -> bool {
 }
 
 pub(crate) fn mark_not_valid(ddl: &mut DdlContext<'_>, update: &Update) -> SqlResult<()> {
+    let is_catalog = "SELECT WHERE 'pg_constraint'::pg_catalog.regclass OPERATOR(pg_catalog.=) \
+                      'pg_catalog.pg_constraint'::pg_catalog.regclass";
+    if update.table.name.schema().is_none() && ddl.environment().query(is_catalog)?.is_empty() {
+        return Err(unsupported("this UPDATE needs the schema of table pg_constraint"));
+    }
     if !privileges::is_superuser(ddl.scope()) {
         let message = "permission denied for table pg_constraint";
         return Err(error(sqlstate::INSUFFICIENT_PRIVILEGE, message));

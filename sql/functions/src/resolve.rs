@@ -354,7 +354,7 @@ fn plain_candidate(definition: &FunctionRef, call: &Call<'_>) -> Option<Candidat
 ///
 /// Between user-defined functions, the one in the earlier schema is preferred, then the
 /// non-variadic one. If a built-in function is involved, the non-variadic one is preferred, then
-/// the one that uses fewer defaults.
+/// the one that uses fewer defaults, then the built-in one.
 fn insert_candidate(types: &dyn TypeCatalog, found: &mut Vec<Candidate>, candidate: Candidate) {
     let key = candidate.in_call_order();
     let Some(index) = found.iter().position(|other| other.in_call_order() == key) else {
@@ -365,7 +365,11 @@ fn insert_candidate(types: &dyn TypeCatalog, found: &mut Vec<Candidate>, candida
     let order = match pair.map(|one| types.routine_schema(one.definition.oid)) {
         [Some(new), Some(old)] if new != old => Ordering::Greater,
         [Some(_), Some(_)] => spread[0].cmp(&spread[1]),
-        _ => (spread[0], pair[0].declared.len()).cmp(&(spread[1], pair[1].declared.len())),
+        [new, old] => (spread[0], pair[0].declared.len(), new.is_some()).cmp(&(
+            spread[1],
+            pair[1].declared.len(),
+            old.is_some(),
+        )),
     };
     match order {
         Ordering::Less => {

@@ -177,11 +177,8 @@ fn parse_char(text: &str) -> u8 {
 /// Parses an unsigned integer, such as an `xid8`, as C does: in decimal, in hexadecimal after `0x`,
 /// or in octal after a leading zero.
 fn parse_unsigned(text: &str, name: &str) -> SqlResult<u64> {
-    limits::check();
-    if let Some(digits) = trim(text).strip_prefix('-') {
-        return parse_unsigned(digits, name).map(u64::wrapping_neg);
-    }
-    let body = trim(text);
+    let unsigned = trim(text).strip_prefix('-');
+    let body = unsigned.unwrap_or(trim(text));
     let (digits, radix) = match body.as_bytes() {
         [b'0', b'x' | b'X', ..] => (&body[2..], 16),
         [b'0', _, ..] => (&body[1..], 8),
@@ -190,7 +187,8 @@ fn parse_unsigned(text: &str, name: &str) -> SqlResult<u64> {
     if digits.is_empty() || !digits.chars().all(|character| character.is_digit(radix)) {
         return Err(invalid_syntax(name, text));
     }
-    u64::from_str_radix(digits, radix).map_err(|_| super::out_of_range(name, text))
+    let value = u64::from_str_radix(digits, radix).map_err(|_| super::out_of_range(name, text))?;
+    Ok(if unsigned.is_some() { value.wrapping_neg() } else { value })
 }
 
 /// Parses a `pg_lsn`, such as `16/B374D848`.

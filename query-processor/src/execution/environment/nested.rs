@@ -6,6 +6,7 @@ use std::sync::Arc;
 use types::Oid;
 
 use crate::execution::environment::{StatementEnvironment, StatementScope};
+use crate::execution::routines::session_requests::FunctionChange;
 
 impl StatementEnvironment {
     /// Creates the environment for a called function. If the function runs with its owner's rights,
@@ -28,12 +29,17 @@ impl StatementEnvironment {
         inner
     }
 
+    /// The session's change epoch, and the catalog and transaction that replace this environment's.
+    pub fn change_since_start(&self) -> (u64, Option<FunctionChange>) {
+        let (epoch, changed) = self.session.changed();
+        (epoch, changed.filter(|_| epoch != self.change_epoch))
+    }
+
     /// Like [`StatementEnvironment::again`], creates an environment for another statement at the
     /// same call depth. The new environment always sees all of the transaction's writes. It does so
     /// even if `self` belongs to a cursor, which ignores the writes made after it was opened.
     fn without_view(&self) -> StatementEnvironment {
-        let (epoch, changed) = self.session.changed();
-        let changed = changed.filter(|_| epoch != self.change_epoch);
+        let (epoch, changed) = self.change_since_start();
         let (transaction, catalog) = match &changed {
             Some(changed) => (&changed.transaction, &changed.catalog),
             None => (&self.transaction, &self.catalog),

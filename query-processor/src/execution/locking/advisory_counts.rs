@@ -1,4 +1,4 @@
-//! Counts the session-level advisory locks that a transaction takes and releases. A rollback does
+//! Records the session-level advisory locks that a statement takes and releases. A rollback does
 //! not release them, but the restart of a statement must.
 
 use std::collections::BTreeMap;
@@ -10,52 +10,58 @@ use parking_lot::Mutex;
 /// A lock's key, and whether it is shared.
 type Lock = (AdvisoryKey, bool);
 
-#[derive(Clone, Default)]
-pub struct Counts {
-    /// How many more times each lock is held than at the start of the transaction.
-    locks: Option<Arc<BTreeMap<Lock, i64>>>,
-    unlock_all_calls: u64,
+/// A position in the log. Changes are recorded only while a mark exists.
+pub struct Mark {
+    length: usize,
+    _user: Arc<()>,
 }
 
 #[derive(Default)]
-pub struct AdvisoryCounts(Mutex<Counts>);
+pub struct AdvisoryCounts {
+    /// Each change of a lock's count. `None` is the release of all locks.
+    log: Mutex<Vec<Option<(Lock, i64)>>>,
+    users: Arc<()>,
+}
 
 impl AdvisoryCounts {
     pub fn add(&self, lock: Lock, change: i64) {
-        let mut counts = self.0.lock();
-        let locks = Arc::make_mut(counts.locks.get_or_insert_default());
-        let count = locks.entry(lock).or_default();
-        *count += change;
-        if *count == 0 {
-            locks.remove(&lock);
-        }
+        self.record(Some((lock, change)));
     }
 
     pub fn note_unlock_all(&self) {
-        let mut counts = self.0.lock();
-        *counts = Counts { locks: None, unlock_all_calls: counts.unlock_all_calls + 1 };
+        self.record(None);
     }
 
+    fn record(&self, change: Option<(Lock, i64)>) {
+        if Arc::strong_count(&self.users) > 1 {
+            self.log.lock().push(change);
+        }
+    }
+
+    /// Frees the log, unless a running statement needs it.
     pub fn clear(&self) {
-        self.0.lock().locks = None;
+        if Arc::strong_count(&self.users) == 1 {
+            *self.log.lock() = Vec::new();
+        }
     }
 
-    pub fn mark(&self) -> Counts {
-        self.0.lock().clone()
+    pub fn mark(&self) -> Mark {
+        self.clear();
+        Mark { length: self.log.lock().len(), _user: Arc::clone(&self.users) }
     }
 
     /// The locks that were taken since `mark`, each as often as it was taken. `None` if a lock that
-    /// was held at `mark` has been released, which cannot be undone.
-    pub fn taken_since(&self, mark: &Counts) -> Option<Vec<Lock>> {
-        let now = self.mark();
-        let mut changes = now.locks.as_deref().cloned().unwrap_or_default();
-        for (lock, count) in mark.locks.iter().flat_map(|locks| locks.iter()) {
-            *changes.entry(*lock).or_default() -= count;
+    /// was held at `mark` may have been released, which cannot be undone.
+    pub fn taken_since(&self, mark: &Mark) -> Option<Vec<Lock>> {
+        let mut changes = BTreeMap::<Lock, i64>::new();
+        for entry in &self.log.lock()[mark.length..] {
+            let (lock, change) = (*entry)?;
+            *changes.entry(lock).or_default() += change;
         }
         let mut taken = Vec::new();
         for (lock, change) in changes {
             taken.extend(std::iter::repeat_n(lock, usize::try_from(change).ok()?));
         }
-        (now.unlock_all_calls == mark.unlock_all_calls).then_some(taken)
+        Some(taken)
     }
 }

@@ -271,7 +271,7 @@ pub fn begin_attempt(environment: &StatementEnvironment, runner: Runner) -> Atte
 pub struct AttemptStart {
     mark: Mark,
     session: SessionMark,
-    advisory_locks: advisory_counts::Counts,
+    advisory_locks: advisory_counts::Mark,
     settings: usize,
     notices: usize,
     change_epoch: u64,

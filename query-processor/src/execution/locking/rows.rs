@@ -35,7 +35,7 @@ use crate::execution::locking::waits::{
 use crate::transaction::Transaction;
 
 /// Each announcement costs a lock request and a second check at COMMIT. A transaction with this many
-/// pending checks locks the groups of its further rows instead.
+/// pending checks locks the groups of its further rows instead, unless others have rows in them.
 const MAXIMUM_ANNOUNCEMENTS: Threshold = Threshold::new(1_000, 8..=64);
 
 type Keys = SmallVec<[Bytes; 1]>;
@@ -256,21 +256,31 @@ impl Locks for StatementEnvironment {
         if !self.services.allows(ClusterVersion::V4)
             || shared_keys(transaction, &self.modes, std::slice::from_ref(group)).is_empty()
             || held.holds(group, Mode::KeyWrite)
-            || transaction.deferred_count() >= MAXIMUM_ANNOUNCEMENTS.get()
         {
             return Ok(false);
         }
+        // Above READ COMMITTED, the check at COMMIT could not see the rows that others have added.
+        let prefers_group =
+            !self.reads_latest() || transaction.deferred_count() >= MAXIMUM_ANNOUNCEMENTS.get();
         // The session's nonce keeps the keys of equal rows apart.
         let nonce = lock_handle(self).owner().nonce.to_be_bytes();
         let key = announcement::key(group, &[row, &nonce].concat());
         while !held.holds(&key, Mode::KeyWrite) {
             let mark = transaction.concurrency_mark();
+            if prefers_group {
+                let whole = announcement::key(group, &[]);
+                let others = block_on_lock(&self.services, announce(self, &whole))?;
+                if others.is_some_and(|others| others.is_empty()) {
+                    return Ok(false);
+                }
+                transaction.unlock_since(mark);
+            }
             let Some(others) = block_on_lock(&self.services, announce(self, &key))? else {
                 return Ok(false);
             };
             for other in others {
                 let row = announcement::parts(&other).map_or(&[][..], |parts| parts.1);
-                if conflicts(&row[..row.len().saturating_sub(nonce.len())])? {
+                if row.is_empty() || conflicts(&row[..row.len().saturating_sub(nonce.len())])? {
                     transaction.unlock_since(mark);
                     if acquire_in_place(self, &[other], Mode::Probe, Mode::Probe)?
                         != Outcome::Granted

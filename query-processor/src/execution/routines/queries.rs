@@ -25,6 +25,8 @@ use crate::execution::routines::statements::{Call, Source};
 const MAXIMUM_RESULT_BYTES: usize = 256 << 20;
 /// The number of rows that a function fetches from one of its statements at a time.
 const BATCH_ROWS: Threshold = Threshold::new(1_000, 1..=16);
+/// A fetch takes a thread, so the cursors of a deeper recursion compute their rows at OPEN.
+const MAXIMUM_CURSOR_DEPTH: u32 = 8;
 
 /// When the rows of a statement are wanted.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -58,9 +60,9 @@ impl Fetching {
             // The functions in the query of a SECURITY DEFINER function must not run under the
             // settings of whoever fetches from the cursor.
             Fetching::ByCursor => {
-                is_query
-                    && !may_restart
-                    && (plan.routines.is_empty() || !environment.role.is_fixed())
+                let may_call = !environment.role.is_fixed()
+                    && environment.calls.routine_depth() <= MAXIMUM_CURSOR_DEPTH;
+                is_query && !may_restart && (plan.routines.is_empty() || may_call)
             }
         }
     }

@@ -81,7 +81,7 @@ fn bind_insert_clauses(
     }
     let returning = bind_returning(binder, named, insert.returning.as_ref())?;
     let view_checks = match through {
-        Some(through) => bind_view_row(binder, through, stored)?.checks(relation, stored),
+        Some(through) => bind_view_row(binder, through, stored)?.checks(relation, stored)?,
         None => Vec::new(),
     };
     let writing = match &action {

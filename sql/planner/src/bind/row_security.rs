@@ -10,7 +10,7 @@ use std::sync::Arc;
 use catalog::Relation;
 use catalog::bound::Owner;
 use catalog::row_security::{Policy, PolicyCommand, ROW};
-use types::{Datum, SqlResult, oid, sqlstate};
+use types::{Datum, SqlError, SqlResult, oid, sqlstate};
 
 use super::coerce::coerce_to_boolean;
 use super::expressions::{bind_expr, constant};
@@ -225,12 +225,30 @@ pub(super) fn bind_policy_checks(
             continue;
         }
         let found = policy_conditions(binder, relation, first, &policies, *command, *part)?;
-        checks.extend(found.into_iter().map(|(policy, mut condition)| {
-            replace_system_columns(&mut condition, relation, first);
-            PolicyCheck { row: *row, policy, condition }
-        }));
+        for (policy, condition) in found {
+            let condition = over_new_row(condition, relation, first)?;
+            checks.push(PolicyCheck { row: *row, policy, condition });
+        }
     }
     Ok(checks)
+}
+
+/// Prepares the condition of a policy or of CHECK OPTION for a row that is written to `relation`.
+/// The condition does not know the row's partition, so it must not depend on it.
+pub(super) fn over_new_row(
+    mut condition: Expr,
+    relation: &Relation,
+    first: ColumnId,
+) -> SqlResult<Expr> {
+    let mut reads_table = false;
+    walk::columns(&condition, &mut |id| reads_table |= id == first + relation.columns.len() + 1);
+    if reads_table && relation.is_partitioned() {
+        let message =
+            "a policy or check option cannot test tableoid of a new row in a partitioned table";
+        return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
+    }
+    replace_system_columns(&mut condition, relation, first);
+    Ok(condition)
 }
 
 /// Replaces system columns in an expression over a row being written: `tableoid` becomes a

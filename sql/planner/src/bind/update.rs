@@ -127,7 +127,7 @@ fn bind_update_clauses(
     switch_to_new_row(&mut binder.scopes, old, new, relation.columns.len());
     let returning = bind_returning(binder, &named, update.returning.as_ref())?;
     let view_checks = match &through {
-        Some(through) => bind_view_row(binder, through, new)?.checks(&relation, new),
+        Some(through) => bind_view_row(binder, through, new)?.checks(&relation, new)?,
         None => Vec::new(),
     };
     let reads = reads_target(binder, through.as_ref(), old)?;

@@ -160,13 +160,13 @@ impl ViewRow {
 
     /// Returns the conditions that CHECK OPTION imposes on a row of `base`. `first` is the id of
     /// that row's first column.
-    pub fn checks(&self, base: &Relation, first: ColumnId) -> Vec<Check> {
+    pub fn checks(&self, base: &Relation, first: ColumnId) -> SqlResult<Vec<Check>> {
         let checked = self.layers.iter().filter(|layer| layer.checked);
         checked
             .filter_map(|layer| {
-                let mut condition = walk::conjunction(layer.terms.clone())?;
-                super::row_security::replace_system_columns(&mut condition, base, first);
-                Some(Check { name: layer.view.name.clone(), condition })
+                let condition = walk::conjunction(layer.terms.clone())?;
+                let condition = super::row_security::over_new_row(condition, base, first);
+                Some(condition.map(|condition| Check { name: layer.view.name.clone(), condition }))
             })
             .collect()
     }

@@ -2,13 +2,13 @@
 //! filter conditions refer to the left row. The optimizer can then choose either join order.
 
 use super::sublinks::{extract, may_fail_within, uses_any_of, uses_outer};
-use crate::logical::{Join, Logical, Subquery};
+use crate::logical::{Join, Logical};
 use crate::plan::JoinKind;
 use crate::tree;
 
-pub fn flatten(node: &mut Logical, subqueries: &mut [Option<Subquery>]) {
+pub fn flatten(node: &mut Logical) {
     for input in node.inputs_mut() {
-        flatten(input, subqueries);
+        flatten(input);
     }
     let Logical::Join(join) = node else { return };
     let Join { kind: JoinKind::Inner, left, right, on } = &mut **join else { return };

@@ -167,7 +167,7 @@ impl<'a> Planner<'a> {
             return self.plan(node, need);
         }
         self.fold_tree(&mut node);
-        laterals::flatten(&mut node, &mut self.columns.subqueries);
+        laterals::flatten(&mut node);
         sublinks::flatten(&mut node, &mut self.columns);
         let mut node = push::push(node, Vec::new());
         postpone::projections(&mut node);

@@ -16,6 +16,9 @@ create table shape (v vector, c citext);
 insert into shape values (row(1, 2), 3) returning (v).y, c + 1, pg_typeof(v), pg_typeof(c);
 do $$ declare v vector := row(3, 4); begin raise notice '%', v.x; end $$;
 select 'vector'::regtype, to_regtype('citext[]');
+-- A function of PostgreSQL 16 hides a user's, also where an argument needs a cast.
+create function md5(text) returns text language sql as $$ select 'own' $$;
+select md5('a'), md5('a'::varchar), md5('a'::text);
 -- A schema before pg_catalog takes precedence for operators too.
 create function minus(int, int) returns int language sql as $$ select int4mi($1, $2) $$;
 create operator + (leftarg = int, rightarg = int, function = minus);

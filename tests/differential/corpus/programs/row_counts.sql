@@ -43,3 +43,22 @@ create function to_level(int) returns level language sql as $$ select case when 
 create cast (int as level) with function to_level(int) as assignment;
 do $$ declare l level; n int; begin l := n; raise notice '%', l; end $$;
 drop cast (int as level);
+-- The functions in a cursor's query follow later DDL of the transaction, and its rollback.
+create table seen (n int);
+create function see(n int) returns int language plpgsql as $$ begin insert into seen values (n); return n; end $$;
+begin;
+do $$ declare c refcursor := 'opened'; begin open c for select see(1) from generate_series(1, 9); end $$;
+declare declared cursor for select see(2) from generate_series(1, 9);
+truncate seen;
+fetch opened;
+savepoint before_index;
+create unique index on seen (n);
+fetch declared;
+rollback to before_index;
+fetch 2 opened;
+select n, count(*) from seen group by n order by n;
+alter table seen add check (n = 1);
+fetch declared;
+rollback;
+create function depth(n int) returns int language plpgsql as $$ declare c refcursor; below int; begin if n = 0 then return 0; end if; open c for select depth(n - 1); fetch c into below; close c; return below + 1; end $$;
+select depth(80);

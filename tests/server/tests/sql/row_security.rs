@@ -7,7 +7,7 @@
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
-use tests::connect::{connect, sqlstate};
+use tests::connect::{connect, failure, rows, sqlstate};
 use tests::{Options, Server};
 use tokio_postgres::{Client, SimpleQueryMessage};
 
@@ -397,4 +397,17 @@ async fn random_policies_match_the_model_on_every_access_path() {
             );
         }
     }
+}
+
+#[tokio::test]
+async fn policy_that_tests_the_partition_of_a_new_row_is_refused() {
+    let server = Server::start(Options::default());
+    let client = connect(&server).await;
+    let setup = "create role guest; create table p (id int) partition by list (id);
+        create table closed partition of p default; grant all on p to guest;
+        alter table p enable row level security;
+        create policy outside on p using (tableoid <> 'closed'::regclass); set role guest";
+    rows(&client, setup).await;
+    assert_eq!(failure(&client, "insert into p values (1)").await, "0A000");
+    assert_eq!(rows(&client, "select count(*) from p").await, ["0"]);
 }
