@@ -137,6 +137,7 @@ const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
                 "ALTER TEXT SEARCH CONFIGURATION own ALTER MAPPING FOR word WITH german_stem",
             ),
             ("CREATE EXTENSION", "CREATE EXTENSION IF NOT EXISTS pgcrypto"),
+            ("ALTER EXTENSION … UPDATE", "ALTER EXTENSION plpgsql UPDATE"),
             ("COMMENT", "COMMENT ON TABLE items IS 'what is sold'"),
             ("SECURITY LABEL", "SECURITY LABEL ON TABLE items IS 'secret'"),
             ("DROP", "DROP VIEW cheap"),
@@ -241,8 +242,8 @@ fn assert_all_shown(kinds: &BTreeSet<String>) {
     let missing: Vec<&str> = variants
         .lines()
         .map(str::trim)
-        .filter(|line| !line.starts_with("//") && !line.is_empty())
-        .map(|line| line.split(['(', ',']).next().unwrap_or(line))
+        .filter(|line| line.starts_with(char::is_uppercase))
+        .map(|line| line.split(['(', ',', ' ']).next().unwrap_or(line))
         .filter(|name| !kinds.contains(*name))
         .collect();
     assert!(missing.is_empty(), "statements without an example: {missing:?}");
