@@ -20,7 +20,8 @@ const TABLE: &str = "create table t (id int primary key, code text unique, n int
 const COUNTS: &str = "select (select count(pad) from t where id + 0 > 0),
     (select count(*) from (select id from t where id > 0 order by id desc limit 99999) t),
     (select count(*) from t where n = 1), (select count(*) from t where code >= 'c1')";
-const LOAD_ROWS: u32 = 2_000;
+/// The gateway commits these rows almost one by one, which leaves time to stop it.
+const LOAD_ROWS: u32 = 700;
 
 fn insert(first: i32, last: i32) -> String {
     format!(

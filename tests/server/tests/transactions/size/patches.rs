@@ -7,7 +7,7 @@ use serde_json::Value;
 use tests::command::assert_intact;
 use tests::connect::{connect, failure, rows};
 use tests::server::metric;
-use tests::wait::poll;
+use tests::wait::{poll, poll_async};
 use tests::{Options, Server, copies, forming, global};
 use tokio::task::JoinHandle;
 use tokio_postgres::Client;
@@ -141,10 +141,9 @@ async fn only_lost_bytes_make_a_small_transaction_staged() {
 async fn stop_after_commit_point(client: &Client, gateway: &Server) -> JoinHandle<()> {
     let changer = connect(gateway).await;
     let change = tokio::spawn(async move { drop(changer.batch_execute(CHANGE).await) });
-    let began = std::time::Instant::now();
-    while value(client, "select n from t where id = 2").await == "0" {
-        assert!(began.elapsed() < LIMIT, "{}", gateway.log());
-    }
+    let is_published =
+        || async { (value(client, "select n from t where id = 2").await != "0").then_some(()) };
+    assert!(poll_async(LIMIT, is_published).await.is_some(), "{}", gateway.log());
     gateway.signal(Signal::STOP);
     change
 }
