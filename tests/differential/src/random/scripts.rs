@@ -238,8 +238,9 @@ fn describe(what: &str, postgres: &str, quorate: &str) -> String {
     format!("{what} of postgres  {postgres}\n    {what} of quorate   {quorate}")
 }
 
+/// The notices up to Quorate's limit for one statement; see docs/reference/limits.md.
 fn notices(answer: &Answer) -> Vec<String> {
-    answer.notices.iter().map(ToString::to_string).collect()
+    answer.notices.iter().take(1_000).map(ToString::to_string).collect()
 }
 
 /// Formats an answer as lines for comparison: its error if it has one, and otherwise its command

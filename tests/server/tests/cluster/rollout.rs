@@ -258,7 +258,7 @@ fn rollout_refuses_a_bad_policy_cluster_or_binary_before_any_change() {
         (folder.path().join("missing"), "could not read"),
         (policy.0.clone(), "is not a usable quorate binary"),
         (script(folder.path().join("stranger"), "echo psql 16"), "--version printed \"psql 16\""),
-        (script(folder.path().join("older"), first_release), "but the cluster is at 3"),
+        (script(folder.path().join("older"), first_release), "but the cluster is at 4"),
     ] {
         assert_eq!(policy.assert_fails(&binary, 1, cause)["outcome"], "refused");
     }
