@@ -44,7 +44,10 @@ pub(super) fn resolve_overload(
             let is_scalar = |ty: &Oid| {
                 *ty >= oid::FIRST_USER_OID && functions::type_catalog::category(catalog, *ty) != 'C'
             };
-            let target = find_type(catalog, &view.lookup_path(), name).filter(is_scalar);
+            // As for functions, a temporary object must not capture the call.
+            let mut path = view.lookup_path();
+            path.retain(|schema| *schema != catalog::TEMPORARY_SCHEMA);
+            let target = find_type(catalog, &path, name).filter(is_scalar);
             target.map(|target| Resolution::Coercion { target }).ok_or(failure)
         }
         _ => Err(failure),

@@ -19,6 +19,11 @@ select 'vector'::regtype, to_regtype('citext[]');
 -- A function of PostgreSQL 16 hides a user's, also where an argument needs a cast.
 create function md5(text) returns text language sql as $$ select 'own' $$;
 select md5('a'), md5('a'::varchar), md5('a'::text);
+-- A call can be a cast to a domain, but not to a temporary one.
+create domain small as int check (value < 10);
+create domain pg_temp.small as int check (value < 0);
+select small(5);
+drop domain pg_temp.small;
 -- A schema before pg_catalog takes precedence for operators too.
 create function minus(int, int) returns int language sql as $$ select int4mi($1, $2) $$;
 create operator + (leftarg = int, rightarg = int, function = minus);
