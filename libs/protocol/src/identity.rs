@@ -10,6 +10,18 @@ use uuid::Uuid;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TransactionId(pub Uuid);
 
+impl TransactionId {
+    /// The most times that one commit is submitted. A power of two.
+    pub const ATTEMPTS: usize = 8;
+
+    /// Yields this id, then every other id under which the same commit may be submitted. They
+    /// differ only in their lowest bits, so any of them gives the same set.
+    pub fn attempts(self) -> impl Iterator<Item = TransactionId> {
+        let attempt = move |number| TransactionId(Uuid::from_u128(self.0.as_u128() ^ number));
+        (0..Self::ATTEMPTS as u128).map(attempt)
+    }
+}
+
 impl fmt::Display for TransactionId {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(formatter)
