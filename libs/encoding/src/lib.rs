@@ -3,6 +3,7 @@
 //! - [`key`]: keys whose byte order is the order of their values, ascending or descending. Equal
 //!   values have equal bytes, so a unique index only has to compare keys.
 //! - [`row`]: rows with random access to their columns.
+//! - [`index_entry`]: the reference from an index entry to its row.
 //! - [`deltas`]: increments applied to the counter columns of an encoded row.
 //! - [`spill`]: a self-describing encoding of any datum, for spill files and descriptors.
 //!
@@ -12,6 +13,7 @@
 
 pub mod deltas;
 pub mod error;
+pub mod index_entry;
 pub mod key;
 mod key_json;
 mod key_number;

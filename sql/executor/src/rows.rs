@@ -21,6 +21,7 @@ use std::cell::RefCell;
 use std::sync::Arc;
 
 use bytes::Bytes;
+pub use encoding::index_entry::split_entry;
 use catalog::{Index, IndexKey, Relation};
 use encoding::{KeyColumn, RowView, encode_row, key};
 use functions::inverted::InvertedClass;
@@ -491,20 +492,6 @@ pub(crate) fn nth_column(
 /// Returns the row key without its leading table prefix. Index entries refer to rows in this form.
 pub fn suffix_of(row_key: &[u8]) -> SqlResult<&[u8]> {
     row_key.get(PREFIX_BYTES..).ok_or_else(|| internal("a row key is shorter than its prefix"))
-}
-
-/// Splits the value of an index entry into the key of the indexed row (without its table prefix)
-/// and the INCLUDE columns.
-pub fn split_entry(value: &[u8]) -> SqlResult<(&[u8], &[u8])> {
-    let corrupt = || SqlError::new(sqlstate::INDEX_CORRUPTED, "index entry is truncated");
-    let (length, rest) = value.split_first_chunk::<2>().ok_or_else(corrupt)?;
-    rest.split_at_checked(usize::from(u16::from_be_bytes(*length))).ok_or_else(corrupt)
-}
-
-/// Returns the key of a non-unique index entry without the row key at its end. What remains is the
-/// index prefix and the indexed values.
-pub fn indexed_part(key: &Bytes, value: &[u8]) -> SqlResult<Bytes> {
-    Ok(key.slice(..key.len().saturating_sub(split_entry(value)?.0.len())))
 }
 
 /// Rejects a key that is too long to store. Deletions and lookups accept keys of any length.

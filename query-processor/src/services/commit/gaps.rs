@@ -13,7 +13,7 @@
 //! Upholds: I1
 
 use bytes::Bytes;
-use executor::rows::indexed_part;
+use encoding::index_entry::indexed_part;
 use protocol::Timestamp;
 use protocol::storage::{Direction, ReadError, ReadStorage, ScanRequest};
 use protocol::transaction::Gap;
@@ -43,7 +43,8 @@ pub fn validate(
             storage.scan(ScanRequest { start, end, tau, direction, filter: None, limit: None })?;
         Ok::<_, ReadError>(rows_of(cursor, BATCH_ENTRIES).map(|row| {
             let row = row?;
-            indexed_part(&row.key, &row.value).map_err(|error| ReadError::Filter(Box::new(error)))
+            let indexed = indexed_part(&row.key, &row.value).map(|part| row.key.slice_ref(part));
+            indexed.map_err(|error| ReadError::Filter(Box::new(error)))
         }))
     };
     compare(entries(before)?, entries(after)?, floor, &range.start)

@@ -21,6 +21,7 @@
 //! ```
 
 use bytes::Bytes;
+use encoding::index_entry::indexed_part;
 use encoding::{key, spill};
 use planner::plan::{Exclusion, Target};
 use protocol::key::{prefix, prefix_end};
@@ -36,7 +37,7 @@ use crate::context::{internal, read_error};
 use crate::environment::{CheckedRows, DeferredCheck, Environment, ReadRequest};
 use crate::evaluate::{Scope, holds};
 use crate::locking::{self, Mode};
-use crate::rows::{RowCodec, indexed_part, split_entry};
+use crate::rows::{RowCodec, split_entry};
 
 /// Index entries read per batch.
 const BATCH_ENTRIES: Threshold = Threshold::new(64, 1..=4);
@@ -229,7 +230,7 @@ fn scan(checked: &Search<'_>, search: &SearchRange, guards: bool) -> SqlResult<C
                 return Ok(Some((row_key, other)));
             }
             if search.last_decides {
-                guard_from(indexed_part(&entry.key, &entry.value)?)?;
+                guard_from(entry.key.slice_ref(indexed_part(&entry.key, &entry.value)?))?;
                 return Ok(None);
             }
         }
