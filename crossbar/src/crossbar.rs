@@ -98,6 +98,10 @@ impl JournalSink for Crossbar {
             Poll::Pending
         })))
     }
+
+    /// The crossbar cannot fill a gap. The sink that wraps it stops the deliveries and restarts the
+    /// node.
+    fn skipped(&self, _: JournalId, _: Position, _: Position) {}
 }
 
 impl ClosedTimestampSink for Crossbar {

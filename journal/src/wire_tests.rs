@@ -37,6 +37,8 @@ impl JournalSink for Sink {
             entries.iter().map(|(position, entry)| (journal, position.0, number(entry)));
         self.delivered.lock().extend(delivered);
     }
+
+    fn skipped(&self, _: JournalId, _: Position, _: Position) {}
 }
 
 impl Sink {

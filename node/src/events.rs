@@ -20,7 +20,7 @@ use protocol::adjudication::Commit;
 use protocol::key::SystemIndex;
 use protocol::storage::ReadStorage;
 use protocol::transaction::{ConflictClass, Outcome, Write};
-use protocol::{ClusterVersion, JournalId, Timestamp};
+use protocol::{Feature, JournalId, Timestamp};
 use query_processor::services::events::{EXPIRY_BATCH, Event, Log};
 use query_processor::services::micros_of;
 use query_processor::{new_commit_id, request_at};
@@ -79,7 +79,7 @@ impl Recorder {
         let membership = self.member.membership();
         let status = self.member.journals().status(JournalId(0)).ok()?;
         let leads = status.leader == Some(membership.node_id().into());
-        (leads && membership.version().allows(ClusterVersion::V3)).then_some(status.term)
+        (leads && membership.version().has(Feature::Events)).then_some(status.term)
     }
 
     /// Waits for a snapshot that includes every commit up to now, and returns its timestamp.

@@ -81,6 +81,14 @@ impl session::ManagedProcessor for Processor {
             version: env!("CARGO_PKG_VERSION").to_owned(),
         }
     }
+
+    /// A query processor inside the node has no process to end.
+    fn retire(&self) {}
+
+    /// Never resolves: the gateway reports the panics of a query processor inside the node.
+    fn next_fault(&self) -> BoxFuture<session::ProcessorFault> {
+        Box::pin(std::future::pending())
+    }
 }
 
 impl session::QueryProcessor for Processor {

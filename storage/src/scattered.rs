@@ -38,7 +38,7 @@ use protocol::storage::{
 };
 use protocol::storage_shard::StorageShard;
 use protocol::threshold::Threshold;
-use protocol::{ClusterVersion, Timestamp};
+use protocol::{ClusterVersion, Feature, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use self::candidates::{Candidates, HERE};
@@ -313,7 +313,7 @@ impl ReadStorage for Scattered {
             Err(ReadError::NotHeld) => {}
             local => return local,
         }
-        if self.replicas.version() < ClusterVersion::V3 {
+        if !self.replicas.version().has(Feature::SlotReads) {
             return compare_values(self, keys, before, after);
         }
         let (mut changed, request) = (Vec::new(), |keys| ReplicaRequest::Changes { keys, before });
@@ -352,7 +352,7 @@ impl ReadStorage for Scattered {
     }
 
     fn is_scattered(&self) -> bool {
-        self.is_remote() && self.replicas.version() >= ClusterVersion::V3
+        self.is_remote() && self.replicas.version().has(Feature::SlotReads)
     }
 
     fn read_ranges(&self, reads: &RangeReads, tau: Timestamp) -> Result<RangeRows, ReadError> {
@@ -372,5 +372,9 @@ impl ReadStorage for Scattered {
 
     fn watch(&self, start: Bytes, end: Bytes) -> Option<Arc<dyn ChangeWatch>> {
         self.here.watch(start, end)
+    }
+
+    fn pin_past_snapshot(&self, tau: Timestamp) -> SnapshotPin {
+        self.here.pin_past_snapshot(tau)
     }
 }

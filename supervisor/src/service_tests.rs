@@ -47,6 +47,10 @@ impl ManagedProcessor for Fake {
     fn view(&self) -> ProcessorView {
         ProcessorView { pid: 1, version: "1".to_owned() }
     }
+
+    fn next_fault(&self) -> BoxFuture<session::ProcessorFault> {
+        Box::pin(std::future::pending())
+    }
 }
 
 /// Returns a factory of fakes, and the list of all fakes that it has created.

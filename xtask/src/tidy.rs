@@ -16,6 +16,7 @@
 //! | [`commands`] | a documented test command that matches no test |
 //! | [`seams`] | clock reads, sleeps and process exits outside the allowed paths |
 //! | [`leaks`] | an explicit memory leak in product code |
+//! | [`versions`] | a numbered cluster version in product code, in place of a named feature |
 //!
 //! Each rule is a function from text to findings, so its tests need no files.
 
@@ -33,6 +34,7 @@ mod seams;
 mod sizes;
 mod structure;
 mod tiers;
+mod versions;
 mod words;
 
 use std::fmt;
@@ -102,6 +104,7 @@ fn check(root: &Path) -> Result<Vec<Finding>, String> {
     findings.extend(commands::check(&files));
     findings.extend(seams::check(&files));
     findings.extend(leaks::check(&files));
+    findings.extend(versions::check(&files));
     findings.extend(layers::check(&files));
     let metadata = crate::tiers::metadata()?;
     findings.extend(dependencies::check(&metadata, &files));

@@ -25,7 +25,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use protocol::{ClusterVersion, Timestamp};
+use protocol::{ClusterVersion, Feature, Timestamp};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -150,13 +150,13 @@ impl Manifest {
     /// Whether the archive stores redundant copies of manifest edits, pins and the header, and also
     /// the time that `ExpiryClock` has confirmed. These features need cluster version 3.
     pub(crate) fn keeps_copies(&self) -> bool {
-        self.shape.version >= ClusterVersion::V3
+        self.shape.version.has(Feature::ArchiveCopies)
     }
 
     /// Whether the archive stores each journal's last commit timestamp (its head) as part of the
     /// stream position. Storing the heads needs cluster version 3.
     pub(crate) fn stores_heads(&self) -> bool {
-        self.shape.version >= ClusterVersion::V3
+        self.shape.version.has(Feature::JournalHeads)
     }
 
     /// The archive format version in which this manifest and its edits are written.

@@ -40,17 +40,13 @@ pub trait Store: std::fmt::Display + Send + Sync {
     }
 
     /// Whether each request costs money.
-    fn is_metered(&self) -> bool {
-        false
-    }
+    fn is_metered(&self) -> bool;
 
     /// The state of the requests in flight. Does not block.
-    fn activity(&self) -> Activity {
-        Activity::Idle
-    }
+    fn activity(&self) -> Activity;
 
     /// Removes other users' access to the archive, if the store has file permissions.
-    fn restrict_access(&self) {}
+    fn restrict_access(&self);
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -27,7 +27,7 @@ use exit::{Code, Exit, from_io};
 use journal::recovery::overwritten_segment;
 use membership::replacement::ask_for_release;
 use membership::{NodeError, NodeRecord, NodeState, Platform};
-use protocol::ClusterVersion;
+use protocol::Feature;
 use runtime::files::SystemFiles;
 use serde::{Deserialize, Serialize};
 use transport::Network;
@@ -157,7 +157,9 @@ fn obstacle(
         nodes.iter().any(|one| one.node == identity.node_id && one.node_addr != options.node_addr);
     if directory.provenance != Provenance::Original {
         Some("the data directory is a copy")
-    } else if options.has_fixed_certificate && identity.cluster_version < ClusterVersion::V3 {
+    } else if options.has_fixed_certificate
+        && !identity.cluster_version.has(Feature::CertificateSuccession)
+    {
         Some(
             "before cluster version 3 it needs a certificate for a new id; create one for an unused id with quorate cert \
              create-node, and start the node with it at this address, on an empty directory and with --join",

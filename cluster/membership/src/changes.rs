@@ -8,7 +8,7 @@ use protocol::adjudication::Commit;
 use protocol::slots::SlotSet;
 use protocol::storage::ReadStorage;
 use protocol::transaction::{CommitRequest, Outcome, Write};
-use protocol::{ClusterVersion, Timestamp, TransactionId};
+use protocol::{Feature, Timestamp, TransactionId};
 use tokio::time::Instant;
 
 use crate::disk::forwarding;
@@ -115,7 +115,7 @@ impl MembershipChanges {
         let membership = &self.context.membership;
         let is_reachable = &|node| membership.is_reachable(node);
         if matches!(command, Command::Set { placement: Some(PlacementMode::Auto), .. })
-            && !membership.version().allows(ClusterVersion::V3)
+            && !membership.version().has(Feature::AutomaticPlacement)
         {
             let reason = "automatic placement needs cluster version 3; finish the upgrade first";
             return Err(ChangeError::Refused(reason.to_owned()));
@@ -194,7 +194,7 @@ impl MembershipChanges {
             // Only a new cluster starts with automatic placement. An upgraded one has rows here,
             // and keeps its layout.
             let version = self.context.membership.version();
-            if snapshot.nodes.is_empty() && version.allows(ClusterVersion::V3) {
+            if snapshot.nodes.is_empty() && version.has(Feature::AutomaticPlacement) {
                 let placement = PlacementMode::Auto;
                 writes.push(ClusterSettings { placement, ..snapshot.settings.clone() }.write());
             } else if !replaced.is_empty() || !is_current && wanted.held != listed {

@@ -203,7 +203,7 @@ impl Versions {
     /// wherever an operator had turned it off.
     pub async fn finalize(&self) -> Result<String, ChangeError> {
         let latest = ClusterVersion::LATEST;
-        if !self.context.membership.version().allows(latest) {
+        if self.context.membership.version().get() < latest {
             let failed = |reason| format!("cannot finalize cluster version {latest}: {reason}");
             all_support(&self.ask_all(Request::Status).await)
                 .map_err(|reason| ChangeError::Unavailable(failed(reason)))?;
@@ -232,7 +232,7 @@ impl Versions {
         let answers = self.ask_all(Request::Status).await;
         let newest = answers.values().flatten().map(|version| version.active).max();
         if let Some(newest) =
-            newest.filter(|newest| !self.context.membership.version().allows(*newest))
+            newest.filter(|newest| self.context.membership.version().get() < *newest)
         {
             return self.answer(Request::Activate(newest)).map(drop);
         }
@@ -251,7 +251,7 @@ impl Versions {
     /// is active.
     pub async fn run(self: Arc<Self>) {
         let (active, latest) = (self.context.membership.version(), ClusterVersion::LATEST);
-        if active.allows(latest) {
+        if active.get() >= latest {
             return;
         }
         tracing::warn!(
@@ -259,7 +259,7 @@ impl Versions {
             active.get()
         );
         let mut ready_since = None;
-        while !active.allows(latest) {
+        while active.get() < latest {
             if let Err(reason) = self.poll(&mut ready_since).await {
                 *self.pending.lock() = reason;
                 tokio::time::sleep(POLL_INTERVAL).await;

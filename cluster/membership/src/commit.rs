@@ -26,7 +26,7 @@ use protocol::storage::ReadStorage;
 use protocol::transaction::{
     CommitRequest, Outcome, Refusal, TransactionStatus, size_of_row_deltas,
 };
-use protocol::{Timestamp, TransactionId};
+use protocol::{Feature, Timestamp, TransactionId};
 use storage::Storage;
 
 use self::batching::CommitBatcher;
@@ -183,7 +183,7 @@ impl Commit for CommitService {
     fn commit(&self, request: CommitRequest) -> BoxFuture<Outcome> {
         let has_old_nodes = || {
             self.context.membership.is_multi_node()
-                && !self.context.membership.version().allows(protocol::ClusterVersion::V2)
+                && !self.context.membership.version().has(Feature::LongKeys)
         };
         let is_stored =
             |key: &[u8]| matches!(self.context.storage.get(key, request.tau_start), Ok(Some(_)));
@@ -226,5 +226,9 @@ impl Commit for CommitService {
             let status = tokio::time::timeout(STATUS_TIMEOUT, status).await;
             status.ok().flatten().unwrap_or(TransactionStatus::InProgress)
         })
+    }
+
+    fn commit_for(&self, _session: i32, request: CommitRequest) -> BoxFuture<Outcome> {
+        self.commit(request)
     }
 }

@@ -25,7 +25,7 @@ use protocol::paging::RemoteReadError;
 use protocol::slots::{HeldSlots, SlotSet};
 use protocol::storage::{ReadError, ReadStorage};
 use protocol::threshold::Threshold;
-use protocol::{ClusterVersion, ServiceId, Timestamp};
+use protocol::{Feature, ServiceId, Timestamp};
 use storage::moves::{PageError, PageRequest, SlotPage};
 use storage::{Slots, Storage};
 use tokio::time::{Instant, sleep, timeout};
@@ -194,7 +194,7 @@ impl Mover {
     /// Deletes for a while, reports the held slots, and copies for a while.
     async fn advance(&self) -> Result<(), String> {
         let Context { storage, membership, .. } = &*self.context;
-        if !membership.version().allows(ClusterVersion::V3) {
+        if !membership.version().has(Feature::SlotMoves) {
             return Err("cluster version 3 is not active on this node yet".to_owned());
         }
         // Deletion comes first, because it frees space even while no report can commit.

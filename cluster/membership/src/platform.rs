@@ -58,9 +58,7 @@ pub trait Platform: Send + Sync {
 
     /// The bytes that can be written before the free space is [`FreeSpace::Low`]; negative once it
     /// is. `None` if the size of the disk is unknown.
-    fn spare_bytes(&self) -> Option<i64> {
-        None
-    }
+    fn spare_bytes(&self) -> Option<i64>;
 
     /// Runs `work` in the background, where it is allowed to block.
     fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>);

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::{ClusterVersion, ServiceId};
+use protocol::{Feature, ServiceId};
 use serde::{Deserialize, Serialize};
 use storage::KvEngine;
 use storage::copy::{Position, copy_in};
@@ -55,7 +55,7 @@ pub enum FetchError {
 /// Whether the node may start from a snapshot that lacks some of its slots. The prepared version counts,
 /// because a node that needs a resync may have missed the activation.
 pub fn may_gain(identity: &Identity) -> bool {
-    identity.prepared_version() >= ClusterVersion::V3
+    identity.prepared_version().has(Feature::SlotMoves)
 }
 
 /// Downloads another node's storage snapshot into one folder. The folder's contents are deleted
@@ -135,7 +135,7 @@ impl Fetcher<'_> {
             let route = Route { node, class: Class::Bulk, service };
             self.network.open(route, body, OPEN_TIMEOUT).await.map_err(|error| error.to_string())
         };
-        if self.identity.cluster_version < ClusterVersion::V2 {
+        if !self.identity.cluster_version.has(Feature::ResumableSnapshots) {
             return Ok((open(ServiceId::Snapshot, selection).await?, false));
         }
         let request = wire::encode(&Request { selection: selection.to_vec(), position });
@@ -154,7 +154,7 @@ impl Fetcher<'_> {
             self.on_disk(move || platform.remove(folder)).await?;
         }
         let engine = self.open().await?;
-        if self.identity.cluster_version >= ClusterVersion::V3 {
+        if self.identity.cluster_version.has(Feature::Pages) {
             let engine = engine.clone();
             self.on_disk(move || engine.enable_pages()).await?;
         }

@@ -18,7 +18,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use protocol::journal::{BoxFuture, JournalSink, Position};
-use protocol::{ClusterVersion, JournalId, ServiceId};
+use protocol::{Feature, JournalId, ServiceId};
 use serde::{Deserialize, Serialize};
 use storage::{Applied, EngineError, MaintenanceEvents};
 use transport::{Caller, Class, Network, Route, Service, Transport};
@@ -127,7 +127,7 @@ impl Trimmer {
         // Apply the size limit only from cluster version 2 on. An older binary cannot recover if
         // the entries that it needs are trimmed.
         let may_limit = self.context.membership.is_multi_node()
-            && self.context.membership.version().allows(ClusterVersion::V2);
+            && self.context.membership.version().has(Feature::JournalSizeLimit);
         if !may_limit {
             return Positions::new();
         }
@@ -150,7 +150,7 @@ impl Trimmer {
     /// What this node's readers need of the journals whose log it lacks or may soon lack.
     fn retained(&self) -> Positions {
         let Context { membership, journals, .. } = &*self.context;
-        if !membership.version().allows(ClusterVersion::V3) {
+        if !membership.version().has(Feature::JournalStreams) {
             return Positions::new();
         }
         let may_follow = follows_by_stream(membership, membership.node_id());
@@ -204,8 +204,9 @@ impl Trimmer {
         let reported: Vec<JournalId> = report.durable.keys().copied().collect();
         self.reports.lock().insert(node, report);
         let own = u64::from(membership.node_id());
-        let is_v3 = membership.version().allows(ClusterVersion::V3);
-        let has_followers = is_v3 && hooks.mutation() != Some(Mutation::TrimIgnoresFollowers);
+        let may_gain = membership.version().has(Feature::SlotMoves);
+        let has_followers = membership.version().has(Feature::JournalStreams)
+            && hooks.mutation() != Some(Mutation::TrimIgnoresFollowers);
         let peers = if has_followers { membership.peers() } else { Vec::new() };
         for journal in reported {
             let Ok(status) = journals.status(journal) else { continue };
@@ -225,7 +226,7 @@ impl Trimmer {
             others.remove(&own);
             let others: Vec<Progress> = others.into_iter().map(progress).collect();
             let position =
-                retention::trim_position(&progress(own), &others, limit(&limits.size), is_v3);
+                retention::trim_position(&progress(own), &others, limit(&limits.size), may_gain);
             if position > Position::default() {
                 hooks.observe(Event::Trimmed { journal, position });
                 journals.trim(journal, position);

@@ -77,18 +77,20 @@ impl Gate {
             | TransactionStatus::Forgotten => TransactionStatus::Forgotten,
         })
     }
-}
 
-impl Commit for Gate {
-    fn commit(&self, mut request: CommitRequest) -> BoxFuture<Outcome> {
+    fn submit(&self, session: Option<i32>, mut request: CommitRequest) -> BoxFuture<Outcome> {
+        let forward = |request| match session {
+            Some(session) => self.commits.commit_for(session, request),
+            None => self.commits.commit(request),
+        };
         let added = request.row_deltas.iter().map(|row_delta| &row_delta.key[..]);
         if !request.writes.iter().map(|write| write.key).chain(added).any(is_replicated) {
-            return self.commits.commit(request);
+            return forward(request);
         }
         let refusal = match self.storage.get(&self.read_only_key, request.tau_start) {
             Ok(None) => {
                 request.schema.push(SchemaUse::Rows(REPLICATION_TABLE));
-                return self.commits.commit(request);
+                return forward(request);
             }
             Ok(Some(_)) => Refusal::ReadOnly,
             Err(ReadError::TooOld { oldest }) => Refusal::TooOld { floor: oldest },
@@ -96,7 +98,7 @@ impl Commit for Gate {
                 let gate = self.clone();
                 return Box::pin(async move {
                     match gate.storage.wait_for(request.tau_start).await {
-                        Ok(()) => gate.commit(request).await,
+                        Ok(()) => gate.submit(session, request).await,
                         Err(error) => Outcome::Refused(Refusal::unavailable(error.to_string())),
                     }
                 });
@@ -104,6 +106,16 @@ impl Commit for Gate {
             Err(error) => Refusal::unavailable(error.to_string()),
         };
         Box::pin(std::future::ready(Outcome::Refused(refusal)))
+    }
+}
+
+impl Commit for Gate {
+    fn commit(&self, request: CommitRequest) -> BoxFuture<Outcome> {
+        self.submit(None, request)
+    }
+
+    fn commit_for(&self, session: i32, request: CommitRequest) -> BoxFuture<Outcome> {
+        self.submit(Some(session), request)
     }
 
     fn status(&self, id: TransactionId) -> BoxFuture<TransactionStatus> {

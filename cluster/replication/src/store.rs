@@ -22,7 +22,7 @@ use protocol::storage::ReadStorage;
 use protocol::transaction::{
     CommitRequest, ConflictClass, DecidedTransaction, Outcome, Refusal, SchemaUse, Write,
 };
-use protocol::{ActiveVersion, ClusterVersion, Timestamp, TransactionId};
+use protocol::{ActiveVersion, Feature, Timestamp, TransactionId};
 use runtime::Clock;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -192,7 +192,7 @@ impl Store {
     /// Whether `position.heads` still has to be filled in. That field holds the timestamp of each
     /// journal's last commit. Always false if the cluster version does not support the field.
     pub fn lacks_heads(&self, position: &StreamPosition) -> bool {
-        position.heads.is_empty() && self.version.allows(ClusterVersion::V3)
+        position.heads.is_empty() && self.version.has(Feature::JournalHeads)
     }
 
     /// If [`Store::lacks_heads`] is true for `position`, adds the timestamp of each journal's last

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
-use protocol::{ClusterVersion, Timestamp};
+use protocol::{ClusterVersion, Feature, Timestamp};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use transport::{StreamReceiver, StreamSender};
@@ -79,7 +79,7 @@ impl Description {
 
 /// Fails unless a standby whose binary supports `supported` can follow a primary at `active`.
 pub fn check_versions(active: ClusterVersion, supported: ClusterVersion) -> Result<()> {
-    if active < ClusterVersion::V2 {
+    if !active.has(Feature::Standbys) {
         return Err(Error::Refused(format!(
             "standbys need cluster version 2, but the primary is at {active}; upgrade it and run quorate cluster finalize"
         )));

@@ -174,6 +174,10 @@ impl Directory for Roles {
         };
         Box::pin(async move { Ok(terms) })
     }
+
+    fn catch_up(&self) -> BoxFuture<bool> {
+        Box::pin(std::future::ready(true))
+    }
 }
 
 pub struct Server {

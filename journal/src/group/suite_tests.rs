@@ -20,6 +20,8 @@ struct NullSink;
 
 impl JournalSink for NullSink {
     fn deliver(&self, _journal: JournalId, _entries: Vec<(Position, Arc<JournalEntry>)>) {}
+
+    fn skipped(&self, _: JournalId, _: Position, _: Position) {}
 }
 
 /// Creates the stores for openraft's test suite. Each store is a new group in the same WAL.

@@ -24,9 +24,7 @@ pub trait Commit: Send + Sync {
     /// Commits like [`Commit::commit`], and also names the session whose client awaits the outcome.
     /// A query processor that runs as a child process passes the session to its parent, because the
     /// parent may have to reply to that client itself.
-    fn commit_for(&self, _session: i32, request: CommitRequest) -> BoxFuture<Outcome> {
-        self.commit(request)
-    }
+    fn commit_for(&self, session: i32, request: CommitRequest) -> BoxFuture<Outcome>;
 
     /// Looks up the outcome of a transaction.
     fn status(&self, id: TransactionId) -> BoxFuture<TransactionStatus>;

@@ -90,7 +90,5 @@ pub trait JournalSink: Send + Sync {
 
     /// Reports that the entries in `(from, to]` will never be delivered to this node, because they
     /// were trimmed and a Raft snapshot has replaced them.
-    fn skipped(&self, journal: JournalId, from: Position, to: Position) {
-        let _ = (journal, from, to);
-    }
+    fn skipped(&self, journal: JournalId, from: Position, to: Position);
 }

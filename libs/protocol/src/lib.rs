@@ -7,6 +7,7 @@
 
 pub mod adjudication;
 pub mod delivery;
+mod feature;
 pub mod identity;
 pub mod journal;
 pub mod key;
@@ -25,6 +26,7 @@ pub mod time;
 pub mod transaction;
 pub mod version;
 
+pub use feature::Feature;
 pub use identity::{JournalId, NodeId, ShardId, TableId, TransactionId};
 pub use services::ServiceId;
 pub use time::{ClockReading, Timestamp};

@@ -207,23 +207,17 @@ pub trait ReadStorage: Send + Sync {
     fn catalog_changed_at(&self) -> Timestamp;
 
     /// An upper bound on the last applied commit timestamp; at most the watermark.
-    fn changed_at(&self) -> Timestamp {
-        self.watermark()
-    }
+    fn changed_at(&self) -> Timestamp;
 
     /// An upper bound on the timestamp of the last applied commit that changed the state of a large
     /// transaction. That state is a row in [`crate::key::STAGED_TABLE`]. The bound is updated
     /// before the watermark passes such a commit.
-    fn staged_changed_at(&self) -> Timestamp {
-        self.changed_at()
-    }
+    fn staged_changed_at(&self) -> Timestamp;
 
     /// An upper bound on the timestamp of the last applied commit that wrote to
     /// [`crate::key::SystemIndex::LockLog`]. That index records which locks recent commits held.
     /// The bound is updated before the watermark passes such a commit.
-    fn locks_logged_at(&self) -> Timestamp {
-        Timestamp::MAX
-    }
+    fn locks_logged_at(&self) -> Timestamp;
 
     /// Returns those of `keys` that changed in the interval `(before, after]`, in the order given.
     /// A key has changed if any version in the interval differs from its value at `before`. Below
@@ -233,21 +227,15 @@ pub trait ReadStorage: Send + Sync {
         keys: &[Bytes],
         before: Timestamp,
         after: Timestamp,
-    ) -> Result<Vec<Changed>, ReadError> {
-        compare_values(self, keys, before, after)
-    }
+    ) -> Result<Vec<Changed>, ReadError>;
 
     /// Whether reads of user rows are requests to another process or node, and so are worth
     /// batching.
-    fn is_remote(&self) -> bool {
-        false
-    }
+    fn is_remote(&self) -> bool;
 
     /// Whether some rows are on other nodes, which can run programs and answer
     /// [`ReadStorage::read_ranges`].
-    fn is_scattered(&self) -> bool {
-        false
-    }
+    fn is_scattered(&self) -> bool;
 
     /// Reads several short ranges in one round trip. The result may end before the last range.
     fn read_ranges(&self, _reads: &RangeReads, _tau: Timestamp) -> Result<RangeRows, ReadError> {
@@ -256,24 +244,18 @@ pub trait ReadStorage: Send + Sync {
 
     /// The oldest snapshot that is protected from garbage collection. It may be pinned on this
     /// node, or another node may have reported it.
-    fn oldest_snapshot(&self) -> Option<Timestamp> {
-        None
-    }
+    fn oldest_snapshot(&self) -> Option<Timestamp>;
 
     /// Protects the versions visible at `tau` from garbage collection until the pin is dropped.
     fn pin_snapshot(&self, tau: Timestamp) -> SnapshotPin;
 
     /// Like [`ReadStorage::pin_snapshot`], but for a timestamp in the past, as with AS OF SYSTEM
     /// TIME. It may cost more, such as an RPC from a query processor that is a child process.
-    fn pin_past_snapshot(&self, tau: Timestamp) -> SnapshotPin {
-        self.pin_snapshot(tau)
-    }
+    fn pin_past_snapshot(&self, tau: Timestamp) -> SnapshotPin;
 
     /// Starts recording which keys in `start..end` change. Returns `None` if the rows are not
     /// stored locally.
-    fn watch(&self, _start: Bytes, _end: Bytes) -> Option<Arc<dyn ChangeWatch>> {
-        None
-    }
+    fn watch(&self, start: Bytes, end: Bytes) -> Option<Arc<dyn ChangeWatch>>;
 }
 
 /// Records which keys of a range change. Recording stops when the watch is dropped.

@@ -4,7 +4,7 @@
 //! The cluster's *active* version rises only after every node runs a binary that supports the new
 //! one, and it never falls.
 //!
-//! - Code that writes or sends a new format checks [`ActiveVersion::allows`] first.
+//! - Code that writes or sends a new format first checks for its [`Feature`].
 //! - Code that reads or receives a format never checks, because nodes learn of a new version at
 //!   slightly different times.
 
@@ -13,6 +13,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use serde::{Deserialize, Serialize};
+
+use crate::Feature;
 
 /// A set of stored formats and messages. Each version includes the ones before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -33,6 +35,11 @@ impl ClusterVersion {
     pub const OLDEST: ClusterVersion = ClusterVersion::V1;
     /// The newest version this binary can run at. New clusters start here.
     pub const LATEST: ClusterVersion = ClusterVersion::V4;
+
+    /// Whether a cluster at this version may use `feature`.
+    pub fn has(self, feature: Feature) -> bool {
+        self >= feature.version()
+    }
 }
 
 impl Default for ClusterVersion {
@@ -67,9 +74,9 @@ impl ActiveVersion {
         ClusterVersion(self.0.load(Ordering::Acquire))
     }
 
-    /// Whether formats and messages introduced in `version` may be written and sent.
-    pub fn allows(&self, version: ClusterVersion) -> bool {
-        self.get() >= version
+    /// Whether the formats and messages of `feature` may be written and sent.
+    pub fn has(&self, feature: Feature) -> bool {
+        self.get().has(feature)
     }
 
     /// Raises the version. A lower one is ignored.
@@ -86,9 +93,10 @@ mod tests {
     fn active_cluster_version_is_shared_and_never_falls() {
         let active = ActiveVersion::new(ClusterVersion::V1);
         let clone = active.clone();
-        assert!(clone.allows(ClusterVersion::V1) && !clone.allows(ClusterVersion::V2));
+        assert!(!clone.has(Feature::LockLog));
         active.advance(ClusterVersion::V2);
         active.advance(ClusterVersion::V1);
         assert_eq!(clone.get(), ClusterVersion::V2);
+        assert!(clone.has(Feature::LockLog) && !clone.has(Feature::Pages));
     }
 }

@@ -21,27 +21,19 @@ pub trait Clock: Send + Sync {
     /// Whether this node has compared its clock with other nodes recently enough. If not, the upper
     /// bound of its clock readings (`latest`) may be lower than timestamps at which other nodes
     /// have already committed.
-    fn is_synchronized(&self) -> bool {
-        true
-    }
+    fn is_synchronized(&self) -> bool;
 
     /// The time of day that users see. Unlike `now`, it moves backwards when wall clocks are set
     /// back.
-    fn time_of_day(&self) -> Timestamp {
-        self.now().latest
-    }
+    fn time_of_day(&self) -> Timestamp;
 
     /// How far cluster time is ahead of the real time of day. It gets ahead when the machines' wall
     /// clocks are set back.
-    fn ahead_of_wall(&self) -> Duration {
-        Duration::ZERO
-    }
+    fn ahead_of_wall(&self) -> Duration;
 
     /// The state that another process on this machine passes to [`SystemClock::import`] to follow
     /// this clock.
-    fn export(&self) -> ClockState {
-        ClockState::default()
-    }
+    fn export(&self) -> ClockState;
 }
 
 /// The machine's wall clock, which may jump in either direction.
@@ -79,5 +71,21 @@ impl Clock for ManualClock {
             earliest: Timestamp(now.saturating_sub(error)),
             latest: Timestamp(now.saturating_add(error)),
         }
+    }
+
+    fn is_synchronized(&self) -> bool {
+        true
+    }
+
+    fn time_of_day(&self) -> Timestamp {
+        self.now().latest
+    }
+
+    fn ahead_of_wall(&self) -> Duration {
+        Duration::ZERO
+    }
+
+    fn export(&self) -> ClockState {
+        ClockState::default()
     }
 }

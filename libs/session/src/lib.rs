@@ -85,9 +85,7 @@ pub trait Directory: Send + Sync {
     /// Waits, for a limited time, until lookups of roles and databases reflect every change
     /// acknowledged so far on any node. Returns `false` if that could not be confirmed; lookups
     /// then use this node's local state.
-    fn catch_up(&self) -> BoxFuture<bool> {
-        Box::pin(std::future::ready(true))
-    }
+    fn catch_up(&self) -> BoxFuture<bool>;
 
     fn role(&self, name: &str) -> BoxFuture<Result<Option<RoleCredentials>, types::SqlError>>;
 

@@ -14,7 +14,7 @@ pub trait Route: Send + Sync {
     fn current(&self) -> Arc<dyn QueryProcessor>;
 
     /// Reports that `processor` panicked while it served a session.
-    fn crashed(&self, _processor: &Arc<dyn QueryProcessor>) {}
+    fn crashed(&self, processor: &Arc<dyn QueryProcessor>);
 }
 
 /// Why a query processor must be replaced before it reaches its maximum age.
@@ -50,12 +50,10 @@ pub trait ManagedProcessor: QueryProcessor {
 
     /// Called when the supervisor discards the query processor. Any work that it still has is
     /// abandoned.
-    fn retire(&self) {}
+    fn retire(&self);
 
     /// Resolves with the next fault that has not been reported yet.
-    fn next_fault(&self) -> BoxFuture<ProcessorFault> {
-        Box::pin(std::future::pending())
-    }
+    fn next_fault(&self) -> BoxFuture<ProcessorFault>;
 
     fn view(&self) -> ProcessorView;
 }

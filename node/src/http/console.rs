@@ -20,7 +20,7 @@ use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
 use membership::wire;
 use parking_lot::Mutex;
-use protocol::{ClusterVersion, ServiceId};
+use protocol::{Feature, ServiceId};
 use transport::{Caller, Class, Route, Service};
 use web_console::history::Recorder;
 use web_console::{Demo, Host, Report, Security, Stream, Tls};
@@ -131,7 +131,7 @@ impl Host for NodeHost {
         Box::pin(async move {
             let (member, own) = (&self.status.member, self.status.node_id);
             let known_slot = |node| known.get(&node).copied().unwrap_or(0);
-            let may_ask = member.membership().version().allows(ClusterVersion::V2);
+            let may_ask = member.membership().version().has(Feature::ConsoleReports);
             let peers =
                 member.membership().nodes().into_iter().map(|record| record.node).filter(|node| {
                     may_ask && *node != own && member.heartbeats().last_response(*node).is_some()

@@ -16,7 +16,7 @@ use membership::view::Membership;
 use membership::{Member, wire};
 use parking_lot::Mutex;
 use protocol::key::ShardMap;
-use protocol::{ClusterVersion, JournalId, ServiceId, ShardId};
+use protocol::{Feature, JournalId, ServiceId, ShardId};
 use runtime::Clock;
 use transport::{Caller, Class, Route, Service};
 
@@ -61,7 +61,7 @@ struct Cluster {
 impl Cluster {
     /// Whether other nodes have lock tables too. Nodes have none under cluster version 1.
     fn has_other_tables(&self) -> bool {
-        self.membership.is_multi_node() && self.membership.version().allows(ClusterVersion::V2)
+        self.membership.is_multi_node() && self.membership.version().has(Feature::LockingMode)
     }
 
     /// Whether a node should be skipped as down: both the last request and the last heartbeat to it
@@ -154,7 +154,7 @@ impl LeaderState for LockService {
         to: u64,
     ) -> BoxFuture<'static, TransferGuard> {
         Box::pin(async move {
-            let is_allowed = self.membership.version().allows(ClusterVersion::V3);
+            let is_allowed = self.membership.version().has(Feature::LeaderHandover);
             let departing = match u32::try_from(to).ok().filter(|_| is_allowed) {
                 Some(to) => Some(self.router.clone().hand_over(ShardId(journal.0), to).await),
                 None => None,

@@ -261,4 +261,8 @@ impl NodeView for View {
     fn rows_dropped(&self, prefixes: Vec<Vec<u8>>) {
         self.garbage.add(prefixes);
     }
+
+    fn refresh_clock(&self) -> protocol::journal::BoxFuture<()> {
+        Box::pin(std::future::ready(()))
+    }
 }

@@ -13,7 +13,7 @@ use membership::view::Membership;
 use membership::{Member, wire};
 use parking_lot::Mutex;
 use protocol::key::ShardMap;
-use protocol::{ClusterVersion, JournalId, ServiceId};
+use protocol::{Feature, JournalId, ServiceId};
 use query_processor::Services;
 use query_processor::peers::{self, PeerNetwork, Request, Response, Signal};
 use transport::{Caller, Class, Route, Service};
@@ -72,7 +72,7 @@ impl Client {
 
 impl PeerNetwork for Client {
     fn nodes(&self) -> Vec<u32> {
-        if !self.membership.version().allows(ClusterVersion::V2) {
+        if !self.membership.version().has(Feature::PeerSessions) {
             return Vec::new();
         }
         let mut nodes = self.membership.nodes();

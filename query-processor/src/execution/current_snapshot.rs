@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 
 use functions::EvalContext;
-use protocol::{ClusterVersion, Timestamp};
+use protocol::{Feature, Timestamp};
 use types::snapshot::Snapshot;
 use types::{Datum, SqlError, SqlResult, sqlstate};
 
@@ -52,7 +52,7 @@ fn snapshot_at(environment: &StatementEnvironment, tau: Timestamp) -> SqlResult<
             .detail("A standby does not know the running transactions of the primary."));
     }
     // Nodes of earlier releases publish no lower bound while they assign an id.
-    services.require_version(ClusterVersion::V3, "pg_current_snapshot()")?;
+    services.require_version(Feature::CurrentSnapshot, "pg_current_snapshot()")?;
     let mut xmax = Xid::first_at(tau.min(services.clock.now().earliest));
     let mut running = BTreeSet::new();
     for number in held_ids(environment)? {

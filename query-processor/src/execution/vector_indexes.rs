@@ -10,7 +10,7 @@ use executor::vector_lists::generations::TRAINING_ROWS_MIN;
 use executor::vector_lists::{Lists, Reservoir, SAMPLE_PER_LIST, SAMPLE_ROWS_MAX};
 use executor::{Environment, RowCodec};
 use functions::vector_index::VectorClass;
-use protocol::ClusterVersion;
+use protocol::Feature;
 use protocol::key::prefix;
 use protocol::threshold::Threshold;
 use protocol::transaction::Write;
@@ -80,7 +80,7 @@ pub fn train(
     if rows < TRAINING_ROWS_MIN
         && relation.indexes[position].method == "hnsw"
         && !relation.is_temporary()
-        && environment.services.node.cluster_version() >= ClusterVersion::V2
+        && environment.services.has(Feature::GrowingVectorIndexes)
     {
         lists = Lists::one(class(relation, position)?);
     }

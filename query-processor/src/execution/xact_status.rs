@@ -1,7 +1,7 @@
 //! `pg_current_xact_id`, `pg_xact_status` and `sys.transaction_status`.
 
 use protocol::transaction::{OUTCOME_RETENTION_NANOS, TransactionStatus};
-use protocol::{ClusterVersion, Timestamp, TransactionId};
+use protocol::{Feature, Timestamp, TransactionId};
 use types::{SqlError, SqlResult, sqlstate};
 use uuid::Uuid;
 
@@ -69,7 +69,8 @@ fn resolve(environment: &StatementEnvironment, xid: Xid) -> SqlResult<Status> {
     // Under cluster version 1, the status of another node's transaction cannot be determined. That
     // node might assign random transaction ids, might not record outcomes, and might not list its
     // sessions.
-    let is_tracked = services.allows(ClusterVersion::V2) || xid.is_from(services.node.number());
+    let is_tracked =
+        services.has(Feature::TransactionStatus) || xid.is_from(services.node.number());
     if !is_tracked || xid < Xid::first_at(now.minus_nanos(OUTCOME_RETENTION_NANOS)) {
         return Ok(Status::Unknown);
     }

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use catalog::Catalog;
 use functions::EvalContext;
-use protocol::ClusterVersion;
+use protocol::Feature;
 use types::{Oid, SqlResult};
 
 use super::system_session::SystemSession;
@@ -68,7 +68,7 @@ impl Migrator {
         // Do nothing before the upgrade is finalized, on a standby, or while an online schema
         // change is running. A schema change job holds its own copy of its table's descriptor,
         // which would not be migrated.
-        if !services.allows(ClusterVersion::V2)
+        if !services.has(Feature::BoundDefinitions)
             || services.node.is_standby()
             || job_record::all(services)?.iter().any(|job| job.state == State::Running)
         {

@@ -27,7 +27,7 @@ use protocol::key::{
 use protocol::storage::{Direction, ReadError, ScanRequest};
 use protocol::threshold::Threshold;
 use protocol::transaction::{Check, ConflictClass, Outcome, Write};
-use protocol::{ClusterVersion, Timestamp, TransactionId};
+use protocol::{Feature, Timestamp, TransactionId};
 use uuid::Uuid;
 
 use crate::execution::large_objects::store::LARGE_OBJECT_TABLE;
@@ -266,7 +266,7 @@ async fn remove(services: &Services, prefix: &[u8], mut tau: Timestamp) -> bool 
         let Ok((mut writes, is_full)) = deletions(services, scan) else { return false };
         let Some(last) = writes.last() else { return true };
         start = [&last.key[..], &[0]].concat().into();
-        if is_full && !is_temporary(prefix) && services.allows(ClusterVersion::V2) {
+        if is_full && !is_temporary(prefix) && services.has(Feature::RangeTombstones) {
             // The range is large, so delete all of it with one range tombstone. If a tombstone was
             // already written, retry later instead: the remaining rows come from a large
             // transaction that is still moving its staged writes to the table.

@@ -20,7 +20,7 @@ use executor::{Environment, RowCodec};
 use protocol::key::{PREFIX_BYTES, prefix, prefix_end};
 use protocol::storage::{Direction, StoredRow};
 use protocol::transaction::{Check, ConflictClass, Refusal, Write};
-use protocol::{ClusterVersion, Timestamp};
+use protocol::{Feature, Timestamp};
 use types::{Datum, Oid, SqlResult};
 
 use crate::errors;
@@ -53,7 +53,7 @@ pub fn start(services: &Arc<Services>) {
             let changed = services.storage.changed_at();
             if changed == seen
                 || services.node.is_standby()
-                || services.node.cluster_version() < ClusterVersion::V2
+                || !services.has(Feature::GrowingVectorIndexes)
             {
                 continue;
             }

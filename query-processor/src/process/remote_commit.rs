@@ -131,4 +131,16 @@ impl NodeView for RemoteNodeView {
             tracing::warn!(%error, "could not schedule dropped rows for garbage collection");
         }
     }
+
+    fn start(&self) -> crate::services::node::Start {
+        unreachable!("only the node reserves ids of temporary tables")
+    }
+
+    fn epoch(&self) -> u64 {
+        unreachable!("only the node allocates ids and sequence values, and collects garbage")
+    }
+
+    fn slot_limits(&self) -> Option<crate::services::slots::sweep::SlotLimits> {
+        None
+    }
 }

@@ -107,6 +107,25 @@ impl ReadStorage for RemoteStorage {
         let _ = rpc.call::<()>(&Request::Pin { number, tau });
         SnapshotPin::new(move || drop(rpc.call::<()>(&Request::Unpin { number })))
     }
+
+    /// The node reports no closer bound to this process.
+    fn staged_changed_at(&self) -> Timestamp {
+        self.changed_at()
+    }
+
+    /// The node reports no bound to this process.
+    fn locks_logged_at(&self) -> Timestamp {
+        Timestamp::MAX
+    }
+
+    /// Only the node knows the pins, so this process must assume that any snapshot is in use.
+    fn oldest_snapshot(&self) -> Option<Timestamp> {
+        Some(Timestamp::ZERO)
+    }
+
+    fn watch(&self, _start: Bytes, _end: Bytes) -> Option<Arc<dyn protocol::storage::ChangeWatch>> {
+        None
+    }
 }
 
 /// The pages of one scan. The node keeps a cursor only if the scan has a program.

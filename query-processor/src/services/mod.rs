@@ -40,7 +40,7 @@ use bytes::Bytes;
 use protocol::adjudication::Commit;
 use protocol::key::{SystemIndex, prefix_end};
 use protocol::storage::{Direction, ReadStorage, ScanRequest, StoredRow};
-use protocol::{ClusterVersion, Timestamp};
+use protocol::{Feature, Timestamp};
 use runtime::Clock;
 use session::CancelRegistry;
 use types::{SqlError, SqlResult, sqlstate};
@@ -176,18 +176,18 @@ impl Services {
         })
     }
 
-    /// Whether formats and messages introduced in `version` may be written and sent.
-    pub fn allows(&self, version: ClusterVersion) -> bool {
-        self.node.cluster_version() >= version
+    /// Whether the active cluster version has `feature`.
+    pub fn has(&self, feature: Feature) -> bool {
+        self.node.cluster_version().has(feature)
     }
 
-    /// Fails with 55000 unless the cluster version is at least `version`. Used for features that
-    /// older nodes cannot understand.
-    pub fn require_version(&self, version: ClusterVersion, feature: &str) -> SqlResult<()> {
-        if self.allows(version) {
+    /// Fails with 55000 unless the cluster version has `feature`. `subject` names, for the error
+    /// message, what the user asked for.
+    pub fn require_version(&self, feature: Feature, subject: &str) -> SqlResult<()> {
+        if self.has(feature) {
             return Ok(());
         }
-        let message = format!("{feature} requires cluster version {version}");
+        let message = format!("{subject} requires cluster version {}", feature.version());
         let mut error = SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message);
         error.fields_mut().hint =
             Some("Upgrade every node, then run \"quorate cluster finalize\".".to_owned());

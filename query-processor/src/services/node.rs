@@ -71,9 +71,7 @@ pub struct Start {
 pub trait NodeView: Send + Sync {
     /// Returns the node's id and a number that changes each time the node's process restarts.
     /// Called only in the node's own process.
-    fn start(&self) -> Start {
-        Start { node: self.number(), number: 0 }
-    }
+    fn start(&self) -> Start;
 
     /// Routes requests for row and table locks to the cluster's lock tables.
     fn lock_router(&self) -> Arc<dyn locks::Router>;
@@ -85,57 +83,39 @@ pub trait NodeView: Send + Sync {
     fn system_rows(&self, relation: &str) -> Option<Vec<Vec<types::Datum>>>;
 
     /// Reloads the certificates and `pg_hba.conf`. Returns whether that succeeded.
-    fn reload_configuration(&self) -> bool {
-        false
-    }
+    fn reload_configuration(&self) -> bool;
 
     /// The node's number in its cluster.
-    fn number(&self) -> u32 {
-        1
-    }
+    fn number(&self) -> u32;
 
     /// The active cluster version.
-    fn cluster_version(&self) -> ClusterVersion {
-        ClusterVersion::LATEST
-    }
+    fn cluster_version(&self) -> ClusterVersion;
 
     /// Whether other nodes commit transactions too. If so, local storage may lack commits that
     /// those nodes have acknowledged, and a new transaction must wait until it has them.
-    fn others_commit(&self) -> bool {
-        false
-    }
+    fn others_commit(&self) -> bool;
 
     /// Whether the cluster is a standby rather than the primary, as far as this node knows. A stale
     /// answer is safe, because the role is checked again at commit.
-    fn is_standby(&self) -> bool {
-        false
-    }
+    fn is_standby(&self) -> bool;
 
     /// Whether sessions must wait before they commit writes, because all standbys lag by more than
     /// the RPO limit.
-    fn commits_are_paused(&self) -> bool {
-        false
-    }
+    fn commits_are_paused(&self) -> bool;
 
     /// The replication epoch of the primary and its standbys, which increases with each switchover
     /// or failover. Called only in the node's own process.
-    fn epoch(&self) -> u64 {
-        1
-    }
+    fn epoch(&self) -> u64;
 
     /// Tells the node that a transaction needs an up-to-date snapshot. The node then asks the
     /// adjudicators to close timestamps in advance, so that the next transaction with this need
     /// does not have to wait for a closed timestamp. Returns the oldest snapshot that the
     /// adjudicators would still accept for a commit.
-    fn reader_begins(&self) -> Timestamp {
-        Timestamp::ZERO
-    }
+    fn reader_begins(&self) -> Timestamp;
 
     /// In a query processor process, updates the copy of the node's clock calibration. Does nothing
     /// in the node itself.
-    fn refresh_clock(&self) -> BoxFuture<()> {
-        Box::pin(std::future::ready(()))
-    }
+    fn refresh_clock(&self) -> BoxFuture<()>;
 
     /// Schedules the rows under these prefixes for deletion, once the watermark has passed the
     /// transaction that dropped them.
@@ -149,9 +129,7 @@ pub trait NodeView: Send + Sync {
 
     /// How far this node lets a replication slot fall behind. `None` if it knows no slots, and in a
     /// query processor process.
-    fn slot_limits(&self) -> Option<SlotLimits> {
-        None
-    }
+    fn slot_limits(&self) -> Option<SlotLimits>;
 }
 
 /// Bounds on one transaction.

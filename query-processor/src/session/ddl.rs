@@ -6,7 +6,7 @@ use std::sync::Arc;
 use catalog::{Catalog, Descriptor, DescriptorChange, OnCommit, Relation};
 use ddl::{DdlEffects, RowWork};
 use planner::plan::StatementKind;
-use protocol::{ClusterVersion, TableId};
+use protocol::{Feature, TableId};
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
 use crate::execution::ddl::conflicts;
@@ -91,7 +91,9 @@ pub async fn apply(
 }
 
 fn mark_truncations(transaction: &Transaction, effects: &DdlEffects) -> SqlResult<()> {
-    if effects.tag != TRUNCATED || transaction.first_cluster_version < ClusterVersion::V3 {
+    if effects.tag != TRUNCATED
+        || !transaction.first_cluster_version.has(Feature::TruncationMarkers)
+    {
         return Ok(());
     }
     for change in &effects.changes {

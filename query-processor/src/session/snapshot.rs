@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use protocol::ClusterVersion;
+use protocol::Feature;
 use types::{SqlError, SqlResult};
 
 use crate::errors;
@@ -107,7 +107,7 @@ async fn start_transaction(session: &mut Session) -> SqlResult<()> {
         concurrency => concurrency,
     };
     if concurrency != Concurrency::Optimistic {
-        services.require_version(ClusterVersion::V2, "quorate.concurrency = locking")?;
+        services.require_version(Feature::LockingMode, "quorate.concurrency = locking")?;
     }
     let cluster_version = services.node.cluster_version();
     let snapshot = std::pin::pin!(services.snapshot(age, session.block.last_commit()));
@@ -122,7 +122,7 @@ async fn start_transaction(session: &mut Session) -> SqlResult<()> {
             block.is_explicit(),
             Arc::clone(&services.storage),
             TransactionLimits {
-                may_spill: services.allows(ClusterVersion::V2),
+                may_spill: services.has(Feature::LargeTransactions),
                 ..services.config.limits
             },
         )

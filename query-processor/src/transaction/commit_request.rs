@@ -3,9 +3,9 @@
 use std::path::Path;
 
 use executor::environment::ReplacedRows;
-use protocol::TransactionId;
 use protocol::threshold::Threshold;
 use protocol::transaction::{Check, CommitRequest, ConflictClass, SchemaUse};
+use protocol::{Feature, TransactionId};
 use types::SqlResult;
 
 use crate::services::Services;
@@ -99,12 +99,12 @@ impl Transaction {
         }
         if let Some(since) = inner.fresh.loaded_since()
             && since < request.tau_start
-            && self.first_cluster_version >= protocol::ClusterVersion::V3
+            && self.first_cluster_version.has(Feature::ExportMarkers)
         {
             let marker = crate::services::commit::export_markers::loaded_since(since);
             request.writes.insert(&marker);
         }
-        if self.first_cluster_version >= protocol::ClusterVersion::V3 {
+        if self.first_cluster_version.has(Feature::ExportMarkers) {
             for table in rewritten {
                 request.writes.insert(&crate::services::commit::export_markers::written(table));
             }

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use protocol::key::{is_temporary, table_of};
 use protocol::transaction::{CommitRequest, Refusal, SchemaUse, Write};
-use protocol::{ClusterVersion, Timestamp, TransactionId};
+use protocol::{Feature, Timestamp, TransactionId};
 use types::{SqlError, SqlResult};
 use uuid::Uuid;
 
@@ -218,7 +218,7 @@ impl StagedCommit {
                 let sizes = claims.iter().map(|claim| claim.row().map_or(0, Bytes::len));
                 Ok((Form::Keys, sizes.collect()))
             }
-            Kind::Redo if self.services.allows(ClusterVersion::V3) => {
+            Kind::Redo if self.services.has(Feature::StagedPatches) => {
                 let (snapshot, reads_all) =
                     (transaction.tau_start(), transaction.has_replaced_large_rows());
                 let old = patches::encode_all(&*self.services.storage, snapshot, claims, reads_all)

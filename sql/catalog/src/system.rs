@@ -181,22 +181,16 @@ pub trait SystemContext: EvalContext {
     /// Binds a definition that is stored as text; `None` if that fails or there is no binder.
     fn bind_stored(
         &self,
-        _owner: crate::bound::Owner<'_>,
-        _usage: crate::bound::Usage,
-        _text: &str,
-    ) -> Option<crate::bound::Tree> {
-        None
-    }
+        owner: crate::bound::Owner<'_>,
+        usage: crate::bound::Usage,
+        text: &str,
+    ) -> Option<crate::bound::Tree>;
 
     /// The sessions of this node.
     fn sessions(&self) -> Vec<SessionActivity>;
 
     /// The sessions of all reachable nodes, or only the one with this process id.
-    fn cluster_sessions(&self, process_id: Option<i32>) -> SqlResult<Vec<SessionActivity>> {
-        let mut sessions = self.sessions();
-        sessions.retain(|session| process_id.is_none_or(|wanted| wanted == session.process_id));
-        Ok(sessions)
-    }
+    fn cluster_sessions(&self, process_id: Option<i32>) -> SqlResult<Vec<SessionActivity>>;
 
     fn settings(&self) -> Vec<SettingRow>;
 
@@ -209,9 +203,7 @@ pub trait SystemContext: EvalContext {
 
     /// Counts the committed rows of a table, or the entries of one of its indexes, and their sizes,
     /// by reading all of them.
-    fn measure(&self, _table: TableId, _index: Option<u16>) -> SqlResult<Measurement> {
-        Ok(Measurement::default())
-    }
+    fn measure(&self, table: TableId, index: Option<u16>) -> SqlResult<Measurement>;
 
     /// Measures the exact size in bytes of a table or index. [`SystemContext::stored_bytes`]
     /// returns an estimate of this size.
@@ -227,45 +219,28 @@ pub trait SystemContext: EvalContext {
 
     /// The catalog of the given database, which need not be the session's own; `None` if there is
     /// no session.
-    fn database_catalog(
-        &self,
-        _database: Oid,
-    ) -> SqlResult<Option<std::sync::Arc<crate::Catalog>>> {
-        Ok(None)
-    }
+    fn database_catalog(&self, database: Oid) -> SqlResult<Option<std::sync::Arc<crate::Catalog>>>;
 
     /// The node that the client is connected to; `None` without a client.
-    fn server(&self) -> Option<Server> {
-        None
-    }
+    fn server(&self) -> Option<Server>;
 
     /// The row count that ANALYZE estimated; −1 if it never ran.
     fn estimated_rows(&self, relation: Oid) -> f64;
 
     /// The statistics that ANALYZE gathered for the relation; `None` if it was never analyzed.
-    fn relation_statistics(&self, _relation: Oid) -> Option<RelationStatistics> {
-        None
-    }
+    fn relation_statistics(&self, relation: Oid) -> Option<RelationStatistics>;
 
     /// Rows written since the last ANALYZE, as far as this node knows.
-    fn changed_rows(&self, _table: TableId) -> i64 {
-        0
-    }
+    fn changed_rows(&self, table: TableId) -> i64;
 
     /// The large objects of this database, or only the one with the OID `only`.
-    fn large_object_list(&self, _only: Option<Oid>) -> SqlResult<Vec<LargeObject>> {
-        Ok(Vec::new())
-    }
+    fn large_object_list(&self, only: Option<Oid>) -> SqlResult<Vec<LargeObject>>;
 
     /// The comments on large objects, selected as in [`SystemContext::large_object_list`].
-    fn large_object_comments(&self, _only: Option<Oid>) -> SqlResult<Vec<(Oid, String)>> {
-        Ok(Vec::new())
-    }
+    fn large_object_comments(&self, only: Option<Oid>) -> SqlResult<Vec<(Oid, String)>>;
 
     /// The rows of `pg_largeobject`, selected as in [`SystemContext::large_object_list`].
-    fn large_object_pages(&self, _only: Option<Oid>) -> SqlResult<Vec<Vec<Datum>>> {
-        Ok(Vec::new())
-    }
+    fn large_object_pages(&self, only: Option<Oid>) -> SqlResult<Vec<Vec<Datum>>>;
 
     /// Advances a sequence.
     fn next_value(&self, sequence: Oid) -> SqlResult<i64>;
@@ -316,15 +291,11 @@ pub trait SystemContext: EvalContext {
     fn transaction_status(&self, transaction: uuid::Uuid) -> SqlResult<String>;
 
     /// `sys.wait_for_job(bigint)`: waits for the job, and returns its error if it fails.
-    fn wait_for_job(&self, _job: i64) -> SqlResult<()> {
-        Ok(())
-    }
+    fn wait_for_job(&self, job: i64) -> SqlResult<()>;
 
     /// `WHERE CURRENT OF`: the key of the cursor's current row in a table; `None` if that row is
     /// not from this table.
-    fn current_row(&self, _cursor: &str, _table: Oid) -> SqlResult<Option<Vec<u8>>> {
-        Ok(None)
-    }
+    fn current_row(&self, cursor: &str, table: Oid) -> SqlResult<Option<Vec<u8>>>;
 
     /// `pg_current_xact_id()`: this transaction's id, assigned on first use.
     fn transaction_number(&self) -> SqlResult<i64>;
@@ -349,39 +320,27 @@ pub trait SystemContext: EvalContext {
     /// With `Some((user, database, queryid))`, implements `pg_stat_statements_reset`, where 0
     /// matches everything. With `None`, implements `pg_stat_reset()`, which resets the table
     /// counters.
-    fn reset_statistics(&self, _statements: Option<(Oid, Oid, i64)>) {}
+    fn reset_statistics(&self, statements: Option<(Oid, Oid, i64)>);
 
     /// `pg_reload_conf()`: reads the configuration files again. Returns whether they were applied.
-    fn reload_configuration(&self) -> bool {
-        false
-    }
+    fn reload_configuration(&self) -> bool;
 
     /// The stored state of a subscription, and the current time.
-    fn subscription_state(&self, _oid: Oid) -> SqlResult<(crate::subscriptions::State, i64)> {
-        Ok(Default::default())
-    }
+    fn subscription_state(&self, oid: Oid) -> SqlResult<(crate::subscriptions::State, i64)>;
 
     /// The rows of `sys.events` that the current role may see.
-    fn events(&self) -> SqlResult<Vec<Vec<Datum>>> {
-        Ok(Vec::new())
-    }
+    fn events(&self) -> SqlResult<Vec<Vec<Datum>>>;
 
     /// The rows of `pg_replication_slots`.
-    fn replication_slots(&self) -> SqlResult<Vec<Vec<Datum>>> {
-        Ok(Vec::new())
-    }
+    fn replication_slots(&self) -> SqlResult<Vec<Vec<Datum>>>;
 
     /// The rows of `pg_stat_replication`.
-    fn replication_senders(&self) -> SqlResult<Vec<Vec<Datum>>> {
-        Ok(Vec::new())
-    }
+    fn replication_senders(&self) -> SqlResult<Vec<Vec<Datum>>>;
 
     /// Returns the rows of a system relation whose contents come from the node rather than from the
     /// catalog; `None` if there is no such relation. The relations are those of schema `sys`,
     /// `pg_hba_file_rules`, `pg_stat_statements` and `relation_use`. The `pg_stat_*_tables` views
     /// are computed from `relation_use`, whose columns are: oid, scans, rows read, inserted,
     /// updated, deleted, last scan.
-    fn system_rows(&self, _relation: &str) -> Option<Vec<Vec<Datum>>> {
-        None
-    }
+    fn system_rows(&self, relation: &str) -> Option<Vec<Vec<Datum>>>;
 }

@@ -2,7 +2,7 @@
 //! PostgreSQL 16 does.
 
 use functions::EvalContext;
-use functions::context::Formats;
+use functions::context::NoSession;
 use protocol::{TableId, Timestamp};
 use types::{Array, Datum, Oid, SqlResult, oid};
 
@@ -13,12 +13,22 @@ use crate::test_support::{column, table};
 
 #[derive(Default)]
 pub(crate) struct Session {
-    formats: Formats,
+    context: NoSession,
 }
 
 impl EvalContext for Session {
-    fn formats(&self) -> &Formats {
-        &self.formats
+    functions::forward_eval_context!(context);
+
+    fn is_ascii_locale(&self) -> bool {
+        false
+    }
+
+    fn check_domain(&self, _domain: Oid, _value: &Datum) -> SqlResult<()> {
+        Ok(())
+    }
+
+    fn may_read(&self, _relation: types::Oid, _column: i16) -> bool {
+        true
     }
 }
 
@@ -105,6 +115,93 @@ impl SystemContext for Session {
 
     fn transaction_id(&self) -> SqlResult<uuid::Uuid> {
         Ok(uuid::Uuid::nil())
+    }
+
+    fn bind_stored(
+        &self,
+        _owner: crate::bound::Owner<'_>,
+        _usage: crate::bound::Usage,
+        _text: &str,
+    ) -> Option<crate::bound::Tree> {
+        None
+    }
+
+    fn cluster_sessions(&self, process_id: Option<i32>) -> SqlResult<Vec<SessionActivity>> {
+        let mut sessions = self.sessions();
+        sessions.retain(|session| process_id.is_none_or(|wanted| wanted == session.process_id));
+        Ok(sessions)
+    }
+
+    fn measure(&self, _table: TableId, _index: Option<u16>) -> SqlResult<Measurement> {
+        Ok(Measurement::default())
+    }
+
+    fn database_catalog(
+        &self,
+        _database: Oid,
+    ) -> SqlResult<Option<std::sync::Arc<crate::Catalog>>> {
+        Ok(None)
+    }
+
+    fn server(&self) -> Option<Server> {
+        None
+    }
+
+    fn relation_statistics(&self, _relation: Oid) -> Option<RelationStatistics> {
+        None
+    }
+
+    fn changed_rows(&self, _table: TableId) -> i64 {
+        0
+    }
+
+    fn large_object_list(
+        &self,
+        _only: Option<Oid>,
+    ) -> SqlResult<Vec<crate::large_objects::LargeObject>> {
+        Ok(Vec::new())
+    }
+
+    fn large_object_comments(&self, _only: Option<Oid>) -> SqlResult<Vec<(Oid, String)>> {
+        Ok(Vec::new())
+    }
+
+    fn large_object_pages(&self, _only: Option<Oid>) -> SqlResult<Vec<Vec<Datum>>> {
+        Ok(Vec::new())
+    }
+
+    fn wait_for_job(&self, _job: i64) -> SqlResult<()> {
+        Ok(())
+    }
+
+    fn current_row(&self, _cursor: &str, _table: Oid) -> SqlResult<Option<Vec<u8>>> {
+        Ok(None)
+    }
+
+    fn reset_statistics(&self, _statements: Option<(Oid, Oid, i64)>) {}
+
+    fn reload_configuration(&self) -> bool {
+        false
+    }
+
+    fn subscription_state(&self, _oid: Oid) -> SqlResult<(crate::subscriptions::State, i64)> {
+        Ok(Default::default())
+    }
+
+    fn events(&self) -> SqlResult<Vec<Vec<Datum>>> {
+        Ok(Vec::new())
+    }
+
+    fn replication_slots(&self) -> SqlResult<Vec<Vec<Datum>>> {
+        Ok(Vec::new())
+    }
+
+    fn replication_senders(&self) -> SqlResult<Vec<Vec<Datum>>> {
+        Ok(Vec::new())
+    }
+
+    fn system_rows(&self, _relation: &str) -> Option<Vec<Vec<Datum>>> {
+        None
     }
 }
 

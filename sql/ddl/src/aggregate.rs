@@ -6,7 +6,7 @@ use functions::type_catalog::{is_polymorphic, is_polymorphic_compatible as is_co
 use functions::{
     Call, FunctionKind, FunctionRef, Resolution, TypeCatalog, TypeFacts, TypeKind, resolve_function,
 };
-use protocol::ClusterVersion;
+use protocol::Feature;
 use syntax::ast::{CreateDefinition, ObjectName, OptionItem, TypeName};
 use types::{Oid, SqlResult, oid, sqlstate};
 
@@ -315,7 +315,9 @@ fn resolve_support_function(
         catalog::privileges::check_routine(scope.catalog(), scope.role(), routine)?;
     }
     if COUNTING_FUNCTIONS.contains(&definition.oid) {
-        scope.environment().require_version(ClusterVersion::V4, &format!("function {shown}"))?;
+        scope
+            .environment()
+            .require_version(Feature::CountingAggregates, &format!("function {shown}"))?;
     }
     catalog::built_in_functions::check_execute(scope.catalog(), scope.role(), &definition)?;
     let is_polymorphic_result =

@@ -2,7 +2,7 @@
 
 use catalog::pg_catalog::classes::index_attributes;
 use catalog::{Index, IndexKey, Relation};
-use protocol::ClusterVersion;
+use protocol::Feature;
 use syntax::ast::{AlterColumnAction, AlterTableAction, ColumnSelector};
 use types::{Oid, SqlResult, sqlstate};
 
@@ -43,7 +43,8 @@ pub(crate) fn alter_index(
             column,
             action: AlterColumnAction::SetStatistics(target),
         } => {
-            ddl.environment().require_version(ClusterVersion::V2, "ALTER INDEX SET STATISTICS")?;
+            ddl.environment()
+                .require_version(Feature::ExpressionStatistics, "ALTER INDEX SET STATISTICS")?;
             let number = expression_column(&table, &index, column)?;
             let target = alter_column::check_statistics_target(ddl.effects_mut(), *target)?;
             table.index_statistics.retain(|known| (known.0, known.1) != (index.oid, number));

@@ -4,7 +4,7 @@ use catalog::built_in_functions::{Changes, grants, signature};
 use catalog::{BOOTSTRAP_ROLE, Catalog, Descriptor, PG_CATALOG};
 use functions::extensions::of_function;
 use functions::{FunctionDef, Volatility, tables};
-use protocol::ClusterVersion;
+use protocol::Feature;
 use syntax::ast::{self, AlterFunction, FunctionOption, Grant, ObjectReference};
 use types::{Oid, SqlResult};
 
@@ -63,8 +63,9 @@ pub(crate) fn grant_or_revoke(
     if functions.is_empty() {
         return Ok(());
     }
-    let feature = "privileges on built-in functions";
-    if let Err(error) = ddl.environment().require_version(ClusterVersion::V4, feature) {
+    let subject = "privileges on built-in functions";
+    if let Err(error) = ddl.environment().require_version(Feature::BuiltInFunctionChanges, subject)
+    {
         // A statement that leaves PUBLIC its privileges has always been accepted, and so has one on
         // a whole schema that holds extensions.
         let is_whole_schema = matches!(statement.target, ast::GrantTarget::AllInSchema(_));
@@ -117,7 +118,7 @@ pub(crate) fn alter(
         }
     };
     ddl.environment()
-        .require_version(ClusterVersion::V4, "ALTER FUNCTION on built-in functions")?;
+        .require_version(Feature::BuiltInFunctionChanges, "ALTER FUNCTION on built-in functions")?;
     update(ddl, |_, changes| {
         changes.entry(signature(function)).or_default().is_immutable = is_immutable;
         Ok(())

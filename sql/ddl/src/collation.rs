@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use catalog::collations::{Collation, undefined};
 use catalog::{Catalog, Descriptor, IndexColumn};
 use functions::{TypeCatalog, collations};
-use protocol::ClusterVersion;
+use protocol::Feature;
 use syntax::ast::{CreateDefinition, ObjectName, ObjectReference, OptionItem};
 use types::{Oid, SqlResult, oid, sqlstate};
 
@@ -85,7 +85,7 @@ pub(crate) fn create_collation(
     create: &CreateDefinition,
 ) -> SqlResult<()> {
     ddl.effects_mut().set_tag("CREATE COLLATION");
-    ddl.environment().require_version(ClusterVersion::V2, "CREATE COLLATION")?;
+    ddl.environment().require_version(Feature::Collations, "CREATE COLLATION")?;
     let (schema, name) =
         (lookup::creation_schema(ddl.scope(), &create.name)?, create.name.name().to_owned());
     let given = options_by_name(&create.options)?;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use catalog::{Catalog, Database, Descriptor, DescriptorChange};
+use protocol::Feature;
 use syntax::ast::{
     AlterDatabase, CreateDatabase, DropDatabase, Identifier, Location, OptionItem, OptionValue,
     RoleName,
@@ -320,10 +321,8 @@ pub(crate) fn create_database(ddl: &mut DdlContext<'_>, create: &CreateDatabase)
     // Store the locale name only if the cluster version is at least 2, because older nodes cannot
     // store it. Omitting the name is harmless, since all the locales that Quorate accepts behave
     // alike.
-    let is_stored = ddl
-        .environment()
-        .require_version(protocol::ClusterVersion::V2, "a database locale")
-        .is_ok();
+    let is_stored =
+        ddl.environment().require_version(Feature::Collations, "a database locale").is_ok();
     for (setting, locale) in &wanted.locales {
         check_locale(setting, locale)?;
         let stored = if *setting == "LC_COLLATE" { &mut collate } else { &mut ctype };

@@ -4,6 +4,7 @@ use catalog::pg_catalog::routines::AVAILABLE_EXTENSIONS;
 use catalog::{Catalog, Descriptor, Extension, PUBLIC};
 use functions::extensions::{of_function, of_operator, of_type};
 use functions::tables;
+use protocol::Feature;
 use syntax::ast::CreateExtension;
 use types::builtin::TYPE_INFO;
 use types::{Oid, SqlResult, sqlstate};
@@ -147,11 +148,11 @@ pub(crate) fn create_extension(
         None => ddl.environment().search_path().first().copied().unwrap_or(PUBLIC),
     };
     if functions::extensions::needs_creation(name) {
-        let version = match functions::extensions::needs_version_3(name) {
-            true => protocol::ClusterVersion::V3,
-            false => protocol::ClusterVersion::V2,
+        let feature = match functions::extensions::needs_version_3(name) {
+            true => Feature::MoreExtensions,
+            false => Feature::CreatedExtensions,
         };
-        ddl.environment().require_version(version, &format!("extension \"{name}\""))?;
+        ddl.environment().require_version(feature, &format!("extension \"{name}\""))?;
     }
     let version = create.version.clone().unwrap_or_else(|| (*version).to_owned());
     let comment = Some((*comment).to_owned());

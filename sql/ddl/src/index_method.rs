@@ -4,7 +4,7 @@
 use catalog::pg_catalog::classes::class_input_type;
 use catalog::{Catalog, Index, IndexColumn, IndexKey, Relation};
 use functions::inverted::{InvertedClass, OperatorClass};
-use protocol::ClusterVersion;
+use protocol::Feature;
 use syntax::ast::{CreateIndex, OptionItem};
 use types::{Oid, SqlResult, sqlstate};
 
@@ -128,7 +128,7 @@ pub(crate) fn resolve_listed_class(
         return Err(error(sqlstate::DATATYPE_MISMATCH, message));
     }
     if !is_original(class) {
-        scope.environment().require_version(ClusterVersion::V2, &shown)?;
+        scope.environment().require_version(Feature::OperatorClasses, &shown)?;
     }
     Ok(class.name.clone())
 }

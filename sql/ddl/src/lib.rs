@@ -40,40 +40,28 @@ pub trait DdlEnvironment: CatalogView {
     /// Allocates an id for a new index of `table`. The id is at least `table.next_index`. If the
     /// entries of an index can remain in storage after a rollback, the implementation must never
     /// return the same id twice.
-    fn allocate_index_id(&self, table: &catalog::Relation) -> SqlResult<u16> {
-        Ok(table.next_index)
-    }
+    fn allocate_index_id(&self, table: &catalog::Relation) -> SqlResult<u16>;
 
     /// The regions that a table can name in its `home_region` parameter. A table id identifies a
     /// region by its position in this list.
-    fn home_regions(&self) -> Vec<String> {
-        Vec::new()
-    }
+    fn home_regions(&self) -> Vec<String>;
 
-    /// Fails if the cluster version is below `version`, the first version that supports `feature`.
-    /// Older nodes would misread the stored form of that feature.
-    fn require_version(&self, _version: protocol::ClusterVersion, _feature: &str) -> SqlResult<()> {
-        Ok(())
-    }
+    /// Fails if the cluster version lacks `feature`, whose stored form older nodes would misread.
+    /// `subject` names, for the error message, what the user asked for.
+    fn require_version(&self, feature: protocol::Feature, subject: &str) -> SqlResult<()>;
 
     /// Evaluates an expression that refers to no columns. Returns `None` if this environment cannot
     /// evaluate expressions.
-    fn evaluate(&self, _expr: &planner::expression::Expr) -> SqlResult<Option<types::Datum>> {
-        Ok(None)
-    }
+    fn evaluate(&self, expr: &planner::expression::Expr) -> SqlResult<Option<types::Datum>>;
 
     /// Runs a query over the system catalogs.
-    fn query(&self, _sql: &str) -> SqlResult<Vec<types::Row>> {
-        Ok(Vec::new())
-    }
+    fn query(&self, sql: &str) -> SqlResult<Vec<types::Row>>;
 
     /// The catalog of another database.
     fn catalog_of(&self, database: Oid) -> SqlResult<Arc<Catalog>>;
 
     /// The large objects of a database, or only the one with the OID `only`.
-    fn large_objects(&self, _database: Oid, _only: Option<Oid>) -> SqlResult<Vec<LargeObject>> {
-        Ok(Vec::new())
-    }
+    fn large_objects(&self, database: Oid, only: Option<Oid>) -> SqlResult<Vec<LargeObject>>;
 
     /// The number of other sessions connected to a database. If `ends_them` is set, first
     /// terminates those sessions and waits a limited time for them to exit.

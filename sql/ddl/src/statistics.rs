@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use catalog::bound::{Owner, Usage};
 use catalog::statistics::ExtendedStatistics;
 use catalog::{AttributeNumber, Catalog, Descriptor, Relation, RelationKind};
-use protocol::ClusterVersion;
+use protocol::Feature;
 use syntax::ast::{AlterStatistics, CreateStatistics, DropObjects, Expr, FromItem, ObjectName};
 use types::{Oid, SqlError, SqlResult, oid, sqlstate};
 
@@ -222,7 +222,7 @@ fn bind_expressions(
         limits::check();
         scope
             .environment()
-            .require_version(ClusterVersion::V2, "CREATE STATISTICS on an expression")?;
+            .require_version(Feature::ExpressionStatistics, "CREATE STATISTICS on an expression")?;
         let text = stored::bind(scope, Owner::Relation(table), Usage::IndexKey, expr)?.0;
         if texts.contains(&text) {
             let message = "duplicate expression in statistics definition";

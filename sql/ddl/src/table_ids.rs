@@ -1,8 +1,8 @@
 //! Allocates the table ids and index ids under which rows are stored.
 
 use catalog::Relation;
-use protocol::TableId;
 use protocol::key::homed_table;
+use protocol::{Feature, TableId};
 use types::{SqlResult, sqlstate};
 
 use crate::DdlEnvironment;
@@ -46,7 +46,7 @@ pub(crate) fn allocate_table_id(
 }
 
 fn id_without_home_region(environment: &dyn DdlEnvironment, number: u32) -> TableId {
-    match environment.require_version(protocol::ClusterVersion::V2, "whole-key placement") {
+    match environment.require_version(Feature::WholeKeyPlacement, "whole-key placement") {
         Ok(()) => protocol::key::spread_table(number),
         Err(_) => TableId(number),
     }

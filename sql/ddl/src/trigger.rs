@@ -4,6 +4,7 @@ use catalog::triggers::{
     BEFORE, DEFERRED, DELETE, INSERT, INSTEAD, ROW, TRUNCATE, Trigger, UPDATE,
 };
 use catalog::{Relation, RelationKind};
+use protocol::Feature;
 use syntax::ast::{
     CreateTrigger, DropObjects, Expr, FiringMode, ObjectReference, RenameObject, TriggerEvent,
     TriggerSelector, TriggerTiming,
@@ -363,7 +364,7 @@ fn resolve_function(scope: &Scope<'_>, create: &CreateTrigger) -> SqlResult<Oid>
     } else {
         scope
             .environment()
-            .require_version(protocol::ClusterVersion::V2, "a built-in trigger function")?;
+            .require_version(Feature::BuiltInTriggers, "a built-in trigger function")?;
     }
     Ok(function.oid)
 }
@@ -480,7 +481,7 @@ pub(crate) fn set_foreign_keys_disabled(
 ) -> SqlResult<()> {
     let is_supported = ddl
         .environment()
-        .require_version(protocol::ClusterVersion::V2, "DISABLE TRIGGER ALL")
+        .require_version(Feature::DisabledForeignKeys, "DISABLE TRIGGER ALL")
         .is_ok();
     if disabled && !(privileges::is_superuser(ddl.scope()) && is_supported) {
         return Ok(());

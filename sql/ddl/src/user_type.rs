@@ -1,6 +1,7 @@
 //! CREATE and ALTER TYPE for enums and composite types, and code shared by all user-defined types.
 
 use catalog::{UserType, UserTypeKind};
+use protocol::Feature;
 use syntax::ast::{AlterEnum, AlterEnumAction, CreateType, ObjectName, TypeDefinition};
 use types::{Oid, SqlResult, sqlstate};
 
@@ -182,7 +183,7 @@ pub(crate) fn comment_type_part(
         }
     }
     ddl.environment()
-        .require_version(protocol::ClusterVersion::V2, "a comment on a part of a type")?;
+        .require_version(Feature::TypePartComments, "a comment on a part of a type")?;
     user_type.part_comments.retain(|(known, _)| known != part);
     user_type.part_comments.extend(text.map(|text| (part.to_owned(), text)));
     ddl.put_type(user_type);

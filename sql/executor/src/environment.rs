@@ -64,9 +64,7 @@ impl ReplacedRows {
 /// undo anything.
 pub trait Environment: EvalContext {
     /// Returns the base type of a domain, and any other type unchanged.
-    fn base_type(&self, type_oid: types::Oid) -> types::Oid {
-        type_oid
-    }
+    fn base_type(&self, type_oid: types::Oid) -> types::Oid;
 
     fn get(&self, key: &[u8]) -> SqlResult<Option<Bytes>>;
 
@@ -114,9 +112,7 @@ pub trait Environment: EvalContext {
     fn written_by_statement(&self, key: &[u8]) -> bool;
 
     /// Whether a trigger or function that this statement called may have written `key`.
-    fn written_by_nested_statement(&self, _key: &[u8]) -> bool {
-        false
-    }
+    fn written_by_nested_statement(&self, key: &[u8]) -> bool;
 
     /// Adds a write to the transaction's write set. Fails with SQLSTATE 25006 in a read-only
     /// transaction, and with 54000 if the transaction exceeds its size limits.
@@ -132,9 +128,7 @@ pub trait Environment: EvalContext {
 
     /// The interface for taking row and table locks. `None` in an environment that has no
     /// concurrent transactions, and so needs no locks.
-    fn locks(&self) -> Option<&dyn Locks> {
-        None
-    }
+    fn locks(&self) -> Option<&dyn Locks>;
 
     /// Registers a check, run at COMMIT, that no other transaction has inserted an index entry into
     /// the key range `gap`.
@@ -161,9 +155,7 @@ pub trait Environment: EvalContext {
     fn target(&self, relation: types::Oid) -> SqlResult<Arc<Target>>;
 
     /// Whether `role` is the role that the statement runs as.
-    fn runs_as(&self, _role: types::Oid) -> bool {
-        true
-    }
+    fn runs_as(&self, role: types::Oid) -> bool;
 
     /// Runs `work` as part of this statement, but as `role`.
     fn run_as(
@@ -175,9 +167,7 @@ pub trait Environment: EvalContext {
     }
 
     /// Evaluates a trigger's WHEN condition.
-    fn trigger_applies(&self, _firing: &Firing<'_>) -> SqlResult<bool> {
-        Ok(true)
-    }
+    fn trigger_applies(&self, firing: &Firing<'_>) -> SqlResult<bool>;
 
     /// Runs a trigger's function. For a BEFORE ROW trigger, returns the row that the statement must
     /// use from then on.
@@ -219,40 +209,34 @@ pub trait Environment: EvalContext {
     /// Adds to the cumulative statistics of a table. `scans` counts new scans or lookups, and
     /// `rows` counts the rows examined since the last call. `index` is the position of the index
     /// used, or `None` for a sequential scan.
-    fn note_read(&self, _relation: &Relation, _index: Option<usize>, _scans: u64, _rows: u64) {}
+    fn note_read(&self, relation: &Relation, index: Option<usize>, scans: u64, rows: u64);
 
     /// Reports the number of rows that a sequential scan has examined since it began.
-    fn note_scanned(&self, _relation: &Relation, _rows: u64) {}
+    fn note_scanned(&self, relation: &Relation, rows: u64);
 
     /// Reports the numbers of inserted, updated and deleted rows, in that order.
     fn note_written(&self, _relation: &Relation, _rows: [u64; 3]) {}
 
     /// Reports the old rows that updates and deletions have replaced. Storage copies them when it
     /// applies the commit.
-    fn note_replaced(&self, _rows: ReplacedRows) {}
+    fn note_replaced(&self, rows: ReplacedRows);
 
     /// The directory for spill files. The files are removed when the statement ends.
     fn spill_directory(&self) -> &Path;
 
     /// The limit that spill files count against, if there is one.
-    fn spill_quota(&self) -> Option<crate::spill::SpillQuota> {
-        None
-    }
+    fn spill_quota(&self) -> Option<crate::spill::SpillQuota>;
 
     /// Fails if a publication sends this change of the table without a replica identity.
     fn check_replica_identity(
         &self,
-        _table: &Arc<Relation>,
-        _change: catalog::publications::RowChange,
-    ) -> SqlResult<()> {
-        Ok(())
-    }
+        table: &Arc<Relation>,
+        change: catalog::publications::RowChange,
+    ) -> SqlResult<()>;
 
     /// Whether `session_replication_role` is `replica`, which turns off foreign key checks and
     /// ordinary triggers.
-    fn is_replica(&self) -> bool {
-        false
-    }
+    fn is_replica(&self) -> bool;
 }
 
 /// A foreign key check, exclusion check or constraint trigger that is deferred to the end of the

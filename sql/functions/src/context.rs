@@ -35,61 +35,38 @@ pub enum TypeLayout {
     Composite(Vec<(String, Oid, i32)>),
 }
 
-/// The session, transaction and statement in which an expression is evaluated. The default methods
-/// are sufficient for evaluating a constant expression, so tests and constant folding need no
-/// session.
+/// The session, transaction and statement in which an expression is evaluated. [`NoSession`] is
+/// sufficient for a constant expression of built-in types.
 pub trait EvalContext: Send + Sync {
     fn formats(&self) -> &Formats;
 
     /// Whether case conversion and character classes apply only to ASCII characters, as under the
     /// collation `C` (see [`crate::collations::ascii`]).
-    fn is_ascii_locale(&self) -> bool {
-        false
-    }
+    fn is_ascii_locale(&self) -> bool;
 
     /// `now()`: microseconds since 2000-01-01 UTC at the transaction's start.
-    fn transaction_time(&self) -> i64 {
-        0
-    }
+    fn transaction_time(&self) -> i64;
 
-    fn statement_time(&self) -> i64 {
-        self.transaction_time()
-    }
+    fn statement_time(&self) -> i64;
 
     /// `clock_timestamp()`.
-    fn clock_time(&self) -> i64 {
-        self.transaction_time()
-    }
+    fn clock_time(&self) -> i64;
 
     /// A uniformly distributed number from the session's generator, which `setseed` seeds.
-    fn random(&self) -> u64 {
-        0
-    }
+    fn random(&self) -> u64;
 
-    fn set_seed(&self, _seed: f64) -> SqlResult<()> {
-        Ok(())
-    }
+    fn set_seed(&self, seed: f64) -> SqlResult<()>;
 
-    fn current_user(&self) -> String {
-        String::new()
-    }
+    fn current_user(&self) -> String;
 
-    fn session_user(&self) -> String {
-        String::new()
-    }
+    fn session_user(&self) -> String;
 
-    fn current_database(&self) -> String {
-        "postgres".to_owned()
-    }
+    fn current_database(&self) -> String;
 
     /// The schemas in `search_path` that exist, optionally preceded by the implicit `pg_catalog`.
-    fn search_path(&self, _with_implicit: bool) -> Vec<String> {
-        vec!["public".to_owned()]
-    }
+    fn search_path(&self, with_implicit: bool) -> Vec<String>;
 
-    fn setting(&self, _name: &str) -> SqlResult<Option<String>> {
-        Ok(None)
-    }
+    fn setting(&self, name: &str) -> SqlResult<Option<String>>;
 
     fn set_setting(&self, name: &str, _value: &str, _is_local: bool) -> SqlResult<String> {
         Err(SqlError::new(
@@ -98,16 +75,12 @@ pub trait EvalContext: Send + Sync {
         ))
     }
 
-    fn backend_pid(&self) -> i32 {
-        0
-    }
+    fn backend_pid(&self) -> i32;
 
     /// Fails with 57014 if the statement was cancelled or timed out. Long loops must call it.
-    fn check_interrupts(&self) -> SqlResult<()> {
-        Ok(())
-    }
+    fn check_interrupts(&self) -> SqlResult<()>;
 
-    /// The size of the largest value that a function may build, in bytes. The default is
+    /// The size of the largest value that a function may build, in bytes. This is
     /// PostgreSQL's limit of 1 GiB − 1.
     fn maximum_value_bytes(&self) -> usize {
         (1 << 30) - 1
@@ -153,9 +126,7 @@ pub trait EvalContext: Send + Sync {
 
     /// Output of `regclass` and the other OID alias types. `None` if the object does not exist, in
     /// which case PostgreSQL prints the OID.
-    fn object_name(&self, _reg_type: Oid, _object: Oid) -> Option<String> {
-        None
-    }
+    fn object_name(&self, reg_type: Oid, object: Oid) -> Option<String>;
 
     /// Parses the text form of a user-defined type (enum, domain, composite).
     fn user_type_input(&self, type_oid: Oid, _text: &str) -> SqlResult<Datum> {
@@ -168,54 +139,36 @@ pub trait EvalContext: Send + Sync {
     }
 
     /// The type modifier that a domain gives to its base type.
-    fn domain_modifier(&self, _domain: Oid) -> i32 {
-        -1
-    }
+    fn domain_modifier(&self, domain: Oid) -> i32;
 
     /// Checks a value against a domain's constraints. Fails with 23502 or 23514.
-    fn check_domain(&self, _domain: Oid, _value: &Datum) -> SqlResult<()> {
-        Ok(())
-    }
+    fn check_domain(&self, domain: Oid, value: &Datum) -> SqlResult<()>;
 
     /// The structure of a user-defined type, such as the fields of a composite type. Returns `None`
     /// for built-in types, enums and ranges.
-    fn type_layout(&self, _type_oid: Oid) -> Option<TypeLayout> {
-        None
-    }
+    fn type_layout(&self, type_oid: Oid) -> Option<TypeLayout>;
 
     /// The mappings of a user-defined text search configuration.
-    fn text_search_mappings(&self, _configuration: Oid) -> Option<Mappings> {
-        None
-    }
+    fn text_search_mappings(&self, configuration: Oid) -> Option<Mappings>;
 
     /// A user-defined text search dictionary.
-    fn text_search_dictionary(&self, _dictionary: Oid) -> Option<Dictionary> {
-        None
-    }
+    fn text_search_dictionary(&self, dictionary: Oid) -> Option<Dictionary>;
 
     /// The labels of an enum, or of a domain over one, with their sort positions. `None` for other
     /// types.
-    fn enum_labels(&self, _type_oid: Oid) -> Option<Vec<(String, f32)>> {
-        None
-    }
+    fn enum_labels(&self, type_oid: Oid) -> Option<Vec<(String, f32)>>;
 
     /// The subtype of a user-defined range or multirange type.
-    fn range_element(&self, _type_oid: Oid) -> Option<Oid> {
-        None
-    }
+    fn range_element(&self, type_oid: Oid) -> Option<Oid>;
 
     /// The names of the fields of a composite type; `None` if it is `record` or not composite.
-    fn field_names(&self, _type_oid: Oid) -> Option<Vec<String>> {
-        None
-    }
+    fn field_names(&self, type_oid: Oid) -> Option<Vec<String>>;
 
     /// Whether the current user may read a column, so that error messages may include its value.
-    fn may_read(&self, _relation: types::Oid, _column: i16) -> bool {
-        true
-    }
+    fn may_read(&self, relation: types::Oid, column: i16) -> bool;
 
     /// Sends a NOTICE or WARNING to the client.
-    fn notice(&self, _notice: SqlError) {}
+    fn notice(&self, notice: SqlError);
 }
 
 /// A context outside of any session.
@@ -228,4 +181,178 @@ impl EvalContext for NoSession {
     fn formats(&self) -> &Formats {
         &self.formats
     }
+
+    fn is_ascii_locale(&self) -> bool {
+        false
+    }
+
+    fn transaction_time(&self) -> i64 {
+        0
+    }
+
+    fn statement_time(&self) -> i64 {
+        self.transaction_time()
+    }
+
+    fn clock_time(&self) -> i64 {
+        self.transaction_time()
+    }
+
+    fn random(&self) -> u64 {
+        0
+    }
+
+    fn set_seed(&self, _seed: f64) -> SqlResult<()> {
+        Ok(())
+    }
+
+    fn current_user(&self) -> String {
+        String::new()
+    }
+
+    fn session_user(&self) -> String {
+        String::new()
+    }
+
+    fn current_database(&self) -> String {
+        "postgres".to_owned()
+    }
+
+    fn search_path(&self, _with_implicit: bool) -> Vec<String> {
+        vec!["public".to_owned()]
+    }
+
+    fn setting(&self, _name: &str) -> SqlResult<Option<String>> {
+        Ok(None)
+    }
+
+    fn backend_pid(&self) -> i32 {
+        0
+    }
+
+    fn check_interrupts(&self) -> SqlResult<()> {
+        Ok(())
+    }
+
+    fn object_name(&self, _reg_type: Oid, _object: Oid) -> Option<String> {
+        None
+    }
+
+    fn domain_modifier(&self, _domain: Oid) -> i32 {
+        -1
+    }
+
+    fn check_domain(&self, domain: Oid, _value: &Datum) -> SqlResult<()> {
+        Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, format!("type {domain} does not exist")))
+    }
+
+    fn type_layout(&self, _type_oid: Oid) -> Option<TypeLayout> {
+        None
+    }
+
+    fn text_search_mappings(&self, _configuration: Oid) -> Option<Mappings> {
+        None
+    }
+
+    fn text_search_dictionary(&self, _dictionary: Oid) -> Option<Dictionary> {
+        None
+    }
+
+    fn enum_labels(&self, _type_oid: Oid) -> Option<Vec<(String, f32)>> {
+        None
+    }
+
+    fn range_element(&self, _type_oid: Oid) -> Option<Oid> {
+        None
+    }
+
+    fn field_names(&self, _type_oid: Oid) -> Option<Vec<String>> {
+        None
+    }
+
+    fn may_read(&self, _relation: Oid, _column: i16) -> bool {
+        false
+    }
+
+    fn notice(&self, _notice: SqlError) {}
+}
+
+/// Implements the required methods of [`EvalContext`] by calling the context in the field `$inner`.
+/// The caller implements `is_ascii_locale`, `check_domain` and `may_read`.
+#[macro_export]
+macro_rules! forward_eval_context {
+    ($inner:tt) => {
+        fn formats(&self) -> &$crate::context::Formats {
+            self.$inner.formats()
+        }
+        fn transaction_time(&self) -> i64 {
+            self.$inner.transaction_time()
+        }
+        fn statement_time(&self) -> i64 {
+            self.$inner.statement_time()
+        }
+        fn clock_time(&self) -> i64 {
+            self.$inner.clock_time()
+        }
+        fn random(&self) -> u64 {
+            self.$inner.random()
+        }
+        fn set_seed(&self, seed: f64) -> types::SqlResult<()> {
+            self.$inner.set_seed(seed)
+        }
+        fn current_user(&self) -> String {
+            self.$inner.current_user()
+        }
+        fn session_user(&self) -> String {
+            self.$inner.session_user()
+        }
+        fn current_database(&self) -> String {
+            self.$inner.current_database()
+        }
+        fn search_path(&self, with_implicit: bool) -> Vec<String> {
+            self.$inner.search_path(with_implicit)
+        }
+        fn setting(&self, name: &str) -> types::SqlResult<Option<String>> {
+            self.$inner.setting(name)
+        }
+        fn backend_pid(&self) -> i32 {
+            self.$inner.backend_pid()
+        }
+        fn check_interrupts(&self) -> types::SqlResult<()> {
+            self.$inner.check_interrupts()
+        }
+        fn object_name(&self, reg_type: types::Oid, object: types::Oid) -> Option<String> {
+            self.$inner.object_name(reg_type, object)
+        }
+        fn domain_modifier(&self, domain: types::Oid) -> i32 {
+            self.$inner.domain_modifier(domain)
+        }
+        fn type_layout(&self, type_oid: types::Oid) -> Option<$crate::context::TypeLayout> {
+            self.$inner.type_layout(type_oid)
+        }
+        fn text_search_mappings(
+            &self,
+            configuration: types::Oid,
+        ) -> Option<$crate::bodies::text_search::Mappings> {
+            self.$inner.text_search_mappings(configuration)
+        }
+        fn text_search_dictionary(
+            &self,
+            dictionary: types::Oid,
+        ) -> Option<$crate::bodies::text_search::Dictionary> {
+            self.$inner.text_search_dictionary(dictionary)
+        }
+        fn enum_labels(&self, type_oid: types::Oid) -> Option<Vec<(String, f32)>> {
+            self.$inner.enum_labels(type_oid)
+        }
+        fn range_element(&self, type_oid: types::Oid) -> Option<types::Oid> {
+            self.$inner.range_element(type_oid)
+        }
+        fn field_names(&self, type_oid: types::Oid) -> Option<Vec<String>> {
+            self.$inner.field_names(type_oid)
+        }
+        fn notice(&self, notice: types::SqlError) {
+            self.$inner.notice(notice)
+        }
+    };
 }

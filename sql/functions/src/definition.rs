@@ -343,6 +343,7 @@ pub trait Accumulator: Send {
     /// Merges in the serialized state of another accumulator. That accumulator's rows count as
     /// coming after the rows added to this one.
     fn merge(&mut self, _context: &dyn EvalContext, _state: &[Datum]) -> SqlResult<()> {
-        Ok(())
+        let message = "the states of this aggregate cannot be merged";
+        Err(types::SqlError::new(types::sqlstate::INTERNAL_ERROR, message))
     }
 }

@@ -45,24 +45,16 @@ pub trait TypeCatalog {
     fn type_name(&self, type_oid: Oid) -> Option<String>;
 
     /// The (range, subtype, multirange) OIDs of a range or multirange type.
-    fn range_row(&self, type_oid: Oid) -> Option<(Oid, Oid, Oid)> {
-        builtin::RANGES.iter().find(|row| row.0 == type_oid || row.2 == type_oid).copied()
-    }
+    fn range_row(&self, type_oid: Oid) -> Option<(Oid, Oid, Oid)>;
 
     /// Whether the extension is installed in this database.
-    fn is_installed(&self, _extension: &str) -> bool {
-        false
-    }
+    fn is_installed(&self, extension: &str) -> bool;
 
     /// The schema of a user-defined function.
-    fn routine_schema(&self, _routine: Oid) -> Option<Oid> {
-        None
-    }
+    fn routine_schema(&self, routine: Oid) -> Option<Oid>;
 
     /// The user-defined cast between two types.
-    fn user_defined_cast(&self, _source: Oid, _target: Oid) -> Option<CastDef> {
-        None
-    }
+    fn user_defined_cast(&self, source: Oid, target: Oid) -> Option<CastDef>;
 }
 
 /// A [`TypeCatalog`] of the built-in types only.
@@ -94,6 +86,22 @@ impl TypeCatalog for BuiltinTypes {
             oid::BPCHAR => Some("character".to_owned()),
             _ => builtin::format_type(type_oid, -1),
         }
+    }
+
+    fn range_row(&self, type_oid: Oid) -> Option<(Oid, Oid, Oid)> {
+        builtin::RANGES.iter().find(|row| row.0 == type_oid || row.2 == type_oid).copied()
+    }
+
+    fn is_installed(&self, _extension: &str) -> bool {
+        false
+    }
+
+    fn routine_schema(&self, _routine: Oid) -> Option<Oid> {
+        None
+    }
+
+    fn user_defined_cast(&self, _source: Oid, _target: Oid) -> Option<CastDef> {
+        None
     }
 }
 

@@ -3,7 +3,7 @@
 //! The session implements it over its catalog snapshot, and no method waits for the network.
 //! Results must not change while one statement is planned.
 
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 
 use catalog::row_security::Policy;
 use catalog::statistics::GroupStatistics;
@@ -24,89 +24,60 @@ pub trait CatalogView {
 
     /// Parses a literal that appears in the statement's text. For a prepared statement, returns the
     /// value that the literal had when the statement was prepared.
-    fn read_literal(&self, type_oid: Oid, text: &str, modifier: i32) -> SqlResult<Datum> {
-        functions::input_output::input(self.evaluation(), type_oid, text, modifier)
-    }
+    fn read_literal(&self, type_oid: Oid, text: &str, modifier: i32) -> SqlResult<Datum>;
 
     /// Looks up a relation, using the search path (with the implicit `pg_catalog`) if no schema is
     /// given. A missing schema is an error (3F000); a missing relation is `None`.
     fn relation(&self, schema: Option<&str>, name: &str) -> SqlResult<Option<Arc<Relation>>>;
 
     /// Fails with 42501 unless the current role may qualify a name with this schema.
-    fn check_schema_usage(&self, _schema: Option<&str>) -> SqlResult<()> {
-        Ok(())
-    }
+    fn check_schema_usage(&self, schema: Option<&str>) -> SqlResult<()>;
 
     /// User-defined functions and procedures with this name, using the search path if no schema is
     /// given.
-    fn routines(&self, _schema: Option<&str>, _name: &str) -> Vec<functions::FunctionRef> {
-        Vec::new()
-    }
+    fn routines(&self, schema: Option<&str>, name: &str) -> Vec<functions::FunctionRef>;
 
     /// User-defined operators with this name, using the search path if no schema is given.
-    fn operators(&self, _schema: Option<&str>, _name: &str) -> Vec<OperatorDef> {
-        Vec::new()
-    }
+    fn operators(&self, schema: Option<&str>, name: &str) -> Vec<OperatorDef>;
 
     /// A built-in or user-defined function, by OID.
-    fn function(&self, function: Oid) -> Option<functions::FunctionRef> {
-        functions::tables::function(function).map(functions::FunctionRef::BuiltIn)
-    }
+    fn function(&self, function: Oid) -> Option<functions::FunctionRef>;
 
     /// Whether the extension (see [`functions::extensions`]) is installed in this schema.
-    fn has_extension(&self, _schema: &str, _extension: &str) -> bool {
-        false
-    }
+    fn has_extension(&self, schema: &str, extension: &str) -> bool;
 
-    /// The catalog snapshot that resolves the OIDs in stored definitions. The default is an empty
-    /// catalog, which is enough if no stored definition refers to an object by OID.
-    fn catalog_snapshot(&self) -> &Catalog {
-        static EMPTY: LazyLock<Catalog> = LazyLock::new(Catalog::default);
-        &EMPTY
-    }
+    /// The catalog snapshot that resolves the OIDs in stored definitions.
+    fn catalog_snapshot(&self) -> &Catalog;
 
     fn relation_by_oid(&self, relation: Oid) -> Option<Arc<Relation>>;
 
     /// The table's policies that apply to a role (`None` is the current one), ordered by name.
     /// Returns `None` if row-level security does not restrict the role. Fails with 42501 if it does
     /// and `row_security` is off.
-    fn policies(&self, _relation: &Relation, _role: Option<Oid>) -> SqlResult<Option<Vec<Policy>>> {
-        Ok(None)
-    }
+    fn policies(&self, relation: &Relation, role: Option<Oid>) -> SqlResult<Option<Vec<Policy>>>;
 
     fn schema_by_name(&self, name: &str) -> Option<Oid>;
 
     fn schema_name(&self, schema: Oid) -> Option<String>;
 
     /// The schemas in which an unqualified name is looked up, including the implicit ones.
-    fn lookup_path(&self) -> Vec<Oid> {
-        vec![catalog::PG_CATALOG]
-    }
+    fn lookup_path(&self) -> Vec<Oid>;
 
     /// Fails with 42501 unless the current role may call this built-in function.
-    fn check_execute(&self, _function: &functions::FunctionDef) -> SqlResult<()> {
-        Ok(())
-    }
+    fn check_execute(&self, function: &functions::FunctionDef) -> SqlResult<()>;
 
     /// A user-defined type. A relation's row type is returned as a composite type. Returns `None`
     /// for array types, which [`CatalogView::types`] describes.
     fn user_type_by_oid(&self, type_oid: Oid) -> Option<Arc<UserType>>;
 
     /// A collation by name, along the search path if no schema is given.
-    fn find_collation(&self, schema: Option<&str>, name: &str) -> Option<Oid> {
-        functions::collations::by_name(name)
-            .filter(|_| schema.is_none_or(|schema| schema == "pg_catalog"))
-    }
+    fn find_collation(&self, schema: Option<&str>, name: &str) -> Option<Oid>;
 
     /// A user-defined collation.
-    fn collation(&self, _oid: Oid) -> Option<&catalog::collations::Collation> {
-        None
-    }
+    fn collation(&self, oid: Oid) -> Option<&catalog::collations::Collation>;
 
     /// Whether the database was created with LC_CTYPE `C`.
-    fn has_ascii_locale(&self) -> bool {
-        false
-    }
+    fn has_ascii_locale(&self) -> bool;
 
     fn extended_statistics(&self, _oid: Oid) -> Option<&catalog::statistics::ExtendedStatistics> {
         None

@@ -135,6 +135,25 @@ impl Shared {
     }
 }
 
+/// Implements the methods of [`KvEngine`] that concern files, for an engine that has none. Such an
+/// engine is never full or corrupt.
+#[macro_export]
+macro_rules! engine_without_files {
+    () => {
+        fn check_space(&self, _: u64) -> Result<(), $crate::EngineError> {
+            Ok(())
+        }
+
+        fn corruption(&self) -> Option<String> {
+            None
+        }
+
+        fn verify(&self, _: &mut dyn FnMut(u64) -> bool) -> Result<(), $crate::EngineError> {
+            Ok(())
+        }
+    };
+}
+
 impl KvEngine for MemoryEngine {
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         let tables = self.shared.tables.read();
@@ -175,6 +194,8 @@ impl KvEngine for MemoryEngine {
     fn name(&self) -> &'static str {
         "memory"
     }
+
+    crate::engine_without_files!();
 }
 
 /// A snapshot of the memory engine that sees the batches numbered up to `at`.

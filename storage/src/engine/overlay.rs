@@ -172,6 +172,10 @@ impl KvEngine for OverlayEngine {
     fn name(&self) -> &'static str {
         "overlay"
     }
+
+    fn check_space(&self, bytes: u64) -> Result<(), EngineError> {
+        self.local.check_space(bytes)
+    }
 }
 
 struct OverlayView {

@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
-use protocol::ClusterVersion;
+use protocol::Feature;
 use protocol::paging::{Page, PageSource, Rows};
 use protocol::pushdown::{EvaluatedPage, Pushdown};
 use protocol::slots::SlotSet;
@@ -94,12 +94,12 @@ impl MergedScan {
             return vec![ReplicaRequest::Evaluate(scan, pushdown.clone())];
         }
         let version = self.source.replicas.version();
-        if node == HERE || version >= ClusterVersion::V3 {
+        if node == HERE || version.has(Feature::SlotReads) {
             return vec![ReplicaRequest::Scan(scan)];
         }
         let request = |share| {
             let SlotScan { start, end, direction, rows, tests, .. } = scan.clone();
-            if tests.is_empty() || version < ClusterVersion::V2 {
+            if tests.is_empty() || !version.has(Feature::RemoteFilters) {
                 return ReplicaRequest::Range { start, end, direction, share, rows };
             }
             ReplicaRequest::Filtered { range: Range { start, end, direction, share, rows }, tests }
@@ -194,7 +194,7 @@ impl PageSource for MergedScan {
     }
 
     fn push_down(&mut self, pushdown: Pushdown) -> bool {
-        if self.start.is_some() || self.source.replicas.version() < ClusterVersion::V3 {
+        if self.start.is_some() || !self.source.replicas.version().has(Feature::Pushdown) {
             return false;
         }
         self.is_reduced = pushdown.reduces;

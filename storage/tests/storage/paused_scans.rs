@@ -78,6 +78,8 @@ impl KvEngine for Counting {
     fn name(&self) -> &'static str {
         "counting"
     }
+
+    storage::engine_without_files!();
 }
 
 fn key(row: u64) -> Vec<u8> {

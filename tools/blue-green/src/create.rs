@@ -12,6 +12,7 @@ use certificates::issue::{Authority, DAY, Kind, Request};
 use clap::Args;
 use data_directory::{CERTIFICATES, PASSWORD_FILE, Running};
 use exit::{Code, Exit, from_io};
+use protocol::Feature;
 use replication::Outcome;
 use rollout::agent::process::{self, Launch, Spawned};
 use rollout::observation::Binary;
@@ -88,7 +89,7 @@ pub async fn run(options: &CreateOptions, read: ReadOptions) -> Result<Report, E
     if let Some(reason) = release.incompatibility(&identity) {
         return Err(Exit::failure(reason));
     }
-    if identity.cluster_version < protocol::ClusterVersion::V2.0 {
+    if !protocol::ClusterVersion(identity.cluster_version).has(Feature::Standbys) {
         return Err(Exit::failure(
             "standbys need cluster version 2; upgrade blue with quorate rollout",
         ));

@@ -147,4 +147,10 @@ impl Store for TestStore {
             .iter()
             .try_for_each(|name| self.admit().map(|()| drop(self.objects.lock().remove(name))))
     }
+
+    fn activity(&self) -> archive::store::Activity {
+        archive::store::Activity::Idle
+    }
+
+    fn restrict_access(&self) {}
 }

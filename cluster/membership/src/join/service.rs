@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use protocol::slots::SlotSet;
 use protocol::transaction::Write;
-use protocol::{ClusterVersion, node_id};
+use protocol::{ClusterVersion, Feature, node_id};
 use transport::{Caller, Service};
 
 use super::messages::{JoinRequest, JoinResponse, Reply};
@@ -49,7 +49,7 @@ impl JoinService {
             let mode = if identity.secure { "without" } else { "with" };
             return Err(ChangeError::Refused(format!("the cluster's nodes run {mode} --insecure")));
         }
-        if request.role == Role::Reader && membership.version().get() < ClusterVersion::V2 {
+        if request.role == Role::Reader && !membership.version().has(Feature::Readers) {
             let reason = "a reader needs cluster version 2; finish the upgrade first";
             return Err(ChangeError::Refused(reason.to_owned()));
         }
@@ -62,7 +62,8 @@ impl JoinService {
         }
         let assigned = self.changes.transact(|snapshot| {
             check_version(&request, self.versions.prepared())?;
-            let may_succeed = identity.secure && membership.version().allows(ClusterVersion::V3);
+            let may_succeed =
+                identity.secure && membership.version().has(Feature::CertificateSuccession);
             let address = may_succeed.then_some(request.node_addr.as_str());
             let wanted = wanted.map(|wanted| id_for_certificate(snapshot, wanted, address));
             let assigned = assign_id(snapshot, identity.node_id, wanted, &request)?;
@@ -136,7 +137,7 @@ fn check_sources(
 ) -> Result<(), ChangeError> {
     let rows = SlotSet::from(request.role.rows(request.share));
     let missing = snapshot.present().fold(rows, |rest, one| rest - one.held_slots());
-    if version >= ClusterVersion::V3 && missing.is_empty()
+    if version.has(Feature::SlotMoves) && missing.is_empty()
         || snapshot.present().any(|one| one.can_seed(request.role, request.share))
     {
         return Ok(());

@@ -18,7 +18,7 @@ use journal::{
 };
 use protocol::delivery::DeliverySink;
 use protocol::journal::Position;
-use protocol::{ClusterVersion, JournalId, ServiceId};
+use protocol::{Feature, JournalId, ServiceId};
 use runtime::Clock;
 use storage::{Storage, StorageOptions};
 use tokio::sync::watch;
@@ -113,7 +113,7 @@ impl Startup {
         };
         storage.follow_version(membership.version().clone());
         let version = membership.version().clone();
-        network.relay_when(move || version.allows(ClusterVersion::V2));
+        network.relay_when(move || version.has(Feature::Relays));
         let heartbeats = Heartbeats::new(
             membership.clone(),
             network.clone(),

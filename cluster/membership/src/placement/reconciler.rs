@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use journal::{GroupStatus, MembershipError};
 use parking_lot::Mutex;
-use protocol::{ClusterVersion, JournalId, ShardId};
+use protocol::{Feature, JournalId, ShardId};
 use tokio::time::Instant;
 
 use super::failure_detector::{Answer, FailureDetector, Liveness};
@@ -167,7 +167,7 @@ impl Reconciler {
         let is_settled = matches!(step, Step::Done | Step::Wait) && !status.is_changing;
         // Regrouping moves the leaders of all journals to one node. It requires cluster version 3,
         // because at earlier versions open transactions lose their locks in a leader transfer.
-        let may_regroup = is_settled && membership.version().allows(ClusterVersion::V3);
+        let may_regroup = is_settled && membership.version().has(Feature::LeaderHandover);
         let lower = (0..journal.0).map(|lower| journals.leader(JournalId(lower)));
         let target = placement.group_leader(lower).filter(|_| may_regroup);
         let target = self.regrouping.lock().settled(journal, status.term, target, Instant::now());

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use protocol::ClusterVersion;
+use protocol::Feature;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -140,7 +140,7 @@ pub(super) async fn report(context: Arc<Context>, backoff: Duration) {
     }
     loop {
         tokio::time::sleep(INTERVAL).await;
-        if !context.membership.version().allows(ClusterVersion::V3) {
+        if !context.membership.version().has(Feature::AutomaticPlacement) {
             continue;
         }
         let (storage, platform) = (context.storage.clone(), context.platform.clone());

@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use journal::recovery::{Extent, LogSummary, Takeover};
 use protocol::journal::Position;
 use protocol::slots::SlotSet;
-use protocol::{ClusterVersion, JournalId, Timestamp};
+use protocol::{ClusterVersion, Feature, JournalId, Timestamp};
 use serde::{Deserialize, Serialize};
 use storage::Storage;
 
@@ -55,7 +55,7 @@ impl AppliedEntries {
         version: ClusterVersion,
     ) -> (Timestamp, Vec<AppliedEntries>) {
         let (applied, heads) = storage.applied_with_heads();
-        let is_reported = version >= ClusterVersion::V3 || heads.is_some();
+        let is_reported = version.has(Feature::JournalHeads) || heads.is_some();
         let entries = (0..journals).map(JournalId).map(|journal| AppliedEntries {
             position: applied.positions.get(&journal).copied().unwrap_or_default(),
             last_commit: heads.as_ref().map(|all| all.get(&journal).copied().unwrap_or_default()),

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use protocol::ClusterVersion;
+use protocol::Feature;
 use protocol::key::NODE_TABLE;
 use protocol::slots::SlotSet;
 use protocol::storage::ReadStorage;
@@ -170,7 +170,7 @@ fn wanted_slots(context: &Context, caller: Caller) -> Result<SlotSet, String> {
             && heartbeats.last_response(one.node).is_some()
     });
     let is_complete = storage.slots().held().includes(receiver.wanted_slots());
-    if !is_complete && !membership.version().allows(ClusterVersion::V3) {
+    if !is_complete && !membership.version().has(Feature::SlotMoves) {
         return Err(NOT_STORED.to_owned());
     }
     let lacking = receiver.kept_slots() - storage.slots().held();

@@ -9,7 +9,7 @@
 
 use std::collections::BTreeSet;
 
-use protocol::ClusterVersion;
+use protocol::Feature;
 use uuid::Uuid;
 
 use super::Replication;
@@ -95,7 +95,7 @@ pub(super) async fn announce(
     cluster: Uuid,
     addresses: &[String],
 ) -> Result<()> {
-    if service.active_version() < ClusterVersion::V3 {
+    if !service.active_version().has(Feature::StandbyRemoval) {
         return Err(Error::refused("this needs cluster version 3"));
     }
     let request = Request::Removal { header: service.header(cluster) };

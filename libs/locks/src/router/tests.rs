@@ -50,6 +50,22 @@ impl runtime::Clock for FixedClock {
     fn now(&self) -> ClockReading {
         ClockReading::exact(Timestamp(1))
     }
+
+    fn is_synchronized(&self) -> bool {
+        true
+    }
+
+    fn time_of_day(&self) -> protocol::Timestamp {
+        self.now().latest
+    }
+
+    fn ahead_of_wall(&self) -> std::time::Duration {
+        std::time::Duration::ZERO
+    }
+
+    fn export(&self) -> runtime::clock::ClockState {
+        runtime::clock::ClockState::default()
+    }
 }
 
 /// A test cluster in which node 0 leads the shard, and the sessions run on node 2.

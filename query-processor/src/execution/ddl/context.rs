@@ -5,7 +5,7 @@ use std::sync::Arc;
 use catalog::large_objects::LargeObject;
 use catalog::{Catalog, Relation, UserType, UserTypeKind};
 use ddl::DdlEnvironment;
-use protocol::{ClusterVersion, TableId};
+use protocol::{Feature, TableId};
 use types::{Datum, Oid, SqlResult};
 
 use crate::execution::ddl::databases::sessions_in;
@@ -40,8 +40,8 @@ impl DdlEnvironment for StatementEnvironment {
         &self.catalog
     }
 
-    fn require_version(&self, version: ClusterVersion, feature: &str) -> SqlResult<()> {
-        self.services.require_version(version, feature)
+    fn require_version(&self, feature: Feature, subject: &str) -> SqlResult<()> {
+        self.services.require_version(feature, subject)
     }
 
     fn evaluate(&self, expr: &planner::expression::Expr) -> SqlResult<Option<Datum>> {

@@ -7,7 +7,7 @@
 use catalog::privileges::{has_privileges_of, reads_all_statistics};
 use catalog::{Catalog, Descriptor, DescriptorChange, Relation, Role};
 use ddl::{DdlEffects, RowWork};
-use protocol::ClusterVersion;
+use protocol::Feature;
 use syntax::ast::Statement;
 use types::{Datum, Oid, Row, SqlResult};
 
@@ -31,7 +31,7 @@ pub fn record(
     job: Option<&Job>,
 ) -> SqlResult<()> {
     let (services, catalog) = (&environment.services, &*environment.catalog);
-    if !services.allows(ClusterVersion::V3) {
+    if !services.has(Feature::Events) {
         return Ok(());
     }
     let described = [describe(catalog, &effects.changes), describe_large_objects(&effects.work)];
@@ -70,7 +70,7 @@ pub fn record(
 /// Deletes the `sys.events` entry of a DDL statement whose background job has failed. The deletion
 /// is part of the transaction that undoes the statement.
 pub fn retract(environment: &StatementEnvironment, job: &Job) -> SqlResult<()> {
-    if !environment.services.allows(ClusterVersion::V3) {
+    if !environment.services.has(Feature::Events) {
         return Ok(());
     }
     environment.transaction.write(Log::Definitions.deletion(job.created_at, job.relation.into()))

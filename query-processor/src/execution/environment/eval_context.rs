@@ -205,4 +205,10 @@ impl EvalContext for StatementEnvironment {
     fn notice(&self, notice: SqlError) {
         self.session.notice(notice);
     }
+
+    /// The binder chooses the variant of a function for the locale `C`, also if that is the
+    /// database's locale.
+    fn is_ascii_locale(&self) -> bool {
+        false
+    }
 }

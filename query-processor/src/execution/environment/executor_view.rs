@@ -11,11 +11,11 @@ use executor::environment::{DeferredCheck, Environment, ReadRequest};
 use executor::locking::{Locks, Mode};
 use executor::vector_lists::Lists;
 use planner::plan::Target;
-use protocol::TableId;
 use protocol::key::is_temporary;
 use protocol::pushdown::RangeReads;
 use protocol::storage::{ScanCursor, StoredRow};
 use protocol::transaction::{Check, Gap, RowDelta, SchemaUse, Write};
+use protocol::{Feature, TableId};
 use types::{Datum, Oid, Row, SqlResult};
 
 use crate::execution::environment::StatementEnvironment;
@@ -87,7 +87,7 @@ impl Environment for StatementEnvironment {
         if self.modes.is_read_only() && !is_temporary(&write.key) {
             return Err(transaction::read_only_error("a write"));
         }
-        if !self.transaction.may_spill() && !self.services.allows(protocol::ClusterVersion::V2) {
+        if !self.transaction.may_spill() && !self.services.has(Feature::LargeTransactions) {
             Transaction::check_row_for_version_1(&write)?;
         }
         self.transaction.write(write)?;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use functions::EvalContext;
-use protocol::ClusterVersion;
+use protocol::Feature;
 use types::{Datum, Oid, SqlError, SqlResult, sqlstate};
 
 use crate::execution::environment::StatementEnvironment;
@@ -132,7 +132,7 @@ impl Call<'_> {
     fn create(&self, wanted: Oid, data: &[u8]) -> SqlResult<Oid> {
         let _caller = self.begin_change()?;
         let services = &self.environment.services;
-        services.require_version(ClusterVersion::V3, "a large object")?;
+        services.require_version(Feature::LargeObjects, "a large object")?;
         loop {
             // An allocated OID can be taken, because a restored dump chooses its own OIDs.
             let oid = if wanted == 0 { identifiers::allocate(services)? } else { wanted };

@@ -15,7 +15,7 @@ use executor::environment::Environment;
 use executor::locking::{CandidatesEnd, Locked, Locks, OnDuplicate, outdated};
 use locks::{Mode, Wait, announcement};
 use planner::plan::LockWait;
-use protocol::ClusterVersion;
+use protocol::Feature;
 use protocol::key::table_of;
 use protocol::storage::Changed;
 use protocol::threshold::Threshold;
@@ -253,7 +253,7 @@ impl Locks for StatementEnvironment {
         conflicts: &dyn Fn(&[u8]) -> SqlResult<bool>,
     ) -> SqlResult<bool> {
         let (transaction, held) = (&self.transaction, &self.transaction.locks);
-        if !self.services.allows(ClusterVersion::V4)
+        if !self.services.has(Feature::ExclusionRowLocks)
             || shared_keys(transaction, &self.modes, std::slice::from_ref(group)).is_empty()
             || held.holds(group, Mode::KeyWrite)
         {
@@ -310,7 +310,7 @@ impl Locks for StatementEnvironment {
             // contain such nodes until its version is 3. Use the cluster version from the start of
             // the transaction, because the upgrade may have been finalized while this statement
             // waited for a lock.
-            let has_markers = self.transaction.first_cluster_version >= ClusterVersion::V3;
+            let has_markers = self.transaction.first_cluster_version.has(Feature::KeyChangeLocks);
             if !has_markers && self.services.node.others_commit() && since < now {
                 keys.sort_unstable();
                 let changed = storage.changed_keys(

@@ -196,6 +196,10 @@ mod tests {
         fn status(&self, _: TransactionId) -> BoxFuture<TransactionStatus> {
             Box::pin(std::future::ready(TransactionStatus::Forgotten))
         }
+
+        fn commit_for(&self, _session: i32, request: CommitRequest) -> BoxFuture<Outcome> {
+            self.commit(request)
+        }
     }
 
     async fn run(

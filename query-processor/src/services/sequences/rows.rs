@@ -17,7 +17,7 @@
 use bytes::Bytes;
 use protocol::key::{PRIMARY_INDEX, SEQUENCE_TABLE, prefix};
 use protocol::transaction::{ConflictClass, Write};
-use protocol::{ClusterVersion, Timestamp};
+use protocol::{Feature, Timestamp};
 use serde::{Deserialize, Serialize};
 use types::{Oid, SqlResult};
 
@@ -94,7 +94,7 @@ impl Stored {
         // DDL must conflict with concurrent reservations of sequence values. The `FENCE` key
         // normally causes that conflict, but nodes of cluster version 1 do not check it. At that
         // version, the write of the counter must therefore cause the conflict.
-        let counter = (!services.allows(ClusterVersion::V2)).then_some(ConflictClass::Exclusive);
+        let counter = (!services.has(Feature::SequenceFences)).then_some(ConflictClass::Exclusive);
         self.writes(sequence, counter, ConflictClass::Exclusive)
     }
 

@@ -25,7 +25,7 @@ use std::time::Duration;
 
 use catalog::Catalog;
 use protocol::transaction::DecidedTransaction;
-use protocol::{ClusterVersion, Timestamp};
+use protocol::{Feature, Timestamp};
 use serde::{Deserialize, Serialize};
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
@@ -78,7 +78,7 @@ fn check_name(name: &str) -> SqlResult<()> {
 }
 
 fn check_decoding(services: &Services) -> SqlResult<()> {
-    services.require_version(ClusterVersion::V3, "logical decoding")?;
+    services.require_version(Feature::LogicalReplication, "logical decoding")?;
     match services.node.is_standby() {
         true => Err(errors::unsupported("logical decoding on a standby")),
         false => Ok(()),

@@ -13,7 +13,7 @@ use protocol::key::{FIRST_TEMPORARY_TABLE, FIRST_USER_TABLE, table_of};
 use protocol::run::{Run, RunWrite};
 use protocol::storage::{ReadError, ReadStorage};
 use protocol::transaction::{CommitRequest, Outcome, Refusal, SchemaUse, TransactionStatus};
-use protocol::{ClusterVersion, TableId, Timestamp, TransactionId};
+use protocol::{Feature, TableId, Timestamp, TransactionId};
 use runtime::Clock;
 use smallvec::SmallVec;
 
@@ -80,10 +80,10 @@ impl StagedGuard {
     }
 
     fn submit(&self, session: Option<i32>, mut request: CommitRequest) -> BoxFuture<Outcome> {
-        if self.node.cluster_version() >= ClusterVersion::V2 {
+        if self.node.cluster_version().has(Feature::LockLog) {
             lock_log::append(&mut request);
         }
-        if self.node.cluster_version() >= ClusterVersion::V3 {
+        if self.node.cluster_version().has(Feature::PreviousDefinitions) {
             previous_definitions::append(&mut request, &*self.storage);
         }
         // A commit that stages or resolves blocks, or inserts rows in place, changes no query result.

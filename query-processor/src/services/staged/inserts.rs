@@ -12,7 +12,7 @@ use protocol::key::{PREFIX_BYTES, PRIMARY_INDEX, REPLICATION_TABLE, prefix, tabl
 use protocol::storage::{Direction, ReadError, ReadStorage, ScanRequest};
 use protocol::threshold::Threshold;
 use protocol::transaction::{Check, ConflictClass};
-use protocol::{ClusterVersion, TableId, Timestamp};
+use protocol::{Feature, TableId, Timestamp};
 use types::SqlResult;
 
 use crate::errors;
@@ -41,7 +41,7 @@ pub fn standby_check() -> Check {
 /// Whether rows may be inserted in place. After a failover, a lost transaction is exported from the
 /// commits that the standby lacks. Those would not include the rows that it has received and undone.
 pub fn is_allowed(services: &Services) -> SqlResult<bool> {
-    Ok(services.allows(ClusterVersion::V3)
+    Ok(services.has(Feature::InPlaceInserts)
         && services.read_row(&standby_key(), services.storage.watermark())?.is_none())
 }
 

@@ -229,6 +229,51 @@ mod tests {
         fn pin_snapshot(&self, _: Timestamp) -> SnapshotPin {
             unreachable!()
         }
+
+        fn changed_at(&self) -> Timestamp {
+            unreachable!()
+        }
+
+        fn staged_changed_at(&self) -> Timestamp {
+            unreachable!()
+        }
+
+        fn locks_logged_at(&self) -> Timestamp {
+            unreachable!()
+        }
+
+        fn changed_keys(
+            &self,
+            _: &[Bytes],
+            _: Timestamp,
+            _: Timestamp,
+        ) -> Result<Vec<protocol::storage::Changed>, ReadError> {
+            unreachable!()
+        }
+
+        fn is_remote(&self) -> bool {
+            unreachable!()
+        }
+
+        fn is_scattered(&self) -> bool {
+            unreachable!()
+        }
+
+        fn oldest_snapshot(&self) -> Option<Timestamp> {
+            unreachable!()
+        }
+
+        fn pin_past_snapshot(&self, _: Timestamp) -> SnapshotPin {
+            unreachable!()
+        }
+
+        fn watch(
+            &self,
+            _: Bytes,
+            _: Bytes,
+        ) -> Option<std::sync::Arc<dyn protocol::storage::ChangeWatch>> {
+            unreachable!()
+        }
     }
 
     #[test]

@@ -313,6 +313,10 @@ impl ReadStorage for StagedStorage {
     fn watch(&self, start: Bytes, end: Bytes) -> Option<Arc<dyn ChangeWatch>> {
         self.tables.watch(start, end)
     }
+
+    fn pin_past_snapshot(&self, tau: Timestamp) -> SnapshotPin {
+        self.tables.pin_past_snapshot(tau)
+    }
 }
 
 /// The keys of `start..end` that may have changed between two snapshots, which must both be pinned.

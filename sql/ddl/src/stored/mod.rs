@@ -13,7 +13,7 @@ pub(crate) mod refresh;
 use catalog::bound::{self, Owner, Reference, Stored, Tree, Usage};
 use catalog::{Catalog, Descriptor, DescriptorChange, Relation};
 use planner::bind::stored::{BoundDefinition, Context, Input};
-use protocol::ClusterVersion;
+use protocol::Feature;
 use syntax::ast::Expr;
 use types::{Oid, SqlResult, sqlstate};
 
@@ -78,7 +78,7 @@ pub(crate) fn checked_text(
 }
 
 pub(crate) fn stores_trees(environment: &dyn DdlEnvironment) -> bool {
-    environment.require_version(ClusterVersion::V2, "bound definitions").is_ok()
+    environment.require_version(Feature::BoundDefinitions, "bound definitions").is_ok()
 }
 
 /// Runs `work` with a binder context whose catalog includes this statement's changes so far.

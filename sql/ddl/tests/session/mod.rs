@@ -1,5 +1,9 @@
 //! A test session that runs DDL on an in-memory catalog and prints the effects.
 
+#[macro_use]
+#[path = "../../../planner/tests/fake/permissive.rs"]
+mod permissive;
+
 use std::fmt::Write;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -9,7 +13,7 @@ use catalog::{
     Relation, UserType, UserTypeKind, bootstrap_descriptors,
 };
 use ddl::{DdlEffects, DdlEnvironment};
-use functions::context::Formats;
+use functions::context::NoSession;
 use functions::{EvalContext, TypeCatalog};
 use planner::CatalogView;
 use planner::expression::Expr;
@@ -17,9 +21,7 @@ use protocol::{TableId, Timestamp};
 use types::{Oid, SqlError, SqlResult};
 
 impl EvalContext for Session {
-    fn formats(&self) -> &Formats {
-        &self.formats
-    }
+    functions::forward_eval_context!(context);
 
     fn user_type_input(&self, ty: Oid, text: &str) -> SqlResult<types::Datum> {
         catalog::user_values::read_value(&self.catalog, self, ty, text)
@@ -32,6 +34,18 @@ impl EvalContext for Session {
         let missing = || SqlError::new("42P01", format!("relation \"{text}\" does not exist"));
         found.map(|relation| relation.oid).ok_or_else(missing)
     }
+
+    fn is_ascii_locale(&self) -> bool {
+        false
+    }
+
+    fn check_domain(&self, _domain: Oid, _value: &types::Datum) -> SqlResult<()> {
+        Ok(())
+    }
+
+    fn may_read(&self, _relation: types::Oid, _column: i16) -> bool {
+        true
+    }
 }
 
 pub struct Session {
@@ -39,7 +53,7 @@ pub struct Session {
     next: Arc<AtomicU32>,
     role: Oid,
     path: Vec<Oid>,
-    formats: Formats,
+    context: NoSession,
 }
 
 impl CatalogView for Session {
@@ -94,6 +108,8 @@ impl CatalogView for Session {
     fn user_type_by_oid(&self, type_oid: Oid) -> Option<Arc<UserType>> {
         self.catalog.user_type(type_oid).cloned()
     }
+
+    permissive_session!();
 }
 
 impl DdlEnvironment for Session {
@@ -107,7 +123,7 @@ impl DdlEnvironment for Session {
             path,
             next: Arc::clone(&self.next),
             role: self.role,
-            formats: Formats::default(),
+            context: NoSession::default(),
         })
     }
 
@@ -149,6 +165,30 @@ impl DdlEnvironment for Session {
     fn scram_verifier(&self, _: &str) -> SqlResult<String> {
         Ok("SCRAM-SHA-256$verifier".to_owned())
     }
+
+    fn allocate_index_id(&self, table: &catalog::Relation) -> SqlResult<u16> {
+        Ok(table.next_index)
+    }
+
+    fn home_regions(&self) -> Vec<String> {
+        Vec::new()
+    }
+
+    fn require_version(&self, _feature: protocol::Feature, _subject: &str) -> SqlResult<()> {
+        Ok(())
+    }
+
+    fn query(&self, _sql: &str) -> SqlResult<Vec<types::Row>> {
+        Ok(Vec::new())
+    }
+
+    fn large_objects(
+        &self,
+        _database: Oid,
+        _only: Option<Oid>,
+    ) -> SqlResult<Vec<catalog::large_objects::LargeObject>> {
+        Ok(Vec::new())
+    }
 }
 
 impl Session {
@@ -158,7 +198,7 @@ impl Session {
             next: Arc::new(AtomicU32::new(20_001)),
             role: BOOTSTRAP_ROLE,
             path: vec![PUBLIC],
-            formats: Formats::default(),
+            context: NoSession::default(),
         }
     }
 

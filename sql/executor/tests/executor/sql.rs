@@ -1,5 +1,9 @@
 //! Tests that run SQL text through the parser, the planner and the executor, over in-memory tables.
 
+#[macro_use]
+#[path = "../../../planner/tests/fake/permissive.rs"]
+mod permissive;
+
 use std::sync::Arc;
 
 use crate::support::*;
@@ -41,6 +45,9 @@ impl CatalogView for Catalog {
     fn user_type_by_oid(&self, _: Oid) -> Option<Arc<UserType>> {
         None
     }
+
+    permissive_session!();
+    built_in_routines_only!();
 }
 
 impl Catalog {

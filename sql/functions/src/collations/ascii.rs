@@ -8,7 +8,7 @@ use std::sync::OnceLock;
 
 use types::{Datum, Oid, Row, SqlResult};
 
-use crate::context::{EvalContext, Formats};
+use crate::context::EvalContext;
 use crate::definition::{FunctionBody, FunctionDef};
 use crate::tables;
 
@@ -20,20 +20,18 @@ pub fn is_locale_of(collation: Oid) -> bool {
 struct AsciiLocale<'a>(&'a dyn EvalContext);
 
 impl EvalContext for AsciiLocale<'_> {
-    fn formats(&self) -> &Formats {
-        self.0.formats()
-    }
+    crate::forward_eval_context!(0);
 
     fn is_ascii_locale(&self) -> bool {
         true
     }
 
-    fn check_interrupts(&self) -> SqlResult<()> {
-        self.0.check_interrupts()
+    fn check_domain(&self, domain: Oid, value: &Datum) -> SqlResult<()> {
+        self.0.check_domain(domain, value)
     }
 
-    fn maximum_value_bytes(&self) -> usize {
-        self.0.maximum_value_bytes()
+    fn may_read(&self, relation: Oid, column: i16) -> bool {
+        self.0.may_read(relation, column)
     }
 }
 

@@ -1,5 +1,8 @@
 //! A catalog in memory for tests.
 
+#[macro_use]
+mod permissive;
+
 use std::sync::Arc;
 
 use catalog::{
@@ -251,4 +254,7 @@ impl CatalogView for Catalog {
     fn user_type_by_oid(&self, _type_oid: Oid) -> Option<Arc<UserType>> {
         None
     }
+
+    permissive_session!();
+    built_in_routines_only!();
 }

@@ -74,6 +74,8 @@ impl KvEngine for Counting {
     fn name(&self) -> &'static str {
         "counting"
     }
+
+    crate::engine_without_files!();
 }
 
 fn options() -> PageOptions {

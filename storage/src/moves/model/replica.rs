@@ -73,6 +73,8 @@ impl KvEngine for VolatileDisk {
     fn name(&self) -> &'static str {
         "volatile"
     }
+
+    crate::engine_without_files!();
 }
 
 fn pairs(engine: &dyn KvEngine, space: Space) -> Vec<(Bytes, Bytes)> {

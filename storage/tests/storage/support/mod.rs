@@ -240,6 +240,8 @@ impl KvEngine for CrashEngine {
     fn name(&self) -> &'static str {
         "crashing"
     }
+
+    storage::engine_without_files!();
 }
 
 /// A value that does not compress, so that it takes its whole size on disk.

@@ -52,4 +52,20 @@ impl Clock for SimulatedClock {
             latest: Timestamp(local + self.skew.bound),
         }
     }
+
+    fn is_synchronized(&self) -> bool {
+        true
+    }
+
+    fn time_of_day(&self) -> Timestamp {
+        self.now().latest
+    }
+
+    fn ahead_of_wall(&self) -> std::time::Duration {
+        std::time::Duration::ZERO
+    }
+
+    fn export(&self) -> runtime::clock::ClockState {
+        runtime::clock::ClockState::default()
+    }
 }

@@ -135,6 +135,8 @@ impl KvEngine for SimulatedEngine {
     fn name(&self) -> &'static str {
         "simulated"
     }
+
+    storage::engine_without_files!();
 }
 
 /// A deliberate bug: files whose `sync_data` reports success without syncing.

@@ -148,4 +148,8 @@ impl Platform for Setup {
 
     /// Does nothing: the worker tasks end when the simulated process's runtime is dropped.
     fn stop_workers(&self, _timeout: Duration) {}
+
+    fn spare_bytes(&self) -> Option<i64> {
+        None
+    }
 }

@@ -116,4 +116,25 @@ impl EvalContext for HolderSession {
     fn notice(&self, _notice: SqlError) {
         self.unknown()
     }
+
+    fn is_ascii_locale(&self) -> bool {
+        false
+    }
+
+    fn statement_time(&self) -> i64 {
+        self.unknown()
+    }
+
+    fn clock_time(&self) -> i64 {
+        self.unknown()
+    }
+
+    fn set_seed(&self, _seed: f64) -> SqlResult<()> {
+        self.unknown::<()>();
+        Ok(())
+    }
+
+    fn may_read(&self, _relation: Oid, _column: i16) -> bool {
+        self.unknown()
+    }
 }

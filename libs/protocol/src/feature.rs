@@ -1,0 +1,141 @@
+//! The features that need a cluster version, and the version that brings each.
+//!
+//! Code asks for a feature by name, as in `version.has(Feature::LockLog)`. The tests of this crate
+//! generate `docs/reference/cluster-versions.md` from the table below.
+
+use crate::ClusterVersion;
+
+macro_rules! features {
+    ($($version:ident { $($name:ident: $description:literal,)* })*) => {
+        /// A stored format, a message or a behaviour that nodes of earlier releases do not support.
+        /// A feature is never stored or sent; only the cluster version is.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum Feature {
+            $($(#[doc = $description] $name,)*)*
+        }
+
+        impl Feature {
+            /// Every feature, in the order of the versions.
+            pub const ALL: &[Feature] = &[$($(Feature::$name,)*)*];
+
+            /// The first cluster version that has this feature.
+            pub const fn version(self) -> ClusterVersion {
+                match self {
+                    $($(Feature::$name => ClusterVersion::$version,)*)*
+                }
+            }
+
+            pub const fn description(self) -> &'static str {
+                match self {
+                    $($(Feature::$name => $description,)*)*
+                }
+            }
+        }
+    };
+}
+
+features! {
+    V2 {
+        LockingMode: "Row and table locks across nodes, and `quorate.concurrency = locking`.",
+        LockLog: "Commits record their locks, so that a long transaction can be revalidated.",
+        LargeTransactions: "A transaction can spill its writes to disk and commit them in stages.",
+        RangeTombstones: "One write deletes all rows of a dropped table or index.",
+        LongKeys: "Keys can be longer than the storage of release 0.1.0 accepts.",
+        WholeKeyPlacement: "New tables are divided among the shards by their whole primary key.",
+        SequenceFences: "DDL on a sequence conflicts with reservations through a separate key.",
+        TransactionStatus: "`pg_xact_status` knows the transactions of other nodes.",
+        PeerSessions: "Nodes ask each other about their sessions.",
+        ConsoleReports: "The console collects reports from the other nodes.",
+        Relays: "A node can reach another node through a third one.",
+        Readers: "A node can join as a reader.",
+        Standbys: "A standby cluster can follow this cluster.",
+        ResumableSnapshots: "An interrupted download of a storage snapshot continues.",
+        JournalSizeLimit: "Journals are trimmed at their size limit, even if a node lags.",
+        RemoteFilters: "A scan sends column comparisons to the nodes that hold the rows.",
+        BoundDefinitions: "Views, defaults and other definitions are stored as bound trees.",
+        Collations: "CREATE COLLATION, and databases with a locale.",
+        TextSearchObjects: "User-defined text search configurations and dictionaries.",
+        Inheritance: "Table inheritance.",
+        TypedTables: "CREATE TABLE OF a composite type.",
+        ExpressionStatistics: "CREATE STATISTICS on an expression, and ALTER INDEX SET STATISTICS.",
+        OperatorClasses: "The index operator classes that release 0.1.0 lacks.",
+        GrowingVectorIndexes: "An `hnsw` index can begin with one list, and is retrained as it grows.",
+        BuiltInTriggers: "Triggers that call a built-in function.",
+        DisabledForeignKeys: "DISABLE TRIGGER ALL, which also turns off foreign key checks.",
+        TypePartComments: "Comments on the parts of a type.",
+        CreatedExtensions: "The extensions fuzzystrmatch, hstore, ltree, pgstattuple and unaccent.",
+    }
+    V3 {
+        PreviousDefinitions: "A commit that changes a definition also records the previous one.",
+        InPlaceInserts: "A large transaction inserts its rows directly into their tables.",
+        StagedPatches: "A large transaction stages only the changed parts of updated rows.",
+        ExportMarkers: "Commits mark the tables that they have loaded or rewritten, for exports.",
+        TruncationMarkers: "Commits mark the tables that they have truncated.",
+        KeyChangeLocks: "A transaction that changes primary keys locks a marker key of the table.",
+        LeaderHandover: "A journal's leader hands its adjudicator state and locks to its successor.",
+        Pages: "Storage keeps rows in pages, and old row versions in undo records.",
+        SlotMoves: "Nodes gain and drop slots, and copy them from several nodes.",
+        SlotReads: "Remote reads name slots, and can ask for changed keys or several ranges.",
+        Pushdown: "The nodes that hold the rows evaluate filters and aggregates.",
+        AutomaticPlacement: "The cluster places slots by itself, and nodes report their free space.",
+        JournalStreams: "A node can follow a journal by a filtered stream, without its log.",
+        JournalHeads: "Stream positions include the timestamp of each journal's last commit.",
+        EphemeralNodes: "The membership table records which nodes are ephemeral.",
+        CertificateSuccession: "A node that rejoins under a new id can keep its certificate.",
+        ArchiveCopies: "An archive keeps redundant copies of its header, edits and pins.",
+        StandbyRemoval: "A cluster tells a standby that it has been removed.",
+        Events: "Cluster events and DDL are recorded in `sys.events`.",
+        CurrentSnapshot: "`pg_current_snapshot()`.",
+        LargeObjects: "Large objects.",
+        LogicalReplication: "Publications, subscriptions and logical decoding.",
+        MoreExtensions: "The extensions intarray, moddatetime and tablefunc.",
+    }
+    V4 {
+        ExclusionRowLocks: "Writers can share the lock on a group of an exclusion constraint.",
+        BuiltInFunctionChanges: "Privileges and ALTER FUNCTION on built-in functions.",
+        CountingAggregates: "User-defined aggregates over `int8inc`, `int8dec` and their `_any` forms.",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+
+    const UPDATE: &str = "UPDATE_CLUSTER_VERSIONS=1 cargo test -p protocol --lib feature";
+
+    fn page() -> String {
+        let mut page = format!(
+            "<!-- Generated by `{UPDATE}`. Do not edit. -->\n\n# Cluster versions\n\n\
+             A cluster has the features of its version and of all earlier ones. Its version rises \
+             when an\n[upgrade](../operating/upgrades.md) is finalized.\n\n\
+             | version | feature | description |\n| --- | --- | --- |\n"
+        );
+        for feature in Feature::ALL {
+            let (version, description) = (feature.version(), feature.description());
+            page += &format!("| {version} | `{feature:?}` | {description} |\n");
+        }
+        page
+    }
+
+    #[test]
+    fn cluster_versions_page_lists_every_feature() {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+        let path = root.join("docs/reference/cluster-versions.md");
+        if std::env::var_os("UPDATE_CLUSTER_VERSIONS").is_some() {
+            std::fs::write(&path, page()).expect("a writable page");
+        }
+        let written = std::fs::read_to_string(&path).unwrap_or_default();
+        assert!(written == page(), "{} is out of date: run `{UPDATE}`", path.display());
+    }
+
+    #[test]
+    fn feature_is_available_from_its_version_on() {
+        for &feature in Feature::ALL {
+            let version = feature.version();
+            assert!(version.has(feature) && ClusterVersion::LATEST.has(feature), "{feature:?}");
+            assert!(!ClusterVersion(version.0 - 1).has(feature), "{feature:?}");
+        }
+    }
+}
