@@ -26,6 +26,8 @@ use crate::execution::locking::attempt::refresh_in_function;
 use crate::execution::routines::session_requests;
 use crate::services::Services;
 use crate::transaction::Transaction;
+use crate::transaction::read_set::Comparison;
+use crate::transaction::snapshot::Validation;
 
 /// Tracks whether the transaction's catalog may be replaced by a newer one. The catalog is
 /// *pinned*, and must not be replaced, while a running statement may use its relations. It is
@@ -106,7 +108,7 @@ pub fn catch_up(
                 return Ok(false);
             }
         } else if checked.is_none() {
-            transaction.try_move_snapshot(horizon)?;
+            transaction.move_snapshot(horizon, Validation::AllReads)?;
         }
     }
     transaction.lock_horizon.enforce(horizon);
@@ -128,7 +130,9 @@ pub fn move_past_ddl(
     let tables = transaction.tables.tables_read();
     let new = services.catalog_of(old.database, horizon)?;
     let is_unchanged = |table| old.relation_of_table(table) == new.relation_of_table(table);
-    if !tables.into_iter().all(is_unchanged) || !transaction.try_move_snapshot(horizon)? {
+    if !tables.into_iter().all(is_unchanged)
+        || transaction.move_snapshot(horizon, Validation::AllReads)? != Comparison::Same
+    {
         return Ok(None);
     }
     services.block_on(services.wait_until_past(horizon));

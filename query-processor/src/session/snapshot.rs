@@ -21,7 +21,7 @@ use crate::session::function_state::FunctionState;
 use crate::session::locking::{follow_catalog, refresh_snapshot};
 use crate::session::portal::Portals;
 use crate::session::retry::may_retry_after;
-use crate::session::table_locks::{Wait, lease_ids};
+use crate::session::table_locks::{Wait, lease_ids, may_lease};
 use crate::settings::Concurrency;
 use crate::transaction::Transaction;
 
@@ -84,8 +84,7 @@ pub async fn statement_environment(session: &mut Session) -> SqlResult<Arc<State
     if let Some(key) = conflict_key.filter(|_| !environment.modes.is_read_only()) {
         Box::pin(session.client.wait_for_lock(refresh_with_permits(&environment, &[key]))).await?;
     }
-    if let Some(ids) = session.retry.take_ddl_locks().filter(|_| !environment.modes.is_read_only())
-    {
+    if let Some(ids) = session.retry.take_ddl_locks().filter(|_| may_lease(&environment)) {
         Box::pin(lease_ids(session, &environment, ids, Wait::UntilFree)).await?;
         return Box::pin(statement_environment(session)).await;
     }

@@ -28,6 +28,7 @@ use crate::session::portal::Portals;
 use crate::session::retry::RetryState;
 use crate::session::snapshot::statement_environment;
 use crate::transaction::Transaction;
+use crate::transaction::snapshot::Validation;
 use crate::transaction::table_locks::{Lease, Leases, TableLock};
 
 /// The initial and the maximum interval for polling another transaction's DDL lease.
@@ -94,18 +95,20 @@ pub async fn lease_tables(
     wait: Wait,
 ) -> SqlResult<Locked> {
     let ids = environment.transaction.tables.unleased(locks);
-    // Take no DDL lease if the transaction is read-only or its snapshot is fixed. Taking a lease
-    // may advance the snapshot, and the snapshot of a historical read must not move.
-    if ids.is_empty()
-        || environment.modes.is_read_only()
-        || environment.transaction.is_snapshot_fixed()
-    {
+    if ids.is_empty() || !may_lease(environment) {
         return Ok(Locked::SameCatalog);
     }
     lease_ids(session, environment, ids, wait).await
 }
 
-/// Takes a DDL lease like [`lease_tables`], but the caller identifies the tables by their lock ids.
+/// Whether the transaction may take a DDL lease. Taking one moves the snapshot, so a transaction with
+/// a fixed snapshot takes none. Neither does a read-only transaction.
+pub fn may_lease(environment: &StatementEnvironment) -> bool {
+    !environment.modes.is_read_only() && !environment.transaction.is_snapshot_fixed()
+}
+
+/// Takes a DDL lease like [`lease_tables`], but the caller identifies the tables by their lock ids,
+/// and has checked [`may_lease`].
 pub async fn lease_ids(
     session: &mut Session,
     environment: &StatementEnvironment,
@@ -147,7 +150,7 @@ pub async fn lease_ids(
         return Ok(replaced.map_or(Locked::SameCatalog, |_| Locked::NewCatalog));
     }
     let newer = restarts.then(|| services.catalog_of(database, tau)).transpose()?;
-    transaction.advance_snapshot(tau);
+    transaction.move_snapshot(tau, Validation::Barrier)?;
     let Some(newer) = newer.filter(|newer| newer.version != environment.catalog.version) else {
         return Ok(Locked::SameCatalog);
     };

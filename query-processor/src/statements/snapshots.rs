@@ -31,6 +31,6 @@ pub async fn import_snapshot(session: &mut Session, name: &str) -> SqlResult<Uti
     block.set_age(Age::At(tau));
     // Take the snapshot now. That pins its row versions in storage, so the exporting transaction is
     // free to end.
-    statement_environment(session).await?.transaction.fix_snapshot();
+    statement_environment(session).await?;
     tag("SET")
 }

@@ -5,9 +5,9 @@ use std::path::Path;
 
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
+use protocol::TableId;
 use protocol::key::{PRIMARY_INDEX, is_temporary, prefix, prefix_end};
 use protocol::transaction::{ConflictClass, RangeCheck};
-use protocol::{TableId, Timestamp};
 use types::SqlResult;
 
 use crate::settings::Concurrency;
@@ -74,17 +74,6 @@ impl Transaction {
             && !is_fresh(inner, key)
         {
             timestamps.note_claim(key, class);
-        }
-    }
-
-    /// Under READ COMMITTED, advances the snapshot to `tau`. Storage's watermark must have reached
-    /// `tau`. Each advance adds work to COMMIT, so the snapshot stays unchanged if no transaction
-    /// has committed since the snapshot was taken.
-    pub(crate) fn read_up_to(&self, tau: Timestamp) {
-        if self.timestamps().is_some_and(|timestamps| !timestamps.is_sealed())
-            && self.storage.changed_at() > self.tau_start()
-        {
-            self.advance_snapshot(tau);
         }
     }
 

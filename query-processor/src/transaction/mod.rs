@@ -31,7 +31,7 @@ mod read_timestamps;
 pub(crate) mod read_view;
 mod reads;
 mod serializable_reads;
-mod snapshot;
+pub(crate) mod snapshot;
 pub(crate) mod staging;
 pub(crate) mod table_locks;
 mod write_set;

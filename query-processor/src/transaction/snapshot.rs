@@ -1,5 +1,5 @@
-//! Advances a transaction's snapshot after the transaction has waited for a row lock on a contended
-//! key, for an advisory lock or for a table lock.
+//! Moves a transaction's snapshot forward, after a wait for a lock or for a READ COMMITTED
+//! statement.
 
 use std::sync::atomic::Ordering;
 
@@ -14,32 +14,87 @@ use crate::transaction::Transaction;
 use crate::transaction::buffered_write::BufferedWrite;
 use crate::transaction::read_set::Comparison;
 
+/// The reason why a transaction may continue at a later snapshot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Validation {
+    /// The move checks that the catalog and the reads of the finished statements are unchanged. The
+    /// caller ensures that no statement is running and no cursor is open.
+    FinishedReads,
+    /// The move checks that all reads are unchanged, including those of a running statement and of
+    /// open scans. The caller has checked the catalog.
+    AllReads,
+    /// The caller holds a DDL lease and has committed a barrier at the new snapshot. Either that
+    /// commit validated the catalog and the reads, or the transaction has not read anything.
+    Barrier,
+    /// Earlier reads may change, because COMMIT checks each key from its own timestamp. Only a READ
+    /// COMMITTED transaction moves.
+    ReadCommitted,
+}
+
 impl Transaction {
-    /// Advances the snapshot to the watermark, if the reads of all finished statements give the
-    /// same result at the watermark. The caller must ensure that no statement is running.
-    pub fn refresh(&self) -> SqlResult<Comparison> {
+    /// Moves the snapshot forward to `tau`, if `validation` allows it. This is the only function that
+    /// changes `tau_start`. Storage must have reached `tau`.
+    ///
+    /// Returns [`Comparison::Same`] if the snapshot is now at or after `tau`. Any other result leaves
+    /// the snapshot where it was.
+    pub fn move_snapshot(&self, tau: Timestamp, validation: Validation) -> SqlResult<Comparison> {
         let inner = self.inner.lock();
-        let (before, after) = (self.tau_start(), self.storage.watermark());
-        if before == after {
-            return Ok(Comparison::Same);
+        let (before, storage) = (self.tau_start(), &*self.storage);
+        assert!(tau <= before || tau <= storage.watermark(), "storage has not reached {tau:?}");
+        // The reads of tables that this transaction has created cannot be compared, and neither can
+        // those of a fixed snapshot, which the read set reports as unknown.
+        let has_fresh_tables = !inner.fresh.is_empty();
+        let mut new_pin = None;
+        let comparison = match validation {
+            Validation::FinishedReads if tau <= before => Ok(Comparison::Same),
+            Validation::FinishedReads => {
+                if has_fresh_tables || storage.catalog_changed_at() > before {
+                    return Ok(Comparison::Unknown);
+                }
+                // Only here can the old versions be released, because nothing still reads them. In
+                // the other cases the old pin stays, and retains the later versions too.
+                new_pin = Some(storage.pin_snapshot(tau));
+                inner.reads.compare(storage, before, tau)
+            }
+            Validation::AllReads => {
+                // DDL may depend on rows that were not recorded as read.
+                if has_fresh_tables || inner.schema.iter().any(|used| used.concerns_all_shards()) {
+                    return Ok(Comparison::Unknown);
+                }
+                inner.reads.compare_all(storage, before, tau)
+            }
+            Validation::Barrier => {
+                assert!(tau >= before, "a barrier commits after the snapshot");
+                Ok(Comparison::Same)
+            }
+            // Each move adds work to COMMIT, so the snapshot stays if nothing has committed since.
+            Validation::ReadCommitted => {
+                let is_open = self.timestamps().is_some_and(|all| !all.is_sealed());
+                let moves = is_open && storage.changed_at() > before;
+                Ok(if moves { Comparison::Same } else { Comparison::Unknown })
+            }
+        };
+        let comparison = comparison.map_err(errors::from_read)?;
+        if comparison == Comparison::Same && tau > before {
+            // A READ COMMITTED transaction exports only the snapshot of one statement.
+            let may_move = !inner.reads.is_fixed() || validation == Validation::ReadCommitted;
+            assert!(may_move, "a fixed snapshot must not move");
+            if let Some(pin) = new_pin {
+                *self.snapshot_pin.lock() = pin;
+            }
+            self.tau_start.store(tau.0, Ordering::Relaxed);
         }
-        if !inner.fresh.is_empty() || self.storage.catalog_changed_at() > before {
-            return Ok(Comparison::Unknown);
-        }
-        let snapshot_pin = self.storage.pin_snapshot(after);
-        let result =
-            inner.reads.compare(&*self.storage, before, after).map_err(errors::from_read)?;
-        if result == Comparison::Same {
-            *self.snapshot_pin.lock() = snapshot_pin;
-            self.tau_start.store(after.0, Ordering::Relaxed);
-        }
-        Ok(result)
+        Ok(comparison)
     }
 
-    /// Moves the snapshot to `tau`. The caller must have validated all reads at `tau`. No new
-    /// snapshot pin is needed, because the existing one also retains all later versions.
-    pub(crate) fn advance_snapshot(&self, tau: Timestamp) {
-        self.tau_start.fetch_max(tau.0, Ordering::Relaxed);
+    /// Moves the snapshot to the watermark, under [`Validation::FinishedReads`].
+    pub fn refresh(&self) -> SqlResult<Comparison> {
+        self.move_snapshot(self.storage.watermark(), Validation::FinishedReads)
+    }
+
+    /// Moves the snapshot to `tau`, under [`Validation::ReadCommitted`].
+    pub(crate) fn read_up_to(&self, tau: Timestamp) {
+        self.move_snapshot(tau, Validation::ReadCommitted).expect("this move reads no rows");
     }
 
     /// Returns the keys that the transaction has read, and the start key of each range that it has
@@ -65,13 +120,15 @@ impl Transaction {
     }
 
     /// Pins the transaction's snapshot in storage, so that its row versions are not garbage
-    /// collected. Used when the snapshot lies in the past, as with AS OF SYSTEM TIME.
+    /// collected, and fixes it. Used for a snapshot that the client has named, with AS OF SYSTEM TIME
+    /// or SET TRANSACTION SNAPSHOT.
     pub(crate) fn pin_past(&self) {
+        self.fix_snapshot();
         *self.snapshot_pin.lock() = self.storage.pin_past_snapshot(self.tau_start());
     }
 
-    /// Prevents the snapshot from advancing from now on. Called when the transaction exports or
-    /// imports its snapshot, which other transactions then share.
+    /// Prevents the snapshot from advancing from now on. Called when other transactions
+    /// share the snapshot, or when the client has named it.
     pub(crate) fn fix_snapshot(&self) {
         self.inner.lock().reads.fix();
     }
@@ -84,23 +141,6 @@ impl Transaction {
     /// give the same results at the new timestamp.
     pub(crate) fn track_reads(&self) {
         self.inner.lock().reads.track();
-    }
-
-    /// Advances the snapshot to `tau` if all reads so far, including open scans, give the same
-    /// result at `tau`. The caller must have checked that the catalog is unchanged. A transaction
-    /// that has run DDL keeps its snapshot, because DDL may depend on rows that were not recorded
-    /// as read.
-    pub(crate) fn try_move_snapshot(&self, tau: Timestamp) -> SqlResult<bool> {
-        let inner = self.inner.lock();
-        if !inner.fresh.is_empty() || inner.schema.iter().any(|used| used.concerns_all_shards()) {
-            return Ok(false);
-        }
-        let compared = inner.reads.compare_all(&*self.storage, self.tau_start(), tau);
-        let is_same = compared.map_err(errors::from_read)? == Comparison::Same;
-        if is_same {
-            self.advance_snapshot(tau);
-        }
-        Ok(is_same)
     }
 
     /// Records that an advisory lock was taken. For a transaction-level lock, `held` is the lock's

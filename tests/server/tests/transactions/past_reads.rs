@@ -85,3 +85,31 @@ async fn session_with_max_staleness_can_write_and_sees_its_own_commits() {
     run(&client, "rollback; begin; delete from t where id = 1; commit").await;
     assert_eq!(rows(&client, "select id from t").await, ["2"]);
 }
+
+#[tokio::test]
+async fn lock_table_does_not_move_a_historical_snapshot() {
+    let server = Server::start(Options::default());
+    let client = connect(&server).await;
+    run(&client, "create table t (v int); insert into t values (1)").await;
+    let before = now(&client).await;
+    run(&client, "update t set v = 2").await;
+    run(&client, &format!("begin as of system time '{before}'; lock table t")).await;
+    assert_eq!(rows(&client, "select v from t").await, ["1"]);
+}
+
+/// After a conflict, a session's next transaction normally waits for the key and then moves its
+/// snapshot.
+#[tokio::test]
+async fn imported_snapshot_does_not_move_after_a_conflict() {
+    let server = Server::start(Options::default());
+    let (client, other) = (connect(&server).await, connect(&server).await);
+    let begin = "begin isolation level repeatable read";
+    run(&client, "create table t (id int primary key, v int); insert into t values (1, 1)").await;
+    run(&client, begin).await;
+    let name = rows(&client, "select pg_export_snapshot()").await.remove(0);
+    run(&other, "update t set v = 2").await;
+    assert_eq!(failure(&client, "update t set v = 3; commit").await, "40001");
+    run(&client, "rollback").await;
+    run(&client, &format!("{begin}; set transaction snapshot '{name}'")).await;
+    assert_eq!(rows(&client, "select v from t").await, ["1"]);
+}
