@@ -8,6 +8,8 @@ use launch::workspace::{cargo, release_program, root, step, target_folder};
 
 #[derive(Clone, Copy, clap::ValueEnum)]
 enum Release {
+    #[value(name = "0.3.0")]
+    V0_3_0,
     #[value(name = "0.2.0")]
     V0_2_0,
     #[value(name = "0.1.0")]
@@ -17,6 +19,7 @@ enum Release {
 impl Release {
     fn commit(self) -> &'static str {
         match self {
+            Release::V0_3_0 => "bcac4b4a25439bce2f5677ed6bf89296d8d4acd4",
             Release::V0_2_0 => "4fd209b97b1858b6a96394decdc764f302370105",
             Release::V0_1_0 => "1cf666c99c2514af0916da09293c88ba596b49bf",
         }
@@ -26,7 +29,7 @@ impl Release {
 #[derive(clap::Args)]
 pub struct Options {
     /// The release to upgrade from. It is built once, into target/releases.
-    #[arg(long, value_name = "RELEASE", default_value = "0.2.0")]
+    #[arg(long, value_name = "RELEASE", default_value = "0.3.0")]
     from: Release,
     /// Upgrade from this binary instead.
     #[arg(long, value_name = "PATH", conflicts_with = "from")]
