@@ -14,8 +14,12 @@ const OPTIMIZED: &[&str] = &["--config", "profile.dev.package.benchmarks.opt-lev
 
 #[derive(clap::Subcommand)]
 pub enum Benchmark {
-    /// Run the benchmarks on one build, and regenerate the tables of docs/reference/benchmarks.md.
-    Page(Forwarded),
+    /// Run an application's SQL on PostgreSQL and on Quorate, in both concurrency modes.
+    App(Forwarded),
+    /// Measure the CPU time to load rows with random keys and indexes, beside PostgreSQL.
+    UuidLoad(Forwarded),
+    /// Run the queries of TPC-H on PostgreSQL and on Quorate.
+    Tpch(Forwarded),
     /// Run the same pgbench workload on PostgreSQL and on Quorate, alternately, on this machine.
     VsPostgres(Forwarded),
     /// Count the CPU time, allocations, system calls and writes per operation, beside PostgreSQL.
@@ -65,7 +69,9 @@ pub struct Options {
 pub fn run(benchmark: &Benchmark) -> Result<(), String> {
     let mut program = Command::new(test_program("benchmarks", OPTIMIZED)?);
     match benchmark {
-        Benchmark::Page(forwarded) => forwarded.exec(program.arg("page")),
+        Benchmark::App(forwarded) => forwarded.exec(program.arg("app")),
+        Benchmark::UuidLoad(forwarded) => forwarded.exec(program.arg("uuid-load")),
+        Benchmark::Tpch(forwarded) => forwarded.exec(program.arg("tpch")),
         Benchmark::VsPostgres(forwarded) => forwarded.exec(program.arg("vs-postgres")),
         Benchmark::Counts(forwarded) => forwarded.exec(program.arg("counts")),
         Benchmark::Tpcc(forwarded) => forwarded.exec(program.arg("tpcc")),

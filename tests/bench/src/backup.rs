@@ -34,6 +34,9 @@ pub struct Options {
     /// Number of runs with backup enabled; as many are made without it.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=100))]
     rounds: u32,
+    /// Do not fail if a figure is outside its limit. Short rounds vary too much to be judged.
+    #[arg(long)]
+    no_limits: bool,
     /// Folder with PostgreSQL 16's programs [default: installed by tests/setup].
     #[arg(long, env = "PG16_BIN")]
     pg_bin: Option<PathBuf>,
@@ -239,5 +242,5 @@ pub fn run(options: &Options) -> Result<(), String> {
     let outside: Vec<String> = outside
         .map(|Figure { name, value, limit, .. }| format!("{name} is {value}, but must be {limit}"))
         .collect();
-    if outside.is_empty() { Ok(()) } else { Err(outside.join("\n")) }
+    if outside.is_empty() || options.no_limits { Ok(()) } else { Err(outside.join("\n")) }
 }

@@ -1,9 +1,9 @@
 //! The benchmarks behind `docs/reference/benchmarks.md`. `cargo xtask bench` builds and runs this
 //! program.
 //!
-//! [`versus_postgres`], [`counts`], [`tpcc`], [`steadiness`], [`backup`], [`logical`], [`cluster`] and
-//! [`peers`] each describe their method. Progress goes to stderr, so that stdout holds only the
-//! report. [`page`] copies the reports into the page.
+//! [`scripts`], [`versus_postgres`], [`counts`], [`tpcc`], [`steadiness`], [`backup`], [`logical`],
+//! [`cluster`] and [`peers`] each describe their method. Progress goes to stderr, so that stdout
+//! holds only the report. `cargo xtask release-check` copies the reports into the page.
 #![expect(clippy::print_stdout, reason = "the figures are the program's output")]
 
 mod backup;
@@ -11,9 +11,9 @@ mod cluster;
 mod counts;
 mod disk;
 mod logical;
-mod page;
 mod peers;
 mod replicas;
+mod scripts;
 mod servers;
 mod steadiness;
 mod tpcc;
@@ -27,8 +27,12 @@ use versus_postgres::exchange;
 #[derive(Parser)]
 #[command(bin_name = "cargo xtask bench")]
 enum Benchmark {
-    /// Regenerate the tables of docs/reference/benchmarks.md from one build.
-    Page(page::Options),
+    /// An application's SQL on PostgreSQL and on Quorate, in both concurrency modes.
+    App(scripts::AppOptions),
+    /// The CPU time to load rows with random keys and indexes, beside PostgreSQL.
+    UuidLoad(scripts::UuidOptions),
+    /// The queries of TPC-H on PostgreSQL and on Quorate.
+    Tpch(scripts::TpchOptions),
     /// The same pgbench on PostgreSQL and on Quorate, in alternating runs on this machine.
     VsPostgres(versus_postgres::Options),
     /// Count the CPU time, allocations, system calls and writes per operation, beside PostgreSQL.
@@ -51,7 +55,9 @@ enum Benchmark {
 
 fn main() -> ExitCode {
     let result = match Benchmark::parse() {
-        Benchmark::Page(options) => page::run(&options),
+        Benchmark::App(options) => scripts::app(&options),
+        Benchmark::UuidLoad(options) => scripts::uuid_load(&options),
+        Benchmark::Tpch(options) => scripts::tpch(&options),
         Benchmark::VsPostgres(options) => versus_postgres::run(&options),
         Benchmark::Counts(options) => counts::run(&options),
         Benchmark::Tpcc(options) => tpcc::run(&options),

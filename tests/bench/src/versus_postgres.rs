@@ -57,7 +57,8 @@ pub struct Options {
     /// Directory for all data; must be on a real disk.
     #[arg(long)]
     folder: Option<PathBuf>,
-    /// One JSON document instead of a table.
+    /// One JSON document instead of a table. It also has latencies, retries, PostgreSQL's settings,
+    /// and the CPU time of a server that answers every select with a fixed row.
     #[arg(long)]
     json: bool,
 }
@@ -124,7 +125,7 @@ pub fn run(options: &Options) -> Result<(), String> {
                 );
                 comparison.add(index, measured);
             }
-            if workload.only_selects() {
+            if options.json && workload.only_selects() {
                 let script = workload.selects();
                 let measured = pgbench.run_script(exchange.target(), workload, &script, seconds)?;
                 comparison.exchange_micros.push(measured.processor_micros);

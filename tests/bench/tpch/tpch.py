@@ -5,6 +5,7 @@
 
 The data is made here, with the distributions that the queries' selectivities rest on, from a fixed seed. It needs
 psql in PATH or named by PSQL. `compare` ends with status 1 if an answer differs; runs of both servers alternate.
+A ratio is the time of --other divided by that of --port. `cargo xtask bench tpch` starts both servers and runs both actions.
 """
 
 import argparse
@@ -191,12 +192,12 @@ def compare(arguments):
             print(f"query {number:2}: DIFFERENT ANSWERS {len(rows)} {len(other_rows)} {rows[:2]} {other_rows[:2]}")
             if not mine:
                 continue
-        ratio = min(mine) / min(other)
+        ratio = min(other) / min(mine)
         ratios.append(ratio)
         print(f"query {number:2}: {min(mine):9.1f} ms  {min(other):9.1f} ms  {ratio:6.2f}  {len(rows)} rows", flush=True)
     if ratios:
         mean = math.exp(sum(math.log(ratio) for ratio in ratios) / len(ratios))
-        print(f"geometric mean {mean:.2f}, highest {max(ratios):.2f}, different answers: {wrong or 'none'}")
+        print(f"speed of {len(ratios)} queries: geometric mean {mean:.2f}, lowest {min(ratios):.2f}, different answers: {wrong or 'none'}")
     sys.exit(1 if wrong else 0)
 
 

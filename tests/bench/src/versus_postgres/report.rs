@@ -7,7 +7,6 @@ use serde_json::{Value, json};
 
 use super::Workload;
 use super::pgbench::Measurement;
-use super::workloads::EVERYDAY;
 
 /// The measurements of one workload over all rounds. `runs[0]` holds PostgreSQL's, and `runs[1]`
 /// Quorate's.
@@ -86,14 +85,13 @@ pub struct Report<'a> {
 }
 
 impl Report<'_> {
-    /// The geometric mean of the ratios of everyday work, and the lowest of those ratios. Returns
-    /// `None` unless all of those workloads were measured.
-    fn everyday(&self) -> Option<(f64, f64)> {
-        let ratio =
-            |name: &str| self.comparisons.iter().find(|one| one.workload.name == name)?.ratio();
-        let ratios: Vec<f64> = EVERYDAY.into_iter().map(ratio).collect::<Option<_>>()?;
-        let mean = ratios.iter().map(|ratio| ratio.ln()).sum::<f64>() / ratios.len() as f64;
-        Some((mean.exp(), ratios.into_iter().fold(f64::INFINITY, f64::min)))
+    /// The geometric mean of the ratios of all measured workloads, and the lowest ratio with its
+    /// workload. Returns `None` if a workload has no ratio.
+    fn summary(&self) -> Option<(f64, (f64, &str))> {
+        let ratios = self.comparisons.iter().map(|one| Some((one.ratio()?, one.workload.name)));
+        let ratios: Vec<(f64, &str)> = ratios.collect::<Option<_>>()?;
+        let mean = ratios.iter().map(|(ratio, _)| ratio.ln()).sum::<f64>() / ratios.len() as f64;
+        Some((mean.exp(), ratios.into_iter().min_by(|a, b| a.0.total_cmp(&b.0))?))
     }
 
     /// A Markdown table, to be put into `docs/reference/benchmarks.md` as it is.
@@ -102,18 +100,15 @@ impl Report<'_> {
             "Scale {}, {} rounds of {} s, write + fdatasync {:.2} ms (median).\n",
             self.scale, self.rounds, self.seconds, self.fsync_millis
         );
-        let settings: Vec<String> =
-            self.postgres_settings.iter().map(|(name, value)| format!("{name} {value}")).collect();
-        text += &format!("PostgreSQL: {}.\n\n", settings.join(", "));
-        text += "| name | workload | clients | PostgreSQL/s | Quorate/s | ratio | PostgreSQL µs | Quorate µs \
-             | baseline µs | failed | retried |\n";
-        text += "| --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- |\n";
+        text += "\n| name | workload | clients | PostgreSQL/s | Quorate/s | ratio | PostgreSQL µs \
+                 | Quorate µs | failed |\n";
+        text += "| --- | --- | --- | --- | --- | --- | --- | --- | --- |\n";
         for comparison in &self.comparisons {
             let [postgres, quorate] = comparison.medians(|run| Some(run.per_second));
             let micros = comparison.medians(|run| Some(run.processor_micros));
             writeln!(
                 text,
-                "| `{}` | {} | {} | {} | {} | {} | {} | {} | {} | {} | {} |",
+                "| `{}` | {} | {} | {} | {} | {} | {} | {} | {} |",
                 comparison.workload.name,
                 comparison.workload.what,
                 comparison.workload.clients,
@@ -122,44 +117,18 @@ impl Report<'_> {
                 shown(comparison.ratio(), 2),
                 shown(micros[0], 1),
                 shown(micros[1], 1),
-                shown(median(comparison.exchange_micros.clone()), 1),
                 comparison.sum(1, |run| run.failed),
-                comparison.sum(1, |run| run.retried),
             )
             .expect("writing to a string does not fail");
         }
-        if let Some((mean, lowest)) = self.everyday() {
+        if let Some((mean, (lowest, name))) = self.summary() {
             text += &format!(
-                "\n- The geometric mean of the {} everyday ratios is **{mean:.2}**, and the lowest \
-                 is {lowest:.2}.",
-                EVERYDAY.len()
+                "\n- All {} workloads: geometric mean **{mean:.2}**, lowest {lowest:.2} (`{name}`).",
+                self.comparisons.len()
             );
         }
         if let Some(peak) = self.peak_mib {
             text += &format!("\n- Quorate's resident memory peaks at {peak:.0} MiB.");
-        }
-        for comparison in &self.comparisons {
-            if let Some(Quiet { rounds, exchange, micros: [postgres, quorate] }) =
-                comparison.quiet()
-            {
-                text += &format!(
-                    "\n- `{}`, in the {rounds} quietest of {} rounds: PostgreSQL {postgres:.1} µs, Quorate {quorate:.1} µs, \
-                     baseline {exchange:.1} µs.",
-                    comparison.workload.name, self.rounds
-                );
-            }
-            for (what, [postgres, quorate]) in [
-                ("median transaction", comparison.medians(|run| run.median_millis)),
-                ("COMMIT", comparison.medians(|run| run.commit_millis)),
-            ] {
-                if postgres.is_some() || quorate.is_some() {
-                    let name = comparison.workload.name;
-                    let (postgres, quorate) = (shown(postgres, 2), shown(quorate, 2));
-                    text += &format!(
-                        "\n- `{name}`, {what}: PostgreSQL {postgres} ms, Quorate {quorate} ms."
-                    );
-                }
-            }
         }
         text
     }
@@ -211,7 +180,7 @@ impl Report<'_> {
             "fsync_millis": self.fsync_millis,
             "postgres_settings": settings,
             "peak_mib": self.peak_mib,
-            "everyday_mean": self.everyday().map(|(mean, _)| mean),
+            "geometric_mean": self.summary().map(|(mean, _)| mean),
             "workloads": workloads,
         })
     }
@@ -301,23 +270,21 @@ mod tests {
             comparisons: vec![comparison],
         };
         assert_eq!(report.to_json()["workloads"][0]["ratio"], 0.8);
-        let row = "| one account by key (-S) | 8 | 200 | 160 | 0.80 | 20.0 | 16.0 | – | 3 | 6 |";
+        let row = "| one account by key (-S) | 8 | 200 | 160 | 0.80 | 20.0 | 16.0 | 3 |";
         assert!(report.to_table().contains(row), "{}", report.to_table());
-        assert_eq!(report.everyday(), None);
     }
 
     #[test]
-    fn geometric_mean_covers_only_the_everyday_workloads() {
+    fn geometric_mean_covers_every_workload() {
         let compare = |workload: &'static Workload| {
             let mut comparison = Comparison::new(workload);
             comparison.add(0, run(100.0));
             comparison.add(
                 1,
                 run(match workload.name {
-                    "load" => 25.0,
+                    "locking-queue" => 25.0,
                     "count" => 400.0,
-                    name if EVERYDAY.contains(&name) => 100.0,
-                    _ => 1.0,
+                    _ => 100.0,
                 }),
             );
             comparison
@@ -333,7 +300,9 @@ mod tests {
         };
         let table = report.to_table();
         assert!(
-            table.contains("17 everyday ratios is **1.00**, and the lowest is 0.25."),
+            table.contains(
+                "All 24 workloads: geometric mean **1.00**, lowest 0.25 (`locking-queue`)"
+            ),
             "{table}"
         );
         assert!(table.contains("peaks at 512 MiB"), "{table}");

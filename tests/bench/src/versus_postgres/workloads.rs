@@ -122,27 +122,6 @@ pub const WORKLOADS: &[Workload] = &[
     new("load", "pgbench -i", 1, Kind::Load).goal(0.5),
 ];
 
-/// The workloads whose ratios make up the geometric mean of everyday work.
-pub const EVERYDAY: [&str; 17] = [
-    "select",
-    "update",
-    "latency",
-    "tpcb",
-    "events",
-    "newest",
-    "range",
-    "count",
-    "join",
-    "top",
-    "loop",
-    "queue",
-    "index",
-    "bulk-insert",
-    "bulk-update",
-    "bulk-delete",
-    "load",
-];
-
 const fn new(name: &'static str, what: &'static str, clients: u32, kind: Kind) -> Workload {
     Workload {
         name,

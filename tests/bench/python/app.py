@@ -1,0 +1,193 @@
+"""An application's SQL on Quorate and on PostgreSQL: speed, server CPU time, and equal answers.
+
+Each round sends the same statements to both servers, in alternating order. "speed" is the median
+over the rounds of PostgreSQL's elapsed time divided by Quorate's. "CPU" is the same ratio for the
+CPU time of all server processes, including background work. Work that comes minutes later (vacuum,
+checkpoints, garbage collection) is not counted.
+
+All workloads run in optimistic mode, and then on the same data in locking mode.
+"""
+
+import argparse
+import statistics
+import sys
+import time
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from random import Random
+from typing import NamedTuple
+
+from psycopg import pq
+from psycopg.conninfo import make_conninfo
+from psycopg.pq.abc import PGconn, PGresult
+
+import rows
+from servers import Server, add_arguments, from_arguments
+from workloads import CHECKS, WORKLOADS, Draws, Kind, Statement
+
+MODES = ("optimistic", "locking")
+# Quorate stores its pages once a second, and that work belongs to the workload.
+SETTLE_SECONDS = 1.1
+SETTLE_SECONDS_AFTER_LOAD = 5
+
+Encoded = tuple[Kind, bytes, list[bytes]]
+Answer = tuple[bytes | None, list[list[bytes | None]]]
+
+
+class Ratios(NamedTuple):
+    speed: float
+    cpu: float
+
+
+class Client:
+    """Calls libpq directly and leaves results undecoded, so that it takes little of the time."""
+
+    def __init__(self, url: str) -> None:
+        self.url = url
+        self.names: dict[bytes, bytes] = {}
+        self.link = self.connect()
+
+    def connect(self) -> PGconn:
+        link = pq.PGconn.connect(self.url.encode())
+        if link.status != pq.ConnStatus.OK:
+            sys.exit(link.error_message.decode())
+        return link
+
+    def run(self, script: list[Encoded]) -> list[PGresult]:
+        results = []
+        for kind, sql, values in script:
+            match kind:
+                case "reconnect":
+                    self.link.finish()
+                    self.link, self.names = self.connect(), {}
+                case "prepared":
+                    if sql not in self.names:
+                        self.names[sql] = b"s%d" % len(self.names)
+                        self.link.prepare(self.names[sql], sql)
+                    results.append(self.link.exec_prepared(self.names[sql], values))
+                case "unnamed":
+                    results.append(self.link.exec_params(sql, values))
+                case "simple":
+                    results.append(self.link.exec_(sql))
+        return results
+
+
+def encode(statement: str | Statement) -> Encoded:
+    if isinstance(statement, str):
+        return "simple", statement.encode(), []
+    kind, sql, values = statement
+    return kind, sql.encode(), [str(value).encode() for value in values]
+
+
+def answer(result: PGresult) -> Answer:
+    if result.status == pq.ExecStatus.FATAL_ERROR:
+        sys.exit(result.error_message.decode())
+    fields = range(result.nfields)
+    values = [[result.get_value(row, field) for field in fields] for row in range(result.ntuples)]
+    return result.command_status, values
+
+
+def compare(script: list[Encoded], answers: list[list[Answer]]) -> None:
+    sent = (statement for statement in script if statement[0] != "reconnect")
+    for (_, sql, values), ours, theirs in zip(sent, *answers, strict=True):
+        if ours != theirs:
+            sys.exit(f"different answers to {sql.decode()} with {values}:\n{ours}\n{theirs}")
+
+
+def cpu_ratio(servers: list[Server], before: list[float]) -> float:
+    ours, theirs = (one.cpu_seconds() - start for one, start in zip(servers, before, strict=True))
+    return theirs / ours
+
+
+def load(servers: list[Server]) -> float:
+    """Creates and fills the tables. Returns the ratio of CPU time."""
+    tables = [
+        (target, "".join("\t".join(map(str, row)) + "\n" for row in contents))
+        for target, contents in rows.tables(Random(0))
+    ]
+    before = [server.cpu_seconds() for server in servers]
+    for server in servers:
+        with server.connect() as link:
+            link.execute(Path(__file__).with_name("schema.sql").read_bytes())
+            for target, lines in tables:
+                with link.cursor().copy(f"copy {target} from stdin") as copy:
+                    copy.write(lines)
+            link.execute("vacuum analyze")
+    time.sleep(SETTLE_SECONDS_AFTER_LOAD)
+    return cpu_ratio(servers, before)
+
+
+def measure(servers: list[Server], name: str, mode: str, rounds: int) -> Ratios:
+    make, operations, count = WORKLOADS[name]
+    # PostgreSQL accepts the setting and ignores it.
+    options = f"-c TimeZone=UTC -c quorate.concurrency={mode}"
+    urls = [make_conninfo(server.url, options=options) for server in servers]
+    clients = [[Client(url) for _ in range(count)] for url in urls]
+    draws, speeds = Draws(f"{name}{MODES.index(mode)}"), []
+    with ThreadPoolExecutor(count) as pool:
+        for number in range(rounds + 1):
+            # Round 0 warms up.
+            if number == 1:
+                before = [server.cpu_seconds() for server in servers]
+            scripts = []
+            for client in range(count):
+                draws.client = client
+                made = (make(draws) for _ in range(operations // count))
+                scripts.append([encode(statement) for one in made for statement in one])
+            seconds = [0.0, 0.0]
+            answers: list[list[Answer]] = [[], []]
+            for side in number % 2, 1 - number % 2:
+                start = time.perf_counter()
+                results = list(pool.map(Client.run, clients[side], scripts))
+                seconds[side] = time.perf_counter() - start
+                answers[side] = [answer(result) for part in results for result in part]
+            compare([statement for script in scripts for statement in script], answers)
+            speeds.append(seconds[1] / seconds[0])
+    time.sleep(SETTLE_SECONDS)
+    ratios = Ratios(statistics.median(speeds[1:]), cpu_ratio(servers, before))
+    print(f"{mode} {name}: speed {ratios.speed:.2f}, CPU {ratios.cpu:.2f}", file=sys.stderr)
+    return ratios
+
+
+def summary(ratios: dict[str, float]) -> str:
+    lowest = min(ratios, key=ratios.__getitem__)
+    mean = statistics.geometric_mean(ratios.values())
+    return f"geometric mean **{mean:.2f}**, lowest {ratios[lowest]:.2f} (`{lowest}`)"
+
+
+def report(results: dict[str, dict[str, Ratios]], names: list[str]) -> None:
+    print("| name | one operation | speed | CPU | speed, locking | CPU, locking |")
+    print("| --- " * 6 + "|")
+    for name in names:
+        cells = " | ".join(f"{ratio:.2f}" for mode in MODES for ratio in results[mode][name])
+        print(f"| `{name}` | {WORKLOADS[name].make.__doc__} | {cells} |")
+    print()
+    for mode, ratios in results.items():
+        print(f"- Speed in {mode} mode: {summary({n: r.speed for n, r in ratios.items()})}.")
+        print(f"- CPU in {mode} mode: {summary({n: r.cpu for n, r in ratios.items()})}.")
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    add_arguments(parser)
+    parser.add_argument("--rounds", type=int, required=True)
+    parser.add_argument("names", nargs="*", help="workloads; all by default")
+    arguments = parser.parse_args()
+    names = list(dict.fromkeys(arguments.names or WORKLOADS))
+    if not set(names) <= set(WORKLOADS):
+        sys.exit(f"--only takes {', '.join(WORKLOADS)}")
+    servers = from_arguments(arguments)
+    loading = load(servers)
+    results = {
+        mode: {name: measure(servers, name, mode, arguments.rounds) for name in names}
+        for mode in MODES
+    }
+    checks = list(map(encode, CHECKS))
+    compare(checks, [list(map(answer, Client(server.url).run(checks))) for server in servers])
+    print(f"{len(names)} workloads, {arguments.rounds} rounds. All answers are equal.\n")
+    report(results, names)
+    print(f"- CPU of the initial COPY into the indexed tables: {loading:.2f}.")
+
+
+if __name__ == "__main__":
+    main()

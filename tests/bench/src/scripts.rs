@@ -1,0 +1,187 @@
+//! The benchmarks that are Python programs: `cargo xtask bench app`, `uuid-load` and `tpch`. Each
+//! program describes its method. This module starts the two servers that they compare.
+//!
+//! Both servers have TLS, SCRAM and 512 MiB of cache, and PostgreSQL has the planner settings that
+//! are usual for an application on an SSD.
+
+use std::fs;
+use std::io::Write;
+use std::os::unix::fs::{OpenOptionsExt, chown};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use clap::{Args, value_parser};
+use launch::node::{self, Addresses};
+use launch::process::{Server, instead_of_root, output};
+use launch::workspace::{self, root, step};
+use tempfile::TempDir;
+
+use crate::disk::temporary_folder;
+use crate::servers::{Binaries, PostgresServer, postgres_16};
+
+const POSTGRES_SETTINGS: [&str; 4] =
+    ["ssl=on", "shared_buffers=512MB", "work_mem=64MB", "random_page_cost=1.1"];
+/// The role `postgres` sets the server up, and the benchmarks connect as `admin`.
+const POSTGRES_ACCESS: &str =
+    "host all postgres 127.0.0.1/32 trust\nhostssl all admin 127.0.0.1/32 scram-sha-256\n";
+
+#[derive(Args)]
+struct Programs {
+    /// Folder with PostgreSQL 16's programs [default: installed by tests/setup].
+    #[arg(long, env = "PG16_BIN")]
+    pg_bin: Option<PathBuf>,
+    /// The quorate binary [default: a new release build].
+    #[arg(long, env = "QUORATE_BIN")]
+    quorate: Option<PathBuf>,
+    /// Directory for all data; must be on a real disk.
+    #[arg(long)]
+    folder: Option<PathBuf>,
+}
+
+#[derive(Args)]
+pub struct AppOptions {
+    /// Rounds of each workload in each concurrency mode, after one that warms up.
+    #[arg(long, default_value_t = 5, value_parser = value_parser!(u32).range(1..=100))]
+    rounds: u32,
+    /// Only these workloads, such as login,save; an unknown name lists them all.
+    #[arg(long, value_delimiter = ',')]
+    only: Vec<String>,
+    #[command(flatten)]
+    programs: Programs,
+}
+
+#[derive(Args)]
+pub struct UuidOptions {
+    /// Rows of each load.
+    #[arg(long, default_value_t = 1_000_000, value_parser = value_parser!(u32).range(1..))]
+    rows: u32,
+    #[command(flatten)]
+    programs: Programs,
+}
+
+#[derive(Args)]
+pub struct TpchOptions {
+    /// The scale factor; 1 is six million line items.
+    #[arg(long, default_value_t = 0.1)]
+    scale: f64,
+    /// How often each query runs on each system. The fastest run counts.
+    #[arg(long, default_value_t = 3, value_parser = value_parser!(u32).range(1..=100))]
+    runs: u32,
+    #[command(flatten)]
+    programs: Programs,
+}
+
+pub fn app(options: &AppOptions) -> Result<(), String> {
+    let servers = Servers::start(&options.programs)?;
+    let mut script = servers.comparison("python/app.py")?;
+    step(script.arg(format!("--rounds={}", options.rounds)).args(&options.only))
+}
+
+pub fn uuid_load(options: &UuidOptions) -> Result<(), String> {
+    let servers = Servers::start(&options.programs)?;
+    step(servers.comparison("python/uuid_load.py")?.arg(format!("--rows={}", options.rows)))
+}
+
+pub fn tpch(options: &TpchOptions) -> Result<(), String> {
+    let servers = Servers::start(&options.programs)?;
+    let [ours, theirs] = servers.ports().map(|port| port.to_string());
+    let script = |action: &str| {
+        let mut script = servers.script("tpch/tpch.py")?;
+        script.env("PSQL", servers.binaries.command("psql").get_program());
+        script.args([action, "--port", &ours]);
+        Ok::<_, String>(script)
+    };
+    let scale = format!("--scale={}", options.scale);
+    step(script("load")?.args(["--port", &theirs, "--batch=20000", &scale]))?;
+    step(script("compare")?.args(["--other", &theirs, &format!("--runs={}", options.runs)]))
+}
+
+struct Servers {
+    quorate: Server,
+    quorate_port: u16,
+    postgres: PostgresServer,
+    binaries: Binaries,
+    /// Fields are dropped in order, so the data outlives the servers.
+    folder: TempDir,
+}
+
+impl Servers {
+    fn start(programs: &Programs) -> Result<Servers, String> {
+        let pg_bin = programs.pg_bin.clone().map_or_else(postgres_16, Ok)?;
+        let binaries = Binaries::find(Some(&pg_bin))?;
+        let program = programs.quorate.clone().map_or_else(workspace::release_program, Ok)?;
+        let parent = programs.folder.as_deref().map(std::path::absolute).transpose();
+        let folder = temporary_folder(parent.map_err(|error| error.to_string())?.as_deref())?;
+        let password = format!("{:032x}", rand::random::<u128>());
+        let postgres = start_postgres(&binaries, folder.path(), &password)?;
+
+        let path = |name: &str| folder.path().join(name);
+        write_private(&path("password"), &password)?;
+        write_private(&path("pgpass"), &format!("127.0.0.1:*:*:admin:{password}\n"))?;
+        let addresses = Addresses::free();
+        let mut command = node::command(&program, &path("quorate"));
+        command.args(addresses.options()).args(["--cache=256MiB", "--row-cache=256MiB"]);
+        command.arg("--admin-password-file").arg(path("password"));
+        let quorate = node::start(&mut command, &addresses, &path("quorate.log"))?;
+        Ok(Servers { quorate, quorate_port: addresses.sql.port(), postgres, binaries, folder })
+    }
+
+    /// The SQL ports of Quorate and of PostgreSQL.
+    fn ports(&self) -> [u16; 2] {
+        [self.quorate_port, self.postgres.target().port]
+    }
+
+    /// The command that runs a Python program of `tests/bench`.
+    fn script(&self, name: &str) -> Result<Command, String> {
+        let mut script = Command::new(workspace::installed("drivers-python")?.join("bin/python"));
+        script.arg("-B").arg(root().join("tests/bench").join(name)).stdin(Stdio::null());
+        script.env("PGPASSFILE", self.folder.path().join("pgpass")).env("PGSSLMODE", "require");
+        script.env_remove("PGPASSWORD").env_remove("PGOPTIONS");
+        Ok(script)
+    }
+
+    /// Like [`Servers::script`], with the arguments that `python/servers.py` reads.
+    fn comparison(&self, name: &str) -> Result<Command, String> {
+        let [ours, theirs] = self.ports().map(url);
+        let mut script = self.script(name)?;
+        script.args(["--quorate", &ours, &self.quorate.id().to_string()]);
+        script.args(["--postgres", &theirs, &self.postgres.target().process.to_string()]);
+        Ok(script)
+    }
+}
+
+fn url(port: u16) -> String {
+    format!("postgresql://admin@127.0.0.1:{port}/postgres")
+}
+
+/// Writes a file that only its owner can read, as libpq and PostgreSQL demand of secrets.
+fn write_private(path: &Path, text: &str) -> Result<(), String> {
+    let file = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
+    file.and_then(|mut file| file.write_all(text.as_bytes()))
+        .map_err(|error| format!("{}: {error}", path.display()))
+}
+
+fn start_postgres(
+    binaries: &Binaries,
+    folder: &Path,
+    password: &str,
+) -> Result<PostgresServer, String> {
+    let mut openssl = Command::new("openssl");
+    openssl.args(["req", "-x509", "-nodes", "-subj", "/CN=localhost", "-newkey", "ec"]);
+    openssl.args(["-pkeyopt", "ec_paramgen_curve:P-256", "-keyout", "key", "-out", "certificate"]);
+    output(openssl.current_dir(folder), "openssl")?;
+    write_private(&folder.join("access"), POSTGRES_ACCESS)?;
+    let mut settings = POSTGRES_SETTINGS.map(str::to_owned).to_vec();
+    for (setting, name) in [("ssl_key", "key"), ("ssl_cert", "certificate"), ("hba", "access")] {
+        let path = folder.join(name);
+        if let Some((user, group)) = instead_of_root("nobody")? {
+            chown(&path, Some(user), Some(group)).map_err(|error| format!("{name}: {error}"))?;
+        }
+        settings.push(format!("{setting}_file={}", path.display()));
+    }
+    let settings: Vec<&str> = settings.iter().map(String::as_str).collect();
+    let postgres = PostgresServer::start_with(binaries, folder, &settings)?;
+    let admin = format!("create role admin superuser login password '{password}'");
+    postgres.target().query(binaries, &admin)?;
+    Ok(postgres)
+}
