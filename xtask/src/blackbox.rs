@@ -1,8 +1,9 @@
 //! `cargo xtask blackbox` and `cargo xtask soak`: run the consistency tests of `tests/consistency`.
 
 use std::path::PathBuf;
+use std::process::Command;
 
-use launch::workspace::{cargo, debug_program, release_program};
+use launch::workspace::{debug_program, release_program, root, test_program};
 
 #[derive(clap::Args)]
 pub struct Options {
@@ -43,11 +44,11 @@ pub fn run(options: &Options) -> Result<(), String> {
         None if options.debug => debug_program()?,
         None => release_program()?,
     };
-    let status = cargo()
-        .args(["run", "--quiet", "--package", "consistency", "--"])
+    let status = Command::new(test_program("consistency", &[])?)
+        .current_dir(root())
         .args(&options.rest)
         .env("QUORATE_BIN", program)
         .status()
-        .map_err(|error| format!("cargo does not start: {error}"))?;
+        .map_err(|error| format!("the consistency tests do not start: {error}"))?;
     if status.success() { Ok(()) } else { Err("a history is not valid".to_owned()) }
 }

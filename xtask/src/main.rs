@@ -10,6 +10,7 @@ mod ci;
 mod dist;
 mod forward;
 mod hosts;
+mod release_check;
 mod rolling_upgrade;
 mod rust_tests;
 mod simulate;
@@ -41,6 +42,9 @@ enum Task {
     Tidy,
     /// Run all tests, and the formatting, lint and project-rule checks of `cargo xtask check`.
     Ci,
+    /// Run the tests, the upgrade, the applications, the campaigns and the benchmarks on one
+    /// optimized binary, and write their figures into the manual. A second call resumes.
+    ReleaseCheck(release_check::Options),
     /// Make a tarball and a Debian package.
     Dist(dist::Options),
     /// Regenerate the SQL reference in docs/reference/sql.
@@ -85,6 +89,7 @@ fn main() -> ExitCode {
         Task::Test(options) => ci::test(&options),
         Task::Tidy => tidy::run(),
         Task::Ci => ci::all(),
+        Task::ReleaseCheck(options) => release_check::run(&options),
         Task::Dist(options) => dist::run(&options),
         Task::DocsSql => docs_sql(),
         Task::DiffPostgres(forwarded) => forward::to_differential("diff-postgres", &forwarded),
