@@ -3,9 +3,11 @@
 //! Every node runs one task per shard, but a task decides only while its node leads the shard's
 //! journal. Requests for the other shards go to their leaders through [`RemoteShards`].
 
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use futures::FutureExt;
 use parking_lot::Mutex;
 use protocol::adjudication::{
     CloseTimestampError, ClosedTimestamp, Commit, PushedClosedTimestamp, ShardMessage, ShardStatus,
@@ -17,7 +19,7 @@ use protocol::key::ShardMap;
 use protocol::transaction::{CommitRequest, Outcome, Refusal, TransactionStatus};
 use protocol::{JournalId, ShardId, Timestamp, TransactionId};
 use runtime::Clock;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::config::Config;
 use crate::handover::Handover;
@@ -71,6 +73,7 @@ impl Cluster {
         let local = senders.iter().map(mpsc::Sender::downgrade).zip(all.clone()).collect();
         let peers: Arc<dyn Peers> = Arc::new(Inboxes { local, remote: remote.clone() });
         let mut shards = Vec::new();
+        let failed = watch::Sender::new(None);
         for ((((shard, journal), inbox), receiver), published) in
             map.shards().zip(journals).zip(senders).zip(receivers).zip(all)
         {
@@ -83,7 +86,12 @@ impl Cluster {
                 receiver,
                 published.clone(),
             );
-            runtime::inline::spawn(task.run());
+            let failed = failed.clone();
+            runtime::inline::spawn(async move {
+                if AssertUnwindSafe(task.run()).catch_unwind().await.is_err() {
+                    failed.send_replace(Some(shard));
+                }
+            });
             shards.push(LocalShard { inbox, published });
         }
         let router = Router {
@@ -93,8 +101,17 @@ impl Cluster {
             clock,
             delivered: Mutex::new(Timestamp::ZERO),
             floor: AtomicU64::new(0),
+            failed,
         };
         Cluster { router: Arc::new(router) }
+    }
+
+    /// Resolves when a shard's task has panicked. The process must then exit, because this node may
+    /// still lead the shard's journal, and no other node can decide for the shard until it stops.
+    pub async fn failed(&self) -> ShardId {
+        let mut failed = self.router.failed.subscribe();
+        let shard = failed.wait_for(Option::is_some).await.expect("the router is a sender");
+        shard.expect("waited for")
     }
 
     /// The state of a shard on its leader; `None` if the shard does not exist, has stopped or is
@@ -393,6 +410,10 @@ impl Commit for Cluster {
             }
             status
         })
+    }
+
+    fn commit_for(&self, _session: i32, request: CommitRequest) -> BoxFuture<Outcome> {
+        self.commit(request)
     }
 }
 

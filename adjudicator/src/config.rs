@@ -123,6 +123,11 @@ impl Config {
     pub(crate) fn is_mutated(&self, mutation: Mutation) -> bool {
         cfg!(debug_assertions) && self.mutation == Some(mutation)
     }
+
+    #[inline]
+    pub(crate) fn has_mutation(&self) -> bool {
+        cfg!(debug_assertions) && self.mutation.is_some()
+    }
 }
 
 /// A protocol rule that a test disables, to prove that the checkers detect the violation.

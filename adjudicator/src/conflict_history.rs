@@ -311,6 +311,7 @@ impl ConflictHistory {
             self.sorted_index = Some(sorted);
         }
         let sorted_index = self.sorted_index.as_ref()?;
+        assert_eq!(sorted_index.len(), self.count, "a range check sees every key");
         let bounds = (std::ops::Bound::Included(start), std::ops::Bound::Excluded(end));
         for (key, index) in sorted_index.range::<[u8], _>(bounds) {
             let entry = &self.entries[*index as usize];
@@ -384,6 +385,10 @@ impl ConflictHistory {
         let position = self.runs.partition_point(|run| run.tau_commit <= tau_commit);
         self.runs.insert(position, CommittedRun { keys, tau_commit, writer });
         self.run_keys += count;
+        debug_assert!(
+            self.runs.iter().is_sorted_by_key(|run| run.tau_commit),
+            "runs are in commit order, because a search ends at the first older one"
+        );
         floor.max(self.evict_expired(cutoff))
     }
 
@@ -414,6 +419,8 @@ impl ConflictHistory {
         self.insert_slot(hash, index);
         self.link_newest(index);
         self.count += 1;
+        assert!(self.len() <= self.maximum, "a key is inserted only after room is made");
+        assert_eq!(self.count + self.free.len(), self.entries.len(), "an entry is in use or free");
         if let Some(sorted_index) = &mut self.sorted_index {
             sorted_index.insert(key.into(), index);
         }
@@ -455,9 +462,7 @@ impl ConflictHistory {
             return Some(run.tau_commit);
         }
         let index = self.oldest;
-        if index == NONE {
-            return None;
-        }
+        assert!(index != NONE, "a history that must evict is not empty");
         self.unlink(index);
         self.remove_slot(index);
         let entry = &mut self.entries[index as usize];

@@ -102,7 +102,8 @@ impl Fences {
     }
 
     pub fn postpone(&mut self, id: TransactionId, from: Timestamp, to: Timestamp) {
-        self.deadlines.remove(&(from, id));
+        let was_due = self.deadlines.remove(&(from, id));
+        assert!(was_due, "a vote's first deadline is its tau_max");
         self.deadlines.insert((to, id));
     }
 
@@ -151,6 +152,15 @@ impl Fences {
             self.schema.retain(|(holder, _)| holder != id);
         }
         self.deadlines.retain(|(_, holder)| holder != id);
+        if self.prepared.is_empty() {
+            assert!(
+                self.keys.is_empty()
+                    && self.runs.is_empty()
+                    && self.ranges.is_empty()
+                    && self.schema.is_empty(),
+                "no fence outlasts its vote"
+            );
+        }
         Some(prepared)
     }
 

@@ -15,7 +15,7 @@ use protocol::key::ShardMap;
 use protocol::transaction::{Outcome, Refusal, TransactionStatus};
 use protocol::{ShardId, Timestamp, TransactionId};
 use runtime::Clock;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::remote::{RemoteShards, RpcError, ShardLeader, ShardRequest, ShardResponse, ShardState};
 use crate::task::{Peers, Published, Request};
@@ -92,6 +92,8 @@ pub(crate) struct Router {
     pub delivered: Mutex<Timestamp>,
     /// The highest floor that any shard has reported to this node.
     pub floor: AtomicU64,
+    /// A shard whose task has panicked.
+    pub failed: watch::Sender<Option<ShardId>>,
 }
 
 impl Router {

@@ -16,6 +16,7 @@ impl SortedKeys {
     /// Shares the buffer of `keys` if they are in order, and sorts a copy otherwise.
     pub fn new(keys: CheckRun) -> SortedKeys {
         if keys.is_sorted() {
+            debug_assert!(keys.iter().is_sorted_by_key(|(key, _)| key), "a sorted run ascends");
             return SortedKeys(keys);
         }
         let mut all: Vec<(&[u8], ConflictClass)> = keys.iter().collect();

@@ -39,6 +39,7 @@ impl Adjudicator {
         if self.batch.is_empty() || !self.leading || self.in_flight.len() >= self.max_in_flight {
             return;
         }
+        assert_eq!(self.batch.len(), self.batch_pending.len(), "each appended commit gets a reply");
         self.batch_bytes = 0;
         let entry = JournalEntry::Transactions(std::mem::take(&mut self.batch));
         let pending = PendingAppend::Commits(std::mem::take(&mut self.batch_pending));
@@ -51,6 +52,7 @@ impl Adjudicator {
         pending: PendingAppend,
         outputs: &mut Vec<Output>,
     ) {
+        invariant!(self, self.leading, "only a leader appends");
         let number = self.next_number;
         self.next_number += 1;
         self.in_flight.push_back((number, pending));
@@ -122,6 +124,7 @@ impl Adjudicator {
     fn on_durable(&mut self, now: ClockReading, pending: PendingAppend, outputs: &mut Vec<Output>) {
         match pending {
             PendingAppend::Ceiling(ceiling) => {
+                invariant!(self, self.is_raising_ceiling, "one ceiling is appended at a time");
                 self.ceiling = self.ceiling.max(ceiling);
                 self.is_raising_ceiling = false;
                 self.retry_waiters(now, WaitFor::Ceiling, outputs);
@@ -129,6 +132,10 @@ impl Adjudicator {
             PendingAppend::Commits(all) => {
                 for one in all {
                     let tau_commit = one.tau_commit;
+                    let is_appending =
+                        self.outcomes.get(&one.id) == Some(&Record::Appending { tau_commit });
+                    invariant!(self, is_appending, "an outcome does not change during its append");
+                    self.highest_final = self.highest_final.max(tau_commit);
                     self.record_outcome(one.id, Record::Committed { tau_commit }, tau_commit);
                     reply(outputs, one.id, Outcome::Committed { tau_commit });
                 }
@@ -207,6 +214,7 @@ impl Adjudicator {
             std::mem::take(&mut self.waiting).into_iter().partition(|(event, _)| which(*event));
         self.waiting = still;
         for (_, waiter) in fail {
+            invariant!(self, self.is_undecided(&waiter.id()), "no outcome is forgotten");
             // The waiting request has had no effect, so remove its outcome record. A retry of the
             // request can then be processed again.
             self.outcomes.remove(&waiter.id());

@@ -75,6 +75,7 @@ impl Adjudicator {
     ) -> Option<ClosedTimestamp> {
         let highest = at_least.max(now.earliest.plus_nanos(self.lead_nanos));
         let is_idle = self.leading
+            && !self.is_stepping
             && !self.is_draining()
             && self.close_requests.is_empty()
             && self.config.max_close_requests > 0
@@ -122,8 +123,13 @@ impl Adjudicator {
                 up_to = up_to.min(first.previous());
             }
             self.highest_used = self.highest_used.max(up_to);
-            let closed =
-                ClosedTimestamp { journal: self.journal(), up_to, after: self.last_position };
+            invariant!(self, up_to >= at_least, "an answer closes the requested timestamp");
+            invariant!(
+                self,
+                self.last_not_durable(up_to) == Timestamp::ZERO,
+                "an answer follows every commit at or below its closed timestamp"
+            );
+            let closed = self.close(up_to);
             outputs.push(Output::Closed { token, answer: Ok(closed) });
             if self.is_near_ceiling(up_to) {
                 needed = needed.max(Some(up_to));
@@ -162,7 +168,7 @@ impl Adjudicator {
         if !self.config.is_mutated(Mutation::ForgetPushedTimestamp) {
             self.highest_used = self.highest_used.max(up_to);
         }
-        let closed = ClosedTimestamp { journal: self.journal(), up_to, after: self.last_position };
+        let closed = self.close(up_to);
         outputs.push(Output::Pushed {
             token,
             closed: Some(PushedClosedTimestamp { closed, in_flight_up_to }),
@@ -170,6 +176,15 @@ impl Adjudicator {
         if self.is_near_ceiling(closable) {
             self.raise_ceiling_by(self.closing_stride(), now, closable, outputs);
         }
+    }
+
+    /// Guarantees that no commit at or below `up_to` is decided from now on.
+    fn close(&mut self, up_to: Timestamp) -> ClosedTimestamp {
+        invariant!(self, self.leading, "only a leader closes a timestamp");
+        invariant!(self, up_to <= self.ceiling, "no timestamp is closed above the durable ceiling");
+        invariant!(self, up_to <= self.highest_used, "a closed timestamp counts as used");
+        self.highest_final = self.highest_final.max(up_to);
+        ClosedTimestamp { journal: self.journal(), up_to, after: self.last_position }
     }
 
     fn closing_stride(&self) -> u64 {

@@ -114,6 +114,11 @@ impl Adjudicator {
                 self.waiting.push_back((WaitFor::Fence(holder), Waiter::Commit(request)));
             }
             Validation::Pass => {
+                invariant!(
+                    self,
+                    request.tau_start >= self.floor,
+                    "the conflict history covers the snapshot"
+                );
                 let tau_commit = self.issue_timestamp(now, request.tau_start, Timestamp::ZERO);
                 let keys = request.writes.len() + request.row_deltas.len() + request.checks.len();
                 if keys < self.config.min_run_keys {
@@ -165,6 +170,21 @@ impl Adjudicator {
     /// Adds a decided transaction to the next journal entry.
     pub(super) fn add_to_batch(&mut self, decided: DecidedTransaction, outputs: &mut Vec<Output>) {
         let (id, tau_commit) = (decided.id, decided.tau_commit);
+        // Every replica stops at an entry whose commits are out of order, so these rules are
+        // checked before the entry is proposed.
+        invariant!(self, self.leading, "only a leader decides");
+        invariant!(self, self.is_undecided(&id), "a transaction is decided once");
+        invariant!(self, tau_commit > decided.tau_start, "a commit follows its snapshot");
+        invariant!(
+            self,
+            tau_commit > self.highest_final,
+            "a commit is above every closed timestamp and durable commit"
+        );
+        invariant!(
+            self,
+            tau_commit > self.last_not_durable(Timestamp::MAX),
+            "commits are appended in timestamp order"
+        );
         self.outcomes.appending(id, tau_commit);
         self.batch_bytes += decided.size_bytes();
         self.batch_pending.push(PendingCommit {
@@ -232,8 +252,18 @@ impl Adjudicator {
         refusal: Refusal,
         outputs: &mut Vec<Output>,
     ) {
+        invariant!(self, self.is_undecided(&id), "only an undecided transaction is refused");
+        invariant!(
+            self,
+            tau_start < self.ceiling || matches!(refusal, Refusal::TooOld { .. }),
+            "no later leader can commit an aborted transaction"
+        );
         self.record_outcome(id, Record::Refused(Box::new(refusal.clone())), tau_start.next());
         reply(outputs, id, Outcome::Refused(refusal));
+    }
+
+    pub(super) fn is_undecided(&self, id: &TransactionId) -> bool {
+        matches!(self.outcomes.get(id), Some(Record::Running))
     }
 
     pub(super) fn record_outcome(&mut self, id: TransactionId, record: Record, floor: Timestamp) {

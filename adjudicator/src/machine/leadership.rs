@@ -57,6 +57,7 @@ impl Adjudicator {
             self.floor = Timestamp::ZERO;
             self.highest_used = Timestamp::ZERO;
         }
+        self.highest_final = self.highest_final.max(leadership.last_commit);
         self.last_term = leadership.term;
         self.last_position = self.last_position.max(leadership.position);
         self.leading = true;
@@ -77,6 +78,7 @@ impl Adjudicator {
     }
 
     pub(super) fn step_down(&mut self, reason: &Unavailability, outputs: &mut Vec<Output>) {
+        invariant!(self, self.leading, "only a leader steps down");
         self.leading = false;
         self.transfer.stage = Stage::Inactive;
         self.is_raising_ceiling = false;

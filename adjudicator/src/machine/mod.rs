@@ -13,6 +13,14 @@
 //! | `leadership` | failover |
 //! | `transfer` | planned leader transfers |
 
+/// Asserts a rule of the protocol, also in release builds. A `Mutation` turns the assertion off,
+/// because its test must show that the checkers notice the broken rule.
+macro_rules! invariant {
+    ($machine:ident, $holds:expr, $rule:literal) => {
+        assert!($holds || $machine.config.has_mutation(), $rule)
+    };
+}
+
 mod appends;
 mod closed_timestamps;
 mod commit;
@@ -136,6 +144,11 @@ pub struct Adjudicator {
     delivered_after: Timestamp,
     delivered_up_to: Timestamp,
     transfer: Transfer,
+    /// The highest timestamp that this node has closed, or knows to be committed in the journal.
+    /// Only assertions read it, to check `highest_used` independently.
+    highest_final: Timestamp,
+    /// Set during a step. It stays set after a panic, when the state may be inconsistent.
+    is_stepping: bool,
 }
 
 impl Adjudicator {
@@ -169,6 +182,8 @@ impl Adjudicator {
             delivered_after: Timestamp::ZERO,
             delivered_up_to: Timestamp::ZERO,
             transfer: Transfer::default(),
+            highest_final: Timestamp::ZERO,
+            is_stepping: false,
         }
     }
 
@@ -210,6 +225,10 @@ impl Adjudicator {
 
     /// Processes one input at time `now`, and adds the resulting actions to `outputs`.
     pub fn step(&mut self, now: ClockReading, input: Input, outputs: &mut Vec<Output>) {
+        assert!(!self.is_stepping, "no step follows one that has panicked");
+        self.is_stepping = true;
+        let (floor, highest_used, ceiling) = (self.floor, self.highest_used, self.ceiling);
+        let led_term = self.leading.then_some(self.last_term);
         match input {
             Input::Message(ShardMessage::Commit(request)) => self.on_commit(now, request, outputs),
             Input::Message(ShardMessage::Prepare(prepare)) => {
@@ -249,6 +268,21 @@ impl Adjudicator {
             Input::Tick => self.expire_votes(now, outputs),
         }
         self.hand_over_if_drained(outputs);
+        invariant!(self, self.floor >= floor, "the floor never falls");
+        if led_term == Some(self.last_term) {
+            invariant!(self, self.highest_used >= highest_used, "a used timestamp stays used");
+            invariant!(self, self.ceiling >= ceiling, "a leader's ceiling never falls");
+        }
+        invariant!(self, self.leading || !self.has_work(), "only a leader has work in progress");
+        self.is_stepping = false;
+    }
+
+    fn has_work(&self) -> bool {
+        !(self.batch.is_empty()
+            && self.in_flight.is_empty()
+            && self.waiting.is_empty()
+            && self.fences.is_empty()
+            && self.close_requests.is_empty())
     }
 
     /// Hashes all state that affects future behaviour, independent of insertion order. The model

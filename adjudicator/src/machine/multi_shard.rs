@@ -195,6 +195,22 @@ impl Adjudicator {
         outputs: &mut Vec<Output>,
     ) {
         let (id, tau_max) = (prepare.id, self.ceiling);
+        invariant!(
+            self,
+            prepare.tau_start >= self.floor,
+            "the conflict history covers the snapshot"
+        );
+        invariant!(
+            self,
+            minimum > prepare.tau_start.max(self.highest_final),
+            "a vote permits only timestamps above the snapshot and all closed ones"
+        );
+        invariant!(self, minimum <= tau_max, "a vote fits under the durable ceiling");
+        invariant!(
+            self,
+            self.is_undecided(&id) && self.fences.get(&id).is_none(),
+            "a leader votes once for a transaction"
+        );
         let mode = if self.config.is_mutated(Mutation::DropFence) {
             FenceMode::VoteOnly
         } else if prepare.part.keys.len() >= self.config.min_run_keys {
@@ -303,6 +319,12 @@ impl Adjudicator {
         if tally.votes.len() <= tally.part.participants.len() {
             return;
         }
+        let has_voted = |shard| tally.votes.contains_key(shard);
+        invariant!(
+            self,
+            has_voted(&self.shard) && tally.part.participants.iter().all(has_voted),
+            "a commit needs the vote of every participant"
+        );
         let tau_start = prepared.tau_start;
         let minimum = tally.votes.values().map(|(minimum, _)| *minimum).max().unwrap_or_default();
         let limit = tally.votes.values().map(|(_, tau_max)| *tau_max).min().unwrap_or_default();
@@ -312,9 +334,14 @@ impl Adjudicator {
             self.highest_used = before;
             return self.abort(now, id, tau_start, Refusal::Expired, outputs);
         }
-        let Some(prepared) = self.fences.remove(&id) else { return };
+        invariant!(
+            self,
+            (minimum..=limit.min(self.ceiling)).contains(&tau_commit),
+            "a commit is within every vote, and under the ceiling"
+        );
+        let prepared = self.fences.remove(&id).expect("a fence stays until the decision");
         self.record_part(now, &prepared, tau_commit);
-        let Some(tally) = prepared.tally else { return };
+        let tally = prepared.tally.expect("the deciding shard has the votes");
         let verdict = Verdict::Committed { tau_commit };
         send_decision(&tally.part.participants, id, verdict, outputs);
         let DecidingPart { writes, row_deltas, .. } = tally.part;
@@ -404,6 +431,8 @@ impl Adjudicator {
         outputs: &mut Vec<Output>,
     ) {
         let Some(prepared) = self.fences.remove(&id) else { return };
+        invariant!(self, prepared.tally.is_none(), "the deciding shard accepts no other decision");
+        invariant!(self, self.is_undecided(&id), "a fenced transaction has no outcome yet");
         let record = match verdict {
             Verdict::Committed { tau_commit } => {
                 self.highest_used = self.highest_used.max(tau_commit);
@@ -426,8 +455,9 @@ impl Adjudicator {
     /// at `tau_max`.
     pub(super) fn expire_votes(&mut self, now: ClockReading, outputs: &mut Vec<Output>) {
         while let Some(id) = self.fences.overdue(now.earliest) {
-            let Some(prepared) = self.fences.get(&id) else { return };
+            let prepared = self.fences.get(&id).expect("a deadline belongs to a vote");
             let (tau_start, tau_max) = (prepared.tau_start, prepared.tau_max);
+            invariant!(self, now.earliest > tau_max, "a vote is kept until its tau_max has passed");
             if prepared.tally.is_some() {
                 self.abort(now, id, tau_start, Refusal::Expired, outputs);
             } else if self.config.is_mutated(Mutation::AbortOnLostDecision) {

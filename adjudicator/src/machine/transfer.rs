@@ -50,6 +50,11 @@ impl Adjudicator {
         if !is_drained {
             return;
         }
+        invariant!(
+            self,
+            self.highest_used >= self.highest_final,
+            "a handover covers every closed timestamp and commit"
+        );
         let (keys, keys_floor) = self.history.newest(self.config.max_handover_key_bytes);
         let (outcomes, outcomes_floor) =
             self.outcomes.newest(self.config.max_handover_outcome_bytes);

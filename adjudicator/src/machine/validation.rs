@@ -120,7 +120,14 @@ impl Adjudicator {
             // written the key at its `tau_max`. The transaction being validated only has to commit
             // after that timestamp. It will, because every new commit timestamp is already above
             // `tau_max`.
-            (Phase::Assumed, Relation::Later) => Validation::Pass,
+            (Phase::Assumed, Relation::Later) => {
+                invariant!(
+                    self,
+                    self.highest_used >= holder.tau_max,
+                    "new commits are above an assumed write"
+                );
+                Validation::Pass
+            }
             (Phase::Held, _) if older => Validation::Wait(holder.id),
             // A single-shard transaction holds no fences while it waits, so it cannot deadlock.
             (Phase::Held, Relation::Later) if footprint.scope == Scope::SingleShard => {

@@ -622,3 +622,30 @@ async fn closed_timestamps_are_renewed_before_the_clock_passes_the_watermark() {
     }
     assert!(sink.0.lock().iter().all(|closed| closed.len() == 2), "one for each journal");
 }
+
+struct PanickingJournal(Handle);
+
+impl Journal for PanickingJournal {
+    fn id(&self) -> JournalId {
+        self.0.id()
+    }
+
+    fn append(&self, _: Arc<JournalEntry>) -> BoxFuture<Result<Position, JournalError>> {
+        panic!("a broken invariant")
+    }
+
+    fn lead(&self) -> BoxFuture<Result<Leadership, JournalError>> {
+        self.0.lead()
+    }
+}
+
+#[tokio::test]
+async fn panic_in_a_shard_is_reported_and_leaves_its_commit_unknown() {
+    let mut fixture = fixture(1);
+    let journal = Arc::new(PanickingJournal(Handle(MemoryJournal::new(0))));
+    fixture.cluster = Cluster::start(ShardMap::new(1), vec![journal], fixture.clock.clone());
+    let outcome = fixture.cluster.commit(fixture.request(&[fixture.key(0, 0)])).await;
+    assert!(matches!(outcome, Outcome::Unknown { .. }), "{outcome:?}");
+    let failed = tokio::time::timeout(Duration::from_secs(20), fixture.cluster.failed()).await;
+    assert_eq!(failed, Ok(ShardId(0)));
+}

@@ -1,6 +1,7 @@
 //! Tests of planned leader transfers: the state that the new leader takes over from the old one
 //! (the handover), and the cases in which it must discard that state.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use adjudicator::handover::Handover;
@@ -51,7 +52,7 @@ impl Leader {
         self.step(Input::LeadershipGained(Leadership {
             term,
             ceiling,
-            last_commit: ceiling,
+            last_commit: Timestamp::ZERO,
             position,
         }));
     }
@@ -175,4 +176,26 @@ fn status_query_before_a_handover_raises_the_new_leaders_floor() {
     next.step(Input::HandoverReceived(leader.hand_over()));
     next.gain(2, leader.position, CEILING);
     assert_eq!(next.machine.floor(), Timestamp(NOW));
+}
+
+/// The journal has a commit that the handover does not cover, so the next commit would be out of
+/// order, and every replica would stop at its entry.
+#[test]
+fn commit_out_of_order_panics_before_its_append_and_the_shard_does_nothing_more() {
+    let config = Config::default();
+    let mut next = Leader::new(&config);
+    next.step(Input::HandoverReceived(Leader::first(&config).hand_over()));
+    let leadership = Leadership {
+        term: 2,
+        ceiling: Timestamp(u64::MAX),
+        last_commit: CEILING,
+        position: Position(0),
+    };
+    next.step(Input::LeadershipGained(leadership));
+    let now = ClockReading::exact(Timestamp(NOW));
+    assert!(next.machine.close_if_idle(now, Timestamp(START)).is_some());
+    assert!(catch_unwind(AssertUnwindSafe(|| next.commit(write(1, 1, START)))).is_err());
+    assert_eq!(next.machine.close_if_idle(now, Timestamp(START)), None);
+    assert!(catch_unwind(AssertUnwindSafe(|| next.step(Input::Flush))).is_err());
+    assert_eq!(next.position, Position(0), "nothing was appended");
 }

@@ -95,6 +95,7 @@ impl Coordinator {
 
     /// Sends the commit request to the shards for the first time.
     pub fn start(&mut self, actions: &mut Vec<Action>) {
+        assert_eq!(self.state, State::Sent(0), "a commit starts once");
         if self.route.is_none() {
             // An empty transaction involves no shard. Its commit timestamp is its snapshot
             // timestamp.
@@ -177,6 +178,11 @@ impl Coordinator {
 
     fn send(&mut self, attempt: u32, actions: &mut Vec<Action>) {
         let Some(route) = &self.route else { return };
+        assert_eq!(
+            self.state,
+            State::Sent(attempt - 1),
+            "every copy of the request is counted, and none follows a status query"
+        );
         self.state = State::Sent(attempt);
         let messages = route.messages(&self.request);
         actions.extend(messages.into_iter().map(|(to, message)| Action::Send { to, message }));
@@ -193,6 +199,13 @@ impl Coordinator {
     }
 
     fn finish(&mut self, outcome: Outcome, actions: &mut Vec<Action>) {
+        assert_ne!(self.state, State::Done, "a commit has one outcome");
+        if let (State::Sent(attempts), Outcome::Refused(refusal)) = (self.state, &outcome) {
+            assert!(
+                attempts <= 1 || is_final(refusal),
+                "the refusal of one copy does not prove that the others had no effect"
+            );
+        }
         self.state = State::Done;
         actions.push(Action::Done(outcome));
     }

@@ -49,6 +49,12 @@ impl Route {
             part.schema.clone_from(&request.schema);
         }
         let deciding_shard = choose_deciding_shard(&parts, nearest)?;
+        assert!(parts.contains_key(&deciding_shard), "the deciding shard is a participant");
+        debug_assert_eq!(
+            parts.values().map(|part| part.keys.len()).sum::<usize>(),
+            request.checked_keys().count(),
+            "one shard validates each key"
+        );
         Some(Route { deciding_shard, parts })
     }
 
@@ -71,7 +77,7 @@ impl Route {
                     id: request.id,
                     tau_start: request.tau_start,
                     deciding_shard: self.deciding_shard,
-                    part: self.parts.get(&shard).cloned().unwrap_or_default(),
+                    part: self.parts[&shard].clone(),
                     deciding_part: deciding_part.take(),
                 };
                 (shard, ShardMessage::Prepare(prepare))
