@@ -65,6 +65,9 @@ pub enum LogFailure {
     /// A journal's Raft group stopped on corrupt data or a violated invariant.
     #[error("journal {journal} stopped: {reason}")]
     Consensus { journal: u32, reason: String },
+    /// A thread or task of the journals has panicked.
+    #[error("{part} has panicked")]
+    Panicked { part: &'static str },
     /// The WAL was shut down.
     #[error("the log is closed")]
     Closed,

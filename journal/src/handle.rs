@@ -205,6 +205,7 @@ pub(crate) struct Submitter {
 impl Submitter {
     /// Runs until the [`JournalHandle`] is dropped.
     pub async fn run(mut self) {
+        let _guard = self.log.stop_on_panic("the task that proposes a journal's entries");
         let mut submissions = Vec::new();
         while self.queue.recv_many(&mut submissions, SUBMIT_MAX).await > 0 {
             for submission in submissions.drain(..) {

@@ -56,6 +56,7 @@ mod tests;
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -161,6 +162,21 @@ impl Shared {
         }
         self.space_changed.notify_waiters();
         self.housekeeping.notify_all();
+        self.rotation.notify_all();
+    }
+}
+
+/// Stops the WAL if it is dropped by a panic. See [`Log::stop_on_panic`].
+pub(crate) struct PanicGuard {
+    log: Log,
+    part: &'static str,
+}
+
+impl Drop for PanicGuard {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            self.log.stop(LogFailure::Panicked { part: self.part });
+        }
     }
 }
 
@@ -337,9 +353,17 @@ impl Log {
         let mut numbered = Vec::with_capacity(entries.len());
         for entry in entries {
             if target.slots.is_empty() {
+                assert!(
+                    target.metadata.purged.is_none_or(|purged| entry.id.index > purged.index),
+                    "a purged index is not used again"
+                );
                 target.first = entry.id.index;
             }
             assert_eq!(entry.id.index, target.next(), "entries of a group have no gaps");
+            debug_assert!(
+                target.slots.back().is_none_or(|last| last.term <= entry.id.term),
+                "terms never fall within a group's log"
+            );
             let serial = state.next_serial;
             state.next_serial += 1;
             let (payload, decoded) = (entry.payload.clone(), entry.decoded.clone());
@@ -515,6 +539,12 @@ impl Log {
         }
     }
 
+    /// Makes a panic of the calling thread or task stop the WAL, and so end the process. Otherwise
+    /// the node would stay up without `part`. Call it before taking any lock.
+    pub(crate) fn stop_on_panic(&self, part: &'static str) -> PanicGuard {
+        PanicGuard { log: self.clone(), part }
+    }
+
     /// Writes the queued requests and blocks until the writer and the housekeeper have exited.
     pub fn close(&self) {
         let mut state = self.shared.state.lock();
@@ -563,12 +593,24 @@ fn start_threads(shared: &Arc<Shared>, writer: Writer) -> Result<(), OpenError> 
         doing: "start a thread for",
         error,
     };
-    let spawn = |name: &str, body: Box<dyn FnOnce() + Send>| {
-        std::thread::Builder::new().name(name.into()).spawn(body).map_err(failed)
+    // A thread counts as ended after a panic too, because `Log::close` waits for it.
+    let spawn = |name: &'static str, body: Box<dyn FnOnce() + Send>, end: fn(&Shared)| {
+        let log = Log { shared: shared.clone() };
+        let run = move || {
+            if catch_unwind(AssertUnwindSafe(body)).is_err() {
+                log.stop(LogFailure::Panicked { part: name });
+            }
+            end(&log.shared);
+        };
+        std::thread::Builder::new().name(name.into()).spawn(run).map_err(failed)
     };
-    spawn("journal-writer", Box::new(move || writer.run()))?;
+    spawn("journal-writer", Box::new(move || writer.run()), writer::end)?;
     let housekeeper = shared.clone();
-    spawn("journal-housekeeper", Box::new(move || housekeeper::run(housekeeper)))?;
+    spawn(
+        "journal-housekeeper",
+        Box::new(move || housekeeper::run(housekeeper)),
+        housekeeper::end,
+    )?;
     Ok(())
 }
 

@@ -35,6 +35,8 @@ impl JournalSink for Sink {
         let drained = async move { drop(is_full.wait_for(|is_full| !is_full).await) };
         self.is_full.borrow().then(|| Box::pin(drained) as _)
     }
+
+    fn skipped(&self, _: JournalId, _: Position, _: Position) {}
 }
 
 impl Sink {
@@ -422,4 +424,32 @@ async fn append_from_earlier_term_is_rejected() {
     within(handle.append(ceiling(3))).await.expect("appended");
     first.node.shutdown().await;
     second.node.shutdown().await;
+}
+
+struct PanickingSink;
+
+impl JournalSink for PanickingSink {
+    fn deliver(&self, _: JournalId, _: Vec<(Position, Arc<JournalEntry>)>) {
+        panic!("a broken invariant")
+    }
+
+    fn back_pressure(&self, _: JournalId) -> Option<BoxFuture<()>> {
+        None
+    }
+
+    fn skipped(&self, _: JournalId, _: Position, _: Position) {}
+}
+
+#[tokio::test]
+async fn panic_in_the_state_machine_stops_the_node() {
+    let (files, journals) = (Arc::new(SimulatedFiles::new()), vec![(FIRST, Position(0))]);
+    let node = Node::open(config(1), files, journals, Arc::new(PanickingSink), None).await;
+    let node = node.expect("opens");
+    let journal = journal(&node, FIRST);
+    within(journal.lead()).await.expect("leads");
+    let appended = within(journal.append(ceiling(1))).await;
+    assert!(matches!(appended, Err(JournalError::Unknown { .. })), "{appended:?}");
+    let failure = within(node.failure().wait_for(Option::is_some)).await.expect("reported").clone();
+    assert!(matches!(failure, Some(crate::LogFailure::Panicked { .. })), "{failure:?}");
+    within(node.shutdown()).await;
 }

@@ -72,8 +72,12 @@ impl Feed {
         entries.retain(|one| one.position > state.delivered);
         let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return };
         if let Some(backlog) = &mut state.backlog {
+            assert!(first.index > backlog.last, "the backlog grows at its end");
             backlog.last = last.index;
-        } else if self.sink.back_pressure(self.journal).is_some() {
+            return;
+        }
+        assert_eq!(first.position.0, state.delivered.0 + 1, "no position is skipped silently");
+        if self.sink.back_pressure(self.journal).is_some() {
             state.backlog = Some(Backlog { first: first.index, last: last.index });
             runtime::spawn(self.clone().catch_up());
         } else {
@@ -116,6 +120,7 @@ impl Feed {
     }
 
     async fn catch_up(self: Arc<Feed>) {
+        let _guard = self.log.log.stop_on_panic("the delivery of a journal's backlog");
         let mut log = self.log.clone();
         loop {
             match self.sink.back_pressure(self.journal) {

@@ -44,6 +44,8 @@ const DELIVERY_MAX: usize = 1024;
 /// bytes.
 const DELIVERY_BYTES_MAX: usize = 1 << 20;
 const SNAPSHOT_VERSION: u8 = 1;
+/// openraft does not watch the state machine's task, so a panic there must stop the WAL.
+const STATE_MACHINE: &str = "a journal's state machine";
 
 /// The state of a journal's Raft state machine, which is also the content of its Raft snapshots.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -227,6 +229,7 @@ impl TrimPoints {
         let is_new_segment = segment > self.segment;
         self.segment = self.segment.max(segment);
         let last = self.states.back().map_or(0, |last| last.position.0);
+        assert!(last <= state.position.0, "trim points are in position order");
         match self.states.back_mut() {
             // Replace the saved state with the current one, because only Raft's own entries (blank
             // and membership entries) were applied in between. Such entries are never delivered to
@@ -313,6 +316,10 @@ impl StateMachine {
     ) -> Option<Committed> {
         let term = id.leader_id.term;
         let previous = self.state.applied.replace(id);
+        debug_assert!(
+            previous.is_none_or(|previous| previous.index < id.index),
+            "entries are applied once, in index order"
+        );
         if previous.is_none_or(|previous| previous.leader_id.term < term) {
             self.term_start = Some(Leadership {
                 term,
@@ -363,6 +370,7 @@ impl RaftStateMachine<JournalTypes> for StateMachine {
     where
         Strm: Stream<Item = Result<EntryResponder<JournalTypes>, io::Error>> + Unpin + OptionalSend,
     {
+        let _guard = self.log.log.stop_on_panic(STATE_MACHINE);
         let mut entries = entries.fuse();
         while let Some(first) = entries.next().await {
             // Collect the entries that are available now, up to the size limits of one delivery.
@@ -424,6 +432,7 @@ impl RaftStateMachine<JournalTypes> for StateMachine {
         meta: &SnapshotMeta,
         snapshot: Vec<u8>,
     ) -> Result<(), io::Error> {
+        let _guard = self.log.log.stop_on_panic(STATE_MACHINE);
         let mut state = MachineState::decode(&snapshot)?;
         state.applied = meta.last_log_id;
         state.membership = meta.last_membership.clone();

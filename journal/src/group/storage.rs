@@ -138,6 +138,10 @@ impl RaftLogStorage<JournalTypes> for GroupLog {
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         let stored = stored_vote(vote);
+        assert!(
+            self.log.vote(self.group).is_none_or(|before| before.term <= stored.term),
+            "the term of a node's vote never falls"
+        );
         self.durable(|done| self.log.save_vote(self.group, stored, done)).await
     }
 
@@ -178,6 +182,10 @@ impl RaftLogStorage<JournalTypes> for GroupLog {
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> Result<(), io::Error> {
+        debug_assert!(
+            self.log.committed(self.group).map(|id| id.index) <= last.map(|id| id.index),
+            "a committed entry is never truncated"
+        );
         Ok(self.log.truncate(self.group, last.as_ref().map(entry_id))?)
     }
 

@@ -30,11 +30,15 @@ pub(crate) fn run(shared: Arc<Shared>) {
             }
         };
         if !perform(&shared, task) {
-            shared.state.lock().housekeeper_ended = true;
-            shared.ended.notify_all();
             return;
         }
     }
+}
+
+/// Records that the housekeeper has exited.
+pub(crate) fn end(shared: &Shared) {
+    shared.state.lock().housekeeper_ended = true;
+    shared.ended.notify_all();
 }
 
 /// Prepares and removes segment files on the caller's thread until no such work is pending. It is

@@ -199,13 +199,18 @@ impl State {
                 if slot.serial != entry.serial {
                     continue;
                 }
+                assert!(
+                    slot.segment == 0 && slot.cached.is_some(),
+                    "an entry is written once, and stays in memory until then"
+                );
                 (slot.segment, slot.offset) = (segment, entry.offset);
                 self.cache.bytes += u64::from(slot.payload_bytes) + CACHED_ENTRY_BYTES;
                 self.cache.order.push_back((entry.group, entry.index, entry.serial));
             }
         }
         while self.cache.bytes > maximum {
-            let Some((group, index, serial)) = self.cache.order.pop_front() else { break };
+            let oldest = self.cache.order.pop_front();
+            let (group, index, serial) = oldest.expect("cached bytes belong to a queued entry");
             self.evict(group, index, serial);
         }
     }
@@ -215,6 +220,7 @@ impl State {
             return;
         };
         if slot.serial == serial && slot.cached.take().is_some() {
+            assert_ne!(slot.segment, 0, "only a written entry is evicted");
             self.cache.bytes -= u64::from(slot.payload_bytes) + CACHED_ENTRY_BYTES;
         }
     }

@@ -71,7 +71,6 @@ pub(crate) async fn write(mut writer: Writer, latency: DiskLatency) {
         }
         housekeeper::run_pending(&shared);
     }
-    writer.end();
-    shared.state.lock().housekeeper_ended = true;
-    shared.ended.notify_all();
+    super::writer::end(&shared);
+    housekeeper::end(&shared);
 }

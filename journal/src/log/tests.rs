@@ -375,3 +375,11 @@ async fn idle_simulated_writer_prepares_the_segment_that_a_reservation_needs() {
     let limit = std::time::Duration::from_secs(30);
     assert!(tokio::time::timeout(limit, reservation).await.expect("does not hang").is_ok());
 }
+
+#[test]
+fn panic_on_the_writer_thread_stops_the_wal() {
+    let log = open(&SimulatedFiles::new()).expect("opens");
+    log.append(1, vec![entry(1, 1, 0, 10)], Box::new(|_| panic!("a broken invariant")));
+    log.close();
+    assert!(matches!(*log.failure().borrow(), Some(LogFailure::Panicked { .. })));
+}

@@ -215,7 +215,6 @@ impl Writer {
                 break;
             }
         }
-        self.end();
     }
 
     /// Writes the requests. On an error, stops the WAL permanently, fails the requests and returns
@@ -235,16 +234,6 @@ impl Writer {
             done(Err(failure.clone()));
         }
         false
-    }
-
-    /// Records that the writer has exited, and wakes everything that waits for it.
-    pub fn end(&self) {
-        let mut state = self.shared.state.lock();
-        state.writer_ended = true;
-        drop(state);
-        self.shared.housekeeping.notify_all();
-        self.shared.ended.notify_all();
-        self.shared.space_changed.notify_waiters();
     }
 
     /// Blocks until requests are queued, and returns all of them together with the commit indexes
@@ -360,6 +349,7 @@ impl Writer {
         reserved_bytes: u64,
         completions: &mut Vec<Completion>,
     ) -> Result<(), LogFailure> {
+        assert!(self.end + batch.bytes <= self.bytes, "a batch fits into its segment");
         if batch.bytes > 0 {
             let zeros = self.zeros_after(batch);
             self.write_slices(batch, zeros)?;
@@ -374,7 +364,8 @@ impl Writer {
         {
             let mut state = self.shared.state.lock();
             state.written(&batch.placed, sequence, self.shared.config.cache_bytes);
-            state.space.reserved -= reserved_bytes;
+            let reserved = state.space.reserved.checked_sub(reserved_bytes);
+            state.space.reserved = reserved.expect("a reservation is released once");
             state.space.current_left = self.bytes - self.end;
         }
         if reserved_bytes > 0 {
@@ -448,7 +439,8 @@ impl Writer {
     /// Makes a segment that was just added to the WAL the one that the writer appends to.
     fn adopt(&mut self, spare: Spare, path: PathBuf, sequence: u64) {
         let segment = LiveSegment { path: path.clone(), file: spare.file.clone() };
-        self.shared.state.lock().segments.insert(sequence, segment);
+        let replaced = self.shared.state.lock().segments.insert(sequence, segment);
+        assert!(replaced.is_none(), "a segment's sequence number is used once");
         self.file = spare.file;
         self.path = path;
         self.bytes = spare.bytes;
@@ -466,6 +458,7 @@ impl Writer {
     }
 
     fn write_checkpoint(&mut self, checkpoint: Vec<Record>) -> Result<(), LogFailure> {
+        assert_eq!(self.end, DATA_START, "a segment begins with its checkpoint");
         let mut batch = Batch::default();
         for record in &checkpoint {
             batch.add(self.sequence(), self.end, record);
@@ -514,6 +507,10 @@ impl Writer {
         loop {
             if let Some(spare) = state.space.spare.take_if(|spare| spare.bytes >= needed) {
                 return Ok(spare);
+            }
+            // The housekeeper prepares no segment once the WAL has stopped.
+            if let Some(failure) = &state.failure {
+                return Err(failure.clone());
             }
             let requested_bytes = needed.max(self.shared.config.segment_bytes);
             state.space.requested_bytes =
@@ -584,6 +581,12 @@ impl Writer {
             return;
         }
         let mut state = self.shared.state.lock();
+        let kept = self.segments.get(obsolete).expect("the current segment is kept").sequence;
+        let mut oldest = state.groups.values().filter_map(|group| group.slots.front());
+        assert!(
+            oldest.all(|slot| slot.segment == 0 || slot.segment >= kept),
+            "a segment is removed only after all its entries are purged"
+        );
         for segment in self.segments.drain(..obsolete) {
             if let Some(live) = state.segments.remove(&segment.sequence) {
                 state.obsolete.push_back((segment.sequence, live));
@@ -591,6 +594,14 @@ impl Writer {
         }
         self.shared.housekeeping.notify_all();
     }
+}
+
+/// Records that the writer has exited, and wakes everything that waits for it.
+pub(crate) fn end(shared: &Shared) {
+    shared.state.lock().writer_ended = true;
+    shared.housekeeping.notify_all();
+    shared.ended.notify_all();
+    shared.space_changed.notify_waiters();
 }
 
 impl Work {
