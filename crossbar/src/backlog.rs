@@ -30,7 +30,8 @@ impl Backlog {
     }
 
     pub fn remove(&mut self, journal: JournalId, bytes: usize) {
-        *self.bytes.entry(journal).or_default() -= bytes;
+        let backlog = self.bytes.entry(journal).or_default();
+        *backlog = backlog.checked_sub(bytes).expect("an entry leaves the backlog once");
     }
 
     pub fn total_bytes(&self) -> usize {

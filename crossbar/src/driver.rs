@@ -386,6 +386,12 @@ impl Driver {
             }
         }
         let (delivery, _) = self.undelivered.take().expect("a delivery is pending");
+        assert!(delivery.watermark > self.shared.watermark(), "the watermark only rises");
+        assert_eq!(
+            delivery.watermark,
+            self.merge.watermark(),
+            "each delivery is applied before the next is released"
+        );
         self.backoff = None;
         self.metrics.deliveries.increment(1);
         self.metrics.transactions.increment(delivery.transactions.len() as u64);

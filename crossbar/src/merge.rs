@@ -96,6 +96,7 @@ impl JournalQueue {
             if self.released_of_first < transactions(entry).len() {
                 return;
             }
+            assert!(*position > self.released, "entries are released in position order");
             self.released = *position;
             self.released_of_first = 0;
             self.freed_bytes += size_of_entry(entry);
@@ -266,6 +267,10 @@ impl Merge {
         } else {
             queue.closed.push_back(closed);
         }
+        debug_assert!(
+            queue.closed.iter().is_sorted_by_key(|closed| closed.after),
+            "closed timestamps wait in position order"
+        );
         if queue.closed.len() > MAX_WAITING_CLOSED_TIMESTAMPS {
             // Drop the earliest closed timestamp, because a later one implies it.
             queue.closed.pop_front();
@@ -294,6 +299,7 @@ impl Merge {
     /// Advances the watermark and returns the transactions up to it; `None` if it cannot advance.
     pub fn release(&mut self) -> Option<Delivery> {
         let watermark = self.queues.values().map(|queue| queue.complete).min()?;
+        assert!(watermark >= self.watermark, "every journal is complete up to the watermark");
         if watermark <= self.watermark {
             return None;
         }
@@ -306,9 +312,17 @@ impl Merge {
                 queue.released_of_first += 1;
                 queue.trim();
             }
+            assert!(
+                queue.entries.front().is_none_or(|(position, _)| *position > queue.released),
+                "a journal's position does not pass an entry that is still buffered"
+            );
         }
         // Journals are visited in id order and the sort is stable, so ties are ordered by journal.
         released.sort_by_key(|one| one.tau_commit);
+        debug_assert!(
+            released.first().is_none_or(|first| first.tau_commit > self.watermark),
+            "no commit is released at or below an earlier watermark"
+        );
         self.buffered -= released.len();
         self.watermark = watermark;
         Some(Delivery { transactions: released, watermark, positions: self.positions() })

@@ -212,6 +212,28 @@ fn fatal_storage_error_fails_all_watermark_waits() {
     assert_eq!(world.stop(), Err("broken".to_owned()));
 }
 
+struct PanickingSink;
+
+impl DeliverySink for PanickingSink {
+    fn apply(&self, _: &Delivery) -> Result<(), ApplyError> {
+        panic!("a broken invariant")
+    }
+}
+
+#[test]
+fn panic_in_a_subscriber_ends_the_driver_and_fails_watermark_waits() {
+    let positions = [(JournalId(0), Position(0))].into();
+    let adjudicators = Arc::new(Adjudicators::default());
+    let (crossbar, driver) =
+        Crossbar::new(&positions, Timestamp(100), adjudicators, vec![Arc::new(PanickingSink)]);
+    let thread = std::thread::spawn(move || driver.run());
+    let reason = "panic: a broken invariant".to_owned();
+    let waited = block_on(crossbar.wait_for(Timestamp(200)));
+    assert_eq!(waited, Err(WatermarkError::Stopped { reason: reason.clone() }));
+    assert_eq!(thread.join().expect("the driver catches the panic"), Err(reason));
+    assert_eq!(crossbar.watermark(), Timestamp(100));
+}
+
 #[test]
 fn stopping_crossbar_fails_pending_watermark_waits() {
     let world = world(2);
