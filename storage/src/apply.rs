@@ -170,6 +170,8 @@ impl<'a> BatchBuilder<'a> {
     /// Records the transaction's outcome, and returns its commit timestamp.
     fn begin(&mut self, transaction: &DecidedTransaction) -> Timestamp {
         let tau = transaction.tau_commit;
+        debug_assert!(tau >= self.last_tau, "transactions are applied in commit order");
+        debug_assert!(!self.is_bulk, "no transaction joins the batch of a bulk change");
         self.last_tau = tau;
         self.transactions += 1;
         self.size_bytes += transaction.size_bytes();
@@ -299,6 +301,7 @@ impl<'a> BatchBuilder<'a> {
         at: Timestamp,
     ) -> Result<Option<Jumps>, EngineError> {
         let value = old.value.as_deref();
+        debug_assert!(old.tau < at, "a version is superseded by a later commit");
         self.note_superseded(key, value);
         if self.uses_undo {
             let old = Superseded { key, tau: old.tau, value, jumps: old.jumps };

@@ -122,10 +122,10 @@ pub struct WriteBatch {
 struct PlacedWrite {
     space: Space,
     /// The key's offset. The preceding byte identifies its space.
-    start: u32,
-    key_end: u32,
-    /// The offset at which the value ends; `None` if this write removes the key.
-    value_end: Option<u32>,
+    start: usize,
+    key_bytes: u32,
+    /// The size of the value, which follows the key; `None` if this write removes the key.
+    value_bytes: Option<u32>,
 }
 
 /// One write of a batch.
@@ -156,29 +156,31 @@ impl WriteBatch {
 
     /// Like [`WriteBatch::put`], for the key that consists of `prefix` and `key`.
     pub fn put_prefixed(&mut self, space: Space, prefix: &[u8], key: &[u8], parts: &[&[u8]]) {
-        let (start, key_end) = self.place_key(space, prefix, key);
+        let (start, key_bytes) = self.place_key(space, prefix, key);
         for part in parts {
             self.bytes.extend_from_slice(part);
         }
-        let value_end = Some(self.offset());
-        self.writes.push(PlacedWrite { space, start, key_end, value_end });
+        let value_bytes = Some(self.bytes_since(start + key_bytes as usize));
+        self.writes.push(PlacedWrite { space, start, key_bytes, value_bytes });
     }
 
     pub fn remove(&mut self, space: Space, key: &[u8]) {
-        let (start, key_end) = self.place_key(space, &[], key);
-        self.writes.push(PlacedWrite { space, start, key_end, value_end: None });
+        let (start, key_bytes) = self.place_key(space, &[], key);
+        self.writes.push(PlacedWrite { space, start, key_bytes, value_bytes: None });
     }
 
-    fn place_key(&mut self, space: Space, prefix: &[u8], key: &[u8]) -> (u32, u32) {
+    fn place_key(&mut self, space: Space, prefix: &[u8], key: &[u8]) -> (usize, u32) {
         self.bytes.push(space as u8);
-        let start = self.offset();
+        let start = self.bytes.len();
         self.bytes.extend_from_slice(prefix);
         self.bytes.extend_from_slice(key);
-        (start, self.offset())
+        (start, self.bytes_since(start))
     }
 
-    fn offset(&self) -> u32 {
-        u32::try_from(self.bytes.len()).expect("a delivery is split long before 4 GiB")
+    /// The size of a key or a value. The batch itself has no such limit, because it also holds
+    /// every row that one transaction supersedes.
+    fn bytes_since(&self, start: usize) -> u32 {
+        u32::try_from(self.bytes.len() - start).expect("a row fits into a journal entry")
     }
 
     /// Adds the writes of `later`.
@@ -194,12 +196,12 @@ impl WriteBatch {
 
     pub fn writes(&self) -> impl Iterator<Item = BatchWrite<'_>> {
         self.writes.iter().map(|placed| {
-            let (start, key_end) = (placed.start as usize, placed.key_end as usize);
+            let (start, key_end) = (placed.start, placed.start + placed.key_bytes as usize);
             BatchWrite {
                 space: placed.space,
                 key: &self.bytes[start..key_end],
                 spaced_key: &self.bytes[start - 1..key_end],
-                value: placed.value_end.map(|end| &self.bytes[key_end..end as usize]),
+                value: placed.value_bytes.map(|bytes| &self.bytes[key_end..][..bytes as usize]),
             }
         })
     }
@@ -299,9 +301,7 @@ pub trait KvEngine: Send + Sync + 'static {
     fn persist(&self) -> Result<(), EngineError>;
 
     /// Fails with [`EngineError::Full`] if the engine would now refuse a batch of `bytes`.
-    fn check_space(&self, _bytes: u64) -> Result<(), EngineError> {
-        Ok(())
-    }
+    fn check_space(&self, bytes: u64) -> Result<(), EngineError>;
 
     /// Whether so many writes are buffered in memory that `persist` should be called without delay.
     fn should_persist(&self) -> bool {
@@ -361,15 +361,11 @@ pub trait KvEngine: Send + Sync + 'static {
 
     /// The first corrupt block that a read or a verification has met. Other blocks can still be
     /// read.
-    fn corruption(&self) -> Option<String> {
-        None
-    }
+    fn corruption(&self) -> Option<String>;
 
     /// Verifies the checksums of the engine's files, if it has files. Calls `proceed` with the size
     /// of each piece that it reads, and stops if `proceed` returns `false`.
-    fn verify(&self, _proceed: &mut dyn FnMut(u64) -> bool) -> Result<(), EngineError> {
-        Ok(())
-    }
+    fn verify(&self, proceed: &mut dyn FnMut(u64) -> bool) -> Result<(), EngineError>;
 
     /// A name for logs and metrics.
     fn name(&self) -> &'static str;

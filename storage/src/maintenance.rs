@@ -90,9 +90,11 @@ impl Maintenance {
         // The first round reports the durable positions, which trimming needs even if nothing commits.
         storage.dirty.mark();
         let worker = storage.clone();
-        let thread = std::thread::Builder::new()
-            .name("storage".to_owned())
-            .spawn(move || run(&worker, &events))?;
+        let thread = std::thread::Builder::new().name("storage".to_owned()).spawn(move || {
+            if let Err(error) = worker.fail_on_panic(|| run(&worker, &events)) {
+                events.failed(&error);
+            }
+        })?;
         let mut maintenance = Maintenance { storage: storage.clone(), threads: vec![thread] };
         // This needs a thread of its own, because a round of the other one can take long.
         let release_views = move || {
@@ -118,7 +120,7 @@ impl Drop for Maintenance {
     }
 }
 
-fn run(storage: &Storage, events: &impl MaintenanceEvents) {
+fn run(storage: &Storage, events: &impl MaintenanceEvents) -> Result<(), EngineError> {
     let mut pauses = 0;
     while storage.dirty.wait(storage.options().persist_every) {
         pauses += 1;
@@ -131,7 +133,7 @@ fn run(storage: &Storage, events: &impl MaintenanceEvents) {
             Ok(()) => {}
             // The journals keep the transactions until there is space for a checkpoint.
             Err(EngineError::Full { .. }) => storage.dirty.mark(),
-            Err(error) => return events.failed(&error),
+            Err(error) => return Err(error),
         }
         storage.report();
     }
@@ -140,6 +142,7 @@ fn run(storage: &Storage, events: &impl MaintenanceEvents) {
         Ok(applied) => events.durable(&applied),
         Err(error) => tracing::error!(%error, "could not flush storage at shutdown"),
     }
+    Ok(())
 }
 
 fn round(storage: &Storage, events: &impl MaintenanceEvents) -> Result<(), EngineError> {

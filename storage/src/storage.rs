@@ -19,7 +19,7 @@ use protocol::storage::{
     ChangeWatch, Changed, ReadError, ReadStorage, ScanCursor, ScanRequest, SnapshotPin,
 };
 use protocol::threshold::Threshold;
-use protocol::{ActiveVersion, ClusterVersion, JournalId, Timestamp, TransactionId};
+use protocol::{ActiveVersion, Feature, JournalId, Timestamp, TransactionId};
 use runtime::fault_injection::{Mark, Site, fires, reached};
 
 use crate::apply::{BatchBuilder, is_bulk};
@@ -212,7 +212,7 @@ impl Storage {
     /// the formats that it has. Only the first call has an effect.
     pub fn follow_version(&self, version: ActiveVersion) {
         // The maintenance thread starts or resumes the conversion, even if nothing is written.
-        if self.version.get_or_init(|| version).allows(ClusterVersion::V3) {
+        if self.version.get_or_init(|| version).has(Feature::Pages) {
             self.dirty.mark();
         }
     }
@@ -220,7 +220,7 @@ impl Storage {
     /// Switches to pages and undo records, once the cluster version allows them. The switch is stored,
     /// because a row's versions in `History` must all be older than those in `Undo`.
     fn upgrade(&self, writer: &mut Writer) -> Result<(), EngineError> {
-        let is_allowed = |version: &ActiveVersion| version.allows(ClusterVersion::V3);
+        let is_allowed = |version: &ActiveVersion| version.has(Feature::Pages);
         if writer.is_upgraded || !self.version.get().is_some_and(is_allowed) {
             return Ok(());
         }
@@ -349,7 +349,13 @@ impl Storage {
     /// Makes the applied transactions durable. The journals may be trimmed up to the returned
     /// positions.
     pub fn persist(&self) -> Result<Applied, EngineError> {
-        let applied = self.writer.lock().stored.clone();
+        let writer = self.writer.lock();
+        let applied = writer.stored.clone();
+        assert!(
+            applied.watermark <= writer.applied.watermark,
+            "only an applied watermark is reported as durable"
+        );
+        drop(writer);
         let _running = self.flushes.begin();
         self.engine.persist().inspect_err(|error| self.note(error))?;
         self.note_success();
@@ -446,6 +452,15 @@ impl Storage {
         }
     }
 
+    /// Runs background work. A panic in it fails storage, and so ends the process at the next
+    /// delivery.
+    pub(crate) fn fail_on_panic<T, E: From<EngineError>>(
+        &self,
+        work: impl FnOnce() -> Result<T, E>,
+    ) -> Result<T, E> {
+        crate::engine::disk::guarded(|| Ok(work())).inspect_err(|error| self.note(error))?
+    }
+
     /// Ends [`Condition::Full`] if there is space. A write can succeed without any, in memory.
     fn note_success(&self) {
         let is_full = |condition: &Condition| matches!(condition, Condition::Full { .. });
@@ -477,6 +492,13 @@ impl Storage {
     ) -> Result<(), EngineError> {
         let transactions = builder.transactions();
         let (last, staged_changed_at) = (builder.last_tau(), builder.staged_changed_at());
+        assert_eq!(
+            ReadStorage::watermark(self),
+            writer.applied.watermark,
+            "readers see the writer's watermark"
+        );
+        debug_assert!(applied.watermark >= writer.applied.watermark, "the watermark never falls");
+        debug_assert!(last <= applied.watermark, "a batch has no commit above its watermark");
         self.locks_logged_at.fetch_max(builder.locks_logged_at().0, Ordering::Release);
         if transactions > 0 {
             let (mut batch, deletions) = builder.finish(&mut applied);
@@ -675,5 +697,17 @@ impl ReadStorage for Storage {
         // snapshot.
         let _applied = self.writer.lock();
         Some(self.watches.begin(start, end))
+    }
+
+    fn is_remote(&self) -> bool {
+        false
+    }
+
+    fn is_scattered(&self) -> bool {
+        false
+    }
+
+    fn pin_past_snapshot(&self, tau: Timestamp) -> SnapshotPin {
+        self.pin_snapshot(tau)
     }
 }

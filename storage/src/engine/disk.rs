@@ -141,9 +141,11 @@ impl DiskEngine {
     }
 }
 
-/// Runs calls into the library, and turns a panic into a fatal error. Blocks that the library
-/// caches are not charged to the calling statement's memory limit.
-fn guarded<T>(action: impl FnOnce() -> Result<T, EngineError>) -> Result<T, EngineError> {
+/// Runs `action`, and turns a panic into a fatal error. Blocks that the LSM library caches
+/// meanwhile are not charged to the calling statement's memory limit.
+pub(crate) fn guarded<T>(
+    action: impl FnOnce() -> Result<T, EngineError>,
+) -> Result<T, EngineError> {
     limits::uncharged(|| catch_unwind(AssertUnwindSafe(action))).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().map(String::as_str);
         let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("unknown");

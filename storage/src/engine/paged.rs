@@ -182,9 +182,18 @@ struct Writer {
     changes: Changes,
     /// Whether a batch was applied only in part. No checkpoint may store that state.
     is_torn: bool,
+    /// Set while a checkpoint or a write-through runs. It stays set after a panic there.
+    is_storing: bool,
 }
 
 impl Writer {
+    /// Fails after a panic in a checkpoint, which may have lost track of what the base engine
+    /// holds. The caller must hold `checkpointing`.
+    fn check_for_storing(&mut self) -> Result<(), EngineError> {
+        self.is_torn |= self.is_storing;
+        self.check()
+    }
+
     fn check(&self) -> Result<(), EngineError> {
         match self.is_torn {
             true => Err(EngineError::Fatal("an earlier write has failed".to_owned())),
@@ -214,8 +223,12 @@ impl PagedEngine {
         options: &PageOptions,
     ) -> Result<PagedEngine, EngineError> {
         let roots = records::read_root(base.as_ref())?;
-        let writer =
-            Writer { epoch: roots.stored + 1, changes: Changes::default(), is_torn: false };
+        let writer = Writer {
+            epoch: roots.stored + 1,
+            changes: Changes::default(),
+            is_torn: false,
+            is_storing: false,
+        };
         Ok(PagedEngine {
             shared: Arc::new(Shared {
                 base,

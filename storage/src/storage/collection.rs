@@ -81,6 +81,8 @@ impl Storage {
     fn collect_step(&self, limit: Timestamp, until: Timestamp) -> Result<Option<u64>, EngineError> {
         let mut writer = self.writer.lock();
         let horizon = self.horizon.advance(limit);
+        assert!(horizon <= writer.applied.watermark, "the horizon never passes the watermark");
+        assert!(writer.undo_collected_to <= horizon, "no version above the horizon is collected");
         let engine = self.engine.as_ref();
         let step = if writer.versions.is_due(horizon) {
             collect_versions(engine, &mut writer.versions, horizon)?
@@ -142,6 +144,7 @@ impl Storage {
     /// or files that lie entirely within its range. Dropping files is durable at once, so the range
     /// tombstone and the horizon are made durable first.
     fn begin_purge(&self, deletion: Arc<RangeDeletion>) -> Result<(), EngineError> {
+        assert!(deletion.tau <= self.horizon.get(), "no read can see the rows that are purged");
         if !self.engine.has_pages() {
             self.engine.persist()?;
         }

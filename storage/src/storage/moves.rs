@@ -5,7 +5,7 @@ use std::sync::Arc;
 use protocol::delivery::Delivery;
 use protocol::slots::{HeldSlots, SlotSet};
 use protocol::storage::{ReadError, ReadStorage};
-use protocol::{ClusterVersion, Timestamp};
+use protocol::{Feature, Timestamp};
 use runtime::fault_injection::{self, Site};
 
 use super::{Storage, Writer};
@@ -41,20 +41,22 @@ impl Storage {
 
     /// Whether the cluster version allows slots to move.
     pub(crate) fn allows_moves(&self) -> bool {
-        self.version.get().is_some_and(|version| version.allows(ClusterVersion::V3))
+        self.version.get().is_some_and(|version| version.has(Feature::SlotMoves))
     }
 
     /// Drops the slots outside `wanted`, and begins to gain the missing ones. A wanted slot whose rows
     /// are still being deleted is gained by a later call. Does nothing below cluster version 3.
     pub fn set_slots(&self, wanted: SlotSet) -> Result<(), EngineError> {
-        let mut writer = self.writer.lock();
-        let slots = writer.slots.towards(wanted);
-        if slots == *writer.slots || !self.allows_moves() {
-            return Ok(());
-        }
-        writer.pending_page = None;
-        self.upgrade(&mut writer).inspect_err(|error| self.note(error))?;
-        self.write_slots(&mut writer, WriteBatch::new(), slots)
+        self.fail_on_panic(|| {
+            let mut writer = self.writer.lock();
+            let slots = writer.slots.towards(wanted);
+            if slots == *writer.slots || !self.allows_moves() {
+                return Ok(());
+            }
+            writer.pending_page = None;
+            self.upgrade(&mut writer).inspect_err(|error| self.note(error))?;
+            self.write_slots(&mut writer, WriteBatch::new(), slots)
+        })
     }
 
     /// Makes the held slots durable, and returns them. Only these count as a copy.
@@ -100,38 +102,55 @@ impl Storage {
 
     /// Stores the answer to the latest [`Storage::request_page`], and returns the bytes written.
     pub fn store_page(&self, request: &PageRequest, page: SlotPage) -> Result<usize, PageError> {
-        let mut writer = self.writer.lock();
-        let pending = writer.pending_page.take_if(|pending| pending.request == *request);
-        let page = pending.ok_or(PageError::Outdated)?.complete(page)?;
-        let (engine, deletions) = (self.engine.as_ref(), self.deletions.current());
-        let batch = page.batch(engine, deletions.as_deref(), writer.applied.watermark)?;
-        let (bytes, slots) =
-            (batch.size_bytes(), writer.slots.after_page(request.slots, page.next, page.since));
-        if Mutation::StoresCursorApart.is_active() {
-            self.write_slots(&mut writer, WriteBatch::new(), slots.clone())?;
-        }
-        self.write_slots(&mut writer, batch, slots)?;
-        self.metrics.copied_bytes.increment(bytes as u64);
-        Ok(bytes)
+        self.fail_on_panic(|| {
+            let mut writer = self.writer.lock();
+            let pending = writer.pending_page.take_if(|pending| pending.request == *request);
+            let page = pending.ok_or(PageError::Outdated)?.complete(page)?;
+            assert!(
+                request.tau <= writer.applied.watermark,
+                "a page is not ahead of the watermark"
+            );
+            assert!(
+                writer.slots.cursor_of(request.slots) == Some(&request.from),
+                "a page continues at the cursor of its slots"
+            );
+            let (engine, deletions) = (self.engine.as_ref(), self.deletions.current());
+            let batch = page.batch(engine, deletions.as_deref(), writer.applied.watermark)?;
+            let (bytes, slots) =
+                (batch.size_bytes(), writer.slots.after_page(request.slots, page.next, page.since));
+            if Mutation::StoresCursorApart.is_active() {
+                self.write_slots(&mut writer, WriteBatch::new(), slots.clone())?;
+            }
+            self.write_slots(&mut writer, batch, slots)?;
+            self.metrics.copied_bytes.increment(bytes as u64);
+            Ok(bytes)
+        })
     }
 
     /// Deletes about `bytes` of the rows of [`Slots::dropping`]. The scan does not hold up the writer.
     pub fn delete_dropped(&self, bytes: usize) -> Result<(), EngineError> {
-        let mut pass = self.slot_deletion.lock();
-        let deletion = pass.clone().unwrap_or_else(|| Deletion::new(self.slots().dropping()));
-        if deletion.slots.is_empty() {
-            return Ok(());
-        }
-        let Removals { batch, bytes, rest } = deletion.step(&*self.engine.view(), bytes)?;
-        if bytes > 0 || rest.is_none() {
-            let mut writer = self.writer.lock();
-            let deleted = if rest.is_none() { deletion.slots } else { SlotSet::NONE };
-            let slots = writer.slots.after_deletion(deleted);
-            self.write_slots(&mut writer, batch, slots)?;
-            self.metrics.deleted_bytes.increment(bytes as u64);
-        }
-        *pass = rest;
-        Ok(())
+        self.fail_on_panic(|| {
+            let mut pass = self.slot_deletion.lock();
+            let deletion = pass.clone().unwrap_or_else(|| Deletion::new(self.slots().dropping()));
+            if deletion.slots.is_empty() {
+                return Ok(());
+            }
+            let Removals { batch, bytes, rest } = deletion.step(&*self.engine.view(), bytes)?;
+            if bytes > 0 || rest.is_none() {
+                let mut writer = self.writer.lock();
+                assert!(
+                    writer.slots.dropping().includes(deletion.slots)
+                        || Mutation::GainsBeforeDeletion.is_active(),
+                    "only the rows of dropped slots are deleted"
+                );
+                let deleted = if rest.is_none() { deletion.slots } else { SlotSet::NONE };
+                let slots = writer.slots.after_deletion(deleted);
+                self.write_slots(&mut writer, batch, slots)?;
+                self.metrics.deleted_bytes.increment(bytes as u64);
+            }
+            *pass = rest;
+            Ok(())
+        })
     }
 
     /// Writes `batch` together with `slots` and the watermark.
@@ -141,6 +160,15 @@ impl Storage {
         mut batch: WriteBatch,
         slots: Slots,
     ) -> Result<(), EngineError> {
+        assert!(
+            (slots.held() & slots.gaining()).is_empty()
+                && (slots.needed() & slots.dropping()).is_empty(),
+            "a slot is in at most one of the states held, gaining and dropping"
+        );
+        assert!(
+            writer.slots.needed().includes(slots.held()),
+            "a slot is held only after it was gained"
+        );
         batch.put(Space::Meta, SLOTS_KEY, &[&slots.encode()]);
         batch.put(Space::Meta, APPLIED_KEY, &[&writer.applied.encode()]);
         self.engine.write(&batch).inspect_err(|error| self.note(error))?;

@@ -500,6 +500,8 @@ impl KvEngine for Failing {
     fn name(&self) -> &'static str {
         "failing"
     }
+
+    storage::engine_without_files!();
 }
 
 #[test]
@@ -592,4 +594,28 @@ fn idle_storage_does_not_keep_reporting_durable_journal_positions() {
         assert_eq!(events.0.load(Ordering::SeqCst), 6);
         assert!(events.1.load(Ordering::SeqCst) <= 3, "two rounds and the end");
     });
+}
+
+struct PanickingEvents(std::sync::mpsc::Sender<EngineError>);
+
+impl MaintenanceEvents for PanickingEvents {
+    fn durable(&self, _: &Applied) {
+        panic!("a broken invariant")
+    }
+    fn failed(&self, error: &EngineError) {
+        self.0.send(error.clone()).expect("the test waits");
+    }
+}
+
+#[test]
+fn panic_on_the_maintenance_thread_fails_storage() {
+    let options =
+        StorageOptions { persist_every: Duration::from_millis(1), ..short_retention(1_000) };
+    let storage = Storage::open(Arc::new(MemoryEngine::new()), options).expect("opens");
+    let (sender, failures) = std::sync::mpsc::channel();
+    let _maintenance =
+        Maintenance::start(storage.clone(), PanickingEvents(sender)).expect("starts");
+    assert_eq!(failures.recv(), Ok(EngineError::Fatal("panic: a broken invariant".to_owned())));
+    assert!(matches!(storage.condition(), Condition::Failed { .. }));
+    assert!(storage.apply(&delivery(vec![], 7, 7)).is_err());
 }

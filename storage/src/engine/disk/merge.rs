@@ -178,6 +178,12 @@ impl Merge {
     /// Removes the files `read` from the inputs, and adds `written` to the output.
     fn replace(&self, runs: &mut Vec<Run>, read: &HashSet<TableId>, written: Vec<Table>) {
         let Some(top) = runs.iter().position(|run| self.involves(run)) else { return };
+        let mut older = runs[top..].iter().skip_while(|run| self.involves(run)).peekable();
+        assert!(
+            !self.is_deepest || older.peek().is_none(),
+            "only a merge into the oldest run drops tombstones"
+        );
+        assert!(!older.any(|run| self.involves(run)), "the runs of a merge are adjacent");
         if runs[top].id != self.output_id {
             runs.insert(top, Run::new(self.output_id, []));
         }

@@ -79,7 +79,8 @@ impl Store {
 
     /// Shows readers the batch `seqno`, which is in the active memtable.
     pub fn publish(&self, seqno: SeqNo) {
-        self.visible.store(seqno + 1, Ordering::Release);
+        let before = self.visible.swap(seqno + 1, Ordering::Release);
+        assert!(before <= seqno, "batches become visible in the order of their sequence numbers");
     }
 
     /// Runs an action that changes the tree. After any failure but a full disk, none runs again.

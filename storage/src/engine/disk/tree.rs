@@ -22,6 +22,10 @@ pub(super) struct Run {
 impl Run {
     pub fn new(id: u64, files: impl IntoIterator<Item = Table>) -> Run {
         let files: Arc<[Table]> = files.into_iter().collect();
+        debug_assert!(
+            files.is_sorted_by(|left, right| last_key(left) < first_key(right)),
+            "the files of a run are disjoint and in key order"
+        );
         Run { id, bytes: files.iter().map(file_bytes).sum(), files }
     }
 

@@ -26,11 +26,12 @@ impl PagedEngine {
     /// Stores all changes so far, and returns the trees as they are stored.
     pub(super) fn checkpoint(&self, _: &Checkpointing<'_>) -> Result<Arc<Roots>, EngineError> {
         let mut writer = self.writer.lock();
-        writer.check()?;
+        writer.check_for_storing()?;
         let roots = self.roots();
         if !roots.is_dirty() && writer.changes.freed.is_empty() {
             return Ok(roots);
         }
+        writer.is_storing = true;
         let (epoch, freed) = (writer.epoch, std::mem::take(&mut writer.changes.freed));
         let Changes { pinned_bytes, written_bytes, .. } = writer.changes;
         writer.epoch += 1;
@@ -45,8 +46,15 @@ impl PagedEngine {
         if let Err(error) = written {
             // The removal of a page must stay before that of its delta.
             writer.changes.freed.splice(0..0, freed);
+            writer.is_storing = false;
             return Err(error);
         }
+        assert_eq!(writer.epoch, epoch + 1, "one checkpoint runs at a time");
+        assert!(
+            writer.changes.pinned_bytes >= pinned_bytes
+                && writer.changes.written_bytes >= written_bytes,
+            "changes count as dirty until their checkpoint is stored"
+        );
         writer.changes.pinned_bytes -= pinned_bytes;
         writer.changes.written_bytes -= written_bytes;
         // The frozen trees share their nodes with the current ones, so they are cleaned as a copy,
@@ -54,6 +62,7 @@ impl PagedEngine {
         let mut current = Roots::clone(&self.roots());
         let slots = clean(&mut current, epoch, &self.shared.cache);
         self.publish(current);
+        writer.is_storing = false;
         self.note_dirty_bytes(&writer);
         drop(writer);
         self.shared.cache.admit(slots);
@@ -66,6 +75,7 @@ impl PagedEngine {
 ///
 /// A delta is removed only after its page is replaced or removed; see `Loader::read`.
 pub(super) fn encode(roots: &Roots, freed: &[Vec<u8>], epoch: Epoch, batch: &mut WriteBatch) {
+    assert!(epoch > roots.stored, "a checkpoint has a later epoch than the stored one");
     let mut dirty = Vec::new();
     for (space, tree) in Space::ALL.into_iter().zip(&roots.trees) {
         if let Some(tree) = tree {
@@ -99,6 +109,8 @@ fn encode_nodes(
 ) {
     let (mut pages, mut deltas, mut merged) = (Vec::new(), Vec::new(), Vec::new());
     for (place, node) in dirty {
+        debug_assert!(node.changed <= epoch, "a checkpoint holds no change of a later epoch");
+        debug_assert!(place.height == 0 || node.delta.is_empty(), "only a leaf has a delta");
         if node.packed > stored {
             assert!(node.separate.is_none(), "only a stored page is separate");
             pages.push((page_key(areas.of(place), place), node.page.bytes()));

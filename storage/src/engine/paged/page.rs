@@ -40,6 +40,7 @@ pub(super) fn entry_bytes((key, value): &Entry<'_>) -> usize {
 impl Page {
     /// Packs `entries`, whose keys must ascend.
     pub fn pack(entries: &[Entry<'_>]) -> Page {
+        debug_assert!(entries.is_sorted_by(|left, right| left.0 < right.0), "a page's keys ascend");
         let size: usize = entries.iter().map(entry_bytes).sum();
         assert!(size < REMOVED as usize, "a page holds at most one oversized row");
         let mut bytes = Vec::with_capacity(size + COUNT_BYTES);

@@ -16,6 +16,7 @@ use super::records::{delta_key, page_key};
 use super::*;
 use crate::engine::Pairs;
 use crate::engine::memory::MemoryEngine;
+use crate::engine::overlay::{Base, OverlayEngine};
 use crate::layout::latest_header;
 
 const ALL: Bound<&[u8]> = Bound::Unbounded;
@@ -26,6 +27,7 @@ struct Recording {
     memory: MemoryEngine,
     states: Mutex<Vec<Box<dyn KvView>>>,
     is_full: AtomicBool,
+    panics: AtomicBool,
     reads: AtomicUsize,
     keys: AtomicUsize,
 }
@@ -41,6 +43,7 @@ impl KvEngine for Recording {
     }
 
     fn write(&self, batch: &WriteBatch) -> Result<(), EngineError> {
+        assert!(!self.panics.swap(false, Ordering::Relaxed), "a broken invariant");
         self.check_space(0)?;
         self.memory.write(batch)?;
         self.keys.fetch_add(batch.len(), Ordering::Relaxed);
@@ -78,6 +81,14 @@ impl KvEngine for Recording {
 
     fn name(&self) -> &'static str {
         "recording"
+    }
+
+    fn corruption(&self) -> Option<String> {
+        None
+    }
+
+    fn verify(&self, _proceed: &mut dyn FnMut(u64) -> bool) -> Result<(), EngineError> {
+        Ok(())
     }
 }
 
@@ -353,6 +364,15 @@ fn fill(engine: &PagedEngine, numbers: impl Iterator<Item = u32>, tau: u64, valu
 }
 
 #[test]
+fn no_checkpoint_follows_one_that_panicked() {
+    let (base, engine) = paged(&PageOptions::default());
+    fill(&engine, 0..100, 1, Some(&[7; 100]));
+    base.panics.store(true, Ordering::Relaxed);
+    assert!(std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| engine.persist())).is_err());
+    assert!(matches!(engine.persist(), Err(EngineError::Fatal(_))));
+}
+
+#[test]
 fn checkpoint_stores_one_record_for_each_changed_leaf() {
     let (base, engine) = paged(&PageOptions::default());
     fill(&engine, 0..100_000, 1, Some(&[7; 100]));
@@ -515,4 +535,29 @@ fn view_outlives_checkpoints_and_evictions_of_a_concurrent_writer() {
             assert!(pairs.iter().step_by(7).all(|(_, value)| *value == pairs[0].1));
         }
     });
+}
+
+#[test]
+fn clone_engine_is_full_when_its_local_engine_is() {
+    struct Unread;
+
+    impl Base for Unread {
+        fn timestamp(&self) -> Timestamp {
+            unreachable!()
+        }
+
+        fn get(&self, _: &[u8]) -> Result<Option<Bytes>, EngineError> {
+            unreachable!()
+        }
+
+        fn range(&self, _: Vec<u8>, _: Option<Vec<u8>>, _: Direction) -> Pairs {
+            unreachable!()
+        }
+    }
+
+    let local = Arc::new(Recording::default());
+    let clone = OverlayEngine::new(local.clone(), Arc::new(Unread));
+    assert_eq!(clone.check_space(0), Ok(()));
+    local.is_full.store(true, Ordering::Relaxed);
+    assert!(matches!(clone.check_space(0), Err(EngineError::Full { .. })));
 }

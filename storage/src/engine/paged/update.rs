@@ -176,6 +176,11 @@ impl Updater<'_> {
         if was_clean {
             node.may_have_stored_delta = !node.delta.is_empty();
         }
+        debug_assert_eq!(
+            node.children.len(),
+            if place.height == 0 { 0 } else { node.page.len() },
+            "an inner node has a child for each name, and a leaf has none"
+        );
         if node.changed != self.epoch {
             self.changes.pinned_bytes += node.memory_bytes();
         }
@@ -333,6 +338,8 @@ impl Updater<'_> {
     }
 
     fn new_leaf(&self, pairs: &[Entry<'_>]) -> Node {
+        debug_assert!(!pairs.is_empty(), "an empty page cannot be loaded again");
+        debug_assert!(pairs.iter().all(|(_, value)| value.is_some()), "only a delta has removals");
         self.new_node(Page::pack(pairs), Vec::new())
     }
 

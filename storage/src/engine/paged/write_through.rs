@@ -67,7 +67,8 @@ impl PagedEngine {
         _: &Checkpointing<'_>,
     ) -> Result<(), EngineError> {
         let mut writer = self.writer.lock();
-        writer.check()?;
+        writer.check_for_storing()?;
+        writer.is_storing = true;
         let before = Roots::clone(&self.roots());
         let frozen =
             (self.shared.base.view().into(), self.shared.through_writes.load(Ordering::SeqCst));
@@ -79,12 +80,15 @@ impl PagedEngine {
         let written = self.shared.base.write_parts(&mut produce);
         if let Err(error) = written {
             self.publish(before);
+            writer.is_storing = false;
             return Err(error);
         }
         let slots = clean(&mut roots, writer.epoch, &self.shared.cache);
+        debug_assert!(!roots.is_dirty(), "a write-through stores every dirty node");
         self.publish(roots);
         drop(before);
         (writer.epoch, writer.changes) = (writer.epoch + 1, Changes::default());
+        writer.is_storing = false;
         self.note_dirty_bytes(&writer);
         self.shared.cache.admit(slots);
         Ok(())
