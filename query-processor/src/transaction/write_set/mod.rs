@@ -17,6 +17,7 @@ mod tests;
 
 use std::path::Path;
 
+use commit::overlay::{Change, Changes, scan_order};
 use bytes::Bytes;
 use protocol::key::{FIRST_USER_TABLE, prefix_end};
 use protocol::run::{Run, RunBuilder};
@@ -28,14 +29,13 @@ use self::emptied::EmptiedRanges;
 use self::memory::Memory;
 use self::packed::Entry;
 pub use self::spilled::Spilled;
-use crate::services::overlay::{Change, Changes, scan_order};
 use crate::transaction::buffered_write::BufferedWrite;
 
 /// The memory that is counted for a version beyond its key and value, including its commit.
 const VERSION_OVERHEAD_BYTES: usize = 256;
 const FIRST_USER_KEY: &[u8] = &FIRST_USER_TABLE.to_be_bytes();
 
-pub type Step = u64;
+pub use commit::ahead::Step;
 
 #[derive(Clone, Debug)]
 pub struct Version {
@@ -92,7 +92,8 @@ impl Sizes {
         // Use a saturating subtraction, because the value may have been changed in place since its
         // size was counted.
         size.bytes = size.bytes.saturating_sub(key.len() + value_length);
-        size.versions -= 1;
+        size.versions =
+            size.versions.checked_sub(1).expect("a version is counted until it is removed");
     }
 
     fn remove_entry(&mut self, entry: Entry<'_>) {
@@ -250,6 +251,10 @@ impl WriteSet {
     /// an earlier step. `step` must be the newest step. If this call fails, the caller must roll the
     /// step back.
     pub fn take_new(&mut self, step: Step, is_wanted: impl Fn(&[u8]) -> bool) -> SqlResult<Run> {
+        assert!(
+            self.memory.read().newest_step() <= step,
+            "rows are taken only from the newest step"
+        );
         let (mut taken, mut failure) = (RunBuilder::new(), None);
         self.memory.change(None, step).remove_if((&[], None), step, |entry| {
             let Some((written_in, Some(value), _)) = entry.only_write() else { return false };
@@ -285,6 +290,7 @@ impl WriteSet {
         let user = user.map(|entry| (Bytes::copy_from_slice(entry.key), entry.versions()));
         self.spilled.add(directory, memory.len(), user)?;
         memory.remove_if((FIRST_USER_KEY, None), 0, |_| true);
+        assert!(memory.len() <= self.sizes.system.versions, "only system rows stay after a spill");
         drop(memory);
         self.sizes.user = Size::default();
         metrics::counter!("quorate_txn_spills_total").increment(1);
@@ -302,6 +308,11 @@ impl WriteSet {
     pub fn take_all(&mut self) -> (Run, Vec<RowDelta>) {
         assert!(self.spilled.is_empty(), "spilled writes are staged before the commit");
         let memory = std::mem::take(&mut *self.memory.change(None, 0));
+        let keys = memory.len();
+        assert!(
+            keys <= self.sizes.user.versions + self.sizes.system.versions,
+            "every key counts towards the write set's size"
+        );
         let bytes = self.sizes.user.bytes + self.sizes.system.bytes;
         (self.sizes, self.emptied) = Default::default();
         let (mut writes, mut row_deltas) =
@@ -317,6 +328,9 @@ impl WriteSet {
                 row_deltas.push(RowDelta { key: Bytes::copy_from_slice(entry.key), deltas });
             }
         });
-        (writes.finish(), row_deltas)
+        let writes = writes.finish();
+        assert_eq!(writes.len() + row_deltas.len(), keys, "a commit has one write for each key");
+        assert!(writes.is_sorted(), "a commit's writes are in key order");
+        (writes, row_deltas)
     }
 }

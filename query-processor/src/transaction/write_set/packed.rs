@@ -160,6 +160,7 @@ impl Leaf {
     }
 
     fn add(&mut self, position: usize, key: &[u8], version: Version) {
+        debug_assert_eq!(self.search(key), Err(position), "a leaf's keys ascend");
         let offset = |length| u32::try_from(length).expect("keys are far below 4 GiB");
         let start = offset(self.buffer.len());
         let Version { step, depth, ref write } = version;
@@ -233,6 +234,11 @@ impl PackedMap {
         self.len == 0
     }
 
+    /// No version has a later step.
+    pub fn newest_step(&self) -> Step {
+        self.newest
+    }
+
     /// The number of the last leaf that starts at or before `key`, or else 0.
     fn leaf_of(&self, key: &[u8]) -> usize {
         if self.leaves.len() < 2 {
@@ -289,7 +295,8 @@ impl PackedMap {
     /// Adds a version of `key`, whose step must be the newest. If the key has a version of that
     /// step, merges the two, and returns the length of the replaced value.
     pub fn insert(&mut self, key: &[u8], mut version: Version) -> Option<usize> {
-        self.newest = self.newest.max(version.step);
+        assert!(version.step >= self.newest, "versions are added in step order");
+        self.newest = version.step;
         match self.search(key) {
             (number, Ok(position)) => {
                 let leaf = &mut self.leaves[number];
@@ -297,6 +304,10 @@ impl PackedMap {
                 let versions = leaf.versions_mut(position);
                 let replaced = versions.pop_if(|last| last.step == version.step);
                 version.write = version.write.after(replaced.as_ref().map(|last| &last.write));
+                assert!(
+                    versions.last().is_none_or(|last| last.step < version.step),
+                    "a key has one version for each step, oldest first"
+                );
                 versions.push(version);
                 replaced.map(|last| last.value_length())
             }

@@ -8,6 +8,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use commit::claim::{self, Claim};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use protocol::storage::Direction;
@@ -16,7 +17,6 @@ use spill::{FileOwner, TemporaryFile};
 use types::SqlResult;
 
 use crate::errors;
-use crate::services::claim::{self, Claim};
 
 const BLOCK_BYTES: Threshold = Threshold::new(8 << 10, 16..=512);
 /// The number of keys per word of the Bloom filter. This gives about one false positive in a
@@ -58,10 +58,13 @@ impl IndexedRun {
             cached: Mutex::default(),
         };
         let (mut block, mut offset, mut entries) = (Vec::new(), 0, entries.peekable());
+        let mut previous = None;
         while let Some((key, versions)) = entries.next().transpose()? {
             if run.keys == 0 {
                 run.first_key = Bytes::copy_from_slice(&key);
             }
+            assert!(previous.as_ref() < Some(&key), "the keys of a spill file ascend");
+            previous = Some(key.clone());
             run.keys += 1;
             let (word, bits) = run.bloom_bits(&key);
             run.bloom[word] |= bits;

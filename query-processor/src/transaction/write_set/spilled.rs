@@ -9,6 +9,9 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use commit::staged::staging::user_keys;
+use commit::claim::{self, Claim};
+use commit::overlay::{Change, scan_order};
 use bytes::{Buf, BufMut, Bytes};
 use protocol::key::FIRST_USER_TABLE;
 use protocol::storage::{Direction, ReadError};
@@ -19,8 +22,6 @@ use spill::{Cursor, Merge};
 use types::SqlResult;
 
 use crate::errors;
-use crate::services::claim::{self, Claim};
-use crate::services::overlay::{Change, scan_order};
 use crate::transaction::buffered_write::BufferedWrite;
 use crate::transaction::write_set::run::{Entry, IndexedRun};
 use crate::transaction::write_set::{Step, Version};
@@ -95,10 +96,6 @@ fn find_in(
 }
 
 /// The key range of all user tables. Only keys in this range are spilled to disk.
-fn user_keys() -> (Bytes, Bytes) {
-    (Bytes::copy_from_slice(&FIRST_USER_TABLE.to_be_bytes()), Bytes::from_static(&[u8::MAX; 8]))
-}
-
 /// The sorted files (runs) to which a write set has spilled, oldest first.
 #[derive(Default)]
 pub struct Spilled(Vec<SpilledRun>);
@@ -117,6 +114,8 @@ impl Spilled {
         entries: impl Iterator<Item = (Bytes, SmallVec<[Version; 1]>)>,
     ) -> SqlResult<()> {
         let entries = entries.map(|(key, versions)| {
+            assert!(!super::is_system_key(&key), "rows of system tables are never spilled");
+            assert!(!versions.is_empty(), "a spilled key has a version");
             let mut bytes = Vec::new();
             versions.iter().rev().for_each(|version| encode(version, &mut bytes));
             Ok((key, bytes))
