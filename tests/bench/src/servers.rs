@@ -1,16 +1,14 @@
 //! PostgreSQL and Quorate servers as child processes on private ports, stopped when dropped.
 
 use std::fs;
-use std::os::unix::fs::chown;
-use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use launch::process::{Server, free_port, output, server_user};
+use launch::node::{self, Addresses};
+use launch::postgres::Programs;
+use launch::process::{Server, free_port, output};
 use launch::workspace;
-use rustix::process::Signal;
 
 /// How long a server may take to answer its first query.
 const START_LIMIT: Duration = Duration::from_secs(60);
@@ -19,12 +17,7 @@ const START_LIMIT: Duration = Duration::from_secs(60);
 const TICKS_PER_SECOND: u64 = 100;
 
 /// The location of PostgreSQL's programs.
-pub struct Binaries {
-    folder: PathBuf,
-    /// The user and group for the server if this process is root, because PostgreSQL refuses to run
-    /// as root.
-    server_user: Option<(u32, u32)>,
-}
+pub struct Binaries(Programs);
 
 impl Binaries {
     pub fn find(given: Option<&Path>) -> Result<Binaries, String> {
@@ -42,11 +35,11 @@ impl Binaries {
             "PostgreSQL's initdb, postgres, psql and pgbench are not in one folder of the path or in \
              /usr/lib/postgresql/*/bin; install PostgreSQL or set PG_BIN",
         )?;
-        Ok(Binaries { folder, server_user: server_user()? })
+        Programs::new(folder).map(Binaries)
     }
 
     pub fn command(&self, name: &str) -> Command {
-        Command::new(self.folder.join(name))
+        self.0.command(name)
     }
 
     /// The server's name and version, such as "PostgreSQL 16.14".
@@ -59,18 +52,13 @@ impl Binaries {
     /// Builds a command for a program that works on a server's files. The command runs as the OS
     /// user that owns those files.
     pub fn server_command(&self, name: &str) -> Command {
-        let mut command = self.command(name);
-        if let Some((user, group)) = self.server_user {
-            command.uid(user).gid(group);
-        }
-        command
+        self.0.server_command(name)
     }
 }
 
 /// The folder with PostgreSQL 16's programs, as installed by `tests/setup`.
 pub fn postgres_16() -> Result<PathBuf, String> {
-    let mut setup = Command::new(workspace::root().join("tests/setup"));
-    output(setup.args(["--path", "postgres-16"]), "tests/setup").map(PathBuf::from)
+    workspace::installed("postgres-16")
 }
 
 /// The `bin` folders of the PostgreSQL versions that are installed in Debian's layout, newest
@@ -148,7 +136,7 @@ impl Target {
         binaries: &Binaries,
     ) -> Result<Target, String> {
         let target = Target { name, port, user: "admin", process: server.id() };
-        target.await_first_answer(binaries, server)?;
+        server.wait_until(START_LIMIT, || target.query(binaries, "select 1").is_ok())?;
         Ok(target)
     }
 
@@ -175,23 +163,6 @@ impl Target {
         self.address(command.args(["-X", "-A", "-t", "-v", "ON_ERROR_STOP=1", "-c", sql]));
         output(&mut command, self.name)
     }
-
-    fn await_first_answer(&self, binaries: &Binaries, server: &mut Server) -> Result<(), String> {
-        let begun = Instant::now();
-        loop {
-            let last = match self.query(binaries, "select 1") {
-                Ok(_) => return Ok(()),
-                Err(error) => error,
-            };
-            if let Some(status) = server.exit_status() {
-                return Err(format!("{} ended while starting: {status}", self.name));
-            }
-            if begun.elapsed() > START_LIMIT {
-                return Err(format!("{} did not answer: {last}", self.name));
-            }
-            thread::sleep(Duration::from_millis(100));
-        }
-    }
 }
 
 pub struct PostgresServer {
@@ -210,27 +181,10 @@ impl PostgresServer {
         folder: &Path,
         settings: &[&str],
     ) -> Result<PostgresServer, String> {
-        let base = folder.join("postgres");
-        let failed = |error: std::io::Error| format!("{}: {error}", base.display());
-        fs::create_dir(&base).map_err(failed)?;
-        if let Some((user, group)) = binaries.server_user {
-            chown(&base, Some(user), Some(group)).map_err(failed)?;
-        }
-        let cluster = base.join("cluster");
-        let mut initdb = binaries.server_command("initdb");
-        initdb.args(["-A", "trust", "-U", "postgres", "-E", "UTF8", "--locale=C", "-D"]);
-        output(initdb.arg(&cluster).current_dir(&base), "initdb")?;
-
-        let mut target =
-            Target { name: "postgres", port: free_port(), user: "postgres", process: 0 };
-        let mut command = binaries.server_command("postgres");
-        command.arg("-D").arg(&cluster).arg("-k").arg(&base);
-        command.args(["-h", "127.0.0.1", "-p", &target.port.to_string()]).current_dir(&base);
-        command.args(settings.iter().flat_map(|setting| ["-c", *setting]));
-        // SIGINT is PostgreSQL's fast shutdown.
-        let mut server = Server::spawn(&mut command, &folder.join("postgres.log"), Signal::INT)?;
-        target.process = server.id();
-        target.await_first_answer(binaries, &mut server)?;
+        let (data, port) =
+            (binaries.0.initialize(&folder.join("postgres"), &["-U", "postgres"])?, free_port());
+        let server = binaries.0.start(&data, port, settings, &folder.join("postgres.log"))?;
+        let target = Target { name: "postgres", port, user: "postgres", process: server.id() };
         Ok(PostgresServer { target, server })
     }
 
@@ -263,6 +217,7 @@ pub struct QuorateServer {
     /// The port for traffic between nodes.
     pub node_port: u16,
     pub http_port: u16,
+    addresses: Addresses,
     command: Command,
     log: PathBuf,
     server: Server,
@@ -276,12 +231,13 @@ impl QuorateServer {
         directory: &Path,
         more: &[&str],
     ) -> Result<QuorateServer, String> {
-        let (port, node_port, http_port) = (free_port(), free_port(), free_port());
-        let mut command = node_command(program, directory, port, node_port, http_port);
-        let log = directory.with_extension("log");
-        let mut server = Server::spawn(command.args(more), &log, Signal::TERM)?;
-        let target = Target::of(&mut server, "quorate", port, binaries)?;
-        Ok(QuorateServer { target, node_port, http_port, command, log, server })
+        let (addresses, log) = (Addresses::free(), directory.with_extension("log"));
+        let mut command = node::command(program, directory);
+        command.arg("--insecure").args(addresses.options()).args(more);
+        let mut server = node::start(&mut command, &addresses, &log)?;
+        let target = Target::of(&mut server, "quorate", addresses.sql.port(), binaries)?;
+        let (node_port, http_port) = (addresses.node.port(), addresses.http.port());
+        Ok(QuorateServer { target, node_port, http_port, addresses, command, log, server })
     }
 
     pub fn kill(&mut self) {
@@ -290,7 +246,7 @@ impl QuorateServer {
 
     /// Restarts a killed node on the same ports, and waits until it answers.
     pub fn restart(&mut self, binaries: &Binaries) -> Result<(), String> {
-        self.server = Server::spawn(&mut self.command, &self.log, Signal::TERM)?;
+        self.server = node::start(&mut self.command, &self.addresses, &self.log)?;
         self.target = Target::of(&mut self.server, self.target.name, self.target.port, binaries)?;
         Ok(())
     }
@@ -298,23 +254,6 @@ impl QuorateServer {
     pub fn target(&self) -> &Target {
         &self.target
     }
-}
-
-/// The command that starts a node on loopback.
-fn node_command(
-    program: &Path,
-    data: &Path,
-    sql_port: u16,
-    node_port: u16,
-    http_port: u16,
-) -> Command {
-    let address = |port: u16| format!("127.0.0.1:{port}");
-    let mut command = Command::new(program);
-    command.args(["start", "--insecure", "--data-dir"]).arg(data);
-    command.args(["--sql-addr", &address(sql_port)]);
-    command.args(["--http-addr", &address(http_port)]);
-    command.args(["--node-addr", &address(node_port)]);
-    command
 }
 
 #[cfg(test)]

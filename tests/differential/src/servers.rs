@@ -1,20 +1,14 @@
 //! The servers that are compared. Each is either an existing server, given by URL, or a child
 //! process.
-//!
-//! `tests/setup` finds PostgreSQL 16, or installs it once. PostgreSQL refuses to run as root, so if
-//! this program runs as root, it starts PostgreSQL as another user.
 
-use std::fs;
-use std::os::unix::fs::{PermissionsExt, chown};
-use std::os::unix::process::CommandExt;
-use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use launch::process::{Server, free_port, output, server_user};
+use launch::node::{self, Addresses};
+use launch::postgres::Programs;
+use launch::process::{Server, free_port};
 use launch::workspace;
-use rustix::process::Signal;
 use tempfile::TempDir;
 
 use super::random::peak_memory;
@@ -58,23 +52,13 @@ impl Instance {
         environment: &[(&str, &str)],
     ) -> Result<Instance, String> {
         let folder = temporary_folder()?;
-        let [sql, http, node] = [(); 3].map(|()| free_port());
-        let mut command = Command::new(program);
-        // Remove the inherited `QUORATE_*` variables. They could change the answers, or name a real
-        // archive or cluster.
-        for (name, _) in std::env::vars_os() {
-            let text = name.to_string_lossy();
-            if text.starts_with("QUORATE_") && text != "QUORATE_LOG" {
-                command.env_remove(&name);
-            }
-        }
+        let addresses = Addresses::free();
+        let mut command = node::command(program, &folder.path().join("data"));
+        command.arg("--insecure").args(addresses.options()).args(arguments);
         command.envs(environment.iter().copied());
-        command.args(["start", "--insecure", "--data-dir"]).arg(folder.path().join("data"));
-        for (option, port) in [("--sql-addr", sql), ("--http-addr", http), ("--node-addr", node)] {
-            command.args([option, &format!("127.0.0.1:{port}")]);
-        }
-        let instance = Instance::spawn(command.args(arguments), Signal::TERM, sql, folder)?;
-        Ok(Instance { node_port: Some(node), ..instance })
+        let server = node::start(&mut command, &addresses, &folder.path().join("log"))?;
+        let instance = Instance::of(server, addresses.sql.port(), folder)?;
+        Ok(Instance { node_port: Some(addresses.node.port()), ..instance })
     }
 
     /// Starts a gateway node that reads the rows of this server, and returns the gateway.
@@ -86,54 +70,22 @@ impl Instance {
         Ok(gateway)
     }
 
+    /// Starts the PostgreSQL 16 that `tests/setup` finds or installs.
     pub fn start_postgres() -> Result<Instance, String> {
-        let programs = programs()?;
-        let folder = temporary_folder()?;
-        let base = folder.path().join("postgres");
-        let failed = |error: std::io::Error| format!("{}: {error}", base.display());
-        fs::create_dir(&base).map_err(failed)?;
-        let user = server_user()?;
-        if let Some((user, group)) = user {
-            chown(&base, Some(user), Some(group)).map_err(failed)?;
-        }
-        let command = |name: &str| {
-            let mut command = Command::new(programs.join(name));
-            // Set `TZ` and unset `PGDATESTYLE`, because they determine the server's defaults, which
-            // RESET restores.
-            command.current_dir(&base).env("TZ", "UTC").env_remove("PGDATESTYLE");
-            if let Some((user, group)) = user {
-                command.uid(user).gid(group);
-            }
-            command
-        };
-        let cluster = base.join("cluster");
-        let mut initdb = command("initdb");
-        initdb.args(["-A", "trust", "-U", "admin", "-E", "UTF8", "--locale=C", "-N", "-D"]);
-        output(initdb.arg(&cluster), "initdb")?;
-        let port = free_port();
-        let mut server = command("postgres");
-        server.arg("-D").arg(&cluster).arg("-k").arg(&base);
-        server.args(["-h", "127.0.0.1", "-p", &port.to_string(), "-c", "fsync=off"]);
+        let programs = Programs::new(workspace::installed("postgres-16")?)?;
+        let (folder, port) = (temporary_folder()?, free_port());
+        let data = programs.initialize(folder.path(), &["-U", "admin", "-N"])?;
         // An ANALYZE in the background would make plans, and so the order of rows, depend on
         // timing.
-        server.args(["-c", "autovacuum=off"]);
-        server.args(["-c", "wal_level=logical"]);
-        // SIGINT is PostgreSQL's fast shutdown.
-        Instance::spawn(&mut server, Signal::INT, port, folder)
+        let settings = ["fsync=off", "autovacuum=off", "wal_level=logical"];
+        let server = programs.start(&data, port, &settings, &folder.path().join("log"))?;
+        Instance::of(server, port, folder)
     }
 
-    fn spawn(
-        command: &mut Command,
-        stop: Signal,
-        port: u16,
-        folder: TempDir,
-    ) -> Result<Instance, String> {
-        let log = folder.path().join("log");
-        let process = Server::spawn(command, &log, stop)?;
-        let started = Some((process, folder));
+    fn of(server: Server, port: u16, folder: TempDir) -> Result<Instance, String> {
+        let started = Some((server, folder));
         let instance = Instance { address: local(port), started, node_port: None, holder: None };
-        await_answer(&instance.address)
-            .map_err(|error| format!("{error}\n{}", fs::read_to_string(log).unwrap_or_default()))?;
+        await_answer(&instance.address)?;
         Ok(instance)
     }
 
@@ -144,20 +96,7 @@ impl Instance {
 }
 
 fn temporary_folder() -> Result<TempDir, String> {
-    tempfile::Builder::new()
-        .prefix("quorate-diff-")
-        .permissions(fs::Permissions::from_mode(0o755))
-        .tempdir()
-        .map_err(|error| format!("temporary folder: {error}"))
-}
-
-/// The folder of PostgreSQL's programs, installed on first use.
-fn programs() -> Result<PathBuf, String> {
-    let mut find = Command::new(workspace::root().join("tests/setup"));
-    // Show the installer's progress.
-    find.args(["--path", "postgres-16"]).stderr(Stdio::inherit());
-    let answer = output(&mut find, "tests/setup")?;
-    Ok(PathBuf::from(answer.trim()))
+    TempDir::with_prefix("quorate-diff-").map_err(|error| format!("temporary folder: {error}"))
 }
 
 fn local(port: u16) -> Address {

@@ -1,30 +1,61 @@
 //! Child processes: servers that stop when dropped, their ports, and the users that they run as.
 
-use std::fs;
-use std::path::Path;
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rustix::process::{Pid, Signal, geteuid, kill_process};
 
+use crate::wait::poll;
+
 /// How long a server may take to stop after its signal, before it is killed.
-const STOP_LIMIT: Duration = Duration::from_secs(30);
+pub const STOP_LIMIT: Duration = Duration::from_secs(30);
 
 /// A child process. Dropping this value sends it the signal `stop`.
 pub struct Server {
     child: Child,
+    log: PathBuf,
     stop: Signal,
 }
 
 impl Server {
+    /// Starts `command`, whose output replaces the file `log`.
     pub fn spawn(command: &mut Command, log: &Path, stop: Signal) -> Result<Server, String> {
+        File::create(log).map_err(|error| format!("{}: {error}", log.display()))?;
+        Server::spawn_appending(command, log, stop)
+    }
+
+    /// Like [`Server::spawn`], but keeps the output of earlier starts.
+    pub fn spawn_appending(
+        command: &mut Command,
+        log: &Path,
+        stop: Signal,
+    ) -> Result<Server, String> {
         let failed = |error: std::io::Error| format!("{}: {error}", log.display());
-        let output = fs::File::create(log).map_err(failed)?;
+        let output = File::options().append(true).create(true).open(log).map_err(failed)?;
         let errors = output.try_clone().map_err(failed)?;
         command.stdin(Stdio::null()).stdout(output).stderr(errors);
         let child = command.spawn().map_err(|error| format!("{command:?}: {error}"))?;
-        Ok(Server { child, stop })
+        Ok(Server { child, log: log.to_owned(), stop })
+    }
+
+    /// Waits until `is_ready` returns true. Fails with the log if the process exits first, or if
+    /// `limit` passes.
+    pub fn wait_until(
+        &mut self,
+        limit: Duration,
+        mut is_ready: impl FnMut() -> bool,
+    ) -> Result<(), String> {
+        let outcome = poll(limit, || match self.exit_status() {
+            Some(status) => Some(Err(format!("the server ended while starting ({status})"))),
+            None => is_ready().then_some(Ok(())),
+        });
+        let outcome =
+            outcome.unwrap_or_else(|| Err(format!("the server is not ready after {limit:?}")));
+        outcome.map_err(|error| {
+            format!("{error}; its log:\n{}", fs::read_to_string(&self.log).unwrap_or_default())
+        })
     }
 
     pub fn id(&self) -> u32 {
@@ -34,6 +65,11 @@ impl Server {
     /// The exit status of the process, or `None` while it is still running.
     pub fn exit_status(&mut self) -> Option<ExitStatus> {
         self.child.try_wait().ok().flatten()
+    }
+
+    /// Waits until the process exits. Returns `None` if it still runs after [`STOP_LIMIT`].
+    pub fn wait_exit(&mut self) -> Option<ExitStatus> {
+        poll(STOP_LIMIT, || self.exit_status())
     }
 
     /// Sends SIGKILL and waits for the process to exit.
@@ -50,14 +86,9 @@ impl Drop for Server {
             return;
         }
         let _ = kill_process(Pid::from_child(&self.child), self.stop);
-        let begun = Instant::now();
-        while begun.elapsed() < STOP_LIMIT {
-            match self.child.try_wait() {
-                Ok(None) => thread::sleep(Duration::from_millis(50)),
-                _ => return,
-            }
+        if self.wait_exit().is_none() {
+            self.kill();
         }
-        self.kill();
     }
 }
 
@@ -77,12 +108,6 @@ pub fn output(command: &mut Command, name: &str) -> Result<String, String> {
 /// A port that nothing listens on, and that no other test is given.
 pub fn free_port() -> u16 {
     crate::ports::free_address().port()
-}
-
-/// If this process runs as root, returns the uid and gid of the user `postgres`. Otherwise returns
-/// `None`.
-pub fn server_user() -> Result<Option<(u32, u32)>, String> {
-    instead_of_root("postgres")
 }
 
 /// If this process runs as root, returns the uid and gid of the user `name`. Otherwise returns

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::io::{self, BufRead, BufReader};
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitStatus};
+use std::process::{Command, ExitStatus, Stdio};
 use std::time::Instant;
 
 /// The number of lines of output that [`quoted_step`] repeats.
@@ -59,6 +59,14 @@ pub fn test_program(package: &str, options: &[&str]) -> Result<PathBuf, String> 
     build.args(["build", "--package", package, "--package", "workspace-hack"]).args(options);
     step(&mut build)?;
     Ok(target_folder().join("debug").join(package))
+}
+
+/// The folder of a program that `tests/setup` provides. The script installs it on first use, and
+/// shows its progress.
+pub fn installed(item: &str) -> Result<PathBuf, String> {
+    let mut setup = Command::new(root().join("tests/setup"));
+    setup.args(["--path", item]).stderr(Stdio::inherit());
+    crate::process::output(&mut setup, "tests/setup").map(PathBuf::from)
 }
 
 /// Cargo's target directory.

@@ -2,25 +2,22 @@
 //! dropped.
 
 use std::ffi::OsString;
-use std::fs::File;
-use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus};
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use launch::node::{self, Addresses, READY_LIMIT};
+pub use launch::node::{http_get, is_ready};
+pub use launch::ports::free_address;
+use launch::process::{self, STOP_LIMIT};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
 use crate::namespace::Namespace;
 use crate::wait::poll;
-pub use launch::ports::free_address;
 
-/// How long a node may take to become ready. The limit is generous, because a first start generates
-/// keys and a catalog, and the machine may be busy with other tests.
-const READY_LIMIT: Duration = Duration::from_secs(60);
-const STOP_LIMIT: Duration = Duration::from_secs(30);
 /// The maximum number of attempts to start a node. An attempt fails if another process takes a port
 /// after the test has chosen it but before the node has bound it.
 const START_TRIES: usize = 5;
@@ -60,22 +57,17 @@ impl Options {
         self
     }
 
-    /// The SQL, HTTP and node-to-node addresses.
-    fn addresses(&self) -> [SocketAddr; 3] {
-        let node = self.node.unwrap_or_else(free_address);
-        let beside = || SocketAddr::new(node.ip(), free_address().port());
-        [beside(), beside(), node]
+    fn addresses(&self) -> Addresses {
+        self.node.map_or_else(Addresses::free, Addresses::beside)
     }
 }
 
 /// A node, or the external server that `QUORATE_TEST_URL` names.
 pub struct Server {
-    process: Option<Child>,
+    process: Option<process::Server>,
     directory: TempDir,
     options: Options,
-    sql: SocketAddr,
-    http: SocketAddr,
-    node: SocketAddr,
+    addresses: Addresses,
 }
 
 impl Server {
@@ -87,15 +79,17 @@ impl Server {
             None => TempDir::new(),
         };
         let directory = directory.expect("a temporary directory can be made");
-        let [sql, http, node] = options.addresses();
-        Server { process: None, directory, options, sql, http, node }
+        let addresses = options.addresses();
+        Server { process: None, directory, options, addresses }
     }
 
     /// Starts a node and waits until it is ready. Panics with its log if it is not ready in time.
     pub fn start(options: Options) -> Server {
         let mut server = Server::prepare(options);
         match std::env::var("QUORATE_TEST_URL") {
-            Ok(address) => server.sql = address.parse().expect("QUORATE_TEST_URL is HOST:PORT"),
+            Ok(address) => {
+                server.addresses.sql = address.parse().expect("QUORATE_TEST_URL is HOST:PORT")
+            }
             Err(_) => server.launch(),
         }
         server
@@ -114,47 +108,32 @@ impl Server {
 
     /// Starts the process without waiting for readiness, so a test can expect the start to fail.
     pub fn spawn(&mut self) {
-        let mut command = self.command();
-        let child = match &self.options.namespace {
-            Some(namespace) => namespace.within(|| command.spawn()),
-            None => command.spawn(),
+        let (mut command, log) = (self.command(), self.log_path());
+        let mut spawn = || process::Server::spawn_appending(&mut command, &log, Signal::KILL);
+        let spawned = match &self.options.namespace {
+            Some(namespace) => namespace.within(spawn),
+            None => spawn(),
         };
-        self.process = Some(child.expect("the program can be started"));
+        self.process = Some(spawned.expect("the program can be started"));
     }
 
     fn launch(&mut self) {
         for _ in 0..START_TRIES {
             self.spawn();
-            match self.wait_ready() {
-                Ok(()) => return,
-                Err(Some(status)) if status.code() == Some(EXIT_PORT_IN_USE) => {
-                    [self.sql, self.http, self.node] = self.options.addresses();
-                }
-                Err(status) => {
-                    let log = self.log();
-                    self.kill();
-                    panic!("the node is not ready (exit: {status:?}); its log:\n{log}");
-                }
-            }
+            let (process, http) = (self.process.as_mut().expect("spawned"), self.addresses.http);
+            let Err(error) = process.wait_until(READY_LIMIT, || is_ready(http)) else { return };
+            let code = process.exit_status().and_then(|status| status.code());
+            self.kill();
+            assert!(code == Some(EXIT_PORT_IN_USE), "{error}");
+            self.addresses = self.options.addresses();
         }
         panic!("no free ports in {START_TRIES} tries");
     }
 
     fn command(&self) -> Command {
-        let log = File::options()
-            .append(true)
-            .create(true)
-            .open(self.log_path())
-            .expect("the log can be opened");
         let program = self.options.program.as_deref().unwrap_or_else(|| program());
-        let mut command = start_command_of(program, &self.data_directory());
-        command
-            .args(["--sql-addr", &self.sql.to_string()])
-            .args(["--http-addr", &self.http.to_string()])
-            .args(["--node-addr", &self.node.to_string()])
-            .stdin(Stdio::null())
-            .stdout(log.try_clone().expect("the log handle is cloned"))
-            .stderr(log);
+        let mut command = node::command(program, &self.data_directory());
+        command.args(self.addresses.options());
         if !self.options.secure {
             command.arg("--insecure");
         }
@@ -170,31 +149,16 @@ impl Server {
         command
     }
 
-    fn wait_ready(&mut self) -> Result<(), Option<ExitStatus>> {
-        let http = self.http;
-        let process = self.process.as_mut().expect("just started");
-        let outcome = poll(READY_LIMIT, || {
-            if let Ok(Some(status)) = process.try_wait() {
-                return Some(Err(Some(status)));
-            }
-            match http_get(http, "/readyz") {
-                Ok((200, _)) => Some(Ok(())),
-                _ => None,
-            }
-        });
-        outcome.unwrap_or(Err(None))
-    }
-
     pub fn sql_address(&self) -> SocketAddr {
-        self.sql
+        self.addresses.sql
     }
 
     pub fn http_address(&self) -> SocketAddr {
-        self.http
+        self.addresses.http
     }
 
     pub fn node_address(&self) -> SocketAddr {
-        self.node
+        self.addresses.node
     }
 
     pub fn data_directory(&self) -> PathBuf {
@@ -242,9 +206,7 @@ impl Server {
     /// Sends SIGKILL and waits until the process has exited.
     pub fn kill(&mut self) {
         if let Some(mut process) = self.process.take() {
-            // The kill fails only if the process has already exited.
-            let _ = process.kill();
-            process.wait().expect("our own child can be waited for");
+            process.kill();
         }
     }
 
@@ -256,15 +218,11 @@ impl Server {
 
     /// Waits until the process exits.
     pub fn wait_exit(&mut self) -> ExitStatus {
-        let process = self.process.as_mut().expect("the node runs");
-        let status = poll(STOP_LIMIT, || process.try_wait().expect("our own child"));
-        match status {
-            Some(status) => {
-                self.process = None;
-                status
-            }
-            None => panic!("the node did not end in {STOP_LIMIT:?}; its log:\n{}", self.log()),
-        }
+        let Some(status) = self.process.as_mut().expect("the node runs").wait_exit() else {
+            panic!("the node did not end in {STOP_LIMIT:?}; its log:\n{}", self.log());
+        };
+        self.process = None;
+        status
     }
 
     /// Starts the node again on the same directory and ports.
@@ -282,10 +240,7 @@ impl Server {
     }
 
     pub fn is_running(&mut self) -> bool {
-        match self.process.as_mut() {
-            Some(process) => matches!(process.try_wait(), Ok(None)),
-            None => false,
-        }
+        self.process.as_mut().is_some_and(|process| process.exit_status().is_none())
     }
 
     /// The current and the peak resident memory.
@@ -326,20 +281,7 @@ impl Drop for Server {
 
 /// Builds the command `quorate start --data-dir DIR`. The caller adds any further arguments.
 pub fn start_command(data_directory: &Path) -> Command {
-    start_command_of(program(), data_directory)
-}
-
-fn start_command_of(program: &Path, data_directory: &Path) -> Command {
-    let mut command = Command::new(program);
-    command.arg("start").arg("--data-dir").arg(data_directory);
-    // Variables from the developer's shell must not configure the node.
-    for (name, _) in std::env::vars_os() {
-        let text = name.to_string_lossy();
-        if text.starts_with("QUORATE_") && text != "QUORATE_LOG" {
-            command.env_remove(&name);
-        }
-    }
-    command
+    node::command(program(), data_directory)
 }
 
 /// The program under test.
@@ -347,47 +289,8 @@ pub fn program() -> &'static Path {
     static PROGRAM: OnceLock<PathBuf> = OnceLock::new();
     PROGRAM.get_or_init(|| match std::env::var_os("QUORATE_BIN") {
         Some(path) => PathBuf::from(path),
-        None => build(),
+        None => launch::workspace::debug_program().expect("the program can be built"),
     })
-}
-
-fn build() -> PathBuf {
-    let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    let mut command = Command::new(cargo);
-    command
-        .args(["build-server", "--message-format", "json-render-diagnostics"])
-        .current_dir(env!("CARGO_MANIFEST_DIR"))
-        .stderr(Stdio::inherit());
-    // Remove the environment variables that cargo has set for this test. Build scripts watch these
-    // variables, so passing them on would make cargo rerun the scripts.
-    for (name, _) in std::env::vars_os() {
-        let text = name.to_string_lossy();
-        if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
-            command.env_remove(&name);
-        }
-    }
-    let output = command.output().expect("cargo can be run");
-    assert!(output.status.success(), "the program cannot be built");
-    let lines = String::from_utf8_lossy(&output.stdout).into_owned();
-    let messages = lines.lines().filter_map(|line| serde_json::from_str(line).ok());
-    let program = messages.into_iter().find_map(|message: serde_json::Value| {
-        let is_it = message["target"]["name"] == "quorate";
-        message["executable"].as_str().filter(|_| is_it).map(PathBuf::from)
-    });
-    program.expect("cargo says where the program is")
-}
-
-/// Sends a minimal HTTP/1.1 GET request, and returns the response's status code and body.
-pub fn http_get(address: SocketAddr, path: &str) -> std::io::Result<(u16, String)> {
-    let limit = Duration::from_secs(5);
-    let mut stream = TcpStream::connect_timeout(&address, limit)?;
-    stream.set_read_timeout(Some(limit))?;
-    write!(stream, "GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n")?;
-    let mut text = String::new();
-    stream.read_to_string(&mut text)?;
-    let status = text.split_whitespace().nth(1).and_then(|status| status.parse().ok());
-    let body = text.split_once("\r\n\r\n").map_or("", |(_, body)| body).to_owned();
-    Ok((status.unwrap_or(0), body))
 }
 
 /// The process ids of the node's query processors. The one that is currently serving comes first.

@@ -20,10 +20,7 @@ fn test_name() -> String {
 /// program on first use.
 pub fn folder_of(item: &str) -> PathBuf {
     let test = test_name();
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../setup");
-    let found = Command::new(script).args(["--path", item]).output().expect(script);
-    assert!(found.status.success(), "{test}: {}", String::from_utf8_lossy(&found.stderr));
-    String::from_utf8_lossy(&found.stdout).trim().into()
+    launch::workspace::installed(item).unwrap_or_else(|error| panic!("{test}: {error}"))
 }
 
 /// Runs the body of a test as root. If the process is not root, it runs the calling test again as

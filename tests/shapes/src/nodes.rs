@@ -8,7 +8,7 @@ use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
 use tempfile::TempDir;
 use tests::connect::{config, connect_as};
 use tests::disk::Disk;
-use tests::server::{http_get, metric, program};
+use tests::server::{is_ready, metric, program};
 use tests::wait::poll;
 use tests::{Options, Server, forming, upgrades};
 use tokio_postgres::{Client, Error};
@@ -72,8 +72,7 @@ impl Nodes {
     pub fn kill_and_restart(&mut self) -> Outcome {
         self.servers.iter_mut().for_each(Server::kill);
         self.servers.iter_mut().for_each(Server::spawn);
-        let is_ready =
-            |server: &Server| matches!(http_get(server.http_address(), "/readyz"), Ok((200, _)));
+        let is_ready = |server: &Server| is_ready(server.http_address());
         let ended = poll(RESTART_LIMIT, || match self.death() {
             Some(death) => Some(Err(death)),
             None => self.servers.iter().all(is_ready).then_some(Ok(())),

@@ -109,7 +109,7 @@ mod needs_setup {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn openpgp_messages_pass_between_quorate_and_postgresql() {
-        let (postgres, server) = (Postgres::start(""), Server::start(Options::default()));
+        let (postgres, server) = (Postgres::start(&[]), Server::start(Options::default()));
         let clients = [connect(&postgres.server).await, connect(&server).await];
         rows(&clients[0], "create extension pgcrypto").await;
         // With its 6 bytes of header, a literal packet has another kind of length from 186, 8,378

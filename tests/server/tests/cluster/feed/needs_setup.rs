@@ -155,7 +155,7 @@ async fn postgres_subscriber_ends_with_equal_rows_after_ddl_large_transactions_a
     let tiny = format!("--tiny-thresholds={seed}");
     let options = [tiny.as_str(), "--version-retention=3s", "--large-commit-lease=20s"];
     let nodes = forming::nodes(3, &Options::adjudicators(2).with(&options));
-    let postgres = Postgres::start("-c wal_retrieve_retry_interval=200ms");
+    let postgres = Postgres::start(&["wal_retrieve_retry_interval=200ms"]);
     let schema = SCHEMA.replace("DELTA", "with (merge = delta)");
     retry(&nodes[2], async |client| client.batch_execute(&format!("{schema}; {ROWS}")).await).await;
     let (transfers, stop) = (Arc::<AtomicU64>::default(), Arc::<AtomicBool>::default());

@@ -116,7 +116,7 @@ impl Payer {
 }
 
 async fn shop() -> (Postgres, Client) {
-    let source = Postgres::start("-c wal_level=logical -c wal_retrieve_retry_interval=100ms");
+    let source = Postgres::start(&["wal_level=logical", "wal_retrieve_retry_interval=100ms"]);
     let client = connect(&source.server).await;
     client.batch_execute(include_str!("shop.sql")).await.expect("a valid script");
     (source, client)
@@ -280,7 +280,7 @@ async fn import_reports_obstacles_first_and_undoes_a_blocked_cut_over() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn import_refuses_to_lose_tables_to_gain_privileges_or_to_have_two_writers() {
-    let source = Postgres::start("-c wal_level=logical");
+    let source = Postgres::start(&["wal_level=logical"]);
     let nodes = [Server::start(Options::default())];
     let (postgres, quorate) = (connect(&source.server).await, connect(&nodes[0]).await);
     let import = Importer::new(&source, &nodes);
@@ -346,7 +346,7 @@ async fn import_refuses_to_lose_tables_to_gain_privileges_or_to_have_two_writers
 
 #[tokio::test(flavor = "multi_thread")]
 async fn switch_refuses_to_leave_new_large_objects_and_unlogged_rows_behind() {
-    let source = Postgres::start("-c wal_level=logical");
+    let source = Postgres::start(&["wal_level=logical"]);
     let nodes = [Server::start(Options::default())];
     let (postgres, quorate) = (connect(&source.server).await, connect(&nodes[0]).await);
     let import = Importer::new(&source, &nodes);
@@ -382,7 +382,7 @@ fn signal(child: &Child, signal: Signal) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn failed_switch_without_the_cluster_reopens_the_source_unless_another_has_cut_over() {
-    let source = Postgres::start("-c wal_level=logical");
+    let source = Postgres::start(&["wal_level=logical"]);
     let mut nodes = [Server::start(Options::default())];
     let (postgres, open) = (connect(&source.server).await, connect(&source.server).await);
     let import = Importer::new(&source, &nodes);

@@ -19,7 +19,7 @@ const SLOTS: &str = "SELECT count(*) FROM pg_replication_slots";
 const LARGE: &str = "(SELECT string_agg(md5(n::text), '') FROM generate_series(1, 500) n)";
 
 async fn publisher() -> (Postgres, Client) {
-    let postgres = Postgres::start("-c wal_level=logical -c timezone=UTC");
+    let postgres = Postgres::start(&["wal_level=logical", "timezone=UTC"]);
     let client = connect(&postgres.server).await;
     (postgres, client)
 }
@@ -307,7 +307,7 @@ async fn subscription_continues_on_a_standby_after_a_switchover() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn subscription_password_reaches_no_log_and_no_unprivileged_role() {
-    let postgres = Postgres::start("-c wal_level=logical");
+    let postgres = Postgres::start(&["wal_level=logical"]);
     postgres.require_passwords();
     let published = "CREATE TABLE t AS SELECT 1 AS a; CREATE PUBLICATION p FOR TABLE t;
         CREATE ROLE reader LOGIN REPLICATION PASSWORD 'hunter2'; GRANT SELECT ON t TO reader";

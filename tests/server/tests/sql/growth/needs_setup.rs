@@ -26,7 +26,7 @@ fn growth_query_results_match_postgresql() {
     }
     // Parallel workers are disabled, because the session's statistics would not include their
     // reads.
-    let postgres = Postgres::start("-c max_parallel_workers_per_gather=0");
+    let postgres = Postgres::start(&["max_parallel_workers_per_gather=0"]);
     let (mut ours, mut theirs) = (Session::start(&node), loaded(&postgres.server));
     ours.load(&SIZES[1..]);
     for query in &queries {
@@ -42,7 +42,7 @@ fn growth_query_results_match_postgresql() {
 }
 
 fn compare_times(node: &Server, queries: &[Query], rows: u64) {
-    let postgres = Postgres::start("-c shared_buffers=512MB -c jit=off");
+    let postgres = Postgres::start(&["shared_buffers=512MB", "jit=off"]);
     let (mut ours, mut theirs) = (Session::start(node), Session::start(&postgres.server));
     ours.load(&[rows]);
     theirs.load(&[rows]);
