@@ -109,7 +109,8 @@ fn view_writes_include_check_option_conditions() {
 fn long_in_and_or_lists_plan_in_linear_time() {
     let items: Vec<String> = (0..100_000).map(|number| number.to_string()).collect();
     let sql = format!("SELECT name FROM users WHERE id IN ({})", items.join(","));
-    assert!(run(&sql).contains("users_pkey") || run(&sql).contains("Seq Scan"));
+    let plan = run(&sql);
+    assert!(plan.contains("users_pkey") || plan.contains("Seq Scan"));
     let terms: Vec<String> = (0..20_000).map(|number| format!("age = {number}")).collect();
     let sql = format!("SELECT name FROM users WHERE {}", terms.join(" OR "));
     assert!(run(&sql).contains("Seq Scan"));
@@ -117,12 +118,20 @@ fn long_in_and_or_lists_plan_in_linear_time() {
 
 #[test]
 fn planning_deeply_nested_queries_does_not_overflow_the_stack() {
-    let calls = format!("SELECT {}1{}", "abs(".repeat(390), ")".repeat(390));
-    let _ = run(&calls);
-    let tables = format!("{}SELECT 1{}", "SELECT * FROM (".repeat(390), ") s".repeat(390));
-    let _ = run(&tables);
-    let scalars = format!("{}SELECT 1{}", "SELECT (".repeat(390), ")".repeat(390));
-    let _ = run(&scalars);
+    let nested = |depth: usize| {
+        [
+            format!("SELECT {}1{}", "abs(".repeat(depth), ")".repeat(depth)),
+            format!("{}SELECT 1{}", "SELECT * FROM (".repeat(depth), ") s".repeat(depth)),
+            format!("{}SELECT 1{}", "SELECT (".repeat(depth), ")".repeat(depth)),
+        ]
+    };
+    let is_plan = |output: &str| output.contains("\ncolumns: ");
+    for output in nested(20).map(|sql| run(&sql)) {
+        assert!(is_plan(&output), "{output}");
+    }
+    for output in nested(390).map(|sql| run(&sql)) {
+        assert!(is_plan(&output) || output.starts_with("54001: "), "{output}");
+    }
 }
 
 #[test]

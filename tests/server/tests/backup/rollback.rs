@@ -6,14 +6,26 @@ use tests::rollback::{raise_ceilings, roll_back, snapshot};
 use crate::store::{Store, options, quorate};
 use crate::{archived, sql, status_when, succeeded};
 
+/// A rollback that loses only ceiling entries makes the journal diverge from the archive, unless the
+/// node starts so slowly that it appends as many again before its first commit. The backup must then
+/// be complete, and the test repeats the rollback with more entries to lose.
 #[tokio::test(flavor = "multi_thread")]
 async fn backup_never_silently_omits_commits_after_a_disk_rollback() {
+    for lost_ceilings in [12, 36, 108] {
+        if is_refused_after_rollback(lost_ceilings).await {
+            return;
+        }
+    }
+    panic!("the backup never reported a divergence");
+}
+
+async fn is_refused_after_rollback(lost_ceilings: usize) -> bool {
     let store = Store::directory();
     let mut source = Server::start(store.options());
     sql(&source, "create table t (id int primary key)").await;
     archived(&source).await;
     let saved = snapshot(&source);
-    raise_ceilings(&source, 12).await;
+    raise_ceilings(&source, lost_ceilings).await;
     archived(&source).await;
     roll_back(&mut source, &saved);
     source.restart();
@@ -23,19 +35,16 @@ async fn backup_never_silently_omits_commits_after_a_disk_rollback() {
     let is_refused = |status: &serde_json::Value| {
         status["state"] == "failing" && status["error"].to_string().contains("have diverged")
     };
-    // If the backup has not reported a divergence, check that the backup is complete. Restoring an
-    // old copy of the disk does not always make the journal diverge from the archive. If the node
-    // was slow to start, it may have appended so many ceiling entries that its journal has reached
-    // the last archived position again.
     if !is_refused(&status_when(&source, |status| is_refused(status) || status["state"] == "ok")) {
         succeeded(quorate(&source, &["backup", "create", "after"]));
         let restored = store.fork(&["restore", "--to", "after"], options());
         assert_eq!(sql(&restored, "select count(*) from t").await, ["20"]);
-        return;
+        return false;
     }
     let restored = store.fork(&["restore"], options());
     assert_eq!(sql(&restored, "select count(*) from t").await, ["0"]);
     let new = Store::directory();
     succeeded(quorate(&source, &["cluster", "set", "--archive", &new.url]));
     status_when(&source, |status| status["state"] == "ok");
+    true
 }
