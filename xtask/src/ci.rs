@@ -38,8 +38,11 @@ pub struct Options {
     /// what they need.
     #[arg(long)]
     compat: bool,
+    /// Run the seeded tests at their full length. CI runs only their short forms.
+    #[arg(long)]
+    long: bool,
     /// Run the formatting, lint and project-rule checks of `cargo xtask check`, in addition to any
-    /// tests that --faults or --compat select.
+    /// tests that the other options select.
     #[arg(long)]
     check: bool,
 }
@@ -50,7 +53,7 @@ pub fn check() -> Outcome {
 }
 
 pub fn test(options: &Options) -> Outcome {
-    if options.faults || options.compat || options.check {
+    if options.faults || options.compat || options.long || options.check {
         other_tiers(options)
     } else {
         base_tier()
@@ -58,7 +61,8 @@ pub fn test(options: &Options) -> Outcome {
 }
 
 pub fn all() -> Outcome {
-    combine([base_tier(), other_tiers(&Options { faults: true, compat: true, check: true })])
+    let others = Options { faults: true, compat: true, long: false, check: true };
+    combine([base_tier(), other_tiers(&others)])
 }
 
 fn base_tier() -> Outcome {
@@ -72,14 +76,29 @@ fn base_tier() -> Outcome {
     for (package, _) in tiers::targets(&metadata).filter(|(_, target)| target["doctest"] == true) {
         doc_tests.args(["--package", tiers::name(package)]);
     }
-    combine([
-        tests.run(&server),
-        differential(&["diff-postgres", "--stored"]),
-        differential(&["diff-postgres", "--stored", "--tiny-thresholds=1", TINY_AREAS]),
-        differential(&["reference-plan"]),
-        differential(&["diff-postgres", "--interleavings=mixed", "--seed=1", "--rounds=12"]),
-        step(&mut doc_tests),
-    ])
+    let rust = tests.run(&server);
+    // The first run keeps two servers busy, and the others mostly one.
+    let stored = differential(&["diff-postgres", "--stored"]);
+    let rest = in_parallel(
+        || {
+            combine([
+                differential(&["diff-postgres", "--stored", "--tiny-thresholds=1", TINY_AREAS]),
+                step(&mut doc_tests),
+            ])
+        },
+        || {
+            combine([
+                differential(&["reference-plan"]),
+                differential(&[
+                    "diff-postgres",
+                    "--interleavings=mixed",
+                    "--seed=1",
+                    "--rounds=12",
+                ]),
+            ])
+        },
+    );
+    combine([rust, stored, rest])
 }
 
 fn other_tiers(options: &Options) -> Outcome {
@@ -95,7 +114,11 @@ fn other_tiers(options: &Options) -> Outcome {
             step(cargo().args(["build", "--workspace", "--tests", "--example", "transfers"]))?;
             tester = Some(differential_program()?);
         }
-        for (tier, is_chosen) in [(Tier::Faults, options.faults), (Tier::Compat, options.compat)] {
+        for (tier, is_chosen) in [
+            (Tier::Faults, options.faults),
+            (Tier::Compat, options.compat),
+            (Tier::Long, options.long),
+        ] {
             if is_chosen {
                 built.push(RustTests::build(tier, &metadata)?);
             }

@@ -7,7 +7,7 @@ use launch::workspace::{cargo, step, target_folder};
 use serde_json::Value;
 
 use crate::test_report;
-use crate::tiers::Tier;
+use crate::tiers::{LONG_VARIABLE, Tier};
 
 pub struct RustTests {
     tier: Tier,
@@ -41,9 +41,15 @@ impl RustTests {
     }
 
     pub fn run(&self, server: &Path) -> Result<(), String> {
-        // Use one thread more than there are cores, because tests spend part of their time waiting
-        // for elections and disks.
-        let threads = thread::available_parallelism().map_or(2, |cores| cores.get() + 1);
+        // Use more threads than there are cores, because tests wait for elections and disks. Those
+        // that inject faults spend most of their time waiting, except for a few, which only
+        // cargo-nextest can limit.
+        let cores = thread::available_parallelism().map_or(1, usize::from);
+        let threads = if self.tier == Tier::Faults && self.nextest_binaries.is_some() {
+            2 * cores
+        } else {
+            cores + 1
+        };
         let threads = ["--test-threads", &threads.to_string()];
         let mut tests = cargo();
         match &self.nextest_binaries {
@@ -55,6 +61,9 @@ impl RustTests {
                 tests.args(["test", "--no-fail-fast"]).args(&self.targets).arg("--").args(threads)
             }
         };
+        if self.tier == Tier::Long {
+            tests.env(LONG_VARIABLE, "1").env("NEXTEST_PROFILE", "long");
+        }
         test_report::remove();
         step(tests.args(self.tier.filter()).env("QUORATE_BIN", server))
             .map_err(|error| error + &test_report::failures())

@@ -15,7 +15,16 @@ pub enum Tier {
     Faults,
     /// Tests that need root, or the software that `tests/setup` installs.
     Compat,
+    /// The tests of [`LONG_PACKAGES`] again, at their full length. CI runs their short forms.
+    Long,
 }
+
+/// The environment variable that makes a seeded test run at its full length.
+pub const LONG_VARIABLE: &str = "QUORATE_LONG_TESTS";
+
+/// The packages whose tests read [`LONG_VARIABLE`].
+pub const LONG_PACKAGES: &[&str] =
+    &["archive", "executor", "shapes", "simulation-cluster", "storage"];
 
 /// The test filter for tests that need third-party programs, mounts or network namespaces.
 pub const NEEDS_SETUP: &str = "needs_setup::";
@@ -85,9 +94,20 @@ impl Tier {
     pub fn cargo_targets(self, metadata: &Value) -> Result<Vec<String>, String> {
         let mut arguments = vec!["--workspace"];
         match self {
-            Tier::Base => arguments.extend(["--lib", "--bins"]),
+            Tier::Base => {
+                // `--bins` would also build the programs that have `test = false`.
+                let is_tested =
+                    |target: &Value| target["kind"][0] == "bin" && target["test"] == true;
+                let programs = targets(metadata).filter(|(_, target)| is_tested(target));
+                arguments.push("--lib");
+                arguments.extend(programs.flat_map(|(_, target)| ["--bin", name(target)]));
+            }
             Tier::Faults => {}
             Tier::Compat => return Ok(vec!["--workspace".to_owned(), "--tests".to_owned()]),
+            Tier::Long => {
+                let packages = LONG_PACKAGES.iter().map(|package| format!("--package={package}"));
+                return Ok(packages.chain(["--tests".to_owned()]).collect());
+            }
         }
         for (package, target) in targets(metadata).filter(|(_, target)| target["kind"][0] == "test")
         {
@@ -103,7 +123,7 @@ impl Tier {
     /// returns.
     pub fn filter(self) -> &'static [&'static str] {
         match self {
-            Tier::Base | Tier::Faults => &["--skip", NEEDS_SETUP],
+            Tier::Base | Tier::Faults | Tier::Long => &["--skip", NEEDS_SETUP],
             Tier::Compat => &[NEEDS_SETUP],
         }
     }
@@ -117,7 +137,10 @@ mod tests {
 
     fn metadata(server_test: &str) -> Value {
         let test = |name: &str| json!({ "name": name, "kind": ["test"] });
+        let program =
+            |name: &str, test: bool| json!({ "name": name, "kind": ["bin"], "test": test });
         json!({ "packages": [
+            { "name": "tools", "targets": [program("tested", true), program("untested", false)] },
             { "name": "storage", "targets": [{ "name": "storage", "kind": ["lib"] }, test("model")] },
             { "name": "tests", "targets": [test("wire"), test(server_test)] },
         ]})
@@ -126,7 +149,7 @@ mod tests {
     #[test]
     fn each_cargo_test_target_is_selected_by_one_test_tier() {
         let selected = |tier: Tier| tier.cargo_targets(&metadata("backup")).unwrap().join(" ");
-        assert_eq!(selected(Tier::Base), "--workspace --lib --bins --test model --test wire");
+        assert_eq!(selected(Tier::Base), "--workspace --lib --bin tested --test model --test wire");
         assert_eq!(selected(Tier::Faults), "--workspace --test backup");
     }
 

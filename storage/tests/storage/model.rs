@@ -21,8 +21,14 @@ use rand::{Rng, SeedableRng};
 use storage::engine::{Space, WriteBatch};
 use storage::{DiskEngine, DiskOptions, KvEngine, MemoryEngine, PageOptions, PagedEngine, Storage};
 
+/// The operations of a long run, and the most that an injected bug may survive.
 const OPERATIONS: usize = 100_000;
 const RETENTION: u64 = 2_000;
+
+/// Chooses the length of a run: `long` under `cargo xtask test --long`.
+fn length(short: usize, long: usize) -> usize {
+    if std::env::var_os("QUORATE_LONG_TESTS").is_some() { long } else { short }
+}
 
 /// An injected bug, which the comparison with the model must detect.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -319,7 +325,7 @@ fn storage_model_test_detects_injected_bugs() {
 
 #[test]
 fn memory_engine_matches_the_model_at_every_timestamp() {
-    run(Arc::new(MemoryEngine::new()), OPERATIONS);
+    run(Arc::new(MemoryEngine::new()), length(10_000, OPERATIONS));
 }
 
 /// Runs the comparison on the disk engine. The memtables are small, so that many reads go to
@@ -332,14 +338,17 @@ fn run_on_disk(options: DiskOptions, operations: usize) {
 
 #[test]
 fn disk_engine_matches_the_model_at_every_timestamp() {
-    run_on_disk(DiskOptions::default(), OPERATIONS);
+    run_on_disk(DiskOptions::default(), length(6_000, OPERATIONS));
 }
 
-/// This test uses a tenth of the usual operations, because every SSTable ingestion syncs several
+/// This test uses fewer operations, because every SSTable ingestion syncs several
 /// files.
 #[test]
 fn sstable_ingestion_matches_the_model_at_every_timestamp() {
-    run_on_disk(DiskOptions { ingest_writes: 70, ..Default::default() }, OPERATIONS / 10);
+    run_on_disk(
+        DiskOptions { ingest_writes: 70, ..Default::default() },
+        length(2_000, OPERATIONS / 10),
+    );
 }
 
 #[test]
@@ -347,8 +356,9 @@ fn journal_replay_recovers_from_random_crashes() {
     let mut random = StdRng::seed_from_u64(seed());
     let mut engine = Arc::new(CrashEngine::new());
     let mut world = World::new(engine.clone(), ClusterVersion::V2);
-    for operation in 0..20_000 {
-        if operation == 5_190 {
+    let operations = length(4_000, 20_000);
+    for operation in 0..operations {
+        if operation == operations / 4 + 190 {
             world.version.advance(ClusterVersion::V3);
         }
         world.operation(&mut random);
@@ -400,8 +410,9 @@ fn journal_replay_recovers_from_torn_writes() {
         Arc::new(DiskEngine::open(folder.path(), &options).expect("opens"))
     };
     let mut world = World::new(open(&folder), ClusterVersion::V2);
-    for round in 0..16 {
-        if round == 6 {
+    let rounds = length(6, 16);
+    for round in 0..rounds {
+        if round == rounds * 3 / 8 {
             world.version.advance(ClusterVersion::V3);
         }
         for operation in 0..300 {
@@ -467,7 +478,7 @@ fn ascending_scan_skips_tombstones_of_a_table_used_as_a_queue() {
     let mut world = World::new(Arc::new(MemoryEngine::new()), ClusterVersion::V3);
     let (start, end) = (b"index1".as_slice(), b"index2".as_slice());
     let mut next = 0_u32;
-    for step in 0..3_000 {
+    for step in 0..length(1_200, 3_000) {
         let live = world.model.scan(start, end, world.tau, Direction::Ascending);
         let change = match random.random_range(0..40) {
             0 => write(&key(random.random_range(0..=next)), Some(b"late")),

@@ -108,7 +108,8 @@ mod tests {
 
     #[test]
     fn first_shapes_of_any_seed_have_every_pressure_and_every_value() {
-        for seed in 0..10 {
+        let seeds = if std::env::var_os("QUORATE_LONG_TESTS").is_some() { 10 } else { 1 };
+        for seed in 0..seeds {
             let shapes: Vec<Shape> = Draws::new(seed).take(10).collect();
             assert!(PRESSURES.iter().all(|holds| shapes[..PRESSURES.len()].iter().any(holds)));
             for (at, (name, values)) in DIMENSIONS.iter().enumerate() {

@@ -4,7 +4,6 @@
 use shapes::Setup;
 use shapes::shape::{DIMENSIONS, Shape};
 
-const PERCENT: u64 = 3;
 const SHAPES: [&str; 6] = [
     "keys=scattered,row=2000,load=insert,change=purge,idle=own-cursors,neighbour=busy,restart=kill",
     "keys=random,row=200,indexes=3,load=copy,change=update,idle=snapshot,crowd=prepare",
@@ -19,9 +18,10 @@ fn shape(number: usize) -> Shape {
 }
 
 async fn assert_within_bounds(number: usize, nodes: usize, mounts: bool) {
-    let report = shapes::run(&Setup { nodes, percent: PERCENT, mounts }, shape(number)).await;
+    let percent = if std::env::var_os("QUORATE_LONG_TESTS").is_some() { 3 } else { 1 };
+    let report = shapes::run(&Setup { nodes, percent, mounts }, shape(number)).await;
     let failures: Vec<_> = report.findings.iter().filter(|found| found.is_failure()).collect();
-    let replay = format!("--nodes {nodes} --percent {PERCENT} --shape {}", shape(number));
+    let replay = format!("--nodes {nodes} --percent {percent} --shape {}", shape(number));
     assert!(failures.is_empty(), "cargo xtask shapes {replay}\n{failures:#?}");
 }
 

@@ -1,15 +1,16 @@
 //! Checks that every test is run by one of the test tiers.
 //!
-//! A test could be missed in four ways: its target is in no tier, no tested target includes its
-//! file, it is a documentation example in a crate without doc tests, or it is a part of `tests/run`
-//! that no tier lists. Ignored tests are rejected by the `words` rule.
+//! A test could be missed in five ways: its target is in no tier, no tested target includes its
+//! file, it is a documentation example in a crate without doc tests, it is a part of `tests/run`
+//! that no tier lists, or it has a long form and the long tier omits its package. Ignored tests are
+//! rejected by the `words` rule.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
 use super::{Finding, SourceFile, relative};
-use crate::tiers::{self, CLIENT_PARTS, OTHER_CLIENT_PARTS, name};
+use crate::tiers::{self, CLIENT_PARTS, LONG_PACKAGES, LONG_VARIABLE, OTHER_CLIENT_PARTS, name};
 
 const RULE: &str = "tier";
 pub const CLIENT_SCRIPT: &str = "tests/run";
@@ -20,6 +21,7 @@ pub fn check(metadata: &Value, files: &[SourceFile]) -> Vec<Finding> {
     let by_path: BTreeMap<&str, &SourceFile> =
         files.iter().map(|file| (file.path.as_str(), file)).collect();
     let (mut tested, mut doc_tested) = (BTreeSet::new(), BTreeSet::new());
+    let mut long_tested = BTreeSet::new();
     let mut findings = Vec::new();
     for (package, target) in tiers::targets(metadata) {
         let root = relative(metadata, &target["src_path"]);
@@ -32,6 +34,9 @@ pub fn check(metadata: &Value, files: &[SourceFile]) -> Vec<Finding> {
         } else if target["test"] == true {
             findings.push(Finding::new(root, 1, RULE, "add this target to xtask/src/tiers.rs"));
         }
+        if LONG_PACKAGES.contains(&name(package)) {
+            add_modules(root, true, &by_path, &mut long_tested);
+        }
         if target["doctest"] == true {
             add_modules(root, true, &by_path, &mut doc_tested);
         }
@@ -42,6 +47,10 @@ pub fn check(metadata: &Value, files: &[SourceFile]) -> Vec<Finding> {
         }
         if let Some(line) = first_doc_test(file).filter(|_| !doc_tested.contains(&file.path)) {
             let message = "no tier runs this example; the crate has `doctest = false`";
+            findings.push(Finding::new(&file.path, line, RULE, message));
+        }
+        if let Some(line) = first_long_form(file).filter(|_| !long_tested.contains(&file.path)) {
+            let message = "add this package to `LONG_PACKAGES` in xtask/src/tiers.rs";
             findings.push(Finding::new(&file.path, line, RULE, message));
         }
     }
@@ -84,6 +93,11 @@ fn add_modules(
 fn first_test(file: &SourceFile) -> Option<usize> {
     let is_test = |text: &str| text.starts_with("#[test]") || text.starts_with("#[tokio::test");
     file.lines().find(|(_, text)| is_test(text.trim_start())).map(|(line, _)| line)
+}
+
+fn first_long_form(file: &SourceFile) -> Option<usize> {
+    let argument = format!("(\"{LONG_VARIABLE}\")");
+    file.lines().find(|(_, text)| text.contains(&argument)).map(|(line, _)| line)
 }
 
 fn first_doc_test(file: &SourceFile) -> Option<usize> {
@@ -151,6 +165,13 @@ mod tests {
     fn tidy_reports_a_server_test_target_that_is_in_no_tier() {
         assert_eq!(paths("storage", "test", &[("a/main.rs", "")]), [""; 0]);
         assert_eq!(paths("tests", "test", &[("a/main.rs", "")]), ["a/main.rs"]);
+    }
+
+    #[test]
+    fn tidy_reports_a_long_form_that_the_long_tier_omits() {
+        let text = format!("let is_long = var_os({LONG_VARIABLE:?}).is_some();");
+        assert_eq!(paths("storage", "lib", &[("a/main.rs", &text)]), [""; 0]);
+        assert_eq!(paths("journal", "lib", &[("a/main.rs", &text)]), ["a/main.rs"]);
     }
 
     #[test]

@@ -211,8 +211,12 @@ fn simulate(seed: u64) {
 #[test]
 fn archive_stays_restorable_and_bounded_over_forty_simulated_days() {
     let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
-    match number("SEED") {
-        Some(seed) => simulate(seed),
-        None => (0..number("ARCHIVE_SEEDS").unwrap_or(3)).for_each(simulate),
-    }
+    // The seed determines the retention period. That of seed 2 is a week, so much expires.
+    let seeds = match (number("SEED"), number("ARCHIVE_SEEDS")) {
+        (Some(seed), _) => seed..seed + 1,
+        (None, Some(count)) => 0..count,
+        (None, None) if std::env::var_os("QUORATE_LONG_TESTS").is_some() => 0..3,
+        (None, None) => 2..3,
+    };
+    seeds.for_each(simulate);
 }

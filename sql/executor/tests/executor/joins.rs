@@ -149,7 +149,7 @@ fn join_operators_match_reference_implementation() {
 
 #[test]
 fn spilled_joins_match_reference_implementation() {
-    check(40_000, &[(700, 700)], 400);
+    check(40_000, &[(if is_long() { 700 } else { 200 }, 700)], 400);
 }
 
 #[test]

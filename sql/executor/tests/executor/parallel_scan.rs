@@ -207,8 +207,9 @@ fn grouped(input: Plan, keys: usize, sets: &[&[usize]], filter: Option<Expr>) ->
 #[test]
 fn partial_aggregation_matches_serial_aggregation() {
     // The three divisors produce batches with few groups, batches with nearly as many groups as
-    // partial aggregation accepts, and batches with too many groups.
-    for divisor in [1_000, 4, 1] {
+    // partial aggregation accepts, and batches with too many groups. A short run gives each
+    // divisor only some of the cases.
+    for (divisor, short_cases) in [(1_000, 2..4), (4, 1..2), (1, 0..1)] {
         let columns = [("group", 1), ("other", 2), ("number", 3)]
             .map(|(name, at)| table_column(at, name, oid::INT4, true));
         let relation =
@@ -251,7 +252,8 @@ fn partial_aggregation_matches_serial_aggregation() {
                 &|input| grouped(input, 0, &[&[]], odd()),
                 &|input| grouped(input, 2, &[&[0, 1]], odd()),
             ];
-            for (number, build) in cases.into_iter().enumerate() {
+            let cases = if is_long() { &cases[..] } else { &cases[short_cases.clone()] };
+            for (number, build) in cases.iter().enumerate() {
                 let found = query(build(stored()), &env).expect("valid");
                 if expected.len() == number {
                     let alone = query(build(values(&rows)), &MemoryEnv::new(256 << 20));

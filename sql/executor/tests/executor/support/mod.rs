@@ -14,6 +14,7 @@ use catalog::{
 use executor::environment::{DeferredCheck, Environment, ReadRequest};
 use executor::{Execution, RowCodec};
 use functions::EvalContext;
+use functions::context::NoSession;
 use functions::definition::Volatility;
 use functions::definition::{Accumulator, AggregateDef, FunctionBody, FunctionDef, FunctionKind};
 use parking_lot::Mutex;
@@ -24,11 +25,10 @@ use planner::plan::{
 use protocol::TableId;
 use protocol::storage::{Direction, Filtered, ReadError, ScanCursor, StoredRow};
 use protocol::transaction::{Check, ConflictClass, Gap, RowDelta, Write};
-use types::formats::Formats;
 use types::{Datum, Oid, Row, SqlResult, SqlType, compare, oid};
 
 pub struct MemoryEnv {
-    formats: Formats,
+    context: NoSession,
     pub rows: Mutex<BTreeMap<Bytes, Bytes>>,
     pub statement: Mutex<BTreeMap<Bytes, Option<Bytes>>>,
     pub writes: Mutex<Vec<Write>>,
@@ -43,7 +43,7 @@ pub struct MemoryEnv {
 impl MemoryEnv {
     pub fn new(budget: usize) -> Arc<MemoryEnv> {
         Arc::new(MemoryEnv {
-            formats: Formats::default(),
+            context: NoSession::default(),
             rows: Mutex::default(),
             statement: Mutex::default(),
             writes: Mutex::default(),
@@ -147,8 +147,18 @@ impl ScanCursor for Cursor {
 }
 
 impl EvalContext for MemoryEnv {
-    fn formats(&self) -> &Formats {
-        &self.formats
+    functions::forward_eval_context!(context);
+
+    fn is_ascii_locale(&self) -> bool {
+        false
+    }
+
+    fn check_domain(&self, _domain: Oid, _value: &Datum) -> SqlResult<()> {
+        Ok(())
+    }
+
+    fn may_read(&self, _relation: types::Oid, _column: i16) -> bool {
+        true
     }
 }
 
@@ -240,6 +250,48 @@ impl Environment for MemoryEnv {
 
     fn spill_directory(&self) -> &Path {
         self.directory.path()
+    }
+
+    fn base_type(&self, type_oid: types::Oid) -> types::Oid {
+        type_oid
+    }
+
+    fn written_by_nested_statement(&self, _key: &[u8]) -> bool {
+        false
+    }
+
+    fn locks(&self) -> Option<&dyn executor::locking::Locks> {
+        None
+    }
+
+    fn runs_as(&self, _role: types::Oid) -> bool {
+        true
+    }
+
+    fn trigger_applies(&self, _firing: &executor::modify::triggers::Firing<'_>) -> SqlResult<bool> {
+        Ok(true)
+    }
+
+    fn note_read(&self, _relation: &Relation, _index: Option<usize>, _scans: u64, _rows: u64) {}
+
+    fn note_scanned(&self, _relation: &Relation, _rows: u64) {}
+
+    fn note_replaced(&self, _rows: executor::environment::ReplacedRows) {}
+
+    fn spill_quota(&self) -> Option<executor::spill::SpillQuota> {
+        None
+    }
+
+    fn check_replica_identity(
+        &self,
+        _table: &Arc<Relation>,
+        _change: catalog::publications::RowChange,
+    ) -> SqlResult<()> {
+        Ok(())
+    }
+
+    fn is_replica(&self) -> bool {
+        false
     }
 }
 
@@ -597,4 +649,9 @@ pub fn stored(relation: &Arc<Relation>, env: &MemoryEnv) -> Vec<Row> {
 pub fn entries(relation: &Relation, number: u16, env: &MemoryEnv) -> usize {
     let prefix = protocol::key::prefix(relation.table_id, number);
     env.rows.lock().keys().filter(|key| key.starts_with(&prefix)).count()
+}
+
+/// Whether tests run at their full size, as under `cargo xtask test --long`.
+pub fn is_long() -> bool {
+    std::env::var_os("QUORATE_LONG_TESTS").is_some()
 }
