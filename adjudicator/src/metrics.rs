@@ -1,6 +1,6 @@
 //! Metrics of one shard.
 
-use metrics::{Counter, Gauge, counter, describe_counter, describe_gauge, gauge};
+use metrics::{Counter, Gauge, counter, gauge};
 use protocol::ShardId;
 use protocol::transaction::{Outcome, Refusal};
 
@@ -27,19 +27,6 @@ pub(crate) struct Metrics {
 
 impl Metrics {
     pub fn new(shard: ShardId) -> Metrics {
-        describe_counter!("quorate_adjudicator_commits_total", "Commits made durable");
-        describe_counter!("quorate_adjudicator_refusals_total", "Commits refused, by reason");
-        describe_counter!("quorate_adjudicator_unknown_total", "Commits whose outcome is unknown");
-        describe_counter!("quorate_adjudicator_promises_total", "Closed timestamps issued");
-        describe_counter!("quorate_adjudicator_entries_total", "Entries appended");
-        describe_gauge!("quorate_adjudicator_memory_keys", "Keys tracked for conflict detection");
-        describe_gauge!("quorate_adjudicator_outcomes", "Transaction outcomes held in memory");
-        describe_gauge!("quorate_adjudicator_fences", "Prepared transactions not yet resolved");
-        describe_gauge!("quorate_adjudicator_waiting", "Transactions waiting for a fence");
-        describe_gauge!(
-            "quorate_adjudicator_lead_seconds",
-            "Lead of commit timestamps over the clock"
-        );
         let shard = shard.to_string();
         let refusals = |reason: &'static str| counter!("quorate_adjudicator_refusals_total", "shard" => shard.clone(), "reason" => reason);
         Metrics {

@@ -1,6 +1,6 @@
 //! Metrics of the crossbar.
 
-use metrics::{Counter, Gauge, counter, describe_counter, describe_gauge, gauge};
+use metrics::{Counter, Gauge, counter, gauge};
 
 /// The crossbar's metric handles. They are registered once, because its main loop updates them in
 /// every iteration.
@@ -17,23 +17,6 @@ pub struct Metrics {
 
 impl Metrics {
     pub fn new() -> Metrics {
-        describe_counter!("quorate_crossbar_deliveries_total", "Batches delivered to subscribers");
-        describe_counter!(
-            "quorate_crossbar_transactions_total",
-            "Transactions delivered to subscribers"
-        );
-        describe_counter!("quorate_crossbar_bumps_total", "Closed timestamp requests");
-        describe_counter!(
-            "quorate_crossbar_bump_failures_total",
-            "Failed closed timestamp requests"
-        );
-        describe_counter!("quorate_crossbar_apply_retries_total", "Retried deliveries");
-        describe_gauge!("quorate_crossbar_backlog_bytes", "Bytes received but not yet delivered");
-        describe_gauge!(
-            "quorate_crossbar_watermark_seconds",
-            "Timestamp up to which delivery is complete"
-        );
-        describe_gauge!("quorate_crossbar_waiters", "Readers waiting for the watermark");
         Metrics {
             deliveries: counter!("quorate_crossbar_deliveries_total"),
             transactions: counter!("quorate_crossbar_transactions_total"),

@@ -7,11 +7,15 @@
 //! | [`http`] | health, status, metrics and admin routes |
 //! | [`sql`] | the adapters between query processors and the other roles |
 //! | [`events`] | commits the cluster's events to `sys.events` |
+//! | [`metric_list`] | the names and meanings of all metrics |
 
 mod cli;
 mod events;
 mod http;
 mod logging;
+mod metric_list;
+#[cfg(test)]
+mod reference_tests;
 mod server;
 mod sql;
 

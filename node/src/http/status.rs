@@ -412,6 +412,7 @@ pub fn install_metrics() -> Result<PrometheusHandle, Exit> {
         .set_buckets_for_metric(Matcher::Suffix("_seconds".to_owned()), BUCKETS)
         .and_then(PrometheusBuilder::install_recorder)
         .map_err(|error| Exit::failure(format!("metrics: {error}")))?;
+    crate::metric_list::describe();
     let upkeep = handle.clone();
     runtime::spawn(async move {
         loop {

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
-use metrics::{Counter, Gauge, counter, describe_counter, describe_gauge, gauge};
+use metrics::{Counter, Gauge, counter, gauge};
 use parking_lot::{Mutex, RwLock};
 
 use super::filter::KeyFilter;
@@ -102,12 +102,6 @@ pub(super) struct Cache {
 
 impl Cache {
     pub fn new(capacity: usize) -> Cache {
-        describe_gauge!("quorate_storage_row_cache_bytes", "Bytes in the page cache");
-        describe_counter!("quorate_storage_row_cache_spans_total", "Pages loaded into the cache");
-        describe_counter!(
-            "quorate_storage_row_cache_dropped_total",
-            "Pages evicted from the cache"
-        );
         Cache {
             capacity,
             usage: Arc::default(),
