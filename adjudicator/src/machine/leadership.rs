@@ -57,7 +57,9 @@ impl Adjudicator {
             self.floor = Timestamp::ZERO;
             self.highest_used = Timestamp::ZERO;
         }
-        self.highest_final = self.highest_final.max(leadership.last_commit);
+        if !same_term {
+            self.highest_final = leadership.last_commit;
+        }
         self.last_term = leadership.term;
         self.last_position = self.last_position.max(leadership.position);
         self.leading = true;

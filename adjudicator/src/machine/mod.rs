@@ -144,8 +144,8 @@ pub struct Adjudicator {
     delivered_after: Timestamp,
     delivered_up_to: Timestamp,
     transfer: Transfer,
-    /// The highest timestamp that this node has closed, or knows to be committed in the journal.
-    /// Only assertions read it, to check `highest_used` independently.
+    /// The highest timestamp that this node has closed in its term, or knows to be committed in the
+    /// journal. Only assertions read it, to check `highest_used` independently.
     highest_final: Timestamp,
     /// Set during a step. It stays set after a panic, when the state may be inconsistent.
     is_stepping: bool,
