@@ -341,14 +341,11 @@ fn disk_engine_matches_the_model_at_every_timestamp() {
     run_on_disk(DiskOptions::default(), length(6_000, OPERATIONS));
 }
 
-/// This test uses fewer operations, because every SSTable ingestion syncs several
-/// files.
+/// This test uses a tenth of the usual operations, because every SSTable ingestion syncs several
+/// files. It has no shorter form, because only the rare bulk changes are ingested.
 #[test]
 fn sstable_ingestion_matches_the_model_at_every_timestamp() {
-    run_on_disk(
-        DiskOptions { ingest_writes: 70, ..Default::default() },
-        length(2_000, OPERATIONS / 10),
-    );
+    run_on_disk(DiskOptions { ingest_writes: 70, ..Default::default() }, OPERATIONS / 10);
 }
 
 #[test]
