@@ -9,7 +9,8 @@
 //! ```
 //!
 //! Each place names the build that it describes. So the figures of a step that has not run stay
-//! those of an earlier build, and say so. A failed step replaces its figures with that fact.
+//! those of an earlier build, and say so. A failed run replaces the figures that it would have
+//! measured with that fact.
 
 use std::fs;
 use std::path::PathBuf;
@@ -56,8 +57,12 @@ impl Pages {
             step.figures.iter().map(|figure| read(figure, report)).collect();
         let results = results.filter(|_| run.has_passed);
         let is_full = run.command == step.full;
-        if results.is_some() && !is_full && !step.is_short_measured {
-            return Ok(());
+        let outcome = match results {
+            None if run.has_passed => Err("its output lacks the expected figures".to_owned()),
+            _ => Ok(()),
+        };
+        if !is_full && !step.is_short_measured {
+            return outcome;
         }
         let length = if is_full { "" } else { "short run of " };
         let origin = format!("{build}, {length}{} on {} cores", duration(run.seconds), run.cores);
@@ -82,10 +87,7 @@ impl Pages {
                 fs::write(&path, text).map_err(failed(&path))?;
             }
         }
-        match results {
-            None if run.has_passed => Err("its output lacks the expected figures".to_owned()),
-            _ => Ok(()),
-        }
+        outcome
     }
 }
 
@@ -197,6 +199,8 @@ pub mod tests {
     fn short_run_of_a_benchmark_of_large_data_keeps_the_earlier_figures() {
         let step = Step { is_short_measured: false, ..STEP };
         assert_eq!(written(&step, &run("brief"), "7 seeds"), (Ok(()), PAGE.to_owned()));
+        let failure = Run { has_passed: false, ..run("brief") };
+        assert_eq!(written(&step, &failure, "").1, PAGE);
         assert!(
             written(&step, &run("long"), "7 seeds").1.contains("| 7 good | 0.4.0 (abc), 10 min")
         );

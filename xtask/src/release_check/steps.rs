@@ -276,7 +276,7 @@ pub const STEPS: &[Step] = &[
     .gives(&[Row("cluster-load", &[("geometric mean **{}**", "**{0}**")])]),
     step("steadiness", Benchmark, "cargo xtask bench steadiness")
         .trial(
-            "cargo xtask bench steadiness --seconds 6 --interval 1 --warmup 0 \
+            "cargo xtask bench steadiness --seconds 12 --interval 2 --warmup 5 \
          --warehouses 1 --cache-mib 32",
         )
         .gives(&[Row(
