@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use commit::{new_commit_id, request_at};
 use membership::events::{JournalState, NodeObservation, Observation, State};
 use membership::{Member, NodeRecord, Role};
 use parking_lot::Mutex;
@@ -23,7 +24,6 @@ use protocol::transaction::{ConflictClass, Outcome, Write};
 use protocol::{Feature, JournalId, Timestamp};
 use query_processor::services::events::{EXPIRY_BATCH, Event, Log};
 use query_processor::services::micros_of;
-use query_processor::{new_commit_id, request_at};
 use replication::{Gate, Replication};
 use tokio::time::Instant;
 
@@ -57,8 +57,7 @@ pub async fn record(member: Arc<Member>, replication: Arc<Replication>, role: Ro
     if role == Role::Witness {
         return;
     }
-    let attempt_ids = |id| query_processor::attempt_ids(id).collect();
-    let commits = Gate::new(member.commits().clone(), member.storage().clone(), attempt_ids);
+    let commits = Gate::new(member.commits().clone(), member.storage().clone());
     let (pending, observed) = Default::default();
     let recorder = Recorder { member, replication, commits, pending, observed };
     tokio::join!(recorder.observe_changes(), recorder.commit_changes(), recorder.expire_events());

@@ -1,46 +1,13 @@
-//! Maps storage, commit and syntax errors to PostgreSQL errors.
+//! The PostgreSQL errors of sessions.
 
 use std::panic::AssertUnwindSafe;
 
-use protocol::storage::ReadError;
+pub use commit::errors::{
+    conflict, from_read, from_refusal, outcome_unknown, rows_reclaimed, staged_commit_expired,
+};
 use protocol::transaction::Refusal;
 use session::StopReason;
-use types::formats::Formats;
 use types::{Severity, SqlError, SqlResult, sqlstate};
-
-pub fn from_read(error: ReadError) -> SqlError {
-    match error {
-        ReadError::Filter(inner) => match inner.downcast::<SqlError>() {
-            Ok(error) => *error,
-            Err(other) => SqlError::new(sqlstate::INTERNAL_ERROR, other.to_string()),
-        },
-        ReadError::TooOld { .. } => {
-            SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, "snapshot too old")
-                .hint("The row versions in the transaction's snapshot have been garbage collected.")
-        }
-        ReadError::NotYet { .. } => {
-            SqlError::new(sqlstate::CANNOT_CONNECT_NOW, "storage has not caught up yet")
-        }
-        ReadError::Unreachable(_) | ReadError::NotHeld => {
-            SqlError::new(sqlstate::CANNOT_CONNECT_NOW, error.to_string())
-        }
-        ReadError::Corrupt(what) => SqlError::new(sqlstate::DATA_CORRUPTED, what),
-        ReadError::Engine(what) => SqlError::new(sqlstate::IO_ERROR, what),
-    }
-}
-
-/// The error for a write conflict: another transaction has changed, or is about to change, a key
-/// that this transaction writes.
-pub fn conflict() -> SqlError {
-    SqlError::new(
-        sqlstate::SERIALIZATION_FAILURE,
-        "change conflicts with another transaction (OC000)",
-    )
-    .hint(RETRY_HINT)
-}
-
-const RETRY_HINT: &str = "The transaction was rolled back. Retry it from the beginning. \
-    With quorate.concurrency = locking, READ COMMITTED transactions wait for each other instead.";
 
 pub fn lock_timeout() -> SqlError {
     SqlError::new(sqlstate::LOCK_NOT_AVAILABLE, "canceling statement due to lock timeout")
@@ -70,89 +37,10 @@ pub fn not_committed(error: SqlError) -> SqlError {
     }
 }
 
-/// The error for a rejected commit. `describe` formats a table and a key for the DETAIL field.
-pub fn from_refusal(
-    refusal: Refusal,
-    describe: impl Fn(protocol::TableId, &[u8]) -> Option<String>,
-) -> SqlError {
-    match refusal {
-        Refusal::Data { table, key, .. } | Refusal::Fenced { table, key, .. } => {
-            match describe(table, &key) {
-                Some(detail) => conflict().detail(detail),
-                None => conflict(),
-            }
-        }
-        Refusal::TooOld { .. } => {
-            conflict().detail("The snapshot is older than the adjudicator's conflict history.")
-        }
-        Refusal::Expired => conflict().detail("The commit timed out."),
-        Refusal::KeyTooLong { key_bytes } => {
-            SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, "key size too large")
-                .detail(format!("Not every node can store this key of {key_bytes} bytes."))
-        }
-        Refusal::Schema { table } => {
-            let error = SqlError::new(
-                sqlstate::SERIALIZATION_FAILURE,
-                "schema has been updated by another transaction (OC001)",
-            )
-            .hint(RETRY_HINT);
-            match describe(table, &[]) {
-                Some(detail) => error.detail(detail),
-                None => error,
-            }
-        }
-        Refusal::ReadOnly => SqlError::new(
-            sqlstate::READ_ONLY_SQL_TRANSACTION,
-            "cannot commit writes: this cluster is not the primary",
-        ),
-        Refusal::DiskFull => {
-            SqlError::new(sqlstate::DISK_FULL, "could not write to the journal: no space left")
-                .detail("The transaction was rolled back.")
-                .hint("Free disk space in the data directory. Writes resume automatically.")
-        }
-        Refusal::Unavailable { reason } => {
-            SqlError::new(sqlstate::CANNOT_CONNECT_NOW, format!("could not commit: {reason}"))
-                .detail("The transaction was rolled back.")
-        }
-    }
-}
-
 /// The session's database was dropped or renamed.
 pub fn no_such_database() -> SqlError {
     SqlError::new(sqlstate::INVALID_CATALOG_NAME, "the database of this session does not exist")
         .detail("It seems to have just been dropped or renamed.")
-}
-
-/// The error for a statement that cannot get a snapshot. A journal has no leader, so no timestamp
-/// is known to include all commits.
-pub fn no_fresh_snapshot() -> SqlError {
-    SqlError::new(sqlstate::CANNOT_CONNECT_NOW, "could not obtain a snapshot: no quorum")
-        .hint("A majority of the nodes must be up and connected. Check \"quorate node ls\".")
-}
-
-/// The error for a read at time `at` whose row versions were garbage collected. `oldest` is the
-/// oldest time that can still be read. Both are in microseconds since 2000.
-pub fn snapshot_too_old(at: i64, oldest: i64) -> SqlError {
-    let text = |micros| {
-        let mut text = String::new();
-        types::datetime::format_timestamp(micros, &Formats::default(), &mut text);
-        text
-    };
-    SqlError::new(sqlstate::SNAPSHOT_TOO_OLD, "snapshot too old").detail(format!(
-        "The oldest available snapshot is at {} UTC, but {} was requested.",
-        text(oldest),
-        text(at)
-    ))
-}
-
-/// The commit was submitted, but it is unknown whether it became durable.
-pub fn outcome_unknown(id: protocol::TransactionId, reason: &str) -> SqlError {
-    SqlError::new(
-        sqlstate::TRANSACTION_RESOLUTION_UNKNOWN,
-        format!("the outcome of the transaction is unknown: {reason}"),
-    )
-    .detail(format!("Transaction {id} may or may not have been committed."))
-    .hint(format!("Check with SELECT sys.transaction_status('{id}')."))
 }
 
 /// The hint for an error that reports an exceeded size limit of cluster version 1. Version 2 has
@@ -198,19 +86,6 @@ pub fn too_many_keys(limit: usize) -> SqlError {
     SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, "transaction row limit exceeded")
         .detail(format!("A transaction may write at most {limit} rows and index entries."))
         .hint(FINALIZE_HINT)
-}
-
-/// The error for a large transaction whose COMMIT made no progress until its lease expired, so that
-/// another node aborted it.
-pub fn staged_commit_expired() -> SqlError {
-    conflict().detail("The commit made no progress for longer than --large-commit-lease.")
-}
-
-/// The error for a transaction that created a table or index and committed the rows ahead, before
-/// its own COMMIT. It is raised if the garbage collector has deleted those rows in the meantime.
-pub fn rows_reclaimed() -> SqlError {
-    conflict()
-        .detail("The rows of a new table or index were reclaimed while this node was unreachable.")
 }
 
 /// The error for a session that is terminated by an administrator or by a node shutdown.

@@ -19,7 +19,7 @@
 //! | `jobs` | online schema changes, auto-analyze, garbage collection, bootstrap |
 //! | `execution` | the context of one statement; functions, triggers and the row work of DDL |
 //! | `transaction` | snapshot, write buffer, read set and table locks |
-//! | `services` | what sessions share: snapshots, commits, catalogs, locks, sequences, notifications |
+//! | `services` | what sessions share: the `commit` crate's committer, catalogs, locks, sequences, notifications |
 //! | `statistics` | planner statistics and cumulative statistics |
 //! | `settings` | run-time parameters |
 //! | `wire` | encoding of backend messages |
@@ -49,7 +49,6 @@ mod wire;
 
 pub use jobs::automatic_analyze;
 pub use processor::Processor;
-pub use services::commit::submit::{attempt_ids, new_commit_id, request_at};
 pub use services::directory::CatalogDirectory;
 pub use services::node::{NodeView, ProcessorConfig, Start, TransactionLimits};
 pub use services::{Services, peers, scram, temporary_tables};

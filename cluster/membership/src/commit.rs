@@ -7,7 +7,7 @@
 //!
 //! If an adjudicator fails before it answers, this node finds the outcome by asking the shard's
 //! next leader and by reading storage. A client is told "unknown" only if that search times out or
-//! the node has lost its quorum.
+//! the node has lost its quorum. No layer above this one searches again.
 
 mod batching;
 pub(crate) mod deliveries;
@@ -47,17 +47,12 @@ const ISOLATION_TIMEOUT: Duration = Duration::from_secs(10);
 const ISOLATION_POLL: Duration = Duration::from_secs(2);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A function that, given a transaction's id, lists the ids of all commit attempts that the query
-/// processor may have submitted for that transaction.
-pub type AttemptIds = fn(TransactionId) -> Vec<TransactionId>;
-
 #[derive(Clone)]
 pub(crate) struct CommitService {
     context: Arc<Context>,
     adjudicators: Cluster,
     batcher: Arc<CommitBatcher>,
     awaited: Arc<AwaitedCommits>,
-    attempt_ids: AttemptIds,
 }
 
 impl CommitService {
@@ -65,9 +60,8 @@ impl CommitService {
         context: Arc<Context>,
         adjudicators: Cluster,
         awaited: Arc<AwaitedCommits>,
-        attempt_ids: AttemptIds,
     ) -> CommitService {
-        CommitService { context, adjudicators, batcher: Arc::default(), awaited, attempt_ids }
+        CommitService { context, adjudicators, batcher: Arc::default(), awaited }
     }
 
     /// Runs one commit on a node that has peers: batches it, submits it, and tries to resolve an
@@ -204,10 +198,20 @@ impl Commit for CommitService {
             return Box::pin(std::future::ready(refused));
         }
         let routed = self.adjudicators.route(request);
-        if !self.context.membership.is_multi_node() {
-            return Box::pin(routed.run());
-        }
         let in_doubt = routed.in_doubt();
+        if !self.context.membership.is_multi_node() {
+            let service = self.clone();
+            return Box::pin(async move {
+                match routed.run().await {
+                    unknown @ Outcome::Unknown { .. } => {
+                        // The search reads storage, which may block.
+                        runtime::inline::opt_out().await;
+                        Box::pin(service.after_failure(unknown, in_doubt)).await
+                    }
+                    known @ (Outcome::Committed { .. } | Outcome::Refused(_)) => known,
+                }
+            });
+        }
         if in_doubt
             .is_some_and(|one| self.context.shards.home_of_shard(one.deciding_shard).is_none())
         {
@@ -220,9 +224,8 @@ impl Commit for CommitService {
         let (adjudicators, storage) = (self.adjudicators.clone(), self.context.storage.clone());
         let (shards, cutoff) =
             (self.context.shards, self.context.clock.now().latest.max(storage.watermark()));
-        let attempt_ids = self.attempt_ids;
         Box::pin(async move {
-            let status = status::resolve(&adjudicators, &storage, shards, id, attempt_ids, cutoff);
+            let status = status::resolve(&adjudicators, &storage, shards, id, cutoff);
             let status = tokio::time::timeout(STATUS_TIMEOUT, status).await;
             status.ok().flatten().unwrap_or(TransactionStatus::InProgress)
         })

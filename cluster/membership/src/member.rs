@@ -19,10 +19,10 @@ use adjudicator::push::ClosedTimestampPusher;
 use crossbar::Crossbar;
 use futures::future::BoxFuture;
 use journal::Node as Journals;
-use protocol::JournalId;
 use protocol::adjudication::Commit;
 use protocol::key::ShardMap;
 use protocol::storage::ReadStorage;
+use protocol::{Feature, JournalId};
 use runtime::Clock;
 use storage::scattered::Scattered;
 use storage::{Storage, StorageOptions};
@@ -32,7 +32,6 @@ use self::startup::Startup;
 use crate::changes::MembershipChanges;
 use crate::clocks::{ClockStatus, ClockSync};
 use crate::cluster_version::Versions;
-use crate::commit::AttemptIds;
 use crate::disk::DiskHealth;
 use crate::disk::monitor::DiskMonitor;
 use crate::heartbeat::Heartbeats;
@@ -96,7 +95,6 @@ pub struct MemberConfig {
     pub is_ephemeral: bool,
     pub finalize_after: Option<Duration>,
     pub max_journal_retention: Option<u64>,
-    pub attempt_ids: AttemptIds,
     pub hooks: Arc<dyn Hooks>,
 }
 
@@ -283,7 +281,7 @@ impl Member {
     pub async fn register(&self, description: &JoinRequest) -> Result<(), NodeError> {
         let mut own = description.record(self.membership().node_id());
         own.is_ephemeral =
-            self.is_ephemeral && self.membership().version().allows(protocol::ClusterVersion::V3);
+            self.is_ephemeral && self.membership().version().has(Feature::EphemeralNodes);
         // If the node was started without `--locality`, keep the locality in its membership row.
         if own.locality == Locality::default()
             && let Some(known) = self.membership().get(own.node)
@@ -350,6 +348,9 @@ impl Member {
             biased;
             _ = removed.wait_for(|removed| *removed) => NodeError::Removed,
             error = self.failure.wait() => error,
+            shard = self.adjudicators.failed() => {
+                NodeError::Failed(format!("the adjudicator of shard {} has panicked", shard.0))
+            }
             failed = log.wait_for(Option::is_some) => NodeError::Failed(match failed.as_deref() {
                 Ok(Some(reason)) => format!("the journal failed: {reason}"),
                 _ => "the journal has stopped".to_owned(),

@@ -11,7 +11,6 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use membership::commit::AttemptIds;
 use protocol::TransactionId;
 use protocol::adjudication::Commit;
 use protocol::journal::BoxFuture;
@@ -31,17 +30,12 @@ const ID_MARGIN_NANOS: u64 = 1_000_000_000;
 pub struct Gate {
     commits: Arc<dyn Commit>,
     storage: Arc<dyn ReadStorage>,
-    attempt_ids: AttemptIds,
     read_only_key: Bytes,
 }
 
 impl Gate {
-    pub fn new(
-        commits: Arc<dyn Commit>,
-        storage: Arc<dyn ReadStorage>,
-        attempt_ids: AttemptIds,
-    ) -> Gate {
-        Gate { commits, storage, attempt_ids, read_only_key: store::read_only_key() }
+    pub fn new(commits: Arc<dyn Commit>, storage: Arc<dyn ReadStorage>) -> Gate {
+        Gate { commits, storage, read_only_key: store::read_only_key() }
     }
 
     /// Finds the status of a transaction. Searches this cluster's own outcomes, and the commits
@@ -62,7 +56,12 @@ impl Gate {
             // last seeding, in which the cluster copied all rows from a primary. An earlier commit
             // may have been lost in a failover, and the seeding may have overwritten its rows.
             TransactionStatus::Committed { tau_commit } if tau_commit > seeded.local_time => own,
-            _ if outcomes::contains(&*self.storage, seeded.run, &(self.attempt_ids)(id))? => {
+            _ if outcomes::contains(
+                &*self.storage,
+                seeded.run,
+                &Vec::from_iter(id.attempts()),
+            )? =>
+            {
                 TransactionStatus::Committed { tau_commit: now }
             }
             _ if !state.is_writable()

@@ -88,8 +88,8 @@ pub struct StartOptions {
     /// Role of a new node [default: full].
     #[arg(long, env = "QUORATE_ROLE", value_parser = role_parser(), value_name = "ROLE", help_heading = "Cluster")]
     pub role: Option<Role>,
-    /// Storage shard of a new storage node: part K of N, where N is 2, 4, 8, ... 256 [default: all
-    /// rows].
+    /// Storage shard of a new storage node: part K of N, where N is 2, 4, 8, ... 256 [default:
+    /// automatic placement].
     #[arg(long, env = "QUORATE_SHARE", value_name = "K/N", help_heading = "Cluster")]
     pub share: Option<protocol::storage_shard::StorageShard>,
     /// Host name advertised to other nodes and clients [default: the listen address].
@@ -272,9 +272,9 @@ pub struct StartOptions {
 
 fn role_parser() -> impl TypedValueParser<Value = Role> {
     const ROLES: [(Role, &str); 5] = [
-        (Role::Full, "Stores all rows, votes and serves SQL"),
+        (Role::Full, "Stores rows, votes and serves SQL"),
         (Role::Witness, "Votes, but stores no rows and serves no SQL"),
-        (Role::Storage, "Stores all rows or one --share and votes, but serves no SQL"),
+        (Role::Storage, "Stores rows and votes, but serves no SQL"),
         (Role::Gateway, "Serves SQL from the nearest replicas; never votes"),
         (Role::Reader, "Stores all rows and serves SQL; never votes"),
     ];

@@ -3,8 +3,10 @@
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
+use commit::{Guard, StagedStorage};
 use exit::Exit;
 use gateway::{ClientListener, Gateway, GatewayConfig};
+use protocol::adjudication::Commit;
 use query_processor::jobs::garbage::GarbageCollector;
 use query_processor::{CatalogDirectory, ProcessorConfig, Services, Settings, TransactionLimits};
 use replication::{Gate, Replication};
@@ -100,19 +102,33 @@ fn make_services(server: &Server) -> Result<Arc<Services>, Exit> {
         statement_threads: options.statement_threads.map(|threads| threads.get() as usize),
         spill_directory,
     };
-    let attempt_ids = |id| query_processor::attempt_ids(id).collect();
-    let gate = Gate::new(member.commits().clone(), member.storage().clone(), attempt_ids);
-    let guarded = Guarded { commits: Arc::new(gate), client_writes: server.client_writes.clone() };
-    let services = Services::new(
-        rows,
-        Arc::new(FlowControl::new(Arc::new(guarded), member, &server.rpc)),
-        member.clock().clone(),
-        status.sessions.clone(),
-        Arc::new(view),
-        config,
-    );
+    let (storage, view) = (Arc::new(StagedStorage::new(rows)), Arc::new(view));
+    let commit = commit_path(server, storage.clone(), view.clone());
+    let (clock, sessions) = (member.clock().clone(), status.sessions.clone());
+    let services = Services::new(storage, commit, clock, sessions, view, config);
     runtime::spawn(garbage.run(services.clone()));
     Ok(services)
+}
+
+/// Builds the path of every commit that SQL makes, in this process or in a child. A `Committer` submits
+/// each attempt, which passes these layers in order:
+///
+/// | layer | job | refuses a commit that |
+/// | --- | --- | --- |
+/// | [`Guard`] | adds the lock log and the checks against large transactions; resolves their blocks | conflicts with a prepared one |
+/// | [`FlowControl`] | delays a large internal commit while storage lags | |
+/// | [`Guarded`] | notes the first write of a client | arrives while a new cluster is abandoned |
+/// | [`Gate`] | the write fence of a standby; adds its check | writes to a read-only cluster |
+/// | the member's commit service | batches and routes to the adjudicators | has too long a key, or finds the disk full |
+///
+/// Only the last layer can meet an unknown outcome, and only it tries to resolve one. The others pass
+/// outcomes up unchanged.
+fn commit_path(server: &Server, storage: Arc<StagedStorage>, node: Arc<View>) -> Arc<dyn Commit> {
+    let Server { member, client_writes, rpc, .. } = server;
+    let gate = Gate::new(member.commits().clone(), member.storage().clone());
+    let guarded = Guarded { commits: Arc::new(gate), client_writes: client_writes.clone() };
+    let flow_control = FlowControl::new(Arc::new(guarded), member, rpc);
+    Arc::new(Guard { commit: Arc::new(flow_control), storage, clock: member.clock().clone(), node })
 }
 
 /// The memory that roles share by default for what their sessions keep between statements: half of

@@ -187,7 +187,6 @@ fn member_config(
         is_ephemeral: options.ephemeral,
         finalize_after: options.finalize_after,
         max_journal_retention: options.max_journal_retention,
-        attempt_ids: |id| query_processor::attempt_ids(id).collect(),
         hooks: Arc::new(thresholds::ThresholdHooks),
     }
 }

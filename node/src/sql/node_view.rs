@@ -161,6 +161,33 @@ fn numbers(all: impl Iterator<Item = u64>) -> Datum {
     Datum::Array(Arc::new(Array::from_elements(oid::INT8, all.map(number).collect())))
 }
 
+impl commit::Node for View {
+    fn number(&self) -> u32 {
+        self.membership.node_id()
+    }
+
+    fn cluster_version(&self) -> ClusterVersion {
+        self.membership.version().get()
+    }
+
+    fn others_commit(&self) -> bool {
+        self.membership.is_multi_node()
+    }
+
+    fn is_standby(&self) -> bool {
+        self.replication.is_read_only()
+    }
+
+    fn reader_begins(&self) -> Timestamp {
+        self.pusher.renew_if_expiring(self.storage.watermark());
+        self.pusher.reader_begins()
+    }
+
+    fn refresh_clock(&self) -> protocol::journal::BoxFuture<()> {
+        Box::pin(std::future::ready(()))
+    }
+}
+
 impl NodeView for View {
     fn lock_router(&self) -> Arc<dyn locks::Router> {
         self.locks.clone()
@@ -217,33 +244,12 @@ impl NodeView for View {
         self.access.reload()
     }
 
-    fn number(&self) -> u32 {
-        self.membership.node_id()
-    }
-
-    fn cluster_version(&self) -> ClusterVersion {
-        self.membership.version().get()
-    }
-
-    fn others_commit(&self) -> bool {
-        self.membership.is_multi_node()
-    }
-
-    fn is_standby(&self) -> bool {
-        self.replication.is_read_only()
-    }
-
     fn commits_are_paused(&self) -> bool {
         self.replication.is_paused()
     }
 
     fn epoch(&self) -> u64 {
         self.replication.epoch()
-    }
-
-    fn reader_begins(&self) -> Timestamp {
-        self.pusher.renew_if_expiring(self.storage.watermark());
-        self.pusher.reader_begins()
     }
 
     fn commit_position(&self) -> SqlResult<CommitPosition> {
@@ -260,9 +266,5 @@ impl NodeView for View {
 
     fn rows_dropped(&self, prefixes: Vec<Vec<u8>>) {
         self.garbage.add(prefixes);
-    }
-
-    fn refresh_clock(&self) -> protocol::journal::BoxFuture<()> {
-        Box::pin(std::future::ready(()))
     }
 }

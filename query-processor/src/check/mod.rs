@@ -53,7 +53,7 @@ pub struct Request {
 /// Runs the check. Call it on a thread that may block. Any damage that it finds goes to `reporter`.
 /// An `Err` means only that the check could not be completed.
 pub fn run(services: &Arc<Services>, request: &Request, reporter: &mut Reporter) -> SqlResult<()> {
-    let tau = services.block_on(services.fresh_snapshot(Timestamp::ZERO))?;
+    let tau = services.block_on(services.committer.fresh_snapshot(Timestamp::ZERO))?;
     let databases = select(services.all_catalogs(tau)?, request)?;
     reporter.expect_tables(databases.iter().map(|(_, tables)| tables.len() as u64).sum());
     for (catalog, tables) in databases {

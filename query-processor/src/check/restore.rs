@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use catalog::{BOOTSTRAP_ROLE, Descriptor, DescriptorChange, Role, Schema};
+use commit::CommitFailure;
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
 use crate::check::references::{self, Reference};
@@ -14,7 +15,6 @@ use crate::check::{Event, Reporter, database_name};
 use crate::errors;
 use crate::execution::ddl::row_work::write_descriptors;
 use crate::jobs::system_session::SystemSession;
-use crate::services::commit::CommitFailure;
 
 pub fn schema_name(oid: Oid) -> String {
     format!("lost_schema_{oid}")

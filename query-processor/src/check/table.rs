@@ -137,7 +137,7 @@ struct Snapshot {
 impl Snapshot {
     fn take(system: &SystemSession) -> SqlResult<Snapshot> {
         let services = &system.services;
-        let tau = services.block_on(services.fresh_snapshot(Timestamp::ZERO))?;
+        let tau = services.block_on(services.committer.fresh_snapshot(Timestamp::ZERO))?;
         let pin = services.storage.pin_snapshot(tau);
         Ok(Snapshot { tau, catalog: system.catalog_at(tau)?, taken: Instant::now(), _pin: pin })
     }

@@ -7,6 +7,7 @@
 
 use std::collections::BTreeSet;
 
+use commit::outcome::{Xid, records};
 use functions::EvalContext;
 use protocol::{Feature, Timestamp};
 use types::snapshot::Snapshot;
@@ -15,7 +16,6 @@ use types::{Datum, SqlError, SqlResult, sqlstate};
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::peers::ask_cluster;
 use crate::services::interruptible;
-use crate::services::outcome::{Xid, records};
 use crate::services::peers::{Request, SessionFilter};
 
 /// A session's last result of `pg_current_snapshot()`.
@@ -63,10 +63,10 @@ fn snapshot_at(environment: &StatementEnvironment, tau: Timestamp) -> SqlResult<
         }
     }
     let xmax = xmax.max(Xid(1));
-    let latest = interruptible::block_on(services, services.fresh_snapshot(tau))?;
+    let latest = interruptible::block_on(services, services.committer.fresh_snapshot(tau))?;
     let ids = services.finished_ids.bound_at(tau)..xmax;
     let check = || environment.check_interrupts_now();
-    running.extend(records::committed_between(services, ids, tau, latest, check)?);
+    running.extend(records::committed_between(&services.committer, ids, tau, latest, check)?);
     running.retain(|xid| *xid < xmax);
     let xmin = running.first().copied().unwrap_or(xmax);
     services.finished_ids.record(tau, xmin);

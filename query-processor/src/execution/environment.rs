@@ -16,6 +16,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use catalog::{Catalog, Relation};
+use commit::CommitFailure;
 use functions::context::Formats;
 use protocol::run::Run;
 use protocol::transaction::CommitRequest;
@@ -37,7 +38,6 @@ use crate::execution::locking::attempt::Attempt;
 use crate::execution::routines::call_stack::CallStack;
 use crate::execution::session_cell::SessionCell;
 use crate::services::Services;
-use crate::services::commit::CommitFailure;
 use crate::statistics::growth::TableGrowth;
 use crate::transaction::read_view::{ReadView, View};
 use crate::transaction::{BULK_BYTES, Transaction};
@@ -215,7 +215,7 @@ impl StatementEnvironment {
         request: CommitRequest,
         meanwhile: impl FnOnce() -> SqlResult<T>,
     ) -> SqlResult<T> {
-        let (id, committing) = (request.id, self.services.commit_ahead(request));
+        let (id, committing) = (request.id, self.services.committer.commit_ahead(request));
         let result = meanwhile();
         match self.services.block_on(committing) {
             Ok(tau) => {

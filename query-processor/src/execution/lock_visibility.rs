@@ -96,7 +96,7 @@ pub fn catch_up(
 ) -> SqlResult<bool> {
     let (snapshot, horizon) = (transaction.tau_start(), transaction.lock_horizon.wanted());
     if horizon > snapshot {
-        services.block_on(services.wait_until_past(horizon));
+        services.block_on(services.committer.wait_until_past(horizon));
         let checked = transaction.lock_horizon.beyond(snapshot);
         let since = checked.unwrap_or(snapshot);
         if services.storage.catalog_changed_at() > since {
@@ -135,7 +135,7 @@ pub fn move_past_ddl(
     {
         return Ok(None);
     }
-    services.block_on(services.wait_until_past(horizon));
+    services.block_on(services.committer.wait_until_past(horizon));
     transaction.lock_horizon.enforce(horizon);
     Ok(Some(new))
 }

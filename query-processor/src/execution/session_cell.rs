@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use catalog::{Catalog, CursorRow, PreparedRow};
+use commit::outcome::Xid;
 use executor::spill::SpillQuota;
 use parking_lot::Mutex;
 use planner::optimize::cost;
@@ -23,7 +24,6 @@ use crate::execution::routines::queries::OpenLoops;
 use crate::execution::routines::session_requests::{FunctionChange, Requester};
 use crate::execution::temporary::TemporaryObjects;
 use crate::services::notifications::Mailbox;
-use crate::services::outcome::Xid;
 use crate::services::sequences::FetchedValues;
 use crate::settings::{
     REPORTED, SESSION_USER_OID, Settings, mode_defaulted_by, search_path, value_bytes,

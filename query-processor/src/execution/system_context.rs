@@ -11,6 +11,7 @@ use catalog::{
     AdvisoryKey, AdvisoryLock, AdvisoryRequest, Catalog, CursorRow, PreparedRow, SessionActivity,
     SettingRow, SystemContext,
 };
+use commit::outcome::Xid;
 use planner::bind::stored::{Context, Input};
 use protocol::TableId;
 use protocol::key::{PRIMARY_INDEX, prefix, prefix_end};
@@ -31,7 +32,6 @@ use crate::execution::sequences::{
 use crate::execution::statistics_views;
 use crate::execution::xact_status::{current_xid, status_of_uuid, status_of_xid};
 use crate::services::advisory::{HeldLock, LockRequest, Mode, Quota, Waiter};
-use crate::services::outcome::Xid;
 use crate::services::peers::{SessionFilter, Signal};
 use crate::transaction::notify;
 

@@ -1,18 +1,17 @@
 //! `pg_current_xact_id`, `pg_xact_status` and `sys.transaction_status`.
 
+use commit::outcome::{
+    MAXIMUM_SKEW_NANOS, Status, Xid, abort_unless_decided, expire_periodically, now, records,
+};
 use protocol::transaction::{OUTCOME_RETENTION_NANOS, TransactionStatus};
 use protocol::{Feature, Timestamp, TransactionId};
 use types::{SqlError, SqlResult, sqlstate};
 use uuid::Uuid;
 
-use crate::errors;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::peers::ask_cluster;
-use crate::services::outcome::{
-    MAXIMUM_SKEW_NANOS, Status, Xid, expire_periodically, now, records,
-};
+use crate::services::interruptible;
 use crate::services::peers::{Request, SessionFilter};
-use crate::services::{Services, interruptible};
 
 /// The id of the session's transaction, assigned on first use.
 pub fn current_xid(environment: &StatementEnvironment) -> SqlResult<Xid> {
@@ -50,22 +49,28 @@ pub fn status_of_uuid(environment: &StatementEnvironment, id: Uuid) -> SqlResult
     if let Some(xid) = Xid::from_uuid(id) {
         return status_of_xid(environment, xid);
     }
-    Ok(match environment.services.block_on(environment.services.commit.status(TransactionId(id))) {
-        TransactionStatus::Committed { .. } => Status::Committed,
-        TransactionStatus::NotCommitted => Status::Aborted,
-        TransactionStatus::InProgress => Status::InProgress,
-        TransactionStatus::Forgotten => Status::Unknown,
-    })
+    Ok(
+        match environment
+            .services
+            .block_on(environment.services.committer.status(TransactionId(id)))
+        {
+            TransactionStatus::Committed { .. } => Status::Committed,
+            TransactionStatus::NotCommitted => Status::Aborted,
+            TransactionStatus::InProgress => Status::InProgress,
+            TransactionStatus::Forgotten => Status::Unknown,
+        },
+    )
 }
 
 /// Determines the status of a transaction other than the session's current one. Blocks the thread.
 fn resolve(environment: &StatementEnvironment, xid: Xid) -> SqlResult<Status> {
     let services = &environment.services;
-    let snapshot = interruptible::block_on(services, services.fresh_snapshot(Timestamp::ZERO))?;
-    if let Some(status) = records::read(services, xid, snapshot)? {
+    let snapshot =
+        interruptible::block_on(services, services.committer.fresh_snapshot(Timestamp::ZERO))?;
+    if let Some(status) = records::read(&services.committer, xid, snapshot)? {
         return Ok(status);
     }
-    let now = now(services);
+    let now = now(&services.committer);
     // Under cluster version 1, the status of another node's transaction cannot be determined. That
     // node might assign random transaction ids, might not record outcomes, and might not list its
     // sessions.
@@ -89,32 +94,6 @@ fn resolve(environment: &StatementEnvironment, xid: Xid) -> SqlResult<Status> {
     {
         return Ok(Status::InProgress);
     }
-    expire_periodically(services);
-    interruptible::block_on(services, abort_unless_decided(services, xid))
-}
-
-async fn abort_unless_decided(services: &Services, xid: Xid) -> SqlResult<Status> {
-    let make = |tau| {
-        Ok(match records::read(services, xid, tau)? {
-            Some(status) => (Vec::new(), (status, tau)),
-            None => (vec![records::aborted(xid)], (Status::Aborted, tau)),
-        })
-    };
-    let (status, tau) = match services.run_internal_transaction(make).await {
-        Ok(decided) => decided,
-        // This cluster is a standby, so it cannot record `xid` as aborted. Only the primary can
-        // abort that transaction, so report it as still in progress.
-        Err(error) if error.sqlstate() == sqlstate::READ_ONLY_SQL_TRANSACTION => {
-            return Ok(Status::InProgress);
-        }
-        // The internal commit that records `xid` as aborted has an unknown outcome. Do not return
-        // 08007, which would wrongly suggest that the outcome of the caller's own transaction is
-        // unknown.
-        Err(error) if error.sqlstate() == sqlstate::TRANSACTION_RESOLUTION_UNKNOWN => {
-            return Err(errors::no_fresh_snapshot());
-        }
-        Err(error) => return Err(error),
-    };
-    services.wait_until_past(tau).await;
-    Ok(status)
+    expire_periodically(&services.committer);
+    interruptible::block_on(services, abort_unless_decided(&services.committer, xid))
 }

@@ -6,6 +6,7 @@ mod sorted;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use commit::CommitFailure;
 use executor::environment::ReadRequest;
 use executor::rows::split_entry;
 use executor::{Environment, RowCodec};
@@ -23,7 +24,6 @@ use crate::execution::environment::StatementEnvironment;
 use crate::execution::locking::waits::refresh_with_permits;
 use crate::jobs::schema_change::{PAUSE, WorkResult, index_of};
 use crate::jobs::system_session::SystemSession;
-use crate::services::commit::CommitFailure;
 
 /// The initial and the maximum number of rows per transaction. The number doubles after a commit
 /// without conflict, and halves after a failure.

@@ -35,7 +35,7 @@ pub async fn initialize(services: &Services, password: Option<&str>) -> SqlResul
         Some(_) => Err(SqlError::new(sqlstate::DUPLICATE_OBJECT, "the catalog already exists")),
         None => Ok((writes.clone(), ())),
     };
-    services.run_internal_transaction(make).await
+    services.committer.run_internal_transaction(make).await
 }
 
 fn writes_of(rows: Vec<(Bytes, Bytes)>) -> impl Iterator<Item = Write> {
@@ -52,7 +52,7 @@ fn template_writes() -> Vec<Write> {
 /// Creates the template databases if they are missing. A failure is only logged, and the next node
 /// that starts tries again.
 async fn ensure_templates(services: &Arc<Services>) {
-    let created = services.run_internal_transaction(|tau| {
+    let created = services.committer.run_internal_transaction(|tau| {
         let catalog = services.catalog_at(tau)?;
         if has_templates(&catalog) {
             return Ok((Vec::new(), ()));

@@ -25,6 +25,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use catalog::{BOOTSTRAP_DATABASE, Catalog, Descriptor};
+use commit::export_markers;
+use commit::outcome::{Xid, records};
+use commit::staged::blocks::BlockReader;
+use commit::staged::state::{Phase, State, inserted_by, is_block};
 use protocol::key::{
     FIRST_USER_TABLE, PREFIX_BYTES, PRIMARY_INDEX, STAGED_TABLE, is_temporary, prefix, table_of,
 };
@@ -45,11 +49,7 @@ use self::spool::{Extent, Spool};
 use crate::errors;
 use crate::execution::large_objects::store::LARGE_OBJECT_TABLE;
 use crate::services::Services;
-use crate::services::commit::export_markers;
-use crate::services::outcome::{Xid, records};
 use crate::services::sequences::counter::{self, Counter};
-use crate::services::staged::blocks::BlockReader;
-use crate::services::staged::state::{Phase, State, inserted_by, is_block};
 
 /// The description of a transaction with many changes is split into several JSON lines. Each has at
 /// most `PART_CHANGES` changes, and about `PART_BYTES` bytes of rows.

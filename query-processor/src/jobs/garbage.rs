@@ -19,21 +19,19 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use commit::reclaim::{reclaim_key, remove};
+use commit::staged::abandoned;
 use parking_lot::Mutex;
+use protocol::Timestamp;
 use protocol::key::{
-    FIRST_TEMPORARY_TABLE, FIRST_USER_TABLE, PREFIX_BYTES, is_temporary, prefix_end,
-    range_deletion_key, table_of,
+    FIRST_TEMPORARY_TABLE, FIRST_USER_TABLE, PREFIX_BYTES, is_temporary, prefix_end, table_of,
 };
-use protocol::storage::{Direction, ReadError, ScanRequest};
+use protocol::storage::{Direction, ScanRequest};
 use protocol::threshold::Threshold;
-use protocol::transaction::{Check, ConflictClass, Outcome, Write};
-use protocol::{Feature, Timestamp, TransactionId};
-use uuid::Uuid;
+use protocol::transaction::Write;
 
 use crate::execution::large_objects::store::LARGE_OBJECT_TABLE;
-use crate::jobs::staged;
-use crate::services::commit::submit::request_at;
-use crate::services::{Services, reclaim_key, temporary_tables};
+use crate::services::{Services, temporary_tables};
 
 /// How often the garbage collector checks the cluster's oldest snapshot, and whether the cluster is
 /// a standby.
@@ -46,9 +44,6 @@ const HEARTBEAT_DELAY: Duration = Duration::from_secs(5);
 /// snapshot can postpone the deletion further. The limit does not break historical reads, because
 /// they still see the old versions of the deleted rows.
 const DELAY: Threshold = Threshold::new(60_000, 5_000..=6_000);
-/// The limits on the keys and bytes that the garbage collector deletes in one transaction.
-const BATCH_KEYS: Threshold = Threshold::new(5_000, 4..=64);
-const BATCH_BYTES: Threshold = Threshold::new(8 << 20, 128..=4_096);
 
 /// A key prefix whose rows are no longer used and wait to be deleted.
 struct GarbageRange {
@@ -84,7 +79,7 @@ impl GarbageCollector {
     /// Schedules a dummy write, to be made once the current old row versions have passed their
     /// retention time. Storage garbage-collects old versions only when it applies a write, so an
     /// idle node would otherwise keep them.
-    pub(crate) fn collect_versions_later(&self) {
+    fn collect_versions_later(&self) {
         *self.superseded.lock() = Some(Instant::now());
     }
 
@@ -92,11 +87,10 @@ impl GarbageCollector {
     /// this before the first session begins, so that data left over from before a restart can be
     /// distinguished from the data of new sessions.
     pub fn run(self: Arc<Self>, services: Arc<Services>) -> impl Future<Output = ()> {
-        services.spawn(staged::run(
-            Arc::clone(&services),
-            Arc::clone(&self),
-            staged::orphans(&services),
-        ));
+        let (committer, garbage) = (Arc::clone(&services.committer), Arc::clone(&self));
+        let orphans = abandoned::orphans(&committer);
+        services
+            .spawn(abandoned::run(committer, orphans, move || garbage.collect_versions_later()));
         async move {
             remove_abandoned(&services).await;
             let mut scanned_epoch = None;
@@ -139,15 +133,13 @@ impl GarbageCollector {
         }
         // Take a fresh snapshot before checking the catalog again: a commit with an unknown outcome
         // may have added a table or index with this key range.
-        let Ok(tau) = services.fresh_snapshot(Timestamp::ZERO).await else { return false };
+        let Ok(tau) = services.committer.fresh_snapshot(Timestamp::ZERO).await else {
+            return false;
+        };
         if !self.still_garbage(services, prefix) {
             return true;
         }
-        // The patches of a large transaction need the old rows.
-        if !matches!(staged::finish_decided(services, prefix, tau).await, Ok(0)) {
-            return false;
-        }
-        let is_removed = remove(services, prefix, tau).await;
+        let is_removed = remove(&services.committer, prefix, tau).await;
         metrics::counter!("quorate_reclaimed_ranges_total").increment(u64::from(is_removed));
         self.collect_versions_later();
         is_removed
@@ -164,7 +156,12 @@ impl GarbageCollector {
             return;
         }
         let dummy = Write { key: reclaim_key(&[]), value: None, class: None };
-        if services.run_internal_transaction(|_| Ok((vec![dummy.clone()], ()))).await.is_ok() {
+        if services
+            .committer
+            .run_internal_transaction(|_| Ok((vec![dummy.clone()], ())))
+            .await
+            .is_ok()
+        {
             self.superseded.lock().take_if(|last| *last == since);
         }
     }
@@ -246,70 +243,12 @@ async fn remove_abandoned(services: &Services) {
     for range in ranges {
         // Stop at the first failure. The remaining key ranges are removed when the node next
         // starts.
-        if !remove(services, &range.prefix, services.storage.watermark()).await
+        if !remove(&services.committer, &range.prefix, services.storage.watermark()).await
             || temporary_tables::give_back(services, &range).await.is_err()
         {
             return;
         }
     }
-}
-
-/// Deletes the rows under `prefix`. The caller has checked that they were unused at the timestamp
-/// `tau`. Returns `false` if the caller should retry later.
-async fn remove(services: &Services, prefix: &[u8], mut tau: Timestamp) -> bool {
-    let Some(end) = prefix_end(prefix).map(Bytes::from) else { return true };
-    // Each scan starts after the previous batch, so that it does not read that batch's tombstones.
-    let (mut start, mut has_tombstone) = (Bytes::copy_from_slice(prefix), false);
-    loop {
-        let (direction, limit) = (Direction::Ascending, Some(BATCH_KEYS.get() as u64));
-        let scan = ScanRequest { start, end: end.clone(), tau, direction, filter: None, limit };
-        let Ok((mut writes, is_full)) = deletions(services, scan) else { return false };
-        let Some(last) = writes.last() else { return true };
-        start = [&last.key[..], &[0]].concat().into();
-        if is_full && !is_temporary(prefix) && services.has(Feature::RangeTombstones) {
-            // The range is large, so delete all of it with one range tombstone. If a tombstone was
-            // already written, retry later instead: the remaining rows come from a large
-            // transaction that is still moving its staged writes to the table.
-            if std::mem::replace(&mut has_tombstone, true) {
-                return false;
-            }
-            let key = range_deletion_key(prefix).into();
-            writes = vec![Write { key, value: Some(Bytes::new()), class: None }];
-            start = Bytes::copy_from_slice(prefix);
-        }
-        let mut request = request_at(TransactionId(Uuid::now_v7()), tau, writes);
-        if !is_temporary(prefix) {
-            request
-                .checks
-                .push(Check { key: reclaim_key(prefix), class: ConflictClass::Exclusive });
-        }
-        let Outcome::Committed { tau_commit } = services.commit.commit(request).await else {
-            return false;
-        };
-        if services.storage.wait_for(tau_commit).await.is_err() {
-            return false;
-        }
-        tau = tau_commit;
-    }
-}
-
-/// Returns the next batch of deletes, and whether the batch is full. Storage keeps a copy of each
-/// deleted row as an old version, so a batch is limited by the bytes of its rows as well as by
-/// their number.
-fn deletions(services: &Services, scan: ScanRequest) -> Result<(Vec<Write>, bool), ReadError> {
-    let (mut cursor, mut writes, mut bytes) = (services.storage.scan(scan)?, Vec::new(), 0);
-    while bytes < BATCH_BYTES.get() {
-        let visited = cursor.visit(16, &mut |key, value| {
-            bytes += value.len();
-            writes.push(Write { key: Bytes::copy_from_slice(key), value: None, class: None });
-            Ok(())
-        })?;
-        if !visited.more {
-            break;
-        }
-    }
-    let is_full = writes.len() >= BATCH_KEYS.get() || bytes >= BATCH_BYTES.get();
-    Ok((writes, is_full))
 }
 
 #[cfg(test)]

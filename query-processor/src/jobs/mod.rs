@@ -32,7 +32,6 @@ pub mod restored;
 mod rewrite;
 pub(crate) mod schema_change;
 mod slots;
-mod staged;
 pub(crate) mod system_session;
 mod vector_lists;
 

@@ -81,7 +81,7 @@ pub async fn set_admin_password(services: &Services, password: &str) -> SqlResul
             (),
         ))
     };
-    services.run_internal_transaction(make).await
+    services.committer.run_internal_transaction(make).await
 }
 
 /// Skips the next `count` values of every sequence in every database, stopping at a sequence's
@@ -93,6 +93,7 @@ pub async fn skip_sequences(services: &Services, count: u32) -> SqlResult<()> {
     let catalogs = services.all_catalogs(services.storage.watermark())?;
     for batch in sequences_of(&catalogs).chunks(BATCH.get()) {
         services
+            .committer
             .run_internal_transaction(|tau| Ok((skip(services, batch, tau, count)?, ())))
             .await?;
     }

@@ -20,6 +20,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use catalog::{Catalog, Descriptor, DescriptorChange, Relation};
+use commit::CommitFailure;
+use commit::staged::storage::watched_keys;
 use executor::Environment;
 use protocol::key::table_of;
 use protocol::storage::{ChangeWatch, SnapshotPin};
@@ -37,8 +39,7 @@ use crate::execution::ddl::row_work::{while_rewriting, write_descriptors};
 use crate::execution::environment::StatementEnvironment;
 use crate::jobs::schema_change::PAUSE;
 use crate::jobs::system_session::SystemSession;
-use crate::services::commit::{CommitFailure, read_id};
-use crate::services::staged::storage::watched_keys;
+use crate::services::commit::read_id;
 use crate::services::{Services, identifiers};
 use crate::statistics::sample::rows_of;
 use crate::transaction::table_locks::Lease;
@@ -152,7 +153,7 @@ impl<'a> Rewrite<'a> {
         // older than the watermark. It must also include the commits that have already arrived
         // without the rows of other nodes.
         let oldest = services.storage.watermark().max(watch.starts_after());
-        let copied_until = services.fresh_snapshot(oldest).await?;
+        let copied_until = services.committer.fresh_snapshot(oldest).await?;
         let pin = services.storage.pin_snapshot(copied_until);
         let definitions =
             Arc::new(Definitions { old: Arc::new(old), new: Arc::new(new), columns: plan.columns });
@@ -198,7 +199,7 @@ impl<'a> Rewrite<'a> {
     /// Copies the rows that have changed since `copied_until`. Returns their number.
     async fn catch_up(&mut self) -> Result<usize, Stop> {
         let services = Arc::clone(&self.system.services);
-        let now = services.fresh_snapshot(self.copied_until).await?;
+        let now = services.committer.fresh_snapshot(self.copied_until).await?;
         let pin = services.storage.pin_snapshot(now);
         let (storage, watch) = (Arc::clone(&services.storage), Arc::clone(&self.watch));
         let (rows, interval) = (rows_of(self.definitions.old.table_id), (self.copied_until, now));
@@ -294,7 +295,7 @@ impl<'a> Rewrite<'a> {
     /// Returns `false` if the transaction must be retried.
     async fn commit(&mut self, request: CommitRequest, after: &Job) -> Result<bool, Stop> {
         let id = request.id;
-        match self.system.services.commit_visibly(request).await {
+        match self.system.services.committer.commit_visibly(request).await {
             Ok(_) => {
                 self.job.clone_from(after);
                 Ok(true)

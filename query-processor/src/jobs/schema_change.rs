@@ -61,6 +61,7 @@ async fn claim(services: &Arc<Services>, worker: WorkerName, seen: Job) -> SqlRe
     let expected = services.statistics.of(services, seen.relation);
     let expected = expected.map(|known| known.statistics.rows);
     services
+        .committer
         .run_internal_transaction(|_| {
             let now = job_record::read(services, seen.object)?;
             if now.is_some_and(|now| now != seen) {
@@ -213,6 +214,6 @@ pub async fn abandon(services: &Arc<Services>, object: Oid) -> SqlResult<bool> {
     }
     let tau = services.storage.watermark();
     let job = job_record::read_at(services, object, tau)?;
-    services.wait_until_past(tau).await;
+    services.committer.wait_until_past(tau).await;
     Ok(job.is_some_and(|job| job.state == State::Succeeded))
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use catalog::Catalog;
+use commit::CommitFailure;
 use protocol::Timestamp;
 use session::{CancelKey, SessionHandle, SessionState};
 use types::{Oid, SqlError, SqlResult, sqlstate};
@@ -12,7 +13,6 @@ use crate::errors::guarded;
 use crate::execution::environment::{StatementEnvironment, StatementScope};
 use crate::execution::session_cell::SessionCell;
 use crate::services::Services;
-use crate::services::commit::CommitFailure;
 use crate::transaction::Transaction;
 
 /// The session state that background work needs to run statements.
@@ -98,7 +98,7 @@ impl SystemSession {
             let message = "jobs run only on the primary cluster";
             return Err(SqlError::new(sqlstate::CANNOT_CONNECT_NOW, message));
         }
-        let tau = self.services.fresh_snapshot(Timestamp::ZERO).await?;
+        let tau = self.services.committer.fresh_snapshot(Timestamp::ZERO).await?;
         Ok(self.begin_over(tau, self.catalog_at(tau)?))
     }
 
@@ -134,7 +134,8 @@ impl SystemSession {
         environment: &StatementEnvironment,
     ) -> Result<Timestamp, CommitFailure> {
         environment.transaction.finish_statement();
-        let result = self.services.commit_visibly(environment.transaction.commit_request()).await;
+        let result =
+            self.services.committer.commit_visibly(environment.transaction.commit_request()).await;
         environment.transaction.release_locks();
         result
     }

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use catalog::{IndexKey, IndexState, Relation};
+use commit::CommitFailure;
 use executor::environment::ReadRequest;
 use executor::rows::split_entry;
 use executor::vector_lists::generations::{self, Generation, State, TRAINING_ROWS_MIN};
@@ -29,7 +30,6 @@ use crate::execution::privileges::table_owner::as_owner;
 use crate::execution::vector_indexes::{centres, class};
 use crate::jobs::system_session::SystemSession;
 use crate::services::Services;
-use crate::services::commit::CommitFailure;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 const STEP_ENTRIES: usize = 1_000;

@@ -59,6 +59,39 @@ pub struct RemoteNodeView {
     pub number: u32,
 }
 
+impl commit::Node for RemoteNodeView {
+    fn number(&self) -> u32 {
+        self.number
+    }
+
+    fn cluster_version(&self) -> ClusterVersion {
+        self.rpc.known.cluster_version()
+    }
+
+    fn others_commit(&self) -> bool {
+        self.rpc.known.others_commit()
+    }
+
+    fn is_standby(&self) -> bool {
+        self.rpc.known.is_standby()
+    }
+
+    /// Makes no RPC, because the caller next sends an [`AsyncRequest::Reach`] request anyway. That
+    /// request tells the node that a transaction needs an up-to-date snapshot.
+    fn reader_begins(&self) -> Timestamp {
+        self.rpc.known.floor()
+    }
+
+    /// Sends an empty request, because every response carries the node's clock calibration.
+    fn refresh_clock(&self) -> BoxFuture<()> {
+        let rpc = Arc::clone(&self.rpc);
+        Box::pin(async move {
+            // Ignore a failure: if the node is unreachable, this process is about to exit.
+            let _ = rpc.call_async::<()>(&AsyncRequest::Metrics { entries: Vec::new() }).await;
+        })
+    }
+}
+
 impl NodeView for RemoteNodeView {
     fn lock_router(&self) -> Arc<dyn locks::Router> {
         Arc::new(RemoteRouter(Arc::clone(&self.rpc)))
@@ -79,39 +112,8 @@ impl NodeView for RemoteNodeView {
         self.rpc.call(&Request::ReloadConfiguration).unwrap_or(false)
     }
 
-    fn number(&self) -> u32 {
-        self.number
-    }
-
-    fn cluster_version(&self) -> ClusterVersion {
-        self.rpc.known.cluster_version()
-    }
-
-    fn others_commit(&self) -> bool {
-        self.rpc.known.others_commit()
-    }
-
-    fn is_standby(&self) -> bool {
-        self.rpc.known.is_standby()
-    }
-
     fn commits_are_paused(&self) -> bool {
         self.rpc.known.commits_are_paused()
-    }
-
-    /// Makes no RPC, because the caller next sends an [`AsyncRequest::Reach`] request anyway. That
-    /// request tells the node that a transaction needs an up-to-date snapshot.
-    fn reader_begins(&self) -> Timestamp {
-        self.rpc.known.floor()
-    }
-
-    /// Sends an empty request, because every response carries the node's clock calibration.
-    fn refresh_clock(&self) -> BoxFuture<()> {
-        let rpc = Arc::clone(&self.rpc);
-        Box::pin(async move {
-            // Ignore a failure: if the node is unreachable, this process is about to exit.
-            let _ = rpc.call_async::<()>(&AsyncRequest::Metrics { entries: Vec::new() }).await;
-        })
     }
 
     fn commit_position(&self) -> SqlResult<CommitPosition> {

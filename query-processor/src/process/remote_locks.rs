@@ -7,7 +7,7 @@ use std::time::Duration;
 use catalog::AdvisoryLock;
 use locks::advisory::Scope;
 use protocol::journal::BoxFuture;
-use protocol::transaction::{CommitRequest, Refusal};
+use protocol::transaction::{Check, Refusal};
 use types::{Oid, SqlError, SqlResult};
 
 use crate::process::interrupts::InterruptibleRequests;
@@ -90,8 +90,8 @@ impl LockService for RemoteLocks {
 
     /// Does nothing in this process. When the node receives the commit request, the node itself
     /// adds the checks that the session still holds its advisory locks.
-    fn fence(&self, _: &Services, _: i32, _: &mut CommitRequest) -> Result<bool, Refusal> {
-        Ok(false)
+    fn commit_checks(&self, _: &Services, _: i32) -> Result<Option<[Check; 2]>, Refusal> {
+        Ok(None)
     }
 
     fn commit_decided(&self, _: i32) {}

@@ -6,6 +6,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use catalog::SessionActivity;
+use commit::CommitFailure;
+use commit::outcome::Xid;
 use protocol::journal::BoxFuture;
 use protocol::transaction::CommitRequest;
 use protocol::{TableId, Timestamp};
@@ -17,12 +19,10 @@ use crate::process::messages::{AsyncRequest, Request};
 use crate::process::remote_locks::RemoteLocks;
 use crate::process::remote_sequences::RemoteSequences;
 use crate::process::rpc::RpcClient;
-use crate::services::commit::CommitFailure;
 use crate::services::commit::history::SubmittedCommit;
 use crate::services::identifiers::IdAllocator;
 use crate::services::monitor::{Monitor, StatementFilter};
 use crate::services::notifications::{ListenAction, Mailbox, NotificationService};
-use crate::services::outcome::Xid;
 use crate::services::peers::{self, Broadcast, Replies};
 use crate::services::{Services, SharedServices};
 
@@ -92,12 +92,9 @@ impl Monitor for RemoteNode {
         let _ = self.rpc.call::<()>(&Request::ForgetChanges { table, rows });
     }
 
-    fn commit_submitted(
-        &self,
-        _: &Services,
-        _: Option<i32>,
-        _: &CommitRequest,
-    ) -> Option<SubmittedCommit> {
+    fn count_changed_rows(&self, _: &CommitRequest) {}
+
+    fn commit_submitted(&self, _: &Services, _: i32, _: &CommitRequest) -> Option<SubmittedCommit> {
         None
     }
 

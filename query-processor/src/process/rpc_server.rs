@@ -5,6 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ::commit::{CommitFailure, SessionCommit};
 use bytes::Bytes;
 use encoding::write_datum;
 use limits::ThreadKind;
@@ -21,7 +22,6 @@ use crate::process::rpc::{RpcSocket, encode, receive};
 use crate::process::{interrupts, metrics_buffer, pushed_scans};
 use crate::services::Services;
 use crate::services::advisory::Waiter;
-use crate::services::commit::CommitFailure;
 use crate::services::peers::SessionSource;
 
 /// Serves the blocking requests of one socket until it closes.
@@ -278,7 +278,7 @@ async fn answer_async(child: &Child, request: AsyncRequest) -> io::Result<Vec<u8
             }
             respond(services, &outcome)
         }
-        AsyncRequest::Status { id } => respond(services, &services.commit.status(id).await),
+        AsyncRequest::Status { id } => respond(services, &services.committer.status(id).await),
         AsyncRequest::AskCluster { request } => {
             respond(services, &services.ask_cluster(request).await.map_err(io::Error::other)?)
         }
@@ -306,7 +306,11 @@ async fn commit(services: &Arc<Services>, session: Option<i32>, request: CommitR
     let has_job = request.writes.system_writes().any(|write| write.key.starts_with(&jobs));
     let notifications = &services.shared.notifications;
     notified.iter().for_each(|key| notifications.committing(key.clone()));
-    match services.commit_once(session, request).await {
+    let (additions, scope) = Default::default();
+    match services
+        .commit_for(SessionCommit { session, request, additions, scope, retries: false })
+        .await
+    {
         Ok(tau_commit) => {
             if has_job {
                 services.jobs.wake();

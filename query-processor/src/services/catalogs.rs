@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use catalog::databases::{cluster_descriptors, own_rows};
 use catalog::{BOOTSTRAP_DATABASE, Catalog, Descriptor};
+use commit::snapshots::Age;
 use dashmap::DashMap;
 use executor::vector_lists::Lists;
 use parking_lot::Mutex;
@@ -88,6 +89,25 @@ impl CatalogHistory {
 }
 
 impl Services {
+    /// Whether the privileges in `catalog` may be out of date, because the stored catalog has
+    /// changed since they were read.
+    pub fn has_newer_access(&self, catalog: &Catalog) -> bool {
+        self.storage.catalog_changed_at() > catalog.access_version()
+    }
+
+    /// Updates a transaction's `catalog` with the newest privileges. `age` says whether the
+    /// transaction reads a current or a historical snapshot.
+    pub fn apply_present_access(&self, catalog: &mut Arc<Catalog>, age: Age) -> SqlResult<()> {
+        if self.has_newer_access(catalog) {
+            let present = self.latest_catalog(catalog.database)?;
+            *catalog = Arc::new(match age {
+                Age::Now => catalog.with_access_changes(&present),
+                Age::At(_) | Age::AtMost(_) => catalog.with_access_of(&present),
+            });
+        }
+        Ok(())
+    }
+
     /// The catalog of the database `postgres` as of `tau`; storage must have reached `tau`. This
     /// catalog includes the cluster's roles and databases.
     pub fn catalog_at(&self, tau: Timestamp) -> SqlResult<Arc<Catalog>> {
@@ -106,7 +126,7 @@ impl Services {
     pub fn latest_catalog(&self, database: Oid) -> SqlResult<Arc<Catalog>> {
         let tau = self.storage.watermark();
         let loaded = self.catalog_of(database, tau);
-        if loaded.is_ok() || self.check_snapshot_retained(tau).is_ok() {
+        if loaded.is_ok() || self.committer.check_snapshot_retained(tau).is_ok() {
             return loaded;
         }
         let _pin = self.storage.pin_snapshot(tau);

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
+use commit::outcome::{self, Xid, XidAllocator};
 use parking_lot::Mutex;
 use protocol::TableId;
 use protocol::key::{FIRST_HOMED_TABLE, PRIMARY_INDEX, SEQUENCE_TABLE, prefix, renumbered};
@@ -15,7 +16,6 @@ use types::oid::FIRST_USER_OID;
 use types::{Oid, SqlError, SqlResult, sqlstate};
 use uuid::Uuid;
 
-use crate::services::outcome::{self, Xid, XidAllocator};
 use crate::services::temporary_tables::TemporaryTables;
 use crate::services::{Services, interruptible};
 
@@ -49,7 +49,7 @@ pub fn allocate(services: &Services) -> SqlResult<Oid> {
     if block.is_empty() {
         let first = interruptible::block_on(
             services,
-            services.run_internal_transaction(|tau| {
+            services.committer.run_internal_transaction(|tau| {
                 let next = match services.read_row(&key(), tau)? {
                     Some(bytes) => {
                         <[u8; 4]>::try_from(&bytes[..]).map(u32::from_be_bytes).map_err(|_| {
@@ -95,8 +95,12 @@ pub struct LocalIds {
 
 impl IdAllocator for LocalIds {
     fn xid(&self, services: &Arc<Services>) -> SqlResult<Xid> {
-        outcome::expire_periodically(services);
-        Ok(self.xids.next(outcome::now(services), services.node.number(), services.node.epoch()))
+        outcome::expire_periodically(&services.committer);
+        Ok(self.xids.next(
+            outcome::now(&services.committer),
+            services.node.number(),
+            services.node.epoch(),
+        ))
     }
 
     fn temporary_table(&self, services: &Services) -> SqlResult<TableId> {

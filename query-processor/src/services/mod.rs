@@ -1,4 +1,4 @@
-//! Services that the sessions of a node share: snapshots, commits, catalogs, locks, sequences and
+//! Services that the sessions of a node share: the committer, catalogs, locks, sequences and
 //! notifications.
 //!
 //! State that must exist once per node is behind the traits of `SharedServices`. The local
@@ -7,7 +7,6 @@
 
 pub(crate) mod advisory;
 pub(crate) mod catalogs;
-pub(crate) mod claim;
 pub mod commit;
 mod demotion;
 pub mod directory;
@@ -18,8 +17,6 @@ pub(crate) mod interruptible;
 pub(crate) mod monitor;
 pub mod node;
 pub(crate) mod notifications;
-pub(crate) mod outcome;
-pub(crate) mod overlay;
 pub mod peers;
 pub mod pressure;
 pub(crate) mod publisher;
@@ -27,8 +24,6 @@ pub mod pushdown;
 pub mod scram;
 pub(crate) mod sequences;
 pub mod slots;
-pub(crate) mod snapshots;
-pub(crate) mod staged;
 pub(crate) mod statistics_cache;
 pub(crate) mod subscription_rows;
 mod tasks;
@@ -36,9 +31,12 @@ pub mod temporary_tables;
 
 use std::sync::{Arc, Weak};
 
+use ::commit::Committer;
+use ::commit::outcome::FinishedIds;
+pub use ::commit::{micros_of, timestamp_of};
 use bytes::Bytes;
 use protocol::adjudication::Commit;
-use protocol::key::{SystemIndex, prefix_end};
+use protocol::key::prefix_end;
 use protocol::storage::{Direction, ReadStorage, ScanRequest, StoredRow};
 use protocol::{Feature, Timestamp};
 use runtime::Clock;
@@ -54,23 +52,17 @@ use crate::services::identifiers::{IdAllocator, LocalIds, ObjectIdentifiers, Row
 use crate::services::monitor::{LocalMonitor, Monitor};
 use crate::services::node::{NodeView, ProcessorConfig};
 use crate::services::notifications::{NotificationService, Notifications};
-use crate::services::outcome::{FinishedIds, OutcomeExpiry};
 use crate::services::peers::{Broadcast, LocalBroadcast, Peers};
 use crate::services::sequences::{Blocks, SequenceAllocator};
-use crate::services::staged::guard::StagedGuard;
-use crate::services::staged::storage::StagedStorage;
 use crate::services::statistics_cache::StatisticsCache;
 use crate::services::tasks::{JobSignals, Tasks};
 use crate::statistics::activity::SessionList;
 use crate::statistics::usage::Usage;
 
-/// Microseconds between 1970-01-01 and 2000-01-01.
-const EPOCH_DIFFERENCE: i64 = 946_684_800_000_000;
-
 /// The services that all sessions of a process share. Each service keeps its state private.
 pub struct Services {
     pub storage: Arc<dyn ReadStorage>,
-    pub commit: Arc<dyn Commit>,
+    pub committer: Arc<Committer>,
     pub clock: Arc<dyn Clock>,
     pub registry: Arc<CancelRegistry>,
     pub node: Arc<dyn NodeView>,
@@ -89,10 +81,8 @@ pub struct Services {
     identifiers: ObjectIdentifiers,
     catalogs: CatalogCache,
     row_ids: RowIds,
-    outcome_expiry: OutcomeExpiry,
     pub(crate) finished_ids: FinishedIds,
     tasks: Tasks,
-    undecided_commits: Arc<commit::placement::UndecidedCommits>,
 }
 
 /// State that exists once per node. A query processor process reaches it by RPC.
@@ -119,6 +109,8 @@ impl SharedServices {
 }
 
 impl Services {
+    /// `storage` and `commit` are the top layers of the node's read path and commit path.
+    ///
     /// # Panics
     /// If called outside a tokio runtime. Background tasks and internal commits need the runtime.
     pub fn new(
@@ -129,13 +121,6 @@ impl Services {
         node: Arc<dyn NodeView>,
         config: ProcessorConfig,
     ) -> Arc<Services> {
-        let storage = Arc::new(StagedStorage::new(storage));
-        let commit = Arc::new(StagedGuard {
-            commit,
-            storage: Arc::clone(&storage),
-            clock: Arc::clone(&clock),
-            node: Arc::clone(&node),
-        });
         Services::with_shared(storage, commit, clock, registry, node, config, SharedServices::local)
     }
 
@@ -149,30 +134,41 @@ impl Services {
         config: ProcessorConfig,
         shared: impl FnOnce(&Weak<Services>) -> SharedServices,
     ) -> Arc<Services> {
-        Arc::new_cyclic(|services| Services {
-            locks: locks::Client::start(node.lock_router()),
-            admission: Admission::new(config.statement_threads, config.kept_memory),
-            storage,
-            commit,
-            clock,
-            registry,
-            node,
-            config,
-            peers: Peers::default(),
-            shared: shared(services),
-            activity: SessionList::default(),
-            statistics: StatisticsCache::default(),
-            vector_lists: CentroidCache::default(),
-            hot_keys: Arc::default(),
-            jobs: Arc::default(),
-            usage: Arc::default(),
-            identifiers: ObjectIdentifiers::default(),
-            catalogs: CatalogCache::default(),
-            row_ids: RowIds::default(),
-            outcome_expiry: OutcomeExpiry::default(),
-            finished_ids: FinishedIds::default(),
-            tasks: Tasks::on_current_runtime(),
-            undecided_commits: Arc::default(),
+        Arc::new_cyclic(|services| {
+            let shared = shared(services);
+            let (runtime, monitor) =
+                (tokio::runtime::Handle::current(), Arc::clone(&shared.monitor));
+            let committer = Committer::new(
+                Arc::clone(&storage),
+                commit,
+                Arc::clone(&clock),
+                node.clone(),
+                Box::new(commit::Threads { runtime, monitor }),
+                config.staged_commit_lease,
+            );
+            Services {
+                locks: locks::Client::start(node.lock_router()),
+                admission: Admission::new(config.statement_threads, config.kept_memory),
+                storage,
+                committer,
+                clock,
+                registry,
+                node,
+                config,
+                peers: Peers::default(),
+                shared,
+                activity: SessionList::default(),
+                statistics: StatisticsCache::default(),
+                vector_lists: CentroidCache::default(),
+                hot_keys: Arc::default(),
+                jobs: Arc::default(),
+                usage: Arc::default(),
+                identifiers: ObjectIdentifiers::default(),
+                catalogs: CatalogCache::default(),
+                row_ids: RowIds::default(),
+                finished_ids: FinishedIds::default(),
+                tasks: Tasks::on_current_runtime(),
+            }
         })
     }
 
@@ -228,23 +224,4 @@ impl Services {
     pub fn read_row(&self, key: &[u8], tau: Timestamp) -> SqlResult<Option<Bytes>> {
         self.storage.get(key, tau).map_err(errors::from_read)
     }
-}
-
-/// Returns a key that exists only to cause a conflict over the rows with the key prefix `rows`. The
-/// garbage collector adds a conflict check on this key when it deletes those rows. A transaction
-/// that has committed those rows ahead adds a check on the same key at COMMIT. That COMMIT
-/// therefore fails if the garbage collector has deleted the rows in the meantime.
-pub(crate) fn reclaim_key(rows: &[u8]) -> Bytes {
-    [&SystemIndex::Reclaim.prefix()[..], rows].concat().into()
-}
-
-/// Converts a timestamp to microseconds since 2000-01-01 UTC, the representation of SQL timestamps.
-pub fn micros_of(timestamp: Timestamp) -> i64 {
-    i64::try_from(timestamp.0 / 1_000).unwrap_or(i64::MAX) - EPOCH_DIFFERENCE
-}
-
-/// The inverse of [`micros_of`]. Times before 1970 give the zero timestamp.
-pub fn timestamp_of(micros: i64) -> Timestamp {
-    let since_epoch = u64::try_from(micros.saturating_add(EPOCH_DIFFERENCE)).unwrap_or(0);
-    Timestamp(since_epoch.saturating_mul(1_000))
 }

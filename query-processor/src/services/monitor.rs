@@ -1,12 +1,12 @@
 //! Node-wide monitoring state: sessions, recent commits, usage counters and changed rows.
 
 use catalog::SessionActivity;
+use commit::CommitFailure;
 use protocol::transaction::CommitRequest;
 use protocol::{TableId, Timestamp};
 use types::{Oid, Row};
 
 use crate::admission::UsageByRole;
-use crate::services::commit::CommitFailure;
 use crate::services::commit::history::{History, SubmittedCommit};
 use crate::services::{Services, micros_of};
 use crate::statistics::changes::ChangeCounts;
@@ -36,12 +36,14 @@ pub trait Monitor: Send + Sync {
     /// rows.
     fn forget_changed_rows(&self, table: TableId, rows: u64);
 
-    /// Counts the rows that a submitted commit writes. If the result is `Some`, the caller must
-    /// pass it to [`Monitor::commit_decided`].
+    /// Counts the rows that a submitted commit writes.
+    fn count_changed_rows(&self, request: &CommitRequest);
+
+    /// If the result is `Some`, the caller must pass it to [`Monitor::commit_decided`].
     fn commit_submitted(
         &self,
         services: &Services,
-        session: Option<i32>,
+        process_id: i32,
         request: &CommitRequest,
     ) -> Option<SubmittedCommit>;
 
@@ -97,14 +99,17 @@ impl Monitor for LocalMonitor {
         self.changes.forget_changes(table, rows);
     }
 
+    fn count_changed_rows(&self, request: &CommitRequest) {
+        self.changes.count(request);
+    }
+
     fn commit_submitted(
         &self,
         services: &Services,
-        session: Option<i32>,
+        process_id: i32,
         request: &CommitRequest,
     ) -> Option<SubmittedCommit> {
-        self.changes.count(request);
-        session.map(|process_id| SubmittedCommit {
+        Some(SubmittedCommit {
             id: request.id,
             process_id,
             database: services.registry.database_of(process_id).unwrap_or_default(),

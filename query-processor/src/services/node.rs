@@ -4,8 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use protocol::journal::BoxFuture;
-use protocol::{ClusterVersion, TableId, Timestamp};
+use protocol::TableId;
 use serde::{Deserialize, Serialize};
 use types::SqlResult;
 
@@ -68,7 +67,7 @@ pub struct Start {
 }
 
 /// The query processor's interface to its node.
-pub trait NodeView: Send + Sync {
+pub trait NodeView: commit::Node {
     /// Returns the node's id and a number that changes each time the node's process restarts.
     /// Called only in the node's own process.
     fn start(&self) -> Start;
@@ -85,20 +84,6 @@ pub trait NodeView: Send + Sync {
     /// Reloads the certificates and `pg_hba.conf`. Returns whether that succeeded.
     fn reload_configuration(&self) -> bool;
 
-    /// The node's number in its cluster.
-    fn number(&self) -> u32;
-
-    /// The active cluster version.
-    fn cluster_version(&self) -> ClusterVersion;
-
-    /// Whether other nodes commit transactions too. If so, local storage may lack commits that
-    /// those nodes have acknowledged, and a new transaction must wait until it has them.
-    fn others_commit(&self) -> bool;
-
-    /// Whether the cluster is a standby rather than the primary, as far as this node knows. A stale
-    /// answer is safe, because the role is checked again at commit.
-    fn is_standby(&self) -> bool;
-
     /// Whether sessions must wait before they commit writes, because all standbys lag by more than
     /// the RPO limit.
     fn commits_are_paused(&self) -> bool;
@@ -106,16 +91,6 @@ pub trait NodeView: Send + Sync {
     /// The replication epoch of the primary and its standbys, which increases with each switchover
     /// or failover. Called only in the node's own process.
     fn epoch(&self) -> u64;
-
-    /// Tells the node that a transaction needs an up-to-date snapshot. The node then asks the
-    /// adjudicators to close timestamps in advance, so that the next transaction with this need
-    /// does not have to wait for a closed timestamp. Returns the oldest snapshot that the
-    /// adjudicators would still accept for a commit.
-    fn reader_begins(&self) -> Timestamp;
-
-    /// In a query processor process, updates the copy of the node's clock calibration. Does nothing
-    /// in the node itself.
-    fn refresh_clock(&self) -> BoxFuture<()>;
 
     /// Schedules the rows under these prefixes for deletion, once the watermark has passed the
     /// transaction that dropped them.

@@ -420,7 +420,7 @@ impl Notifications {
         self.listeners.retain(|process_id, _| services.registry.contains(*process_id));
         // Read notifications only up to a timestamp that every new snapshot includes. A client that
         // receives a notification and then runs a query thus sees the commit that sent it.
-        let tau = services.readable_up_to();
+        let tau = services.committer.readable_up_to();
         let oldest = younger_than(services, WINDOW);
         pump.handled = pump.handled.split_off(&oldest);
         let rows = match services.node.others_commit() {
@@ -440,7 +440,7 @@ impl Notifications {
             };
             // Look up the commit timestamp of the notifying transaction. The commit is at most
             // `WINDOW` old, and commit outcomes are retained for longer than that.
-            let at = match services.commit.status(id).await {
+            let at = match services.committer.status(id).await {
                 TransactionStatus::Committed { tau_commit } => tau_commit,
                 _ => tau,
             };
@@ -477,6 +477,7 @@ impl Notifications {
         let cleaner = Arc::clone(services);
         services.spawn(async move {
             let result = cleaner
+                .committer
                 .run_internal_transaction(|tau| {
                     let start = key_at(0);
                     let end = younger_than(&cleaner, KEPT);

@@ -79,6 +79,7 @@ impl StatisticsCache {
         let statistics = Arc::new(statistics);
         let now = services.now();
         let analyzed = services
+            .committer
             .run_internal_transaction(|tau| {
                 let stored = services.read_row(&key(PRIMARY_INDEX, relation), tau)?;
                 let mut times = stored
@@ -141,6 +142,7 @@ impl StatisticsCache {
         let remove =
             |index, relation| Write { key: key(index, relation), value: None, class: None };
         services
+            .committer
             .run_internal_transaction(|_| {
                 let of = |relation: &Oid| {
                     [

@@ -100,12 +100,6 @@ impl Services {
         self.tasks.runtime.spawn(Box::pin(work) as futures::future::BoxFuture<'static, ()>);
     }
 
-    /// Starts a background task [inline](runtime::inline) on this thread. The statement is not
-    /// charged for the memory that the task, or any task that it wakes, allocates here.
-    pub fn start_inline(&self, work: impl Future<Output = ()> + Send + 'static) {
-        limits::uncharged(|| runtime::inline::start(&self.tasks.runtime, Box::pin(work)));
-    }
-
     /// Blocks a statement's thread until `future` completes. If the thread is a tokio worker, tokio
     /// first moves its other tasks to another thread.
     pub fn block_on<T>(&self, future: impl Future<Output = T>) -> T {

@@ -73,7 +73,7 @@ impl TemporaryTables {
         if range.is_empty() {
             let number = interruptible::block_on(
                 services,
-                services.run_internal_transaction(|tau| {
+                services.committer.run_internal_transaction(|tau| {
                     let rows = services.rows_with_prefix(tagged(), tau)?;
                     let numbers: Vec<u16> =
                         rows.iter().filter_map(|row| range_of(&row.key)).collect();
@@ -122,5 +122,5 @@ pub fn abandoned(services: &Services) -> SqlResult<Vec<Abandoned>> {
 pub async fn give_back(services: &Services, range: &Abandoned) -> SqlResult<()> {
     let class = Some(ConflictClass::Exclusive);
     let write = || Write { key: range.key.clone(), value: None, class };
-    services.run_internal_transaction(|_| Ok((vec![write()], ()))).await
+    services.committer.run_internal_transaction(|_| Ok((vec![write()], ()))).await
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use catalog::{Catalog, DescriptorChange};
+use commit::snapshots::Age;
 use ddl::RowWork;
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
@@ -13,7 +14,6 @@ use crate::execution::session_cell::SessionCell;
 use crate::execution::transaction_modes::{isolation_set_too_late, read_write_set_too_late};
 use crate::services::Services;
 use crate::services::notifications::ListenAction;
-use crate::services::snapshots::Age;
 use crate::transaction::{Mark, Transaction};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,6 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 use std::time::Instant;
 
+use commit::amend::Additions;
+use commit::reclaim::reclaim_key;
+use commit::staged::staging::StagedCommit;
+use commit::{CommitFailure, SessionCommit, outcome};
 use executor::environment::DeferredCheck;
 use protocol::Timestamp;
 use protocol::key::{OUTCOME_TABLE, STAGED_TABLE};
@@ -13,8 +17,7 @@ use types::{SqlError, SqlResult, sqlstate};
 use crate::errors;
 use crate::execution::environment::describe_key;
 use crate::execution::session_cell::SessionCell;
-use crate::services::commit::CommitFailure;
-use crate::services::{Services, advisory, interruptible, outcome, reclaim_key};
+use crate::services::{Services, advisory, interruptible};
 use crate::session::Session;
 use crate::session::admission::{CommitGrowth, count_temporary_objects};
 use crate::session::block::{Block, BlockKind};
@@ -31,7 +34,6 @@ use crate::session::standby::wait_for_standby;
 use crate::session::table_locks::{note_refusal, order_against_ddl};
 use crate::statistics::activity::LiveSession;
 use crate::statistics::database::Counter;
-use crate::transaction::staging::StagedCommit;
 use crate::transaction::{Transaction, notify};
 
 /// These counters are registered once, to keep the metric lookup off the commit path.
@@ -189,7 +191,7 @@ async fn deliver_notifications(services: &Arc<Services>) {
 /// stored under that id; otherwise there is nothing to do.
 async fn commit_xid(services: &Services, cell: &SessionCell) -> SqlResult<()> {
     match cell.xid() {
-        Some(xid) => Box::pin(outcome::commit_read_only(services, xid)).await,
+        Some(xid) => Box::pin(outcome::commit_read_only(&services.committer, xid)).await,
         None => Ok(()),
     }
 }
@@ -230,14 +232,12 @@ async fn try_commit(
     if staged.is_none() && session.services.node.commits_are_paused() {
         Box::pin(wait_for_standby(&session.services, &session.governor, &session.block)).await?;
     }
-    let mut id = transaction.id(session.services.clock.now().latest);
+    let (xid, id) = (session.cell.xid(), transaction.id(session.services.clock.now().latest));
+    let id = xid.map_or(id, |xid| protocol::TransactionId(xid.to_uuid()));
     let mut request = transaction.commit_request();
     match &staged {
         None => order_against_ddl(session, &transaction, &mut request).await?,
-        Some(staged) => {
-            staged.publish_with(&mut request);
-            transaction.tables.add_checks(&*session.current_catalog()?, &mut request);
-        }
+        Some(_) => transaction.tables.add_checks(&*session.current_catalog()?, &mut request),
     }
     if let Some(probe) = transaction.reclaim_probe(request.tau_start)
         && let Err(refusal) =
@@ -246,12 +246,14 @@ async fn try_commit(
         return Err(refusal_error(session, &transaction, refusal)?);
     }
     let started = Instant::now();
-    if let Some(xid) = session.cell.xid() {
-        outcome::record_commit(&session.services, xid, &mut request)?;
-        id = protocol::TransactionId(xid.to_uuid());
-    }
     let scope = revalidation_scope(&session.services, &session.cell, &transaction, &request)?;
-    let acknowledgement = session.services.commit_for(session.process_id(), request, scope);
+    let acknowledgement = session.services.commit_for(SessionCommit {
+        session: Some(session.process_id()),
+        request,
+        additions: Additions { staged: staged.as_ref(), xid, lock_checks: None },
+        scope,
+        retries: true,
+    });
     let governor = &session.governor;
     let result = match session.services.node.others_commit() {
         true => interruptible::commit(acknowledgement, || governor.check()).await,

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use catalog::{Catalog, Descriptor, DescriptorChange, OnCommit, Relation};
+use commit::export_markers;
 use ddl::{DdlEffects, RowWork};
 use planner::plan::StatementKind;
 use protocol::{Feature, TableId};
@@ -14,7 +15,6 @@ use crate::execution::ddl::row_work::{perform, write_descriptors_as};
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::session_cell::SessionCell;
 use crate::execution::temporary::prefix_of;
-use crate::services::commit::export_markers;
 use crate::session::Session;
 use crate::session::execute::run_blocking;
 use crate::session::snapshot::statement_environment;

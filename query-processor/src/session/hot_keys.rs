@@ -53,7 +53,7 @@ pub async fn run_queued(session: &mut Session, bound: BoundPlan) -> SqlResult<Bo
             session.admission.set_exempt(was_exempt);
             refreshed?
         };
-        session.services.wait_until_past(transaction.tau_start()).await;
+        session.services.committer.wait_until_past(transaction.tau_start()).await;
         // If another transaction has changed a row that this transaction has already written, mark
         // that row's key as hot too.
         if let Comparison::Changed(read) = &moved

@@ -3,6 +3,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use commit::ahead;
+use commit::request_at;
+use commit::revalidation::{Scope, depends_on_rows};
+use commit::staged::staging::StagedCommit;
+use commit::staged::temporary::{self, Claims};
 use protocol::key::FIRST_USER_TABLE;
 use protocol::transaction::{CommitRequest, Refusal};
 use protocol::{TableId, Timestamp};
@@ -11,16 +16,12 @@ use types::{Severity, SqlError, SqlResult, sqlstate};
 
 use crate::execution::session_cell::SessionCell;
 use crate::services::Services;
-use crate::services::commit::revalidation::{Scope, depends_on_rows};
-use crate::services::commit::submit::request_at;
-use crate::services::commit::{CommitFailure, relation_of};
-use crate::services::staged::temporary::{self, Claims};
+use crate::services::commit::relation_of;
 use crate::session::Session;
 use crate::session::execute::run_blocking;
 use crate::session::standby::wait_for_standby;
 use crate::session::table_locks::order_against_ddl;
 use crate::transaction::Transaction;
-use crate::transaction::staging::StagedCommit;
 
 /// Stages the writes of a large transaction. First waits until no other transaction holds a DDL
 /// lease (an expiring lock) on its tables, because a transaction must not wait for others once it
@@ -37,7 +38,7 @@ pub async fn stage_commit(
     uses.schema = transaction.schema_uses();
     order_against_ddl(session, transaction, &mut uses).await?;
     let (services, transaction) = (Arc::clone(&session.services), Arc::clone(transaction));
-    run_blocking(session, move || StagedCommit::stage(&transaction, &services)).await
+    run_blocking(session, move || transaction.stage(&services)).await
 }
 
 /// Checks that the garbage collector has not deleted the rows that the transaction committed ahead.
@@ -49,19 +50,8 @@ pub async fn check_not_reclaimed(
     probe: CommitRequest,
 ) -> Result<(), Refusal> {
     transaction.note_probe(probe.id);
-    // If the snapshot of `probe` is too old for the adjudicators, `commit_ahead` checks for
-    // conflicts by reading storage instead. That check notices the garbage collector's deletions
-    // only if every node records the keys that its commits locked. `may_spill` implies a cluster
-    // version at which all nodes do so. Without it, only the adjudicators can check the probe.
-    let probing = match transaction.may_spill() {
-        true => services.commit_ahead(probe),
-        false => services.commit_visibly(probe),
-    };
-    match probing.await {
-        Ok(_) => Ok(()),
-        Err(CommitFailure::Refused(refusal)) => Err(refusal),
-        Err(CommitFailure::Unknown { .. }) => Err(Refusal::Expired),
-    }
+    // `may_spill` implies a cluster version at which every node writes the lock log.
+    ahead::check_not_reclaimed(&services.committer, probe, transaction.may_spill()).await
 }
 
 /// Moves the writes of a committed staged transaction to their tables. An error here does not
@@ -79,8 +69,8 @@ pub async fn resolve_staged(session: &mut Session, mut staged: StagedCommit, tau
 /// Applies a committed large transaction's writes to its temporary tables. If that fails,
 /// terminates the session.
 async fn apply_temporary_writes(session: &mut Session, claims: Claims) {
-    let services = Arc::clone(&session.services);
-    let applied = runtime::spawn_blocking(move || temporary::apply(&services, claims));
+    let committer = Arc::clone(&session.services.committer);
+    let applied = runtime::spawn_blocking(move || temporary::apply(&committer, claims));
     let reason = match applied.await {
         Ok(Ok(tau)) => {
             session.block.advance_last_commit(tau);

@@ -3,6 +3,10 @@
 
 use std::sync::Arc;
 
+use commit::CommitFailure;
+use commit::revalidation::Invalid;
+use commit::snapshots::Age;
+use commit::{new_commit_id, request_at};
 use ddl::DdlEffects;
 use locks::{Mode, Wait};
 use protocol::Timestamp;
@@ -26,10 +30,6 @@ use crate::execution::prepared::Prepared;
 use crate::execution::routines::session_requests::Request;
 use crate::execution::session_cell::SessionCell;
 use crate::governor::Governor;
-use crate::services::commit::CommitFailure;
-use crate::services::commit::revalidation::Invalid;
-use crate::services::commit::submit::{new_commit_id, request_at};
-use crate::services::snapshots::Age;
 use crate::services::{Services, interruptible};
 use crate::session::Session;
 use crate::session::block_state::BlockState;
@@ -54,7 +54,7 @@ pub(super) async fn refresh_snapshot(
 ) -> SqlResult<()> {
     let least =
         block.last_commit().max(transaction.tau_start()).max(transaction.lock_horizon.wanted());
-    let fresh = std::pin::pin!(services.fresh_snapshot(least));
+    let fresh = std::pin::pin!(services.committer.fresh_snapshot(least));
     transaction.read_up_to(interruptible::check_on_wake(fresh, || governor.check()).await?);
     transaction.timestamps().into_iter().for_each(|mut all| all.note_refresh());
     Ok(())
@@ -88,7 +88,7 @@ pub async fn catch_up_statement(
     changes: Changes,
 ) -> SqlResult<Option<Arc<StatementEnvironment>>> {
     let transaction = &environment.transaction;
-    transaction.read_up_to(session.services.readable_up_to());
+    transaction.read_up_to(session.services.committer.readable_up_to());
     follow_catalog(session, transaction)?;
     if Arc::ptr_eq(&session.current_catalog()?, &environment.catalog) {
         environment.attempt.set_snapshot(transaction.tau_start());
@@ -113,8 +113,11 @@ async fn move_past_concurrent_ddl(
     if session.functions.is_active() || !may_reload_catalog(&session.block, &session.portals) {
         return Ok(None);
     }
-    let horizon =
-        session.services.readable_up_to().max(environment.transaction.lock_horizon.wanted());
+    let horizon = session
+        .services
+        .committer
+        .readable_up_to()
+        .max(environment.transaction.lock_horizon.wanted());
     let old = Arc::clone(environment);
     let work = move || move_past_ddl(&old.services, &old.transaction, &old.catalog, horizon);
     let reloaded = run_blocking(session, work).await?;
@@ -292,7 +295,7 @@ pub(super) async fn validate_statements(
         if probe.ranges.is_empty() {
             continue;
         }
-        match session.services.commit_ahead(probe).await {
+        match session.services.committer.commit_ahead(probe).await {
             Ok(_) => {}
             Err(CommitFailure::Refused(refusal)) => return Ok(Err(refusal)),
             Err(CommitFailure::Unknown { .. }) => return Ok(Err(Refusal::Expired)),

@@ -109,6 +109,7 @@ impl Session {
         let application = cell.with_settings(|settings| {
             settings.get("application_name").unwrap_or_default().to_owned()
         });
+        let tls_part = |place| Some(state.tls.as_ref()?.split(' ').nth(place)?.to_owned());
         let activity = SessionActivity {
             process_id: state.process_id,
             database: state.database.clone(),
@@ -120,7 +121,8 @@ impl Session {
             started_at: state.started_at,
             state_changed_at: state.started_at,
             uses_tls: state.tls.is_some(),
-            tls_version: state.tls.clone(),
+            tls_version: tls_part(0),
+            tls_cipher: tls_part(1),
             ..SessionActivity::default()
         };
         let counters = services.usage.database(state.database_oid);

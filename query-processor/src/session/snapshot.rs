@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use commit::snapshots::Age;
 use protocol::Feature;
 use types::{SqlError, SqlResult};
 
@@ -12,7 +13,6 @@ use crate::execution::lock_visibility::{catch_up, may_cross_ddl, move_past_ddl, 
 use crate::execution::locking::waits::refresh_with_permits;
 use crate::execution::routines::session_requests::FunctionChange;
 use crate::services::node::TransactionLimits;
-use crate::services::snapshots::Age;
 use crate::services::{interruptible, micros_of};
 use crate::session::Session;
 use crate::session::block_state::BlockState;
@@ -73,7 +73,7 @@ pub async fn statement_environment(session: &mut Session) -> SqlResult<Arc<State
         // the table lock's previous holders, unless those commits changed something that this
         // transaction has read.
         transaction.refresh()?;
-        Box::pin(session.services.wait_until_past(transaction.tau_start())).await;
+        Box::pin(session.services.committer.wait_until_past(transaction.tau_start())).await;
     }
     let environment = new_environment(session, is_first, begins_block)?;
     if environment.transaction.is_locking() {
@@ -109,7 +109,7 @@ async fn start_transaction(session: &mut Session) -> SqlResult<()> {
         services.require_version(Feature::LockingMode, "quorate.concurrency = locking")?;
     }
     let cluster_version = services.node.cluster_version();
-    let snapshot = std::pin::pin!(services.snapshot(age, session.block.last_commit()));
+    let snapshot = std::pin::pin!(services.committer.snapshot(age, session.block.last_commit()));
     let tau_start = interruptible::check_on_wake(snapshot, || session.governor.check()).await?;
 
     let block = session.block.get_mut().expect("a block is open");
@@ -133,7 +133,7 @@ async fn start_transaction(session: &mut Session) -> SqlResult<()> {
         transaction.pin_past();
     }
     if age != Age::Now {
-        services.check_snapshot_retained(tau_start)?;
+        services.committer.check_snapshot_retained(tau_start)?;
         transaction.lock_horizon.set_age(age);
     }
     let shared = services.catalog_of(session.cell.database_oid(), tau_start)?;

@@ -16,6 +16,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use commit::snapshots::Age;
 use planner::location_of;
 use protocol::Timestamp;
 use syntax::ast::{self, Expr, LiteralValue, SqlValueFunction, Statement};
@@ -25,7 +26,6 @@ use types::io::InputContext;
 use types::{Interval, SqlError, SqlResult, sqlstate};
 
 use crate::services::peers::Request;
-use crate::services::snapshots::Age;
 use crate::services::{Services, timestamp_of};
 use crate::session::Session;
 use crate::session::block_state::BlockState;

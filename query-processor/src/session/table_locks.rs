@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use catalog::Catalog;
 use catalog::databases::{cluster_descriptors, own_rows};
+use commit::CommitFailure;
 use protocol::key::{PRIMARY_INDEX, prefix, prefix_end, table_of};
 use protocol::transaction::{Check, CommitRequest, ConflictClass, RangeCheck, Refusal, SchemaUse};
 use protocol::{TableId, Timestamp, TransactionId};
@@ -19,7 +20,6 @@ use crate::execution::environment::StatementEnvironment;
 use crate::execution::locking::tables::Changes;
 use crate::execution::system_context::with_waiter;
 use crate::services::Services;
-use crate::services::commit::CommitFailure;
 use crate::session::Session;
 use crate::session::block_state::BlockState;
 use crate::session::function_state::FunctionState;
@@ -140,8 +140,8 @@ pub async fn lease_ids(
     };
     transaction.tables.add_lease(lease, &ids, tau.is_some());
     let Some(tau) = tau else { return Ok(Locked::SameCatalog) };
-    services.wait_for_storage(tau).await?;
-    services.wait_until_past(tau).await;
+    services.committer.wait_for_storage(tau).await?;
+    services.committer.wait_until_past(tau).await;
     transaction.locks.raise_horizon(tau);
     if transaction.is_read_committed() {
         transaction.timestamps().into_iter().for_each(|mut all| all.note_barrier(tau));
@@ -271,8 +271,8 @@ fn claim(tau_start: Timestamp, ids: &BTreeSet<TableId>) -> CommitRequest {
 /// the lease. Returns the commit timestamp, or `None` if every attempt fails.
 pub async fn barrier(services: &Services, ids: &BTreeSet<TableId>) -> SqlResult<Option<Timestamp>> {
     for _ in 0..BARRIER_ATTEMPTS {
-        let tau_start = services.fresh_snapshot(Timestamp::ZERO).await?;
-        if let Ok(tau) = services.commit_visibly(claim(tau_start, ids)).await {
+        let tau_start = services.committer.fresh_snapshot(Timestamp::ZERO).await?;
+        if let Ok(tau) = services.committer.commit_visibly(claim(tau_start, ids)).await {
             return Ok(Some(tau));
         }
     }
@@ -292,7 +292,7 @@ async fn validating_barrier(
     ids: &BTreeSet<TableId>,
 ) -> SqlResult<Option<Timestamp>> {
     let services = &environment.services;
-    match services.commit_visibly(validation(environment, ids)).await {
+    match services.committer.commit_visibly(validation(environment, ids)).await {
         Ok(tau) => Ok(Some(tau)),
         // Fall back to two separate commits. The first aborts the concurrent writers, and the
         // second checks that this transaction's reads are unchanged. This does no further harm
@@ -300,7 +300,11 @@ async fn validating_barrier(
         // An unknown outcome is handled in the same way.
         Err(CommitFailure::Refused(Refusal::Schema { .. }) | CommitFailure::Unknown { .. }) => {
             barrier(services, ids).await?;
-            Ok(services.commit_visibly(validation(environment, &BTreeSet::new())).await.ok())
+            Ok(services
+                .committer
+                .commit_visibly(validation(environment, &BTreeSet::new()))
+                .await
+                .ok())
         }
         Err(CommitFailure::Refused(_)) => Ok(None),
     }

@@ -1,9 +1,9 @@
 //! `SET TRANSACTION SNAPSHOT`: imports a snapshot by the name that `pg_export_snapshot()` returned.
 //! The snapshot may have been exported on any node.
 
+use commit::snapshots::{Age, parse_snapshot_name};
 use types::{SqlError, SqlResult, sqlstate};
 
-use crate::services::snapshots::{Age, parse_snapshot_name};
 use crate::session::Session;
 use crate::session::snapshot::statement_environment;
 use crate::statements::{UtilityResult, tag};

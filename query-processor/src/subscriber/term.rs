@@ -6,6 +6,7 @@ use bytes::BytesMut;
 use catalog::databases::rows_of;
 use catalog::subscriptions::{Phase, Position, State, Status, Subscription};
 use catalog::{Catalog, Descriptor};
+use commit::CommitFailure;
 use parking_lot::Mutex;
 use protocol::Timestamp;
 use protocol::transaction::{Check, ConflictClass, Write};
@@ -16,7 +17,6 @@ use super::SubscriptionId;
 use crate::errors;
 use crate::execution::subscription_state;
 use crate::services::Services;
-use crate::services::commit::CommitFailure;
 use crate::services::subscription_rows as rows;
 use crate::session::Session;
 use crate::statements::function_requests::serve_function_request;
@@ -45,7 +45,7 @@ pub fn superseded() -> SqlError {
 }
 
 async fn begin(services: &Services) -> SqlResult<Transaction> {
-    let tau = services.fresh_snapshot(Timestamp::ZERO).await?;
+    let tau = services.committer.fresh_snapshot(Timestamp::ZERO).await?;
     let storage = Arc::clone(&services.storage);
     Ok(Transaction::new(None, tau, false, false, storage, services.config.limits))
 }
@@ -53,7 +53,7 @@ async fn begin(services: &Services) -> SqlResult<Transaction> {
 async fn commit(services: &Services, transaction: Transaction) -> SqlResult<()> {
     transaction.finish_statement();
     let id = transaction.id(services.clock.now().latest);
-    match services.commit_visibly(transaction.commit_request()).await {
+    match services.committer.commit_visibly(transaction.commit_request()).await {
         Ok(_) => Ok(()),
         Err(CommitFailure::Refused(refusal)) => Err(errors::from_refusal(refusal, |_, _| None)),
         Err(CommitFailure::Unknown { reason, .. }) => Err(errors::outcome_unknown(id, &reason)),

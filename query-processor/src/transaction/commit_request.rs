@@ -2,14 +2,15 @@
 
 use std::path::Path;
 
+use commit::request_at;
+use commit::staged::staging::{LargeTransaction, StagedCommit};
 use executor::environment::ReplacedRows;
 use protocol::threshold::Threshold;
-use protocol::transaction::{Check, CommitRequest, ConflictClass, SchemaUse};
+use protocol::transaction::{Check, CommitRequest, ConflictClass, Refusal, SchemaUse};
 use protocol::{Feature, TransactionId};
 use types::SqlResult;
 
 use crate::services::Services;
-use crate::services::commit::submit::request_at;
 use crate::transaction::Transaction;
 use crate::transaction::write_set::Spilled;
 
@@ -28,12 +29,8 @@ impl Transaction {
         size.replaced = size.replaced.and(rows);
     }
 
-    pub(super) fn has_replaced_large_rows(&self) -> bool {
-        self.inner.lock().size.replaced.largest_bytes >= LARGE_ROW_BYTES.get()
-    }
-
     /// Whether the transaction is large, so that its writes must be staged with
-    /// `StagedCommit::stage` before it commits.
+    /// [`Transaction::stage`] before it commits.
     pub fn is_large(&self, services: &Services) -> bool {
         let inner = self.inner.lock();
         let bytes = inner.writes.user_size().bytes + inner.checks.user_size().bytes;
@@ -48,8 +45,23 @@ impl Transaction {
                 && services.node.others_commit()
     }
 
+    /// Takes the writes and row locks on user tables out of the transaction, and stages them. Blocks
+    /// the calling thread.
+    pub fn stage(&self, services: &Services) -> SqlResult<Result<StagedCommit, Refusal>> {
+        let (writes, locks) = self.take_for_staging(&services.config.spill_directory)?;
+        let largest_bytes = self.inner.lock().size.replaced.largest_bytes;
+        let transaction = LargeTransaction {
+            snapshot: self.tau_start(),
+            writes: &|range| Box::new(writes.claims_in(range)),
+            locks: &|range| Box::new(locks.claims_in(range)),
+            private: &self.private_prefixes(),
+            replaces_large_rows: largest_bytes >= LARGE_ROW_BYTES.get(),
+        };
+        StagedCommit::stage(&services.committer, &transaction)
+    }
+
     /// Takes the writes and the locks on user tables, as sorted files in `directory`.
-    pub(super) fn take_for_staging(&self, directory: &Path) -> SqlResult<(Spilled, Spilled)> {
+    fn take_for_staging(&self, directory: &Path) -> SqlResult<(Spilled, Spilled)> {
         let inner = &mut *self.inner.lock();
         inner.failure.take().map_or(Ok(()), Err)?;
         inner.has_staged = !inner.writes.is_empty();
@@ -101,19 +113,19 @@ impl Transaction {
             && since < request.tau_start
             && self.first_cluster_version.has(Feature::ExportMarkers)
         {
-            let marker = crate::services::commit::export_markers::loaded_since(since);
+            let marker = commit::export_markers::loaded_since(since);
             request.writes.insert(&marker);
         }
         if self.first_cluster_version.has(Feature::ExportMarkers) {
             for table in rewritten {
-                request.writes.insert(&crate::services::commit::export_markers::written(table));
+                request.writes.insert(&commit::export_markers::written(table));
             }
         }
         let read = |key| Check { key, class: ConflictClass::Read };
         // Make the commit fail if a garbage collector has deleted the rows that this transaction
         // committed ahead. The collector deletes them if it wrongly concludes that the
         // transaction's session has died.
-        request.checks.extend(inner.fresh.reclaim_checks(ConflictClass::Exclusive));
+        request.checks.extend(inner.fresh.commit_checks());
         if self.serializable && has_written {
             let mut reads = std::mem::take(&mut inner.serializable_reads);
             // A FOR SHARE lock (conflict class `Delta`) already detects changes to its key. Remove

@@ -3,9 +3,8 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use commit::snapshots::Age;
 use protocol::Timestamp;
-
-use crate::services::snapshots::Age;
 
 /// The timestamp up to which a transaction must see other commits. It covers the commits of all
 /// earlier holders of the transaction's advisory locks.

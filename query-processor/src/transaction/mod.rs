@@ -9,7 +9,7 @@
 //!
 //! *Fresh* tables and indexes are those that this transaction created. No other transaction can see
 //! them before it commits, so large amounts of their rows go straight to the journal in commits of
-//! their own, under the rules of [`fresh`]. If the transaction rolls back, the garbage collector
+//! their own, under the rules of [`commit::ahead`]. If the transaction rolls back, the garbage collector
 //! removes them.
 //!
 //! Upholds: S1 (nothing here is durable), I1 (every write and check carries its class to the adjudicator).
@@ -32,7 +32,6 @@ pub(crate) mod read_view;
 mod reads;
 mod serializable_reads;
 pub(crate) mod snapshot;
-pub(crate) mod staging;
 pub(crate) mod table_locks;
 mod write_set;
 mod written_size;
@@ -42,6 +41,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use commit::ahead::Fresh;
+use commit::new_commit_id;
 use executor::environment::DeferredCheck;
 use parking_lot::Mutex;
 use protocol::storage::{ReadStorage, SnapshotPin};
@@ -52,15 +53,15 @@ use types::{SqlError, SqlResult, sqlstate};
 
 use crate::errors;
 use crate::services::advisory::HeldLock;
-use crate::services::commit::submit::new_commit_id;
 use crate::services::hot_keys::HotKeys;
 use crate::services::node::TransactionLimits;
 use crate::transaction::buffered_write::BufferedWrite;
 use crate::transaction::concurrency::ConcurrencyMark;
-use crate::transaction::fresh::{Fresh, is_fresh};
+use crate::transaction::fresh::is_fresh;
 use crate::transaction::guards::{GuardMark, Guards};
 use crate::transaction::held_locks::{HeldLocks, LockMark};
 use crate::transaction::lock_horizon::LockHorizon;
+use crate::transaction::overlap::Overlaps;
 use crate::transaction::prefetch::{AbsentKeys, Prefetched};
 use crate::transaction::read_set::ReadSet;
 use crate::transaction::read_timestamps::ReadTimestamps;
@@ -105,6 +106,9 @@ struct Inner {
     deferred: Vec<DeferredCheck>,
     statement_deferred: Vec<DeferredCheck>,
     fresh: Fresh,
+    overlaps: Overlaps,
+    /// The size of all rows of fresh tables that have entered the write set.
+    fresh_bytes: usize,
     /// An upper bound on the positions in `undo` to which the transaction can still roll back. Each
     /// `Mark` holds one such position.
     newest_mark: usize,
@@ -260,6 +264,8 @@ impl Transaction {
                 deferred: Vec::new(),
                 statement_deferred: Vec::new(),
                 fresh: Fresh::default(),
+                overlaps: Overlaps::default(),
+                fresh_bytes: 0,
                 newest_mark: 0,
                 size: WrittenSize::default(),
                 bulk_bytes: 0,
@@ -394,7 +400,7 @@ impl Transaction {
         if !inner.fresh.is_empty() && write.value.is_some() && is_fresh(inner, &write.key) {
             // No other transaction can see the row, so it may be committed ahead in bulk.
             inner.bulk_bytes += size;
-            inner.fresh.written_bytes += size;
+            inner.fresh_bytes += size;
             let version = inner.version(BufferedWrite::whole(write.value, write.class));
             inner.writes.insert(write.key, version);
             return Ok(());
@@ -465,7 +471,7 @@ impl Transaction {
     pub fn spill_if_large(&self, directory: &Path) -> SqlResult<()> {
         let inner = &mut *self.inner.lock();
         let bytes = inner.spillable_bytes();
-        let written_bytes = inner.size.total() + inner.fresh.written_bytes;
+        let written_bytes = inner.size.total() + inner.fresh_bytes;
         let is_large = bytes > threshold::grown(self.limits.memory_bytes, written_bytes)
             || bytes > EARLY_SPILL_BYTES && limits::memory_is_short();
         if self.limits.may_spill && is_large {
@@ -631,7 +637,7 @@ impl Transaction {
             && inner.deferred.is_empty()
             && inner.statement_deferred.is_empty()
             && inner.schema.is_empty()
-            && !inner.fresh.has_flushed()
+            && inner.fresh.flushed().is_empty()
     }
 }
 

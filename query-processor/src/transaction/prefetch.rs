@@ -6,6 +6,7 @@
 use std::collections::HashMap;
 
 use bytes::Bytes;
+use commit::overlay::{Empty, Overlay};
 use protocol::Timestamp;
 use protocol::pushdown::{RangeReads, RangeRows};
 use protocol::storage::{Direction, ReadStorage, ScanCursor, ScanRequest, StoredRow};
@@ -13,7 +14,6 @@ use protocol::threshold::Threshold;
 use types::SqlResult;
 
 use crate::errors;
-use crate::services::overlay::{Empty, Overlay};
 
 /// Prefetched rows are forgotten when a batch arrives and they have this many bytes. A batch's values
 /// are kept up to the same size.

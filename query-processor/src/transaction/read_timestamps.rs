@@ -16,16 +16,16 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
+use commit::claim::{Claim, classes_conflict, data_conflict};
+use commit::gaps;
+use commit::lock_log::{self, Lock};
+use commit::revalidation::{Invalid, Validator, published_by};
 use protocol::storage::{ReadError, ReadStorage};
 use protocol::transaction::{ConflictClass, Gap, RangeCheck, Refusal};
 use protocol::{TableId, Timestamp};
 use types::SqlResult;
 
 use self::records::{Record, Records, Subject};
-use crate::services::claim::{Claim, classes_conflict, data_conflict};
-use crate::services::commit::gaps;
-use crate::services::commit::lock_log::{self, Lock};
-use crate::services::commit::revalidation::{Invalid, Validator, published_by};
 use crate::transaction::write_set::is_system_key;
 
 enum TableClaim {

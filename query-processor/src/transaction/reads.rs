@@ -1,6 +1,7 @@
 //! A transaction's reads: its snapshot, overlaid with its own writes.
 
 use bytes::Bytes;
+use commit::overlay::{Empty, Overlay};
 use executor::environment::ReadRequest;
 use protocol::Timestamp;
 use protocol::pushdown::RangeReads;
@@ -8,7 +9,6 @@ use protocol::storage::{ScanCursor, ScanRequest, StoredRow};
 use types::SqlResult;
 
 use crate::errors;
-use crate::services::overlay::{Empty, Overlay};
 use crate::transaction::prefetch::{self, AbsentKeys, FIRST_ROWS, PREFETCHED_BYTES};
 use crate::transaction::read_view::{ReadView, View};
 use crate::transaction::write_set::{Step, is_system_key};

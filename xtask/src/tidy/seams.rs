@@ -33,6 +33,7 @@ const SEAMS: &[(&str, &[&str], &str)] = &[
             // The code under these paths may read tokio's clock, because the simulator controls
             // that clock.
             "cluster/membership/",
+            "libs/commit/",
             "cluster/replication/src/service",
             "cluster/data-directory/",
             "libs/certificates/src/credentials.rs",

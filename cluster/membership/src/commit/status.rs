@@ -25,7 +25,7 @@ use protocol::transaction::{OUTCOME_RETENTION_NANOS, Outcome, TransactionStatus}
 use protocol::{Timestamp, TransactionId};
 use storage::Storage;
 
-use super::{AttemptIds, poll_outcome};
+use super::poll_outcome;
 
 /// The maximum assumed difference between the system clock and commit timestamps. It matters
 /// because the creation time in a transaction id comes from the system clock.
@@ -60,10 +60,9 @@ pub async fn resolve(
     storage: &Arc<Storage>,
     shards: ShardMap,
     id: TransactionId,
-    attempt_ids: AttemptIds,
     cutoff: Timestamp,
 ) -> Option<TransactionStatus> {
-    let attempts = attempt_ids(id);
+    let attempts: Vec<_> = id.attempts().collect();
     let mut found = applied(storage, &attempts)?;
     if found.is_none() {
         storage.wait_for(cutoff).await.ok()?;

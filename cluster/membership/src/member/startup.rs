@@ -261,7 +261,6 @@ impl Startup {
             context.clone(),
             adjudicators.clone(),
             self.awaited_commits.clone(),
-            config.attempt_ids,
         ));
         let changes = Arc::new(MembershipChanges::new(context.clone(), commits.clone()));
         let identity = config.identity.clone();

@@ -40,7 +40,7 @@ pub fn allocate(environment: &StatementEnvironment, table: &Relation) -> SqlResu
     {
         return first_empty(services, rows, table.next_index, services.storage.watermark());
     }
-    let reserve = services.run_internal_transaction(|tau| {
+    let reserve = services.committer.run_internal_transaction(|tau| {
         let key = counter_key(rows);
         let stored = services.read_row(&key, tau)?;
         let next = stored.and_then(|bytes| bytes[..].try_into().ok()).map_or(0, u16::from_be_bytes);

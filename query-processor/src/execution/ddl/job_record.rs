@@ -213,6 +213,7 @@ pub fn read_at(services: &Services, object: Oid, tau: Timestamp) -> SqlResult<Op
 /// Compare-and-swap: stores `job` if the record still equals `seen`. Returns whether it did.
 pub async fn replace(services: &Services, seen: &Job, job: &Job) -> SqlResult<bool> {
     services
+        .committer
         .run_internal_transaction(|tau| {
             match read_at(services, seen.object, tau)?.as_ref() == Some(seen) {
                 true => Ok((vec![job.write(Some(ConflictClass::Exclusive))?], true)),
@@ -245,7 +246,7 @@ pub fn rows(environment: &StatementEnvironment) -> Vec<Vec<Datum>> {
     // Read the jobs at a timestamp that every new snapshot includes. Storage's watermark can be
     // later than that timestamp. A read at the watermark could therefore show a job as finished
     // before a new statement can see the job's result.
-    let tau = environment.services.readable_up_to().max(environment.snapshot());
+    let tau = environment.services.committer.readable_up_to().max(environment.snapshot());
     match all_at(&environment.services, tau) {
         Ok(jobs) => jobs
             .into_iter()
@@ -277,7 +278,7 @@ pub fn wait(environment: &StatementEnvironment, object: Oid) -> SqlResult<()> {
             ));
         };
         if let Some(outcome) = job.state.outcome() {
-            services.block_on(services.wait_until_past(tau));
+            services.block_on(services.committer.wait_until_past(tau));
             return outcome;
         }
         environment.check_interrupts_now()?;

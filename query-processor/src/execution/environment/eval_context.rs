@@ -1,6 +1,7 @@
 //! Implements [`EvalContext`], through which built-in functions reach the session and the catalog.
 
 use catalog::row_security;
+use commit::snapshots::snapshot_name;
 use functions::EvalContext;
 use functions::context::Formats;
 use types::{Datum, Oid, Row, SqlError, SqlResult};
@@ -12,7 +13,6 @@ use crate::execution::identity::set_in_function;
 use crate::execution::large_objects;
 use crate::execution::privileges::run_as_owner;
 use crate::execution::transaction_modes::change_transaction_mode;
-use crate::services::snapshots::snapshot_name;
 use crate::settings;
 
 impl EvalContext for StatementEnvironment {

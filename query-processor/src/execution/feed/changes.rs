@@ -20,6 +20,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use catalog::publications::{Operations, identity};
 use catalog::{Catalog, Descriptor, ReplicaIdentity};
+use commit::export_markers;
+use commit::staged::blocks::{BlockReader, Kind};
+use commit::staged::state::{Phase, State, inserted_by, is_block};
 use parking_lot::Mutex;
 use protocol::key::{
     DESCRIPTOR_TABLE, PREFIX_BYTES, PRIMARY_INDEX, STAGED_TABLE, prefix, prefix_end, table_of,
@@ -34,10 +37,7 @@ use types::{Oid, SqlError, SqlResult, sqlstate};
 use super::displaced::Displaced;
 use super::tables::{IdentityKind, Table, Tables};
 use crate::errors;
-use crate::services::commit::export_markers;
 use crate::services::slots::lsn;
-use crate::services::staged::blocks::{BlockReader, Kind};
-use crate::services::staged::state::{Phase, State, inserted_by, is_block};
 
 /// The limits on the rows of one chunk, and on the bytes of their new or of their old values.
 const CHUNK_ROWS: Threshold = Threshold::new(256, 1..=8);

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use catalog::Catalog;
+use commit::outcome::{Xid, records};
 use protocol::Timestamp;
 use protocol::key::{SUBSCRIPTION_TABLE, table_of};
 use protocol::transaction::DecidedTransaction;
@@ -18,7 +19,6 @@ use crate::errors::warning;
 use crate::execution::environment::{StatementEnvironment, StatementScope};
 use crate::execution::session_cell::SessionCell;
 use crate::services::catalogs::CatalogHistory;
-use crate::services::outcome::{Xid, records};
 use crate::services::slots::record::{CommitPosition, Slot};
 use crate::services::slots::{CommitBatch, HeldSlot, lsn};
 use crate::services::{Services, interruptible};
@@ -67,8 +67,8 @@ impl Cursor {
         }
         let services = &self.services;
         interruptible::block_on(services, async {
-            services.wait_for_storage(end.watermark).await?;
-            services.wait_until_past(end.watermark).await;
+            services.committer.wait_for_storage(end.watermark).await?;
+            services.committer.wait_until_past(end.watermark).await;
             Ok(())
         })?;
         self.held.check_owned()?;
@@ -152,7 +152,7 @@ impl Decoder {
     ) -> SqlResult<Decoder> {
         let (services, decoded) = (&cursor.services, cursor.watermark());
         let output = plugin::open(slot.plugin, options)?;
-        interruptible::block_on(services, services.wait_for_storage(decoded))?;
+        interruptible::block_on(services, services.committer.wait_for_storage(decoded))?;
         let catalog = services.catalog_of(slot.database, decoded)?;
         let mut tables = Tables::new(services, output.selection(), catalog);
         tables.publications()?;

@@ -181,14 +181,14 @@ pub fn refresh_in_function(environment: &StatementEnvironment) -> SqlResult<()> 
     };
     let least = transaction.tau_start().max(transaction.lock_horizon.wanted());
     if services.node.others_commit() && refreshed.elapsed() >= FUNCTION_SNAPSHOT_AGE {
-        let fresh = services.fresh_snapshot(least);
+        let fresh = services.committer.fresh_snapshot(least);
         transaction.read_up_to(interruptible::block_on(services, fresh)?);
         transaction.timestamps().into_iter().for_each(|mut all| all.note_refresh());
     }
-    if least > services.readable_up_to() {
-        services.block_on(services.wait_until_past(least));
+    if least > services.committer.readable_up_to() {
+        services.block_on(services.committer.wait_until_past(least));
     }
-    transaction.read_up_to(services.readable_up_to().max(least));
+    transaction.read_up_to(services.committer.readable_up_to().max(least));
     environment.attempt.set_snapshot(transaction.tau_start());
     Ok(())
 }

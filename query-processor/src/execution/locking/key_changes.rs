@@ -10,14 +10,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use commit::lock_log::{self, Lock};
+use commit::revalidation::published_by;
+use commit::staged::blocks::BlockReader;
 use protocol::key::{prefix, table_of};
 use protocol::storage::{ReadError, ReadStorage};
 use protocol::transaction::{Check, ConflictClass};
 use protocol::{TableId, Timestamp};
-
-use crate::services::commit::lock_log::{self, Lock};
-use crate::services::commit::revalidation::published_by;
-use crate::services::staged::blocks::BlockReader;
 
 /// The key that a transaction locks to record that it has changed primary keys in `table`. It
 /// starts with the table's key prefix for index number zero, which no index uses. A final byte

@@ -93,7 +93,9 @@ fn changed_keys(
         // The transaction is optimistic. The earlier holders of these locks committed at or before
         // `locks.horizon()`. Most optimistic writers take no lock, however, and may have committed
         // later. So check up to the latest readable timestamp too.
-        (false, false) => transaction.locks.horizon().max(environment.services.readable_up_to()),
+        (false, false) => {
+            transaction.locks.horizon().max(environment.services.committer.readable_up_to())
+        }
     };
     if keys.is_empty() || latest <= environment.snapshot() {
         return Ok(Vec::new());
@@ -195,8 +197,10 @@ impl Locks for StatementEnvironment {
             return Ok(false);
         }
         let before = self.transaction.tau_start();
-        self.transaction
-            .read_up_to(block_on_lock(&self.services, self.services.fresh_snapshot(before))?);
+        self.transaction.read_up_to(block_on_lock(
+            &self.services,
+            self.services.committer.fresh_snapshot(before),
+        )?);
         Ok(self.transaction.tau_start() > before)
     }
 

@@ -174,7 +174,7 @@ pub fn writes_redefined_table(
         return Ok(false);
     }
     let (snapshot, latest) =
-        (environment.transaction.tau_start(), environment.services.readable_up_to());
+        (environment.transaction.tau_start(), environment.services.committer.readable_up_to());
     for used in plan.relations.iter().filter(|used| used.access != Access::Select) {
         if !changed_descriptors(
             &environment.services,

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use commit::snapshots::SNAPSHOT_TIMEOUT;
 use futures::FutureExt;
 use locks::deadlock::{self, Verdict};
 use locks::{Acquire, Entry, Grant, Handle, Mode, Status, Wait};
@@ -17,7 +18,6 @@ use crate::execution::environment::StatementEnvironment;
 use crate::execution::locking::views::deadlock_error;
 use crate::services::Services;
 use crate::services::interruptible::POLL_INTERVAL;
-use crate::services::snapshots::SNAPSHOT_TIMEOUT;
 use crate::statistics::activity::LiveSession;
 use crate::transaction::Transaction;
 use crate::transaction::held_locks::BATCH_KEYS;
@@ -154,8 +154,8 @@ pub async fn acquire_locks(
 async fn catch_up_with_holders(services: &Services, transaction: &Transaction) -> SqlResult<()> {
     let horizon = transaction.locks.horizon();
     if horizon > transaction.tau_start() {
-        Box::pin(services.wait_for_storage(horizon)).await?;
-        Box::pin(services.wait_until_past(horizon)).await;
+        Box::pin(services.committer.wait_for_storage(horizon)).await?;
+        Box::pin(services.committer.wait_until_past(horizon)).await;
         transaction.read_up_to(horizon);
     }
     Ok(())
@@ -388,7 +388,7 @@ pub async fn refresh_with_permits(
         take_permit(environment, key).await?;
     }
     environment.transaction.refresh()?;
-    environment.services.wait_until_past(environment.transaction.tau_start()).await;
+    environment.services.committer.wait_until_past(environment.transaction.tau_start()).await;
     Ok(())
 }
 
@@ -421,5 +421,5 @@ pub async fn take_permit(environment: &StatementEnvironment, key: &Bytes) -> Sql
         true => held.add_permit(request.sequence, key.clone()),
         false => withdraw(environment, &request),
     }
-    environment.services.wait_for_storage(held.horizon()).await.map(|()| is_granted)
+    environment.services.committer.wait_for_storage(held.horizon()).await.map(|()| is_granted)
 }

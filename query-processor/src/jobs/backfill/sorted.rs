@@ -13,6 +13,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use catalog::Relation;
+use commit::acknowledgement::Acknowledgement;
+use commit::{new_commit_id, request_at};
 use protocol::key::{PRIMARY_INDEX, prefix, prefix_end};
 use protocol::run::Run;
 use protocol::transaction::{ConflictClass, RangeCheck, SchemaUse};
@@ -25,8 +27,6 @@ use crate::execution::ddl::row_work::while_creating;
 use crate::execution::environment::StatementEnvironment;
 use crate::jobs::schema_change::index_of;
 use crate::services::Services;
-use crate::services::commit::acknowledgement::Acknowledgement;
-use crate::services::commit::submit::{new_commit_id, request_at};
 
 /// The interval at which the backfill job commits its progress while it scans the table. A progress
 /// commit fails with a conflict if another transaction has written to the table since the job's
@@ -53,7 +53,7 @@ impl Chain<'_> {
         let end = prefix_end(&start).expect("not the last table").into();
         request.ranges.push(RangeCheck { start: Bytes::copy_from_slice(&start), end });
         request.schema.push(SchemaUse::Rows(TableId(self.relation.oid)));
-        self.services.commit_visibly(request)
+        self.services.committer.commit_visibly(request)
     }
 
     fn has_committed(&mut self, submitted: Acknowledgement) -> bool {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use catalog::databases::cluster_descriptors;
 use catalog::{BOOTSTRAP_DATABASE, Catalog, Descriptor, Relation};
+use commit::{export_markers, previous_definitions};
 use protocol::key::{DESCRIPTOR_TABLE, PREFIX_BYTES, PRIMARY_INDEX, prefix, table_of};
 use protocol::run::DecidedRunWrite;
 use protocol::storage::StoredRow;
@@ -16,7 +17,6 @@ use protocol::{TableId, Timestamp};
 use types::{Oid, SqlResult};
 
 use crate::services::Services;
-use crate::services::commit::{export_markers, previous_definitions};
 
 pub type Catalogs = BTreeMap<Oid, Arc<Catalog>>;
 

@@ -51,7 +51,7 @@ pub struct OldRows {
 impl OldRows {
     pub fn new(services: Arc<Services>, fork: Timestamp, folder: &Path) -> SqlResult<OldRows> {
         let pin = Some(services.storage.pin_past_snapshot(fork));
-        let pin = pin.filter(|_| services.check_snapshot_retained(fork).is_ok());
+        let pin = pin.filter(|_| services.committer.check_snapshot_retained(fork).is_ok());
         let (remembered, spool) = (HashMap::new(), Spool::new(folder)?);
         Ok(OldRows { services, fork, pin, remembered, has_overflowed: false, spool })
     }

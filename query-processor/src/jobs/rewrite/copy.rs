@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use commit::{new_commit_id, request_at};
 use executor::Environment;
 use executor::bulk::RowCopier;
 use protocol::run::Run;
@@ -24,7 +25,6 @@ use crate::execution::bulk_load::{Batches, UnchangedRows, new_sorter, with_job_r
 use crate::execution::ddl::conversion::Conversion;
 use crate::execution::ddl::job_record::Job;
 use crate::execution::ddl::row_work::while_rewriting;
-use crate::services::commit::submit::{new_commit_id, request_at};
 
 /// The number of rows that a table rewrite reads per transaction when it only encodes them for
 /// sorting. Such a transaction writes no rows, so its batch can be larger than usual.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BufMut;
+use commit::snapshots::snapshot_name;
 use planner::plan::OutputColumn;
 use types::{Oid, SqlError, SqlResult, SqlType, oid, sqlstate};
 
@@ -14,7 +15,6 @@ use self::grammar::{Command, SnapshotAction};
 use crate::services::interruptible;
 use crate::services::slots::record::Plugin;
 use crate::services::slots::{self, Consumer, lsn};
-use crate::services::snapshots::snapshot_name;
 use crate::session::Session;
 use crate::session::execute::run_blocking;
 use crate::session::output::send_error;

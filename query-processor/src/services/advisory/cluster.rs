@@ -25,7 +25,7 @@ use locks::advisory::{Holder, Scope};
 use parking_lot::Mutex;
 use protocol::Timestamp;
 use protocol::key::LOCK_TABLE;
-use protocol::transaction::{CommitRequest, Refusal};
+use protocol::transaction::{Check, Refusal};
 use types::{SqlError, SqlResult, sqlstate};
 
 use crate::errors;
@@ -148,7 +148,7 @@ impl ClusterLocks {
         if writes.is_empty() {
             return Ok(result);
         }
-        services.block_on(services.run_internal_transaction(make))
+        services.block_on(services.committer.run_internal_transaction(make))
     }
 
     /// Takes an advisory lock that is stored in the cluster's system rows. Arguments and result are
@@ -166,7 +166,7 @@ impl ClusterLocks {
         }
         // Wait until local storage has all acknowledged commits, so that a lock that was released
         // on any node is seen to be free.
-        interruptible::block_on(&services, services.fresh_snapshot(Timestamp::ZERO))?;
+        interruptible::block_on(&services, services.committer.fresh_snapshot(Timestamp::ZERO))?;
         let process_id = wanted.process_id;
         let actor =
             self.enter(&services, process_id, |session| *session.locks.in_scope(scope) += 1)?;
@@ -267,27 +267,24 @@ impl ClusterLocks {
         }
     }
 
-    /// Adds checks to `request`, so that the commit fails if the session has lost its advisory
-    /// locks. See [`super::LockService::fence`].
-    pub fn fence(
+    /// See [`super::LockService::commit_checks`].
+    pub fn commit_checks(
         &self,
         services: &Services,
         process_id: i32,
-        request: &mut CommitRequest,
-    ) -> Result<bool, Refusal> {
-        let Some(Actor { owner, .. }) = self.actor(services, process_id) else { return Ok(false) };
+    ) -> Result<Option<[Check; 2]>, Refusal> {
+        let Some(Actor { owner, .. }) = self.actor(services, process_id) else { return Ok(None) };
         // Check whether the node's advisory lock lease was revoked. Reading the leases at the
         // watermark finds any revocation up to the transaction's snapshot. The conflict checks
-        // added below find any later one.
+        // returned below find any later one.
         let leases = Leases::read(services, services.storage.watermark())
             .map_err(|error| Refusal::unavailable(error.to_string()))?;
         if !leases.covers(owner) {
             let key = lease::session_fence(owner);
             return Err(Refusal::Data { table: LOCK_TABLE, key, winner: None });
         }
-        request.checks.extend(lease::fence_checks(owner));
         self.sessions.lock().update(process_id, |session| session.undecided_commits += 1);
-        Ok(true)
+        Ok(Some(lease::fence_checks(owner)))
     }
 
     pub fn commit_decided(&self, process_id: i32) {

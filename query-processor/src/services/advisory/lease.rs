@@ -151,7 +151,7 @@ impl Lease {
             writes.extend(replaced.map(|old| deletion(lease_fence(node, *old))));
             Ok((writes, lease))
         };
-        services.run_internal_transaction(make).await
+        services.committer.run_internal_transaction(make).await
     }
 }
 

@@ -23,7 +23,7 @@ use std::time::Duration;
 use catalog::{AdvisoryKey, AdvisoryLock};
 use locks::advisory::{ReentrantLock, Scope};
 use parking_lot::Mutex;
-use protocol::transaction::{CommitRequest, Refusal};
+use protocol::transaction::{Check, Refusal};
 use serde::{Deserialize, Serialize};
 use session::CancelRegistry;
 use types::{Oid, SqlResult};
@@ -121,15 +121,14 @@ pub trait LockService: Send + Sync {
     /// The rows of `pg_locks`.
     fn shown(&self) -> Vec<AdvisoryLock>;
 
-    /// If the session holds advisory locks, adds conflict checks to `request` that make the commit
-    /// fail if the node has lost the lease on those locks. If this method returns `true`, the
+    /// If the session holds advisory locks, returns the conflict checks that make its commit
+    /// fail if the node has lost the lease on those locks. If there are checks, the
     /// caller must call [`LockService::commit_decided`] once the commit's outcome is known.
-    fn fence(
+    fn commit_checks(
         &self,
         services: &Services,
         process_id: i32,
-        request: &mut CommitRequest,
-    ) -> Result<bool, Refusal>;
+    ) -> Result<Option<[Check; 2]>, Refusal>;
 
     fn commit_decided(&self, process_id: i32);
 
@@ -354,15 +353,14 @@ impl LockService for AdvisoryLocks {
         locks
     }
 
-    fn fence(
+    fn commit_checks(
         &self,
         services: &Services,
         process_id: i32,
-        request: &mut CommitRequest,
-    ) -> Result<bool, Refusal> {
+    ) -> Result<Option<[Check; 2]>, Refusal> {
         self.cluster
             .as_ref()
-            .map_or(Ok(false), |cluster| cluster.fence(services, process_id, request))
+            .map_or(Ok(None), |cluster| cluster.commit_checks(services, process_id))
     }
 
     fn commit_decided(&self, process_id: i32) {

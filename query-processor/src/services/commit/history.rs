@@ -3,12 +3,11 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use commit::CommitFailure;
 use parking_lot::Mutex;
 use protocol::TransactionId;
 use protocol::transaction::Refusal;
 use types::{Datum, Oid, Row};
-
-use crate::services::commit::CommitFailure;
 
 /// The number of transactions, and of conflicts, that are kept.
 const CAPACITY: usize = 1_000;

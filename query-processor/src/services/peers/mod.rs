@@ -11,6 +11,7 @@ mod sessions;
 use std::sync::{Arc, OnceLock};
 
 use catalog::SessionActivity;
+use commit::outcome::Xid;
 use futures::future::join_all;
 use protocol::Timestamp;
 use protocol::journal::BoxFuture;
@@ -19,7 +20,6 @@ use types::{Oid, SqlResult};
 
 use crate::admission::UsageByRole;
 use crate::services::Services;
-use crate::services::outcome::Xid;
 use crate::services::pressure::Pressure;
 use crate::services::sequences::{BlockPosition, OrderedRequest, ValueRange};
 
@@ -145,7 +145,7 @@ pub async fn answer(services: Arc<Services>, request: Request) -> Option<Respons
             Response::Signalled(signal.deliver(&services.registry, process_id))
         }
         Request::CatchUp(tau) => {
-            services.wait_for_storage(tau).await.ok()?;
+            services.committer.wait_for_storage(tau).await.ok()?;
             Response::CaughtUp
         }
         Request::SequenceBlocks(oids) => {

@@ -182,7 +182,7 @@ impl SequenceAllocator for Blocks {
         }
         let block = interruptible::block_on(
             services,
-            services.run_internal_transaction(|tau| {
+            services.committer.run_internal_transaction(|tau| {
                 let stored = Stored::read(services, oid, tau)?;
                 // If no node has reserved a later block than this node's, continue after the last
                 // value that this node used. ALTER SEQUENCE invalidates the block, and its unused
@@ -268,7 +268,7 @@ impl SequenceAllocator for Blocks {
         let mut held = interruptible::lock(&slot)?;
         interruptible::block_on(
             services,
-            services.run_internal_transaction(|_| Ok((stored.update(oid), ()))),
+            services.committer.run_internal_transaction(|_| Ok((stored.update(oid), ()))),
         )?;
         let next = value.wrapping_add(definition.increment);
         *held =

@@ -107,7 +107,7 @@ pub(crate) async fn update(
     name: &str,
     change: impl Fn(Option<Slot>) -> SqlResult<Option<Slot>>,
 ) -> SqlResult<Option<Slot>> {
-    let tau = services.fresh_snapshot(Timestamp::ZERO).await?;
+    let tau = services.committer.fresh_snapshot(Timestamp::ZERO).await?;
     let before = Slot::read(&*services.storage, name, tau)?;
     if change(before.clone())? == before {
         return Ok(before);
@@ -116,12 +116,12 @@ pub(crate) async fn update(
         let after = change(Slot::read(&*services.storage, name, tau)?)?;
         Ok((vec![Slot::write(name, after.as_ref())], after))
     };
-    services.run_internal_transaction(make).await
+    services.committer.run_internal_transaction(make).await
 }
 
 /// A timestamp at or after every acknowledged commit, and every position that this node has sent.
 pub(crate) async fn current_timestamp(services: &Services) -> SqlResult<Timestamp> {
-    services.fresh_snapshot(services.storage.watermark()).await
+    services.committer.fresh_snapshot(services.storage.watermark()).await
 }
 
 /// Creates a slot. Returns the snapshot whose later commits the slot delivers.
@@ -158,7 +158,7 @@ pub(crate) async fn create(
     };
     update(services, name, insert).await?;
     let mut position = services.node.commit_position()?;
-    position.watermark = services.fresh_snapshot(position.watermark).await?;
+    position.watermark = services.committer.fresh_snapshot(position.watermark).await?;
     let finish = |slot| {
         let slot = held.check(slot)?;
         let owner = slot.owner.clone().filter(|_| is_temporary);

@@ -117,7 +117,7 @@ async fn update(
         let value = leases.encode();
         Ok((vec![Write { key: key(database), value, class: Some(ConflictClass::Exclusive) }], true))
     };
-    services.run_internal_transaction(make).await
+    services.committer.run_internal_transaction(make).await
 }
 
 /// One transaction's DDL lease, an expiring lock on tables. Dropping this value releases the lease

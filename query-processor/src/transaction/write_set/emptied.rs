@@ -9,12 +9,12 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use commit::overlay::Overlay;
 use protocol::Timestamp;
 use protocol::storage::{Direction, ReadError, ScanCursor, ScanRequest};
 use protocol::threshold::Threshold;
 
 use super::{Step, WriteSet};
-use crate::services::overlay::Overlay;
 
 /// If a scan starts with at least this many consecutive deleted rows, their key range is recorded
 /// as empty, so that later scans can skip it.
@@ -158,9 +158,9 @@ mod tests {
     use protocol::storage::StoredRow;
 
     use super::*;
-    use crate::services::overlay::Empty;
     use crate::transaction::buffered_write::BufferedWrite;
     use crate::transaction::write_set::{FIRST_USER_KEY, Version};
+    use commit::overlay::Empty;
 
     const ROWS: u32 = 600;
 

@@ -11,13 +11,13 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use commit::overlay::Change;
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use protocol::storage::Direction;
 use protocol::threshold::Threshold;
 
 use super::Step;
 use super::packed::{Entry, PackedMap};
-use crate::services::overlay::Change;
 
 const FIRST_CHUNK: Threshold = Threshold::new(8, 1..=2);
 const LARGEST_CHUNK: Threshold = Threshold::new(1_024, 2..=8);

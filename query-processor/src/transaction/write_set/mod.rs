@@ -17,8 +17,8 @@ mod tests;
 
 use std::path::Path;
 
-use commit::overlay::{Change, Changes, scan_order};
 use bytes::Bytes;
+use commit::overlay::{Change, Changes, scan_order};
 use protocol::key::{FIRST_USER_TABLE, prefix_end};
 use protocol::run::{Run, RunBuilder};
 use protocol::storage::{Direction, ReadError};

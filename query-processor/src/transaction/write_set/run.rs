@@ -8,8 +8,8 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use commit::claim::{self, Claim};
 use bytes::Bytes;
+use commit::claim::{self, Claim};
 use parking_lot::Mutex;
 use protocol::storage::Direction;
 use protocol::threshold::Threshold;

@@ -9,11 +9,10 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use commit::staged::staging::user_keys;
+use bytes::{Buf, BufMut, Bytes};
 use commit::claim::{self, Claim};
 use commit::overlay::{Change, scan_order};
-use bytes::{Buf, BufMut, Bytes};
-use protocol::key::FIRST_USER_TABLE;
+use commit::staged::staging::user_keys;
 use protocol::storage::{Direction, ReadError};
 use protocol::threshold::Threshold;
 use protocol::transaction::ConflictClass;

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use commit::claim::Claim;
 use protocol::run::RunWrite;
 use rand::rngs::StdRng;
 use rand::{RngCore, SeedableRng};
 
 use super::*;
-use crate::services::claim::Claim;
 
 fn key(number: u32) -> Bytes {
     [FIRST_USER_KEY, &number.to_be_bytes()].concat().into()

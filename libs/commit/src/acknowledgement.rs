@@ -15,7 +15,7 @@ use protocol::Timestamp;
 use protocol::journal::BoxFuture;
 use protocol::storage::{ReadError, ReadStorage};
 
-use crate::services::commit::CommitFailure;
+use crate::CommitFailure;
 
 enum State {
     /// The outcome is not known yet. Holds the waker, once the future has been polled.
@@ -35,12 +35,19 @@ pub struct Acknowledgement {
 
 /// The sending half of a commit's acknowledgement. The task that runs the commit reports the
 /// outcome through it.
-pub struct Decision {
+pub(crate) struct Decision {
     /// The state shared with the `Acknowledgement`. `None` once the outcome has been reported.
     state: Option<Arc<Mutex<State>>>,
 }
 
-pub fn channel() -> (Decision, Acknowledgement) {
+impl Acknowledgement {
+    /// The acknowledgement of a commit that has failed before it was submitted.
+    pub fn failed(failure: CommitFailure) -> Acknowledgement {
+        Acknowledgement { state: Arc::new(Mutex::new(State::Refused(failure))) }
+    }
+}
+
+pub(crate) fn channel() -> (Decision, Acknowledgement) {
     let state = Arc::new(Mutex::new(State::Undecided(None)));
     (Decision { state: Some(Arc::clone(&state)) }, Acknowledgement { state })
 }

@@ -9,9 +9,10 @@ use protocol::threshold::Threshold;
 use protocol::transaction::{ConflictClass, Write};
 use protocol::{Timestamp, TransactionId};
 
-use crate::services::claim::Claim;
-use crate::services::staged::patches;
-use crate::services::staged::state::{State, block_key, last_key_of};
+use crate::Mutation;
+use crate::claim::Claim;
+use crate::staged::patches;
+use crate::staged::state::{State, block_key, last_key_of};
 
 /// The target size of one staged block, which holds some of a large transaction's writes. After the
 /// transaction commits, and until its writes have been moved to their tables, a point read must
@@ -49,7 +50,7 @@ pub enum Form {
 
 /// Collects ascending writes and locks into blocks.
 #[derive(Default)]
-pub struct BlockBuilder {
+pub(super) struct BlockBuilder {
     form: Form,
     bytes: Vec<u8>,
     replaced_bytes: usize,
@@ -66,6 +67,7 @@ impl BlockBuilder {
         mut claim: Claim,
         replaced_bytes: usize,
     ) -> Option<Write> {
+        assert!(self.last_key < claim.key, "each key is staged once, in ascending order");
         let size = self.bytes.len().max(self.replaced_bytes / REPLACED_BLOCKS);
         let is_complete = form != self.form || size >= BLOCK_BYTES.get();
         let previous = if is_complete { self.finish(id) } else { None };
@@ -127,7 +129,8 @@ impl Block {
     /// The write that deletes this staged block. The deletion has a conflict check, so that only
     /// one commit can move the block's writes to their tables.
     pub fn deletion(&self) -> Write {
-        Write { key: self.key.clone(), value: None, class: Some(ConflictClass::Exclusive) }
+        let class = Some(ConflictClass::Exclusive).filter(|_| !Mutation::ResolveTwice.is_active());
+        Write { key: self.key.clone(), value: None, class }
     }
 }
 
@@ -287,6 +290,7 @@ impl BlockReader {
     /// The writes that move the rows of `block` to their tables and delete the block. The rows are
     /// written without conflict checks, since moving them changes no query result.
     pub fn resolution(&self, block: &Block) -> Result<Vec<Write>, ReadError> {
+        assert_eq!(Some(block.kind()), self.overlay, "only a block that reads see is resolved");
         let mut claims = block.claims.clone();
         self.decode_rows(block, &mut claims)?;
         let write = |claim: Claim| Some(Write { key: claim.key, value: claim.write?, class: None });

@@ -4,27 +4,23 @@
 //! transaction protocol](super).
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use protocol::adjudication::Commit;
 use protocol::journal::BoxFuture;
-use protocol::key::{FIRST_TEMPORARY_TABLE, FIRST_USER_TABLE, table_of};
-use protocol::run::{Run, RunWrite};
+use protocol::run::Run;
 use protocol::storage::{ReadError, ReadStorage};
-use protocol::transaction::{CommitRequest, Outcome, Refusal, SchemaUse, TransactionStatus};
-use protocol::{Feature, TableId, Timestamp, TransactionId};
+use protocol::transaction::{CommitRequest, Outcome, Refusal, TransactionStatus};
+use protocol::{TableId, Timestamp, TransactionId};
 use runtime::Clock;
-use smallvec::SmallVec;
+use tokio::time::Instant;
 
-use crate::services::claim::{Claim, data_conflict};
-use crate::services::commit::revalidation::{Invalid, catch_up};
-use crate::services::commit::submit::{new_commit_id, request_at};
-use crate::services::commit::{lock_log, previous_definitions};
-use crate::services::node::NodeView;
-use crate::services::staged::blocks::BlockReader;
-use crate::services::staged::state::{Phase, State, decided_by, fence_of, inserted_by, is_block};
-use crate::services::staged::storage::StagedStorage;
+use crate::claim::{Claim, data_conflict};
+use crate::revalidation::{Invalid, catch_up};
+use crate::staged::blocks::BlockReader;
+use crate::staged::state::{Phase, State, decided_by};
+use crate::{Mutation, Node, StagedStorage, amend, new_commit_id, request_at};
 
 /// How long a commit that conflicts with a prepared large transaction waits for that transaction to
 /// be published or aborted.
@@ -35,43 +31,17 @@ const DECISION_POLL: Duration = Duration::from_millis(25);
 /// first, or if a leader has changed.
 const RESOLVE_ATTEMPTS: usize = 10;
 
+/// The first layer of a node's commit path. It [amends](amend) each request, and holds back one that
+/// touches the keys of a large transaction.
 #[derive(Clone)]
-pub struct StagedGuard {
+pub struct Guard {
     pub commit: Arc<dyn Commit>,
     pub storage: Arc<StagedStorage>,
     pub clock: Arc<dyn Clock>,
-    pub node: Arc<dyn NodeView>,
+    pub node: Arc<dyn Node>,
 }
 
-/// The user tables that a request touches. Each comes with a flag that says whether the request has
-/// a conflict check on any key of that table.
-fn tables_of(request: &CommitRequest) -> SmallVec<[(TableId, bool); 8]> {
-    let writes = request.writes.iter().map(|write| (write.key, write.class.is_some()));
-    let checked = (request.row_deltas.iter().map(|row_delta| &row_delta.key))
-        .chain(request.checks.iter().map(|check| &check.key))
-        .chain(request.ranges.iter().map(|range| &range.start));
-    let mut tables = SmallVec::<[(TableId, bool); 8]>::new();
-    for (key, is_checked) in writes.chain(checked.map(|key| (&key[..], true))) {
-        let Some(table) = table_of(key).filter(|table| table.0 >= FIRST_USER_TABLE) else {
-            continue;
-        };
-        match tables.iter_mut().rfind(|(known, _)| *known == table) {
-            Some((_, was_checked)) => *was_checked |= is_checked,
-            None => tables.push((table, is_checked)),
-        }
-    }
-    tables
-}
-
-/// Whether the request writes or removes a block. The block is its last write or, if the writes are
-/// sorted, one of the system rows at their start.
-fn writes_block(request: &CommitRequest) -> bool {
-    let is_system = |key| table_of(key).is_some_and(|table| table.0 < FIRST_USER_TABLE);
-    let keys = || request.writes.iter().map(|write| write.key);
-    keys().take_while(|key| is_system(key)).chain(keys().next_back()).any(is_block)
-}
-
-impl StagedGuard {
+impl Guard {
     fn forward(&self, session: Option<i32>, request: CommitRequest) -> BoxFuture<Outcome> {
         match session {
             Some(session) => self.commit.commit_for(session, request),
@@ -80,43 +50,23 @@ impl StagedGuard {
     }
 
     fn submit(&self, session: Option<i32>, mut request: CommitRequest) -> BoxFuture<Outcome> {
-        if self.node.cluster_version().has(Feature::LockLog) {
-            lock_log::append(&mut request);
-        }
-        if self.node.cluster_version().has(Feature::PreviousDefinitions) {
-            previous_definitions::append(&mut request, &*self.storage);
-        }
-        // A commit that stages or resolves blocks, or inserts rows in place, changes no query result.
-        // So it needs no check against large transactions.
-        let inserts = |write: RunWrite<'_>| inserted_by(write.key, write.value).is_some();
-        if writes_block(&request) || request.writes.system_writes().any(inserts) {
-            return self.forward(session, request);
-        }
-        let tables = tables_of(&request);
-        // Make the commit conflict with large transactions on the same tables. Each table has a
-        // *fence*: a reserved id that a large transaction claims when it prepares. Add these ids to
-        // the request's conflict checks. Skip temporary tables, which no other session can use.
-        // Also skip a table if the request checks none of its keys for conflicts, because no other
-        // transaction uses such a table.
-        let shared =
-            tables.iter().filter(|(table, checked)| *checked && table.0 < FIRST_TEMPORARY_TABLE);
-        request.schema.extend(shared.map(|(table, _)| SchemaUse::Rows(fence_of(*table))));
+        let tables = amend::for_attempt(&mut request, &*self.storage, self.node.cluster_version());
         let tau = request.tau_start;
         if tables.is_empty() || tau <= self.storage.watermark() && self.storage.is_quiet(tau) {
             return self.forward(session, request);
         }
-        let (guard, tables) = (self.clone(), tables.into_iter().map(|(table, _)| table).collect());
+        let guard = self.clone();
         Box::pin(async move {
             // The check reads staged blocks from storage, which may block.
             runtime::inline::opt_out().await;
-            match guard.admit(&request, tables).await {
+            match guard.admit(&request, &tables).await {
                 Ok(()) => guard.forward(session, request).await,
                 Err(invalid) => Outcome::Refused(invalid.into_refusal()),
             }
         })
     }
 
-    async fn admit(&self, request: &CommitRequest, tables: Vec<TableId>) -> Result<(), Invalid> {
+    async fn admit(&self, request: &CommitRequest, tables: &[TableId]) -> Result<(), Invalid> {
         let tau = request.tau_start;
         catch_up(&*self.storage, tau).await?;
         let own = request.checks.iter().find_map(|check| decided_by(&check.key));
@@ -128,7 +78,7 @@ impl StagedGuard {
             let claims = claims.get_or_insert_with(|| Claim::all_of(request));
             let mut reader = BlockReader::below_overlay(self.storage.tables(), state, tau);
             let mut state = state.clone();
-            if state.phase.is_prepared() {
+            if state.phase.is_prepared() && !Mutation::IgnorePrepared.is_active() {
                 let Some(key) = first_conflict(&mut reader, claims, request)? else { continue };
                 // If this request itself publishes a prepared large transaction (`own`), fail
                 // without waiting for the conflicting one. Two prepared transactions must not wait
@@ -140,7 +90,11 @@ impl StagedGuard {
                 (reader, state) =
                     (BlockReader::below_overlay(self.storage.tables(), &aborted, tau), aborted);
             }
-            if state.phase.needs_resolving() {
+            let skip = match state.phase {
+                Phase::Undoing => Mutation::WriteBeforeUndo,
+                _ => Mutation::WriteBeforeResolve,
+            };
+            if state.phase.needs_resolving() && !skip.is_active() {
                 for claim in claims.iter().filter(|claim| claim.write.is_some()) {
                     if reader.overlaid(&claim.key)?.is_some() {
                         reader = self.resolve(&state, &claim.key).await?;
@@ -180,6 +134,7 @@ impl StagedGuard {
     /// Moves the writes of the staged block that contains `key` into their tables, unless that has
     /// already happened. Returns a reader of the large transaction's remaining staged blocks.
     async fn resolve(&self, state: &State, key: &Bytes) -> Result<BlockReader, Invalid> {
+        assert!(state.phase.needs_resolving(), "only a decided transaction is resolved");
         let (mut tau, mut failure) = (self.storage.watermark(), Refusal::Expired);
         for _ in 0..RESOLVE_ATTEMPTS {
             let mut reader = BlockReader::below_overlay(self.storage.tables(), state, tau);
@@ -221,7 +176,7 @@ fn first_conflict(
     Ok(None)
 }
 
-impl Commit for StagedGuard {
+impl Commit for Guard {
     fn commit(&self, request: CommitRequest) -> BoxFuture<Outcome> {
         self.submit(None, request)
     }

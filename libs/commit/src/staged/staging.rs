@@ -1,31 +1,45 @@
-//! Stages, prepares and validates the writes of a large transaction, and inserts its new rows: steps 1 to 4 of
-//! [`crate::services::staged`].
+//! Stages, prepares and validates the writes of a large transaction, and inserts its new rows: steps
+//! 1 to 4 of the [protocol](super).
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Instant;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use protocol::key::{is_temporary, table_of};
-use protocol::transaction::{CommitRequest, Refusal, SchemaUse, Write};
+use protocol::key::{FIRST_USER_TABLE, is_temporary, table_of};
+use protocol::transaction::{Check, CommitRequest, Refusal, SchemaUse, Write};
 use protocol::{Feature, Timestamp, TransactionId};
+use tokio::time::Instant;
 use types::{SqlError, SqlResult};
 use uuid::Uuid;
 
-use crate::errors;
-use crate::services::claim::Claim;
-use crate::services::commit::lock_log::Lock;
-use crate::services::commit::revalidation::{Invalid, Validator};
-use crate::services::staged::blocks::{BlockBuilder, BlockReader, Form, Kind};
-use crate::services::staged::inserts::{self, Classifier};
-use crate::services::staged::patches;
-use crate::services::staged::state::{Phase, State, decision, fence_of};
-use crate::services::staged::steps::{Pace, abort, commit_step, finish, lease_end};
-use crate::services::staged::temporary::Claims;
-use crate::services::{Services, interruptible};
-use crate::transaction::Transaction;
+use crate::claim::Claim;
+use crate::lock_log::Lock;
+use crate::revalidation::{Invalid, Validator};
+use crate::staged::blocks::{BlockBuilder, BlockReader, Form, Kind};
+use crate::staged::inserts::{self, Classifier};
+use crate::staged::patches;
+use crate::staged::state::{Phase, State, decision, fence_of};
+use crate::staged::steps::{Pace, abort, commit_step, finish, lease_end};
+use crate::staged::temporary::Claims;
+use crate::{Committer, Mutation, errors, interruptible};
+
+/// Writes or locks in key order, at most one per key.
+pub type ClaimStream = Box<dyn Iterator<Item = SqlResult<Claim>> + Send>;
+
+/// The part of a transaction that is staged: its writes and row locks on user tables.
+pub struct LargeTransaction<'a> {
+    pub snapshot: Timestamp,
+    /// Reads the writes in a key range. New rows are read twice.
+    pub writes: &'a dyn Fn((Bytes, Bytes)) -> ClaimStream,
+    pub locks: &'a dyn Fn((Bytes, Bytes)) -> ClaimStream,
+    /// The key prefixes of the tables and indexes that the transaction has created, in ascending
+    /// order.
+    pub private: &'a [Vec<u8>],
+    /// Whether the size of the replaced rows must limit each commit.
+    pub replaces_large_rows: bool,
+}
 
 /// Why staging ended early.
 enum Failure {
@@ -52,13 +66,15 @@ impl<E: Into<Invalid>> From<E> for Failure {
 /// If the transaction is published, the task moves its writes to their tables. Otherwise the task
 /// aborts it.
 pub struct StagedCommit {
-    services: Arc<Services>,
+    committer: Arc<Committer>,
     state: State,
     /// When the transaction's state row was last written. Each write of that row renews the
     /// transaction's lease. `None` before the first write.
     renewed: Option<Instant>,
     /// Whether the transaction writes or locks rows of permanent tables. If not, nothing is staged.
     is_shared: bool,
+    /// Whether no transaction that committed or prepared before this one conflicts with it.
+    is_validated: bool,
     pace: Pace,
     temporary: Mutex<Option<Claims>>,
 }
@@ -68,47 +84,50 @@ impl Drop for StagedCommit {
         if !self.is_shared {
             return;
         }
-        let (services, id) = (Arc::clone(&self.services), self.state.id);
+        let (committer, id) = (Arc::clone(&self.committer), self.state.id);
         let work = move || {
-            if let Err(error) = finish(&services, id, || Ok(())) {
+            if let Err(error) = finish(&committer, id, || Ok(())) {
                 tracing::debug!(%error, %id, "left a large transaction to the background job");
             }
         };
-        self.services.spawn(async { drop(runtime::spawn_blocking(work)) });
+        self.committer.host.spawn_blocking(Box::new(work));
     }
 }
 
 impl StagedCommit {
-    /// Stages a large transaction. Takes the writes and row locks on user tables out of
-    /// `transaction`, and stores them in a system table, so that one final commit can publish them.
-    /// Blocks the calling thread.
+    /// Stores the writes and locks of `transaction` in a system table, so that one final commit can
+    /// publish them. Blocks the calling thread.
     pub fn stage(
-        transaction: &Transaction,
-        services: &Arc<Services>,
+        committer: &Arc<Committer>,
+        transaction: &LargeTransaction<'_>,
     ) -> SqlResult<Result<StagedCommit, Refusal>> {
-        let (writes, locks) = transaction.take_for_staging(&services.config.spill_directory)?;
-        let claims: Box<dyn Iterator<Item = _> + Send> =
-            Box::new(with_locks(writes.claims(), locks.claims()));
-        let (mut claims, mut staged) = (claims.peekable(), StagedCommit::new(services));
+        let LargeTransaction { writes, locks, replaces_large_rows, .. } = *transaction;
+        let claims: ClaimStream = Box::new(with_locks(writes(user_keys()), locks(user_keys())));
+        let (mut claims, mut staged) = (claims.peekable(), StagedCommit::new(committer));
         let is_shared =
             |claim: &SqlResult<Claim>| !claim.as_ref().is_ok_and(|claim| is_temporary(&claim.key));
         staged.is_shared = claims.peek().is_some_and(is_shared);
         if staged.is_shared {
             metrics::counter!("quorate_txn_staged_total").increment(1);
         }
-        let snapshot = inserts::is_allowed(services)?.then(|| transaction.tau_start());
+        let snapshot = inserts::is_allowed(committer)?.then_some(transaction.snapshot);
         let shared = std::iter::from_fn(|| claims.next_if(is_shared));
-        let classifier = Classifier::new(&*services.storage, snapshot, shared);
+        let classifier = Classifier::new(&*committer.storage, snapshot, shared);
         let new_rows = staged.write_blocks(classifier, transaction)?;
-        let replaces_large_rows = transaction.has_replaced_large_rows();
         *staged.temporary.get_mut() = Some(Claims { claims, replaces_large_rows });
         if !staged.is_shared {
             return Ok(Ok(staged));
         }
         let prepared_at = staged.prepare()?;
+        let mut new_rows = new_rows.into_iter().flat_map(writes);
+        if Mutation::InsertUnvalidated.is_active() {
+            staged.is_validated = true;
+            staged.insert(&mut new_rows)?;
+        }
         match staged.validate(transaction, prepared_at) {
             Ok(()) => {
-                staged.insert(new_rows.into_iter().flat_map(|range| writes.claims_in(range)))?;
+                staged.is_validated = true;
+                staged.insert(new_rows)?;
                 Ok(Ok(staged))
             }
             Err(Failure::Refused(refusal)) => {
@@ -119,21 +138,22 @@ impl StagedCommit {
         }
     }
 
-    fn new(services: &Arc<Services>) -> StagedCommit {
+    fn new(committer: &Arc<Committer>) -> StagedCommit {
         let state = State {
             id: TransactionId(Uuid::new_v4()),
             phase: Phase::Staging,
-            node: services.node.number(),
+            node: committer.node.number(),
             lease_until: 0,
             tables: Vec::new(),
             first_key: Bytes::new(),
         };
-        let (services, temporary) = (Arc::clone(services), Mutex::default());
+        let (committer, temporary) = (Arc::clone(committer), Mutex::default());
         StagedCommit {
-            services,
+            committer,
             state,
             renewed: None,
             is_shared: false,
+            is_validated: false,
             pace: Pace::default(),
             temporary,
         }
@@ -144,16 +164,17 @@ impl StagedCommit {
     /// rows, and makes the table-level conflict checks that `schema` lists.
     fn commit(&mut self, writes: &[Write], schema: &[SchemaUse]) -> SqlResult<Timestamp> {
         let make = |stored: Option<State>, request: &mut CommitRequest| {
-            if stored.map_or(self.renewed.is_some(), |stored| !stored.phase.is_open()) {
+            let is_aborted = stored.map_or(self.renewed.is_some(), |one| !one.phase.is_open());
+            if is_aborted && !Mutation::StepAfterAbort.is_active() {
                 return Err(errors::staged_commit_expired());
             }
-            let state = State { lease_until: lease_end(&self.services), ..self.state.clone() };
+            let state = State { lease_until: lease_end(&self.committer), ..self.state.clone() };
             request.writes = [&[state.write()], writes].concat().into();
             request.schema.extend_from_slice(schema);
             Ok(())
         };
         let began = Instant::now();
-        let tau = commit_step(&self.services, self.state.id, make)?;
+        let tau = commit_step(&self.committer, self.state.id, make)?;
         if !writes.is_empty() {
             self.pace = self.pace.after(began.elapsed());
         }
@@ -165,7 +186,7 @@ impl StagedCommit {
     /// duration has passed.
     fn keep_alive(&mut self) -> SqlResult<()> {
         interruptible::check_thread()?;
-        let period = self.services.config.staged_commit_lease / 4;
+        let period = self.committer.lease / 4;
         if self.renewed.is_some_and(|renewed| renewed.elapsed() >= period) {
             self.commit(&[], &[])?;
         }
@@ -176,7 +197,7 @@ impl StagedCommit {
     fn write_blocks(
         &mut self,
         mut classifier: Classifier<'_, impl Iterator<Item = SqlResult<Claim>>>,
-        transaction: &Transaction,
+        transaction: &LargeTransaction<'_>,
     ) -> SqlResult<Vec<(Bytes, Bytes)>> {
         let (mut builder, mut blocks, mut bytes) = (BlockBuilder::default(), Vec::new(), 0);
         let (mut tables, mut done) = (Vec::new(), 0);
@@ -191,7 +212,7 @@ impl StagedCommit {
                 };
                 bytes += block.value.as_ref().map_or(0, Bytes::len);
                 blocks.push(block);
-                if bytes >= self.pace.size(&self.services, done).0 {
+                if bytes >= self.pace.size(&self.committer, done).0 {
                     self.commit(&std::mem::take(&mut blocks), &[])?;
                     bytes = 0;
                 }
@@ -209,7 +230,7 @@ impl StagedCommit {
     /// the size of the row that resolving each claim replaces, or zero.
     fn encode(
         &self,
-        transaction: &Transaction,
+        transaction: &LargeTransaction<'_>,
         kind: Kind,
         claims: &mut [Claim],
     ) -> SqlResult<(Form, Vec<usize>)> {
@@ -218,11 +239,11 @@ impl StagedCommit {
                 let sizes = claims.iter().map(|claim| claim.row().map_or(0, Bytes::len));
                 Ok((Form::Keys, sizes.collect()))
             }
-            Kind::Redo if self.services.has(Feature::StagedPatches) => {
-                let (snapshot, reads_all) =
-                    (transaction.tau_start(), transaction.has_replaced_large_rows());
-                let old = patches::encode_all(&*self.services.storage, snapshot, claims, reads_all)
-                    .map_err(errors::from_read)?;
+            Kind::Redo if self.committer.has(Feature::StagedPatches) => {
+                let (snapshot, reads_all) = (transaction.snapshot, transaction.replaces_large_rows);
+                let old =
+                    patches::encode_all(&*self.committer.storage, snapshot, claims, reads_all)
+                        .map_err(errors::from_read)?;
                 Ok((if old.has_patches { Form::Patches } else { Form::Rows }, old.sizes))
             }
             Kind::Redo => Ok((Form::Rows, vec![0; claims.len()])),
@@ -233,15 +254,17 @@ impl StagedCommit {
     /// They need no conflict checks, because the transaction is prepared and validated.
     fn insert(&mut self, claims: impl Iterator<Item = SqlResult<Claim>>) -> SqlResult<()> {
         let (mut claims, mut done) = (claims.peekable(), 0);
+        assert!(self.is_validated, "rows are inserted in place only after validation");
         while claims.peek().is_some() {
             interruptible::check_thread()?;
-            let (step_bytes, step_keys) = self.pace.size(&self.services, done);
+            let (step_bytes, step_keys) = self.pace.size(&self.committer, done);
             let (mut writes, mut bytes) = (Vec::new(), 0);
             while bytes < step_bytes
                 && writes.len() < step_keys
                 && let Some(Claim { key, write, .. }) = claims.next().transpose()?
             {
                 let value = write.flatten();
+                assert!(value.is_some(), "only new rows are written in place");
                 bytes += key.len() + value.as_ref().map_or(0, Bytes::len);
                 writes.push(Write { key, value, class: None });
             }
@@ -254,22 +277,30 @@ impl StagedCommit {
     }
 
     fn prepare(&mut self) -> SqlResult<Timestamp> {
+        assert!(self.renewed.is_some(), "a transaction is prepared after its blocks are stored");
+        assert!(self.state.tables.is_sorted(), "readers find a table by binary search");
         self.state.phase = Phase::Prepared;
         let fences: BTreeSet<_> = self.state.tables.iter().copied().map(fence_of).collect();
         self.commit(&[], &fences.into_iter().map(SchemaUse::Definition).collect::<Vec<_>>())
     }
 
-    fn validate(&mut self, transaction: &Transaction, tau: Timestamp) -> Result<(), Failure> {
-        let (services, private) = (Arc::clone(&self.services), transaction.private_prefixes());
-        let mut own = BlockReader::new(&services.storage, &self.state, tau);
+    fn validate(
+        &mut self,
+        transaction: &LargeTransaction<'_>,
+        tau: Timestamp,
+    ) -> Result<(), Failure> {
+        let committer = Arc::clone(&self.committer);
+        debug_assert!(transaction.snapshot < tau, "a transaction is prepared after its snapshot");
+        let mut own = BlockReader::new(&committer.storage, &self.state, tau);
         let mut validator =
-            Validator::new(&services.storage, (transaction.tau_start(), tau), &private);
-        let mut others = State::read_all(&*services.storage, tau)?;
+            Validator::new(&committer.storage, (transaction.snapshot, tau), transaction.private);
+        let mut others = State::read_all(&*committer.storage, tau)?;
         others.retain(|other| {
             other.id != self.state.id
                 && other.tables.iter().any(|table| self.state.has_table(*table))
         });
-        for other in others.iter().filter(|other| other.phase.is_prepared()) {
+        let prepared = others.iter().filter(|other| other.phase.is_prepared());
+        for other in prepared.filter(|_| !Mutation::PrepareBesideAnother.is_active()) {
             validator.add_prepared(other);
         }
         validator.check_locks(|_, lock| {
@@ -288,35 +319,32 @@ impl StagedCommit {
             Ok(conflicts)
         })?;
         let mut key = Bytes::new();
-        while let Some(block) = own.seek(&key)? {
+        while let Some(block) = own.seek(&key)?.filter(|_| !Mutation::SkipValidation.is_active()) {
             self.keep_alive()?;
             validator.check_claims(&block.claims)?;
             key = block.end();
         }
         // Finish every decided large transaction that shares a table with this one. Otherwise two
         // transactions could both overlay one key, and readers would not know which write is newer.
-        for other in others.iter().filter(|other| other.phase.needs_resolving()) {
-            finish(&services, other.id, || self.keep_alive())?;
+        let decided = others.iter().filter(|other| other.phase.needs_resolving());
+        for other in decided.filter(|_| !Mutation::PublishBeforeResolve.is_active()) {
+            finish(&committer, other.id, || self.keep_alive())?;
         }
         Ok(())
     }
 
-    /// Turns `request`, which holds the part of the transaction that was not staged, into the
-    /// commit that publishes the staged writes.
-    pub fn publish_with(&self, request: &mut CommitRequest) {
-        let lease_until = lease_end(&self.services);
+    /// The write and the checks that turn a commit into the one that publishes the staged writes.
+    pub(crate) fn publication(&self) -> (Option<Write>, impl Iterator<Item = Check>) {
+        assert!(self.is_validated || !self.is_shared, "only a validated transaction is published");
+        let lease_until = lease_end(&self.committer);
         let state = State { phase: Phase::Published, lease_until, ..self.state.clone() };
-        // Write the large transaction's state row without a conflict check. A check would conflict
-        // with this session's own earlier writes of that row, which are newer than the snapshot. A
-        // concurrent abort is still detected, because publishing and aborting both lock the key
-        // that `decision` returns.
-        if self.is_shared {
-            request.writes.insert(&Write { class: None, ..state.write() });
-        }
-        request.checks.push(decision(state.id));
-        if self.state.phase == Phase::Inserting {
-            request.checks.push(inserts::standby_check());
-        }
+        // The state row is written without a conflict check. A check would conflict with this
+        // session's own earlier writes of that row, which are newer than the snapshot. A concurrent
+        // abort is still detected, because publishing and aborting both lock the decision key.
+        let write = self.is_shared.then(|| Write { class: None, ..state.write() });
+        let decision = (!Mutation::PublishAfterAbort.is_active()).then(|| decision(state.id));
+        let standby = (self.state.phase == Phase::Inserting).then(inserts::standby_check);
+        (write, decision.into_iter().chain(standby))
     }
 
     /// The writes to temporary tables, which the session must apply once the transaction has
@@ -329,7 +357,7 @@ impl StagedCommit {
     /// client's retry would conflict with it. Blocks the calling thread.
     pub fn abort(self) {
         if self.is_shared
-            && let Err(error) = abort(&self.services, self.state.id)
+            && let Err(error) = abort(&self.committer, self.state.id)
         {
             tracing::debug!(%error, "a large transaction is aborted in the background");
         }
@@ -337,9 +365,14 @@ impl StagedCommit {
 
     /// Moves the writes that were published at `tau` to their tables. Blocks the calling thread.
     pub fn resolve(&self, tau: Timestamp) -> SqlResult<()> {
-        interruptible::block_on(&self.services, self.services.wait_for_storage(tau))?;
-        finish(&self.services, self.state.id, interruptible::check_thread)
+        self.committer.block_on_interruptibly(self.committer.wait_for_storage(tau))??;
+        finish(&self.committer, self.state.id, interruptible::check_thread)
     }
+}
+
+/// The range of all keys of user tables, temporary ones included.
+pub fn user_keys() -> (Bytes, Bytes) {
+    (Bytes::copy_from_slice(&FIRST_USER_TABLE.to_be_bytes()), Bytes::from_static(&[u8::MAX; 8]))
 }
 
 /// Merges a transaction's writes and locks into one stream in key order. A key that is both written

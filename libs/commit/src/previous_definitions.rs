@@ -12,7 +12,7 @@ use protocol::run::RunWrite;
 use protocol::storage::ReadStorage;
 use protocol::transaction::{CommitRequest, DecidedTransaction, Write};
 
-use crate::services::staged::inserts::standby_key;
+use crate::staged::inserts::standby_key;
 
 /// The maximum total size of the old descriptor values that one commit writes to the journal.
 /// Values beyond the limit are left out. The export of commits lost in a failover treats those
@@ -22,22 +22,20 @@ const MAXIMUM_BYTES: usize = 1 << 20;
 /// Descriptor keys with their values before the commit; `None` for a new object.
 pub type Definitions = Vec<(Bytes, Option<Bytes>)>;
 
-/// If `request` writes descriptors, adds to it a system row that holds their previous values. This
+/// If `request` writes descriptors, returns a system row that holds their previous values. This
 /// applies from cluster version 3 on, and only in a cluster that has had a standby.
 ///
 /// Descriptor writes are checked for conflicts, so if the request commits, the values read here are
 /// exactly the ones that it replaces.
-pub fn append(request: &mut CommitRequest, storage: &dyn ReadStorage) {
+pub(crate) fn write_of(request: &CommitRequest, storage: &dyn ReadStorage) -> Option<Write> {
     let is_descriptor = |write: &RunWrite<'_>| table_of(write.key) == Some(DESCRIPTOR_TABLE);
     let mut written = request.writes.system_writes().filter(is_descriptor).peekable();
-    if written.peek().is_none() {
-        return;
-    }
+    written.peek()?;
     let (key, tau) = (SystemIndex::PreviousDefinitions.prefix(), storage.watermark());
     if !matches!(storage.get(&standby_key(), tau), Ok(Some(_)))
         || request.writes.system_writes().any(|write| write.key == key)
     {
-        return;
+        return None;
     }
     let mut bytes = 0;
     let definitions: Definitions = written
@@ -50,7 +48,7 @@ pub fn append(request: &mut CommitRequest, storage: &dyn ReadStorage) {
         })
         .collect();
     let value = Some(postcard::to_stdvec(&definitions).expect("plain data").into());
-    request.writes.insert(&Write { key: Bytes::copy_from_slice(&key), value, class: None });
+    Some(Write { key: Bytes::copy_from_slice(&key), value, class: None })
 }
 
 pub fn read(commit: &DecidedTransaction) -> Definitions {

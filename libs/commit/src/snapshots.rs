@@ -1,17 +1,15 @@
 //! Chooses MVCC snapshots, and waits until local storage can serve them.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::Catalog;
 use protocol::Timestamp;
 use protocol::key::{PRIMARY_INDEX, REPLICATION_TABLE, prefix};
 use protocol::storage::ReadError;
 use types::{SqlError, SqlResult, sqlstate};
 
 use crate::errors;
-use crate::services::interruptible::POLL_INTERVAL;
-use crate::services::{Services, micros_of};
+use crate::interruptible::POLL_INTERVAL;
+use crate::{Committer, micros_of};
 
 /// How long a starting transaction waits for local storage to apply the commits of other nodes.
 pub const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -30,7 +28,7 @@ pub enum Age {
     At(Timestamp),
 }
 
-impl Services {
+impl Committer {
     /// Chooses a snapshot that is as recent as `age` requires. Unless `age` is a fixed timestamp,
     /// the snapshot includes the session's `last_commit`.
     pub async fn snapshot(&self, age: Age, last_commit: Timestamp) -> SqlResult<Timestamp> {
@@ -85,25 +83,6 @@ impl Services {
         }
     }
 
-    /// Whether the privileges in `catalog` may be out of date, because the stored catalog has
-    /// changed since they were read.
-    pub fn has_newer_access(&self, catalog: &Catalog) -> bool {
-        self.storage.catalog_changed_at() > catalog.access_version()
-    }
-
-    /// Updates a transaction's `catalog` with the newest privileges. `age` says whether the
-    /// transaction reads a current or a historical snapshot.
-    pub fn apply_present_access(&self, catalog: &mut Arc<Catalog>, age: Age) -> SqlResult<()> {
-        if self.has_newer_access(catalog) {
-            let present = self.latest_catalog(catalog.database)?;
-            *catalog = Arc::new(match age {
-                Age::Now => catalog.with_access_changes(&present),
-                Age::At(_) | Age::AtMost(_) => catalog.with_access_of(&present),
-            });
-        }
-        Ok(())
-    }
-
     /// Fails if garbage collection has removed versions that a read at `at` needs. The caller must
     /// have pinned the snapshot.
     pub fn check_snapshot_retained(&self, at: Timestamp) -> SqlResult<()> {
@@ -136,6 +115,7 @@ impl Services {
         self.wait_for_storage(least).await?;
         let snapshot = if is_cluster { least } else { self.storage.watermark() };
         self.wait_until_past(snapshot).await;
+        debug_assert!(least <= snapshot && snapshot <= self.storage.watermark());
         Ok(snapshot)
     }
 

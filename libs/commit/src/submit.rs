@@ -3,27 +3,29 @@
 //! A commit may be refused without any conflict, because a shard's vote has expired or its leader
 //! has changed. The refused attempt can never commit, so the request is submitted again under a new
 //! id. It keeps its snapshot, or moves to a later one after a check for conflicts in storage
-//! (revalidation). [`attempt_ids`] derives the ids of all attempts from any one of them.
+//! (revalidation). [`TransactionId::attempts`] derives the ids of all attempts from any one of them.
+//!
+//! An attempt whose outcome is unknown may have committed, so it is the last one. The node's commit
+//! service has already done what it can to find the outcome.
 
 use std::time::Duration;
 
 use protocol::adjudication::Commit;
 use protocol::run::Run;
-use protocol::transaction::{CommitRequest, Outcome, Refusal, TransactionStatus};
+use protocol::transaction::{CommitRequest, Outcome, Refusal};
 use protocol::{Timestamp, TransactionId};
 use tokio::time::Instant;
-use uuid::Uuid;
 
-use crate::services::commit::CommitFailure;
-use crate::services::commit::revalidation::Revalidation;
+use crate::revalidation::Revalidation;
+use crate::{CommitFailure, Mutation};
 
 /// The maximum number of times that a commit is submitted. `LEADER_TRIES` applies instead if the
 /// last submission was refused because a shard had no leader.
-pub const TRIES: usize = 6;
+pub(crate) const TRIES: usize = 6;
 /// The maximum number of times that a commit is submitted in locking mode. Applications that use
 /// this mode do not retry transactions, so this limit is high enough to keep retrying through
 /// leader elections in several shards.
-pub const LOCKING_TRIES: usize = 8;
+pub(crate) const LOCKING_TRIES: usize = 8;
 /// The maximum number of times that a commit is submitted while a shard elects a leader. Until the
 /// new leader has synced its first journal entry, the shard refuses each submission at once. The
 /// pauses between the submissions add up to about six seconds.
@@ -41,10 +43,8 @@ const OWN_VOTE_PAUSE: Duration = Duration::from_millis(500);
 /// transferred its leadership.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// When a commit is resubmitted, its new id differs from the original id only in these bits.
-const ATTEMPT_MASK: u128 = 0b111;
 const _: () = assert!(TRIES <= LOCKING_TRIES && LOCKING_TRIES <= LEADER_TRIES);
-const _: () = assert!(LEADER_TRIES as u128 <= ATTEMPT_MASK + 1);
+const _: () = assert!(LEADER_TRIES <= TransactionId::ATTEMPTS);
 
 /// Generates a commit id. It is a UUIDv7 that holds the cluster time, so a status query can tell
 /// from the id whether the commit's outcome is still retained.
@@ -63,11 +63,6 @@ pub fn request_at(
     CommitRequest { id, tau_start, writes: writes.into(), row_deltas, checks, ranges, schema }
 }
 
-/// Yields `id`, then every other id under which the same commit may be resubmitted.
-pub fn attempt_ids(id: TransactionId) -> impl Iterator<Item = TransactionId> {
-    (0..=ATTEMPT_MASK).map(move |attempt| TransactionId(Uuid::from_u128(id.0.as_u128() ^ attempt)))
-}
-
 /// Whether `refusal` was caused by an earlier attempt of the commit `id`.
 ///
 /// This can happen after a shard's leader has refused the earlier attempt as too old. That leader
@@ -79,7 +74,7 @@ fn meets_own_vote(refusal: &Refusal, id: TransactionId) -> bool {
     else {
         return false;
     };
-    attempt_ids(id).any(|own| own == *other)
+    id.attempts().any(|own| own == *other)
 }
 
 /// How long to wait before resubmitting a commit that got `refusal`; `None` if a retry cannot help.
@@ -95,7 +90,7 @@ fn pause(refusal: &Refusal, has_waited: bool, tries_made: u32) -> Option<Duratio
 /// Submits a commit, retries temporary refusals, and returns the outcome. `session` is the process
 /// id of the session that commits, if there is one. If `tries` is 1, this function does not retry
 /// and leaves that to the caller.
-pub async fn decide(
+pub(crate) async fn decide(
     commit: &dyn Commit,
     tries: usize,
     session: Option<i32>,
@@ -105,10 +100,10 @@ pub async fn decide(
     let mut attempt = None;
     let (mut tries_made, begun) = (0, Instant::now());
     let max_tries = if tries > 1 { LEADER_TRIES } else { tries };
-    let mut retry_ids = attempt_ids(request.id).take(max_tries).skip(1);
+    let mut retry_ids = request.id.attempts().take(max_tries).skip(1);
     let mut probes = revalidation.map_or_else(Vec::new, |known| known.scope.probes.clone());
     loop {
-        let id = request.id;
+        let (id, tau_start) = (request.id, request.tau_start);
         let retry_id = retry_ids.next();
         let again = retry_id.map(|id| CommitRequest { id, ..request.clone() });
         let deciding = match session {
@@ -116,15 +111,12 @@ pub async fn decide(
             None => commit.commit(request),
         };
         let refusal = match deciding.await {
-            Outcome::Committed { tau_commit } => return Ok(tau_commit),
-            Outcome::Unknown { reason } => {
-                // The status query reads storage, which may block.
-                runtime::inline::opt_out().await;
-                return match commit.status(id).await {
-                    TransactionStatus::Committed { tau_commit } => Ok(tau_commit),
-                    _ => Err(CommitFailure::Unknown { attempt, reason }),
-                };
+            Outcome::Committed { tau_commit } => {
+                debug_assert!(tau_commit >= tau_start, "no commit precedes its snapshot");
+                return Ok(tau_commit);
             }
+            Outcome::Unknown { .. } if Mutation::ResubmitUnknown.is_active() => Refusal::Expired,
+            Outcome::Unknown { reason } => return Err(CommitFailure::Unknown { attempt, reason }),
             Outcome::Refused(refusal) => refusal,
         };
         let is_own_vote = probes.iter().chain([&id]).any(|own| meets_own_vote(&refusal, *own));
@@ -149,7 +141,7 @@ pub async fn decide(
             tokio::time::sleep(pause).await;
         }
         if let Some(revalidation) = revalidation {
-            again = Box::pin(revalidation.advance(commit, again, &refusal, &mut probes))
+            again = Box::pin(revalidation.advance(again, &refusal, &mut probes))
                 .await
                 .map_err(CommitFailure::Refused)?;
         }
@@ -165,6 +157,8 @@ mod tests {
 
     use parking_lot::Mutex;
     use protocol::journal::BoxFuture;
+    use protocol::transaction::TransactionStatus;
+    use uuid::Uuid;
 
     use super::*;
 
@@ -247,7 +241,7 @@ mod tests {
         assert!(matches!(result, Err(CommitFailure::Refused(Refusal::Expired))));
         assert_eq!(attempts.len(), TRIES);
         for known in &attempts {
-            assert!(attempts.iter().all(|other| attempt_ids(*known).any(|id| id == *other)));
+            assert!(attempts.iter().all(|other| known.attempts().any(|id| id == *other)));
         }
         let refusal = Refusal::TooOld { floor: Timestamp(9) };
         let (_, attempts) = run(0, Refusal::Expired, Outcome::Refused(refusal)).await;
@@ -257,7 +251,7 @@ mod tests {
     #[test]
     fn commit_retry_recognizes_conflicts_with_its_own_earlier_submissions() {
         let [id, unrelated] = [0x10, 0x20].map(|number| TransactionId(Uuid::from_u128(number)));
-        let retry = attempt_ids(id).nth(1).expect("several attempts");
+        let retry = id.attempts().nth(1).expect("several attempts");
         let (table, key) = (protocol::TableId(2_000), bytes::Bytes::new());
         for (other, is_own) in [(id, true), (unrelated, false)] {
             let fenced = Refusal::Fenced { table, key: key.clone(), holder: other };

@@ -47,6 +47,7 @@ impl ScanCursor for Empty {
 }
 
 /// Which of two keys a scan meets first.
+#[inline]
 pub fn scan_order(direction: Direction, left: &[u8], right: &[u8]) -> Ordering {
     match direction {
         Direction::Ascending => left.cmp(right),

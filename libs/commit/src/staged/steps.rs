@@ -2,19 +2,20 @@
 //! it. All functions here block the calling thread.
 
 use std::cell::Cell;
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::time::Duration;
 
 use protocol::threshold::Threshold;
 use protocol::transaction::{CommitRequest, Refusal, Write};
 use protocol::{Timestamp, TransactionId};
+use tokio::time::Instant;
 use types::SqlResult;
 
+use crate::CommitFailure;
 use crate::errors;
-use crate::services::commit::CommitFailure;
-use crate::services::commit::submit::{new_commit_id, request_at};
-use crate::services::staged::blocks::BlockReader;
-use crate::services::staged::state::{Phase, State, decision};
-use crate::services::{Services, interruptible};
+use crate::staged::blocks::BlockReader;
+use crate::staged::state::{Phase, State, decision};
+use crate::{Committer, request_at};
 
 /// The size limits, in bytes and in keys, for each small commit of a large transaction. The limits
 /// bound how long one such commit delays other commits, both on a slow link and in storage.
@@ -53,9 +54,9 @@ pub struct Pace {
 impl Pace {
     /// The size limits of the next commit, in bytes and in keys. `done` is the number of keys that
     /// have been committed so far.
-    pub fn size(self, services: &Services, done: usize) -> (usize, usize) {
+    pub fn size(self, committer: &Committer, done: usize) -> (usize, usize) {
         let choose =
-            |least: Threshold, local: Threshold, done| match services.node.others_commit() {
+            |least: Threshold, local: Threshold, done| match committer.node.others_commit() {
                 true => (least.after(done) << self.doublings)
                     .min(local.after(done).max(least.after(done))),
                 false => local.after(done),
@@ -76,9 +77,9 @@ impl Pace {
 }
 
 /// The time at which a large transaction's lease ends if it is renewed now.
-pub fn lease_end(services: &Services) -> i64 {
-    let lease = i64::try_from(services.config.staged_commit_lease.as_micros());
-    services.now().saturating_add(lease.unwrap_or(i64::MAX))
+pub fn lease_end(committer: &Committer) -> i64 {
+    let lease = i64::try_from(committer.lease.as_micros());
+    committer.now().saturating_add(lease.unwrap_or(i64::MAX))
 }
 
 /// Runs one small commit of the large transaction `id`. `make` receives the transaction's stored
@@ -89,19 +90,18 @@ pub fn lease_end(services: &Services) -> i64 {
 /// an earlier small commit conflicts on that row and is refused. A commit with an unknown outcome
 /// can therefore be retried.
 pub fn commit_step(
-    services: &Services,
+    committer: &Arc<Committer>,
     id: TransactionId,
     make: impl Fn(Option<State>, &mut CommitRequest) -> SqlResult<()>,
 ) -> SqlResult<Option<Timestamp>> {
-    let (began, mut tau) = (Instant::now(), services.storage.watermark());
+    let (began, mut tau) = (Instant::now(), committer.storage.watermark());
     loop {
-        let mut request = request_at(new_commit_id(services.clock.now().latest), tau, Vec::new());
-        make(State::read(&*services.storage, id, tau).map_err(errors::from_read)?, &mut request)?;
+        let mut request = request_at(committer.new_id(), tau, Vec::new());
+        make(State::read(&*committer.storage, id, tau).map_err(errors::from_read)?, &mut request)?;
         if request.writes.is_empty() {
             return Ok(None);
         }
-        let committing = async { Ok(services.commit_visibly(request).await) };
-        let refusal = match interruptible::block_on(services, committing)? {
+        let refusal = match committer.block_on_interruptibly(committer.commit_visibly(request))? {
             Ok(tau) => return Ok(Some(tau)),
             Err(CommitFailure::Refused(refusal)) => refusal,
             Err(CommitFailure::Unknown { reason, .. }) => Refusal::unavailable(reason),
@@ -121,18 +121,17 @@ pub fn commit_step(
         if !(is_stale || is_early) || began.elapsed() >= STEP_TIMEOUT {
             return Err(errors::from_refusal(refusal, |_, _| None));
         }
-        services.block_on(async { tokio::time::sleep(PAUSE).await });
+        committer.block_on(async { tokio::time::sleep(PAUSE).await });
         if is_stale {
-            interruptible::block_on(
-                services,
-                services.wait_for_storage(services.clock.now().latest),
-            )?;
-            tau = services.storage.watermark();
+            let present = committer.clock.now().latest;
+            committer.block_on_interruptibly(committer.wait_for_storage(present))??;
+            tau = committer.storage.watermark();
         }
     }
 }
 
 fn add_abort(state: State, request: &mut CommitRequest) {
+    assert!(state.phase.is_open(), "a decided transaction is not aborted");
     request.checks.push(decision(state.id));
     let phase = if state.phase == Phase::Inserting { Phase::Undoing } else { Phase::Aborted };
     request.writes.insert(&State { phase, ..state }.write());
@@ -140,34 +139,35 @@ fn add_abort(state: State, request: &mut CommitRequest) {
 
 /// Aborts a large transaction unless it is already published or aborted. Its staged blocks are
 /// deleted later, by [`finish`].
-pub fn abort(services: &Services, id: TransactionId) -> SqlResult<()> {
+pub fn abort(committer: &Arc<Committer>, id: TransactionId) -> SqlResult<()> {
     let step = |state: Option<State>, request: &mut CommitRequest| {
         if let Some(state) = state.filter(|state| state.phase.is_open()) {
-            add_abort(State { lease_until: lease_end(services), ..state }, request);
+            add_abort(State { lease_until: lease_end(committer), ..state }, request);
         }
         Ok(())
     };
-    commit_step(services, id, step).map(drop)
+    commit_step(committer, id, step).map(drop)
 }
 
 /// Finishes a large transaction. If the transaction is published (has reached its commit point),
 /// this function moves the staged writes to their tables. Otherwise it aborts the transaction and
-/// deletes the rows that it has inserted in place. Either way it deletes the staged blocks. Any number of callers may do this at once. The work takes several
-/// small commits, and `between` runs before each of them.
+/// deletes the rows that it has inserted in place. Either way it deletes the staged blocks. Any
+/// number of callers may do this at once. The work takes several small commits, and `between` runs
+/// before each of them.
 pub fn finish(
-    services: &Services,
+    committer: &Arc<Committer>,
     id: TransactionId,
     mut between: impl FnMut() -> SqlResult<()>,
 ) -> SqlResult<()> {
     let (done, pace) = (Cell::new(0), Cell::new(Pace::default()));
     let step = |state: Option<State>, request: &mut CommitRequest| {
         let Some(state) = state else { return Ok(()) };
-        let state = State { lease_until: lease_end(services), ..state };
+        let state = State { lease_until: lease_end(committer), ..state };
         match state.phase {
             Phase::Staging | Phase::Prepared | Phase::Inserting => add_abort(state, request),
             Phase::Published | Phase::Aborted | Phase::Undoing => {
                 let (tau, pace) = (request.tau_start, pace.get());
-                let mut writes = remove_blocks(services, state, tau, pace, done.get())?;
+                let mut writes = remove_blocks(committer, state, tau, pace, done.get())?;
                 // Adjudicators and storage handle a sorted run much faster.
                 writes.sort_by(|left, right| left.key.cmp(&right.key));
                 request.writes = writes.into();
@@ -179,7 +179,7 @@ pub fn finish(
     loop {
         between()?;
         let began = Instant::now();
-        if commit_step(services, id, step)?.is_none() {
+        if commit_step(committer, id, step)?.is_none() {
             return Ok(());
         }
         pace.set(pace.get().after(began.elapsed()));
@@ -190,15 +190,16 @@ pub fn finish(
 /// transaction's state row, or deletes that row if no staged blocks remain. The other writes remove
 /// some of the remaining blocks, and apply those that reads merge over the tables.
 fn remove_blocks(
-    services: &Services,
+    committer: &Committer,
     mut state: State,
     tau: Timestamp,
     pace: Pace,
     done: usize,
 ) -> SqlResult<Vec<Write>> {
-    let mut reader = BlockReader::new(&services.storage, &state, tau);
+    assert!(!state.phase.is_open(), "blocks are removed only after the decision");
+    let mut reader = BlockReader::new(&committer.storage, &state, tau);
     let (mut writes, mut applied, mut removed) = (vec![state.deletion()], 0, 0);
-    let (step_bytes, step_keys) = pace.size(services, done);
+    let (step_bytes, step_keys) = pace.size(committer, done);
     let removed_max = DISCARD_BYTES.after(done * TYPICAL_CLAIM_BYTES).max(step_bytes);
     while applied < step_bytes && removed < removed_max && writes.len() < step_keys {
         let Some(block) = reader.seek(&state.first_key).map_err(errors::from_read)? else {

@@ -21,10 +21,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use protocol::Timestamp;
-use protocol::transaction::{CommitRequest, OUTCOME_RETENTION_NANOS};
+use protocol::transaction::OUTCOME_RETENTION_NANOS;
 use types::{SqlError, SqlResult, sqlstate};
 
-use crate::services::Services;
+use crate::{Committer, Mutation, errors};
 
 pub use finished_ids::FinishedIds;
 pub use xid::{Xid, XidAllocator};
@@ -69,29 +69,29 @@ impl Status {
 
 /// The time to put in a new transaction id. It is at least the storage watermark, so that ids keep
 /// increasing even if the node restarts with its clock set back.
-pub fn now(services: &Services) -> Timestamp {
-    services.clock.now().latest.max(services.storage.watermark())
+pub fn now(committer: &Committer) -> Timestamp {
+    committer.clock.now().latest.max(committer.storage.watermark())
 }
 
 /// Time is divided into numbered periods of `EXPIRY_PERIOD_NANOS`, and this node deletes expired
 /// outcome records at most once in each. This is the number of the last period in which it started
 /// a deletion.
 #[derive(Default)]
-pub struct OutcomeExpiry(AtomicU64);
+pub(crate) struct OutcomeExpiry(AtomicU64);
 
-pub fn expire_periodically(services: &Arc<Services>) {
-    let now = now(services);
+pub fn expire_periodically(committer: &Arc<Committer>) {
+    let now = now(committer);
     let period = now.0 / EXPIRY_PERIOD_NANOS;
-    if services.outcome_expiry.0.fetch_max(period, Ordering::Relaxed) >= period {
+    if committer.outcome_expiry.0.fetch_max(period, Ordering::Relaxed) >= period {
         return;
     }
     let oldest = Xid::first_at(now.minus_nanos(OUTCOME_RETENTION_NANOS + MAXIMUM_SKEW_NANOS));
-    let shared = Arc::clone(services);
-    services.spawn(async move {
+    let shared = Arc::clone(committer);
+    committer.host.spawn(Box::pin(async move {
         if let Err(error) = records::expire(&shared, oldest).await {
             tracing::warn!(%error, "could not delete old transaction outcomes");
         }
-    });
+    }));
 }
 
 /// The error for the commit of a transaction that a status query has reported as aborted.
@@ -103,24 +103,44 @@ pub fn declared_aborted() -> SqlError {
     .detail("Its status was queried while its node could not be reached.")
 }
 
-/// Adds to `request` the row that records `xid` as committed. Fails if a status query has already
-/// declared `xid` aborted. The check reads at `request.tau_start`, so the caller must not change
-/// that timestamp afterwards.
-pub fn record_commit(services: &Services, xid: Xid, request: &mut CommitRequest) -> SqlResult<()> {
-    if records::read(services, xid, request.tau_start)?.is_some() {
-        return Err(declared_aborted());
-    }
-    request.writes.insert(&records::committed(xid));
-    Ok(())
-}
-
 /// Commits a transaction that has no writes but has asked for its id. The commit only stores the
 /// outcome `committed` for that id. It runs as a new internal transaction, so the age of the
 /// original transaction's snapshot does not matter.
-pub async fn commit_read_only(services: &Services, xid: Xid) -> SqlResult<()> {
-    let make = |tau| match records::read(services, xid, tau)? {
+pub async fn commit_read_only(committer: &Arc<Committer>, xid: Xid) -> SqlResult<()> {
+    let make = |tau| match records::read(committer, xid, tau)? {
         Some(_) => Err(declared_aborted()),
         None => Ok((vec![records::committed(xid)], ())),
     };
-    services.run_internal_transaction(make).await
+    committer.run_internal_transaction(make).await
+}
+
+/// Returns the recorded outcome of `xid`. If there is none, records it as aborted, so that it can no
+/// longer commit.
+pub async fn abort_unless_decided(committer: &Arc<Committer>, xid: Xid) -> SqlResult<Status> {
+    let make = |tau| {
+        Ok(match records::read(committer, xid, tau)? {
+            Some(status) => (Vec::new(), (status, tau)),
+            None if Mutation::AbortWithoutRecord.is_active() => {
+                (Vec::new(), (Status::Aborted, tau))
+            }
+            None => (vec![records::aborted(xid)], (Status::Aborted, tau)),
+        })
+    };
+    let (status, tau) = match committer.run_internal_transaction(make).await {
+        Ok(decided) => decided,
+        // This cluster is a standby, so it cannot record `xid` as aborted. Only the primary can
+        // abort that transaction, so report it as still in progress.
+        Err(error) if error.sqlstate() == sqlstate::READ_ONLY_SQL_TRANSACTION => {
+            return Ok(Status::InProgress);
+        }
+        // The internal commit that records `xid` as aborted has an unknown outcome. Do not return
+        // 08007, which would wrongly suggest that the outcome of the caller's own transaction is
+        // unknown.
+        Err(error) if error.sqlstate() == sqlstate::TRANSACTION_RESOLUTION_UNKNOWN => {
+            return Err(errors::no_fresh_snapshot());
+        }
+        Err(error) => return Err(error),
+    };
+    committer.wait_until_past(tau).await;
+    Ok(status)
 }

@@ -34,6 +34,7 @@ pub struct Claim {
 /// classes. This is stricter than an adjudicator's rule, because a read and a write always conflict
 /// here. An adjudicator can avoid that conflict by committing the writer after the reader. The
 /// callers of this function cannot choose the commit order.
+#[inline]
 pub fn classes_conflict(one: ConflictClass, other: ConflictClass) -> bool {
     match (one, other) {
         (Exclusive, _) | (_, Exclusive) => true,
@@ -69,6 +70,7 @@ impl Claim {
     }
 
     /// The value that the claim writes, unless it is a lock or a deletion.
+    #[inline]
     pub fn row(&self) -> Option<&Bytes> {
         self.write.as_ref()?.as_ref()
     }
@@ -79,6 +81,7 @@ impl Claim {
             || self.class.zip(other.class).is_some_and(|(one, other)| classes_conflict(one, other))
     }
 
+    #[inline]
     pub fn encode(&self, bytes: &mut Vec<u8>) {
         let value = self.write.as_ref().and_then(Option::as_deref);
         encode(&self.key, self.class, self.write.is_some().then_some(value), bytes);
@@ -115,6 +118,7 @@ impl Claim {
 }
 
 /// Encodes a claim like [`Claim::encode`], from a borrowed key and value.
+#[inline]
 pub fn encode(
     key: &[u8],
     class: Option<ConflictClass>,
@@ -126,6 +130,7 @@ pub fn encode(
 }
 
 /// Encodes a claim like [`encode`], but leaves it to the caller to append the value's bytes.
+#[inline]
 pub fn encode_without_value(
     key: &[u8],
     class: Option<ConflictClass>,

@@ -18,8 +18,8 @@ use protocol::Timestamp;
 use protocol::storage::{ReadError, ReadStorage};
 use protocol::transaction::ConflictClass::{Exclusive, NonKeyUpdate};
 
-use crate::services::claim::Claim;
-use crate::services::staged::inserts::{LOOKUP_KEYS, is_row};
+use crate::claim::Claim;
+use crate::staged::inserts::{LOOKUP_KEYS, is_row};
 
 const WHOLE_ROW: u8 = 0;
 /// A shorter row is staged whole, and its old version is not read.

@@ -7,6 +7,7 @@
 //! ```
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use protocol::Timestamp;
@@ -16,9 +17,9 @@ use protocol::threshold::Threshold;
 use protocol::transaction::{ConflictClass, Write};
 use types::{SqlError, SqlResult, sqlstate};
 
+use crate::Committer;
 use crate::errors;
-use crate::services::Services;
-use crate::services::outcome::{Status, Xid};
+use crate::outcome::{Status, Xid};
 
 /// The maximum number of expired outcome records that one transaction deletes.
 const EXPIRY_BATCH: usize = 1_000;
@@ -55,24 +56,24 @@ fn trailing_xid(bytes: &[u8]) -> SqlResult<Xid> {
     bytes.last_chunk().map(|bytes| Xid(i64::from_be_bytes(*bytes))).ok_or_else(corrupt)
 }
 
-fn horizon(services: &Services, tau: Timestamp) -> SqlResult<Xid> {
-    services.read_row(&horizon_key(), tau)?.map_or(Ok(Xid(0)), |value| trailing_xid(&value))
+fn horizon(committer: &Committer, tau: Timestamp) -> SqlResult<Xid> {
+    committer.read_row(&horizon_key(), tau)?.map_or(Ok(Xid(0)), |value| trailing_xid(&value))
 }
 
 /// The recorded outcome as of `tau`; `None` if the id is undecided.
-pub fn read(services: &Services, xid: Xid, tau: Timestamp) -> SqlResult<Option<Status>> {
-    match services.read_row(&key(xid), tau)?.as_deref() {
+pub fn read(committer: &Committer, xid: Xid, tau: Timestamp) -> SqlResult<Option<Status>> {
+    match committer.read_row(&key(xid), tau)?.as_deref() {
         Some([1]) => Ok(Some(Status::Committed)),
         Some([0]) => Ok(Some(Status::Aborted)),
         Some(_) => Err(corrupt()),
-        None => Ok((xid < horizon(services, tau)?).then_some(Status::Unknown)),
+        None => Ok((xid < horizon(committer, tau)?).then_some(Status::Unknown)),
     }
 }
 
 /// The first `limit` outcome records of `ids` as of `tau`, in ascending order. Each is an id and
 /// whether it committed.
 fn scan(
-    services: &Services,
+    committer: &Committer,
     ids: Range<Xid>,
     tau: Timestamp,
     limit: Option<usize>,
@@ -80,7 +81,7 @@ fn scan(
     let (start, end, direction) = (key(ids.start), key(ids.end), Direction::Ascending);
     let limit = limit.map(|limit| limit as u64);
     let request = ScanRequest { start, end, tau, direction, filter: None, limit };
-    let mut cursor = services.storage.scan(request).map_err(errors::from_read)?;
+    let mut cursor = committer.storage.scan(request).map_err(errors::from_read)?;
     let mut rows = Vec::new();
     while cursor.next_batch(&mut rows, EXPIRY_BATCH).map_err(errors::from_read)? {}
     rows.iter().map(|row| Ok((trailing_xid(&row.key)?, row.value[..] == [1]))).collect()
@@ -89,7 +90,7 @@ fn scan(
 /// The members of `ids` that committed after `earlier` and no later than `later`. `check` is called
 /// before each batch of records, and stops the search with its error.
 pub fn committed_between(
-    services: &Services,
+    committer: &Committer,
     mut ids: Range<Xid>,
     earlier: Timestamp,
     later: Timestamp,
@@ -98,9 +99,9 @@ pub fn committed_between(
     let mut found = Vec::new();
     while earlier < later && !ids.is_empty() {
         check()?;
-        let after = scan(services, ids.clone(), later, Some(COMPARED_BATCH.get()))?;
+        let after = scan(committer, ids.clone(), later, Some(COMPARED_BATCH.get()))?;
         let Some(end) = after.last().map(|(last, _)| Xid(last.0 + 1)) else { break };
-        let before = scan(services, ids.start..end, earlier, None)?;
+        let before = scan(committer, ids.start..end, earlier, None)?;
         let new = after.into_iter().filter(|record| before.binary_search(record).is_err());
         found.extend(new.filter_map(|(xid, is_committed)| is_committed.then_some(xid)));
         ids.start = end;
@@ -110,12 +111,12 @@ pub fn committed_between(
 
 /// Returns the writes that delete the next batch of outcome records with ids below `oldest`. The
 /// result is empty if there are no such records.
-fn expiry_batch(services: &Services, oldest: Xid, tau: Timestamp) -> SqlResult<Vec<Write>> {
-    let from = horizon(services, tau)?;
+fn expiry_batch(committer: &Committer, oldest: Xid, tau: Timestamp) -> SqlResult<Vec<Write>> {
+    let from = horizon(committer, tau)?;
     if from >= oldest {
         return Ok(Vec::new());
     }
-    let records = scan(services, from..oldest, tau, Some(EXPIRY_BATCH))?;
+    let records = scan(committer, from..oldest, tau, Some(EXPIRY_BATCH))?;
     let Some((last, _)) = records.last() else { return Ok(Vec::new()) };
     let horizon = put(horizon_key(), &(last.0 + 1).to_be_bytes());
     // The deletions need no conflict check. If two nodes delete expired records at the same time,
@@ -127,10 +128,10 @@ fn expiry_batch(services: &Services, oldest: Xid, tau: Timestamp) -> SqlResult<V
 }
 
 /// Deletes the records of ids below `oldest`.
-pub async fn expire(services: &Services, oldest: Xid) -> SqlResult<()> {
-    while !expiry_batch(services, oldest, services.storage.watermark())?.is_empty() {
-        services
-            .run_internal_transaction(|tau| Ok((expiry_batch(services, oldest, tau)?, ())))
+pub(super) async fn expire(committer: &Arc<Committer>, oldest: Xid) -> SqlResult<()> {
+    while !expiry_batch(committer, oldest, committer.storage.watermark())?.is_empty() {
+        committer
+            .run_internal_transaction(|tau| Ok((expiry_batch(committer, oldest, tau)?, ())))
             .await?;
     }
     Ok(())

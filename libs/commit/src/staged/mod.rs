@@ -10,9 +10,11 @@
 //!  6. resolve    move the other writes to their tables, and delete the blocks
 //! ```
 //!
+//! [`staging`] runs steps 1 to 4 and 6 for a session, and [`abandoned`] finishes what a session has left.
+//!
 //! A *redo* block holds writes that wait for step 6. An *undo* block holds a deletion for each row of
 //! step 4, so a new row passes through the journal and storage once. [`inserts`] chooses these rows.
-//! So does an updated row, because its redo block holds only the changed bytes ([`patches`]).
+//! So does an updated row, because its redo block holds only the changed bytes (`patches`).
 //!
 //! A table's *fence* is a reserved id that every commit on the table checks for conflicts. Every
 //! step is an ordinary commit, so journals, storage, backups and standbys know nothing of this
@@ -27,7 +29,7 @@
 //!    prepared on those tables after its snapshot. Otherwise the commit is revalidated and
 //!    submitted with a later snapshot.
 //! 3. A commit that conflicts with a transaction that is prepared at its snapshot fails, unless the
-//!    prepared transaction aborts ([`guard`]).
+//!    prepared transaction aborts ([`Guard`](crate::Guard)).
 //! 4. A key is written only after the block that overlays it is resolved. The writer resolves the
 //!    block itself, so it waits for nobody.
 //! 5. Publishing and aborting both lock the transaction's decision key, so only one of them
@@ -41,13 +43,15 @@
 //! in step 4, it resolves the undo blocks, which deletes the inserted rows. After a kill in step 6,
 //! reads see all writes meanwhile, and the job resolves the remaining redo blocks.
 //!
-//! `tests/simulation/model` checks these rules. Upholds: D2, I1
+//! The cluster simulator checks these rules. Upholds: D2, I1
 
-pub(crate) mod blocks;
+pub mod abandoned;
+pub mod blocks;
 pub(crate) mod guard;
-pub(crate) mod inserts;
-pub(crate) mod patches;
-pub(crate) mod state;
-pub(crate) mod steps;
-pub(crate) mod storage;
-pub(crate) mod temporary;
+pub mod inserts;
+mod patches;
+pub mod staging;
+pub mod state;
+mod steps;
+pub mod storage;
+pub mod temporary;

@@ -15,8 +15,8 @@ use protocol::transaction::{CommitRequest, ConflictClass, Write};
 use protocol::{TableId, Timestamp, TransactionId};
 use uuid::Uuid;
 
-use crate::services::claim::{self, Claim};
-use crate::services::staged::state::is_fence;
+use crate::claim::{self, Claim};
+use crate::staged::state::is_fence;
 
 /// One lock in a commit's record in the lock log. Both variants are stored as a `Claim`. For a
 /// `Definition`, the `Claim` has no conflict class.
@@ -32,9 +32,9 @@ fn is_lock(class: ConflictClass) -> bool {
     class != ConflictClass::Read
 }
 
-/// Adds a write to `request` that stores the list of what the commit has locked, so that later
-/// conflict checks can read the list from storage. Adds nothing if the list is empty.
-pub fn append(request: &mut CommitRequest) {
+/// The write that stores the list of what `request` locks, so that later conflict checks can read
+/// the list from storage. `None` if the list is empty.
+pub(crate) fn write_of(request: &CommitRequest) -> Option<Write> {
     let mut list = Vec::new();
     for check in &request.checks {
         if is_lock(check.class) && !is_temporary(&check.key) {
@@ -54,10 +54,8 @@ pub fn append(request: &mut CommitRequest) {
             claim::encode(&used.table().0.to_be_bytes(), None, None, &mut list);
         }
     }
-    if !list.is_empty() {
-        let key = Bytes::copy_from_slice(&SystemIndex::LockLog.prefix());
-        request.writes.insert(&Write { key, value: Some(list.into()), class: None });
-    }
+    let key = || Bytes::copy_from_slice(&SystemIndex::LockLog.prefix());
+    (!list.is_empty()).then(|| Write { key: key(), value: Some(list.into()), class: None })
 }
 
 /// Calls `visitor` for each lock that the lock log records for the commits with timestamps in

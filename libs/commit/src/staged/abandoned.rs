@@ -9,11 +9,10 @@ use protocol::key::table_of;
 use protocol::{Timestamp, TransactionId};
 use types::SqlResult;
 
+use crate::Committer;
 use crate::errors;
-use crate::jobs::garbage::GarbageCollector;
-use crate::services::Services;
-use crate::services::staged::state::State;
-use crate::services::staged::steps::{finish, lease_end};
+use crate::staged::state::State;
+use crate::staged::steps::{finish, lease_end};
 
 const POLL: Duration = Duration::from_secs(1);
 /// A large transaction's lease counts as expired if it ends at least this long after a newly
@@ -22,30 +21,27 @@ const IMPLAUSIBLE_MICROSECONDS: i64 = 3_600_000_000;
 
 /// The large transactions that this node began before its restart, and whose sessions are therefore
 /// gone. Must be called before the first session begins.
-pub fn orphans(services: &Services) -> HashSet<TransactionId> {
-    let states = State::read_all(&*services.storage, services.storage.watermark());
-    let own = states.into_iter().flatten().filter(|state| state.node == services.node.number());
+pub fn orphans(committer: &Committer) -> HashSet<TransactionId> {
+    let states = State::read_all(&*committer.storage, committer.storage.watermark());
+    let own = states.into_iter().flatten().filter(|state| state.node == committer.node.number());
     own.map(|state| state.id).collect()
 }
 
 /// Periodically aborts or completes the large transactions whose session has ended. Runs until the
-/// runtime shuts down.
-pub async fn run(
-    services: Arc<Services>,
-    garbage: Arc<GarbageCollector>,
-    orphans: HashSet<TransactionId>,
-) {
-    let (mut idle_at, opened_at) = (None, services.storage.staged_changed_at());
+/// runtime shuts down. `on_change` is called after large transactions have made progress, which
+/// leaves many old row versions behind.
+pub async fn run(committer: Arc<Committer>, orphans: HashSet<TransactionId>, on_change: impl Fn()) {
+    let (mut idle_at, opened_at) = (None, committer.storage.staged_changed_at());
     loop {
-        let changed_at = services.storage.staged_changed_at();
+        let changed_at = committer.storage.staged_changed_at();
         if idle_at != Some(changed_at) {
-            match round(&services, &orphans).await {
+            match round(&committer, &orphans).await {
                 Ok(true) => idle_at = Some(changed_at),
                 Ok(false) => {}
                 Err(error) => tracing::debug!(%error, "could not finish a large transaction yet"),
             }
             if changed_at > opened_at {
-                garbage.collect_versions_later();
+                on_change();
             }
         }
         tokio::time::sleep(POLL).await;
@@ -54,23 +50,23 @@ pub async fn run(
 
 /// Aborts or completes each staged large transaction that has been abandoned: its lease has
 /// expired, or it is in `orphans`. Returns true if no large transaction is open at all.
-async fn round(services: &Arc<Services>, orphans: &HashSet<TransactionId>) -> SqlResult<bool> {
-    let read = |tau| State::read_all(&*services.storage, tau).map_err(errors::from_read);
-    let open = read(services.storage.watermark())?.len();
+async fn round(committer: &Arc<Committer>, orphans: &HashSet<TransactionId>) -> SqlResult<bool> {
+    let read = |tau| State::read_all(&*committer.storage, tau).map_err(errors::from_read);
+    let open = read(committer.storage.watermark())?.len();
     metrics::gauge!("quorate_large_commits").set(open as f64);
     if open == 0 {
         return Ok(true);
     }
-    if services.node.is_standby() {
+    if committer.node.is_standby() {
         return Ok(false);
     }
     // Read the leases of the staged large transactions at a fresh snapshot, because a lagging
     // replica would miss recent lease renewals.
-    let now = services.now();
-    let leases = now..lease_end(services).saturating_add(IMPLAUSIBLE_MICROSECONDS);
-    for State { id, lease_until, .. } in read(services.fresh_snapshot(Timestamp::ZERO).await?)? {
+    let now = committer.now();
+    let leases = now..lease_end(committer).saturating_add(IMPLAUSIBLE_MICROSECONDS);
+    for State { id, lease_until, .. } in read(committer.fresh_snapshot(Timestamp::ZERO).await?)? {
         if orphans.contains(&id) || !leases.contains(&lease_until) {
-            finish_on_blocking_thread(services, id).await?;
+            finish_on_blocking_thread(committer, id).await?;
         }
     }
     Ok(false)
@@ -78,23 +74,23 @@ async fn round(services: &Arc<Services>, orphans: &HashSet<TransactionId>) -> Sq
 
 /// Finishes the large transactions that have unresolved writes at `tau` in the table of the key
 /// `prefix`. Returns their number.
-pub async fn finish_decided(
-    services: &Arc<Services>,
+pub(crate) async fn finish_decided(
+    committer: &Arc<Committer>,
     prefix: &[u8],
     tau: Timestamp,
 ) -> SqlResult<usize> {
-    let mut states = State::read_all(&*services.storage, tau).map_err(errors::from_read)?;
+    let mut states = State::read_all(&*committer.storage, tau).map_err(errors::from_read)?;
     let table = table_of(prefix);
     states.retain(|state| {
         state.phase.needs_resolving() && table.is_some_and(|table| state.has_table(table))
     });
     for state in &states {
-        finish_on_blocking_thread(services, state.id).await?;
+        finish_on_blocking_thread(committer, state.id).await?;
     }
     Ok(states.len())
 }
 
-async fn finish_on_blocking_thread(services: &Arc<Services>, id: TransactionId) -> SqlResult<()> {
-    let services = Arc::clone(services);
-    runtime::spawn_blocking(move || finish(&services, id, || Ok(()))).await.unwrap_or(Ok(()))
+async fn finish_on_blocking_thread(committer: &Arc<Committer>, id: TransactionId) -> SqlResult<()> {
+    let shared = Arc::clone(committer);
+    committer.run_blocking(move || finish(&shared, id, || Ok(()))).await.unwrap_or(Ok(()))
 }

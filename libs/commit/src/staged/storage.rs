@@ -21,10 +21,11 @@ use protocol::storage::{
 };
 use protocol::threshold::Threshold;
 
-use crate::services::commit::lock_log::{self, Lock};
-use crate::services::overlay::{Changes, Overlay};
-use crate::services::staged::blocks::{BlockReader, Claims, Kind, Overlaid};
-use crate::services::staged::state::{Phase, State, decided_by};
+use crate::Mutation;
+use crate::lock_log::{self, Lock};
+use crate::overlay::{Changes, Overlay};
+use crate::staged::blocks::{BlockReader, Claims, Kind, Overlaid};
+use crate::staged::state::{Phase, State, decided_by};
 
 /// The maximum number of entries in `StagedStorage::cache`. Each entry lists the large transactions
 /// that were prepared or published at one timestamp.
@@ -114,8 +115,12 @@ impl StagedStorage {
             return Ok(Vec::new());
         }
         let pending = self.pending(tau)?;
-        let overlays =
-            pending.iter().filter(|state| state.phase.overlay().is_some() && is_wanted(state));
+        let is_overlaid = |state: &State| match state.phase.overlay() {
+            Some(Kind::Redo) => !Mutation::HidePublished.is_active(),
+            Some(Kind::Undo) => !Mutation::ShowInserted.is_active(),
+            None => false,
+        };
+        let overlays = pending.iter().filter(|state| is_overlaid(state) && is_wanted(state));
         Ok(overlays.map(|state| BlockReader::below_overlay(&self.tables, state, tau)).collect())
     }
 

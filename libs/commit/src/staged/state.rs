@@ -19,7 +19,7 @@ use protocol::{TableId, Timestamp, TransactionId};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::services::staged::blocks::Kind;
+use crate::staged::blocks::Kind;
 
 /// The first of `FENCES` reserved table ids, through which commits detect conflicts with large
 /// transactions. Each table maps to one of these ids, called its fence. A large transaction claims

@@ -18,8 +18,8 @@ use protocol::Timestamp;
 use protocol::storage::{Direction, ReadError, ReadStorage, ScanRequest};
 use protocol::transaction::Gap;
 
-use crate::services::claim::data_conflict;
-use crate::services::commit::revalidation::{Invalid, rows_of};
+use crate::claim::data_conflict;
+use crate::revalidation::{Invalid, rows_of};
 
 /// How many index entries are read at a time when an exclusion constraint's range is checked again.
 /// The number is small because most such ranges hold only one entry, the nearest one below the new

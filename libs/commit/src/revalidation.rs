@@ -21,23 +21,21 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use protocol::adjudication::Commit;
 use protocol::key::{PRIMARY_INDEX, is_temporary, prefix, prefix_end};
 use protocol::storage::{Direction, ReadError, ReadStorage, ScanCursor, ScanRequest, StoredRow};
 use protocol::transaction::{
     CommitRequest, ConflictClass, Gap, Outcome, RangeCheck, Refusal, SchemaUse,
 };
 use protocol::{TableId, Timestamp, TransactionId};
-use runtime::Clock;
 
-use crate::services::claim::{Claim, data_conflict};
-use crate::services::commit::gaps;
-use crate::services::commit::lock_log::{self, Lock};
-use crate::services::commit::submit::{new_commit_id, request_at};
-use crate::services::snapshots::SNAPSHOT_TIMEOUT;
-use crate::services::staged::blocks::BlockReader;
-use crate::services::staged::inserts::standby_key;
-use crate::services::staged::state::{Phase, State, decided_by, is_fence};
+use crate::claim::{Claim, data_conflict};
+use crate::gaps;
+use crate::lock_log::{self, Lock};
+use crate::snapshots::SNAPSHOT_TIMEOUT;
+use crate::staged::blocks::BlockReader;
+use crate::staged::inserts::standby_key;
+use crate::staged::state::{Phase, State, decided_by, is_fence};
+use crate::{Committer, Mutation, request_at};
 
 /// Why a transaction cannot commit.
 #[derive(Debug)]
@@ -105,6 +103,7 @@ impl<'a> Validator<'a> {
         interval: (Timestamp, Timestamp),
         private: &'a [Vec<u8>],
     ) -> Validator<'a> {
+        debug_assert!(private.is_sorted(), "private prefixes are found by binary search");
         Validator { storage, interval, private, others: Vec::new() }
     }
 
@@ -121,6 +120,7 @@ impl<'a> Validator<'a> {
     /// Makes the validator also check for conflicts with the large transaction `state`, which is
     /// prepared but not yet committed at the end of `self.interval`.
     pub fn add_prepared(&mut self, state: &State) {
+        assert!(state.phase.is_prepared(), "only a prepared transaction has all its blocks");
         self.others.push(BlockReader::new(self.storage, state, self.interval.1));
     }
 
@@ -153,6 +153,7 @@ impl<'a> Validator<'a> {
                 (true, Lock::Definition(table)) => {
                     return Err(Invalid::Refused(Refusal::Schema { table }));
                 }
+                (false, Lock::Key(_)) if Mutation::IgnorePublishedLocks.is_active() => {}
                 (false, Lock::Key(claim)) => {
                     if let Some(state) = published_by(self.storage, &claim, tau)? {
                         self.others.push(BlockReader::new(self.storage, &state, tau));
@@ -167,6 +168,7 @@ impl<'a> Validator<'a> {
     /// Checks the transaction's writes and locks in `claims` for conflicts with other transactions
     /// between the two timestamps of `self.interval`. `claims` must be in key order.
     pub fn check_claims(&mut self, claims: &[Claim]) -> Result<(), Invalid> {
+        debug_assert!(claims.is_sorted_by_key(|claim| &claim.key), "claims are in key order");
         for other in &mut self.others {
             for claim in claims {
                 if other.get(&claim.key)?.is_some_and(|staged| staged.conflicts_with(claim)) {
@@ -179,7 +181,13 @@ impl<'a> Validator<'a> {
         let keys: Vec<Bytes> = checked.iter().map(|claim| claim.key.clone()).collect();
         for changed in self.storage.changed_keys(&keys, self.interval.0, self.interval.1)? {
             let claim = checked[changed.position];
-            if changed.is_deleted || claim.class != Some(ConflictClass::KeyShare) {
+            let conflicts = match claim.class {
+                Some(ConflictClass::KeyShare) => {
+                    changed.is_deleted && !Mutation::IgnoreDeletedKeys.is_active()
+                }
+                Some(_) | None => !Mutation::IgnoreChangedKeys.is_active(),
+            };
+            if conflicts {
                 return conflict(&claim.key, None);
             }
         }
@@ -223,7 +231,7 @@ impl<'a> Validator<'a> {
     }
 }
 
-pub(super) fn rows_of(
+pub(crate) fn rows_of(
     mut cursor: Box<dyn ScanCursor>,
     batch: usize,
 ) -> impl Iterator<Item = Result<StoredRow, ReadError>> {
@@ -269,9 +277,8 @@ pub struct Scope {
 /// does so, it reads storage to check that no commit up to the later snapshot conflicts with the
 /// request.
 #[derive(Clone)]
-pub struct Revalidation {
-    pub storage: Arc<dyn ReadStorage>,
-    pub clock: Arc<dyn Clock>,
+pub(crate) struct Revalidation {
+    pub committer: Arc<Committer>,
     pub scope: Scope,
 }
 
@@ -308,25 +315,26 @@ impl Revalidation {
     /// added to `probes`.
     pub async fn advance(
         &self,
-        commit: &dyn Commit,
         mut request: CommitRequest,
         refusal: &Refusal,
         probes: &mut Vec<TransactionId>,
     ) -> Result<CommitRequest, Refusal> {
         metrics::counter!("quorate_txn_revalidations_total").increment(1);
-        let probe = self.probe_rows(commit, &request, probes).await?;
+        let probe = self.probe_rows(&request, probes).await?;
         let floor =
             if let Refusal::TooOld { floor } = refusal { *floor } else { request.tau_start };
-        let tau = probe.map_or_else(|| self.clock.now().latest.max(floor), |(_, tau)| tau);
-        catch_up(&*self.storage, tau).await.map_err(|_| refusal.clone())?;
+        let Committer { storage, clock, .. } = &*self.committer;
+        let tau = probe.map_or_else(|| clock.now().latest.max(floor), |(_, tau)| tau);
+        let tau = tau.max(request.tau_start);
+        catch_up(&**storage, tau).await.map_err(|_| refusal.clone())?;
         let this = self.clone();
-        let validating = runtime::spawn_blocking(move || {
+        let validating = self.committer.run_blocking(move || {
             this.validate(&mut request, tau, probe.map(|(id, _)| id))
                 .map_err(Invalid::into_refusal)?;
             request.tau_start = tau;
             Ok(request)
         });
-        validating.await.unwrap_or_else(|_| Err(refusal.clone()))
+        validating.await.unwrap_or_else(|| Err(refusal.clone()))
     }
 
     /// Submits a *probe*: a separate commit without writes. Some table-level checks in `request`,
@@ -339,18 +347,17 @@ impl Revalidation {
     /// outcome is unknown, or if it was refused for a reason other than a table-level conflict.
     async fn probe_rows(
         &self,
-        commit: &dyn Commit,
         request: &CommitRequest,
         probes: &mut Vec<TransactionId>,
     ) -> Result<Option<(TransactionId, Timestamp)>, Refusal> {
-        let id = new_commit_id(self.clock.now().latest);
+        let id = self.committer.new_id();
         let mut probe = request_at(id, request.tau_start, Vec::new());
         probe.schema.extend(request.schema.iter().filter(|used| depends_on_rows(used)));
         if probe.schema.is_empty() {
             return Ok(None);
         }
         probes.push(id);
-        match commit.commit(probe).await {
+        match self.committer.commit.commit(probe).await {
             Outcome::Committed { tau_commit } => Ok(Some((id, tau_commit))),
             Outcome::Refused(refusal @ Refusal::Schema { .. }) => Err(refusal),
             Outcome::Refused(_) | Outcome::Unknown { .. } => Ok(None),
@@ -363,11 +370,16 @@ impl Revalidation {
         tau: Timestamp,
         probe: Option<TransactionId>,
     ) -> Result<(), Invalid> {
-        let claims = Claim::all_of(request);
-        let mut validator =
-            Validator::new(&self.storage, (request.tau_start, tau), &self.scope.private);
+        let (storage, claims) = (&self.committer.storage, Claim::all_of(request));
+        debug_assert!(
+            storage.watermark() >= tau,
+            "storage has the whole interval that is validated"
+        );
+        let mut validator = Validator::new(storage, (request.tau_start, tau), &self.scope.private);
         validator.check_locks(|id, lock| {
             Ok(match lock {
+                Lock::Key(_) if Mutation::IgnoreLoggedLocks.is_active() => false,
+                Lock::Definition(_) if Mutation::IgnoreLoggedDefinitions.is_active() => false,
                 Lock::Key(lock) => conflicts_with_lock(&claims, &request.ranges, lock),
                 Lock::Definition(table) => {
                     Some(id) != probe && request.schema.iter().any(|used| used.table() == *table)
@@ -375,18 +387,23 @@ impl Revalidation {
             })
         })?;
         validator.check_claims(&claims)?;
-        validator.check_stayed_primary()?;
+        if !Mutation::IgnoreRoleChange.is_active() {
+            validator.check_stayed_primary()?;
+        }
         for range in &mut request.ranges {
             match self.scope.gap_floors.get(&range.end).filter(|floor| **floor <= range.start) {
+                Some(_) if Mutation::IgnoreGaps.is_active() => {}
+                None if Mutation::IgnoreRanges.is_active() => {}
                 Some(floor) => {
                     let gap = Gap { floor: floor.clone(), range: range.clone() };
-                    range.start = gaps::validate(&*self.storage, &gap, (request.tau_start, tau))?;
+                    range.start = gaps::validate(&**storage, &gap, (request.tau_start, tau))?;
                 }
                 None => validator.check_range(range)?,
             }
         }
         if probe.is_none() && request.schema.iter().any(depends_on_rows) {
-            for table in &self.scope.tables {
+            for table in self.scope.tables.iter().filter(|_| !Mutation::IgnoreTableRows.is_active())
+            {
                 let start = prefix(*table, PRIMARY_INDEX).to_vec();
                 let end = prefix_end(&start).expect("not the last key").into();
                 validator.check_range(&RangeCheck { start: start.into(), end })?;

@@ -15,10 +15,10 @@ use protocol::transaction::{Check, ConflictClass};
 use protocol::{Feature, TableId, Timestamp};
 use types::SqlResult;
 
+use crate::Committer;
+use crate::claim::Claim;
 use crate::errors;
-use crate::services::Services;
-use crate::services::claim::Claim;
-use crate::services::staged::blocks::Kind;
+use crate::staged::blocks::Kind;
 
 /// The limits on the writes and locks that are classified together.
 const CHUNK_KEYS: Threshold = Threshold::new(2_048, 1..=16);
@@ -40,9 +40,9 @@ pub fn standby_check() -> Check {
 
 /// Whether rows may be inserted in place. After a failover, a lost transaction is exported from the
 /// commits that the standby lacks. Those would not include the rows that it has received and undone.
-pub fn is_allowed(services: &Services) -> SqlResult<bool> {
-    Ok(services.has(Feature::InPlaceInserts)
-        && services.read_row(&standby_key(), services.storage.watermark())?.is_none())
+pub(super) fn is_allowed(committer: &Committer) -> SqlResult<bool> {
+    Ok(committer.has(Feature::InPlaceInserts)
+        && committer.read_row(&standby_key(), committer.storage.watermark())?.is_none())
 }
 
 /// Whether `key` is that of a row, and not of an index entry.
@@ -51,7 +51,7 @@ pub(super) fn is_row(key: &[u8]) -> bool {
 }
 
 /// Divides a transaction's writes and locks into chunks for undo blocks and for redo blocks.
-pub struct Classifier<'a, I: Iterator> {
+pub(super) struct Classifier<'a, I: Iterator> {
     storage: &'a dyn ReadStorage,
     /// The transaction's snapshot; `None` if nothing is inserted in place.
     snapshot: Option<Timestamp>,

@@ -1,0 +1,53 @@
+//! What the commit protocol needs from its node and its process. The server and the cluster
+//! simulator each implement these traits.
+
+use std::pin::Pin;
+
+use protocol::journal::BoxFuture;
+use protocol::transaction::CommitRequest;
+use protocol::{ClusterVersion, Timestamp};
+
+/// The node's place in its cluster.
+pub trait Node: Send + Sync {
+    /// The node's number in its cluster.
+    fn number(&self) -> u32;
+
+    /// The active cluster version.
+    fn cluster_version(&self) -> ClusterVersion;
+
+    /// Whether other nodes commit transactions too. If so, local storage may lack commits that
+    /// those nodes have acknowledged, and a new transaction must wait until it has them.
+    fn others_commit(&self) -> bool;
+
+    /// Whether the cluster is a standby rather than the primary, as far as this node knows. A stale
+    /// answer is safe, because the role is checked again at commit.
+    fn is_standby(&self) -> bool;
+
+    /// Tells the node that a transaction needs an up-to-date snapshot. The node then asks the
+    /// adjudicators to close timestamps in advance, so that the next transaction with this need
+    /// does not have to wait for a closed timestamp. Returns the oldest snapshot that the
+    /// adjudicators would still accept for a commit.
+    fn reader_begins(&self) -> Timestamp;
+
+    /// In a query processor process, updates the copy of the node's clock calibration. Does nothing
+    /// in the node itself.
+    fn refresh_clock(&self) -> BoxFuture<()>;
+}
+
+/// The process that runs the protocol. A read of storage may wait for other nodes, so every task
+/// that is started here must be allowed to block.
+pub trait Host: Send + Sync {
+    fn spawn(&self, task: BoxFuture<()>);
+
+    /// Starts a task on the calling thread, as [`runtime::inline`] describes.
+    fn start_inline(&self, task: BoxFuture<()>);
+
+    /// Runs `work`, which blocks for long, on a thread of its own.
+    fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>);
+
+    /// Blocks the calling thread until `future` completes.
+    fn block_on(&self, future: Pin<&mut dyn Future<Output = ()>>);
+
+    /// Called on the caller's thread for each request that a task is about to take over.
+    fn commit_begins(&self, request: &CommitRequest);
+}
