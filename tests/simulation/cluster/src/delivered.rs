@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use protocol::journal::{JournalEntry, Position};
-use protocol::key::{NODE_TABLE, table_of};
 use protocol::row_filter::RowFilter;
 use protocol::slots::{SlotSet, slot_of};
 use protocol::transaction::DecidedTransaction;
@@ -160,19 +159,22 @@ impl Delivered {
         }
     }
 
-    /// All delivered entries, in order of journal and position. Transactions that write to the
-    /// membership table are left out, because they do not come from clients.
-    pub fn client_entries(&self) -> Vec<JournalEntry> {
+    /// All delivered entries, in order of journal and position, with only the transactions that
+    /// satisfy `is_wanted`.
+    pub fn entries(&self, is_wanted: impl Fn(&DecidedTransaction) -> bool) -> Vec<JournalEntry> {
         let mut entries: Vec<_> =
             self.0.lock().entries.values().map(|entry| (**entry).clone()).collect();
         for entry in &mut entries {
             if let JournalEntry::Transactions(all) = entry {
-                all.retain(|one| {
-                    one.writes.iter().all(|write| table_of(write.key) != Some(NODE_TABLE))
-                });
+                all.retain(&is_wanted);
             }
         }
         entries
+    }
+
+    /// All delivered transactions, in order of journal and position.
+    pub fn transactions(&self) -> Vec<DecidedTransaction> {
+        self.0.lock().entries.values().flat_map(|entry| transactions(entry)).cloned().collect()
     }
 
     /// For each journal, the position of its last entry that holds transactions.

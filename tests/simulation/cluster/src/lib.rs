@@ -12,7 +12,8 @@
 //! the adjudicators and coordinators; the crossbar; and storage. The simulated parts are
 //! connections ([`net`]), disks ([`disk`], and `runtime`'s files, which lose, tear and reorder
 //! unsynced writes), clocks ([`clock`]), and processes and machines ([`world`]). In place of SQL,
-//! clients scan ranges and commit writes (`session`).
+//! clients scan ranges and commit writes (`session`). The `commit` crate takes their snapshots, and
+//! runs the [`large`] workload. Code that blocks a thread in the server runs in `fibers`.
 //!
 //! The seed determines the whole run. [`entropy`] replaces the system's random numbers, and each
 //! process is a single-threaded runtime whose time is paused between ticks. Events are written to a
@@ -23,6 +24,7 @@
 //! cargo xtask sim --cluster --seeds 100      many, each in a process of its own
 //! cargo xtask sim --cluster --seed 17        one, every event
 //! cargo xtask sim --cluster --plan disks     one mix of faults (tests/simulation/plans)
+//! cargo xtask sim --cluster --plan large     large and long transactions, in every mix
 //! ```
 //!
 //! Checks: I1, I2, L1, D1, D2, F1, A1
@@ -30,19 +32,22 @@
 pub mod campaign;
 mod client;
 pub mod clock;
+mod committer;
 mod delivered;
 pub mod disk;
 pub mod entropy;
 pub mod fault_injection;
 mod faults;
+mod fibers;
 mod hooks;
+pub mod large;
+mod mutants;
 pub mod net;
 mod node;
 pub mod operator;
 mod placement;
 pub mod plan;
 mod platform;
-mod remote_scan;
 mod repair;
 mod session;
 mod sick_leader;

@@ -31,7 +31,8 @@ struct Arguments {
     #[arg(long, default_value_t = 0)]
     first: u64,
     /// The mix of faults to inject: a name from tests/simulation/plans, or a file. By default,
-    /// consecutive seeds cycle through all mixes.
+    /// consecutive seeds cycle through all mixes. `large`, or `large:NAME` for one mix, adds large and
+    /// long transactions.
     #[arg(long)]
     plan: Option<String>,
     #[arg(long, default_value_t = 2)]

@@ -8,15 +8,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use commit::Committer;
 use journal::DiskLatency;
 use membership::identity::{FORMAT, JoinProgress};
 use membership::join::{self, Admission, JoinRequest};
 use membership::member::{ClockSource, MemberConfig, Opened};
-use membership::remote_reads::RemoteReplicas;
 use membership::{Locality, Member, NodeError, NodeState, Platform, Role};
 use parking_lot::Mutex;
 use protocol::ClusterVersion;
+use protocol::storage::ReadStorage;
 use runtime::files::SimulatedFiles;
+use simulation_core::random::Random;
 use storage::StorageOptions;
 use transport::{Network, Security, Services, Sockets, TransportConfig};
 
@@ -25,9 +27,9 @@ use crate::delivered::{Delivered, Positions};
 use crate::net::{Net, NodeSockets};
 use crate::plan::Plan;
 use crate::platform::DataDirectory;
-use crate::session;
 use crate::streams::{self, Omissions};
 use crate::trace::Trace;
+use crate::{committer, fibers, large, session};
 
 pub const ZONES: u64 = 3;
 const LEAVE_POLL: Duration = Duration::from_millis(100);
@@ -49,14 +51,24 @@ pub struct Setup {
     pub delivered: Delivered,
     pub trimmed: Arc<Mutex<Positions>>,
     pub omissions: Arc<Omissions>,
+    pub large: large::SharedRecord,
     pub trace: Trace,
+}
+
+impl Setup {
+    /// One of this process's independent sources of random numbers.
+    pub fn random(&self, stream: u64) -> Random {
+        Random::new(self.plan.seed << 32 ^ self.node << 24 ^ self.incarnation << 8 ^ stream)
+    }
 }
 
 /// A simulated node whose components (journals, adjudicators, storage) have started.
 pub struct Node {
     pub number: u64,
     pub member: Arc<Member>,
-    pub replicas: RemoteReplicas,
+    /// All rows, as SQL would see them. Only a fiber may read them, or use the committer.
+    pub rows: Arc<dyn ReadStorage>,
+    pub committer: Arc<Committer>,
     pub plan: Arc<Plan>,
     pub trace: Trace,
     pub services: Services,
@@ -89,9 +101,11 @@ pub async fn run(setup: Setup, opened: Arc<OnceLock<Arc<Node>>>) -> Exit {
         Err(exit) => return exit,
     };
     setup.omissions.storage.get_or_init(|| member.storage().clone());
+    let (rows, committer) = committer::connect(&member, &setup);
     let node = Node {
         number: setup.node,
-        replicas: RemoteReplicas::new(member.membership().clone(), member.heartbeats().clone()),
+        rows,
+        committer,
         member,
         plan: setup.plan.clone(),
         trace: setup.trace.clone(),
@@ -185,7 +199,6 @@ async fn open(setup: &Arc<Setup>, services: Services) -> Result<Opened, Exit> {
         is_ephemeral: false,
         finalize_after: None,
         max_journal_retention: setup.plan.journal_retention_bytes,
-        attempt_ids: |id| vec![id],
         hooks: setup.clone(),
     };
     Ok(Member::open(config).await?)
@@ -219,10 +232,14 @@ impl Node {
         }
         self.is_ready.store(true, Ordering::SeqCst);
         if reads_commits {
-            tokio::spawn(streams::read_commits(self.clone(), setup.clone()));
+            let reading = streams::read_commits(self.clone(), setup.clone());
+            fibers::spawn(&tokio::runtime::Handle::current(), || fibers::block_on(reading));
         }
         if description.role.serves_sql() {
             tokio::spawn(session::listen(self.clone(), setup.net.clone()));
+            if self.plan.has_large {
+                large::start(self, setup);
+            }
         }
         while !self.member.try_leave().await {
             tokio::time::sleep(LEAVE_POLL).await;

@@ -1,7 +1,9 @@
 //! Derives a simulation's cluster size, fault rates and limits from its seed and a fault mix
 //! (`tests/simulation/plans/*.toml`).
 
-use adjudicator::{Config, Mutation};
+use std::time::Duration;
+
+use adjudicator::Config;
 use membership::Role;
 use protocol::storage_shard::StorageShard;
 use serde::Deserialize;
@@ -9,6 +11,7 @@ use simulation_core::plan::{MILLI, SECOND};
 use simulation_core::random::Random;
 use simulation_core::request::Omission;
 
+pub use crate::mutants::{MUTANTS, Mutant};
 use crate::operator::Operation;
 
 /// The built-in fault mixes (named sets of fault rates). Unless `--plan` selects one, consecutive
@@ -45,6 +48,12 @@ pub const SCALING: [(&str, &str); 2] = [
     ("grow", include_str!("../../plans/grow.toml")),
     ("moves", include_str!("../../plans/moves.toml")),
 ];
+
+/// The plan `large` adds the [large workload](crate::large) to these mixes in turn, and `large:NAME`
+/// to one of them.
+pub fn large_mixes() -> impl Iterator<Item = &'static str> + Clone {
+    MIXES.into_iter().map(|(name, _)| name).chain([GAINS.0, "moves", GAINS.0])
+}
 
 /// An inclusive range from which the seed draws a value.
 type Range = [u64; 2];
@@ -162,160 +171,6 @@ impl Default for Mix {
     }
 }
 
-/// A deliberate bug, which the checkers must detect.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mutant {
-    /// Deliberate bug: the adjudicator skips one of its protocol rules.
-    Adjudicator(Mutation),
-    /// Deliberate bug: a transaction uses its node's watermark as its snapshot, so it can miss
-    /// commits that other nodes have acknowledged.
-    LocalSnapshot,
-    /// Deliberate bug: a restarted replica skips a journal entry during replay.
-    SkipAfterRestart,
-    /// Deliberate bug: an fsync succeeds without persisting the data.
-    DiskLies,
-    /// Deliberate bug: each commit request omits the given part.
-    Request(Omission),
-    /// Deliberate bug: the crossbar advances the watermark without waiting for the closed timestamp
-    /// of the highest-numbered journal.
-    IgnoreOneJournal,
-    /// Deliberate bug: the crossbar waits for no journal, so entries are merged in arrival order.
-    MergeByArrival,
-    /// Deliberate bug: garbage collection removes a row version that reads still need.
-    CollectTooMuch,
-    /// Deliberate bug: a commit whose outcome is unknown is sent again as a new transaction.
-    RetryUnknown,
-    /// Deliberate bug: a scan loses the last row of each page of results.
-    SkipAtPage,
-    /// Deliberate bug: a restarted node applies deltas twice.
-    ApplyAgain,
-    Replication(replication::simulated::Mutation),
-    Membership(membership::hooks::Mutation),
-    Moves(storage::moves::Mutation),
-}
-
-impl Mutant {
-    /// The fault mix that reaches the mutated code, if the rotation seldom does.
-    fn mix(self) -> Option<&'static str> {
-        use membership::hooks::Mutation::{
-            DropBeforeCopy, LeaveBeforeCopy, RemoveVoterFirst, WitnessSkipsPositions,
-        };
-        match self {
-            Mutant::Replication(_) => Some(STANDBYS.0),
-            Mutant::Membership(WitnessSkipsPositions | RemoveVoterFirst) => None,
-            Mutant::Membership(DropBeforeCopy | LeaveBeforeCopy) => Some("grow"),
-            Mutant::Membership(_) | Mutant::Moves(_) => Some(GAINS.0),
-            _ => None,
-        }
-    }
-}
-
-/// The mutants (deliberate bugs) that this simulator is tested with, each with its description.
-///
-/// Three other mutants are tested only by the core simulator and the model checker. The first
-/// treats a lost commit decision as an abort. The second returns the result of a read while the
-/// read's snapshot timestamp may still be in the future. This simulator does not detect these two
-/// within a few hundred seeds. The third lets a deposed leader append, which openraft prevents.
-pub const MUTANTS: [(&str, Mutant); 40] = [
-    (
-        "commit acknowledged before it is durable",
-        Mutant::Adjudicator(Mutation::AcknowledgeBeforeDurable),
-    ),
-    ("written keys are not checked", Mutant::Adjudicator(Mutation::SkipWriteCheck)),
-    ("closed timestamps ignore pending appends", Mutant::Adjudicator(Mutation::CloseOverInFlight)),
-    ("votes set no fences", Mutant::Adjudicator(Mutation::DropFence)),
-    ("a new leader forgets the floor", Mutant::Adjudicator(Mutation::ForgetFloor)),
-    ("commits exceed tau_max", Mutant::Adjudicator(Mutation::IgnoreTauMax)),
-    ("replicas do not wait for the last journal", Mutant::IgnoreOneJournal),
-    ("fsync does not persist data", Mutant::DiskLies),
-    ("keys of unique names are not adjudicated", Mutant::Request(Omission::UniqueKeys)),
-    ("adjudicators forget what they decided", Mutant::Adjudicator(Mutation::ForgetOutcomes)),
-    ("timestamps are issued twice", Mutant::Adjudicator(Mutation::ReuseTimestamp)),
-    ("the collector removes a version that reads still need", Mutant::CollectTooMuch),
-    ("an unknown commit is sent again as a new one", Mutant::RetryUnknown),
-    ("requests omit schema dependencies", Mutant::Request(Omission::Definitions)),
-    ("a replica that comes back skips an entry", Mutant::SkipAfterRestart),
-    ("snapshots use the local watermark", Mutant::LocalSnapshot),
-    ("journals are merged by arrival", Mutant::MergeByArrival),
-    ("checked keys are not sent", Mutant::Request(Omission::Checks)),
-    ("a scan loses a row where a page ends", Mutant::SkipAtPage),
-    ("setting a counter does not conflict with adding to it", Mutant::Request(Omission::Sets)),
-    ("deltas are applied twice after a restart", Mutant::ApplyAgain),
-    (
-        "a standby continues wherever the journals reach its position",
-        Mutant::Replication(replication::simulated::Mutation::OnlyPositions),
-    ),
-    ("closed timestamps exceed the ceiling", Mutant::Adjudicator(Mutation::CloseAboveCeiling)),
-    (
-        "a witness does not store its journal positions",
-        Mutant::Membership(membership::hooks::Mutation::WitnessSkipsPositions),
-    ),
-    (
-        "a silent voter is removed before its replacement is added",
-        Mutant::Membership(membership::hooks::Mutation::RemoveVoterFirst),
-    ),
-    (
-        "a slot is dropped before it has been copied",
-        Mutant::Membership(membership::hooks::Mutation::DropBeforeCopy),
-    ),
-    (
-        "a leaving node is removed before its slots have been copied",
-        Mutant::Membership(membership::hooks::Mutation::LeaveBeforeCopy),
-    ),
-    (
-        "a stream omits the commits that have no rows for its node",
-        Mutant::Membership(membership::hooks::Mutation::OmitFilteredCommits),
-    ),
-    (
-        "a gain relies on entries that were filtered before it began",
-        Mutant::Membership(membership::hooks::Mutation::KeepNarrowEntries),
-    ),
-    (
-        "trimming ignores the nodes that follow by stream",
-        Mutant::Membership(membership::hooks::Mutation::TrimIgnoresFollowers),
-    ),
-    (
-        "trimming ignores the readers on nodes without a log",
-        Mutant::Membership(membership::hooks::Mutation::TrimIgnoresReaders),
-    ),
-    (
-        "an empty remote read counts as the end of the journal",
-        Mutant::Membership(membership::hooks::Mutation::TrustEmptyRead),
-    ),
-    (
-        "a gain applies writes beyond its cursor",
-        Mutant::Moves(storage::moves::Mutation::AppliesBeyondCursor),
-    ),
-    (
-        "a gain discards writes below its cursor",
-        Mutant::Moves(storage::moves::Mutation::DiscardsBelowCursor),
-    ),
-    (
-        "a page is read at the donor's watermark",
-        Mutant::Moves(storage::moves::Mutation::ReadsAtDonorTime),
-    ),
-    (
-        "the commits that arrive during a page are not replayed",
-        Mutant::Moves(storage::moves::Mutation::SkipsReplay),
-    ),
-    (
-        "a cursor is stored apart from its page",
-        Mutant::Moves(storage::moves::Mutation::StoresCursorApart),
-    ),
-    (
-        "a gained slot is read below its first complete timestamp",
-        Mutant::Moves(storage::moves::Mutation::ReadsBelowSince),
-    ),
-    (
-        "a gained slot is reported before it is durable",
-        Mutant::Moves(storage::moves::Mutation::ReportsBeforeDurable),
-    ),
-    (
-        "a former voter forgets its vote",
-        Mutant::Membership(membership::hooks::Mutation::ForgetVote),
-    ),
-];
-
 /// How often each fault happens.
 #[derive(Clone, Debug, Default)]
 pub struct Rates {
@@ -365,6 +220,8 @@ pub struct Plan {
     pub clock_bound: u64,
     pub clocks_beyond: bool,
     pub has_standbys: bool,
+    /// Whether the nodes run the [large workload](crate::large).
+    pub has_large: bool,
     pub rates: Rates,
     pub segment_bytes: u64,
     pub cache_bytes: u64,
@@ -387,6 +244,13 @@ impl Plan {
     /// is `None`, the seed selects a built-in mix.
     pub fn new(seed: u64, mix: Option<&str>, mutant: Option<Mutant>) -> Result<Plan, String> {
         let mix = mix.or(mutant.and_then(Mutant::mix));
+        let base = match mix {
+            Some("large") => large_mixes().nth(seed as usize % large_mixes().count()),
+            other => other.and_then(|name| name.strip_prefix("large:")),
+        };
+        if base.is_some() {
+            return Plan::new(seed, base, mutant).map(Plan::with_large);
+        }
         let (name, text) = match mix {
             None => {
                 let (name, text) = MIXES[(seed % MIXES.len() as u64) as usize];
@@ -498,12 +362,26 @@ impl Plan {
             clock_bound,
             clocks_beyond: random.per_mille(mix.clocks_beyond),
             has_standbys: mix.standbys,
+            has_large: false,
             rates,
             segment_bytes: random.pick(segment_kib) << 10,
             cache_bytes: random.pick(&[2 << 10, 1 << 20]),
             retention: random.pick(&mix.retention_seconds) * SECOND,
             config,
         })
+    }
+
+    /// Makes time for the large workload, whose transactions take seconds, and lets some of them
+    /// outlast the conflict history.
+    fn with_large(mut self) -> Plan {
+        self.config.history_age_nanos = Random::new(!self.seed).pick(&[300, 1_000, 20_000]) * MILLI;
+        let storm = if self.script.is_empty() { 20 * SECOND } else { self.storm };
+        Plan { has_large: true, clients: 1, storm, tick: 10 * MILLI, ..self }
+    }
+
+    /// Short, so that nodes also abort large transactions that are only slow.
+    pub fn large_commit_lease(&self) -> Duration {
+        Duration::from_millis(Random::new(self.seed.rotate_left(8)).pick(&[500, 1_000, 3_000]))
     }
 
     /// The part that this simulation's deliberate bug leaves out of commit requests, if any.

@@ -1,13 +1,10 @@
 //! Serves a simulated client's transactions: snapshot, scans and commit.
 //!
-//! This module follows the query processor's rules. A transaction waits for two conditions before
-//! it begins. First, the local watermark must reach the upper bound of the clock reading taken when
-//! the client asked to begin. Second, the timestamp of the last commit in the snapshot must be in
-//! the past on every clock. A commit is acknowledged once it is visible locally.
+//! Snapshots and reads are those of the `commit` crate. A commit goes straight to the node's commit
+//! service, so that the checkers see each request once, and is acknowledged once it is visible locally.
 
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use protocol::Timestamp;
@@ -16,16 +13,15 @@ use protocol::transaction::{CommitRequest, Outcome};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::runtime::Handle;
 
 use crate::clock::START;
+use crate::fibers;
 use crate::net::{Net, Port, Socket};
 use crate::node::Node;
 use crate::plan::Mutant;
-use crate::remote_scan;
 use crate::world::INITIAL_COMMIT;
 
-/// The time limit for a snapshot to become readable. The real query processor uses the same value.
-const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The number of rows that a scan fetches from storage in one request.
 const PAGE_ROWS: usize = 8;
 const MESSAGE_BYTES_MAX: u32 = 16 << 20;
@@ -80,7 +76,8 @@ pub async fn receive<T: DeserializeOwned>(socket: &mut Socket) -> io::Result<T> 
 pub async fn listen(node: Arc<Node>, net: Net) {
     node.trace.line(format_args!("node {} serves", node.number));
     while let Ok(socket) = net.accept(node.number, Port::Clients).await {
-        tokio::spawn(serve(node.clone(), socket));
+        let serving = serve(node.clone(), socket);
+        fibers::spawn(&Handle::current(), || fibers::block_on(serving));
     }
 }
 
@@ -103,7 +100,7 @@ struct Snapshot {
 async fn answer(node: &Node, snapshot: &mut Option<Snapshot>, ask: Request) -> Response {
     let answered = match ask {
         Request::Begin { ago } => begin(node, snapshot, ago).await,
-        Request::Scan { first, last } => scan(node, snapshot, &first, &last).await,
+        Request::Scan { first, last } => scan(node, snapshot, &first, &last),
         Request::Commit(request) => match snapshot.take() {
             Some(snapshot) => {
                 Ok(commit(node, CommitRequest { tau_start: snapshot.tau, ..request }).await)
@@ -116,45 +113,23 @@ async fn answer(node: &Node, snapshot: &mut Option<Snapshot>, ask: Request) -> R
 
 async fn begin(node: &Node, open: &mut Option<Snapshot>, ago: u64) -> Result<Response, String> {
     let storage = node.member.storage();
-    node.member.pusher().renew_if_expiring(storage.watermark());
     // The snapshot must not be older than `INITIAL_COMMIT`, the commit timestamp of the initial
     // rows. That timestamp was not chosen by an adjudicator, so a clock that exceeds its error
     // bound may still show an earlier time.
-    let least = node
-        .member
-        .clock()
-        .now()
-        .latest
-        .max(node.member.pusher().reader_begins())
-        .max(INITIAL_COMMIT);
-    // A single-node cluster skips commit wait, so an applied commit may be ahead of the clock. The
-    // snapshot must still include every applied commit.
-    let is_alone = !node.member.membership().is_multi_node();
-    let least = if is_alone { least.max(storage.watermark()) } else { least };
-    if storage.watermark() >= least {
-        node.trace.mark("snapshot without waiting");
-    }
-    if storage.watermark() < least && !node.plan.is(Mutant::LocalSnapshot) {
-        match tokio::time::timeout(SNAPSHOT_TIMEOUT, storage.wait_for(least)).await {
-            Ok(reached) => reached.map_err(|error| error.to_string())?,
-            Err(_) => return Err("no fresh snapshot in time".to_owned()),
-        }
-    }
-    let fresh = storage.watermark().min(least);
+    let fresh = match node.plan.is(Mutant::LocalSnapshot) {
+        true => Ok(node.committer.readable_up_to().max(INITIAL_COMMIT)),
+        false => node.committer.fresh_snapshot(INITIAL_COMMIT).await,
+    };
+    let fresh = fresh.map_err(|error| error.to_string())?;
     let tau = match ago {
         0 => fresh,
         ago => Timestamp(fresh.minus_nanos(ago).0.max(START)),
     };
     *open = Some(Snapshot { tau, _pin: storage.pin_snapshot(tau) });
-    let last = tau.min(storage.changed_at());
-    let earliest = node.member.clock().now().earliest;
-    if earliest <= last {
-        tokio::time::sleep(Duration::from_nanos(last.next().nanos_since(earliest))).await;
-    }
-    Ok(Response::Began { tau, last })
+    Ok(Response::Began { tau, last: tau.min(storage.changed_at()) })
 }
 
-async fn scan(
+fn scan(
     node: &Node,
     open: &Option<Snapshot>,
     first: &Bytes,
@@ -172,15 +147,7 @@ async fn scan(
         filter: None,
         limit: None,
     };
-    remote_scan::run(node, |storage| read_rows(node, storage, request.clone())).await
-}
-
-fn read_rows(
-    node: &Node,
-    storage: &dyn ReadStorage,
-    request: ScanRequest,
-) -> Result<Response, String> {
-    let mut cursor = storage.scan(request).map_err(|error| error.to_string())?;
+    let mut cursor = node.rows.scan(request).map_err(|error| error.to_string())?;
     let mut rows = Vec::new();
     while cursor.next_batch(&mut rows, PAGE_ROWS).map_err(|error| error.to_string())? {
         if node.plan.is(Mutant::SkipAtPage) && rows.len() >= PAGE_ROWS {

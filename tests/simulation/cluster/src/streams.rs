@@ -18,6 +18,7 @@ use protocol::transaction::DecidedTransaction;
 use protocol::{JournalId, Timestamp};
 use storage::Storage;
 
+use crate::fibers;
 use crate::node::{Node, Setup};
 
 /// Longer than the interval between flushes, so that the reader needs entries that storage does not.
@@ -54,23 +55,16 @@ impl Omissions {
     }
 }
 
-/// Answers the blocking reads of a [`CommitStream`] from earlier results, as `remote_scan` does.
-#[derive(Default)]
-struct Replay {
-    recorded: BTreeMap<(JournalId, Position), Entries>,
-    missing: Mutex<Option<(JournalId, Position)>>,
-}
+/// Reads journals for a [`CommitStream`], and suspends its fiber while it waits.
+struct Reader<'a>(&'a Node);
 
-impl JournalReader for Replay {
+impl JournalReader for Reader<'_> {
     fn journals(&self) -> Vec<JournalId> {
         unreachable!("a commit stream takes the journals from its position")
     }
 
     fn read(&self, journal: JournalId, after: Position) -> Result<Entries> {
-        self.recorded.get(&(journal, after)).cloned().ok_or_else(|| {
-            *self.missing.lock() = Some((journal, after));
-            Error::NotReady("not read yet".to_owned())
-        })
+        Ok(fibers::block_on(self.0.member.journals().read_committed(journal, after))?)
     }
 
     fn trim_point_before(&self, _: JournalId, _: Position) -> Result<(Position, Timestamp)> {
@@ -79,21 +73,11 @@ impl JournalReader for Replay {
 }
 
 /// Reads the commits from `from` up to the node's watermark.
-async fn pull(
-    node: &Node,
-    from: &StreamPosition,
-) -> Result<(Vec<DecidedTransaction>, StreamPosition)> {
-    let (watermark, mut replay) = (node.member.storage().watermark(), Replay::default());
-    loop {
-        let mut stream = CommitStream::new(from.clone());
-        let pulled = stream.pull(&replay, watermark, usize::MAX);
-        let Some((journal, after)) = replay.missing.get_mut().take() else {
-            let commits = pulled?.iter().map(|one| DecidedTransaction::clone(one)).collect();
-            return Ok((commits, stream.position().clone()));
-        };
-        let entries = node.member.journals().read_committed(journal, after).await?;
-        replay.recorded.insert((journal, after), entries);
-    }
+fn pull(node: &Node, from: &StreamPosition) -> Result<(Vec<DecidedTransaction>, StreamPosition)> {
+    let mut stream = CommitStream::new(from.clone());
+    let pulled = stream.pull(&Reader(node), node.member.storage().watermark(), usize::MAX)?;
+    let commits = pulled.iter().map(|one| DecidedTransaction::clone(one)).collect();
+    Ok((commits, stream.position().clone()))
 }
 
 fn applied(node: &Node) -> StreamPosition {
@@ -118,14 +102,15 @@ pub fn prepare_reader(node: &Node) -> bool {
     reads
 }
 
-/// Reads the commit stream until the process ends. The position survives a restart.
+/// Reads the commit stream until the process ends. The position survives a restart. It must run in
+/// a fiber.
 pub async fn read_commits(node: Arc<Node>, setup: Setup) {
     let number = node.number;
     loop {
         let from = setup.directory.lock().read_up_to.get_or_insert_with(|| applied(&node)).clone();
         node.member.journals().retain_after(Some(&from.positions));
         tokio::time::sleep(READ_INTERVAL).await;
-        match pull(&node, &from).await {
+        match pull(&node, &from) {
             Ok((commits, to)) => {
                 let range = from.watermark.next()..=to.watermark;
                 if commits != setup.delivered.commits(&from.positions, range) {

@@ -2,18 +2,20 @@
 //! checkers.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use checkers::Counters;
+use commit::staged::staging::user_keys;
 use protocol::delivery::{DeliveredTransaction, Delivery, DeliverySink};
 use protocol::journal::JournalEntry;
 use protocol::key::NODE_TABLE;
-use protocol::storage::{Direction, ReadError, ReadStorage, ScanRequest};
+use protocol::storage::{Direction, ReadError, ReadStorage, ScanRequest, StoredRow};
 use protocol::{JournalId, Timestamp};
 use simulation_core::verdict::{Evidence, Fault, check_snapshot};
-use simulation_core::work;
 use storage::{MemoryEngine, Storage, StorageOptions};
 
+use crate::large;
 use crate::node::Node;
 use crate::plan::{Mutant, Plan};
 use crate::world::{INITIAL_COMMIT, World, initial_rows};
@@ -40,6 +42,13 @@ pub fn run(plan: Plan, print: bool) -> Outcome {
     if let Some(Mutant::Moves(mutation)) = plan.mutant {
         storage::moves::Mutation::inject(Some(mutation));
     }
+    if let Some(Mutant::Commit(mutation)) = plan.mutant {
+        mutation.inject();
+    }
+    if plan.has_large {
+        // A few rows then make several blocks and steps.
+        protocol::threshold::make_tiny(NonZeroU64::MIN.saturating_add(plan.seed));
+    }
     let (seed, mix, strong) = (plan.seed, plan.mix.clone(), !plan.clocks_beyond);
     let mut world = World::new(plan, print);
     if world.plan.has_standbys {
@@ -49,7 +58,8 @@ pub fn run(plan: Plan, print: bool) -> Outcome {
     world.run();
     let mut faults: Vec<Fault> = Vec::new();
     let mut counters = Counters::default();
-    let entries = world.delivered.client_entries();
+    // The clients number their transactions, and all others have UUIDs.
+    let entries = world.delivered.entries(|one| one.id.0.as_u128() >> 64 == 0);
     {
         let record = world.record.lock();
         let evidence = Evidence {
@@ -67,6 +77,7 @@ pub fn run(plan: Plan, print: bool) -> Outcome {
     for fault in faults {
         world.trace.fault(fault.to_string());
     }
+    large::verdict::judge(&world.large.lock(), &world.delivered.transactions(), &world.trace);
     let storages = world.storages();
     if let Some(tau) = storages.iter().map(|(_, storage)| storage.watermark()).min() {
         compare_replicas(&world, &storages, tau);
@@ -90,22 +101,16 @@ fn outcome(world: &World, seed: u64, mix: String, counters: &Counters) -> Outcom
 }
 
 /// A replica's rows as of `tau`.
-fn contents(storage: &Storage, tau: Timestamp) -> Result<Vec<(u64, u64)>, String> {
-    let request = ScanRequest {
-        start: work::encode_key(0),
-        end: work::encode_key(1_000),
-        tau,
-        direction: Direction::Ascending,
-        filter: None,
-        limit: None,
-    };
+fn contents(storage: &Storage, tau: Timestamp) -> Result<Vec<StoredRow>, String> {
+    let (start, end) = user_keys();
+    let request =
+        ScanRequest { start, end, tau, direction: Direction::Ascending, filter: None, limit: None };
     let mut cursor = storage
         .scan_slots(request, storage.slots().held_at(tau))
         .map_err(|error| error.to_string())?;
     let mut rows = Vec::new();
     while cursor.next_batch(&mut rows, 256).map_err(|error| error.to_string())? {}
-    let rows = rows.iter().map(|row| (work::decode_key(&row.key), &row.value));
-    Ok(rows.map(|(key, value)| (key, work::decode(key, value))).collect())
+    Ok(rows)
 }
 
 /// A replica of all slots that has applied the transactions of `entries` up to `tau`, without faults.
@@ -127,7 +132,7 @@ fn reference(entries: Vec<JournalEntry>, tau: Timestamp) -> Result<Arc<Storage>,
 ///
 /// Checks: P1
 fn compare_replicas(world: &World, storages: &[(u64, Arc<Storage>)], tau: Timestamp) {
-    let entries = world.delivered.client_entries();
+    let entries = world.delivered.entries(|_| true);
     let all = match reference(entries, tau).and_then(|storage| contents(&storage, tau)) {
         Ok(rows) => rows,
         Err(error) => {
@@ -136,7 +141,7 @@ fn compare_replicas(world: &World, storages: &[(u64, Arc<Storage>)], tau: Timest
     };
     for (node, storage) in storages {
         let slots = storage.slots().held_at(tau);
-        let expected = all.iter().filter(|(key, _)| slots.has(&work::encode_key(*key)));
+        let expected = all.iter().filter(|row| slots.has(&row.key));
         match contents(storage, tau) {
             Ok(rows) if expected.eq(&rows) => {}
             Ok(_) => world

@@ -38,6 +38,7 @@ use crate::delivered::{Delivered, Positions};
 use crate::disk::SimulatedEngine;
 use crate::fault_injection;
 use crate::faults::Action;
+use crate::large::{SharedRecord, Stage};
 use crate::net::Net;
 use crate::node::{self, Exit, Node, Setup};
 use crate::operator::Operator;
@@ -146,6 +147,7 @@ pub struct World {
     tick: u64,
     clients: Running,
     pub(crate) record: Arc<Mutex<Record>>,
+    pub(crate) large: SharedRecord,
     endpoints: Arc<Mutex<Vec<u64>>>,
     /// These pins protect a snapshot from garbage collection. The replicas are compared at that
     /// snapshot when the simulation ends.
@@ -281,6 +283,7 @@ impl World {
             due: BTreeMap::new(),
             clients,
             record,
+            large: SharedRecord::default(),
             endpoints: Arc::default(),
             pins: Vec::new(),
             panics,
@@ -300,6 +303,7 @@ impl World {
         // several nodes.
         (0..plan.shards).for_each(|journal| self.transfer_leader(JournalId(journal)));
         let is_finishing = self.start_clients();
+        self.large.lock().stage = Stage::Running;
         self.tick = plan.tick;
         self.trace.set_fault_phase(true);
         let mut operator = Operator::scripted(&plan, &mut self.random);
@@ -309,8 +313,14 @@ impl World {
             self.operate(&mut operator, plan.storm);
         }
         self.calm();
+        self.large.lock().stage = Stage::Ending;
         self.complete(operator);
         self.complete(Operator::settling(&plan));
+        self.large.lock().stage = Stage::Auditing;
+        self.require(RECOVERY, "Liveness: a large transaction is never finished", |world| {
+            let audited = &world.large.lock().audited;
+            !plan.has_large || world.endpoints.lock().iter().all(|node| audited.contains(node))
+        });
         is_finishing.store(true, Ordering::SeqCst);
         let committed = self.delivered.last_transactions();
         self.require(RECOVERY, "Liveness: clients are not served after the last fault", |world| {
@@ -595,6 +605,7 @@ impl World {
             },
             trimmed: machine.trimmed.clone(),
             omissions: Arc::default(),
+            large: self.large.clone(),
             trace: self.trace.clone(),
         };
         let running = Running::new(self.now);

@@ -2,11 +2,11 @@
 //! (`docs/internals/decisions/commit-protocol.md`), searched exhaustively.
 //!
 //! One transaction creates a table, and its statements insert and update two rows. It may open a
-//! cursor, set a savepoint, roll back to it, restart a statement and move its snapshot. At any time
-//! a garbage collector that knows nothing of the transaction may delete the table's rows. The
-//! transaction must behave like one that keeps all its writes until COMMIT.
+//! cursor, set a savepoint, roll back to it and restart a statement. The transaction must behave like
+//! one that keeps all its writes until COMMIT.
 //!
-//! Like [`staged`](crate::staged), this does not run the production code.
+//! This does not run the production code. The cluster simulator runs the rules of `commit::ahead`, but
+//! has no write set, savepoints or restarts.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -29,9 +29,6 @@ pub enum Mutation {
     CommitUpdatesAhead,
     CommitAheadUnderSavepoint,
     RestartAfterBatch,
-    NoProbe,
-    CommitWithoutLock,
-    ReclaimWithoutLock,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,30 +54,15 @@ pub enum Action {
     OpenCursor,
     SetSavepoint,
     RollBack,
-    MoveSnapshot,
-    Probe,
     Commit,
-    FindGarbage,
-    Reclaim,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
 enum Phase {
     #[default]
     Open,
-    Probed,
-    Committed(Time),
+    Committed,
     Aborted,
-}
-
-#[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
-enum Collector {
-    #[default]
-    Idle,
-    /// The garbage collector has looked up the table and not found it in the catalog, so it treats
-    /// the table's rows as garbage. The value is the time of that lookup.
-    Found(Time),
-    Reclaimed(Time),
 }
 
 /// The values that each statement has written.
@@ -102,9 +84,7 @@ impl Writes {
 struct World {
     /// The contents of the table after each commit.
     history: Vec<Rows>,
-    collector: Collector,
     phase: Phase,
-    snapshot: Time,
     step: Step,
     write_set: Writes,
     batches: Vec<(Step, Time)>,
@@ -133,10 +113,6 @@ impl World {
         self.expected.0[usize::from(self.step)] == Rows::default()
     }
 
-    fn is_reclaimed_since(&self, since: Time) -> bool {
-        matches!(self.collector, Collector::Reclaimed(time) if time > since)
-    }
-
     fn roll_back_to(&mut self, step: Step) {
         self.write_set.roll_back_to(step);
         self.expected.roll_back_to(step);
@@ -157,7 +133,7 @@ impl Model {
         let hidden = world.batches.iter().find(|(step, _)| *step >= below);
         let time = match hidden.filter(|_| self.has(Mutation::ReadLaterBatches)) {
             Some((_, time)) => time - 1,
-            None => world.batches.last().map_or(world.snapshot, |(_, time)| *time),
+            None => world.batches.last().map_or(0, |(_, time)| *time),
         };
         world.write_set.over(world.stored(time), below)
     }
@@ -219,70 +195,33 @@ impl Model {
                 world.roll_back_to(savepoint);
                 world.cursor.take_if(|opened| *opened > savepoint);
             }
-            Action::MoveSnapshot => world.snapshot = world.now(),
-            Action::Probe if is_idle => {
-                let first = world.batches.first().map(|(_, time)| *time);
-                let is_refused = self.has(Mutation::NoProbe)
-                    && first.is_some_and(|first| {
-                        first < world.snapshot && world.is_reclaimed_since(first)
-                    });
-                world.phase = if is_refused { Phase::Aborted } else { Phase::Probed };
+            Action::Commit if is_idle => {
+                world.history.push(world.write_set.over(world.stored(world.now()), world.step));
+                world.phase = Phase::Committed;
             }
             Action::EndStatement
             | Action::RestartStatement
             | Action::OpenCursor
             | Action::SetSavepoint
-            | Action::Probe
-            | Action::Commit
-            | Action::FindGarbage
-            | Action::Reclaim => return None,
+            | Action::Commit => return None,
         }
         Some(())
     }
 
     /// The next state; `None` if the action is not enabled.
     fn perform(&self, mut world: World, action: Action) -> Option<World> {
-        let stored = world.stored(world.now());
-        match (action, world.phase, world.collector) {
-            (Action::FindGarbage, Phase::Open | Phase::Probed, Collector::Idle)
-                if stored != Rows::default() =>
-            {
-                world.collector = Collector::Found(world.now());
-            }
-            (Action::Reclaim, Phase::Committed(time), Collector::Found(found))
-                if time > found && self.has(Mutation::ReclaimWithoutLock) =>
-            {
-                world.collector = Collector::Idle;
-            }
-            (Action::Reclaim, _, Collector::Found(_)) => {
-                world.history.push(Rows::default());
-                world.collector = Collector::Reclaimed(world.now());
-            }
-            (Action::Commit, Phase::Probed, _)
-                if world.is_reclaimed_since(world.snapshot)
-                    && self.has(Mutation::CommitWithoutLock) =>
-            {
-                world.phase = Phase::Aborted;
-            }
-            (Action::Commit, Phase::Probed, _) => {
-                world.history.push(world.write_set.over(stored, world.step));
-                world.phase = Phase::Committed(world.now());
-            }
-            (_, Phase::Open, _) => self.perform_in_transaction(&mut world, action)?,
-            (_, Phase::Probed | Phase::Committed(_) | Phase::Aborted, _) => return None,
-        }
+        (world.phase == Phase::Open).then_some(())?;
+        self.perform_in_transaction(&mut world, action)?;
         Some(world)
     }
 
     fn check(&self, world: &World) -> Option<Violation> {
         let expected = |below| world.expected.over(Rows::default(), below);
         match world.phase {
-            Phase::Committed(_) => {
+            Phase::Committed => {
                 (world.stored(world.now()) != expected(world.step)).then_some(Violation::WrongTable)
             }
-            // Check the transaction's reads only until the garbage collector deletes its rows.
-            // After that the transaction may miss its own rows, but it must not commit.
-            Phase::Open if !world.is_reclaimed_since(0) => {
+            Phase::Open => {
                 let mut views = world.cursor.into_iter().chain([world.step, world.step + 1]);
                 let written = world.expected.0[usize::from(world.step)];
                 if views.any(|below| self.read(world, below) != expected(below)) {
@@ -291,7 +230,7 @@ impl Model {
                 let is_wrong = |key| self.has_written(world, key) != written[key].is_some();
                 (0..KEYS).any(is_wrong).then_some(Violation::WrongWriter)
             }
-            Phase::Open | Phase::Probed | Phase::Aborted => None,
+            Phase::Aborted => None,
         }
     }
 
@@ -306,11 +245,7 @@ impl Model {
             Action::OpenCursor,
             Action::SetSavepoint,
             Action::RollBack,
-            Action::MoveSnapshot,
-            Action::Probe,
             Action::Commit,
-            Action::FindGarbage,
-            Action::Reclaim,
         ];
         let actions: Vec<Action> = writes.chain(others).collect();
         let mut parents = HashMap::from([(World::default(), None::<(World, Action)>)]);
@@ -331,6 +266,6 @@ impl Model {
                 });
             }
         }
-        Ok(parents.keys().filter(|world| matches!(world.phase, Phase::Committed(_))).count())
+        Ok(parents.keys().filter(|world| world.phase == Phase::Committed).count())
     }
 }

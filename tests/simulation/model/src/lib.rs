@@ -20,8 +20,8 @@
 //! fingerprints, so the first counterexample is a shortest one. It is printed as a list of steps. A
 //! delivery that changes nothing is not explored, because it is equivalent to losing the message.
 //!
-//! Separate models cover large transactions ([`staged`]), rows that are committed ahead of their
-//! transaction ([`ahead`]), row locks ([`locks`]) and validation in storage ([`read_committed`]).
+//! Separate models cover the choice of rows that are committed ahead of their transaction ([`ahead`]),
+//! row locks ([`locks`]) and validation in storage ([`read_committed`]).
 //!
 //! # Limits
 //!
@@ -37,7 +37,6 @@ pub mod properties;
 pub mod read_committed;
 pub mod scenarios;
 pub mod search;
-pub mod staged;
 pub mod world;
 
 pub use properties::{Property, Violation};

@@ -7,5 +7,4 @@ mod locks;
 mod mutations;
 mod random;
 mod read_committed;
-mod staged;
 mod transfers;

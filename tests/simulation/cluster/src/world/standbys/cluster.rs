@@ -104,7 +104,7 @@ pub async fn write(node: Arc<Node>, id: u64) {
         ranges: Vec::new(),
         schema: Vec::new(),
     };
-    let gate = Gate::new(member.commits().clone(), storage.clone(), |id| vec![id]);
+    let gate = Gate::new(member.commits().clone(), storage.clone());
     if matches!(gate.commit(request).await, Outcome::Committed { .. }) {
         node.trace.line(format_args!("node {} commits write {id}", node.number));
         node.trace.mark("committed");

@@ -1,0 +1,214 @@
+//! The deliberate bugs that the simulator must detect.
+
+use adjudicator::Mutation;
+use commit::Mutation as Rule;
+use simulation_core::request::Omission;
+
+/// A deliberate bug, which the checkers must detect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mutant {
+    /// Deliberate bug: the adjudicator skips one of its protocol rules.
+    Adjudicator(Mutation),
+    /// Deliberate bug: a transaction uses its node's watermark as its snapshot, so it can miss
+    /// commits that other nodes have acknowledged.
+    LocalSnapshot,
+    /// Deliberate bug: a restarted replica skips a journal entry during replay.
+    SkipAfterRestart,
+    /// Deliberate bug: an fsync succeeds without persisting the data.
+    DiskLies,
+    /// Deliberate bug: each commit request omits the given part.
+    Request(Omission),
+    /// Deliberate bug: the crossbar advances the watermark without waiting for the closed timestamp
+    /// of the highest-numbered journal.
+    IgnoreOneJournal,
+    /// Deliberate bug: the crossbar waits for no journal, so entries are merged in arrival order.
+    MergeByArrival,
+    /// Deliberate bug: garbage collection removes a row version that reads still need.
+    CollectTooMuch,
+    /// Deliberate bug: a commit whose outcome is unknown is sent again as a new transaction.
+    RetryUnknown,
+    /// Deliberate bug: a scan loses the last row of each page of results.
+    SkipAtPage,
+    /// Deliberate bug: a restarted node applies deltas twice.
+    ApplyAgain,
+    Replication(replication::simulated::Mutation),
+    Membership(membership::hooks::Mutation),
+    Moves(storage::moves::Mutation),
+    Commit(commit::Mutation),
+}
+
+impl Mutant {
+    /// The fault mix that reaches the mutated code, if the rotation seldom does.
+    pub(crate) fn mix(self) -> Option<&'static str> {
+        use membership::hooks::Mutation::{
+            DropBeforeCopy, LeaveBeforeCopy, RemoveVoterFirst, WitnessSkipsPositions,
+        };
+        match self {
+            Mutant::Replication(_) => Some("standbys"),
+            Mutant::Membership(WitnessSkipsPositions | RemoveVoterFirst) => None,
+            Mutant::Membership(DropBeforeCopy | LeaveBeforeCopy) => Some("grow"),
+            Mutant::Membership(_) | Mutant::Moves(_) => Some("gains"),
+            Mutant::Commit(_) => Some("large:calm"),
+            _ => None,
+        }
+    }
+}
+
+/// The mutants (deliberate bugs) that this simulator is tested with, each with its description.
+///
+/// Three other mutants are tested only by the core simulator and the model checker. The first
+/// treats a lost commit decision as an abort. The second returns the result of a read while the
+/// read's snapshot timestamp may still be in the future. This simulator does not detect these two
+/// within a few hundred seeds. The third lets a deposed leader append, which openraft prevents.
+pub const MUTANTS: &[(&str, Mutant)] = &[
+    (
+        "commit acknowledged before it is durable",
+        Mutant::Adjudicator(Mutation::AcknowledgeBeforeDurable),
+    ),
+    ("written keys are not checked", Mutant::Adjudicator(Mutation::SkipWriteCheck)),
+    ("closed timestamps ignore pending appends", Mutant::Adjudicator(Mutation::CloseOverInFlight)),
+    ("votes set no fences", Mutant::Adjudicator(Mutation::DropFence)),
+    ("a new leader forgets the floor", Mutant::Adjudicator(Mutation::ForgetFloor)),
+    ("commits exceed tau_max", Mutant::Adjudicator(Mutation::IgnoreTauMax)),
+    ("replicas do not wait for the last journal", Mutant::IgnoreOneJournal),
+    ("fsync does not persist data", Mutant::DiskLies),
+    ("keys of unique names are not adjudicated", Mutant::Request(Omission::UniqueKeys)),
+    ("adjudicators forget what they decided", Mutant::Adjudicator(Mutation::ForgetOutcomes)),
+    ("timestamps are issued twice", Mutant::Adjudicator(Mutation::ReuseTimestamp)),
+    ("the collector removes a version that reads still need", Mutant::CollectTooMuch),
+    ("an unknown commit is sent again as a new one", Mutant::RetryUnknown),
+    ("requests omit schema dependencies", Mutant::Request(Omission::Definitions)),
+    ("a replica that comes back skips an entry", Mutant::SkipAfterRestart),
+    ("snapshots use the local watermark", Mutant::LocalSnapshot),
+    ("journals are merged by arrival", Mutant::MergeByArrival),
+    ("checked keys are not sent", Mutant::Request(Omission::Checks)),
+    ("a scan loses a row where a page ends", Mutant::SkipAtPage),
+    ("setting a counter does not conflict with adding to it", Mutant::Request(Omission::Sets)),
+    ("deltas are applied twice after a restart", Mutant::ApplyAgain),
+    (
+        "a standby continues wherever the journals reach its position",
+        Mutant::Replication(replication::simulated::Mutation::OnlyPositions),
+    ),
+    ("closed timestamps exceed the ceiling", Mutant::Adjudicator(Mutation::CloseAboveCeiling)),
+    (
+        "a witness does not store its journal positions",
+        Mutant::Membership(membership::hooks::Mutation::WitnessSkipsPositions),
+    ),
+    (
+        "a silent voter is removed before its replacement is added",
+        Mutant::Membership(membership::hooks::Mutation::RemoveVoterFirst),
+    ),
+    (
+        "a slot is dropped before it has been copied",
+        Mutant::Membership(membership::hooks::Mutation::DropBeforeCopy),
+    ),
+    (
+        "a leaving node is removed before its slots have been copied",
+        Mutant::Membership(membership::hooks::Mutation::LeaveBeforeCopy),
+    ),
+    (
+        "a stream omits the commits that have no rows for its node",
+        Mutant::Membership(membership::hooks::Mutation::OmitFilteredCommits),
+    ),
+    (
+        "a gain relies on entries that were filtered before it began",
+        Mutant::Membership(membership::hooks::Mutation::KeepNarrowEntries),
+    ),
+    (
+        "trimming ignores the nodes that follow by stream",
+        Mutant::Membership(membership::hooks::Mutation::TrimIgnoresFollowers),
+    ),
+    (
+        "trimming ignores the readers on nodes without a log",
+        Mutant::Membership(membership::hooks::Mutation::TrimIgnoresReaders),
+    ),
+    (
+        "an empty remote read counts as the end of the journal",
+        Mutant::Membership(membership::hooks::Mutation::TrustEmptyRead),
+    ),
+    (
+        "a gain applies writes beyond its cursor",
+        Mutant::Moves(storage::moves::Mutation::AppliesBeyondCursor),
+    ),
+    (
+        "a gain discards writes below its cursor",
+        Mutant::Moves(storage::moves::Mutation::DiscardsBelowCursor),
+    ),
+    (
+        "a page is read at the donor's watermark",
+        Mutant::Moves(storage::moves::Mutation::ReadsAtDonorTime),
+    ),
+    (
+        "the commits that arrive during a page are not replayed",
+        Mutant::Moves(storage::moves::Mutation::SkipsReplay),
+    ),
+    (
+        "a cursor is stored apart from its page",
+        Mutant::Moves(storage::moves::Mutation::StoresCursorApart),
+    ),
+    (
+        "a gained slot is read below its first complete timestamp",
+        Mutant::Moves(storage::moves::Mutation::ReadsBelowSince),
+    ),
+    (
+        "a gained slot is reported before it is durable",
+        Mutant::Moves(storage::moves::Mutation::ReportsBeforeDurable),
+    ),
+    (
+        "a former voter forgets its vote",
+        Mutant::Membership(membership::hooks::Mutation::ForgetVote),
+    ),
+    ("reads ignore the blocks of a published transaction", Mutant::Commit(Rule::HidePublished)),
+    ("reads show the rows that are inserted in place", Mutant::Commit(Rule::ShowInserted)),
+    ("commits do not check the fences of their tables", Mutant::Commit(Rule::NoFence)),
+    ("commits ignore a prepared transaction", Mutant::Commit(Rule::IgnorePrepared)),
+    (
+        "a large transaction ignores another prepared one",
+        Mutant::Commit(Rule::PrepareBesideAnother),
+    ),
+    ("a large transaction is not validated", Mutant::Commit(Rule::SkipValidation)),
+    (
+        "a key is written before its redo block is resolved",
+        Mutant::Commit(Rule::WriteBeforeResolve),
+    ),
+    ("a key is written before its undo block is resolved", Mutant::Commit(Rule::WriteBeforeUndo)),
+    ("two large transactions overlay one key", Mutant::Commit(Rule::PublishBeforeResolve)),
+    ("a block can be resolved twice", Mutant::Commit(Rule::ResolveTwice)),
+    ("an aborted transaction can be published", Mutant::Commit(Rule::PublishAfterAbort)),
+    ("an aborted transaction goes on staging and inserting", Mutant::Commit(Rule::StepAfterAbort)),
+    ("rows are inserted in place before validation", Mutant::Commit(Rule::InsertUnvalidated)),
+    ("revalidation ignores changed keys", Mutant::Commit(Rule::IgnoreChangedKeys)),
+    ("revalidation ignores the deletion of a shared key", Mutant::Commit(Rule::IgnoreDeletedKeys)),
+    ("revalidation ignores ranges", Mutant::Commit(Rule::IgnoreRanges)),
+    ("revalidation ignores gaps", Mutant::Commit(Rule::IgnoreGaps)),
+    ("revalidation ignores logged locks", Mutant::Commit(Rule::IgnoreLoggedLocks)),
+    ("revalidation ignores changed definitions", Mutant::Commit(Rule::IgnoreLoggedDefinitions)),
+    (
+        "revalidation ignores the locks of large transactions",
+        Mutant::Commit(Rule::IgnorePublishedLocks),
+    ),
+    ("revalidation of DDL ignores the rows", Mutant::Commit(Rule::IgnoreTableRows)),
+    ("revalidation ignores a switchover", Mutant::Commit(Rule::IgnoreRoleChange)),
+    ("a cursor sees rows that are committed ahead later", Mutant::Commit(Rule::ReadLaterBatches)),
+    (
+        "a statement forgets the rows that it committed ahead",
+        Mutant::Commit(Rule::IgnoreInsertsInBatches),
+    ),
+    (
+        "a moved snapshot hides the deletion of rows that were committed ahead",
+        Mutant::Commit(Rule::NoProbe),
+    ),
+    (
+        "a commit does not lock the rows that it committed ahead",
+        Mutant::Commit(Rule::CommitWithoutLock),
+    ),
+    (
+        "the garbage collector does not lock the rows that it deletes",
+        Mutant::Commit(Rule::ReclaimWithoutLock),
+    ),
+    ("a commit with an unknown outcome is submitted again", Mutant::Commit(Rule::ResubmitUnknown)),
+    (
+        "a status query reports an abort without recording it",
+        Mutant::Commit(Rule::AbortWithoutRecord),
+    ),
+];
