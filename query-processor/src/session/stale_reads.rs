@@ -6,7 +6,7 @@
 //!
 //! | request | snapshot |
 //! | --- | --- |
-//! | default | includes every commit acknowledged by any node (`Services::fresh_snapshot`) |
+//! | default | includes every commit acknowledged by any node (`Committer::fresh_snapshot`) |
 //! | `quorate.max_staleness`, in a read-only transaction | the local watermark, unless that is too old |
 //! | `AS OF SYSTEM TIME '-5s'` | exactly that time; waits until local storage has reached it |
 //!

@@ -199,12 +199,8 @@ impl Spilled {
             .filter_map(move |entry| entry.and_then(visible).transpose())
     }
 
-    /// Yields one `Claim` (a write or lock) for each spilled key, in key order. It has the key's
-    /// last value and the strongest conflict class among the key's versions.
-    pub fn claims(&self) -> impl Iterator<Item = SqlResult<Claim>> + Send + use<> {
-        self.claims_in(user_keys())
-    }
-
+    /// Yields one `Claim` (a write or lock) for each spilled key in `range`, in key order. It has
+    /// the key's last value and the strongest conflict class among the key's versions.
     pub fn claims_in(
         &self,
         range: (Bytes, Bytes),

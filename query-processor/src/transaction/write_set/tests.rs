@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use commit::claim::Claim;
+use commit::staged::staging::user_keys;
 use protocol::run::RunWrite;
 use rand::rngs::StdRng;
 use rand::{RngCore, SeedableRng};
@@ -118,7 +119,7 @@ fn run(seed: u64) {
     };
     set.spill(&directory).expect("writable");
     let claims: Vec<Claim> =
-        set.take_spilled().claims().collect::<SqlResult<_>>().expect("readable");
+        set.take_spilled().claims_in(user_keys()).collect::<SqlResult<_>>().expect("readable");
     assert_eq!(claims, expected.into_iter().map(claim).collect::<Vec<_>>());
 }
 
