@@ -1,12 +1,13 @@
 //! Checks that every released command, flag and environment variable is still accepted.
 //!
-//! `golden/command-line-1.txt` lists what `--help` showed in the release built from commit 1cf666c:
-//! one command or argument per line, followed by its properties. Lines may be added but never
-//! changed.
+//! `golden/command-line-1.txt` lists what `--help` showed in release 0.1.0: one command or argument
+//! per line, followed by its properties. `golden/command-line-3.txt` does so for 0.3.0, which has
+//! everything that 0.2.0 had, and includes the hidden commands and flags. Lines may be added but
+//! never changed.
 
 use clap::{Arg, CommandFactory};
 
-use super::CommandLine;
+use super::{CommandLine, config};
 
 fn name(argument: &Arg) -> String {
     match argument.get_index() {
@@ -43,10 +44,18 @@ fn cli_definition_passes_clap_debug_assert() {
 }
 
 #[test]
-fn every_released_command_flag_and_variable_is_still_accepted() {
-    let mut root = CommandLine::command();
+fn command_line_of_0_1_0_is_still_accepted() {
+    assert_accepted(include_str!("../../golden/command-line-1.txt"));
+}
+
+#[test]
+fn command_line_of_0_2_0_and_0_3_0_is_still_accepted() {
+    assert_accepted(include_str!("../../golden/command-line-3.txt"));
+}
+
+fn assert_accepted(released: &str) {
+    let mut root = config::command();
     root.build();
-    let released = include_str!("../../golden/command-line-1.txt");
     let mut broken = Vec::new();
     for line in released.lines() {
         let (path, rest) = line.split_once(':').expect("COMMAND: ARGUMENT PROPERTIES");
