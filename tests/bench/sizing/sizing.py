@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measures what a commit and a row cost each node, and prints the tables of docs/operating/sizing.md.
+"""Measures what a commit and a row cost each node, and prints the costs as Markdown tables.
 
 Starts three full nodes and some gateway nodes on this machine, and runs a fixed number of operations. Each figure is the
 growth of a counter, less its growth while the cluster is idle for as long. Needs Linux and psycopg 3.
@@ -272,7 +272,7 @@ def model(
     return table(titles, {name: [cost, 1e6 / cost] for name, cost in costs.items()})
 
 
-def run(program: str, commits: int, rows: int) -> dict[str, str]:
+def run(program: str, commits: int, rows: int) -> list[str]:
     body = f"substr(repeat(md5(random()::text), 7), 1, {ROW_BYTES})"
     insert = f"insert into log values (%s, {body})"
     with contextlib.ExitStack() as stack:
@@ -335,14 +335,14 @@ def run(program: str, commits: int, rows: int) -> dict[str, str]:
                 voters[1].metric("process_resident_memory_bytes") / 2**20
             ],
         }
-    return {
-        "commit": cost_table("node", per_commit),
-        "row": f"{cost_table('node', per_row)}\n\n"
+    return [
+        cost_table("node", per_commit),
+        f"{cost_table('node', per_row)}\n\n"
         f"Of {rows:,} rows, each then takes {shown(stored / rows)} bytes on a holder, by `pg_total_relation_size`.",
-        "read": reads,
-        "memory": table(["node", "resident MiB"], memory),
-        "model": model(few[3], voter, follower, feeding),
-    }
+        reads,
+        table(["node", "resident MiB"], memory),
+        model(few[3], voter, follower, feeding),
+    ]
 
 
 def main() -> None:
@@ -350,22 +350,8 @@ def main() -> None:
     parser.add_argument("program", help="a release build of quorate")
     parser.add_argument("--commits", type=int, default=4000)
     parser.add_argument("--rows", type=int, default=100_000)
-    parser.add_argument("--page", type=Path, help="replace the tables in this page")
-    parser.add_argument(
-        "--build", default="an unknown commit", help="what the page says was measured"
-    )
     options = parser.parse_args()
-    sections = run(options.program, options.commits, options.rows)
-    sections["build"] = (
-        f"Measured with a release build of {options.build}, on {os.cpu_count()} cores."
-    )
-    print("\n\n".join(sections.values()))
-    if options.page:
-        page = options.page.read_text()
-        for name, text in sections.items():
-            marked = rf"(?<=<!-- begin {name} -->\n).*?(?=<!-- end {name} -->)"
-            page = re.sub(marked, f"\n{text}\n\n", page, flags=re.DOTALL)
-        options.page.write_text(page)
+    print("\n\n".join(run(options.program, options.commits, options.rows)))
 
 
 if __name__ == "__main__":

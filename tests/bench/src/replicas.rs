@@ -5,8 +5,8 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use launch::postgres::Programs;
 use launch::process::{Server, free_port, output};
-use rustix::process::Signal;
 
 use crate::servers::{Binaries, PostgresServer, QuorateServer};
 
@@ -21,6 +21,8 @@ pub fn of_postgres(
 ) -> Result<Vec<Server>, String> {
     eprintln!("starting two standbys of PostgreSQL");
     let (target, base) = (primary.target(), folder.join("postgres"));
+    let server = binaries.command("postgres");
+    let programs = Programs::new(Path::new(server.get_program()).with_file_name(""))?;
     let mut standbys = Vec::new();
     for name in ["one", "two"] {
         let data = base.join(name);
@@ -28,11 +30,8 @@ pub fn of_postgres(
         target.address(&mut copy);
         copy.args(["-d", &format!("application_name={name}"), "-R", "-c", "fast", "-D"]);
         output(copy.arg(&data).current_dir(&base), "pg_basebackup")?;
-        let mut command = binaries.server_command("postgres");
-        command.arg("-D").arg(&data).arg("-k").arg(&base);
-        command.args(["-h", "127.0.0.1", "-p", &free_port().to_string()]).current_dir(&base);
         let log = folder.join(format!("postgres-{name}.log"));
-        standbys.push(Server::spawn(&mut command, &log, Signal::INT)?);
+        standbys.push(programs.start(&data, free_port(), &[], &log)?);
     }
     let names = "alter system set synchronous_standby_names = 'ANY 1 (one, two)'";
     target.query(binaries, names)?;
