@@ -324,6 +324,9 @@ impl Service for ClosedTimestampPusher {
 }
 
 #[cfg(test)]
+mod golden_tests;
+
+#[cfg(test)]
 mod tests {
     use super::*;
 

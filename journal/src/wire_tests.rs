@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use openraft::raft::{StreamAppendError, StreamAppendResult};
 use parking_lot::Mutex;
 use protocol::journal::{Journal, JournalEntry, JournalSink, Position};
 use protocol::{JournalId, ServiceId, Timestamp};
@@ -16,6 +17,7 @@ use transport::{
     node_name,
 };
 
+use crate::group::types::{JournalTypes, Vote};
 use crate::{JournalConfig, JournalService, MembershipError, Node, WireTransport};
 
 const LIMIT: Duration = Duration::from_secs(30);
@@ -411,4 +413,19 @@ async fn refused_connection_to_leader_starts_raft_election_before_timeout() {
     cluster.kill(1).await;
     until("an election", || term(&cluster) > before).await;
     cluster.stop().await;
+}
+
+/// The bytes are those of releases 0.2.0 and 0.3.0.
+#[test]
+fn append_stream_responses_match_golden_bytes() {
+    let log_id = openraft::LogId::new(openraft::vote::leader_id_std::CommittedLeaderId::new(3), 4);
+    let samples: [(StreamAppendResult<JournalTypes>, &[u8]); 3] = [
+        (Ok(Some(log_id)), &[0, 1, 3, 4]),
+        (Err(StreamAppendError::Conflict(log_id)), &[1, 0, 3, 4]),
+        (Err(StreamAppendError::HigherVote(Vote::new_committed(3, 2))), &[1, 1, 3, 1, 2, 1]),
+    ];
+    for (response, golden) in samples {
+        assert_eq!(postcard::to_stdvec(&response).expect("encodes"), golden);
+        assert_eq!(postcard::from_bytes(golden), Ok(response));
+    }
 }

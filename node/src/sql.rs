@@ -7,3 +7,6 @@ pub mod node_view;
 pub mod peers;
 pub mod processors;
 pub mod slots;
+
+#[cfg(test)]
+mod golden_tests;

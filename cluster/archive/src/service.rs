@@ -501,3 +501,6 @@ impl BackupService {
         }
     }
 }
+
+#[cfg(test)]
+mod golden_tests;

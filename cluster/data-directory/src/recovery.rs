@@ -366,3 +366,6 @@ pub async fn stop(directory: &DataDirectory, member: &Member, order: Order) -> E
     let restart = || Exit::new(Code::Restart, "the operator has declared most voters lost");
     record.write(&directory.path).err().unwrap_or_else(restart)
 }
+
+#[cfg(test)]
+mod golden_tests;

@@ -2,29 +2,51 @@
 //!
 //! Each line of `golden/messages-1.txt` holds a kind, the encoded bytes and the value as JSON.
 //! Postcard is positional, so moving a field or variant, here or in openraft, silently changes the
-//! encoding. Lines may be added but never changed.
+//! encoding. Lines may be added but never changed. The samples of later releases are in
+//! `tests/golden`.
 
+#[path = "../../../tests/golden/messages.rs"]
+pub(crate) mod released;
+
+use std::collections::BTreeSet;
+
+use adjudicator::handover::Handover;
 use adjudicator::remote::{ShardRequest, ShardResponse};
 use journal::group::early_commit::Synced;
 use journal::{GroupRequest, GroupResponse};
 use protocol::adjudication::{PushedClosedTimestamp, ShardMessage};
 use protocol::journal::JournalEntry;
 use protocol::paging::RemoteReadError;
+use protocol::{ShardId, Timestamp};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use storage::moves::{PageRequest, SlotPage};
 use storage::scattered::{ReplicaRequest, ReplicaResponse};
 
+use self::released::{Checked, assert_unchanged, compare};
+use crate::heartbeat::{Heartbeat, Progress};
+use crate::placer::Space;
 use crate::{
-    ClusterSettings, NodeState, Role, clocks, cluster_version, heartbeat, join, recovery,
-    stale_data_check,
+    ClusterSettings, NodeState, Role, clocks, cluster_version, join, recovery, stale_data_check,
 };
 
-fn bytes<T: Serialize + DeserializeOwned>(
-    meaning: &str,
-) -> Result<String, Box<dyn std::error::Error>> {
-    let bytes = postcard::to_stdvec(&serde_json::from_str::<T>(meaning)?)?;
-    assert_eq!(postcard::to_stdvec(&postcard::from_bytes::<T>(&bytes)?)?, bytes, "{meaning}");
-    Ok(bytes.iter().map(|byte| format!("{byte:02x}")).collect())
+/// The value encodes to the golden bytes, and those bytes decode without loss.
+pub fn binary<T: Serialize + DeserializeOwned>(golden: &str, value: &str) -> Checked {
+    let bytes = postcard::to_stdvec(&serde_json::from_str::<T>(value)?)?;
+    compare(&bytes, golden)?;
+    compare(&postcard::to_stdvec(&postcard::from_bytes::<T>(&bytes)?)?, golden)
+}
+
+/// For a message with its own codec, which writes the version byte 1 and then the fields `T`.
+/// `recode` decodes a message and encodes it again.
+pub fn recoded<T: Serialize + DeserializeOwned>(
+    golden: &str,
+    value: &str,
+    recode: fn(&[u8]) -> Result<Vec<u8>, String>,
+) -> Checked {
+    binary::<T>(golden, value)?;
+    let sent = postcard::to_extend(&serde_json::from_str::<T>(value)?, vec![1])?;
+    compare(&recode(&sent)?, &format!("01{golden}"))
 }
 
 /// Fields and variants that were renamed after the golden file was written. Each entry holds the
@@ -63,35 +85,55 @@ fn message_encodings_match_golden_bytes() {
         let [kind, golden, meaning] = line.splitn(3, ' ').collect::<Vec<_>>()[..] else {
             panic!("not three words: {line}")
         };
-        let encode = match kind {
-            "shard" => bytes::<ShardMessage>,
-            "question" => bytes::<ShardRequest>,
-            "answer" => bytes::<ShardResponse>,
-            "handover" => bytes::<adjudicator::handover::Handover>,
-            "promise-ahead" => bytes::<PushedClosedTimestamp>,
-            "entry" => bytes::<JournalEntry>,
-            "group-request" => bytes::<GroupRequest>,
-            "group-response" => bytes::<GroupResponse>,
-            "synced" => bytes::<Synced>,
-            "application" => bytes::<join::JoinRequest>,
-            "welcome" => bytes::<join::JoinResponse>,
-            "roles" => bytes::<(Vec<Role>, Vec<NodeState>)>,
-            "settings" => bytes::<ClusterSettings>,
-            "pulse" => bytes::<heartbeat::Heartbeat>,
-            "clock-report" => bytes::<clocks::Report>,
-            "version-requests" => bytes::<Vec<cluster_version::Request>>,
-            "node-version" => bytes::<cluster_version::NodeVersion>,
-            "confirmed" => bytes::<stale_data_check::Acknowledged>,
-            "recovery" => bytes::<recovery::Phase>,
-            "wanted" => bytes::<ReplicaRequest>,
-            "found" => bytes::<Result<ReplicaResponse, RemoteReadError>>,
+        let check = match kind {
+            "shard" => binary::<ShardMessage>,
+            "question" => binary::<ShardRequest>,
+            "answer" => binary::<ShardResponse>,
+            "handover" => binary::<Handover>,
+            "promise-ahead" => binary::<PushedClosedTimestamp>,
+            "entry" => binary::<JournalEntry>,
+            "group-request" => binary::<GroupRequest>,
+            "group-response" => binary::<GroupResponse>,
+            "synced" => binary::<Synced>,
+            "application" => binary::<join::JoinRequest>,
+            "welcome" => binary::<join::JoinResponse>,
+            "roles" => binary::<(Vec<Role>, Vec<NodeState>)>,
+            "settings" => binary::<ClusterSettings>,
+            "pulse" => binary::<Heartbeat>,
+            "clock-report" => binary::<clocks::Report>,
+            "version-requests" => binary::<Vec<cluster_version::Request>>,
+            "node-version" => binary::<cluster_version::NodeVersion>,
+            "confirmed" => binary::<stale_data_check::Acknowledged>,
+            "recovery" => binary::<recovery::Phase>,
+            "wanted" => binary::<ReplicaRequest>,
+            "found" => binary::<Result<ReplicaResponse, RemoteReadError>>,
             _ => panic!("no such kind: {kind}"),
         };
-        let now =
-            encode(&with_current_names(kind, meaning)).unwrap_or_else(|error| format!("({error})"));
-        if now != golden {
-            changed.push(format!("{kind} {now} {meaning}"));
-        }
+        let checked = check(golden, &with_current_names(kind, meaning));
+        changed.extend(checked.err().map(|error| format!("{line}\n  {error}")));
     }
-    assert!(changed.is_empty(), "these are now:\n{}", changed.join("\n"));
+    assert!(changed.is_empty(), "changed messages:\n{}", changed.join("\n"));
+}
+
+#[test]
+fn messages_of_later_releases_match_golden_bytes() {
+    assert_unchanged(
+        "cluster",
+        &[
+            ("shard-request", binary::<ShardRequest>),
+            ("shard-response", binary::<ShardResponse>),
+            ("entry", binary::<JournalEntry>),
+            ("handover", binary::<(ShardId, Handover)>),
+            ("heartbeat", binary::<(Heartbeat, Option<Progress>, Option<Space>)>),
+            ("clock-report", binary::<clocks::Report>),
+            ("version-request", binary::<cluster_version::Request>),
+            ("node-version", binary::<cluster_version::NodeVersion>),
+            ("acknowledged", binary::<Vec<stale_data_check::Acknowledged>>),
+            ("recovery", binary::<(recovery::Phase, BTreeSet<u64>)>),
+            ("read-request", binary::<(Timestamp, ReplicaRequest)>),
+            ("read-response", binary::<Result<ReplicaResponse, RemoteReadError>>),
+            ("page-request", binary::<PageRequest>),
+            ("page", binary::<Result<SlotPage, RemoteReadError>>),
+        ],
+    );
 }

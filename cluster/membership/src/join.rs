@@ -209,3 +209,6 @@ pub async fn detect_foreign_cluster(
     }
     std::future::pending().await
 }
+
+#[cfg(test)]
+mod golden_tests;

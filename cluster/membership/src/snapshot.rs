@@ -175,3 +175,6 @@ impl Fetcher<'_> {
         self.on_disk(move || engine.persist()).await.and(received)
     }
 }
+
+#[cfg(test)]
+mod golden_tests;

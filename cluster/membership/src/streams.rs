@@ -122,3 +122,6 @@ pub(crate) fn start(
     config.services.register(ServiceId::JournalStream, Arc::new(service));
     runtime::spawn(announcer::run(context.clone(), network.clone(), config.node_addr.clone()));
 }
+
+#[cfg(test)]
+mod golden_tests;

@@ -310,3 +310,6 @@ impl JournalSink for GapGuard {
         self.failure.raise(NodeError::Restart(message));
     }
 }
+
+#[cfg(test)]
+mod golden_tests;

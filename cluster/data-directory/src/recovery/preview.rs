@@ -255,3 +255,6 @@ fn check(
         )),
     }
 }
+
+#[cfg(test)]
+mod golden_tests;

@@ -81,3 +81,6 @@ impl Service for DrainService {
         })
     }
 }
+
+#[cfg(test)]
+mod golden_tests;

@@ -244,3 +244,6 @@ impl super::Memory {
         }
     }
 }
+
+#[cfg(test)]
+mod golden_tests;
