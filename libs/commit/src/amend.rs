@@ -15,17 +15,17 @@
 //! One check is added further down. A standby's write fence reads a row at the snapshot and adds the
 //! check that covers the time since, for these requests and for the node's own.
 
-use protocol::key::{FIRST_TEMPORARY_TABLE, FIRST_USER_TABLE, OUTCOME_TABLE, table_of};
+use protocol::key::{FIRST_TEMPORARY_TABLE, FIRST_USER_TABLE, table_of};
 use protocol::run::RunWrite;
 use protocol::storage::ReadStorage;
-use protocol::transaction::{Check, CommitRequest, Refusal, SchemaUse};
+use protocol::transaction::{Check, CommitRequest, SchemaUse};
 use protocol::{ClusterVersion, Feature, TableId};
 use smallvec::SmallVec;
 
-use crate::outcome::{Xid, records};
+use crate::outcome::{Undecided, records};
 use crate::staged::staging::StagedCommit;
 use crate::staged::state::{fence_of, inserted_by, is_block};
-use crate::{Committer, Mutation, lock_log, previous_definitions};
+use crate::{Mutation, lock_log, previous_definitions};
 
 /// What a session's commit needs beside the writes and checks of its transaction.
 #[derive(Default)]
@@ -33,35 +33,22 @@ pub struct Additions<'a> {
     /// The staged writes that the commit publishes.
     pub staged: Option<&'a StagedCommit>,
     /// The id that the transaction has shown to its client.
-    pub xid: Option<Xid>,
+    pub xid: Option<Undecided>,
     /// The checks that fail if the session has lost its advisory locks.
     pub lock_checks: Option<[Check; 2]>,
 }
 
-/// Fails if a status query has already declared the transaction aborted. A later declaration
-/// conflicts with the outcome record.
-pub(crate) fn for_transaction(
-    committer: &Committer,
-    request: &mut CommitRequest,
-    Additions { staged, xid, lock_checks }: Additions<'_>,
-) -> Result<(), Refusal> {
+pub fn for_transaction(request: &mut CommitRequest, additions: Additions<'_>) {
+    let Additions { staged, xid, lock_checks } = additions;
     if let Some((state, checks)) = staged.map(StagedCommit::publication) {
         state.iter().for_each(|state| request.writes.insert(state));
         request.checks.extend(checks);
     }
-    if let Some(xid) = xid {
-        let recorded = records::read(committer, xid, request.tau_start);
-        if recorded.map_err(|error| Refusal::unavailable(error.message()))?.is_some() {
-            return Err(Refusal::Data {
-                table: OUTCOME_TABLE,
-                key: records::key(xid),
-                winner: None,
-            });
-        }
+    if let Some(Undecided { xid, at }) = xid {
+        assert_eq!(at, request.tau_start, "a later abort conflicts with the outcome record");
         request.writes.insert(&records::committed(xid));
     }
     request.checks.extend(lock_checks.into_iter().flatten());
-    Ok(())
 }
 
 /// Returns the user tables on which the request may conflict with a large transaction.

@@ -15,7 +15,6 @@ use runtime::Clock;
 use types::SqlResult;
 
 use crate::acknowledgement::{self, Acknowledgement};
-use crate::amend::{self, Additions};
 use crate::outcome::OutcomeExpiry;
 use crate::placement::{self, UndecidedCommits};
 use crate::revalidation::{Revalidation, Scope};
@@ -41,11 +40,10 @@ pub enum CommitFailure {
 }
 
 /// A request, and how it is to be submitted.
-pub struct SessionCommit<'a> {
+pub struct SessionCommit {
     /// The process id of the session that commits; `None` for an internal commit.
     pub session: Option<i32>,
     pub request: CommitRequest,
-    pub additions: Additions<'a>,
     /// If this is given and the snapshot is too old for the adjudicators, this node reads storage to
     /// check for conflicts, and then submits the request again.
     pub scope: Option<Scope>,
@@ -100,25 +98,17 @@ impl Committer {
         request: CommitRequest,
         scope: Option<Scope>,
     ) -> Acknowledgement {
-        let additions = Additions::default();
-        self.submit(
-            SessionCommit { session: None, request, additions, scope, retries: true },
-            |_| {},
-        )
+        self.submit(SessionCommit { session: None, request, scope, retries: true }, |_| {})
     }
 
     /// Starts a task that submits the request until it is decided. `on_decided` gets the outcome
     /// before the acknowledgement does, even if nobody waits for that any more.
     pub fn submit(
         self: &Arc<Self>,
-        commit: SessionCommit<'_>,
+        commit: SessionCommit,
         on_decided: impl FnOnce(&Result<Timestamp, CommitFailure>) + Send + 'static,
     ) -> Acknowledgement {
-        let SessionCommit { session, mut request, additions, scope, retries } = commit;
-        if let Err(refusal) = amend::for_transaction(self, &mut request, additions) {
-            on_decided(&Err(CommitFailure::Refused(refusal.clone())));
-            return Acknowledgement::failed(CommitFailure::Refused(refusal));
-        }
+        let SessionCommit { session, request, scope, retries } = commit;
         let tries = match &scope {
             _ if !retries => 1,
             Some(scope) if scope.is_locking => submit::LOCKING_TRIES,

@@ -109,8 +109,8 @@ pub struct StartOptions {
     /// and reads may be stale if the clock is further off [default: nodes measure their offsets].
     #[arg(long, env = "QUORATE_MAX_CLOCK_OFFSET", value_parser = parse_duration, value_name = "TIME", help_heading = "Cluster")]
     pub max_clock_offset: Option<Duration>,
-    /// Minimum time without a message from the leader before this node starts or joins an election,
-    /// 300ms to 1min. Longer times tolerate longer stalls, but delay the failover from an
+    /// Minimum time without a message from a running leader before this node starts or joins an
+    /// election, 300ms to 1min. Longer times tolerate longer stalls, but delay the failover from an
     /// unresponsive machine.
     #[arg(long, env = "QUORATE_MIN_ELECTION_TIMEOUT", default_value = "300ms", value_parser = time_between("300ms", "1min"), value_name = "TIME", help_heading = "Cluster")]
     pub min_election_timeout: Duration,
@@ -186,7 +186,8 @@ pub struct StartOptions {
     /// fail over immediately after a crash.
     #[arg(long, env = "QUORATE_QP_MIN", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=64), value_name = "N", help_heading = "Tuning")]
     pub qp_min: u32,
-    /// Maximum number of query processors (one per 64 sessions).
+    /// Maximum number of query processors (one per 64 sessions); above 1 only with --qp-isolation
+    /// process.
     #[arg(long, env = "QUORATE_QP_MAX", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=64), value_name = "N", help_heading = "Tuning")]
     pub qp_max: u32,
     /// Memory limit per query processor process: it is recycled above this, and killed if it keeps
@@ -218,14 +219,15 @@ pub struct StartOptions {
     #[arg(long, env = "QUORATE_MAX_JOURNAL_RETENTION", value_parser = parse_size, value_name = "SIZE", help_heading = "Tuning")]
     pub max_journal_retention: Option<u64>,
     /// Maximum size of the journal kept for logical replication slots. A slot that falls further
-    /// behind is invalidated.
+    /// behind is invalidated, and sooner if disk space is low.
     #[arg(long, env = "QUORATE_MAX_SLOT_RETENTION", default_value = "10GiB", value_parser = parse_size, value_name = "SIZE", help_heading = "Tuning")]
     pub max_slot_retention: u64,
-    /// How far a logical replication slot may fall behind before it is invalidated. Old row
-    /// versions are kept for that long.
+    /// How far a logical replication slot may fall behind before it is invalidated, unless disk
+    /// space is low. Old row versions are kept for that long.
     #[arg(long, env = "QUORATE_MAX_SLOT_AGE", default_value = "3d", value_parser = units::time_between("5s", "365d"), value_name = "TIME", help_heading = "Tuning")]
     pub max_slot_age: Duration,
-    /// Maximum number of client connections; further ones are refused (53300).
+    /// Maximum number of client connections, if the open-file limit allows; further ones are
+    /// refused (53300).
     #[arg(
         long,
         env = "QUORATE_MAX_CONNECTIONS",

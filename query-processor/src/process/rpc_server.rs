@@ -306,11 +306,8 @@ async fn commit(services: &Arc<Services>, session: Option<i32>, request: CommitR
     let has_job = request.writes.system_writes().any(|write| write.key.starts_with(&jobs));
     let notifications = &services.shared.notifications;
     notified.iter().for_each(|key| notifications.committing(key.clone()));
-    let (additions, scope) = Default::default();
-    match services
-        .commit_for(SessionCommit { session, request, additions, scope, retries: false })
-        .await
-    {
+    let commit = SessionCommit { session, request, scope: None, retries: false };
+    match services.commit_for(commit, Default::default()).await {
         Ok(tau_commit) => {
             if has_job {
                 services.jobs.wake();

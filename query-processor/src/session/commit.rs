@@ -246,14 +246,13 @@ async fn try_commit(
         return Err(refusal_error(session, &transaction, refusal)?);
     }
     let started = Instant::now();
-    let scope = revalidation_scope(&session.services, &session.cell, &transaction, &request)?;
-    let acknowledgement = session.services.commit_for(SessionCommit {
-        session: Some(session.process_id()),
-        request,
-        additions: Additions { staged: staged.as_ref(), xid, lock_checks: None },
-        scope,
-        retries: true,
-    });
+    let (services, tau_start) = (&session.services, request.tau_start);
+    let xid = xid.map(|xid| outcome::check_undecided(&services.committer, xid, tau_start));
+    let additions = Additions { staged: staged.as_ref(), xid: xid.transpose()?, lock_checks: None };
+    let scope = revalidation_scope(services, &session.cell, &transaction, &request)?;
+    let commit =
+        SessionCommit { session: Some(session.process_id()), request, scope, retries: true };
+    let acknowledgement = services.commit_for(commit, additions);
     let governor = &session.governor;
     let result = match session.services.node.others_commit() {
         true => interruptible::commit(acknowledgement, || governor.check()).await,

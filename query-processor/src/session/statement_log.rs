@@ -1,7 +1,7 @@
 //! The statement log: `log_statement`, `log_min_duration_statement` and related parameters.
 //!
-//! Bind parameters are never logged, and a text that may hold a secret is logged without its
-//! constants.
+//! Bind parameters are not logged, unless an error message quotes one. A text that may hold a secret
+//! is logged without its constants.
 
 use std::time::Instant;
 

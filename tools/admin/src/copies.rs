@@ -77,7 +77,7 @@ fn peers(path: &Path, identity: &Identity) -> Result<BTreeSet<u32>, Exit> {
 
 fn lacks_rows(path: &Path) -> Exit {
     Exit::failure(format!(
-        "{} does not hold all rows of its cluster; copy a full node, or use quorate restore or quorate clone",
+        "{} does not hold all rows of its cluster; copy a node that does, such as a reader, or use quorate restore or quorate clone",
         path.display()
     ))
 }

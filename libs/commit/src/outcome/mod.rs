@@ -103,6 +103,20 @@ pub fn declared_aborted() -> SqlError {
     .detail("Its status was queried while its node could not be reached.")
 }
 
+/// Shows that no status query had declared the transaction `xid` aborted at the timestamp `at`.
+pub struct Undecided {
+    pub(crate) xid: Xid,
+    pub(crate) at: Timestamp,
+}
+
+/// Fails if a status query has declared `xid` aborted. `at` is the snapshot of its commit request.
+pub fn check_undecided(committer: &Committer, xid: Xid, at: Timestamp) -> SqlResult<Undecided> {
+    match records::read(committer, xid, at)? {
+        Some(_) => Err(declared_aborted()),
+        None => Ok(Undecided { xid, at }),
+    }
+}
+
 /// Commits a transaction that has no writes but has asked for its id. The commit only stores the
 /// outcome `committed` for that id. It runs as a new internal transaction, so the age of the
 /// original transaction's snapshot does not matter.

@@ -38,11 +38,11 @@ pub struct TransactionOptions {
         help_heading = "Transactions"
     )]
     pub concurrency: Concurrency,
-    /// Maximum age of a transaction; an older one fails (54000). No node garbage-collects row
+    /// Maximum age of a transaction; an older one fails (54000). Reachable nodes keep the row
     /// versions that an open transaction may read.
     #[arg(long, env = "QUORATE_MAX_TRANSACTION_AGE", default_value = "24h", value_parser = time_between("1s", "30d"), value_name = "TIME", help_heading = "Transactions")]
     pub max_transaction_age: Duration,
-    /// Maximum size of a transaction's writes; a larger transaction fails (54000).
+    /// Maximum size of the writes that a transaction buffers; a larger transaction fails (54000).
     #[arg(long, env = "QUORATE_MAX_TRANSACTION_SIZE", default_value = "64GiB", value_parser = parse_size, value_name = "SIZE", help_heading = "Transactions")]
     pub max_transaction_size: u64,
     /// Memory a transaction may use for its writes before they spill to disk, at most 64MiB.

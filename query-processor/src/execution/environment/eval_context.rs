@@ -93,6 +93,8 @@ impl EvalContext for StatementEnvironment {
     }
 
     fn check_interrupts(&self) -> SqlResult<()> {
+        // `is_check_due` counts calls, which is too slow for a function that sleeps between them.
+        limits::check();
         if self.interrupts.is_check_due() {
             return self.check_interrupts_now();
         }

@@ -6,6 +6,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use commit::acknowledgement::Acknowledgement;
+use commit::amend::{self, Additions};
 use commit::{CommitFailure, Host, SessionCommit, micros_of};
 use protocol::TableId;
 use protocol::journal::BoxFuture;
@@ -36,13 +37,19 @@ pub fn relation_of(id: TableId) -> Oid {
 impl Services {
     /// Submits a commit that fails if its session has lost its advisory locks, and records the
     /// outcome for `sys.transactions`.
-    pub(crate) fn commit_for(&self, mut commit: SessionCommit<'_>) -> Acknowledgement {
-        let Some(session) = commit.session else { return self.committer.submit(commit, |_| {}) };
-        commit.additions.lock_checks = match self.shared.locks.commit_checks(self, session) {
-            Ok(checks) => checks,
+    pub(crate) fn commit_for(
+        &self,
+        mut commit: SessionCommit,
+        additions: Additions<'_>,
+    ) -> Acknowledgement {
+        let checks = commit.session.map(|session| self.shared.locks.commit_checks(self, session));
+        let lock_checks = match checks.transpose() {
+            Ok(checks) => checks.flatten(),
             Err(refusal) => return Acknowledgement::failed(CommitFailure::Refused(refusal)),
         };
-        let locks = commit.additions.lock_checks.is_some().then(|| Arc::clone(&self.shared.locks));
+        let locks = lock_checks.is_some().then(|| Arc::clone(&self.shared.locks));
+        amend::for_transaction(&mut commit.request, Additions { lock_checks, ..additions });
+        let Some(session) = commit.session else { return self.committer.submit(commit, |_| {}) };
         let monitor = &self.shared.monitor;
         let tracked = monitor
             .commit_submitted(self, session, &commit.request)

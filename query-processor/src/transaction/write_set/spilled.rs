@@ -94,7 +94,6 @@ fn find_in(
     Ok(None)
 }
 
-/// The key range of all user tables. Only keys in this range are spilled to disk.
 /// The sorted files (runs) to which a write set has spilled, oldest first.
 #[derive(Default)]
 pub struct Spilled(Vec<SpilledRun>);

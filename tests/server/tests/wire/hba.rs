@@ -153,6 +153,14 @@ async fn hba_rules_control_logins_and_reload_online() {
     }
 }
 
+#[tokio::test]
+async fn pg_stat_ssl_shows_the_version_and_the_cipher_apart() {
+    let server = Server::start(Options::secure());
+    let shown = "select version, cipher ~ '^TLS13_[A-Z0-9_]+$', bits in (128, 256) \
+                 from pg_stat_ssl where pid = pg_backend_pid()";
+    assert_eq!(rows(&connect(&server).await, shown).await, ["TLSv1.3|t|t"]);
+}
+
 #[test]
 fn startup_fails_on_an_unsupported_hba_method() {
     let mut server = Server::start(Options::secure());

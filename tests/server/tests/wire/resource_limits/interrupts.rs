@@ -26,6 +26,7 @@ async fn statement_timeout_interrupts_long_running_loops() {
     client.batch_execute(setup).await.expect("setup");
     for sql in [
         SLOW_MATCH,
+        "select pg_sleep(0.6)",
         "select string_agg(md5(g::text), '') ~ '([0-7].{200}){100}x' from generate_series(1, 9000) g",
         "select repeat('a', 50001) ~ '^(a*)(a*)(a*)\\3\\2\\1$'",
         "select count(*) from generate_series(1, 100000) g where 'a' ~ ('(a{200}){200}' || g)",

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use commit::ahead::{Fresh, check_not_reclaimed};
-use commit::amend::Additions;
+use commit::amend::{self, Additions};
 use commit::claim::Claim;
-use commit::outcome::{Status, Xid, abort_unless_decided};
+use commit::outcome::{Status, Xid, abort_unless_decided, check_undecided};
 use commit::revalidation::Scope;
 use commit::staged::inserts::{standby_check, standby_key};
 use commit::staged::staging::{ClaimStream, LargeTransaction, StagedCommit};
@@ -391,13 +391,14 @@ impl Session {
             scope.probes.push(probe.id);
             block_on(check_not_reclaimed(&committer, probe, true)).ok()?;
         }
-        let commit = SessionCommit {
-            session: Some(1),
-            request: request_of(open, id),
-            additions: Additions { staged: staged.as_ref(), xid, lock_checks: None },
-            scope: Some(scope),
-            retries: true,
-        };
+        let xid =
+            xid.map(|xid| check_undecided(&committer, xid, open.snapshot)).transpose().ok()?;
+        let mut request = request_of(open, id);
+        amend::for_transaction(
+            &mut request,
+            Additions { staged: staged.as_ref(), xid, lock_checks: None },
+        );
+        let commit = SessionCommit { session: Some(1), request, scope: Some(scope), retries: true };
         match block_on(committer.submit(commit, |_| {})) {
             Ok(tau) => {
                 if let Some(staged) = staged {
