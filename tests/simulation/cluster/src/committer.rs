@@ -4,6 +4,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use commit::staged::state::is_block;
 use commit::{Committer, Guard, Host, StagedStorage};
 use futures::future::join_all;
 use membership::Member;
@@ -138,7 +139,11 @@ impl Commit for Unreliable {
         if !self.trace.is_fault_phase() {
             return member.commits().commit(request);
         }
-        let (is_late, is_lost) = (random.per_mille(60), random.per_mille(30));
+        // A writer that resolves a block races with the block's owner and with other writers.
+        let resolves = request.writes.system_writes().all(|write| is_block(write.key))
+            && request.writes.system_writes().next().is_some();
+        let is_late = random.per_mille(if resolves { 400 } else { 60 });
+        let is_lost = random.per_mille(30);
         let delay = Duration::from_millis(if is_late { random.below(1_000) } else { 0 });
         let (commits, tau_start) = (member.commits().clone(), request.tau_start);
         let deciding = async move {

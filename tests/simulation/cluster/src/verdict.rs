@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use checkers::Counters;
 use commit::staged::staging::user_keys;
+use commit::staged::state::State;
 use protocol::delivery::{DeliveredTransaction, Delivery, DeliverySink};
 use protocol::journal::JournalEntry;
 use protocol::key::NODE_TABLE;
@@ -162,6 +163,9 @@ pub fn compare_gained(world: &World, node: &Node) {
         Err(ReadError::TooOld { oldest }) => oldest,
         _ => INITIAL_COMMIT,
     };
+    if State::read_all(&**storage, storage.watermark()).is_ok_and(|states| !states.is_empty()) {
+        world.trace.mark("large: in progress while a slot is gained");
+    }
     for tau in [oldest, storage.watermark()] {
         compare_replicas(world, &[(node.number, storage.clone())], tau);
     }

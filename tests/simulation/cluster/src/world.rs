@@ -38,6 +38,7 @@ use crate::delivered::{Delivered, Positions};
 use crate::disk::SimulatedEngine;
 use crate::fault_injection;
 use crate::faults::Action;
+use crate::large::verdict::judge_so_far;
 use crate::large::{SharedRecord, Stage};
 use crate::net::Net;
 use crate::node::{self, Exit, Node, Setup};
@@ -495,6 +496,9 @@ impl World {
         }
         for panic in self.panics.lock().drain(..) {
             self.trace.fault(format!("Panic: {panic}"));
+        }
+        if self.plan.has_large && self.now.is_multiple_of(2 * SECOND) {
+            judge_so_far(&self.large.lock(), &self.delivered.transactions(), &self.trace);
         }
         if !self.plan.has_standbys {
             let is_due = self.now.is_multiple_of(LEADER_CHECK);

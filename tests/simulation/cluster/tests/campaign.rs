@@ -4,10 +4,16 @@
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
+use commit::Mutation;
 use simulation_cluster::campaign::{
     Campaign, CampaignOptions, MEMBERSHIP_MARKS, campaign, run_in_child,
 };
-use simulation_cluster::plan::{MIXES, MUTANTS, SCALING};
+use simulation_cluster::large;
+use simulation_cluster::plan::{MIXES, MUTANTS, Mutant, SCALING, large_mixes};
+
+fn is_long() -> bool {
+    std::env::var_os("QUORATE_LONG_TESTS").is_some()
+}
 
 fn options(seeds: u64) -> CampaignOptions {
     CampaignOptions {
@@ -144,6 +150,51 @@ fn simulator_detects_bugs_in_streams_and_gains() {
     }
 }
 
+/// Checks: D2, I1, A1
+#[test]
+fn large_and_long_transactions_are_atomic_and_isolated_and_leave_nothing_behind() {
+    let run = |plan: &str, first, seeds| {
+        assert_passes(&CampaignOptions { plan: Some(plan.to_owned()), first, ..options(seeds) })
+            .marks
+    };
+    let mut marks = match is_long() {
+        true => run("large", 0, 2 * large_mixes().count() as u64),
+        false => run("large:storm", 0, 2),
+    };
+    // Only some runs gain a slot while a large transaction is in progress.
+    for seed in 0..10 {
+        if large::MARKS.iter().any(|mark| !marks.contains_key(*mark)) {
+            marks.extend(run("large:gains", seed, 1));
+        }
+    }
+    for mark in large::MARKS {
+        assert!(marks.contains_key(mark), "never: {mark}");
+    }
+}
+
+#[test]
+fn simulator_detects_each_omitted_rule_of_the_commit_crate() {
+    for (place, (name, mutant)) in MUTANTS.iter().enumerate() {
+        // The search begins at a seed that is known to detect the rarer bugs.
+        let first = match mutant {
+            Mutant::Commit(Mutation::ResolveTwice) => 15,
+            Mutant::Commit(Mutation::WriteBeforeUndo) => 12,
+            Mutant::Commit(Mutation::IgnoreDeletedKeys) => 8,
+            Mutant::Commit(Mutation::IgnoreTableRows) => 6,
+            Mutant::Commit(Mutation::WriteBeforeResolve | Mutation::IgnoreLoggedDefinitions) => 3,
+            Mutant::Commit(Mutation::IgnoreLoggedLocks | Mutation::IgnoreRoleChange) => 2,
+            Mutant::Commit(Mutation::StepAfterAbort | Mutation::IgnorePublishedLocks) => 1,
+            Mutant::Commit(_) => 0,
+            _ => continue,
+        };
+        let broken = CampaignOptions { mutant: Some(place), first, threads: 1, ..options(80) };
+        let failed = campaign(&broken, |_| {}).failed;
+        let checkers = ["Rows", "Conflicts", "Outcomes", "Ahead"];
+        let is_detected = |fault: &String| checkers.iter().any(|name| fault.starts_with(name));
+        assert!(failed.iter().any(|run| run.faults.iter().any(is_detected)), "{name}: {failed:#?}");
+    }
+}
+
 #[test]
 fn leader_with_full_disk_steps_down_and_stays_down() {
     let done = assert_passes(&CampaignOptions { plan: Some("sick".to_owned()), ..options(1) });
@@ -188,8 +239,10 @@ fn cluster_simulator_detects_a_sample_of_injected_bugs() {
 
 #[test]
 fn cluster_simulation_is_deterministic_per_seed() {
-    for seed in [2, 5, 8, 9] {
-        let (one, other) = (run_in_child(&options(1), seed), run_in_child(&options(1), seed));
+    let plans = [(2, None), (8, None), (0, Some("large:shards")), (5, None), (9, None)];
+    for (seed, plan) in plans.into_iter().take(if is_long() { plans.len() } else { 3 }) {
+        let options = CampaignOptions { plan: plan.map(str::to_owned), ..options(1) };
+        let (one, other) = (run_in_child(&options, seed), run_in_child(&options, seed));
         assert!(one.lines > 1_000, "{one:?}");
         assert_eq!((one.lines, one.digest), (other.lines, other.digest), "seed {seed}");
     }
@@ -237,7 +290,7 @@ fn cluster_simulation_passes_seeds_that_once_exposed_bugs() {
         // the replicas could not be compared.
         2091, 2895,
     ];
-    for seed in seeds {
+    for seed in seeds.into_iter().step_by(if is_long() { 1 } else { 4 }) {
         let plan = Some(MIXES[seed as usize % 6].0.to_owned());
         assert_passes(&CampaignOptions { first: seed, plan, ..options(1) });
     }

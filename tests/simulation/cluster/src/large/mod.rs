@@ -32,7 +32,7 @@ use crate::node::{Node, Setup};
 /// The events that a campaign of the `large` plans must reach.
 pub const MARKS: [&str; 12] = [
     "large: published",
-    "large: published by a node that gains slots",
+    "large: in progress while a slot is gained",
     "large: published by a node without all rows",
     "large: inserted in place",
     "large: inserted in place and undone",

@@ -16,7 +16,7 @@ use commit::{CommitFailure, SessionCommit, new_commit_id, reclaim, request_at};
 use protocol::key::{REPLICATION_TABLE, STAGED_TABLE, prefix_end};
 use protocol::run::Run;
 use protocol::slots::SlotSet;
-use protocol::storage::{Direction, ScanRequest, SnapshotPin, StoredRow};
+use protocol::storage::{Direction, ReadError, ScanRequest, SnapshotPin, StoredRow};
 use protocol::transaction::{
     Check, CommitRequest, ConflictClass, RangeCheck, SchemaUse, TransactionStatus, Write,
 };
@@ -114,12 +114,20 @@ impl Session {
         let RangeCheck { start, end } = range.clone();
         let direction = self.random.pick(&[Direction::Ascending, Direction::Descending]);
         let request = ScanRequest { start, end, tau, direction, filter: None, limit: None };
-        let (mut cursor, mut rows) = (self.node.rows.scan(request).ok()?, Vec::new());
-        while cursor.next_batch(&mut rows, 16).ok()? {}
+        let (mut cursor, mut rows) = (self.was_read(self.node.rows.scan(request))?, Vec::new());
+        while self.was_read(cursor.next_batch(&mut rows, 16))? {}
         if direction == Direction::Descending {
             rows.reverse();
         }
         Some(rows)
+    }
+
+    /// A read may fail under faults, but no fault corrupts data.
+    fn was_read<T>(&self, result: Result<T, ReadError>) -> Option<T> {
+        if let Err(ReadError::Corrupt(what)) = &result {
+            self.node.trace.fault(format!("Rows: node {}: {what}", self.node.number));
+        }
+        result.ok()
     }
 
     fn note_read(&self, range: RangeCheck, tau: Timestamp, rows: Vec<StoredRow>) -> Vec<StoredRow> {
@@ -141,8 +149,8 @@ impl Session {
     ) -> Option<Vec<StoredRow>> {
         let keys: Vec<Bytes> = (first..end).map(|row| work::key(table, row)).collect();
         let values = match &keys[..] {
-            [key] => vec![self.node.rows.get(key, tau).ok()?],
-            keys => self.node.rows.multi_get(keys, tau).ok()?,
+            [key] => vec![self.was_read(self.node.rows.get(key, tau))?],
+            keys => self.was_read(self.node.rows.multi_get(keys, tau))?,
         };
         let found = keys.into_iter().zip(values);
         let rows = found.filter_map(|(key, value)| Some(StoredRow { key, value: value? }));
@@ -420,13 +428,9 @@ impl Session {
     }
 
     fn mark_published(&self) {
-        let (slots, trace) = (self.node.member.storage().slots(), &self.node.trace);
-        trace.mark("large: published");
-        if slots.needed() != slots.held() {
-            trace.mark("large: published by a node that gains slots");
-        }
-        if slots.held() != SlotSet::ALL {
-            trace.mark("large: published by a node without all rows");
+        self.node.trace.mark("large: published");
+        if self.node.member.storage().slots().held() != SlotSet::ALL {
+            self.node.trace.mark("large: published by a node without all rows");
         }
     }
 }

@@ -55,10 +55,37 @@ impl Versions {
     }
 }
 
-/// `journals` has every transaction that the journals have committed.
+/// Checks the whole record. `journals` has every transaction that the journals have committed.
 pub fn judge(record: &Record, journals: &[DecidedTransaction], trace: &Trace) {
     mark_phases(journals, trace);
-    let committed = check_outcomes(record, journals, trace);
+    check_outcomes(record, journals, trace);
+    check_rows(record, journals, Timestamp::MAX, trace);
+}
+
+/// Checks a running simulation up to its latest read, below which the journals are complete.
+pub fn judge_so_far(record: &Record, journals: &[DecidedTransaction], trace: &Trace) {
+    let latest = record.reads.iter().map(|read| read.tau).max();
+    check_rows(record, journals, latest.unwrap_or(Timestamp::ZERO), trace);
+}
+
+/// Each transaction of the record, with those of its attempts that the journals have.
+fn attempts<'a, 'b>(
+    record: &'a Record,
+    journals: &'b [DecidedTransaction],
+) -> impl Iterator<Item = (usize, &'a Transaction, Vec<&'b DecidedTransaction>)> {
+    let by_id: BTreeMap<_, _> = journals.iter().map(|one| (one.id, one)).collect();
+    record.transactions.iter().enumerate().map(move |(place, transaction)| {
+        let found = transaction.id.attempts().filter_map(|id| by_id.get(&id).copied());
+        (place, transaction, found.collect())
+    })
+}
+
+fn check_rows(record: &Record, journals: &[DecidedTransaction], up_to: Timestamp, trace: &Trace) {
+    let committed = attempts(record, journals).filter_map(|(place, transaction, found)| {
+        Some(Committed { place, at: found.first()?.tau_commit, transaction })
+    });
+    let mut committed: Vec<_> = committed.filter(|one| one.at <= up_to).collect();
+    committed.sort_by_key(|one| one.at);
     let versions = Versions::of(&committed);
     for read in &record.reads {
         let (expected, node, tau) = (versions.rows(&read.range, read.tau), read.node, read.tau);
@@ -80,16 +107,8 @@ pub fn judge(record: &Record, journals: &[DecidedTransaction], trace: &Trace) {
     }
 }
 
-/// Returns the transactions that have committed, in commit order.
-fn check_outcomes<'a>(
-    record: &'a Record,
-    journals: &[DecidedTransaction],
-    trace: &Trace,
-) -> Vec<Committed<'a>> {
-    let by_id: BTreeMap<_, _> = journals.iter().map(|one| (one.id, one)).collect();
-    let mut committed = Vec::new();
-    for (place, transaction) in record.transactions.iter().enumerate() {
-        let found: Vec<_> = transaction.id.attempts().filter_map(|id| by_id.get(&id)).collect();
+fn check_outcomes(record: &Record, journals: &[DecidedTransaction], trace: &Trace) {
+    for (place, transaction, found) in attempts(record, journals) {
         let at = found.first().map(|decided| decided.tau_commit);
         let is_true = |told: &Told| match told {
             Told::CommittedAt(tau) => at == Some(*tau),
@@ -110,10 +129,7 @@ fn check_outcomes<'a>(
         if !transaction.intent.ahead.is_empty() {
             trace.mark("large: committed ahead");
         }
-        committed.push(Committed { place, at: decided.tau_commit, transaction });
     }
-    committed.sort_by_key(|one| one.at);
-    committed
 }
 
 /// Whether `earlier` rules out a commit of `later`, whose snapshot does not have it.
