@@ -144,7 +144,7 @@ def models_of_many_kinds():
     seven.tags.set(tags[:3])
     seven.similar.add(products[1], products[2])
     assert seven.tags.count() == 3 and products[1].similar.get() == seven
-    did("values of every field round-trip: decimal, JSON, arrays, bytes, intervals, addresses, generated columns")
+    did("values of many fields round-trip: decimal, JSON, arrays, bytes, intervals, addresses, generated columns")
 
     refused("product_of_maker", lambda: Product.objects.create(title="p7", maker=maker, active=False))
     refused("product_price_positive", lambda: Product.objects.create(title="minus", maker=maker, price=-1))

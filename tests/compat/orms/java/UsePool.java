@@ -135,7 +135,7 @@ public class UsePool {
             }
         }
         check(asked > 150, "most methods: " + asked);
-        did("every method of DatabaseMetaData");
+        did("most methods of DatabaseMetaData");
     }
 
     static void update(HikariDataSource pool) throws SQLException {
