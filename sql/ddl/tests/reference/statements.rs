@@ -218,7 +218,7 @@ pub fn page() -> String {
     let mut kinds = BTreeSet::new();
     let mut text = String::from(
         "# Statements\n\n\
-         Each kind of statement that is parsed, with an example. Refused statements fail with 0A000.\n\
+         Kinds of statement, with examples. Refused ones fail with 0A000 (SECURITY LABEL: 22023).\n\
          For supported ones, see also the [differences](../postgres-differences.md).\n",
     );
     for (heading, examples) in EXAMPLES {
