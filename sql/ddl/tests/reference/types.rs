@@ -44,7 +44,7 @@ pub fn page() -> String {
         "# Types\n\n\
          The built-in types. `CREATE TYPE` and `CREATE DOMAIN` add enums, composites, ranges and domains.\n\
          The *compares* column shows whether a type has its own `=` and `<` operators. Casts to and from strings\n\
-         exist, but `aclitem` has no input.\n\n\
+         exist, but some types, such as `aclitem`, have no input.\n\n\
          Columns can have a geometric type, but can hold only NULL. `xml` stores unchecked text, and has no functions.\n",
     );
     let implicit = targets(CastContext::Implicit);
