@@ -1,7 +1,7 @@
 //! Trains and caches the centroids of approximate vector indexes.
 //!
-//! Centroids are stored under the index's key prefix and never change. Index ids are never reused,
-//! so a cached entry stays valid.
+//! Centroids are stored under the index's key prefix and never change. That prefix is never reused,
+//! so a cached entry stays valid. TRUNCATE keeps an index's OID, but gives it a new prefix.
 
 use std::sync::Arc;
 
@@ -45,7 +45,7 @@ pub fn lists(
     // be rolled back, and the id of an index that it created may then be reused.
     let is_cacheable = environment.session.changed().1.is_none();
     let cache = &environment.services.vector_lists;
-    let key = (index.oid, index.number);
+    let key = (index.oid, relation.table_id, index.number);
     if is_cacheable && let Some(found) = cache.get(&key) {
         return Ok(Arc::clone(&found));
     }

@@ -21,8 +21,8 @@ use self::changes::DescriptorChanges;
 use crate::errors;
 use crate::services::Services;
 
-/// The centroids of vector indexes, by the index's OID and its index number in storage.
-pub type CentroidCache = DashMap<(Oid, u16), Arc<Lists>>;
+/// The centroids of vector indexes, by the index's OID and its key prefix in storage.
+pub type CentroidCache = DashMap<(Oid, protocol::TableId, u16), Arc<Lists>>;
 
 /// How many catalog snapshots are cached per database: the newest, and older ones that open
 /// transactions may still read.

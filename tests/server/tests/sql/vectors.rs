@@ -299,3 +299,24 @@ async fn hnsw_index_is_reorganized_in_the_background_as_its_table_grows() {
     assert_eq!(rows(&client, all).await, ["9003|9003"]);
     assert_intact(&server);
 }
+
+#[tokio::test]
+async fn vector_index_forgets_its_centroids_at_truncate() {
+    for method in ["ivfflat (e) with (lists = 10)", "hnsw (e vector_l2_ops)"] {
+        let mut server = Server::start(Options::default());
+        let client = connect(&server).await;
+        let load = "insert into u select g, array[g, 0]::vector from generate_series(1, 200) g";
+        let search = "select id from u order by e <-> '[1,0]' limit 3";
+        run(&client, "create extension vector; create table u (id int primary key, e vector(2))")
+            .await;
+        let index = format!("create index on u using {method}");
+        for sql in [load, &index, "set enable_seqscan = off", search, "truncate u", load] {
+            run(&client, sql).await;
+        }
+        server.restart();
+        let client = connect(&server).await;
+        run(&client, "set enable_seqscan = off").await;
+        assert_eq!(rows(&client, search).await, ["1", "2", "3"], "{method}");
+        assert_intact(&server);
+    }
+}
