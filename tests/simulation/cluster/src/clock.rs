@@ -31,10 +31,8 @@ pub struct SimulatedClock {
 }
 
 impl SimulatedClock {
-    /// Creates the clock. Must be called inside the simulated process's tokio runtime, whose time
-    /// it reads.
-    pub fn new(skew: Arc<Skew>, begun: u64) -> SimulatedClock {
-        let base = tokio::time::Instant::now();
+    /// Creates the clock. It must be read inside the simulated process's tokio runtime.
+    pub fn new(skew: Arc<Skew>, begun: u64, base: tokio::time::Instant) -> SimulatedClock {
         SimulatedClock { skew, begun, base, last: AtomicU64::new(0) }
     }
 }

@@ -47,6 +47,8 @@ pub struct Setup {
     /// The true simulated time at which this process started, counted from the start of the
     /// simulation.
     pub begun: u64,
+    /// The time of the process's runtime at `begun`. A pause may precede the first task.
+    pub base: tokio::time::Instant,
     pub disk_latency: DiskLatency,
     pub delivered: Delivered,
     pub trimmed: Arc<Mutex<Positions>>,
@@ -158,7 +160,7 @@ async fn request_admission(
 }
 
 async fn open(setup: &Arc<Setup>, services: Services) -> Result<Opened, Exit> {
-    let clock = Arc::new(SimulatedClock::new(setup.skew.clone(), setup.begun));
+    let clock = Arc::new(SimulatedClock::new(setup.skew.clone(), setup.begun, setup.base));
     let sockets: Arc<dyn Sockets> =
         Arc::new(NodeSockets { net: setup.net.clone(), node: setup.node });
     let admission = request_admission(setup, &sockets).await?;

@@ -593,6 +593,7 @@ impl World {
             let longest = sync.load(Ordering::SeqCst);
             Duration::from_nanos(random.lock().between(100 * MICRO, longest.max(200 * MICRO)))
         }));
+        let running = Running::new(self.now);
         let setup = Setup {
             node,
             incarnation,
@@ -602,6 +603,7 @@ impl World {
             directory: machine.directory.clone(),
             skew: machine.skew.clone(),
             begun: self.now,
+            base: running.base,
             disk_latency,
             delivered: match self.plan.has_standbys {
                 true => Delivered::new(self.trace.clone()),
@@ -612,7 +614,6 @@ impl World {
             large: self.large.clone(),
             trace: self.trace.clone(),
         };
-        let running = Running::new(self.now);
         let (opened, failed) = (running.node.clone(), running.failed.clone());
         running.runtime.spawn(async move {
             let exit = node::run(setup, opened).await;
