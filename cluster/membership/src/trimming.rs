@@ -6,7 +6,8 @@
 //! limits how much is kept for a lagging member.
 //!
 //! A node that follows a journal by [stream](crate::streams) has no log for its backup, standbys and
-//! replication slots to read. Its report therefore also says which entries those still need.
+//! replication slots to read. A voter can lose its log too: it may be replaced while it is down, or
+//! have to install a snapshot. So every report also says which entries those readers still need.
 
 pub mod retention;
 
@@ -28,7 +29,6 @@ use crate::changes::MembershipChanges;
 use crate::disk::FreeSpace;
 use crate::hooks::{Event, Mutation};
 use crate::member::{Context, MemberConfig};
-use crate::streams::follows_by_stream;
 use crate::{FailureSignal, NodeError, wire};
 
 /// How often a node checks whether its readers have advanced since its last report.
@@ -147,24 +147,18 @@ impl Trimmer {
         Limits { size: self.at_limit(), low_space: low_space.unwrap_or_default() }
     }
 
-    /// What this node's readers need of the journals whose log it lacks or may soon lack.
+    /// What this node's readers need of the journals.
     fn retained(&self) -> Positions {
         let Context { membership, journals, .. } = &*self.context;
         if !membership.version().has(Feature::JournalStreams) {
             return Positions::new();
         }
-        let may_follow = follows_by_stream(membership, membership.node_id());
-        let lacks_log = |journal: &JournalId| {
-            may_follow
-                || journals.is_following(*journal)
-                || Some(journals.delivered(*journal)) > journals.end(*journal)
-        };
         // While the node starts, its readers may not have said yet what they need.
         let needed = |journal: JournalId| match self.changes.is_enabled() {
             true => Some((journal, journals.retained_after(journal)?)),
             false => Some((journal, Position::default())),
         };
-        self.context.journal_ids().filter(lacks_log).filter_map(needed).collect()
+        self.context.journal_ids().filter_map(needed).collect()
     }
 
     fn send(&self, report: &Report) {

@@ -220,25 +220,26 @@ impl TrimPoints {
     /// Records an applied entry. If it is time for another point at which the log can be trimmed,
     /// also saves a copy of `state`. `segment` is the WAL segment of the entry, if known.
     fn add(&mut self, state: &MachineState, segment: Option<u64>) {
-        let is_own_entry = !self.states.is_empty() && state.position == self.positions.end();
         if let Some(id) = state.applied {
             self.positions.applied(state.position, id.index);
         }
         if self.membership.log_id() != state.membership.log_id() {
             self.membership.clone_from(&state.membership);
         }
-        // Raft's own entries (blank and membership entries) have no position, so nothing shows which
-        // members have them. A member that lacks a purged one installs a snapshot, which deletes the
-        // entries that its readers still need. So they are trimmed only with a later entry.
-        if is_own_entry {
-            return;
-        }
         let is_new_segment = segment > self.segment;
         self.segment = self.segment.max(segment);
         let last = self.states.back().map_or(0, |last| last.position.0);
         assert!(last <= state.position.0, "trim points are in position order");
-        if !self.states.is_empty() && !is_new_segment && state.position.0 < last + self.stride {
-            return;
+        match self.states.back_mut() {
+            // Replace the saved state with the current one, because only Raft's own entries (blank
+            // and membership entries) were applied in between. Such entries are never delivered to
+            // storage, so they can be trimmed as soon as the entries before them can.
+            Some(point) if point.position == state.position => {
+                point.clone_from(state);
+                return;
+            }
+            Some(_) if !is_new_segment && state.position.0 < last + self.stride => return,
+            _ => {}
         }
         self.states.push_back(state.clone());
         if self.states.len() > TRIM_POINTS_MAX {
@@ -481,28 +482,5 @@ impl RaftSnapshotBuilder<JournalTypes> for SnapshotBuilder {
     ) -> Result<Snapshot<CommittedLeader, u64, (), Vec<u8>>, io::Error> {
         self.shared.save(&self.log, &self.state).await?;
         self.state.snapshot()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn entry_of_raft_itself_is_trimmed_only_with_a_later_journal_entry() {
-        let mut points = TrimPoints { stride: 1, ..TrimPoints::default() };
-        // The entries at the indexes 3 and 4 are Raft's own, and the second begins a segment.
-        for (index, position, segment) in [(1, 1, 0), (2, 2, 0), (3, 2, 0), (4, 2, 1), (5, 3, 1)] {
-            let (applied, position) = (Some(LogId::new_term_index(1, index)), Position(position));
-            points
-                .add(&MachineState { applied, position, ..MachineState::default() }, Some(segment));
-        }
-        for (position, index) in [(2, 2), (3, 5)] {
-            points.trim = Position(position);
-            assert_eq!(
-                points.trimmable().and_then(|state| state.applied).map(|id| id.index),
-                Some(index)
-            );
-        }
     }
 }

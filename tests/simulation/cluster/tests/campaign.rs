@@ -294,8 +294,8 @@ fn cluster_simulation_passes_seeds_that_once_exposed_bugs() {
         let plan = Some(MIXES[seed as usize % 6].0.to_owned());
         assert_passes(&CampaignOptions { first: seed, plan, ..options(1) });
     }
-    // A new leader purged its blank entry before a follower had it. The follower installed a snapshot,
-    // and lost the entries that its reader still needed.
+    // The leader trimmed entries that a reader on another voter still needed. That voter then had to
+    // give up its own log.
     for seed in [296, 173, 174].into_iter().take(if is_long() { 3 } else { 1 }) {
         assert_passes(&CampaignOptions {
             first: seed,
