@@ -313,6 +313,7 @@ async fn vector_index_forgets_its_centroids_at_truncate() {
         for sql in [load, &index, "set enable_seqscan = off", search, "truncate u", load] {
             run(&client, sql).await;
         }
+        server.kill();
         server.restart();
         let client = connect(&server).await;
         run(&client, "set enable_seqscan = off").await;

@@ -182,7 +182,10 @@ async fn large_transactions_are_sent_once_and_rolled_back_loads_never() {
                  update t set u = u + 1000 where id <= 300; delete from t where id <= 100";
     let deletes: Vec<String> = (1..=100).map(|id| format!("t: DELETE: id:{id}")).collect();
     let expected = [deletes, lines("UPDATE", 101..=300, 1000), lines("INSERT", 301..=400, 1000)];
-    assert_eq!(changes(&client, mixed).await, expected.concat());
+    let mut sent = changes(&client, mixed).await;
+    // Inserts come last. Their order depends on which of them were staged together with updates.
+    sent[300..].sort();
+    assert_eq!(sent, expected.concat());
     let reversed = changes(&client, "update t set u = -u; update t set u = 2501 + u").await;
     let count = |kind| reversed.iter().filter(|line| line.contains(kind)).count();
     assert_eq!([count("DELETE"), count("UPDATE"), count("INSERT")], [300, 0, 300]);
