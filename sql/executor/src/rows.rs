@@ -21,8 +21,8 @@ use std::cell::RefCell;
 use std::sync::Arc;
 
 use bytes::Bytes;
-pub use encoding::index_entry::split_entry;
 use catalog::{Index, IndexKey, Relation};
+pub use encoding::index_entry::split_entry;
 use encoding::{KeyColumn, RowView, encode_row, key};
 use functions::inverted::InvertedClass;
 use functions::vector_index::VectorClass;
