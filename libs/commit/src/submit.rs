@@ -1,9 +1,10 @@
 //! Submits a commit and retries transient refusals.
 //!
-//! A commit may be refused without any conflict, because a shard's vote has expired or its leader
-//! has changed. The refused attempt can never commit, so the request is submitted again under a new
-//! id. It keeps its snapshot, or moves to a later one after a check for conflicts in storage
-//! (revalidation). [`TransactionId::attempts`] derives the ids of all attempts from any one of them.
+//! A commit may be refused without any conflict, because a shard's vote has expired, its leader has
+//! changed, or an undecided transaction has fenced a key. The refused attempt can never commit, so
+//! the request is submitted again under a new id. It keeps its snapshot, or moves to a later one
+//! after a check for conflicts in storage (revalidation). [`TransactionId::attempts`] derives the
+//! ids of all attempts from any one of them.
 //!
 //! An attempt whose outcome is unknown may have committed, so it is the last one. The node's commit
 //! service has already done what it can to find the outcome.
@@ -33,6 +34,9 @@ const LEADER_TRIES: usize = 8;
 /// The pause before a commit is submitted for the second time when its shard has no leader. The
 /// pause doubles for each later submission.
 const PAUSE: Duration = Duration::from_millis(50);
+/// The pause before a commit that met another transaction's fence is submitted for the second time.
+/// Each later pause is four times as long, so that the last one outlasts a vote across regions.
+const FENCE_PAUSE: Duration = Duration::from_millis(1);
 /// The pause before resubmitting a commit that conflicted with its own earlier submission. That
 /// happens while a shard's yes vote for the earlier submission still fences the keys. Such a vote
 /// expires after a little over a second.
@@ -81,6 +85,10 @@ fn meets_own_vote(refusal: &Refusal, id: TransactionId) -> bool {
 fn pause(refusal: &Refusal, has_waited: bool, tries_made: u32) -> Option<Duration> {
     match refusal {
         Refusal::Expired => Some(Duration::ZERO),
+        // A fence does not prove a conflict. Its holder may only read the key, may abort, or may have
+        // committed before the snapshot. The retry keeps its snapshot and so its age, which lets it
+        // wait for the fences of transactions that began later.
+        Refusal::Fenced { .. } => Some(FENCE_PAUSE * 4_u32.pow(tries_made)),
         Refusal::Unavailable { .. } if has_waited => None,
         Refusal::Unavailable { .. } => Some(PAUSE * (1 << tries_made)),
         _ => None,
@@ -246,6 +254,26 @@ mod tests {
         let refusal = Refusal::TooOld { floor: Timestamp(9) };
         let (_, attempts) = run(0, Refusal::Expired, Outcome::Refused(refusal)).await;
         assert_eq!(attempts.len(), 1);
+    }
+
+    /// For example, DDL on one table briefly fences the whole catalog for reading.
+    #[tokio::test(start_paused = true)]
+    async fn fenced_commit_fails_only_if_a_retry_finds_a_conflict_or_the_fence_stays() {
+        let (table, key) = (protocol::key::DESCRIPTOR_TABLE, bytes::Bytes::from_static(b"key"));
+        let holder = TransactionId(Uuid::from_u128(0x20));
+        let fenced = Refusal::Fenced { table, key: key.clone(), holder };
+        let committed = Outcome::Committed { tau_commit: Timestamp(7) };
+        let begun = Instant::now();
+        let (result, attempts) = run(TRIES - 1, fenced.clone(), committed.clone()).await;
+        assert!(matches!(result, Ok(Timestamp(7))) && attempts.len() == TRIES);
+        assert!((300..400).contains(&begun.elapsed().as_millis()), "the clock is simulated");
+        let (result, attempts) = run(TRIES, fenced.clone(), committed).await;
+        assert!(matches!(result, Err(CommitFailure::Refused(last)) if last == fenced));
+        assert_eq!(attempts.len(), TRIES);
+        let conflict = Refusal::Data { table, key, winner: Some(holder) };
+        let (result, attempts) = run(1, fenced, Outcome::Refused(conflict.clone())).await;
+        assert!(matches!(result, Err(CommitFailure::Refused(last)) if last == conflict));
+        assert_eq!(attempts.len(), 2);
     }
 
     #[test]
