@@ -224,6 +224,9 @@ pub type PartSink<'a> = &'a mut dyn FnMut(&WriteBatch) -> Result<(), EngineError
 /// Passes the parts of one atomic write to its argument, in order.
 pub type PartSource<'a> = &'a mut dyn FnMut(PartSink<'_>) -> Result<(), EngineError>;
 
+/// Receives the value of one key after another, or `None` for a key that has none.
+pub type ValueSink<'a> = &'a mut dyn FnMut(Option<&[u8]>) -> Result<(), EngineError>;
+
 /// A key and its value, valid until the stream's next call.
 pub type Pair<'a> = (&'a [u8], &'a [u8]);
 
@@ -277,6 +280,17 @@ pub trait KvEngine: Send + Sync + 'static {
     /// Like `get`, for several keys. The values are returned in the order of `keys`.
     fn multi_get(&self, space: Space, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, EngineError> {
         keys.iter().map(|key| self.get(space, key)).collect()
+    }
+
+    /// Lends the values of `keys`, which must ascend, to `found`, which may read the engine. Returns
+    /// `false`, and reads nothing, unless the engine can share work between neighbouring keys.
+    fn get_ascending(
+        &self,
+        _space: Space,
+        _keys: &[&[u8]],
+        _found: ValueSink<'_>,
+    ) -> Result<bool, EngineError> {
+        Ok(false)
     }
 
     /// A snapshot of the current state, retained while the view or one of its streams exists.

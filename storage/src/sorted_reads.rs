@@ -1,9 +1,9 @@
-//! Looks up the newest versions of many keys at once, using a scan where the keys are close
-//! together.
+//! Looks up the newest versions of many keys at once.
 //!
-//! Applying a write needs the key's previous version. A point read searches from the root, while an
-//! open scan fetches its next key-value pair for a fraction of that cost. A scan suits a bulk load
-//! or a large UPDATE, because few other stored keys lie between the keys that they write.
+//! A point read searches from the root. An engine with pages instead descends once for neighbouring
+//! keys. In other engines, an open scan fetches its next key-value pair for a fraction of the cost of a
+//! point read. A scan suits a bulk load or a large UPDATE, because few other stored keys lie between
+//! the keys that they write.
 
 use std::ops::Bound;
 
@@ -14,6 +14,8 @@ use protocol::threshold::Threshold;
 
 use crate::engine::{EngineError, KvEngine, Space};
 
+/// Fewer keys of one index are looked up one by one, which needs no view of the engine.
+pub const BATCH_KEYS_MIN: Threshold = Threshold::new(4, 2..=4);
 /// A scan is tried instead of point lookups only if at least this many keys of one index are
 /// requested.
 pub const SCAN_KEYS_MIN: Threshold = Threshold::new(64, 2..=8);
@@ -23,7 +25,7 @@ pub const SCAN_KEYS_MIN: Threshold = Threshold::new(64, 2..=8);
 const PAIRS_PER_KEY: usize = 8;
 
 /// Reads the newest stored version of each key. The keys may be in any order, but only ascending
-/// keys can be read with a scan instead of point lookups.
+/// keys are read together.
 pub fn read(engine: &dyn KvEngine, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, EngineError> {
     let mut values = Vec::with_capacity(keys.len());
     visit(engine, keys, |stored| {
@@ -40,6 +42,11 @@ pub fn visit(
     mut found: impl FnMut(Option<&[u8]>) -> Result<(), EngineError>,
 ) -> Result<(), EngineError> {
     for run in keys.chunk_by(|a, b| a < b && a.get(..PREFIX_BYTES) == b.get(..PREFIX_BYTES)) {
+        if run.len() >= BATCH_KEYS_MIN.get()
+            && engine.get_ascending(Space::Latest, run, &mut found)?
+        {
+            continue;
+        }
         let done =
             if run.len() >= SCAN_KEYS_MIN.get() { scan(engine, run, &mut found)? } else { 0 };
         for key in &run[done..] {
@@ -72,20 +79,35 @@ fn scan(
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use super::*;
     use crate::engine::WriteBatch;
     use crate::engine::memory::MemoryEngine;
+    use crate::engine::paged::{PageOptions, PagedEngine};
 
     #[test]
     fn batched_reads_equal_point_reads() {
         let key = |number: u32| {
             [&[0, 0, 1, 0, 0, (number / 9_000) as u8], &number.to_be_bytes()[..]].concat()
         };
-        let (engine, mut batch) = (MemoryEngine::new(), WriteBatch::new());
+        let paged = PagedEngine::open(Arc::new(MemoryEngine::new()), &PageOptions::tiny());
+        let (paged, memory) = (paged.expect("empty"), MemoryEngine::new());
+        paged.enable_pages().expect("enabled");
+        while paged.compact().expect("converted") {}
+        let (mut batch, mut changes) = (WriteBatch::new(), WriteBatch::new());
         for number in (100..10_000).filter(|number| number % 3 > 0) {
             batch.put(Space::Latest, &key(number), &[&number.to_le_bytes()]);
         }
-        engine.write(&batch).expect("written");
+        for number in (0..10_000).step_by(50) {
+            changes.remove(Space::Latest, &key(number));
+            changes.put(Space::Latest, &key(number + 1), &[b"changed"]);
+        }
+        for engine in [&paged as &dyn KvEngine, &memory] {
+            engine.write(&batch).and_then(|()| engine.persist()).expect("written");
+            engine.write(&changes).expect("written");
+        }
+        assert_eq!(paged.get_ascending(Space::Latest, &[], &mut |_| Ok(())), Ok(true));
         let cases: [Vec<u32>; 6] = [
             (0..11_000).collect(),
             (0..11_000).step_by(50).collect(),
@@ -97,7 +119,9 @@ mod tests {
         for numbers in cases {
             let keys: Vec<Vec<u8>> = numbers.into_iter().map(key).collect();
             let keys: Vec<&[u8]> = keys.iter().map(Vec::as_slice).collect();
-            assert_eq!(read(&engine, &keys), engine.multi_get(Space::Latest, &keys));
+            let expected = memory.multi_get(Space::Latest, &keys);
+            assert_eq!(read(&memory, &keys), expected);
+            assert_eq!(read(&paged, &keys), expected);
         }
     }
 }

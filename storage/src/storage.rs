@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
-use bytes::{Buf, Bytes};
+use bytes::{Buf, Bytes, BytesMut};
 use parking_lot::{Mutex, RwLock};
 use protocol::delivery::{ApplyError, Delivery, DeliverySink, WatermarkWait};
 use protocol::journal::BoxFuture;
@@ -37,10 +37,10 @@ use crate::maintenance::DirtyFlag;
 use crate::moves::deletion::Deletion;
 use crate::moves::receiver::PendingPage;
 use crate::progress::{Operations, StorageProgress};
-use crate::range_deletions::{RangeDeletion, RangeDeletions};
+use crate::range_deletions::{DeletionSet, RangeDeletion, RangeDeletions};
 use crate::scan_snapshot::PausedScans;
 use crate::slots::{SharedSlots, Slots};
-use crate::sorted_reads::{self, SCAN_KEYS_MIN};
+use crate::sorted_reads::{self, BATCH_KEYS_MIN};
 use crate::storage_metrics::StorageMetrics;
 use crate::watches::Watches;
 
@@ -51,6 +51,8 @@ const BATCH_TRANSACTIONS: Threshold = Threshold::new(8_192, 1..=8);
 
 /// A value of this size has a page to itself.
 const LARGE_VALUE_BYTES: usize = 16 << 10;
+/// The largest buffer that the values of one read share. Each of them keeps all of it in memory.
+const SHARED_BUFFER_BYTES: usize = 16 << 10;
 
 /// The state that is needed to apply transactions and collect garbage. The mutex `Storage::writer`
 /// protects it.
@@ -393,9 +395,10 @@ impl Storage {
         Ok(value)
     }
 
-    /// Reads many keys in key order. One scan reads keys that are close together.
+    /// Reads many keys in key order, and each only once. Small values share their buffers.
     fn read_keys(&self, keys: &[Bytes], tau: Timestamp) -> Result<Vec<Option<Bytes>>, ReadError> {
-        if keys.len() < SCAN_KEYS_MIN.get() || self.deletions.current().is_some() {
+        let covers = |set: Arc<DeletionSet>| keys.iter().any(|key| set.over(key).next().is_some());
+        if keys.len() < BATCH_KEYS_MIN.get() || self.deletions.current().is_some_and(covers) {
             self.check_horizon(tau)?;
             let shared = |value: &Bytes| value.len() >= LARGE_VALUE_BYTES;
             let own = |value| if shared(&value) { charged_copy(&value) } else { value };
@@ -404,12 +407,18 @@ impl Storage {
         let mut values = vec![None; keys.len()];
         let mut placed: Vec<(&[u8], usize)> = keys.iter().map(|key| &key[..]).zip(0..).collect();
         placed.sort_unstable();
-        let sorted: Vec<&[u8]> = placed.iter().map(|(key, _)| *key).collect();
-        let (mut placed, mut read_bytes) = (placed.into_iter(), 0);
+        let mut sorted: Vec<&[u8]> = placed.iter().map(|(key, _)| *key).collect();
+        sorted.dedup();
+        let mut requests = placed.chunk_by(|left, right| left.0 == right.0);
+        let (mut buffer, mut unread, mut read_bytes) = (BytesMut::new(), sorted.len(), 0);
         sorted_reads::visit(self.engine.as_ref(), &sorted, |stored| {
-            let (key, position) = placed.next().expect("each key is visited once");
-            values[position] = self.visible(key, stored.map(charged_copy), tau)?;
-            read_bytes += values[position].as_ref().map_or(0, Bytes::len) as u64;
+            let same = requests.next().expect("each key is visited once");
+            let stored = stored.map(|stored| shared_copy(stored, &mut buffer, unread));
+            let value = self.visible(same[0].0, stored, tau)?;
+            unread -= 1;
+            read_bytes += (value.as_ref().map_or(0, Bytes::len) * same.len()) as u64;
+            same[1..].iter().for_each(|(_, position)| values[*position].clone_from(&value));
+            values[same[0].1] = value;
             Ok(())
         })?;
         self.metrics.read_bytes.increment(read_bytes);
@@ -593,6 +602,19 @@ fn charged_copy(value: &[u8]) -> Bytes {
         limits::reserve(value.len());
     }
     Bytes::copy_from_slice(value)
+}
+
+/// Copies a small value into `buffer`, which is renewed when it is full. The value is the first of
+/// at most `count` that will be copied.
+fn shared_copy(value: &[u8], buffer: &mut BytesMut, count: usize) -> Bytes {
+    if value.len() >= SHARED_BUFFER_BYTES / 4 {
+        return charged_copy(value);
+    }
+    if buffer.capacity() < value.len() {
+        *buffer = BytesMut::with_capacity((value.len() * count).min(SHARED_BUFFER_BYTES));
+    }
+    buffer.extend_from_slice(value);
+    buffer.split().freeze()
 }
 
 fn has_all(slots: SlotSet, keys: &[Bytes]) -> bool {

@@ -13,9 +13,8 @@ use types::{Datum, SqlError, SqlResult, sqlstate};
 use crate::counted::Reads;
 use crate::ctes::CteState;
 use crate::environment::Environment;
-use crate::evaluate::array_sets::ArraySets;
 use crate::evaluate::subplan::SubPlanState;
-use crate::evaluate::{InSet, Scope};
+use crate::evaluate::{Caches, InSet, Scope};
 use crate::keys::FastMap;
 use crate::memory::MemoryAccount;
 use crate::modify::foreign_keys::EventQueue;
@@ -51,7 +50,7 @@ pub struct Context {
     pub(crate) exec_parameters: RefCell<Vec<Datum>>,
     pub(crate) subplans: RefCell<FastMap<usize, SubPlanState>>,
     pub(crate) in_sets: RefCell<FastMap<usize, Arc<InSet>>>,
-    pub(crate) array_sets: Arc<ArraySets>,
+    pub(crate) caches: Arc<Caches>,
     pub(crate) cached_catalogs: RefCell<crate::operators::virtual_scan::CachedCatalogs>,
     pub(crate) ctes: RefCell<Vec<CteState>>,
     pub(crate) working_tables: RefCell<FastMap<usize, Arc<RowBuffer>>>,
@@ -82,13 +81,13 @@ impl Context {
         let exec_parameters = vec![Datum::Null; statement.exec_parameters];
         let ctes = statement.ctes.iter().map(|_| CteState::default()).collect();
         Context {
+            caches: Arc::new(Caches::new(Arc::clone(&env))),
             env,
             statement,
             parameters: parameters.into(),
             exec_parameters: RefCell::new(exec_parameters),
             subplans: RefCell::default(),
             in_sets: RefCell::default(),
-            array_sets: Arc::default(),
             cached_catalogs: RefCell::default(),
             ctes: RefCell::new(ctes),
             working_tables: RefCell::default(),

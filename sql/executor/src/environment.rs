@@ -5,13 +5,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use catalog::Relation;
+use catalog::keys::Search;
 use functions::EvalContext;
 use planner::plan::Target;
 use protocol::key::prefix;
 use protocol::pushdown::RangeReads;
 use protocol::storage::{Direction, RowFilter, ScanCursor, StoredRow};
 use protocol::transaction::{Check, Gap, RowDelta, Write};
-use types::{Datum, Row, SqlResult};
+use types::{Row, SqlResult};
 
 use crate::context::internal;
 use crate::locking::Locks;
@@ -65,6 +66,9 @@ impl ReplacedRows {
 pub trait Environment: EvalContext {
     /// Returns the base type of a domain, and any other type unchanged.
     fn base_type(&self, type_oid: types::Oid) -> types::Oid;
+
+    /// A number that changes whenever a setting of the session does. It is read for every row.
+    fn settings_version(&self) -> u64;
 
     fn get(&self, key: &[u8]) -> SqlResult<Option<Bytes>>;
 
@@ -145,9 +149,8 @@ pub trait Environment: EvalContext {
     fn is_deferred(&self, constraint: types::Oid, initially: bool) -> bool;
 
     /// Returns the rows of a `pg_catalog` or `information_schema` relation, with all columns in
-    /// order. `equals` holds pairs of a 0-based column and a value. It is a hint: the result may
-    /// include rows that do not match.
-    fn virtual_rows(&self, relation: &Relation, equals: &[(usize, Datum)]) -> SqlResult<Vec<Row>>;
+    /// order. `search` is a hint: the result may include rows that do not match.
+    fn virtual_rows(&self, relation: &Relation, search: Search<'_>) -> SqlResult<Vec<Row>>;
 
     /// Returns what a statement needs in order to write to a table, including its bound constraints
     /// and expressions. Used for tables that the plan does not name, such as partitions and the

@@ -3,11 +3,12 @@
 //! Logic is three-valued: NULL is unknown. AND and OR short-circuit, CASE and COALESCE evaluate
 //! only the branch taken, and strict functions are not called with a NULL.
 
-pub(crate) mod array_sets;
+mod array_sets;
 pub mod assignment;
 pub mod collections;
 pub(crate) mod direct;
 mod integers;
+mod invariants;
 pub mod subplan;
 
 use std::borrow::Cow;
@@ -18,13 +19,16 @@ use std::sync::Arc;
 use functions::{EvalContext, FunctionDef, invoke};
 use hashbrown::HashTable;
 use planner::expression::{Call, Cast, DomainCheck, ExecParameter, Expr, RowOperator};
+use planner::optimize::fold::invariants::marked;
 use protocol::threshold::Threshold;
 use smallvec::SmallVec;
 use types::{Datum, Oid, SqlError, SqlResult, compare, oid, sqlstate};
 
 use self::array_sets::ArraySets;
 pub use self::integers::evaluate_integer;
+use self::invariants::Invariants;
 use crate::context::{Context, internal};
+use crate::environment::Environment;
 use crate::inspect::{expression_type, walk};
 use crate::keys::{FastMap, hash_all, normalize, same};
 
@@ -59,6 +63,25 @@ impl InSet {
 /// IN lists at least this long are looked up by hash.
 const HASHED_LIST_LENGTH: Threshold = Threshold::new(9, 1..=4);
 
+/// What the expressions of one execution compute only once, on whichever thread.
+#[derive(Default)]
+pub(crate) struct Caches {
+    arrays: ArraySets,
+    invariants: Option<Invariants>,
+}
+
+impl Caches {
+    pub fn new(env: Arc<dyn Environment>) -> Caches {
+        Caches { arrays: ArraySets::default(), invariants: Some(Invariants::new(env)) }
+    }
+
+    /// The value of the invariant with this number, if it is known.
+    #[inline]
+    pub fn invariant(&self, number: usize) -> Option<&Datum> {
+        self.invariants.as_ref()?.known(number)
+    }
+}
+
 /// The inputs of an expression other than its row: session, parameters and cached sets.
 pub struct Scope<'a> {
     pub session: &'a dyn EvalContext,
@@ -66,6 +89,7 @@ pub struct Scope<'a> {
     exec: ExecValues<'a>,
     sets: Sets<'a>,
     arrays: Option<&'a ArraySets>,
+    invariants: Option<&'a Invariants>,
     pub context: Option<&'a Context>,
 }
 
@@ -87,7 +111,8 @@ impl<'a> Scope<'a> {
             parameters: context.parameters(),
             exec: ExecValues::Slots(&context.exec_parameters),
             sets: Sets::Growing(&context.in_sets),
-            arrays: Some(&*context.array_sets),
+            arrays: Some(&context.caches.arrays),
+            invariants: context.caches.invariants.as_ref(),
             context: Some(context),
         }
     }
@@ -105,6 +130,7 @@ impl<'a> Scope<'a> {
             exec: ExecValues::Fixed(exec),
             sets: Sets::None,
             arrays: None,
+            invariants: None,
             context: None,
         }
     }
@@ -144,6 +170,7 @@ impl<'a> Scope<'a> {
                     exec: ExecValues::Fixed(&values),
                     sets,
                     arrays: self.arrays,
+                    invariants: self.invariants,
                     context: self.context,
                 })
             }
@@ -153,9 +180,10 @@ impl<'a> Scope<'a> {
     pub(crate) fn with_sets(
         mut self,
         sets: &'a FastMap<usize, Arc<InSet>>,
-        arrays: &'a ArraySets,
+        caches: &'a Caches,
     ) -> Scope<'a> {
-        (self.sets, self.arrays) = (Sets::Fixed(sets), Some(arrays));
+        self.sets = Sets::Fixed(sets);
+        (self.arrays, self.invariants) = (Some(&caches.arrays), caches.invariants.as_ref());
         self
     }
 }
@@ -180,7 +208,7 @@ pub fn holds(condition: Option<&Expr>, row: &[Datum], scope: &Scope<'_>) -> SqlR
     condition.map_or(Ok(true), |condition| is_true(condition, row, scope))
 }
 
-/// As [`evaluate`], without copying columns and constants.
+/// As [`evaluate`], without copying columns, constants and invariants.
 pub fn evaluate_borrowed<'a>(
     expression: &'a Expr,
     row: &'a [Datum],
@@ -196,7 +224,25 @@ pub fn evaluate_borrowed<'a>(
             Some(value) => Ok(Cow::Borrowed(value)),
             None => Err(internal("a parameter was not given")),
         },
-        _ => evaluate(expression, row, scope).map(Cow::Owned),
+        _ => match marked(expression) {
+            Some((number, invariant)) => evaluate_invariant(number, invariant, scope),
+            None => evaluate(expression, row, scope).map(Cow::Owned),
+        },
+    }
+}
+
+fn evaluate_invariant<'a>(
+    number: usize,
+    invariant: &Expr,
+    scope: &Scope<'a>,
+) -> SqlResult<Cow<'a, Datum>> {
+    let compute = || evaluate(invariant, &[], scope);
+    let Some(invariants) = scope.invariants else {
+        return compute().map(Cow::Owned);
+    };
+    match invariants.known(number) {
+        Some(value) => Ok(Cow::Borrowed(value)),
+        None => invariants.compute(number, compute).map(Cow::Owned),
     }
 }
 
@@ -284,6 +330,9 @@ fn evaluate_any(expression: &Expr, row: &[Datum], scope: &Scope<'_>) -> SqlResul
         },
         Expr::Subscript(subscript) => collections::subscript(subscript, row, scope),
         Expr::RowCompare { operator, pairs } => row_compare(*operator, pairs, row, scope),
+        Expr::Let { .. } if marked(expression).is_some() => {
+            evaluate_borrowed(expression, row, scope).map(Cow::into_owned)
+        }
         Expr::Let { slot, value, body } => {
             let value = evaluate(value, row, scope)?;
             scope.with_slot(*slot, value, |scope| evaluate(body, row, scope))

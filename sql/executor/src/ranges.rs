@@ -7,16 +7,24 @@ use planner::plan::{Bound, EqualTo, IndexRange, Scan};
 use protocol::key::{PREFIX_BYTES, prefix, prefix_end};
 use protocol::storage::Direction;
 use protocol::threshold::Threshold;
-use types::{Datum, SqlResult};
+use types::{Array, Datum, SqlResult};
 
-use crate::context::{internal, read_error};
+use crate::context::{Context, internal, read_error};
 use crate::environment::ReadRequest;
-use crate::evaluate::{Scope, evaluate};
+use crate::evaluate::{Scope, evaluate, evaluate_borrowed};
 use crate::rows::{IndexCodec, RowCodec};
 
 /// The maximum number of distinct values of the leading index column that a skip scan enumerates.
 /// If there are more, the scan reads all index entries instead.
 const SKIPPED_VALUES_MAX: Threshold = Threshold::new(4096, 1..=4);
+
+/// Several IN lists on one index give a range for each combination of their items. Only the
+/// combinations that the index holds are formed if there would be more than `COMBINATIONS_MAX`, and
+/// more than `COMBINATIONS_PER_ITEM` for each item of the lists.
+const COMBINATIONS_MAX: Threshold = Threshold::new(4096, 1..=8);
+const COMBINATIONS_PER_ITEM: Threshold = Threshold::new(8, 1..=1);
+/// The search for those combinations reads this many entries before it seeks again.
+const ENTRIES_PER_SEEK: Threshold = Threshold::new(32, 1..=4);
 
 /// One key or a range of keys for a scan to read.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -135,6 +143,102 @@ fn with_each_value(
     Ok(Some(found))
 }
 
+/// Extends each key prefix with those of the sorted `suffixes` that follow it in some entry of the
+/// index. The work is bounded both by the number of combinations and by the entries that have the
+/// prefixes.
+fn with_stored_values(
+    prefixes: &[Vec<u8>],
+    suffixes: &[Vec<u8>],
+    context: &Context,
+) -> SqlResult<Vec<Vec<u8>>> {
+    let (mut found, wanted) = (Vec::new(), ENTRIES_PER_SEEK.get());
+    for prefix in prefixes {
+        let mut unseen = suffixes;
+        while let (Some(first), Some(last)) = (unseen.first(), unseen.last()) {
+            let (start, end) =
+                ([&prefix[..], first].concat(), after(&[&prefix[..], last].concat()));
+            let (direction, limit) = (Direction::Ascending, Some(wanted as u64));
+            let request = ReadRequest { start: start.into(), end, direction, filter: None, limit };
+            let (mut cursor, mut read, mut more) = (context.scan(request)?, 0, true);
+            while more && read < wanted {
+                context.check_interrupts()?;
+                let visited = cursor.visit(wanted - read, &mut |key, _| {
+                    read += 1;
+                    // No encoded value is a prefix of another.
+                    let stored = &key[prefix.len()..];
+                    unseen = &unseen[unseen.partition_point(|suffix| suffix[..] <= *stored)..];
+                    let passed = suffixes[..suffixes.len() - unseen.len()].last();
+                    if let Some(suffix) = passed.filter(|suffix| stored.starts_with(suffix)) {
+                        let combination = &key[..prefix.len() + suffix.len()];
+                        if found.last().is_none_or(|last: &Vec<u8>| last != combination) {
+                            found.push(combination.to_vec());
+                        }
+                    }
+                    Ok(())
+                });
+                more = visited.map_err(read_error)?.more;
+            }
+            if read < wanted {
+                break;
+            }
+        }
+    }
+    Ok(found)
+}
+
+/// The encoded elements of an array, sorted and without NULLs and duplicates.
+fn encoded_elements(array: &Array, column: &KeyColumn) -> SqlResult<Vec<Vec<u8>>> {
+    let mut encoded = Vec::with_capacity(array.elements.len());
+    for element in array.elements.iter().filter(|element| !element.is_null()) {
+        let mut bytes = Vec::new();
+        key::encode_column(element, column, &mut bytes)?;
+        encoded.push(bytes);
+    }
+    encoded.sort_unstable();
+    encoded.dedup();
+    Ok(encoded)
+}
+
+/// Recognizes a scan that reads a single key, which takes less work to compute than [`scan_ranges`]
+/// does.
+pub(crate) fn point_of<'a>(scan: &'a Scan, codec: &'a RowCodec) -> Option<Point<'a>> {
+    let index = scan.index.map_or(codec.primary(), |position| codec.indexes().get(position))?;
+    let [IndexRange { equal, low: None, high: None, not_null: false, row: None }] =
+        scan.ranges.as_slice()
+    else {
+        return None;
+    };
+    let is_point = (index.primary || index.unique)
+        && equal.len() == index.columns.len()
+        && equal.iter().all(|to| matches!(to, EqualTo::Value(_)));
+    let prefix = prefix(codec.relation().table_id, index.number);
+    is_point.then_some(Point { prefix, range: &scan.ranges[0], columns: &index.columns })
+}
+
+/// The search for a single key of a unique index.
+pub(crate) struct Point<'a> {
+    prefix: [u8; PREFIX_BYTES],
+    range: &'a IndexRange,
+    columns: &'a [KeyColumn],
+}
+
+impl Point<'_> {
+    /// Replaces the contents of `key` with the key to look up for `row`. Returns `false` if a value is
+    /// NULL, so that nothing matches.
+    pub fn write(&self, row: &[Datum], scope: &Scope<'_>, key: &mut Vec<u8>) -> SqlResult<bool> {
+        key.clear();
+        key.extend_from_slice(&self.prefix);
+        for (expression, column) in self.range.values().zip(self.columns) {
+            let value = evaluate_borrowed(expression, row, scope)?;
+            if value.is_null() {
+                return Ok(false);
+            }
+            key::encode_column(&value, column, key)?;
+        }
+        Ok(true)
+    }
+}
+
 /// Sorts ranges and merges those that overlap.
 fn disjoint(mut ranges: Vec<KeyRange>) -> Vec<KeyRange> {
     ranges.sort_by(|left, right| left.start().cmp(right.start()));
@@ -173,7 +277,7 @@ fn index_range(
 ) -> SqlResult<()> {
     let mut start = Vec::with_capacity(PREFIX_BYTES + 16);
     start.extend_from_slice(&prefix(codec.relation().table_id, index.number));
-    let mut has_null = false;
+    let (mut has_null, mut items) = (false, 0);
     let mut prefixes = vec![start];
     for (equal, column) in range.equal.iter().zip(&index.columns) {
         match equal {
@@ -208,20 +312,23 @@ fn index_range(
                 let Datum::Array(array) = evaluate(expression, row, scope)? else {
                     return Ok(());
                 };
-                let mut suffixes = Vec::with_capacity(array.elements.len());
-                for element in array.elements.iter().filter(|element| !element.is_null()) {
-                    let mut suffix = Vec::new();
-                    key::encode_column(element, column, &mut suffix)?;
-                    suffixes.push(suffix);
-                }
-                suffixes.sort_unstable();
-                suffixes.dedup();
-                prefixes = prefixes
-                    .iter()
-                    .flat_map(|prefix| {
-                        suffixes.iter().checked().map(move |suffix| [&prefix[..], suffix].concat())
-                    })
-                    .collect();
+                let suffixes = encoded_elements(&array, column)?;
+                items += suffixes.len();
+                let most = COMBINATIONS_MAX.get().max(items * COMBINATIONS_PER_ITEM.get());
+                prefixes = match scope.context {
+                    Some(context) if prefixes.len().saturating_mul(suffixes.len()) > most => {
+                        with_stored_values(&prefixes, &suffixes, context)?
+                    }
+                    _ => prefixes
+                        .iter()
+                        .flat_map(|prefix| {
+                            suffixes
+                                .iter()
+                                .checked()
+                                .map(move |suffix| [&prefix[..], suffix].concat())
+                        })
+                        .collect(),
+                };
             }
         }
     }

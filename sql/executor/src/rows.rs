@@ -87,6 +87,7 @@ pub struct RowCodec {
     integers: Vec<Option<IntegerColumn>>,
     primary: Option<usize>,
     indexes: Vec<IndexCodec>,
+    key_columns: Vec<usize>,
 }
 
 thread_local! {
@@ -103,7 +104,15 @@ impl RowCodec {
                 None => Datum::Null,
             });
         }
-        let indexes = relation.indexes.iter().map(|index| index_codec(relation, index)).collect();
+        let indexes: Vec<IndexCodec> =
+            relation.indexes.iter().map(|index| index_codec(relation, index)).collect();
+        let keys = relation.indexes.iter().zip(&indexes).filter(|(index, layout)| {
+            let is_plain =
+                index.predicate.is_none() && layout.attributes.iter().all(Option::is_some);
+            is_plain && relation.is_key(index)
+        });
+        let key_columns =
+            keys.flat_map(|(_, layout)| &layout.attributes).flatten().copied().collect();
         let integer = |column: usize| IntegerColumn::new(column, types[column], &missing[column]);
         let integers = (0..types.len()).map(integer).collect();
         Ok(RowCodec {
@@ -114,6 +123,7 @@ impl RowCodec {
             types,
             missing,
             indexes,
+            key_columns,
         })
     }
 
@@ -148,6 +158,16 @@ impl RowCodec {
 
     pub fn indexes(&self) -> &[IndexCodec] {
         &self.indexes
+    }
+
+    /// The positions of the indexes other than the primary key.
+    pub fn secondary(&self) -> impl Iterator<Item = usize> {
+        (0..self.indexes.len()).filter(|position| !self.indexes[*position].primary)
+    }
+
+    /// The columns of the unique keys that have no predicate or expressions.
+    pub fn key_columns(&self) -> &[usize] {
+        &self.key_columns
     }
 
     /// Returns the codec of the primary key, or `None` if the table has no primary key.

@@ -11,7 +11,7 @@
 //! | `jsonb_ops` | keys and scalars, as separate entries | `@>` `?` `?|` `?&` `@?` `@@` |
 //! | `jsonb_path_ops` | a hash of each scalar with its path | `@>` `@?` `@@` |
 //! | `tsvector_ops` | its words | `@@` |
-//! | `gin_trgm_ops` | the trigrams of each word | `%` `~~` `~~*` `=` |
+//! | `gin_trgm_ops` | the trigrams of each word | `%` `%>` `%>>` `~~` `~~*` `~` `~*` `=` |
 //! | `gin_hstore_ops` | its keys, and its pairs | `@>` `?` `?|` `?&` |
 //! | `gist_ltree_ops` | the path | `<@` `@>` `=` `~` |
 //! | btree_gin, btree_gist, minmax | the value | `=` `<` `<=` `>` `>=` |
@@ -24,17 +24,17 @@ mod intervals;
 mod json;
 #[cfg(test)]
 mod tests;
+mod trigrams;
 
 use encoding::{KeyColumn, key};
 use types::boolean_query::Condition;
-use types::text_search::{Query, Vector};
+use types::text_search::{Query, VectorText};
 use types::{Array, Datum, Oid, SqlResult, oid};
 
 pub use classes::OperatorClass;
 
 use crate::bodies::arguments::wrong_kind;
-use crate::bodies::extensions::trigrams;
-use crate::bodies::strings::lower_char;
+use crate::context::EvalContext;
 
 /// An index entry of up to `MAXIMUM_ENTRY_BYTES` is stored whole. A longer entry is stored as its
 /// first `CUT_ENTRY_BYTES` bytes, followed by a hash of the whole entry.
@@ -73,6 +73,8 @@ pub enum EntryQuery {
     Prefix(Vec<u8>),
     /// Matches a row that has any index entry between these two, inclusive.
     Between(Vec<u8>, Vec<u8>),
+    /// Matches a row that has at least this many of these distinct entries. The number is not zero.
+    AtLeast(usize, Vec<Vec<u8>>),
     And(Vec<EntryQuery>),
     Or(Vec<EntryQuery>),
 }
@@ -162,7 +164,7 @@ impl InvertedClass {
             InvertedClass::Jsonb => &["@>", "?", "?|", "?&", "@?", "@@"],
             InvertedClass::JsonbPath => &["@>", "@?", "@@"],
             InvertedClass::TextSearch => &["@@", "@@@"],
-            InvertedClass::Trigram => &["%", "~~", "~~*", "="],
+            InvertedClass::Trigram => &["%", "%>", "%>>", "~~", "~~*", "~", "~*", "="],
             InvertedClass::Scalar(_) => &["=", "<", "<=", ">", ">="],
             InvertedClass::Range => &["&&", "@>", "<@", "=", "-|-"],
             InvertedClass::Network => &["&&", "<<", "<<=", ">>", ">>=", "="],
@@ -180,15 +182,12 @@ impl InvertedClass {
             (InvertedClass::Scalar(ty), _) => vec![intervals::scalar_entry(value, ty)?],
             (InvertedClass::Range | InvertedClass::Network, _) => vec![intervals::entry(value)],
             (InvertedClass::Array, Datum::Array(array)) => array_entries(array)?,
-            (InvertedClass::Jsonb, Datum::Jsonb(json)) => json::entries(json)?,
-            (InvertedClass::JsonbPath, Datum::Jsonb(json)) => json::path_entries(json)?,
+            (InvertedClass::Jsonb, Datum::Jsonb(json)) => json::entries(json.view())?,
+            (InvertedClass::JsonbPath, Datum::Jsonb(json)) => json::path_entries(json.view())?,
             (InvertedClass::TextSearch, Datum::Text(text)) => {
-                let vector = Vector::parse(text)?;
-                vector.lexemes.into_iter().map(|lexeme| lexeme.word.into_bytes()).collect()
+                VectorText::new(text).lexemes().map(|lexeme| lexeme.word().collect()).collect()
             }
-            (InvertedClass::Trigram, Datum::Text(text)) => {
-                trigrams(text).into_iter().map(trigram_entry).collect()
-            }
+            (InvertedClass::Trigram, Datum::Text(text)) => trigrams::entries(text),
             (InvertedClass::Hstore, Datum::Hstore(map)) => extensions::map_entries(map),
             (InvertedClass::Ltree, Datum::Ltree(path)) => {
                 vec![extensions::path_entry(types::ltree::labels(path))]
@@ -203,7 +202,12 @@ impl InvertedClass {
 
     /// Translates the condition `indexed_value operator argument` into a search of the index
     /// entries.
-    pub fn query(self, operator: &str, argument: &Datum) -> SqlResult<EntryQuery> {
+    pub fn query(
+        self,
+        operator: &str,
+        argument: &Datum,
+        context: &dyn EvalContext,
+    ) -> SqlResult<EntryQuery> {
         match (self, argument) {
             // A NULL argument matches no row, because all supported operators are strict.
             (_, Datum::Null) => Ok(EntryQuery::Nothing),
@@ -220,7 +224,7 @@ impl InvertedClass {
             (InvertedClass::Jsonb, _) => json::query(operator, argument),
             (InvertedClass::JsonbPath, _) => json::path_query(operator, argument),
             (InvertedClass::TextSearch, Datum::Text(text)) => Ok(words_query(&Query::parse(text)?)),
-            (InvertedClass::Trigram, Datum::Text(text)) => Ok(trigram_query(operator, text)),
+            (InvertedClass::Trigram, Datum::Text(text)) => trigrams::query(operator, text, context),
             (InvertedClass::Hstore, _) => Ok(extensions::map_query(operator, argument)),
             (InvertedClass::Ltree, _) => Ok(extensions::path_query(operator, argument)),
             (_, other) => Err(wrong_kind("condition of an index", other)),
@@ -297,67 +301,4 @@ fn words_query(query: &Query) -> EntryQuery {
         }
         Query::Or(left, right) => EntryQuery::or([words_query(left), words_query(right)]),
     }
-}
-
-fn trigram_entry(letters: [char; 3]) -> Vec<u8> {
-    letters.into_iter().collect::<String>().into_bytes()
-}
-
-fn trigram_query(operator: &str, text: &str) -> EntryQuery {
-    // If the text contains `Σ`, match every row. The lower case of `Σ` depends on whether the
-    // letter ends a word, and a pattern does not show whether it does.
-    if text.contains('Σ') {
-        return EntryQuery::All;
-    }
-    let whole =
-        || trigrams(text).into_iter().map(|letters| EntryQuery::Entry(trigram_entry(letters)));
-    match operator {
-        "%" => EntryQuery::or(whole()),
-        "=" => EntryQuery::and(whole()),
-        "~~" | "~~*" => EntryQuery::and(
-            pattern_trigrams(text)
-                .into_iter()
-                .map(|letters| EntryQuery::Entry(trigram_entry(letters))),
-        ),
-        _ => EntryQuery::All,
-    }
-}
-
-/// The trigrams that every match of the LIKE pattern must contain. Each word of the pattern is
-/// padded with blanks, except on a side that is next to a wildcard.
-fn pattern_trigrams(pattern: &str) -> Vec<[char; 3]> {
-    let mut pieces: Vec<Option<char>> = Vec::new();
-    let mut letters = pattern.chars();
-    while let Some(letter) = letters.next() {
-        limits::check();
-        match letter {
-            '%' | '_' => pieces.push(None),
-            '\\' => pieces.extend(letters.next().map(lower_char).map(Some)),
-            letter => pieces.push(Some(lower_char(letter))),
-        }
-    }
-    let mut found = Vec::new();
-    let mut at = 0;
-    while at < pieces.len() {
-        limits::check();
-        let is_letter = |place: usize| {
-            pieces.get(place).is_some_and(|piece| piece.is_some_and(char::is_alphanumeric))
-        };
-        if !is_letter(at) {
-            at += 1;
-            continue;
-        }
-        let end = (at..pieces.len()).find(|&place| !is_letter(place)).unwrap_or(pieces.len());
-        let mut word: Vec<char> = Vec::with_capacity(end - at + 3);
-        if at == 0 || pieces[at - 1].is_some() {
-            word.extend([' ', ' ']);
-        }
-        word.extend(pieces[at..end].iter().flatten());
-        if pieces.get(end).is_none_or(Option::is_some) {
-            word.push(' ');
-        }
-        found.extend(word.windows(3).map(|three| [three[0], three[1], three[2]]));
-        at = end;
-    }
-    found
 }

@@ -110,6 +110,20 @@ pub fn converted(value: &Expr, to: Oid) -> Option<Expr> {
     Some(Expr::Cast(Box::new(Cast { operand, path, ty, explicit: false, location: 0 })))
 }
 
+/// Converts a value of another date or time type to an inclusive lower or upper bound for the keys
+/// of type `key` that may equal it. This covers a `date` key with a `timestamp` or `timestamptz`
+/// value, and a `timestamp` key with a `timestamptz` value. The value has no exact counterpart in the
+/// key's type: several keys may equal it, or none.
+pub fn local_time_bound(key: Oid, value: &Expr, is_upper: bool) -> Option<Expr> {
+    let function = match (key, type_of(value).oid) {
+        (oid::DATE, oid::TIMESTAMP | oid::TIMESTAMPTZ) => &intrinsics::DATE_BOUND,
+        (oid::TIMESTAMP, oid::TIMESTAMPTZ) => &intrinsics::TIMESTAMP_BOUND,
+        _ => return None,
+    };
+    let is_upper = Expr::Constant { value: Datum::Bool(is_upper), ty: SqlType::new(oid::BOOL) };
+    Some(intrinsics::call(function, vec![value.clone(), is_upper], SqlType::new(key)))
+}
+
 /// Converts the operands of a built-in comparison to a common type, so that they can be hashed,
 /// sorted and grouped together.
 pub fn as_one_type(left: &Expr, right: &Expr) -> Option<(Expr, Expr)> {

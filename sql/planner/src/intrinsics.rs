@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use functions::{EvalContext, FunctionBody, FunctionDef, FunctionKind, Volatility};
 use types::datetime::{self, DAY_MICROSECONDS, SECOND_MICROSECONDS, Zone};
+use types::network::Inet;
 use types::{Datum, Oid, SqlError, SqlResult, SqlType, oid, sqlstate};
 
 use crate::expression::{Call, Expr};
@@ -64,6 +65,27 @@ pub(crate) static DATE_BOUND: FunctionDef = define(
         Ok(local_bound(session, arguments).map(day).map_or(Datum::Null, Datum::Date))
     }),
 );
+
+/// The least `inet` value within a network.
+pub(crate) static FIRST_ADDRESS: FunctionDef = define(
+    "first_address",
+    FunctionBody::Scalar(|_, arguments| Ok(map_address(&arguments[0], Inet::network))),
+);
+/// The greatest `inet` value within a network.
+pub(crate) static LAST_ADDRESS: FunctionDef = define(
+    "last_address",
+    FunctionBody::Scalar(|_, arguments| {
+        let last = |network: &Inet| Inet { bits: network.max_bits(), ..network.broadcast() };
+        Ok(map_address(&arguments[0], last))
+    }),
+);
+
+fn map_address(value: &Datum, map: impl Fn(&Inet) -> Inet) -> Datum {
+    match value {
+        Datum::Inet(address) => Datum::Inet(map(address).into()),
+        _ => Datum::Null,
+    }
+}
 
 /// A function that returns the greatest non-NULL element of an array, or NULL if there is none.
 pub(crate) static ARRAY_MAX: FunctionDef = define(

@@ -137,16 +137,26 @@ impl Keys<'_> {
         comparison: selectivity::Comparison,
         value: &Expr,
     ) -> Vec<Term> {
-        let value = match Family::of_operator(operator) {
+        let Some(comparison) = restricting(comparison) else { return Vec::new() };
+        let ty = walk::type_of(operand).oid;
+        let exact = match Family::of_operator(operator) {
             Some(_) => Some(value.clone()),
-            None => families::converted(value, walk::type_of(operand).oid),
+            None => families::converted(value, ty),
         };
-        match (restricting(comparison), value) {
-            (Some(comparison), Some(value)) => {
-                self.terms_on(operand, comparison, Some(&value), false)
-            }
-            _ => Vec::new(),
+        if let Some(value) = exact {
+            return self.terms_on(operand, comparison, Some(&value), false);
         }
+        let (is_lower, is_upper) = (
+            !matches!(comparison, Comparison::Less | Comparison::LessOrEqual),
+            !matches!(comparison, Comparison::Greater | Comparison::GreaterOrEqual),
+        );
+        let bound = |comparison, is_upper| match families::local_time_bound(ty, value, is_upper) {
+            Some(bound) => self.terms_on(operand, comparison, Some(&bound), false),
+            None => Vec::new(),
+        };
+        let lower = is_lower.then(|| bound(Comparison::GreaterOrEqual, false));
+        let upper = is_upper.then(|| bound(Comparison::LessOrEqual, true));
+        lower.into_iter().chain(upper).flatten().collect()
     }
 
     /// Builds the pruning restrictions for a comparison of `operand` with `value`: one for each

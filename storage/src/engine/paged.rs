@@ -50,13 +50,13 @@ use parking_lot::{Mutex, RwLock};
 use protocol::threshold::Threshold;
 
 use self::areas::Areas;
-use self::cache::Cache;
+use self::cache::{Admission, Cache};
 use self::node::{Child, Epoch, Node, Tree};
 use self::records::Loader;
 use self::update::{Changes, Updater};
 use self::view::{PagedView, Snapshot};
 use self::write_through::FrozenBase;
-use super::{EngineError, KvEngine, KvView, Space, WriteBatch};
+use super::{EngineError, KvEngine, KvView, Space, ValueSink, WriteBatch};
 
 /// A batch with at most this many writes is applied in place while readers wait. A larger one is
 /// applied to a copy of the affected nodes.
@@ -172,7 +172,8 @@ struct Shared {
 
 impl Shared {
     fn loader(&self, roots: &Roots) -> Loader<'_> {
-        Loader { shared: self, stored: roots.stored, areas: roots.areas.clone(), view: None }
+        let (stored, areas) = (roots.stored, roots.areas.clone());
+        Loader { shared: self, stored, areas, view: None, admission: Admission::Clock }
     }
 }
 
@@ -361,6 +362,21 @@ impl KvEngine for PagedEngine {
         }
         drop(current);
         self.snapshot().get(space, key)
+    }
+
+    fn get_ascending(
+        &self,
+        space: Space,
+        keys: &[&[u8]],
+        found: ValueSink<'_>,
+    ) -> Result<bool, EngineError> {
+        let snapshot = self.snapshot();
+        let tree = snapshot.roots.trees[space.index()].as_ref();
+        let Some(tree) = tree.filter(|_| !snapshot.roots.stage.has_rows()) else {
+            return Ok(false);
+        };
+        snapshot.loader().get_ascending(&tree.root, tree.place(space), keys, found)?;
+        Ok(true)
     }
 
     fn view(&self) -> Box<dyn KvView> {

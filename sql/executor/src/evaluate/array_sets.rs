@@ -1,12 +1,13 @@
 //! Speeds up `= ANY (array)` and `<> ALL (array)` with a hash set of the array's elements. This
 //! applies if many rows use the same array, such as a constant or a parameter.
 
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, OnceLock, PoisonError};
 
-use types::{Array, Datum, Oid};
+use functions::{OperatorDef, tables};
+use types::{Array, Datum, Oid, oid};
 
 use super::{HASHED_LIST_LENGTH, InSet};
-use crate::keys::FastMap;
+use crate::keys::{FastMap, normalize};
 
 /// The number of linear searches of an array after which it is hashed. That many searches cost
 /// about as much as building the hash set.
@@ -15,28 +16,30 @@ const SEARCHES_BEFORE_HASHING: usize = 4;
 /// The number of expressions of a statement whose hash sets can be read without a lock.
 const PUBLISHED_MAX: usize = 8;
 
-/// The OIDs of the `=` and `<>` functions, in pairs, for which `ANY` and `ALL` can use a hash set.
-/// These functions agree with the equality of `HashKey` without any normalization of the values.
-const COMPARISONS: [(Oid, Oid); 16] = [
-    (63, 145),    // int2
-    (65, 144),    // int4
-    (467, 468),   // int8
-    (158, 164),   // int2, int4
-    (159, 165),   // int4, int2
-    (852, 853),   // int4, int8
-    (474, 475),   // int8, int4
-    (1850, 1851), // int2, int8
-    (1856, 1857), // int8, int2
-    (1718, 1719), // numeric
-    (67, 157),    // text
-    (1948, 1953), // bytea
-    (2956, 2959), // uuid
-    (1086, 1091), // date
-    (2052, 2053), // timestamp
-    (1152, 1153), // timestamptz
-];
+/// A comparison function that a hash set can stand for.
+#[derive(Clone, Copy)]
+struct Membership {
+    /// Whether this is a `<>`, for `ALL`, and not an `=`, for `ANY`.
+    is_negated: bool,
+    /// The type by which values are [normalized](normalize).
+    type_oid: Oid,
+}
+
+/// The functions of the built-in `=` and `<>` that agree with the equality of `HashKey`.
+static MEMBERSHIPS: LazyLock<FastMap<Oid, Membership>> = LazyLock::new(|| {
+    let mut found = FastMap::default();
+    let agrees = |equal: &&&OperatorDef| equal.hashes || equal.merges && equal.left == equal.right;
+    for equal in tables::operators_named("=").iter().filter(agrees) {
+        found.insert(equal.function, Membership { is_negated: false, type_oid: equal.left });
+        let negator = tables::operators_named("<>").iter().find(|one| one.oid == equal.negator);
+        let negated = Membership { is_negated: true, type_oid: equal.left };
+        found.extend(negator.map(|negator| (negator.function, negated)));
+    }
+    found
+});
 
 struct Searched {
+    type_oid: Oid,
     /// Keeps the array alive, so that its address cannot be reused by another array.
     array: Arc<Array>,
     searches: usize,
@@ -46,6 +49,7 @@ struct Searched {
 /// The first array that an expression has hashed.
 struct Published {
     expression: usize,
+    type_oid: Oid,
     array: Arc<Array>,
     set: Arc<InSet>,
 }
@@ -72,18 +76,20 @@ impl ArraySets {
         (function, all): (Oid, bool),
         array: &Arc<Array>,
     ) -> Option<Datum> {
-        let is_membership =
-            |(equal, unequal): &(Oid, Oid)| function == if all { *unequal } else { *equal };
-        if array.elements.len() < HASHED_LIST_LENGTH.get() || !COMPARISONS.iter().any(is_membership)
-        {
+        if array.elements.len() < HASHED_LIST_LENGTH.get() {
             return None;
         }
+        let type_oid = MEMBERSHIPS.get(&function).filter(|one| one.is_negated == all)?.type_oid;
         if value.is_null() {
             return Some(Datum::Null);
         }
-        let found = match self.published().find(|known| Arc::ptr_eq(&known.array, array)) {
+        let trimmed = (type_oid == oid::BPCHAR).then(|| normalize(value.clone(), type_oid));
+        let value = trimmed.as_ref().unwrap_or(value);
+        let is_same =
+            |known: &&Published| known.type_oid == type_oid && Arc::ptr_eq(&known.array, array);
+        let found = match self.published().find(is_same) {
             Some(known) => known.set.find(value),
-            None => self.set_of(expression, array)?.find(value),
+            None => self.set_of(expression, type_oid, array)?.find(value),
         };
         Some(found.map_or(Datum::Null, |found| Datum::Bool(found != all)))
     }
@@ -94,30 +100,32 @@ impl ArraySets {
 
     /// Makes `set` readable without a lock, unless the expression already has a slot or none is
     /// free. The caller holds the lock of `latest`.
-    fn publish(&self, expression: usize, array: &Arc<Array>, set: &Arc<InSet>) {
+    fn publish(&self, expression: usize, type_oid: Oid, array: &Arc<Array>, set: &Arc<InSet>) {
         if self.published().all(|known| known.expression != expression)
             && let Some(slot) = self.published.get(self.published().count())
         {
             slot.get_or_init(|| Published {
                 expression,
+                type_oid,
                 array: Arc::clone(array),
                 set: Arc::clone(set),
             });
         }
     }
 
-    fn set_of(&self, expression: usize, array: &Arc<Array>) -> Option<Arc<InSet>> {
-        let new = || Searched { array: Arc::clone(array), searches: 0, set: None };
+    fn set_of(&self, expression: usize, type_oid: Oid, array: &Arc<Array>) -> Option<Arc<InSet>> {
+        let new = || Searched { type_oid, array: Arc::clone(array), searches: 0, set: None };
         let mut known = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
         let searched = known.entry(expression).or_insert_with(new);
-        if !Arc::ptr_eq(&searched.array, array) {
+        if searched.type_oid != type_oid || !Arc::ptr_eq(&searched.array, array) {
             *searched = new();
         }
         searched.searches += 1;
         if searched.set.is_none() && searched.searches > SEARCHES_BEFORE_HASHING {
             let mut set = InSet::default();
-            array.elements.iter().for_each(|element| set.insert(element.clone()));
-            self.publish(expression, array, searched.set.insert(Arc::new(set)));
+            let elements = array.elements.iter();
+            elements.for_each(|element| set.insert(normalize(element.clone(), type_oid)));
+            self.publish(expression, type_oid, array, searched.set.insert(Arc::new(set)));
         }
         searched.set.clone()
     }
@@ -125,17 +133,19 @@ impl ArraySets {
 
 #[cfg(test)]
 mod tests {
-    use types::oid;
-
     use super::*;
 
     #[test]
-    fn hashed_array_comparison_table_lists_matching_eq_and_ne_functions() {
-        let function = |oid| functions::tables::function(oid).expect("built in");
-        for (equal, unequal) in COMPARISONS {
-            let (equal, unequal) = (function(equal), function(unequal));
-            assert_eq!(equal.name.strip_suffix("eq"), unequal.name.strip_suffix("ne"));
-            assert!(equal.name.ends_with("eq") && equal.arguments == unequal.arguments);
+    fn hashed_array_ignores_the_padding_of_char_values_only() {
+        let sets = ArraySets::default();
+        let elements = (0..20).map(|number| Datum::text(format!("{number} "))).collect();
+        let array = Arc::new(Array::from_elements(oid::BPCHAR, elements));
+        for (function, expected) in [(1048, true), (67, false)] {
+            let search = || sets.search(0, &Datum::text("7  "), (function, false), &array);
+            for _ in 0..SEARCHES_BEFORE_HASHING {
+                search();
+            }
+            assert!(matches!(search(), Some(Datum::Bool(found)) if found == expected));
         }
     }
 

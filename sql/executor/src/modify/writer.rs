@@ -57,6 +57,17 @@ impl std::ops::Deref for TargetRef<'_> {
     }
 }
 
+/// The copies of a target's foreign keys that queued events share. Each is made on first use.
+struct SharedKeys<K>(RefCell<Vec<Option<Arc<K>>>>);
+
+impl<K: Clone> SharedKeys<K> {
+    fn get(&self, keys: &[K], position: usize) -> Arc<K> {
+        let mut shared = self.0.borrow_mut();
+        shared.resize(keys.len(), None);
+        Arc::clone(shared[position].get_or_insert_with(|| Arc::new(keys[position].clone())))
+    }
+}
+
 /// Inserts, updates and deletes the rows of one table for one statement.
 pub struct TableWriter<'a> {
     env: &'a dyn Environment,
@@ -64,11 +75,9 @@ pub struct TableWriter<'a> {
     target: TargetRef<'a>,
     codec: Arc<RowCodec>,
     events: &'a RefCell<EventQueue>,
-    outgoing: Vec<Arc<OutgoingKey>>,
-    incoming: Vec<Arc<IncomingKey>>,
-    /// For each column, whether it belongs to a unique index that has no predicate or expressions.
-    is_key: Vec<bool>,
-    secondary: Vec<usize>,
+    enforces_keys: bool,
+    outgoing: SharedKeys<OutgoingKey>,
+    incoming: SharedKeys<IncomingKey>,
     /// The attribute numbers of the columns that the UPDATE assigns.
     assigned: RefCell<Vec<i16>>,
     /// The numbers of rows inserted, updated and deleted, in this order.
@@ -102,46 +111,16 @@ impl<'a> TableWriter<'a> {
     ) -> SqlResult<TableWriter<'a>> {
         let codec = RowCodec::cached(&target.relation)?;
         env.touch(&target.relation)?;
-        let mut is_key = vec![false; target.relation.columns.len()];
-        let mut secondary = Vec::new();
-        for (position, (index, layout)) in
-            target.relation.indexes.iter().zip(codec.indexes()).enumerate()
-        {
-            if !index.primary {
-                secondary.push(position);
-            }
-            let plain = layout.attributes.iter().all(Option::is_some) && index.predicate.is_none();
-            if plain && target.relation.is_key(index) {
-                for attribute in layout.attributes.iter().flatten() {
-                    if let Some(mark) = is_key.get_mut(*attribute) {
-                        *mark = true;
-                    }
-                }
-            }
-        }
-        let enforces_keys = || !target.relation.foreign_keys_disabled && !env.is_replica();
+        let has_keys = !target.outgoing.is_empty() || !target.incoming.is_empty();
         Ok(TableWriter {
             env,
             scope,
             codec,
             events,
-            outgoing: target
-                .outgoing
-                .iter()
-                .filter(|_| enforces_keys())
-                .cloned()
-                .map(Arc::new)
-                .collect(),
-            incoming: target
-                .incoming
-                .iter()
-                .filter(|_| enforces_keys())
-                .cloned()
-                .map(Arc::new)
-                .collect(),
+            enforces_keys: has_keys && !target.relation.foreign_keys_disabled && !env.is_replica(),
+            outgoing: SharedKeys(RefCell::default()),
+            incoming: SharedKeys(RefCell::default()),
             target,
-            is_key,
-            secondary,
             assigned: RefCell::default(),
             written: Default::default(),
             replaced: Cell::default(),
@@ -363,7 +342,7 @@ impl<'a> TableWriter<'a> {
         }
         self.check_exclusions(None, row, &[], &key)?;
         self.write(key.clone(), Some(value), Some(ConflictClass::Exclusive))?;
-        for &position in &self.secondary {
+        for position in self.codec.secondary() {
             let Some((entries, values)) = self.entries(position, row, &key)? else { continue };
             for entry in entries {
                 self.write_entry(position, entry, &values)?;
@@ -385,7 +364,7 @@ impl<'a> TableWriter<'a> {
         self.count(Event::Insert);
         let key = self.codec.row_key(row, || id)?;
         sink(&key, &self.codec.stamped_value(row, self.stamp)?)?;
-        for &position in &self.secondary {
+        for position in self.codec.secondary() {
             for entry in self.entries(position, row, &key)?.into_iter().flat_map(|found| found.0) {
                 crate::rows::check_encoded_key(&entry.key)?;
                 sink(&entry.key, &entry.value)?;
@@ -414,7 +393,7 @@ impl<'a> TableWriter<'a> {
         self.check_exclusions(Some(old), new, &[key], &new_key)?;
         if new_key == *key {
             let touches_key =
-                changed.iter().zip(&self.is_key).any(|(changed, is_key)| *changed && *is_key);
+                self.codec.key_columns().iter().any(|&column| changed.get(column) == Some(&true));
             let class =
                 if touches_key { ConflictClass::Exclusive } else { ConflictClass::NonKeyUpdate };
             if touches_key {
@@ -428,7 +407,7 @@ impl<'a> TableWriter<'a> {
             self.write(new_key.clone(), Some(value), Some(ConflictClass::Exclusive))?;
             locking::note_new_key(self.env, &new_key);
         }
-        for &position in &self.secondary {
+        for position in self.codec.secondary() {
             let layout = self.codec.index(position)?;
             let plain = layout.attributes.iter().all(Option::is_some)
                 && self.target.relation.indexes[position].predicate.is_none();
@@ -500,15 +479,23 @@ impl<'a> TableWriter<'a> {
     /// foreign key that references both partitions treats the move as an update; any other foreign
     /// key treats it as a deletion.
     pub(super) fn queue_move(&self, old: &[Datum], to: Option<(&TableWriter<'_>, &Row)>) {
-        for key in &self.incoming {
+        for (position, key) in self.incoming_keys().iter().enumerate() {
             let new = to.and_then(|(writer, row)| {
                 let same = writer.target.incoming.iter().find(|other| {
                     (other.constraint.oid, other.child.oid) == (key.constraint.oid, key.child.oid)
                 })?;
                 Some(referenced_values(same, row))
             });
-            self.queue_change(key, old, new);
+            self.queue_change(position, old, new);
         }
+    }
+
+    fn outgoing_keys(&self) -> &[OutgoingKey] {
+        if self.enforces_keys { &self.target.outgoing } else { &[] }
+    }
+
+    fn incoming_keys(&self) -> &[IncomingKey] {
+        if self.enforces_keys { &self.target.incoming } else { &[] }
     }
 
     fn count_replaced(&self, bytes: usize) {
@@ -530,7 +517,7 @@ impl<'a> TableWriter<'a> {
         self.count_replaced(old.iter().map(datum_bytes).sum::<usize>() - size_of_val(old));
         locking::lock_key(self.env, key, Mode::KeyWrite)?;
         self.write(key.clone(), None, Some(ConflictClass::Exclusive))?;
-        for &position in &self.secondary {
+        for position in self.codec.secondary() {
             for entry in self.entries(position, old, key)?.into_iter().flat_map(|found| found.0) {
                 self.remove_entry(position, entry)?;
             }
@@ -544,7 +531,7 @@ impl<'a> TableWriter<'a> {
     /// a NOT VALID foreign key. The second is an update that changes the row's key (`moves`),
     /// because a check queued by the earlier write would find no row under the old key.
     fn checks_unchanged_keys(&self, key: &[u8], moves: bool) -> SqlResult<bool> {
-        if self.outgoing.iter().all(|key| key.constraint.validated && !moves) {
+        if self.outgoing_keys().iter().all(|key| key.constraint.validated && !moves) {
             return Ok(false);
         }
         let Some(stored) = self.env.get_latest(key)? else { return Ok(false) };
@@ -559,35 +546,37 @@ impl<'a> TableWriter<'a> {
         row: &Row,
         row_key: &Bytes,
     ) -> SqlResult<()> {
-        for key in &self.outgoing {
+        for (position, key) in self.outgoing_keys().iter().enumerate() {
             let is_due = changed.is_none_or(|changed| {
                 key.columns.iter().any(|&column| changed.get(column) == Some(&true))
             });
             if is_due {
+                let key = self.outgoing.get(&self.target.outgoing, position);
                 let mut events = self.events.borrow_mut();
-                events.check_parent(self.env, key, &self.target.relation, row, row_key)?;
+                events.check_parent(self.env, &key, &self.target.relation, row, row_key)?;
             }
         }
         Ok(())
     }
 
     fn queue_incoming(&self, old: &[Datum], new: Option<(&Row, &[bool])>) {
-        for key in &self.incoming {
+        for (position, key) in self.incoming_keys().iter().enumerate() {
             let touched = new.is_none_or(|(_, changed)| {
                 key.columns.iter().any(|&column| changed.get(column) == Some(&true))
             });
             if touched {
-                self.queue_change(key, old, new.map(|(row, _)| referenced_values(key, row)));
+                self.queue_change(position, old, new.map(|(row, _)| referenced_values(key, row)));
             }
         }
     }
 
-    /// Queues the referential action of `key` for a referenced row that was updated or deleted.
-    /// `new` holds the new values of the referenced columns, or is `None` for a deletion.
-    fn queue_change(&self, key: &Arc<IncomingKey>, old_row: &[Datum], new: Option<Row>) {
-        let old = referenced_values(key, old_row);
+    /// Queues the referential action of the incoming key at `position` for a row that was updated or
+    /// deleted. `new` holds the new values of the referenced columns, or is `None` for a deletion.
+    fn queue_change(&self, position: usize, old_row: &[Datum], new: Option<Row>) {
+        let old = referenced_values(&self.target.incoming[position], old_row);
         if !old.iter().any(Datum::is_null) {
-            let (key, parent) = (Arc::clone(key), Arc::clone(&self.target.relation));
+            let key = self.incoming.get(&self.target.incoming, position);
+            let parent = Arc::clone(&self.target.relation);
             self.events.borrow_mut().parent_changed(ParentChange { key, parent, old, new });
         }
     }

@@ -13,9 +13,11 @@ use bytes::Bytes;
 use functions::inverted::EntryQuery;
 use planner::plan::{BitmapSource, IndexRange, Scan};
 use protocol::key::{PREFIX_BYTES, prefix, prefix_end};
-use protocol::storage::{Direction, StoredRow};
+use protocol::storage::Direction;
 use types::SqlResult;
 
+use super::parallel_scan::boxed;
+use super::scan::BytePool;
 use crate::context::{Context, internal, read_error};
 use crate::environment::ReadRequest;
 use crate::evaluate::evaluate;
@@ -46,12 +48,13 @@ pub(crate) fn bitmap_ranges(
         context,
         memory: Reservation::new(context.memory()),
         has_overflowed: false,
+        pool: BytePool::default(),
     };
     let rows = reader.source(source)?;
     let ranges = match rows {
         Some(rows) if !reader.has_overflowed => rows
             .into_iter()
-            .map(|suffix| KeyRange::Point(codec.row_key_from_suffix(&suffix)))
+            .map(|suffix| KeyRange::Point(reader.pool.concat(&[&codec.row_prefix(), &suffix])))
             .collect(),
         _ => {
             reader.memory.clear();
@@ -69,6 +72,7 @@ struct Reader<'a> {
     /// Whether the keys of the candidate rows exceeded the memory budget. If so, every row of the
     /// table counts as a candidate.
     has_overflowed: bool,
+    pool: BytePool,
 }
 
 /// The keys of the rows that one index lookup found (a posting list). Unless `complete`, the list
@@ -83,7 +87,7 @@ impl Reader<'_> {
         match source {
             BitmapSource::Index { index, column, class, operator, argument, .. } => {
                 let value = evaluate(argument, &[], &self.context.scope())?;
-                let query = class.query(operator, &value)?;
+                let query = class.query(operator, &value, self.context.env())?;
                 self.query(*index, *column, &query)
             }
             BitmapSource::Ranges { index, ranges, .. } => self.ranges(*index, ranges),
@@ -131,7 +135,7 @@ impl Reader<'_> {
         }
         for keys in points.chunks(BATCH_ROWS.get()) {
             for value in self.context.multi_get(keys)?.into_iter().flatten() {
-                rows.push(Bytes::copy_from_slice(split_entry(&value)?.0));
+                rows.push(self.pool.concat(&[split_entry(&value)?.0]));
             }
         }
         Ok(Some(sorted(rows)))
@@ -168,7 +172,29 @@ impl Reader<'_> {
                 Ok(Some(sorted(found)))
             }
             EntryQuery::And(parts) => self.all_of(index, column, parts),
+            EntryQuery::AtLeast(count, entries) => self.at_least(index, column, *count, entries),
         }
+    }
+
+    /// Returns the rows that are in at least `count` of the posting lists of `entries`.
+    fn at_least(
+        &mut self,
+        index: usize,
+        column: usize,
+        count: usize,
+        entries: &[Vec<u8>],
+    ) -> SqlResult<Rows> {
+        let mut found = Vec::new();
+        for entry in entries {
+            let start = self.key(index, entry_bytes(column, entry)?)?;
+            found.extend(self.posting(start, usize::MAX)?.rows);
+            if self.has_overflowed {
+                return Ok(None);
+            }
+        }
+        found.sort();
+        let rows = found.chunk_by(PartialEq::eq).filter(|copies| copies.len() >= count);
+        Ok(Some(rows.map(|copies| copies[0].clone()).collect()))
     }
 
     fn all_of(&mut self, index: usize, column: usize, parts: &[EntryQuery]) -> SqlResult<Rows> {
@@ -215,8 +241,8 @@ impl Reader<'_> {
     /// Returns those of `rows` that have an index entry with the key prefix `start`. Looks up each
     /// row separately instead of reading all such entries.
     fn among(&self, start: &Bytes, rows: Vec<Bytes>) -> SqlResult<Vec<Bytes>> {
-        let keys: Vec<Bytes> =
-            rows.iter().map(|suffix| Bytes::from([&start[..], &suffix[..]].concat())).collect();
+        let mut pool = BytePool::default();
+        let keys: Vec<Bytes> = rows.iter().map(|suffix| pool.concat(&[start, suffix])).collect();
         let values = self.context.multi_get(&keys)?;
         Ok(rows
             .into_iter()
@@ -263,18 +289,18 @@ impl Reader<'_> {
             limit: None,
         })?;
         let mut rows = Vec::new();
-        let mut stored: Vec<StoredRow> = Vec::with_capacity(BATCH_ROWS.get());
         loop {
             self.context.check_interrupts()?;
-            stored.clear();
-            let more = cursor.next_batch(&mut stored, BATCH_ROWS.get()).map_err(read_error)?;
             let mut bytes = 0;
-            for entry in &stored {
-                let suffix =
-                    if are_rows { suffix_of(&entry.key)? } else { split_entry(&entry.value)?.0 };
+            let mut add = |key: &[u8], value: &[u8]| -> SqlResult<()> {
+                let suffix = if are_rows { suffix_of(key)? } else { split_entry(value)?.0 };
                 bytes += suffix.len() + SUFFIX_OVERHEAD_BYTES;
-                rows.push(Bytes::copy_from_slice(suffix));
-            }
+                rows.push(self.pool.concat(&[suffix]));
+                Ok(())
+            };
+            let visited =
+                cursor.visit(BATCH_ROWS.get(), &mut |key, value| add(key, value).map_err(boxed));
+            let more = visited.map_err(read_error)?.more;
             self.memory.grow(bytes);
             if self.memory.should_spill() {
                 self.has_overflowed = true;

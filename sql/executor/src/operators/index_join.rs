@@ -9,7 +9,7 @@ use protocol::storage::{ScanCursor, StoredRow};
 use protocol::threshold::Threshold;
 use types::{Datum, Row, SqlResult};
 
-use super::scan::{decode_entry, decode_stored, fetch_rows, index_of, reads_rows};
+use super::scan::{BytePool, Decoder, fetch_rows, index_of, reads_rows, row_keys};
 use crate::batch::{Batch, BatchReader};
 use crate::context::{Context, internal, read_error};
 use crate::environment::ReadRequest;
@@ -18,7 +18,8 @@ use crate::inspect::is_pushable;
 use crate::memory::Reservation;
 use crate::modify::prefetch::{self, RANGES};
 use crate::node::{BATCH_ROWS, BatchSize, Input, Node};
-use crate::ranges::{KeyRange, scan_ranges};
+use crate::ranges::{KeyRange, Point, point_of, scan_ranges};
+use crate::rows::RowCodec;
 
 /// The index join works in rounds, each of which looks up one batch of left rows. A round ends
 /// early once its lookups have returned this many index entries.
@@ -42,6 +43,7 @@ pub struct IndexJoinState {
 
 /// The index lookup for one left row.
 struct Probe {
+    /// The left row, while the lookup is unfinished.
     row: Row,
     ranges: std::vec::IntoIter<KeyRange>,
     cursor: Option<Box<dyn ScanCursor>>,
@@ -52,9 +54,12 @@ struct Probe {
 
 /// One batch of left rows and the results of their lookups.
 struct Round {
-    lefts: Vec<Row>,
-    points: Vec<(usize, Bytes)>,
+    lefts: Batch,
+    /// The keys to look up, and for each the position of its left row.
+    points: Vec<Bytes>,
+    point_owners: Vec<usize>,
     found: Vec<Found>,
+    pool: BytePool,
     reservation: Reservation,
 }
 
@@ -101,80 +106,108 @@ impl IndexJoinState {
 
     fn round(&mut self, join: &IndexJoin, context: &Context) -> SqlResult<Batch> {
         let codec = context.codec(&join.scan.relation)?;
-        let scope = context.scope();
-        let reservation = Reservation::new(context.memory());
-        let mut round =
-            Round { lefts: Vec::new(), points: Vec::new(), found: Vec::new(), reservation };
+        let mut round = Round {
+            lefts: Batch::new(),
+            points: Vec::new(),
+            point_owners: Vec::new(),
+            found: Vec::new(),
+            pool: BytePool::default(),
+            reservation: Reservation::new(context.memory()),
+        };
         let size = self.size.take();
-        let entries = if size < BATCH_ROWS.get() { size } else { MAXIMUM_ROUND_ENTRIES.get() };
         let resumed = usize::from(self.unfinished.is_some());
         let first_has_matched = self.unfinished.as_ref().is_some_and(|probe| probe.has_matched);
-        while round.lefts.len() < size && round.found.len() < entries {
-            let mut probe = match self.unfinished.take() {
-                Some(probe) => probe,
-                None => {
-                    let Some(row) = self.left.next_row(&join.left, context)? else {
-                        self.done = true;
-                        break;
-                    };
-                    let ranges = scan_ranges(&join.scan, &codec, &row, &scope)?;
-                    if self.prefetched > 0 {
-                        self.prefetched -= 1;
-                    } else if matches!(ranges.first(), Some(KeyRange::Range { .. })) {
-                        self.prefetch(join, &ranges, size - round.lefts.len() - 1, context)?;
-                    }
-                    Probe {
-                        row,
-                        ranges: ranges.into_iter(),
-                        cursor: None,
-                        read: 0,
-                        has_matched: false,
-                    }
-                }
-            };
-            if probe.read_more(join, &mut round, entries, context)? {
-                round.lefts.push(probe.row);
-            } else {
-                round.lefts.push(probe.row.clone());
-                self.unfinished = Some(probe);
-                break;
-            }
+        match point_of(&join.scan, &codec) {
+            Some(point) => self.add_points(join, &point, size, &mut round, context)?,
+            None => self.add_probes(join, &codec, size, &mut round, context)?,
         }
-        let Round { lefts, points, mut found, mut reservation } = round;
-        self.read_points(&points, &mut found, context)?;
+        round.read_points(context)?;
+        let Round { lefts, found, mut reservation, .. } = round;
         let index = index_of(&join.scan, &codec);
         let (scans, rows) = ((lefts.len() - resumed) as u64, found.len() as u64);
         context.env().note_read(&join.scan.relation, index, scans, rows);
-        found.sort_by_key(|found| found.left);
-        let from_rows = reads_rows(&join.scan, &codec)?;
-        let owners: Vec<usize> = found.iter().map(|found| found.left).collect();
-        let stored: Vec<StoredRow> = found.into_iter().map(|found| found.row).collect();
-        let mut rights = Batch::with_capacity(stored.len(), join.scan.columns.len());
-        if from_rows {
-            for row in &stored {
-                rights.push_with(|into| {
-                    decode_stored(&join.scan, &codec, &row.key, &row.value, into)
-                })?;
-            }
-        } else if join.scan.index_only {
-            for entry in &stored {
-                rights.push_with(|into| decode_entry(&join.scan, &codec, entry, into))?;
-            }
-        } else if !stored.is_empty() {
-            let (keys, values) = fetch_rows(&codec, &stored, context)?;
-            for (key, value) in keys.iter().zip(&values) {
-                rights.push_with(|into| decode_stored(&join.scan, &codec, key, value, into))?;
-            }
-        }
+        let (owners, rights) = right_rows(join, &codec, &found, context)?;
         reservation.grow(rights.size_bytes());
         let ends = (first_has_matched, self.unfinished.is_some());
-        let (output, last_has_matched) = combine(join, lefts, (&owners, &rights), ends, context)?;
+        let (output, last_has_matched) = combine(join, &lefts, (&owners, &rights), ends, context)?;
         if last_has_matched && needs_one_match(join) {
             self.unfinished = None;
         } else if let Some(probe) = &mut self.unfinished {
             probe.has_matched = last_has_matched;
         }
         Ok(output)
+    }
+
+    /// Adds up to `size` left rows to the round, each with the one key that it looks up.
+    fn add_points(
+        &mut self,
+        join: &IndexJoin,
+        point: &Point<'_>,
+        size: usize,
+        round: &mut Round,
+        context: &Context,
+    ) -> SqlResult<()> {
+        let (scope, mut row, mut key) = (context.scope(), Row::new(), Vec::new());
+        while round.lefts.len() < size {
+            if !self.left.read_into(&mut row, &join.left, context)? {
+                self.done = true;
+                break;
+            }
+            if round.lefts.is_empty() {
+                let rows = size.min(1 + self.left.buffered().len());
+                round.lefts.reserve(rows, row.len());
+                round.points.reserve(rows);
+                round.point_owners.reserve(rows);
+            }
+            if point.write(&row, &scope, &mut key)? {
+                round.points.push(round.pool.concat(&[&key]));
+                round.point_owners.push(round.lefts.len());
+            }
+            round.lefts.push_drained(&mut row);
+        }
+        Ok(())
+    }
+
+    /// Adds up to `size` left rows to the round, and reads their ranges.
+    fn add_probes(
+        &mut self,
+        join: &IndexJoin,
+        codec: &RowCodec,
+        size: usize,
+        round: &mut Round,
+        context: &Context,
+    ) -> SqlResult<()> {
+        let (scope, mut row) = (context.scope(), Row::new());
+        let entries = if size < BATCH_ROWS.get() { size } else { MAXIMUM_ROUND_ENTRIES.get() };
+        while round.lefts.len() < size && round.found.len() < entries {
+            let mut probe = match self.unfinished.take() {
+                Some(mut probe) => {
+                    row = std::mem::take(&mut probe.row);
+                    probe
+                }
+                None => {
+                    if !self.left.read_into(&mut row, &join.left, context)? {
+                        self.done = true;
+                        break;
+                    }
+                    let ranges = scan_ranges(&join.scan, codec, &row, &scope)?;
+                    if self.prefetched > 0 {
+                        self.prefetched -= 1;
+                    } else if matches!(ranges.first(), Some(KeyRange::Range { .. })) {
+                        self.prefetch(join, &ranges, size - round.lefts.len() - 1, context)?;
+                    }
+                    let ranges = ranges.into_iter();
+                    Probe { row: Row::new(), ranges, cursor: None, read: 0, has_matched: false }
+                }
+            };
+            if !probe.read_more(join, round, entries, context)? {
+                round.lefts.push_slice(&row);
+                self.unfinished = Some(Probe { row, ..probe });
+                break;
+            }
+            round.lefts.push_drained(&mut row);
+        }
+        Ok(())
     }
 
     /// If rows are on other nodes, reads the ranges of the current left row together with those of up
@@ -216,25 +249,61 @@ impl IndexJoinState {
         let (direction, limit) = (join.scan.direction, is_any_enough(join).then_some(1));
         prefetch::ranges(context.env(), RangeReads { ranges, direction, limit }, None).map(drop)
     }
+}
 
-    fn read_points(
-        &self,
-        points: &[(usize, Bytes)],
-        found: &mut Vec<Found>,
-        context: &Context,
-    ) -> SqlResult<()> {
-        if points.is_empty() {
+impl Round {
+    /// Looks up the points, and sorts all that was found by its left row.
+    fn read_points(&mut self, context: &Context) -> SqlResult<()> {
+        if self.points.is_empty() {
             return Ok(());
         }
-        let keys: Vec<Bytes> = points.iter().map(|(_, key)| key.clone()).collect();
-        let values = context.multi_get(&keys)?;
-        for ((left, key), value) in points.iter().zip(values) {
-            if let Some(value) = value {
-                found.push(Found { left: *left, row: StoredRow { key: key.clone(), value } });
-            }
+        let values = context.multi_get(&self.points)?;
+        let has_ranges = !self.found.is_empty();
+        self.found.reserve(values.len());
+        for ((key, &left), value) in self.points.drain(..).zip(&self.point_owners).zip(values) {
+            self.found.extend(value.map(|value| Found { left, row: StoredRow { key, value } }));
+        }
+        if has_ranges {
+            self.found.sort_by_key(|found| found.left);
         }
         Ok(())
     }
+}
+
+/// Decodes the right rows that a round has found. Returns them, and for each the position of its left
+/// row.
+fn right_rows(
+    join: &IndexJoin,
+    codec: &RowCodec,
+    found: &[Found],
+    context: &Context,
+) -> SqlResult<(Vec<usize>, Batch)> {
+    let filter = join.scan.filter.as_ref().filter(|_| is_filtered_early(join));
+    let mut decoder = Decoder::new(&join.scan, codec, filter, context);
+    let mut rights = Batch::with_capacity(found.len(), join.scan.columns.len());
+    let mut owners = Vec::with_capacity(found.len());
+    if reads_rows(&join.scan, codec)? {
+        for Found { left, row } in found {
+            owners.extend(decoder.push_row(&row.key, &row.value, &mut rights)?.then_some(*left));
+        }
+    } else if join.scan.index_only {
+        for Found { left, row } in found {
+            owners.extend(decoder.push_entry(&row.key, &row.value, &mut rights)?.then_some(*left));
+        }
+    } else {
+        let keys = row_keys(codec, found.iter().map(|found| &found.row))?;
+        for ((key, value), found) in keys.iter().zip(fetch_rows(codec, &keys, context)?).zip(found)
+        {
+            owners.extend(decoder.push_row(key, &value, &mut rights)?.then_some(found.left));
+        }
+    }
+    Ok((owners, rights))
+}
+
+/// Whether the filter of the right side is applied while its rows are decoded. A semi- or anti-join
+/// must not evaluate it for the rows after a match.
+fn is_filtered_early(join: &IndexJoin) -> bool {
+    !needs_one_match(join)
 }
 
 fn needs_one_match(join: &IndexJoin) -> bool {
@@ -270,7 +339,10 @@ impl Probe {
             let Some(cursor) = &mut self.cursor else {
                 match self.ranges.next() {
                     None => return Ok(true),
-                    Some(KeyRange::Point(key)) => round.points.push((left, key)),
+                    Some(KeyRange::Point(key)) => {
+                        round.points.push(key);
+                        round.point_owners.push(left);
+                    }
                     Some(KeyRange::Range { start, end }) => {
                         let (direction, limit) = (join.scan.direction, is_any_enough.then_some(1));
                         let request = ReadRequest { start, end, direction, filter: None, limit };
@@ -282,17 +354,20 @@ impl Probe {
             if room == 0 {
                 return Ok(false);
             }
-            let mut rows = Vec::new();
-            if !cursor.next_batch(&mut rows, room.min(BATCH_ROWS.get())).map_err(read_error)? {
+            let (before, mut bytes) = (round.found.len(), 0);
+            let visited = cursor.visit(room.min(BATCH_ROWS.get()), &mut |key, value| {
+                bytes += key.len() + value.len() + 64;
+                let (key, value) = (round.pool.concat(&[key]), round.pool.concat(&[value]));
+                round.found.push(Found { left, row: StoredRow { key, value } });
+                Ok(())
+            });
+            if !visited.map_err(read_error)?.more {
                 self.cursor = None;
             }
             context.check_interrupts()?;
-            self.read += rows.len();
-            room = room.saturating_sub(rows.len());
-            for row in rows {
-                round.reservation.require(row.key.len() + row.value.len() + 64)?;
-                round.found.push(Found { left, row });
-            }
+            round.reservation.require(bytes)?;
+            self.read += round.found.len() - before;
+            room = room.saturating_sub(round.found.len() - before);
             if is_any_enough && self.read > 0 {
                 return Ok(true);
             }
@@ -310,33 +385,35 @@ impl Probe {
 /// Returns the joined rows, and whether the last left row has matched.
 fn combine(
     join: &IndexJoin,
-    lefts: Vec<Row>,
+    lefts: &Batch,
     (owners, rights): (&[usize], &Batch),
     (first_has_matched, last_continues): (bool, bool),
     context: &Context,
 ) -> SqlResult<(Batch, bool)> {
     let scope = context.scope();
-    let width = join.scan.columns.len();
-    let (mut output, mut pair) = (Batch::new(), Row::new());
+    let filter = join.scan.filter.as_ref().filter(|_| !is_filtered_early(join));
+    let (width, is_joined) = (join.scan.columns.len(), !needs_one_match(join));
+    let mut output = match is_joined {
+        true => Batch::with_capacity(rights.len(), lefts.width() + width),
+        false => Batch::new(),
+    };
+    let mut pair = Row::new();
     let mut rights = owners.iter().zip(rights).peekable();
     let (count, mut matched) = (lefts.len(), false);
-    for (number, left) in lefts.into_iter().enumerate() {
+    for (number, left) in lefts.iter().enumerate() {
         matched = number == 0 && first_has_matched;
         while let Some((_, right)) = rights.next_if(|(owner, _)| **owner == number) {
-            if matched && needs_one_match(join) {
-                continue;
-            }
-            if !holds(join.scan.filter.as_ref(), right, &scope)? {
+            if matched && !is_joined || !holds(filter, right, &scope)? {
                 continue;
             }
             pair.clear();
-            pair.extend_from_slice(&left);
+            pair.extend_from_slice(left);
             pair.extend_from_slice(right);
             if !holds(join.condition.as_ref(), &pair, &scope)? {
                 continue;
             }
             matched = true;
-            if matches!(join.kind, JoinKind::Inner | JoinKind::Left) {
+            if is_joined {
                 output.push_drained(&mut pair);
             }
         }
@@ -346,13 +423,14 @@ fn combine(
         match join.kind {
             JoinKind::Inner => {}
             JoinKind::Left if !matched => {
-                let mut row = left;
-                row.resize(row.len() + width, Datum::Null);
-                output.push(row);
+                pair.clear();
+                pair.extend_from_slice(left);
+                pair.resize(left.len() + width, Datum::Null);
+                output.push_drained(&mut pair);
             }
             JoinKind::Left => {}
-            JoinKind::Semi if matched => output.push(left),
-            JoinKind::Anti if !matched => output.push(left),
+            JoinKind::Semi if matched => output.push_slice(left),
+            JoinKind::Anti if !matched => output.push_slice(left),
             JoinKind::Semi | JoinKind::Anti => {}
             JoinKind::Right | JoinKind::Full | JoinKind::NullAwareAnti => {
                 return Err(internal("unsupported join type for an index join"));

@@ -3,9 +3,11 @@
 
 use encoding::RowView;
 use planner::expression::Expr;
+use planner::optimize::fold::invariants::marked;
 use planner::plan::ScanColumn;
 use types::{Datum, Oid, SqlResult};
 
+use crate::evaluate::Caches;
 use crate::evaluate::direct::Test;
 use crate::integer_columns::{IntegerColumn, integer_of};
 use crate::rows::RowCodec;
@@ -22,6 +24,7 @@ enum Value {
     Constant(Datum),
     Parameter(usize),
     ExecParameter(usize),
+    Invariant(usize),
 }
 
 const TESTS: [Test; 6] = [
@@ -72,24 +75,27 @@ impl IntegerComparison {
             Expr::Constant { value, .. } => Value::Constant(value.clone()),
             Expr::Parameter { number, .. } => Value::Parameter(*number),
             Expr::ExecParameter { id, .. } => Value::ExecParameter(*id),
-            _ => return None,
+            other => Value::Invariant(marked(other)?.0),
         };
         Some(IntegerComparison { column, test: test_of(call.function.oid)?, value, is_reversed })
     }
 
     /// Whether the comparison is true for a stored row. Returns `None` if the other operand is not
-    /// an integer, as when it is NULL. The caller then evaluates the condition in the general way.
+    /// an integer, as when it is NULL, or is not computed yet. The caller then evaluates the
+    /// condition in the general way.
     #[inline]
     pub fn holds(
         &self,
         view: &RowView<'_>,
         parameters: &[Datum],
         exec: &[Datum],
+        caches: &Caches,
     ) -> SqlResult<Option<bool>> {
         let value = match &self.value {
             Value::Constant(value) => Some(value),
             Value::Parameter(number) => parameters.get(*number),
             Value::ExecParameter(id) => exec.get(*id),
+            Value::Invariant(number) => caches.invariant(*number),
         };
         let Some(value) = value.and_then(integer_of) else { return Ok(None) };
         Ok(Some(self.column.read(view)?.is_some_and(|stored| {

@@ -1,12 +1,13 @@
 //! LIMIT, OFFSET and FETCH … WITH TIES.
 
 use planner::expression::{Expr, SortKey};
-use planner::plan::Plan;
+use planner::plan::{Operator, Plan};
 use types::{Datum, Row, SqlError, SqlResult, sqlstate};
 
 use crate::batch::Batch;
 use crate::context::Context;
 use crate::evaluate::evaluate;
+use crate::inspect::{calls_routine, is_pushable};
 use crate::keys::SortOrder;
 use crate::node::Node;
 
@@ -51,7 +52,32 @@ pub(crate) fn row_count(
     })
 }
 
+/// Whether `plan` is a scan, possibly below projections that need not be computed for skipped rows.
+/// The planner puts a projection that can fail above the limit.
+fn is_plain_scan(mut plan: &Plan) -> bool {
+    let has_no_effect = |value: &Expr| is_pushable(value) && !calls_routine(value, |_| true);
+    loop {
+        plan = match &plan.operator {
+            Operator::Project { input, expressions } if expressions.iter().all(has_no_effect) => {
+                input
+            }
+            other => return matches!(other, Operator::Scan(_)),
+        };
+    }
+}
+
 impl LimitState {
+    /// Under EXPLAIN ANALYZE, counts the rows that the scan has skipped as output of the scan and of
+    /// the projections above it.
+    fn count_skipped(input: &mut Node, mut plan: &Plan, context: &Context) {
+        let rows = input.streamed_scan(plan).map_or(0, |scan| scan.skipped_rows());
+        loop {
+            context.count_bypassed(std::ptr::from_ref(plan) as usize, rows, 0);
+            let Operator::Project { input, .. } = &plan.operator else { return };
+            plan = input;
+        }
+    }
+
     pub fn new(input: &Plan) -> LimitState {
         LimitState {
             input: Node::new(input),
@@ -84,10 +110,15 @@ impl LimitState {
         if self.done {
             return Ok(None);
         }
+        let mut scan_skips = false;
         if self.counts.is_none() {
             let skip = row_count(offset, context, true)?.unwrap_or(0);
             let left = row_count(limit, context, false)?;
-            self.counts = Some(Counts { skip, left });
+            scan_skips = skip > 0
+                && with_ties.is_none()
+                && is_plain_scan(input)
+                && self.input.streamed_scan(input).is_some_and(|scan| scan.set_offset(skip));
+            self.counts = Some(Counts { skip: if scan_skips { 0 } else { skip }, left });
             let expected = self.expected_rows.take().map(|rows| rows as u64);
             if let Some(rows) = left.into_iter().chain(expected).min() {
                 let rows = usize::try_from(rows.saturating_add(skip)).unwrap_or(usize::MAX);
@@ -104,7 +135,11 @@ impl LimitState {
             return Ok(None);
         }
         loop {
-            let Some(mut batch) = self.input.next(input, context)? else {
+            let batch = self.input.next(input, context)?;
+            if std::mem::take(&mut scan_skips) {
+                LimitState::count_skipped(&mut self.input, input, context);
+            }
+            let Some(mut batch) = batch else {
                 self.done = true;
                 return Ok(None);
             };

@@ -18,9 +18,8 @@ use types::{Datum, Oid, SqlResult, oid};
 
 use crate::context::Context;
 use crate::environment::Environment;
-use crate::evaluate::array_sets::ArraySets;
 use crate::evaluate::direct::{self, Test};
-use crate::evaluate::{InSet, Scope, constant_sets, is_true};
+use crate::evaluate::{Caches, InSet, Scope, constant_sets, is_true};
 use crate::inspect::{is_pushable, mark_columns};
 use crate::keys::{FastMap, normalize};
 use crate::operators::integer_filter::IntegerComparison;
@@ -178,7 +177,7 @@ pub struct PushedFilter {
     env: Arc<dyn Environment>,
     parameters: Arc<[Datum]>,
     exec: Vec<Datum>,
-    arrays: Arc<ArraySets>,
+    caches: Arc<Caches>,
 }
 
 /// The longest IN list that is searched linearly. A longer list is put into a hash set.
@@ -196,7 +195,7 @@ impl PushedFilter {
             env: Arc::clone(context.shared_env()),
             parameters: Arc::clone(context.parameters()),
             exec: context.exec_parameters.borrow().clone(),
-            arrays: Arc::clone(&context.array_sets),
+            caches: Arc::clone(&context.caches),
         }
     }
 
@@ -206,7 +205,9 @@ impl PushedFilter {
         let mut row = PartialRow::new();
         for step in &program.steps {
             let mut known = match &step.integers {
-                Some(integers) => integers.holds(&view, &self.parameters, &self.exec)?,
+                Some(integers) => {
+                    integers.holds(&view, &self.parameters, &self.exec, &self.caches)?
+                }
                 None => None,
             };
             if let (None, Some(comparison)) = (known, &step.comparison) {
@@ -335,7 +336,7 @@ impl PushedFilter {
             (0..used.len()).filter(|&column| used[column]).try_for_each(fill)?;
         }
         let scope = Scope::detached(&*self.env, &self.parameters, &self.exec)
-            .with_sets(&program.sets, &self.arrays);
+            .with_sets(&program.sets, &self.caches);
         is_true(&step.condition, row, &scope)
     }
 }

@@ -7,41 +7,45 @@
 //!   index-only;
 //! - the candidate rows of a bitmap ([`super::bitmap`]).
 
+mod decode;
+mod fetch;
 mod remote;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use encoding::RowView;
-use planner::expression::Expr;
-use planner::plan::{Scan, ScanColumn};
+use planner::plan::Scan;
 use protocol::key::PRIMARY_INDEX;
-use protocol::storage::{RowFilter, ScanCursor, StoredRow};
+use protocol::storage::{RowFilter, ScanCursor};
 use protocol::threshold::Threshold;
-use types::{Datum, Row, SqlError, SqlResult, sqlstate};
+use types::SqlResult;
 
+pub(crate) use self::decode::{Decoder, column_of, decode_columns, stored_row};
+use self::fetch::read_rows;
+pub(crate) use self::fetch::{BytePool, fetch_rows, read_entries, read_points, row_keys};
 use self::remote::RemoteScan;
 use crate::batch::Batch;
 use crate::context::{Context, internal, read_error};
 use crate::environment::ReadRequest;
-use crate::evaluate::is_true;
 use crate::memory::Reservation;
 use crate::node::BATCH_ROWS;
 use crate::operators::bitmap::bitmap_ranges;
 use crate::operators::key_filter::KeyFilter;
-use crate::operators::parallel_scan::{ParallelScan, PartBatch, RowReader};
+use crate::operators::parallel_scan::{ParallelScan, PartBatch, RowReader, boxed};
 use crate::operators::partial_aggregate::{PartialGroup, PartialProgram};
 use crate::operators::pushdown::Reduction;
 use crate::operators::pushed::{PushedFilter, PushedProgram};
 use crate::operators::top_bound::TopBound;
 use crate::operators::vector_search::Search;
 use crate::ranges::{KeyRange, scan_ranges, whole};
-use crate::rows::{RowCodec, split_entry};
+use crate::rows::RowCodec;
 
 const FIRST_BATCH_ROWS: Threshold = Threshold::new(64, 1..=4);
 /// Rows that are fetched by key come in batches of about this size, judging by the previous batch.
 const FETCHED_BYTES: usize = 8 << 20;
+/// The most rows that are skipped between two checks for interrupts.
+const SKIPPED_ROWS_MAX: Threshold = Threshold::new(4096, 1..=4);
 /// A scan becomes parallel after it has examined this many rows.
 const PARALLEL_FROM_ROWS: Threshold = Threshold::new(4096, 1..=16);
 /// A parallel scan passes its partially aggregated groups to the aggregate operator once this many
@@ -61,7 +65,10 @@ pub struct ScanState {
     looked_at: Option<usize>,
     batch_rows: usize,
     expected_rows: Option<usize>,
+    /// The number of rows that have passed the filter, including skipped ones.
     yielded: u64,
+    /// The number of the first rows that are not returned.
+    offset: u64,
     key_filters: Vec<KeyFilter>,
     partial: Option<Arc<PartialProgram>>,
     top_bound: Option<Arc<TopBound>>,
@@ -97,6 +104,7 @@ impl ScanState {
         self.cursor = None;
         self.parallel = None;
         self.yielded = 0;
+        self.offset = 0;
         self.key_filters.clear();
         self.partial = None;
         self.top_bound = None;
@@ -110,6 +118,20 @@ impl ScanState {
 
     pub fn expect_rows(&mut self, rows: usize) {
         self.expected_rows = Some(rows);
+    }
+
+    /// Makes the scan omit its first `rows` rows, which it then need not fetch or decode. Returns
+    /// `false` if it is too late for that.
+    pub fn set_offset(&mut self, rows: u64) -> bool {
+        if !self.started {
+            self.offset = rows;
+        }
+        !self.started
+    }
+
+    /// The number of rows that the scan has omitted for its offset.
+    pub fn skipped_rows(&self) -> u64 {
+        self.yielded.min(self.offset)
     }
 
     /// Sets the partial aggregation that the helper threads apply to the rows that they read, if
@@ -152,7 +174,8 @@ impl ScanState {
     fn start(&mut self, scan: &Scan, context: &Context) -> SqlResult<()> {
         self.started = true;
         let expected = self.expected_rows.take().unwrap_or(usize::MAX);
-        self.batch_rows = expected.clamp(1, FIRST_BATCH_ROWS.get());
+        let offset = usize::try_from(self.offset).unwrap_or(usize::MAX);
+        self.batch_rows = expected.saturating_sub(offset).clamp(1, FIRST_BATCH_ROWS.get());
         if self.prepared.is_none() {
             let codec = context.codec(&scan.relation)?;
             let pushed =
@@ -229,10 +252,6 @@ impl ScanState {
     }
 
     fn next_inner(&mut self, scan: &Scan, context: &Context) -> SqlResult<Option<Batch>> {
-        let remaining = scan.limit.map(|limit| limit.saturating_sub(self.yielded));
-        if remaining == Some(0) {
-            return Ok(None);
-        }
         let Some(prepared) = &self.prepared else {
             return Err(internal("a scan was not prepared"));
         };
@@ -240,6 +259,9 @@ impl ScanState {
         let pushed = prepared.pushed.clone();
         let from_rows = scan.nearest.is_some() || reads_rows(scan, &reader.codec)?;
         loop {
+            if scan.limit.is_some_and(|limit| self.yielded >= limit) {
+                return Ok(None);
+            }
             context.check_interrupts()?;
             let mut batch = Batch::new();
             if let Some(search) = &mut self.search
@@ -304,14 +326,78 @@ impl ScanState {
             if let Some(search) = &self.search {
                 batch.retain(|row| Ok(!search.is_listed(row)))?;
             }
-            if let Some(remaining) = remaining {
-                batch.truncate(usize::try_from(remaining).unwrap_or(usize::MAX));
-            }
+            self.apply_limit_and_offset(scan, &mut batch)?;
             if !batch.is_empty() {
-                self.yielded += batch.len() as u64;
                 return Ok(Some(batch));
             }
         }
+    }
+
+    fn apply_limit_and_offset(&mut self, scan: &Scan, batch: &mut Batch) -> SqlResult<()> {
+        if let Some(limit) = scan.limit {
+            let remaining = limit.saturating_sub(self.yielded);
+            batch.truncate(usize::try_from(remaining).unwrap_or(usize::MAX));
+        }
+        if self.yielded >= self.offset {
+            self.yielded += batch.len() as u64;
+            return Ok(());
+        }
+        batch.retain(|_| {
+            self.yielded += 1;
+            Ok(self.yielded > self.offset)
+        })
+    }
+
+    /// Passes over rows before the offset. Every row or entry of `cursor` must pass the filter.
+    fn skip(&mut self, mut cursor: Box<dyn ScanCursor>) -> SqlResult<()> {
+        let wanted = (self.offset - self.yielded).min(SKIPPED_ROWS_MAX.get() as u64);
+        let visited = cursor.visit(wanted as usize, &mut |_, _| {
+            self.yielded += 1;
+            Ok(())
+        });
+        let visited = visited.map_err(read_error)?;
+        self.unreported_rows += visited.looked_at as u64;
+        self.cursor = visited.more.then_some(cursor);
+        Ok(())
+    }
+
+    /// Reads up to `wanted` entries of a secondary index, and their rows unless the scan is
+    /// index-only. Returns whether the cursor may have more.
+    fn read_index(
+        &mut self,
+        (scan, codec): (&Scan, &RowCodec),
+        cursor: &mut dyn ScanCursor,
+        wanted: usize,
+        context: &Context,
+        batch: &mut Batch,
+    ) -> SqlResult<bool> {
+        let mut decoder =
+            scan.index_only.then(|| Decoder::new(scan, codec, scan.filter.as_ref(), context));
+        let (mut keys, mut pool, mut entries) = (Vec::new(), BytePool::default(), 0);
+        let mut add = |key: &[u8], value: &[u8]| -> SqlResult<()> {
+            entries += 1;
+            match &mut decoder {
+                Some(decoder) => {
+                    if entries == 1 {
+                        batch.reserve(wanted, scan.columns.len());
+                    }
+                    decoder.push_entry(key, value, batch)?;
+                }
+                None => {
+                    keys.reserve_exact(wanted.saturating_sub(keys.len()));
+                    keys.push(pool.row_key(codec, value)?);
+                }
+            }
+            Ok(())
+        };
+        let visited = cursor.visit(wanted, &mut |key, value| add(key, value).map_err(boxed));
+        let more = visited.map_err(read_error)?.more;
+        self.unreported_rows += entries;
+        if !keys.is_empty() {
+            let bytes = read_rows(scan, codec, &keys, context, batch)?;
+            self.note_fetched(keys.len(), bytes);
+        }
+        Ok(more)
     }
 
     /// Reads a batch from the open cursor.
@@ -335,26 +421,24 @@ impl ScanState {
             self.cursor = more.then_some(cursor);
             return Ok(());
         }
+        let filter = if is_filtered { None } else { scan.filter.as_ref() };
+        if self.yielded < self.offset && filter.is_none() {
+            return self.skip(cursor);
+        }
         let wanted = self.batch_rows;
         self.batch_rows = (wanted * 2).min(BATCH_ROWS.get());
         if !from_rows {
-            let mut stored = Vec::with_capacity(wanted);
-            if cursor.next_batch(&mut stored, wanted).map_err(read_error)? {
-                self.cursor = Some(cursor);
-            }
-            self.unreported_rows += stored.len() as u64;
-            let bytes = read_entries(scan, &reader.codec, &stored, context, batch)?;
-            self.note_fetched(stored.len(), bytes);
+            let more =
+                self.read_index((scan, &reader.codec), &mut *cursor, wanted, context, batch)?;
+            self.cursor = more.then_some(cursor);
             return Ok(());
         }
-        let filter = if is_filtered { None } else { scan.filter.as_ref() };
+        let mut decoder = Decoder::new(scan, &reader.codec, filter, context);
         let visited = reader.visit(&mut *cursor, wanted, |key, _, view| {
             if batch.is_empty() {
                 batch.reserve(wanted, reader.columns.len());
             }
-            keep(filter, context, batch, |values| {
-                decode_columns(&reader.columns, &reader.codec, view, key, values)
-            })
+            decoder.push_view(key, view, batch).map(drop)
         })?;
         self.unreported_rows += visited.looked_at as u64;
         if !visited.more {
@@ -439,189 +523,4 @@ pub(crate) fn index_of(scan: &Scan, codec: &RowCodec) -> Option<usize> {
 /// Whether the scan reads the table's rows directly, rather than through a secondary index.
 pub(crate) fn reads_rows(scan: &Scan, codec: &RowCodec) -> SqlResult<bool> {
     scan.index.map_or(Ok(true), |position| Ok(codec.index(position)?.primary))
-}
-
-/// Reads `keys` by point lookups and appends the resulting rows to `batch`. The keys are row keys
-/// if `from_rows` is set, and otherwise keys of index entries. Returns the size of the fetched rows.
-pub(crate) fn read_points(
-    scan: &Scan,
-    codec: &RowCodec,
-    from_rows: bool,
-    keys: Vec<Bytes>,
-    context: &Context,
-    batch: &mut Batch,
-) -> SqlResult<usize> {
-    let values = match keys.as_slice() {
-        [key] => vec![context.get(key)?],
-        keys => context.multi_get(keys)?,
-    };
-    if from_rows {
-        batch.reserve(values.iter().flatten().count(), scan.columns.len());
-        let bytes = values.iter().flatten().map(Bytes::len).sum();
-        for (key, value) in keys.iter().zip(values) {
-            if let Some(value) = value {
-                push_row(scan, codec, key, &value, scan.filter.as_ref(), context, batch)?;
-            }
-        }
-        return Ok(bytes);
-    }
-    let stored: Vec<StoredRow> = keys
-        .into_iter()
-        .zip(values)
-        .filter_map(|(key, value)| value.map(|value| StoredRow { key, value }))
-        .collect();
-    read_entries(scan, codec, &stored, context, batch)
-}
-
-/// Converts index entries to output rows, fetching the rows unless the scan is index-only. Returns
-/// the size of the fetched rows.
-pub(super) fn read_entries(
-    scan: &Scan,
-    codec: &RowCodec,
-    entries: &[StoredRow],
-    context: &Context,
-    batch: &mut Batch,
-) -> SqlResult<usize> {
-    let filter = scan.filter.as_ref();
-    batch.reserve(entries.len(), scan.columns.len());
-    if scan.index_only {
-        for entry in entries {
-            keep(filter, context, batch, |values| decode_entry(scan, codec, entry, values))?;
-        }
-        return Ok(0);
-    }
-    let (keys, values) = fetch_rows(codec, entries, context)?;
-    let bytes = values.iter().map(Bytes::len).sum();
-    for (key, value) in keys.iter().zip(values) {
-        push_row(scan, codec, key, &value, filter, context, batch)?;
-    }
-    Ok(bytes)
-}
-
-/// Decodes the output row of an index-only scan from an entry, and appends its values to `values`.
-pub(crate) fn decode_entry(
-    scan: &Scan,
-    codec: &RowCodec,
-    entry: &StoredRow,
-    values: &mut Vec<Datum>,
-) -> SqlResult<()> {
-    let position = scan.index.ok_or_else(|| internal("index-only scan has no index"))?;
-    for column in &scan.columns {
-        values.push(match column {
-            ScanColumn::Attribute(attribute) => {
-                codec.entry_column(position, *attribute, &entry.key, &entry.value)?
-            }
-            ScanColumn::RowKey => {
-                let key = codec.row_key_from_suffix(split_entry(&entry.value)?.0);
-                Datum::Bytea(key[..].into())
-            }
-            ScanColumn::TableOid => Datum::Oid(scan.relation.oid),
-            ScanColumn::Xmin | ScanColumn::Xmax => {
-                return Err(internal("an index entry has no row version"));
-            }
-        });
-    }
-    Ok(())
-}
-
-/// Fetches the rows that index entries point to. A missing row is reported as corruption.
-pub(crate) fn fetch_rows(
-    codec: &RowCodec,
-    entries: &[StoredRow],
-    context: &Context,
-) -> SqlResult<(Vec<Bytes>, Vec<Bytes>)> {
-    let mut keys = Vec::with_capacity(entries.len());
-    for entry in entries {
-        keys.push(codec.row_key_from_suffix(split_entry(&entry.value)?.0));
-    }
-    let mut values = Vec::with_capacity(keys.len());
-    for value in context.multi_get(&keys)? {
-        values.push(value.ok_or_else(|| {
-            SqlError::new(
-                sqlstate::INDEX_CORRUPTED,
-                format!("an index of \"{}\" refers to a missing row", codec.relation().name),
-            )
-        })?);
-    }
-    Ok((keys, values))
-}
-
-/// Decodes the columns that `scan` returns from a stored row's key and value.
-pub(crate) fn stored_row(
-    scan: &Scan,
-    codec: &RowCodec,
-    key: &[u8],
-    value: &[u8],
-) -> SqlResult<Row> {
-    let mut row = Row::with_capacity(scan.columns.len());
-    decode_stored(scan, codec, key, value, &mut row)?;
-    Ok(row)
-}
-
-/// As [`stored_row`], but appends the row's values to `values`.
-pub(crate) fn decode_stored(
-    scan: &Scan,
-    codec: &RowCodec,
-    key: &[u8],
-    value: &[u8],
-    values: &mut Vec<Datum>,
-) -> SqlResult<()> {
-    decode_columns(&scan.columns, codec, &RowView::new(value)?, key, values)
-}
-
-#[inline]
-pub(crate) fn decode_columns(
-    columns: &[ScanColumn],
-    codec: &RowCodec,
-    view: &RowView<'_>,
-    key: &[u8],
-    values: &mut Vec<Datum>,
-) -> SqlResult<()> {
-    for &column in columns {
-        values.push(column_of(column, codec, view, key)?);
-    }
-    Ok(())
-}
-
-#[inline]
-pub(crate) fn column_of(
-    column: ScanColumn,
-    codec: &RowCodec,
-    view: &RowView<'_>,
-    key: &[u8],
-) -> SqlResult<Datum> {
-    match column {
-        ScanColumn::Attribute(attribute) => codec.column(view, attribute),
-        ScanColumn::RowKey => Ok(Datum::Bytea(key.into())),
-        ScanColumn::TableOid => Ok(Datum::Oid(codec.relation().oid)),
-        ScanColumn::Xmin => Ok(crate::row_versions::xmin(codec, view)),
-        ScanColumn::Xmax => Ok(Datum::Oid(0)),
-    }
-}
-
-fn push_row(
-    scan: &Scan,
-    codec: &RowCodec,
-    key: &[u8],
-    value: &[u8],
-    filter: Option<&Expr>,
-    context: &Context,
-    batch: &mut Batch,
-) -> SqlResult<()> {
-    keep(filter, context, batch, |values| decode_stored(scan, codec, key, value, values))
-}
-
-/// Adds the row that `decode` produces to `batch`, if it passes `filter`.
-#[inline]
-fn keep(
-    filter: Option<&Expr>,
-    context: &Context,
-    batch: &mut Batch,
-    decode: impl FnOnce(&mut Vec<Datum>) -> SqlResult<()>,
-) -> SqlResult<()> {
-    let Some(filter) = filter else { return batch.push_with(decode) };
-    if !batch.push_if(decode, |row| is_true(filter, row, &context.scope()))? {
-        context.count_removed(1);
-    }
-    Ok(())
 }

@@ -391,7 +391,6 @@ struct MovingAggregate<'a> {
     inputs: Paged<Option<Row>>,
     accumulator: Box<dyn Accumulator>,
     held: Range<usize>,
-    can_remove: bool,
 }
 
 impl MovingAggregate<'_> {
@@ -423,13 +422,9 @@ impl MovingAggregate<'_> {
             let place = self.held.start;
             let removed = match &*self.inputs.get(place)? {
                 None => true,
-                Some(arguments) if self.can_remove => {
-                    self.accumulator.remove(context.env(), arguments)?
-                }
-                Some(_) => false,
+                Some(arguments) => self.accumulator.remove(context.env(), arguments)?,
             };
             if !removed {
-                self.can_remove = false;
                 self.restart(frame.start);
                 break;
             }
@@ -454,7 +449,6 @@ fn aggregate(
         inputs: aggregate_inputs(call, definition, partition, context)?,
         accumulator: call.function.accumulator(definition, &call.argument_types),
         held: 0..0,
-        can_remove: true,
     };
     let mut last: Option<(Range<usize>, Datum)> = None;
     Paged::from_fn(partition.rows.count(), context, |number| {

@@ -215,11 +215,69 @@ impl Accumulator for IntegerSum {
     }
 }
 
+/// What a sum of `numeric` values does not show, but the removal of a value needs: the values that
+/// are not finite, and the largest scale, which is the scale of the sum.
+#[derive(Default)]
+pub(super) struct NumericInputs {
+    /// The numbers of NaN, positive infinity and negative infinity.
+    special: [u64; 3],
+    largest_scale: u16,
+    with_largest_scale: u64,
+}
+
+impl NumericInputs {
+    fn count_of(&mut self, special: &Numeric) -> &mut u64 {
+        &mut self.special[if special.is_nan() { 0 } else { 1 + usize::from(special.signum() < 0) }]
+    }
+
+    pub(super) fn add(&mut self, value: &Numeric) {
+        if !value.is_finite() {
+            *self.count_of(value) += 1;
+            return;
+        }
+        match value.scale().cmp(&self.largest_scale) {
+            Ordering::Less => {}
+            Ordering::Equal => self.with_largest_scale += 1,
+            Ordering::Greater => (self.largest_scale, self.with_largest_scale) = (value.scale(), 1),
+        }
+    }
+
+    /// Returns `false` if the value is the last with the largest scale. The sum must then be computed
+    /// again.
+    pub(super) fn remove(&mut self, value: &Numeric) -> bool {
+        if !value.is_finite() {
+            *self.count_of(value) -= 1;
+        } else if value.scale() == self.largest_scale {
+            self.with_largest_scale -= 1;
+            return self.with_largest_scale > 0;
+        }
+        true
+    }
+
+    /// The sum of all values, if one of them is not finite.
+    pub(super) fn special_sum(&self) -> Option<Numeric> {
+        match self.special {
+            [0, 0, 0] => None,
+            [0, _, 0] => Some(Numeric::infinity()),
+            [0, 0, _] => Some(Numeric::negative_infinity()),
+            _ => Some(Numeric::nan()),
+        }
+    }
+}
+
 #[derive(Default)]
 struct NumericSum {
-    sum: Option<Numeric>,
+    /// The sum of the finite values.
+    finite: Option<Numeric>,
+    inputs: NumericInputs,
     rows: i64,
     average: bool,
+}
+
+impl NumericSum {
+    fn sum(&self) -> Option<Numeric> {
+        self.inputs.special_sum().or_else(|| self.finite.clone())
+    }
 }
 
 impl Accumulator for NumericSum {
@@ -227,18 +285,31 @@ impl Accumulator for NumericSum {
         let Datum::Numeric(value) = &arguments[0] else {
             return Err(wrong_kind("numeric", &arguments[0]));
         };
-        self.sum = Some(match &self.sum {
-            Some(sum) => sum.add(value)?,
-            None => value.clone(),
-        });
+        if value.is_finite() {
+            self.finite = Some(match &self.finite {
+                Some(sum) => sum.add(value)?,
+                None => value.clone(),
+            });
+        }
+        self.inputs.add(value);
         self.rows += 1;
         Ok(())
     }
 
+    fn remove(&mut self, _: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<bool> {
+        let Datum::Numeric(value) = &arguments[0] else {
+            return Err(wrong_kind("numeric", &arguments[0]));
+        };
+        if let Some(sum) = self.finite.as_mut().filter(|_| value.is_finite()) {
+            *sum = sum.sub(value)?;
+        }
+        self.rows -= 1;
+        Ok(self.inputs.remove(value))
+    }
+
     fn result(&mut self, _: &dyn EvalContext) -> SqlResult<Datum> {
-        let Some(sum) = &self.sum else { return Ok(Datum::Null) };
-        let result = if self.average { sum.div(&Numeric::from(self.rows))? } else { sum.clone() };
-        Ok(Datum::Numeric(result))
+        let Some(sum) = self.sum() else { return Ok(Datum::Null) };
+        Ok(Datum::Numeric(if self.average { sum.div(&Numeric::from(self.rows))? } else { sum }))
     }
 
     fn size_bytes(&self) -> usize {
@@ -246,7 +317,7 @@ impl Accumulator for NumericSum {
     }
 
     fn state(&self) -> Option<Row> {
-        let sum = self.sum.clone().map_or(Datum::Null, Datum::Numeric);
+        let sum = self.sum().map_or(Datum::Null, Datum::Numeric);
         Some(vec![sum, Datum::Int8(self.rows)])
     }
 
@@ -335,6 +406,13 @@ impl Accumulator for IntervalSum {
         self.sum = datetime::interval_add(&self.sum, &value)?;
         self.rows += 1;
         Ok(())
+    }
+
+    fn remove(&mut self, _: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<bool> {
+        let value = crate::bodies::arguments::interval(arguments, 0)?;
+        self.sum = datetime::interval_sub(&self.sum, &value)?;
+        self.rows -= 1;
+        Ok(true)
     }
 
     fn result(&mut self, _: &dyn EvalContext) -> SqlResult<Datum> {

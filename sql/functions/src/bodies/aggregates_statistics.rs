@@ -3,6 +3,7 @@
 use types::numeric::Numeric;
 use types::{Datum, SqlResult};
 
+use crate::bodies::aggregates::NumericInputs;
 use crate::bodies::arguments::{float, integer, wrong_kind};
 use crate::bodies::arithmetic::float_overflow;
 use crate::context::EvalContext;
@@ -17,8 +18,9 @@ const QUOTIENT_SCALE: i32 = 1_000;
 /// Exact variance and standard deviation, from the count, the sum and the sum of squares.
 pub(super) struct NumericVariance {
     rows: i64,
-    /// The first value. Every value is summed as its distance from this one, so that large values
-    /// do not overflow the sums.
+    inputs: NumericInputs,
+    /// The first finite value. Every finite value is summed as its distance from this one, so that
+    /// large values do not overflow the sums.
     origin: Option<Numeric>,
     sum: Numeric,
     squares: Numeric,
@@ -33,6 +35,7 @@ impl NumericVariance {
     pub(super) fn new(sample: bool, root: bool) -> NumericVariance {
         NumericVariance {
             rows: 0,
+            inputs: NumericInputs::default(),
             origin: None,
             sum: Numeric::zero(),
             squares: Numeric::zero(),
@@ -43,15 +46,22 @@ impl NumericVariance {
     }
 }
 
+fn exact(argument: &Datum) -> SqlResult<Numeric> {
+    match argument {
+        Datum::Numeric(value) => Ok(value.clone()),
+        Datum::Int2(_) | Datum::Int4(_) | Datum::Int8(_) => Ok(Numeric::from(integer(argument)?)),
+        other => Err(wrong_kind("numeric", other)),
+    }
+}
+
 impl Accumulator for NumericVariance {
     fn add(&mut self, _: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<()> {
-        let value = match &arguments[0] {
-            Datum::Numeric(value) => value.clone(),
-            Datum::Int2(_) | Datum::Int4(_) | Datum::Int8(_) => {
-                Numeric::from(integer(&arguments[0])?)
-            }
-            other => return Err(wrong_kind("numeric", other)),
-        };
+        let value = exact(&arguments[0])?;
+        self.rows += 1;
+        self.inputs.add(&value);
+        if !value.is_finite() {
+            return Ok(());
+        }
         let mut value = value.sub(self.origin.get_or_insert_with(|| value.clone()))?;
         if self.factor.is_none() && value.scale() > EXACT_SQUARE_SCALE {
             let factor = Numeric::parse(&format!("1e{}", EXACT_SQUARE_SCALE + 1))?;
@@ -62,10 +72,23 @@ impl Accumulator for NumericVariance {
         if let Some(factor) = &self.factor {
             value = value.mul(factor)?.trim_scale();
         }
-        self.rows += 1;
         self.sum = self.sum.add(&value)?;
         self.squares = self.squares.add(&value.mul(&value)?)?;
         Ok(())
+    }
+
+    fn remove(&mut self, _: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<bool> {
+        let value = exact(&arguments[0])?;
+        if self.factor.is_some() || !self.inputs.remove(&value) {
+            return Ok(false);
+        }
+        if let Some(origin) = self.origin.as_ref().filter(|_| value.is_finite()) {
+            let distance = value.sub(origin)?;
+            self.sum = self.sum.sub(&distance)?;
+            self.squares = self.squares.sub(&distance.mul(&distance)?)?;
+        }
+        self.rows -= 1;
+        Ok(true)
     }
 
     fn result(&mut self, _: &dyn EvalContext) -> SqlResult<Datum> {
@@ -73,7 +96,7 @@ impl Accumulator for NumericVariance {
         if self.rows < least {
             return Ok(Datum::Null);
         }
-        if !self.sum.is_finite() {
+        if self.inputs.special_sum().is_some() {
             return Ok(Datum::Numeric(Numeric::nan()));
         }
         let rows = Numeric::from(self.rows);

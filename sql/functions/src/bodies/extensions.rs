@@ -181,10 +181,6 @@ fn bcrypt(key: &[u8], cost: u32, salt: &[u8; 16]) -> Vec<u8> {
     blocks.into_iter().flat_map(encrypt).flat_map(u32::to_be_bytes).take(HASH_BYTES).collect()
 }
 
-fn uuid(value: Uuid) -> Datum {
-    Datum::Uuid(Arc::new(value))
-}
-
 const NAMESPACES: [(&str, u128); 4] = [
     ("dns", 0x6ba7b810_9dad_11d1_80b4_00c04fd430c8),
     ("url", 0x6ba7b811_9dad_11d1_80b4_00c04fd430c8),
@@ -195,7 +191,7 @@ const NAMESPACES: [(&str, u128); 4] = [
 macro_rules! constant_uuids {
     ($($name:ident = $value:expr;)*) => {$(
         pub(crate) fn $name(_: &dyn EvalContext, _: &[Datum]) -> SqlResult<Datum> {
-            Ok(uuid(Uuid::from_u128($value)))
+            Ok(Datum::Uuid(Uuid::from_u128($value)))
         }
     )*};
 }
@@ -223,7 +219,7 @@ fn name_based_uuid(arguments: &[Datum], version: u8) -> SqlResult<Datum> {
     bytes.copy_from_slice(&digest[..16]);
     bytes[6] = bytes[6] & 0x0f | version << 4;
     bytes[8] = bytes[8] & 0x3f | 0x80;
-    Ok(uuid(Uuid::from_bytes(bytes)))
+    Ok(Datum::Uuid(Uuid::from_bytes(bytes)))
 }
 
 pub(crate) fn uuid_generate_v3(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
@@ -247,7 +243,7 @@ pub(crate) fn uuid_generate_v1mc(context: &dyn EvalContext, _: &[Datum]) -> SqlR
     bytes[6..8].copy_from_slice(&((ticks >> 48) as u16 & 0x0fff | 0x1000).to_be_bytes());
     bytes[8] = bytes[8] & 0x3f | 0x80;
     bytes[10] |= 1;
-    Ok(uuid(Uuid::from_bytes(bytes)))
+    Ok(Datum::Uuid(Uuid::from_bytes(bytes)))
 }
 
 /// The trigrams of each word, after padding the word with two blanks before and one after.
@@ -343,6 +339,17 @@ fn threshold(context: &dyn EvalContext, (name, default): Threshold) -> SqlResult
         .setting(name)?
         .filter(|value| !value.is_empty())
         .map_or(Ok(default), |value| parse_threshold(name, &value))
+}
+
+/// The threshold of the similarity operator `%`, `%>` or `%>>`; `None` for any other operator.
+pub(crate) fn operator_threshold(context: &dyn EvalContext, name: &str) -> SqlResult<Option<f64>> {
+    let setting = match name {
+        "%" => THRESHOLD,
+        "%>" => WORD_THRESHOLD,
+        "%>>" => STRICT_THRESHOLD,
+        _ => return Ok(None),
+    };
+    threshold(context, setting).map(Some)
 }
 
 fn parse_threshold(name: &str, value: &str) -> SqlResult<f64> {

@@ -9,6 +9,7 @@
 mod automaton;
 mod captures;
 mod characters;
+pub(crate) mod literals;
 mod parser;
 mod pattern;
 #[cfg(test)]

@@ -19,6 +19,9 @@ fn satisfies(entries: &[Vec<u8>], query: &EntryQuery) -> bool {
             entries.iter().any(|entry| (first..=last).contains(&entry))
         }
         EntryQuery::Prefix(prefix) => entries.iter().any(|entry| entry.starts_with(prefix)),
+        EntryQuery::AtLeast(count, wanted) => {
+            wanted.iter().filter(|entry| entries.contains(entry)).count() >= *count
+        }
         EntryQuery::And(parts) => parts.iter().all(|part| satisfies(entries, part)),
         EntryQuery::Or(parts) => parts.iter().any(|part| satisfies(entries, part)),
     }
@@ -59,7 +62,8 @@ fn check(
             assert!(class.has_operator(operator));
             for argument in arguments {
                 let argument_value = value(right, argument);
-                let query = class.query(operator, &argument_value).expect("a query");
+                let query =
+                    class.query(operator, &argument_value, &NoSession::default()).expect("a query");
                 let kept = satisfies(&entries, &query);
                 excluded += usize::from(!kept);
                 if holds(left, operator, right, &[document_value.clone(), argument_value]) {
@@ -176,9 +180,35 @@ fn inverted_index_search_finds_every_tsvector_and_trigram_match() {
         InvertedClass::Trigram,
         oid::TEXT,
         &texts,
-        &["~~", "~~*", "%", "="],
+        &["~~", "~~*", "%", "%>", "%>>", "="],
         oid::TEXT,
         &patterns,
     );
+    assert!(excluded > 100, "{excluded}");
+    let expressions = [
+        "foo",
+        "^foo$",
+        "FOO b",
+        "fo+bar",
+        "fo*bar",
+        "foo(bar)?",
+        "(foo|the) bar",
+        "foo(bar|)$",
+        "f[o]o",
+        "f[^x]o",
+        "f[aeo]o",
+        r"f(o)\1b",
+        r"\mbar\M",
+        "foo(?!bar)",
+        "(?<=foo)bar",
+        "(?x) foo bar",
+        "***=50%",
+        "(fo){0}bar",
+        "σας",
+        "(",
+    ];
+    let operators = ["~", "~*"];
+    let excluded =
+        check(InvertedClass::Trigram, oid::TEXT, &texts, &operators, oid::TEXT, &expressions);
     assert!(excluded > 100, "{excluded}");
 }

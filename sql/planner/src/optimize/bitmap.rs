@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 
 use catalog::IndexState;
+use functions::context::NoSession;
 use functions::inverted::{EntryQuery, InvertedClass};
-use types::Datum;
 
 use super::access::Access;
 use super::cost::{self, DISABLED, Settings};
@@ -47,6 +47,8 @@ fn swapped(operator: &str) -> Option<&'static str> {
         "@@" => "@@",
         "=" => "=",
         "%" => "%",
+        "<%" => "%>",
+        "<<%" => "%>>",
         "-|-" => "-|-",
         "<" => ">",
         "<=" => ">=",
@@ -320,13 +322,15 @@ fn lookups(class: InvertedClass, operator: &str, argument: &Expr) -> Option<f64>
             // query searches one interval of index keys in each class. Most classes are empty, so
             // count each interval as a fraction of a lookup.
             EntryQuery::Between(..) => 0.25,
+            EntryQuery::AtLeast(_, entries) => entries.len() as f64,
             EntryQuery::And(parts) | EntryQuery::Or(parts) => parts.iter().map(count).sum(),
         }
     }
     let Expr::Constant { value, .. } = argument else {
         return Some(2.0);
     };
-    match class.query(operator, if value.is_null() { &Datum::Null } else { value }) {
+    // The estimate assumes the default thresholds, so that the plan depends on no setting.
+    match class.query(operator, value, &NoSession::default()) {
         Ok(EntryQuery::All) | Err(_) => None,
         Ok(query) => Some(count(&query).max(1.0)),
     }

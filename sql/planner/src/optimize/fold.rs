@@ -1,6 +1,8 @@
 //! Constant folding: evaluates immutable functions whose arguments are constants, and simplifies
 //! boolean expressions that contain TRUE, FALSE or NULL.
 
+pub mod invariants;
+
 use functions::{EvalContext, FunctionBody, FunctionKind, Volatility, apply_cast};
 use types::{Datum, SqlType, oid};
 

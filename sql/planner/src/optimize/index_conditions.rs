@@ -1,5 +1,6 @@
 //! Matches one condition with one column of a B-tree or hash index.
 
+use functions::type_catalog::base_type;
 use functions::{CastContext, CastPath, FunctionDef, apply_cast, find_cast};
 use types::{Array, Datum, Oid, SqlType, oid};
 
@@ -8,7 +9,8 @@ use super::patterns;
 use super::quantified::any_as_bound;
 use super::selectivity::{Comparison, comparison, stripped};
 use crate::catalog_view::CatalogView;
-use crate::expression::{Cast, Expr};
+use crate::explain::deparse::operator_name;
+use crate::expression::{Call, Cast, Expr};
 use crate::families::{self, Family};
 use crate::intrinsics;
 use crate::logical::Table;
@@ -43,7 +45,7 @@ pub fn is_known(value: &Expr, table: &Table) -> bool {
 /// their text, which differs from the order of their comparison operators.
 pub(super) fn holds_text_search(catalog: &dyn CatalogView, ty: types::Oid) -> bool {
     limits::check();
-    let ty = functions::type_catalog::base_type(catalog.types(), ty);
+    let ty = base_type(catalog.types(), ty);
     if ty < oid::FIRST_USER_OID {
         return matches!(
             ty,
@@ -151,7 +153,7 @@ pub(super) fn key_constraint(
             fits.then(|| any_of(catalog, list, wide, key))?
         }
         Expr::AnyAll { operand, array, function, all: false } if is_key(operand) && free(array) => {
-            if crate::explain::deparse::operator_name(function.oid) == Some("=") {
+            if operator_name(function.oid) == Some("=") {
                 return any_element(catalog, operand, function, array, key);
             }
             let (operand, kind, bound) = any_as_bound(catalog.types(), term)?;
@@ -194,7 +196,7 @@ pub(super) fn key_constraint(
                     is_widened.then(|| comparison_constraint(catalog, table, narrow, key))?
                 })
             }
-            None => like_prefix(call, key),
+            None => like_prefix(catalog, call, key).or_else(|| subnet_range(table, call, key)),
         },
         _ => None,
     }
@@ -330,31 +332,18 @@ pub fn unwidened(operand: &Expr) -> &Expr {
     }
 }
 
-/// Builds the index bounds for a key that is compared with a value of another date or time type. It
-/// handles a `date` key with a `timestamp` or `timestamptz` value, and a `timestamp` key with a
-/// `timestamptz` value. The value has no exact counterpart in the key's type: several keys may
-/// equal it, or none.
+/// Builds the index bounds for a key that is compared with a value of another date or time type.
 fn local_time_constraint(ty: Oid, kind: Comparison, value: &Expr) -> Option<KeyConstraint> {
-    let function = match (ty, type_of(value).oid) {
-        (oid::DATE, oid::TIMESTAMP | oid::TIMESTAMPTZ) => &intrinsics::DATE_BOUND,
-        (oid::TIMESTAMP, oid::TIMESTAMPTZ) => &intrinsics::TIMESTAMP_BOUND,
-        _ => return None,
+    let bound = |is_upper| {
+        Some(Bound { value: families::local_time_bound(ty, value, is_upper)?, inclusive: true })
     };
-    let bound = |is_high| {
-        let is_high = Expr::Constant { value: Datum::Bool(is_high), ty: SqlType::new(oid::BOOL) };
-        let value = intrinsics::call(function, vec![value.clone(), is_high], SqlType::new(ty));
-        Some(Bound { value, inclusive: true })
-    };
-    Some(match kind {
-        Comparison::Equal => KeyConstraint::Between(bound(false), bound(true), false),
+    let (low, high) = match kind {
+        Comparison::Equal => (Some(bound(false)?), Some(bound(true)?)),
         Comparison::NotEqual => return None,
-        Comparison::Greater | Comparison::GreaterOrEqual => {
-            KeyConstraint::Between(bound(false), None, false)
-        }
-        Comparison::Less | Comparison::LessOrEqual => {
-            KeyConstraint::Between(None, bound(true), false)
-        }
-    })
+        Comparison::Greater | Comparison::GreaterOrEqual => (Some(bound(false)?), None),
+        Comparison::Less | Comparison::LessOrEqual => (None, Some(bound(true)?)),
+    };
+    Some(KeyConstraint::Between(low, high, false))
 }
 
 /// The type that a value must have to be looked up in the index. `operand` is the index key as it
@@ -366,28 +355,49 @@ fn searched_type(key: &KeyShape, operand: &Expr) -> Oid {
     if Family::of(compared) == Family::of(key.ty.oid) { key.ty.oid } else { compared }
 }
 
+/// Strips the casts of a `char(n)` value, which at most remove its trailing blanks.
+fn unpadded<'e>(catalog: &dyn CatalogView, mut operand: &'e Expr) -> &'e Expr {
+    while let Expr::Cast(cast) = operand
+        && matches!(cast.ty.oid, oid::TEXT | oid::VARCHAR | oid::BPCHAR)
+        && cast.ty.modifier < 0
+        && cast.path.user_defined_function().is_none()
+        && base_type(catalog.types(), type_of(&cast.operand).oid) == oid::BPCHAR
+    {
+        operand = &cast.operand;
+    }
+    operand
+}
+
 /// Builds the index range for a pattern with a fixed prefix, such as `LIKE 'abc%'`. This relies on
 /// the index ordering strings by their bytes.
-fn like_prefix(call: &crate::expression::Call, key: &KeyShape) -> Option<KeyConstraint> {
-    let ty = key.ty;
+fn like_prefix(catalog: &dyn CatalogView, call: &Call, key: &KeyShape) -> Option<KeyConstraint> {
     let [operand, Expr::Constant { value: Datum::Text(pattern), .. }] = call.arguments.as_slice()
     else {
         return None;
     };
-    if !matches!(ty.oid, oid::TEXT | oid::VARCHAR)
-        || type_of(operand).oid == oid::BPCHAR
-        || !walk::same(stripped(operand), stripped(&key.expression))
-    {
+    let ty = base_type(catalog.types(), key.ty.oid);
+    let operand = match Family::of(ty) {
+        Family::Text if type_of(operand).oid != oid::BPCHAR => stripped(operand),
+        Family::Padded => unpadded(catalog, stripped(operand)),
+        Family::Text | Family::Integer | Family::Float | Family::Single(_) => return None,
+    };
+    if !walk::same(operand, stripped(&key.expression)) {
         return None;
     }
-    let (prefix, is_whole) = match crate::explain::deparse::operator_name(call.function.oid)? {
+    let (mut prefix, mut is_whole) = match operator_name(call.function.oid)? {
         "~~" => patterns::like_fixed_prefix(pattern)?,
         "~" => (patterns::regex_prefix(pattern)?, false),
         "^@" => (pattern.to_string(), false),
         _ => return None,
     };
+    // The pattern may see the trailing blanks of a `char(n)` value while the key lacks them, or the
+    // reverse. A bound must not end in a blank either.
+    let is_padded = ty == oid::BPCHAR;
+    if is_padded {
+        (prefix, is_whole) = (prefix.trim_end_matches(' ').to_owned(), false);
+    }
     let bound = |text: String, inclusive| {
-        let value = Expr::Constant { value: Datum::text(text), ty: SqlType::new(ty.oid) };
+        let value = Expr::Constant { value: Datum::text(text), ty: SqlType::new(ty) };
         Some(Bound { value, inclusive })
     };
     if is_whole {
@@ -398,7 +408,28 @@ fn like_prefix(call: &crate::expression::Call, key: &KeyShape) -> Option<KeyCons
         ));
     }
     let mut end = prefix.clone();
-    let top = end.pop()?;
-    end.push((u32::from(top) + 1..=0x10_ffff).find_map(char::from_u32)?);
+    let mut above = (u32::from(end.pop()?) + 1..=0x10_ffff).filter_map(char::from_u32);
+    end.push(above.find(|next| !is_padded || *next != ' ')?);
     Some(KeyConstraint::Between(bound(prefix, true), bound(end, false), false))
+}
+
+/// Builds the index range for the addresses within a network, as in `address << '10.1.0.0/16'`.
+fn subnet_range(table: &Table, call: &Call, key: &KeyShape) -> Option<KeyConstraint> {
+    let (operand, network) = match (operator_name(call.function.oid)?, call.arguments.as_slice()) {
+        ("<<" | "<<=", [operand, network]) | (">>" | ">>=", [network, operand]) => {
+            (operand, network)
+        }
+        _ => return None,
+    };
+    let fits = *call.function.arguments == [oid::INET; 2]
+        && walk::same(stripped(operand), stripped(&key.expression))
+        && is_known(network, table);
+    let bound = |function| {
+        let value = intrinsics::call(function, vec![network.clone()], SqlType::new(oid::INET));
+        Some(Bound { value, inclusive: true })
+    };
+    fits.then(|| {
+        let (first, last) = (bound(&intrinsics::FIRST_ADDRESS), bound(&intrinsics::LAST_ADDRESS));
+        KeyConstraint::Between(first, last, false)
+    })
 }

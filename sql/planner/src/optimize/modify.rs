@@ -51,7 +51,7 @@ pub fn plan_statement(
     let mut relations = planner.columns.relations;
     relations.retain(|used| used.access != Access::Select || !used.columns.is_empty());
     let effort = if ctes.is_empty() { effort::of_plan(&root) } else { Effort::General };
-    Ok(Statement {
+    let mut statement = Statement {
         is_trivial: effort == Effort::Trivial,
         is_self_contained: effort <= Effort::SelfContained,
         root,
@@ -63,7 +63,13 @@ pub fn plan_statement(
         routines: planner.columns.routines,
         needs_values: planner.columns.needs_values,
         effects: planner.columns.effects,
-    })
+    };
+    if !statement.is_trivial && !planner.settings.is_reference {
+        // The planner shares the plans of uncorrelated subqueries, which prevents changes to them.
+        drop(planner.init_plans);
+        fold::invariants::mark(&mut statement);
+    }
+    Ok(statement)
 }
 
 /// Removes each projection that only adds unused marker columns. A marker column records whether an

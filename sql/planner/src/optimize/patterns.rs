@@ -93,16 +93,34 @@ pub fn like_fixed_prefix(pattern: &str) -> Option<(String, bool)> {
 /// The fixed prefix of an anchored regular expression.
 pub fn regex_prefix(pattern: &str) -> Option<String> {
     let rest = pattern.strip_prefix('^').filter(|rest| !rest.contains('|'))?;
-    let is_literal =
-        |character: &char| character.is_alphanumeric() || " @_-/:,=".contains(*character);
-    let mut start: String = rest.chars().take_while(is_literal).collect();
-    // If a quantifier follows the prefix, the last character of the prefix may be optional, so drop
-    // it. Do the same before `(`, because a comment can separate a character from its quantifier,
-    // as in `a(?#comment)*`.
-    if rest[start.len()..].starts_with(['*', '?', '{', '(']) {
-        start.pop();
+    // A quantifier makes what precedes it optional. A comment can stand between the two, as in
+    // `a(?#comment)*`.
+    let may_quantify = |text: &str| text.starts_with(['*', '?', '{']) || text.starts_with("(?#");
+    let enters_groups = !rest.split(')').skip(1).any(may_quantify);
+    let (mut start, mut unread) = (String::new(), rest);
+    loop {
+        let mut characters = unread.chars();
+        let literal = match characters.next() {
+            Some('(') if enters_groups => {
+                match characters.as_str().strip_prefix("?:") {
+                    Some(group) => unread = group,
+                    None => unread = characters.as_str(),
+                }
+                continue;
+            }
+            Some(')') => {
+                unread = characters.as_str();
+                continue;
+            }
+            Some('\\') => characters.next().filter(char::is_ascii_punctuation),
+            other => other.filter(|character| !"^$.[]()*+?{}".contains(*character)),
+        };
+        unread = characters.as_str();
+        match literal {
+            Some(literal) if !may_quantify(unread) => start.push(literal),
+            _ => return Some(start),
+        }
     }
-    Some(start)
 }
 
 #[cfg(test)]
@@ -144,6 +162,16 @@ mod tests {
             ("^abc+", Some("abc")),
             ("^abc?", Some("ab")),
             ("^abc{0,1}", Some("ab")),
+            ("^ab(?#comment)*", Some("a")),
+            ("^(abc)$", Some("abc")),
+            ("^(?:abc.*)$", Some("abc")),
+            ("^(a(b))c", Some("abc")),
+            ("^a(bc)?", Some("a")),
+            ("^a(bc)(?#comment)*", Some("a")),
+            ("^(ab)+c", Some("ab")),
+            ("^a(?!b)", Some("a")),
+            (r"^a\.b\.?c", Some("a.b")),
+            (r"^a\d", Some("a")),
             ("^abc|d", None),
             ("abc", None),
             ("(?i)^abc", None),

@@ -192,6 +192,9 @@ impl Estimator<'_> {
 
     /// Estimates the number of distinct values of the column in its whole table, before any filter.
     pub fn distinct(&self, id: ColumnId) -> f64 {
+        if let Some(distinct) = self.distinct_in_catalog(id) {
+            return distinct;
+        }
         let rows = self.table_rows(id).unwrap_or(self.rows).max(1.0);
         if self.unique(id) {
             return rows;
@@ -308,19 +311,28 @@ impl Estimator<'_> {
         else {
             return unknown;
         };
-        let Some(id) = as_column(operand) else {
-            let is_anchored = name == "~~" && !text.starts_with('%');
-            return if is_anchored { patterns::guess_like(text) } else { unknown };
-        };
+        let guess = if name.contains("~~") { patterns::guess_like(text) } else { LIKE };
+        let guess = if negated { 1.0 - guess } else { guess };
+        let Some(id) = as_column(operand) else { return guess };
         if matches!(name, "~~" | "!~~") && patterns::is_plain(text) {
             let kind = if negated { Comparison::NotEqual } else { Comparison::Equal };
             return self.compared(Some(id), kind, Some(pattern));
         }
-        let guess = if name.contains("~~") { patterns::guess_like(text) } else { LIKE };
-        let guess = if negated { 1.0 - guess } else { guess };
+        self.sampled(call, guess).unwrap_or(unknown)
+    }
+
+    /// The selectivity of an operator between a column and a constant, from its results for the values
+    /// in the column's statistics. `guess` counts if those are few.
+    fn sampled(&self, call: &Call, guess: f64) -> Option<f64> {
+        let (id, constant, is_swapped) = match call.arguments.as_slice() {
+            [operand, Expr::Constant { value, .. }] => (as_column(operand)?, value, false),
+            [Expr::Constant { value, .. }, operand] => (as_column(operand)?, value, true),
+            _ => return None,
+        };
         let context = self.catalog.evaluation();
         let holds = |value: &Datum| {
-            let arguments = [value.clone(), pattern.clone()];
+            let mut arguments = [value.clone(), constant.clone()];
+            arguments.rotate_left(usize::from(is_swapped));
             let answer = match call.function.body {
                 FunctionBody::Scalar(function) => function(context, &arguments),
                 FunctionBody::TypedScalar(function) => {
@@ -333,8 +345,7 @@ impl Estimator<'_> {
                 _ => None,
             }
         };
-        let known = self.column(id, |column| patterns::matching(column, guess, &holds));
-        known.flatten().unwrap_or(unknown)
+        self.column(id, |column| patterns::matching(column, guess, &holds)).flatten()
     }
 
     /// The fraction of rows for which the condition holds.
@@ -401,7 +412,13 @@ impl Estimator<'_> {
                     }
                     Some(name @ ("!~~" | "!~~*" | "!~" | "!~*")) => self.pattern(call, name, true),
                     Some("@>" | "<@" | "@@") => CONTAINS,
-                    Some("&&" | "?" | "?|" | "?&" | "@?" | "%") => MATCHES,
+                    Some("&&" | "?" | "?|" | "?&" | "@?") => MATCHES,
+                    Some("%" | "<%" | "%>" | "<<%" | "%>>") => MATCHES,
+                    Some("<<" | "<<=" | ">>" | ">>=")
+                        if *call.function.arguments == [types::oid::INET; 2] =>
+                    {
+                        self.sampled(call, CONTAINS).unwrap_or(CONTAINS)
+                    }
                     _ => 0.333_333,
                 },
             },

@@ -2,6 +2,10 @@
 //!
 //! The cache has no index, because a node is found through its parent. An inner node is therefore
 //! evicted only after its children, and a leaf only after its [separate page](SeparatePage).
+//!
+//! The leaves that a long scan loads are on *probation*: they wait in a queue of their own, which holds
+//! a fixed share of the cache. In a full cache, most of them are evicted from there unless they were
+//! used again. So a scan of a large table leaves most other pages in memory.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering};
@@ -18,6 +22,40 @@ const FREED_SLOTS: usize = 1 << 10;
 /// A leaf without its page is about ten times smaller than a page, and stays for this many passes
 /// of the clock without being used.
 const SMALL_LEAF_LAPS: u8 = 10;
+
+/// The leaves on probation take at most the cache's capacity divided by this.
+const PROBATION_DIVISOR: usize = 4;
+/// One unused leaf in this many passes its probation, so that a table that is scanned again and again
+/// gradually replaces pages that nothing uses.
+const LEAVES_PER_PASSED: usize = 16;
+/// The cache counts as full if less than its capacity divided by this is free.
+const FULL_DIVISOR: usize = 32;
+
+/// The queue that a loaded node enters.
+#[derive(Clone, Copy)]
+pub(super) enum Admission {
+    Clock,
+    Probation,
+}
+
+/// The slots that hold a node. In each queue, the next candidate for eviction is first.
+#[derive(Default)]
+struct Queues {
+    clock: VecDeque<Weak<Slot>>,
+    /// Each slot with the size of its node.
+    probation: VecDeque<(Weak<Slot>, usize)>,
+    probation_bytes: usize,
+    /// The number of leaves that have ended their probation unused in a full cache.
+    unused_leaves: usize,
+}
+
+impl Queues {
+    fn end_probation(&mut self) -> Option<Weak<Slot>> {
+        let (slot, bytes) = self.probation.pop_front()?;
+        self.probation_bytes -= bytes;
+        Some(slot)
+    }
+}
 
 /// The place of one clean node in memory. The node's contents never change.
 #[derive(Default)]
@@ -93,8 +131,7 @@ pub(super) struct Cache {
     usage: Arc<Usage>,
     /// The memory of dirty nodes, which also counts towards the capacity.
     dirty_bytes: AtomicUsize,
-    /// The slots that hold a node, with the next candidate for eviction first.
-    queue: Mutex<VecDeque<Weak<Slot>>>,
+    queues: Mutex<Queues>,
     bytes: Gauge,
     loaded: Counter,
     evicted: Counter,
@@ -106,7 +143,7 @@ impl Cache {
             capacity,
             usage: Arc::default(),
             dirty_bytes: AtomicUsize::new(0),
-            queue: Mutex::default(),
+            queues: Mutex::default(),
             bytes: gauge!("quorate_storage_row_cache_bytes"),
             loaded: counter!("quorate_storage_row_cache_spans_total"),
             evicted: counter!("quorate_storage_row_cache_dropped_total"),
@@ -121,7 +158,7 @@ impl Cache {
 
     /// Puts a node that was just loaded into `slot`. If another thread has filled the slot
     /// meanwhile, returns that thread's node instead.
-    pub fn fill(&self, slot: &Arc<Slot>, node: Node) -> Arc<Node> {
+    pub fn fill(&self, slot: &Arc<Slot>, node: Node, admission: Admission) -> Arc<Node> {
         let mut cached = slot.cached.write();
         if let Some(cached) = &*cached {
             return Arc::clone(&cached.node);
@@ -130,7 +167,10 @@ impl Cache {
         *cached = Some(self.cached(Arc::clone(&node)));
         drop(cached);
         self.loaded.increment(1);
-        self.admit([Arc::downgrade(slot)]);
+        match admission {
+            Admission::Clock => self.admit([Arc::downgrade(slot)]),
+            Admission::Probation => self.admit_on_probation(slot, node.memory_bytes()),
+        }
         node
     }
 
@@ -160,11 +200,51 @@ impl Cache {
 
     /// Makes `slots` candidates for eviction, and evicts nodes until the cache fits its capacity.
     pub fn admit(&self, slots: impl IntoIterator<Item = Weak<Slot>>) {
-        let mut queue = self.queue.lock();
-        queue.extend(slots);
-        if queue.len() > 2 * self.usage.nodes.load(Ordering::Relaxed) + FREED_SLOTS {
-            queue.retain(|slot| slot.strong_count() > 0);
+        let mut queues = self.queues.lock();
+        // Without this, the leaves of the last scan would keep their share of the cache forever.
+        if let Some(oldest) = queues.end_probation() {
+            queues.clock.push_front(oldest);
         }
+        queues.clock.extend(slots);
+        self.make_room(&mut queues);
+    }
+
+    fn admit_on_probation(&self, slot: &Arc<Slot>, bytes: usize) {
+        let mut queues = self.queues.lock();
+        queues.probation.push_back((Arc::downgrade(slot), bytes));
+        queues.probation_bytes += bytes;
+        while queues.probation_bytes > self.capacity / PROBATION_DIVISOR
+            && let Some(oldest) = queues.end_probation()
+        {
+            let is_unused =
+                oldest.upgrade().is_some_and(|slot| !slot.is_used.load(Ordering::Relaxed));
+            let free_bytes = self.capacity.saturating_sub(self.used_bytes());
+            let is_surplus = is_unused && free_bytes < self.capacity / FULL_DIVISOR;
+            queues.unused_leaves += usize::from(is_surplus);
+            match is_surplus && !queues.unused_leaves.is_multiple_of(LEAVES_PER_PASSED) {
+                true => queues.clock.push_front(oldest),
+                false => queues.clock.push_back(oldest),
+            }
+        }
+        self.make_room(&mut queues);
+    }
+
+    /// Evicts nodes until the cache fits its capacity.
+    fn make_room(&self, queues: &mut Queues) {
+        if queues.clock.len() > 2 * self.usage.nodes.load(Ordering::Relaxed) + FREED_SLOTS {
+            queues.clock.retain(|slot| slot.strong_count() > 0);
+        }
+        self.evict(&mut queues.clock);
+        if self.used_bytes() > self.capacity && !queues.probation.is_empty() {
+            while let Some(slot) = queues.end_probation() {
+                queues.clock.push_front(slot);
+            }
+            self.evict(&mut queues.clock);
+        }
+        self.bytes.set(self.used_bytes() as f64);
+    }
+
+    fn evict(&self, queue: &mut VecDeque<Weak<Slot>>) {
         let lap = queue.len();
         for step in 0..3 * lap {
             if self.used_bytes() <= self.capacity {
@@ -184,6 +264,5 @@ impl Cache {
                 self.evicted.increment(1);
             }
         }
-        self.bytes.set(self.used_bytes() as f64);
     }
 }

@@ -118,7 +118,12 @@ impl Page {
 
     /// The index of `key`, or as the error the index of the first key above it.
     pub fn search(&self, key: &[u8]) -> Result<usize, usize> {
-        let (mut low, mut high) = (0, self.len);
+        self.search_from(0, key)
+    }
+
+    /// As [`Page::search`], for a key that is above all keys before the index `low`.
+    fn search_from(&self, mut low: usize, key: &[u8]) -> Result<usize, usize> {
+        let mut high = self.len;
         while low < high {
             let middle = low.midpoint(high);
             match self.key(middle).cmp(key) {
@@ -137,6 +142,19 @@ impl Page {
             ..SHARED_VALUE_BYTES => Bytes::copy_from_slice(value),
             _ => self.bytes.slice_ref(value),
         }))
+    }
+
+    /// As [`Page::get`], for one of several ascending keys. `next` is the index of the first key above
+    /// those that were searched before; it starts at zero.
+    #[inline]
+    pub fn get_next(&self, next: &mut usize, key: &[u8]) -> Option<Option<&[u8]>> {
+        let place = match (*next < self.len).then(|| self.key(*next).cmp(key))? {
+            Ordering::Less => self.search_from(*next + 1, key),
+            Ordering::Equal => Ok(*next),
+            Ordering::Greater => Err(*next),
+        };
+        *next = place.map_or_else(|after| after, |index| index + 1);
+        Some(self.entry(place.ok()?).1)
     }
 
     /// The indexes of the keys from `start` (inclusive) to `end` (exclusive).

@@ -22,11 +22,11 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 
 use super::areas::{Area, Areas};
-use super::cache::Slot;
+use super::cache::{Admission, Slot};
 use super::node::{Child, Epoch, Leaf, Node, Place, Tree};
 use super::page::Page;
 use super::{Roots, Shared, Stage};
-use crate::engine::{EngineError, KvEngine, KvView, Space, WriteBatch};
+use crate::engine::{EngineError, KvEngine, KvView, Space, ValueSink, WriteBatch};
 use crate::layout::APPLIED_KEY;
 
 const FORMAT: u8 = 2;
@@ -150,6 +150,7 @@ pub(super) struct Loader<'a> {
     /// time. The writer needs none, because no checkpoint changes the records of a clean node in the
     /// current state.
     pub view: Option<(&'a dyn KvView, u64)>,
+    pub admission: Admission,
 }
 
 /// The records of a node that are loaded.
@@ -190,8 +191,62 @@ impl Loader<'_> {
             let index = node.child_at(key);
             return self.get(&node.children[index], place.child(node.page.key(index)), key);
         }
-        let leaf = match child {
-            Child::Dirty(node) => Arc::clone(node),
+        let leaf = self.leaf_of(child, place, key)?;
+        match leaf.get(key) {
+            Some(value) => Ok(value),
+            None => Ok(self.page(&leaf, place)?.get(key).flatten()),
+        }
+    }
+
+    /// Looks ascending `keys` up below `child`, and passes each node only once.
+    pub fn get_ascending(
+        &self,
+        child: &Child,
+        place: Place<'_>,
+        mut keys: &[&[u8]],
+        found: ValueSink<'_>,
+    ) -> Result<(), EngineError> {
+        if place.height > 0 {
+            let node = self.node(child, place)?;
+            while let [first, others @ ..] = keys {
+                let index = node.child_at(first);
+                let end = (index + 1 < node.page.len()).then(|| node.page.key(index + 1));
+                let count = others.iter().take_while(|key| end.is_none_or(|end| **key < end));
+                let (below, rest) = keys.split_at(1 + count.count());
+                let place = place.child(node.page.key(index));
+                self.get_ascending(&node.children[index], place, below, found)?;
+                keys = rest;
+            }
+            return Ok(());
+        }
+        let Some(first) = keys.first() else { return Ok(()) };
+        let leaf = self.leaf_of(child, place, first)?;
+        let (mut in_delta, mut in_page, mut loaded) = (0, 0, None);
+        for key in keys {
+            if let Some(changed) = leaf.delta.get_next(&mut in_delta, key) {
+                found(changed)?;
+                continue;
+            }
+            if loaded.is_none()
+                && leaf.separate.as_ref().is_some_and(|page| page.filter.may_contain(key))
+            {
+                loaded = Some(self.page(&leaf, place)?);
+            }
+            // A leaf's own page is empty if it has a separate one, so `in_page` stays zero until then.
+            found(loaded.as_ref().unwrap_or(&leaf.page).get_next(&mut in_page, key).flatten())?;
+        }
+        Ok(())
+    }
+
+    /// The leaf `child`, in which `key` is about to be looked up.
+    fn leaf_of(
+        &self,
+        child: &Child,
+        place: Place<'_>,
+        key: &[u8],
+    ) -> Result<Arc<Node>, EngineError> {
+        match child {
+            Child::Dirty(node) => Ok(Arc::clone(node)),
             Child::Clean(slot) => self.cached(slot, || {
                 // A key that is not found is usually about to be inserted, and others will follow.
                 let mut leaf = self.load(place, Records::All)?;
@@ -199,11 +254,7 @@ impl Loader<'_> {
                     self.shared.cache.separate_page(&mut leaf);
                 }
                 Ok(leaf)
-            })?,
-        };
-        match leaf.get(key) {
-            Some(value) => Ok(value),
-            None => Ok(self.page(&leaf, place)?.get(key).flatten()),
+            }),
         }
     }
 
@@ -214,7 +265,7 @@ impl Loader<'_> {
     ) -> Result<Arc<Node>, EngineError> {
         match slot.node() {
             Some(node) => Ok(node),
-            None => limits::uncharged(|| Ok(self.shared.cache.fill(slot, load()?))),
+            None => limits::uncharged(|| Ok(self.shared.cache.fill(slot, load()?, self.admission))),
         }
     }
 

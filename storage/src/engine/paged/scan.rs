@@ -7,10 +7,14 @@ use std::sync::Arc;
 use protocol::Timestamp;
 use protocol::storage::Direction;
 
+use super::cache::Admission;
 use super::node::{Child, Leaf, Node, Place};
 use super::view::Snapshot;
 use crate::engine::{EngineError, Pair, PairStream, Space};
 use crate::layout::deleted_at;
+
+/// A scan is long once it has passed this many leaves.
+const SHORT_SCAN_LEAVES: usize = 2;
 
 /// An inner node on the path to the current leaf.
 struct Frame {
@@ -45,6 +49,7 @@ pub(super) struct TreeScan {
     has_begun: bool,
     path: Vec<Frame>,
     leaf: Option<Leaf>,
+    passed_leaves: usize,
     /// The entries of the leaf's page and of its delta that remain to be scanned.
     page: Range<usize>,
     delta: Range<usize>,
@@ -83,6 +88,7 @@ impl TreeScan {
             has_begun,
             path,
             leaf,
+            passed_leaves: 0,
             page,
             delta,
         }
@@ -109,11 +115,15 @@ impl TreeScan {
         }
         (self.page, self.delta) = (leaf.page.between(start, end), leaf.delta.between(start, end));
         self.leaf = Some(leaf);
+        self.passed_leaves += 1;
         true
     }
 
     fn load(&self, child: &Child, place: Place<'_>) -> Result<Loaded, EngineError> {
-        let loader = self.snapshot.loader();
+        let mut loader = self.snapshot.loader();
+        if place.height == 0 && self.passed_leaves >= SHORT_SCAN_LEAVES {
+            loader.admission = Admission::Probation;
+        }
         Ok(match place.height {
             0 => Loaded::Leaf(loader.leaf(child, place)?),
             height => Loaded::Inner(loader.node(child, place)?, height),

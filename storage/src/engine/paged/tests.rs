@@ -402,6 +402,34 @@ fn page_cache_and_dirty_nodes_stay_within_their_limits() {
 }
 
 #[test]
+fn scan_of_a_large_table_leaves_other_pages_in_the_cache() {
+    let (base, engine) = paged(&PageOptions { cache_bytes: 2 << 20, ..Default::default() });
+    fill(&engine, 0..60_000, 1, Some(&[7; 100]));
+    engine.persist().expect("persists");
+    let base_reads = |work: &dyn Fn()| {
+        base.reads.store(0, Ordering::Relaxed);
+        work();
+        base.reads.load(Ordering::Relaxed)
+    };
+    let look_up = || {
+        let is_found = |number: u32| engine.get(Space::Latest, &number.to_be_bytes()) != Ok(None);
+        assert!((0..2_000).all(is_found));
+    };
+    let scan = |first: u32| {
+        let start = first.to_be_bytes();
+        let start = Bound::Included(&start[..]);
+        let rows = collect(engine.view().range(Space::Latest, start, ALL, Direction::Ascending));
+        assert_eq!(rows.len(), 60_000 - first as usize);
+    };
+    scan(2_000);
+    look_up();
+    assert!(base_reads(&|| scan(2_000)) > 500);
+    assert_eq!(base_reads(&look_up), 0);
+    scan(58_000);
+    assert_eq!(base_reads(&|| scan(58_000)), 0, "a small table stays in memory");
+}
+
+#[test]
 fn scan_skips_deleted_pages_without_loading_them() {
     let (base, engine) = paged(&PageOptions { cache_bytes: 64 << 10, ..PageOptions::tiny() });
     fill(&engine, 0..20_000, 10, None);

@@ -7,6 +7,7 @@ use encoding::{is_decodable, read_datum, write_datum};
 use functions::collations::ascii;
 use functions::{CastMethod, CastPath, FunctionBody, FunctionRef, Volatility, tables};
 use planner::expression::{Call, Cast, Expr, RowOperator};
+use planner::optimize::fold::invariants::marked;
 use planner::walk;
 use serde::{Deserialize, Serialize};
 use types::{Datum, Oid, SqlType, oid};
@@ -212,6 +213,7 @@ impl Portable {
     }
 
     fn at_depth(expression: &Expr, depth: usize, context: &Context) -> Option<Portable> {
+        let expression = marked(expression).map_or(expression, |(_, invariant)| invariant);
         let type_oid = expression_type(expression).oid;
         // The fields of an anonymous record are known only to the process that has built it.
         if depth > DEPTH_MAX || type_oid == oid::RECORD || type_oid == oid::RECORD_ARRAY {

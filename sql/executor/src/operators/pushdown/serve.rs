@@ -18,8 +18,7 @@ use super::program::{Program, Source, Stage};
 use super::reducers::{Input, Place, Reducer};
 use super::session::HolderSession;
 use crate::context::internal;
-use crate::evaluate::array_sets::ArraySets;
-use crate::evaluate::{Scope, constant_sets, evaluate, is_true};
+use crate::evaluate::{Caches, Scope, constant_sets, evaluate, is_true};
 use crate::inspect::{expression_type, mark_columns};
 use crate::keys::normalize;
 use crate::rows::{nth_column, split_entry};
@@ -247,9 +246,9 @@ pub fn serve(
         Resolved::new(program)
     });
     let Some((program, reducer)) = resolved else { return Ok(None) };
-    let (session, arrays) = (HolderSession::default(), ArraySets::default());
+    let (session, caches) = (HolderSession::default(), Caches::default());
     let sets = constant_sets(program.expressions());
-    let scope = Scope::detached(&session, &[], &[]).with_sets(&sets, &arrays);
+    let scope = Scope::detached(&session, &[], &[]).with_sets(&sets, &caches);
     let (buffers, page) = Default::default();
     let mut builder =
         Builder { program: &program, scope, buffers, reducer, page, rows: 0, removed: 0 };

@@ -4,15 +4,13 @@
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 
-use bytes::Bytes;
-use encoding::RowView;
 use planner::expression::Expr;
 use planner::plan::Scan;
 use protocol::pushdown::{Pushdown, RangeReads};
-use protocol::storage::{ScanCursor, StoredRow};
+use protocol::storage::ScanCursor;
 use types::SqlResult;
 
-use super::{Prepared, decode_columns, decode_entry, keep, reads_rows};
+use super::{Decoder, Prepared, reads_rows};
 use crate::batch::Batch;
 use crate::context::{Context, internal, read_error};
 use crate::modify::prefetch::{self, RANGES};
@@ -118,22 +116,14 @@ impl RemoteScan {
         let expected = self.expected_rows.map_or(usize::MAX, |rows| rows as usize);
         let wanted = expected.clamp(1, BATCH_ROWS.get());
         let (mut batch, mut rows) = (Batch::new(), 0);
+        let mut decoder = Decoder::new(scan, codec, filter, context);
         let mut add = |key: &[u8], value: &[u8]| -> SqlResult<()> {
             if !is_summary(value) {
                 rows += 1;
-                return keep(filter, context, &mut batch, |values| {
-                    if from_rows {
-                        return decode_columns(
-                            &scan.columns,
-                            codec,
-                            &RowView::new(value)?,
-                            key,
-                            values,
-                        );
-                    }
-                    let (key, value) = (Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
-                    decode_entry(scan, codec, &StoredRow { key, value }, values)
-                });
+                return match from_rows {
+                    true => decoder.push_row(key, value, &mut batch).map(drop),
+                    false => decoder.push_entry(key, value, &mut batch).map(drop),
+                };
             }
             let reduction = self.reduction.as_ref().ok_or_else(|| internal("no reduction"))?;
             let (groups, absorbed) = Summary::read(value, reduction, context)?;

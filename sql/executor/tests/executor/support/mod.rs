@@ -163,6 +163,10 @@ impl EvalContext for MemoryEnv {
 }
 
 impl Environment for MemoryEnv {
+    fn settings_version(&self) -> u64 {
+        0
+    }
+
     fn get(&self, key: &[u8]) -> SqlResult<Option<Bytes>> {
         Ok(self.rows.lock().get(key).cloned())
     }
@@ -223,7 +227,7 @@ impl Environment for MemoryEnv {
         initially
     }
 
-    fn virtual_rows(&self, _: &Relation, _: &[(usize, Datum)]) -> SqlResult<Vec<Row>> {
+    fn virtual_rows(&self, _: &Relation, _: catalog::keys::Search<'_>) -> SqlResult<Vec<Row>> {
         Ok(vec![vec![Datum::Int4(1), Datum::text("one")], vec![Datum::Int4(2), Datum::text("two")]])
     }
 

@@ -1,0 +1,167 @@
+//! Turns stored rows and index entries into the output rows of a scan.
+//!
+//! Each condition of the scan's filter is tested as soon as its columns are decoded. The other
+//! columns are decoded only for the rows that pass.
+
+use encoding::RowView;
+use planner::expression::Expr;
+use planner::plan::{Scan, ScanColumn};
+use planner::walk;
+use smallvec::SmallVec;
+use types::{Datum, Row, SqlResult};
+
+use crate::batch::Batch;
+use crate::context::{Context, internal};
+use crate::evaluate::is_true;
+use crate::rows::{RowCodec, split_entry};
+
+/// Decodes and filters the rows of one batch.
+pub(crate) struct Decoder<'a> {
+    scan: &'a Scan,
+    codec: &'a RowCodec,
+    context: &'a Context,
+    conditions: &'a [Expr],
+    /// Each column, after the position of the first condition that reads it, in ascending order. The
+    /// position is the number of conditions if none reads the column.
+    order: SmallVec<[(usize, usize); 16]>,
+    /// The row that is being tested.
+    row: Row,
+}
+
+impl<'a> Decoder<'a> {
+    /// `filter` is the scan's filter, unless storage has applied it.
+    pub fn new(
+        scan: &'a Scan,
+        codec: &'a RowCodec,
+        filter: Option<&'a Expr>,
+        context: &'a Context,
+    ) -> Decoder<'a> {
+        let conditions = match filter {
+            None => &[],
+            Some(Expr::And(conditions)) => conditions.as_slice(),
+            Some(condition) => std::slice::from_ref(condition),
+        };
+        let mut order: SmallVec<[(usize, usize); 16]> = SmallVec::new();
+        if !conditions.is_empty() {
+            order.extend((0..scan.columns.len()).map(|column| (conditions.len(), column)));
+            for (position, condition) in conditions.iter().enumerate().rev() {
+                walk::columns(condition, &mut |column| {
+                    if let Some((first, _)) = order.get_mut(column) {
+                        *first = position;
+                    }
+                });
+            }
+            order.sort_unstable();
+        }
+        Decoder { scan, codec, context, conditions, order, row: Row::new() }
+    }
+
+    /// Adds a stored row to `batch` if it passes the filter, and returns whether it did.
+    #[inline]
+    pub fn push_view(
+        &mut self,
+        key: &[u8],
+        view: &RowView<'_>,
+        batch: &mut Batch,
+    ) -> SqlResult<bool> {
+        let codec = self.codec;
+        self.push(batch, |column| column_of(column, codec, view, key))
+    }
+
+    pub fn push_row(&mut self, key: &[u8], value: &[u8], batch: &mut Batch) -> SqlResult<bool> {
+        self.push_view(key, &RowView::new(value)?, batch)
+    }
+
+    /// As [`Decoder::push_row`], for an entry of an index-only scan.
+    pub fn push_entry(&mut self, key: &[u8], value: &[u8], batch: &mut Batch) -> SqlResult<bool> {
+        let (scan, codec) = (self.scan, self.codec);
+        let position = scan.index.ok_or_else(|| internal("index-only scan has no index"))?;
+        self.push(batch, |column| match column {
+            ScanColumn::Attribute(attribute) => codec.entry_column(position, attribute, key, value),
+            ScanColumn::RowKey => {
+                Ok(Datum::Bytea(codec.row_key_from_suffix(split_entry(value)?.0)[..].into()))
+            }
+            ScanColumn::TableOid => Ok(Datum::Oid(scan.relation.oid)),
+            ScanColumn::Xmin | ScanColumn::Xmax => {
+                Err(internal("an index entry has no row version"))
+            }
+        })
+    }
+
+    #[inline]
+    fn push(
+        &mut self,
+        batch: &mut Batch,
+        decode: impl Fn(ScanColumn) -> SqlResult<Datum>,
+    ) -> SqlResult<bool> {
+        let columns = &self.scan.columns;
+        if self.conditions.is_empty() {
+            batch.push_with(|values| {
+                columns
+                    .iter()
+                    .try_for_each(|column| decode(*column).map(|value| values.push(value)))
+            })?;
+            return Ok(true);
+        }
+        // Values of a rejected row stay behind, but each is replaced before it is read.
+        self.row.resize(columns.len(), Datum::Null);
+        let (scope, mut undecoded) = (self.context.scope(), self.order.as_slice());
+        for position in 0..=self.conditions.len() {
+            while let [(first, column), rest @ ..] = undecoded
+                && *first == position
+            {
+                (self.row[*column], undecoded) = (decode(columns[*column])?, rest);
+            }
+            if let Some(condition) = self.conditions.get(position)
+                && !is_true(condition, &self.row, &scope)?
+            {
+                self.context.count_removed(1);
+                return Ok(false);
+            }
+        }
+        batch.push_drained(&mut self.row);
+        Ok(true)
+    }
+}
+
+/// Decodes the columns that `scan` returns from a stored row's key and value.
+pub(crate) fn stored_row(
+    scan: &Scan,
+    codec: &RowCodec,
+    key: &[u8],
+    value: &[u8],
+) -> SqlResult<Row> {
+    let mut row = Row::with_capacity(scan.columns.len());
+    decode_columns(&scan.columns, codec, &RowView::new(value)?, key, &mut row)?;
+    Ok(row)
+}
+
+#[inline]
+pub(crate) fn decode_columns(
+    columns: &[ScanColumn],
+    codec: &RowCodec,
+    view: &RowView<'_>,
+    key: &[u8],
+    values: &mut Vec<Datum>,
+) -> SqlResult<()> {
+    for &column in columns {
+        values.push(column_of(column, codec, view, key)?);
+    }
+    Ok(())
+}
+
+#[inline]
+pub(crate) fn column_of(
+    column: ScanColumn,
+    codec: &RowCodec,
+    view: &RowView<'_>,
+    key: &[u8],
+) -> SqlResult<Datum> {
+    match column {
+        ScanColumn::Attribute(attribute) => codec.column(view, attribute),
+        ScanColumn::RowKey => Ok(Datum::Bytea(key.into())),
+        ScanColumn::TableOid => Ok(Datum::Oid(codec.relation().oid)),
+        ScanColumn::Xmin => Ok(crate::row_versions::xmin(codec, view)),
+        ScanColumn::Xmax => Ok(Datum::Oid(0)),
+    }
+}

@@ -1,0 +1,134 @@
+//! Fetches rows by their keys, a batch at a time.
+
+use bytes::{Bytes, BytesMut};
+use planner::plan::Scan;
+use protocol::storage::StoredRow;
+use types::{SqlError, SqlResult, sqlstate};
+
+use super::decode::Decoder;
+use crate::batch::Batch;
+use crate::context::Context;
+use crate::rows::{RowCodec, split_entry};
+
+/// The buffers of a [`BytePool`] double in size between these two.
+const FIRST_BUFFER_BYTES: usize = 256;
+const BUFFER_BYTES_MAX: usize = 16 << 10;
+
+/// Makes many short byte strings with few allocations. The strings share buffers, and each keeps its
+/// whole buffer in memory, so they should be dropped together.
+#[derive(Default)]
+pub(crate) struct BytePool {
+    buffer: BytesMut,
+    buffer_bytes: usize,
+}
+
+impl BytePool {
+    pub fn concat(&mut self, parts: &[&[u8]]) -> Bytes {
+        let length = parts.iter().map(|part| part.len()).sum();
+        if self.buffer.capacity() < length {
+            self.buffer_bytes = (2 * self.buffer_bytes).clamp(FIRST_BUFFER_BYTES, BUFFER_BYTES_MAX);
+            self.buffer = BytesMut::with_capacity(self.buffer_bytes.max(length));
+        }
+        parts.iter().for_each(|part| self.buffer.extend_from_slice(part));
+        self.buffer.split().freeze()
+    }
+
+    /// The key of the row that an index entry with this value points to.
+    pub fn row_key(&mut self, codec: &RowCodec, entry_value: &[u8]) -> SqlResult<Bytes> {
+        Ok(self.concat(&[&codec.row_prefix(), split_entry(entry_value)?.0]))
+    }
+}
+
+/// Reads `keys` by point lookups and appends the resulting rows to `batch`. The keys are row keys
+/// if `from_rows` is set, and otherwise keys of index entries. Returns the size of the fetched rows.
+pub(crate) fn read_points(
+    scan: &Scan,
+    codec: &RowCodec,
+    from_rows: bool,
+    keys: Vec<Bytes>,
+    context: &Context,
+    batch: &mut Batch,
+) -> SqlResult<usize> {
+    let values = match keys.as_slice() {
+        [key] => vec![context.get(key)?],
+        keys => context.multi_get(keys)?,
+    };
+    let count = values.iter().flatten().count();
+    let found = keys.into_iter().zip(values);
+    let found = found.filter_map(|(key, value)| Some(StoredRow { key, value: value? }));
+    if !from_rows {
+        return read_entries(scan, codec, &found.collect::<Vec<_>>(), context, batch);
+    }
+    batch.reserve(count, scan.columns.len());
+    let (mut decoder, mut bytes) = (Decoder::new(scan, codec, scan.filter.as_ref(), context), 0);
+    for row in found {
+        bytes += row.value.len();
+        decoder.push_row(&row.key, &row.value, batch)?;
+    }
+    Ok(bytes)
+}
+
+/// Converts index entries to output rows, fetching the rows unless the scan is index-only. Returns
+/// the size of the fetched rows.
+pub(crate) fn read_entries(
+    scan: &Scan,
+    codec: &RowCodec,
+    entries: &[StoredRow],
+    context: &Context,
+    batch: &mut Batch,
+) -> SqlResult<usize> {
+    if !scan.index_only {
+        return read_rows(scan, codec, &row_keys(codec, entries.iter())?, context, batch);
+    }
+    batch.reserve(entries.len(), scan.columns.len());
+    let mut decoder = Decoder::new(scan, codec, scan.filter.as_ref(), context);
+    for entry in entries {
+        decoder.push_entry(&entry.key, &entry.value, batch)?;
+    }
+    Ok(0)
+}
+
+/// Appends the rows that index entries point to, given their keys. Returns the size of those rows.
+pub(super) fn read_rows(
+    scan: &Scan,
+    codec: &RowCodec,
+    keys: &[Bytes],
+    context: &Context,
+    batch: &mut Batch,
+) -> SqlResult<usize> {
+    batch.reserve(keys.len(), scan.columns.len());
+    let (mut decoder, mut bytes) = (Decoder::new(scan, codec, scan.filter.as_ref(), context), 0);
+    for (key, value) in keys.iter().zip(fetch_rows(codec, keys, context)?) {
+        bytes += value.len();
+        decoder.push_row(key, &value, batch)?;
+    }
+    Ok(bytes)
+}
+
+/// The keys of the rows that index entries point to.
+pub(crate) fn row_keys<'e>(
+    codec: &RowCodec,
+    entries: impl ExactSizeIterator<Item = &'e StoredRow>,
+) -> SqlResult<Vec<Bytes>> {
+    let (mut keys, mut pool) = (Vec::with_capacity(entries.len()), BytePool::default());
+    for entry in entries {
+        keys.push(pool.row_key(codec, &entry.value)?);
+    }
+    Ok(keys)
+}
+
+/// Fetches rows that index entries point to. A missing row is reported as corruption.
+pub(crate) fn fetch_rows(
+    codec: &RowCodec,
+    keys: &[Bytes],
+    context: &Context,
+) -> SqlResult<Vec<Bytes>> {
+    if keys.is_empty() {
+        return Ok(Vec::new());
+    }
+    let missing = || {
+        let message = format!("an index of \"{}\" refers to a missing row", codec.relation().name);
+        SqlError::new(sqlstate::INDEX_CORRUPTED, message)
+    };
+    context.multi_get(keys)?.into_iter().map(|value| value.ok_or_else(missing)).collect()
+}
