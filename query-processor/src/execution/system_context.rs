@@ -1,5 +1,7 @@
 //! Gives system views and functions access to sessions, sequences, locks and jobs.
 
+mod relation_sizes;
+
 use std::cell::RefCell;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,18 +16,14 @@ use catalog::{
 use commit::outcome::Xid;
 use planner::bind::stored::{Context, Input};
 use protocol::TableId;
-use protocol::key::{PRIMARY_INDEX, prefix, prefix_end};
-use protocol::storage::{Direction, ScanRequest};
 use session::state::ServerInfo;
 use types::{Datum, Oid, SqlError, SqlResult, sqlstate};
 
-use crate::errors;
 use crate::execution::ddl::job_record;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::large_objects::store::Store;
 use crate::execution::locking::views::{listed_locks, lock_blockers};
 use crate::execution::peers::{list_sessions, signal_session};
-use crate::execution::prepared::BATCH_ROWS;
 use crate::execution::sequences::{
     find_sequence, next_sequence_value, read_sequences, set_sequence_value,
 };
@@ -108,47 +106,15 @@ impl SystemContext for StatementEnvironment {
     }
 
     fn stored_bytes(&self, table: TableId, index: Option<u16>) -> u64 {
-        // The node's estimate reads only a limited number of rows, so it is too low for a large
-        // table. Use the size from ANALYZE if that is larger.
-        let relation = self.catalog.relation_of_table(table).filter(|_| index.is_none());
-        let analyzed = relation.and_then(|relation| self.analyzed(relation.oid));
-        let estimate = || self.services.node.stored_bytes(table, index);
-        match self.services.usage.estimates().get((table, index), estimate) {
-            0 => 0,
-            counted => counted.max(analyzed.map_or(0, |found| found.statistics.size_bytes as u64)),
-        }
+        relation_sizes::estimate(self, table, index).map_or(0, |estimate| estimate.bytes)
     }
 
     fn recent_bytes(&self, table: TableId, index: Option<u16>) -> SqlResult<u64> {
-        self.services.usage.sizes().get((table, index), || self.measure_bytes(table, index))
+        relation_sizes::estimate_or_measure(self, table, index)
     }
 
     fn measure(&self, table: TableId, index: Option<u16>) -> SqlResult<Measurement> {
-        let start = prefix(table, index.unwrap_or(PRIMARY_INDEX)).to_vec();
-        let end = prefix_end(&start).expect("the prefix is not all 0xFF").into();
-        let request = ScanRequest {
-            start: start.into(),
-            end,
-            tau: self.services.storage.watermark(),
-            direction: Direction::Ascending,
-            filter: None,
-            limit: None,
-        };
-        let mut cursor = self.services.storage.scan(request).map_err(errors::from_read)?;
-        let mut found = Measurement::default();
-        loop {
-            limits::check();
-            self.check_interrupts_now()?;
-            let visited = cursor.visit(BATCH_ROWS.get(), &mut |key, value| {
-                found.count += 1;
-                found.key_bytes += key.len() as u64;
-                found.value_bytes += value.len() as u64;
-                Ok(())
-            });
-            if !visited.map_err(errors::from_read)?.more {
-                return Ok(found);
-            }
-        }
+        relation_sizes::measure(self, table, index)
     }
 
     fn database_catalog(&self, database: Oid) -> SqlResult<Option<Arc<Catalog>>> {

@@ -196,7 +196,7 @@ async fn analyze_throttled(
     let before = before.as_ref().map(|before| &*before.statistics);
     let statistics = sampler.sample.statistics(relation, catalog, before);
     let rows = statistics.rows;
-    services.statistics.keep(services, relation.oid, statistics, true).await?;
+    services.statistics.keep(services, (relation.oid, relation.table_id), statistics, true).await?;
     services.shared.monitor.forget_changed_rows(relation.table_id, changes);
     tracing::info!(table = %relation.name, rows, "analyzed");
     Ok(())

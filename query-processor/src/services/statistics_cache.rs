@@ -24,7 +24,7 @@ use types::{Oid, SqlResult};
 
 use crate::services::Services;
 use crate::statistics::analyzed::{Analyzed, decode, encode};
-use crate::statistics::growth::TableGrowth;
+use crate::statistics::growth::{Table, TableGrowth};
 
 /// How long statistics are cached. After ANALYZE on another node, this process uses the new
 /// statistics within this time.
@@ -72,7 +72,7 @@ impl StatisticsCache {
     pub async fn keep(
         &self,
         services: &Services,
-        relation: Oid,
+        (relation, storage): Table,
         statistics: Statistics,
         automatic: bool,
     ) -> SqlResult<()> {
@@ -93,7 +93,7 @@ impl StatisticsCache {
                     times.last = now;
                     times.count += 1;
                 }
-                let stamp = uuid::Uuid::new_v4().as_u64_pair().0;
+                let stamp = Analyzed::new_stamp(storage);
                 let analyzed = Analyzed { statistics: Arc::clone(&statistics), times, stamp };
                 let write = |index, value: Vec<u8>| Write {
                     key: key(index, relation),

@@ -81,7 +81,7 @@ pub async fn run(session: &mut Session, vacuum: &ast::Vacuum) -> SqlResult<Strin
                 session.cell.temporary_growth.forget(oid);
                 continue;
             }
-            services.statistics.keep(&services, oid, statistics, false).await?;
+            services.statistics.keep(&services, (oid, table), statistics, false).await?;
             services.shared.monitor.forget_changed_rows(table, changes);
         }
     }

@@ -8,11 +8,13 @@
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut};
-use catalog::AttributeNumber;
 use catalog::statistics::{CommonCombination, GroupStatistics};
 use catalog::system::{ColumnSummary, RelationStatistics};
+use catalog::{AttributeNumber, Relation};
 use encoding::{read_datum, write_datum};
 use planner::{ColumnStatistics, Statistics};
+use protocol::TableId;
+use protocol::key::spread_table;
 use types::Datum;
 
 /// The current format version. Version 1 has no extended statistics.
@@ -26,6 +28,7 @@ pub struct Analyzed {
     pub statistics: Arc<Statistics>,
     pub times: Times,
     /// Identifies the ANALYZE that produced these statistics. Every ANALYZE gets a different stamp.
+    /// Its low half is the id of the storage that was analyzed, or random if an older release wrote it.
     pub stamp: u64,
 }
 
@@ -35,6 +38,18 @@ impl Analyzed {
         let count = before.map_or(0, |before| before.times.count) + 1;
         let times = Times { last: now, count, ..Times::default() };
         Analyzed { statistics: Arc::new(statistics), times, stamp: 0 }
+    }
+
+    /// A new stamp for the statistics of the rows in `storage`.
+    pub fn new_stamp(storage: TableId) -> u64 {
+        (u64::from(rand::random::<u32>()) << 32) | u64::from(storage.0)
+    }
+
+    /// Whether the statistics are known to describe the table's present storage, which TRUNCATE and
+    /// rewrites replace.
+    pub fn describes(&self, table: &Relation) -> bool {
+        table.table_id == spread_table(table.oid)
+            || [table.oid, self.stamp as u32].contains(&table.table_id.0)
     }
 
     /// The statistics in the form that the system views need.

@@ -64,6 +64,13 @@ impl TableGrowth {
         })
     }
 
+    /// The rows added since the last ANALYZE, less the deleted ones, as far as this process knows.
+    pub fn added(&self, (relation, storage): Table) -> i64 {
+        let tables = self.tables.read();
+        let growth = tables.get(&relation).filter(|growth| growth.storage == storage);
+        growth.map_or(0, |growth| growth.added.load(Ordering::Relaxed))
+    }
+
     /// Records a statement's inserted rows minus its deleted rows.
     pub fn note_written(&self, table: Table, gained: i64) {
         self.with(table, |growth| {

@@ -1,22 +1,40 @@
-//! Caches the sizes of large tables for `pg_class` and `pg_database_size`, which monitoring tools
-//! poll regularly.
+//! Estimates the size of a table or an index from its first entries and the table's row count, and
+//! caches the measurements that are needed where the row count is unknown.
 //!
-//! Measuring a table reads all of it. If a measurement is slow, its result is cached for a hundred
-//! times as long as the measurement took. Polling therefore costs about 1% of a core per large
-//! table. Small tables are measured every time.
+//! Measuring reads all entries. A slow measurement is reused for a hundred times as long as it
+//! took, so a monitoring tool that polls it uses about 1% of a core.
 
 use std::time::{Duration, Instant};
 
+use catalog::system::Measurement;
 use dashmap::DashMap;
 use protocol::TableId;
 use types::SqlResult;
 
-const SLOW: Duration = Duration::from_millis(100);
+const SLOW: Duration = Duration::from_millis(10);
 const REUSE_FACTOR: u32 = 100;
 
-/// An estimate of at least `LARGE_BYTES` is cached for `ESTIMATE_LIFETIME`.
-const LARGE_BYTES: u64 = 1 << 20;
-const ESTIMATE_LIFETIME: Duration = Duration::from_secs(60);
+/// The first entries of a table or an index are read until they reach one of these limits. The size
+/// of a smaller one is therefore exact.
+pub const FIRST_ENTRIES: u64 = 256;
+pub const FIRST_BYTES: u64 = 1 << 20;
+
+/// What is known about a table's rows without reading them.
+#[derive(Clone, Copy, Default)]
+pub struct KnownRows {
+    /// The rows that ANALYZE counted, and those added since.
+    pub count: f64,
+    /// The average size of a row, if ANALYZE has seen any.
+    pub row_bytes: Option<f64>,
+}
+
+/// The size of a table or index that has one entry per row, and more entries than `first`. `None` if
+/// that contradicts `rows`, as after a load through another node.
+pub fn extrapolate(first: Measurement, rows: KnownRows) -> Option<u64> {
+    let first_bytes = first.key_bytes + first.value_bytes;
+    let entry_bytes = rows.row_bytes.unwrap_or(first_bytes as f64 / first.count.max(1) as f64);
+    (rows.count >= first.count as f64).then(|| first_bytes.max((rows.count * entry_bytes) as u64))
+}
 
 /// Identifies the table or index whose size is cached. The second field is the index's number, or
 /// `None` for the table's own rows.
@@ -41,38 +59,17 @@ impl RecentSizes {
     }
 }
 
-/// Caches the table size estimates for `pg_class.relpages`. Computing one estimate reads many rows,
-/// and every scan of `pg_class` needs an estimate for every table.
-#[derive(Default)]
-pub struct RecentEstimates(DashMap<Key, (u64, Instant)>);
-
-impl RecentEstimates {
-    pub fn get(&self, key: Key, estimate: impl FnOnce() -> u64) -> u64 {
-        let now = Instant::now();
-        if let Some(known) = self.0.get(&key).filter(|known| now < known.1) {
-            return known.0;
-        }
-        let bytes = estimate();
-        if bytes >= LARGE_BYTES {
-            self.0.retain(|_, (_, expiry)| now < *expiry);
-            self.0.insert(key, (bytes, now + ESTIMATE_LIFETIME));
-        }
-        bytes
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn size_estimate_is_cached_only_for_large_tables() {
-        let (estimates, key) = (RecentEstimates::default(), (TableId(100), None));
-        assert_eq!(estimates.get(key, || 1), 1);
-        assert_eq!(estimates.get(key, || LARGE_BYTES), LARGE_BYTES);
-        assert_eq!(estimates.get(key, || 2), LARGE_BYTES);
-        estimates.0.insert(key, (LARGE_BYTES, Instant::now()));
-        assert_eq!(estimates.get(key, || 3), 3);
+    fn size_is_extrapolated_only_from_a_row_count_that_can_be_right() {
+        let first = Measurement { count: 100, key_bytes: 400, value_bytes: 600 };
+        let size = |count, row_bytes| extrapolate(first, KnownRows { count, row_bytes });
+        assert_eq!(size(5_000.0, None), Some(50_000));
+        assert_eq!(size(5_000.0, Some(20.0)), Some(100_000));
+        assert_eq!(size(99.0, Some(20.0)), None);
     }
 
     #[test]

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use types::{Datum, Oid, Row};
 
 use super::database::{Counts, DatabaseCounters};
-use super::sizes::{RecentEstimates, RecentSizes};
+use super::sizes::RecentSizes;
 
 /// The maximum number of statements that are tracked, like `pg_stat_statements.max`. At this limit
 /// the statements with the fewest calls are evicted.
@@ -116,7 +116,6 @@ pub struct Usage {
     /// When `pg_stat_reset` last ran; 0 means never.
     databases_reset_at: AtomicI64,
     sizes: RecentSizes,
-    estimates: RecentEstimates,
     /// Incremented when statements are removed. Callers that cache [`Counters`] must then look them
     /// up again.
     epoch: AtomicU64,
@@ -212,10 +211,6 @@ impl Usage {
         for counts in &self.databases {
             counts.take();
         }
-    }
-
-    pub fn estimates(&self) -> &RecentEstimates {
-        &self.estimates
     }
 
     pub fn sizes(&self) -> &RecentSizes {

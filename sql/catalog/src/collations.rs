@@ -6,8 +6,8 @@ use functions::collations;
 use serde::{Deserialize, Serialize};
 use types::{Datum, Oid, Row, SqlError, sqlstate};
 
-use crate::facts::{self, text};
-use crate::scope::{letter, opt_text};
+use crate::facts::text;
+use crate::scope::{Scope, letter, opt_text};
 use crate::{Catalog, PG_CATALOG, SystemContext, objects, qualified, quote_identifier};
 
 /// The OID of `pg_collation`.
@@ -78,9 +78,9 @@ pub fn shown(catalog: &Catalog, context: &dyn SystemContext, oid: Oid) -> String
     }
 }
 
-pub fn pg_collation(catalog: &Catalog) -> Vec<Row> {
+pub fn pg_collation(scope: &Scope<'_>) -> Vec<Row> {
     const UTF8: i32 = 6;
-    let own = catalog.collations().map(|collation| {
+    let own = scope.catalog.collations().map(|collation| {
         let libc = collation.libc.as_ref();
         vec![
             Datum::Oid(collation.oid),
@@ -97,5 +97,5 @@ pub fn pg_collation(catalog: &Catalog) -> Vec<Row> {
             opt_text(collation.locale.as_ref().map(|_| collations::VERSION)),
         ]
     });
-    facts::rows("pg_collation").iter().cloned().chain(own).collect()
+    scope.fixed_rows().into_iter().chain(own).collect()
 }

@@ -154,7 +154,11 @@ impl Catalog {
     pub fn constraints_named(&self, schemas: &[Oid], name: &str) -> Vec<(Oid, bool)> {
         let mut pending = Vec::new();
         for schema in schemas {
-            for table in self.relations().filter(|table| table.schema == *schema) {
+            for table in self
+                .named(name)
+                .filter_map(|oid| self.relation(oid))
+                .filter(|table| table.schema == *schema)
+            {
                 pending.extend(table.constraint(name).map(|one| (table, one.oid, one.deferrable)));
                 let triggers =
                     table.triggers.iter().filter(|one| one.constraint && one.name == name);

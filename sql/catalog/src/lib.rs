@@ -15,6 +15,7 @@ pub mod descriptor;
 mod facts;
 mod information_schema;
 pub mod inheritance;
+pub mod keys;
 pub mod large_objects;
 pub mod names;
 pub mod objects;
@@ -53,27 +54,31 @@ pub use system::{
 
 use types::{Datum, Oid, Row, SqlError, SqlResult, sqlstate};
 
-/// Returns the rows of one of the [`system_relations`], with all columns. `equals` lists the
-/// query's equality conditions, each as a 0-based column position and a value. Rows that do not
-/// satisfy them may be left out.
+/// Returns the rows of one of the [`system_relations`] that `search` needs, and perhaps others.
 pub fn virtual_rows(
     catalog: &Catalog,
     relation: &Relation,
-    equals: &[(usize, Datum)],
+    search: keys::Search<'_>,
     context: &dyn SystemContext,
 ) -> SqlResult<Vec<Row>> {
-    let scope = scope::Scope { catalog, context, relation, equals };
-    match relation.schema {
-        PG_CATALOG => pg_catalog::rows(&scope),
-        INFORMATION_SCHEMA => Ok(information_schema::rows(&scope)),
-        SYS if relation.name == "events" => context.events(),
-        SYS if relation.name.starts_with("subscription") => subscriptions::rows(&scope),
-        SYS => Ok(sys_rows(&scope)),
-        _ => Err(SqlError::new(
-            sqlstate::UNDEFINED_TABLE,
-            format!("relation \"{}\" does not exist", relation.name),
-        )),
+    let scope = scope::Scope::new(catalog, context, relation).searching(search);
+    let mut rows = match relation.schema {
+        PG_CATALOG => pg_catalog::rows(&scope)?,
+        INFORMATION_SCHEMA => information_schema::rows(&scope),
+        SYS if relation.name == "events" => context.events()?,
+        SYS if relation.name.starts_with("subscription") => subscriptions::rows(&scope)?,
+        SYS => sys_rows(&scope),
+        _ => {
+            let message = format!("relation \"{}\" does not exist", relation.name);
+            return Err(SqlError::new(sqlstate::UNDEFINED_TABLE, message));
+        }
+    };
+    // The executor judges the cost of a read by its rows, so a read of all descriptors keeps them.
+    if scope.descriptors().is_some() {
+        let equalities = keys::equalities(relation, search.conditions);
+        rows.retain(|row| keys::may_match(row, &equalities));
     }
+    Ok(rows)
 }
 
 /// The rows of a `sys` relation. The node supplies them, and they are padded to the relation's
@@ -88,7 +93,7 @@ fn sys_rows(scope: &scope::Scope<'_>) -> Vec<Row> {
         // `rows` covers only the recent transactions of this node's sessions. If `id` is not among
         // them, look up its outcome in the cluster, which keeps outcomes for a day.
         if rows.is_empty()
-            && let Ok(state) = scope.context.transaction_status(**id)
+            && let Ok(state) = scope.context.transaction_status(*id)
         {
             let unknown = || Datum::Null;
             rows.push(vec![wanted.clone(), unknown(), unknown(), unknown(), Datum::text(state)]);

@@ -122,7 +122,7 @@ fn relation_in(catalog: &Catalog, schema: Oid, name: &str) -> Option<Oid> {
 /// The composite type whose `pg_class` entry has this OID.
 fn composite_of_class(catalog: &Catalog, class: Oid) -> Option<&Arc<UserType>> {
     let is_composite = |known: &&Arc<UserType>| matches!(known.kind, UserTypeKind::Composite(_));
-    let mut composites = catalog.user_types().filter(is_composite);
+    let mut composites = catalog.types_holding(class).filter(is_composite);
     composites.find(|known| part_oid(known.oid, 0) == class)
 }
 

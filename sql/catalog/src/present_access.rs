@@ -84,15 +84,11 @@ impl Catalog {
             self.roles().map(|role| DescriptorChange::Remove(role.oid)).collect();
         let roles = present.roles().filter_map(|role| present.descriptor(role.oid));
         changes.extend(roles.map(DescriptorChange::Put));
-        let objects = (self.databases().map(|one| one.oid))
-            .chain(self.schemas().map(|one| one.oid))
-            .chain(self.relations().map(|one| one.oid))
-            .chain(self.routines().map(|one| one.oid))
-            .chain(self.user_types().map(|one| one.oid));
-        for past in objects.filter_map(|oid| self.descriptor(oid)).filter(|one| !one.is_temporary())
-        {
-            let now = present.descriptor(past.oid());
-            changes.push(DescriptorChange::Put(with_access(past, now)));
+        let changed = present.changed_since(self);
+        let objects = changed.iter().filter_map(|oid| self.descriptor(*oid));
+        for past in objects.filter(|one| !one.is_temporary()) {
+            let merged = with_access(past.clone(), present.descriptor(past.oid()));
+            changes.extend((merged != past).then_some(DescriptorChange::Put(merged)));
         }
         let mut changed_policies = self.present_access.changed_policies.clone();
         for table in
@@ -115,7 +111,7 @@ impl Catalog {
         let mut catalog = self.with_changes(&changes);
         let access = &mut catalog.present_access;
         (access.version, access.changed_policies) = (present.version, changed_policies);
-        access.superseded.extend(superseded(self, present));
+        access.superseded.extend(superseded(self, present, &changed));
         access.is_past = true;
         catalog
     }
@@ -135,19 +131,23 @@ impl Catalog {
 }
 
 /// The relations and routines of `old` that are dropped, renamed or redefined in `present`.
-fn superseded(old: &Catalog, present: &Catalog) -> BTreeSet<Oid> {
-    let renamed_schemas: BTreeSet<Oid> = old
-        .schemas()
+/// `changed` includes the descriptors in which the two catalogs differ.
+fn superseded(old: &Catalog, present: &Catalog, changed: &BTreeSet<Oid>) -> BTreeSet<Oid> {
+    let renamed_schemas: BTreeSet<Oid> = changed
+        .iter()
+        .filter_map(|oid| old.schema(*oid))
         .filter(|then| present.schema(then.oid).is_none_or(|now| now.name != then.name))
         .map(|schema| schema.oid)
         .collect();
-    let relations = old.relations().filter(|then| {
+    let mut affected = changed.clone();
+    affected.extend(renamed_schemas.iter().flat_map(|schema| old.mentioning(*schema)));
+    let relations = affected.iter().filter_map(|oid| old.relation(*oid)).filter(|then| {
         let is_kept = |now: &Arc<Relation>| Arc::ptr_eq(then, now) || is_same_relation(then, now);
         then.schema != TEMPORARY_SCHEMA
             && (renamed_schemas.contains(&then.schema)
                 || !present.relation(then.oid).is_some_and(is_kept))
     });
-    let routines = old.routines().filter(|then| {
+    let routines = affected.iter().filter_map(|oid| old.routine(*oid)).filter(|then| {
         let is_kept = |now: &Arc<Routine>| Arc::ptr_eq(then, now) || is_same_routine(then, now);
         then.schema != TEMPORARY_SCHEMA
             && (renamed_schemas.contains(&then.schema)
@@ -157,7 +157,8 @@ fn superseded(old: &Catalog, present: &Catalog) -> BTreeSet<Oid> {
         relations.map(|one| one.oid).chain(routines.map(|one| one.oid)).collect();
     // If a support function of an aggregate was dropped, renamed or redefined, count the aggregate
     // as changed too, because a plan lists only the aggregate and not its support functions.
-    for routine in old.routines() {
+    let has_routines = found.iter().any(|oid| old.routine(*oid).is_some());
+    for routine in old.routines().take_while(|_| has_routines) {
         let mut parts = routine.aggregate.iter().flat_map(|parts| parts.functions());
         if parts.any(|part| found.contains(&part)) {
             found.insert(routine.oid);

@@ -130,7 +130,7 @@ pub fn would_hide_rows(catalog: &Catalog, relation: &Relation, role: Oid) -> Sql
 }
 
 fn policies<'s>(scope: &'s Scope<'_>) -> impl Iterator<Item = (&'s Arc<Relation>, &'s Policy)> {
-    scope.catalog.all_row_security().flat_map(|security| {
+    scope.row_security().flat_map(|security| {
         let relation = scope.catalog.relation(security.table);
         relation
             .into_iter()

@@ -1,15 +1,19 @@
 //! The context from which the rows of system catalogs and views are built: the catalog, the session
-//! and the query's equality conditions. The module also has helpers that build datums for those
+//! and the query's conditions. The module also has helpers that build datums for those
 //! rows.
 
 use std::sync::Arc;
+use std::vec::IntoIter;
 
 use functions::TypeCatalog;
-use types::{Array, Datum, Oid, oid};
+use types::{Array, Datum, Oid, Row, oid};
 
-use crate::descriptor::{AttributeNumber, Grant, Relation};
-use crate::facts::text;
-use crate::snapshot::{Catalog, INFORMATION_SCHEMA, PG_CATALOG, SYS};
+use crate::descriptor::{AttributeNumber, Grant, Relation, Routine, Schema, UserType};
+use crate::facts::{self, text};
+use crate::keys::{self, Search, Test};
+use crate::row_security::RowSecurity;
+use crate::snapshot::{Catalog, INFORMATION_SCHEMA, PG_CATALOG, SYS, TEMPORARY_SCHEMA};
+use crate::statistics::ExtendedStatistics;
 use crate::system::SystemContext;
 
 pub struct Scope<'a> {
@@ -17,15 +21,48 @@ pub struct Scope<'a> {
     pub context: &'a dyn SystemContext,
     /// The system relation that the query reads.
     pub relation: &'a Relation,
-    pub equals: &'a [(usize, Datum)],
+    search: Search<'a>,
+    /// The only descriptors that can give a wanted row, in OID order, if they are known.
+    descriptors: Option<Vec<Oid>>,
 }
 
 impl<'a> Scope<'a> {
+    pub fn new(
+        catalog: &'a Catalog,
+        context: &'a dyn SystemContext,
+        relation: &'a Relation,
+    ) -> Scope<'a> {
+        Scope { catalog, context, relation, search: Search::default(), descriptors: None }
+    }
+
+    pub(crate) fn searching(self, search: Search<'a>) -> Scope<'a> {
+        let descriptors = keys::descriptors(self.catalog, self.relation, search.conditions);
+        Scope { search, descriptors, ..self }
+    }
+
+    /// This scope, limited to the given descriptors.
+    pub(crate) fn within(&self, descriptors: Vec<Oid>) -> Scope<'a> {
+        Scope { descriptors: Some(descriptors), ..*self }
+    }
+
+    /// The descriptors that can give a wanted row; `None` if all can.
+    pub(crate) fn descriptors(&self) -> Option<&[Oid]> {
+        self.descriptors.as_deref()
+    }
+
+    /// Whether the query reads this column.
+    pub(crate) fn reads(&self, column: &str) -> bool {
+        let is_named =
+            |at: &usize| self.relation.columns.get(*at).is_some_and(|one| one.name == column);
+        self.search.columns.is_none_or(|columns| columns.iter().any(is_named))
+    }
+
     /// Returns `value` if the query has a condition `column = value` on the relation that is being
     /// read.
     pub fn equal(&self, column: &str) -> Option<&'a Datum> {
-        self.equals.iter().find_map(|(position, datum)| {
-            (self.relation.columns.get(*position)?.name == column).then_some(datum)
+        self.search.conditions.iter().find_map(|(key, datum)| {
+            let is_named = self.relation.columns.get(key.column)?.name == column;
+            (is_named && key.test == Test::Equal).then_some(datum)
         })
     }
 
@@ -39,6 +76,15 @@ impl<'a> Scope<'a> {
         }
     }
 
+    pub fn equal_integer(&self, column: &str) -> Option<i64> {
+        match self.equal(column)? {
+            Datum::Int2(value) => Some((*value).into()),
+            Datum::Int4(value) => Some((*value).into()),
+            Datum::Int8(value) => Some(*value),
+            _ => None,
+        }
+    }
+
     pub fn equal_text(&self, column: &str) -> Option<&'a str> {
         match self.equal(column)? {
             Datum::Text(value) => Some(value),
@@ -46,24 +92,59 @@ impl<'a> Scope<'a> {
         }
     }
 
-    /// The relations to list in a system view. If the query has a condition `column = oid`, only
-    /// the relation with that OID is returned, or, for the OID of an index, its table. Otherwise
-    /// all relations are returned.
-    pub fn relations(&self, column: &str) -> Vec<&'a Arc<Relation>> {
-        match self.equal_oid(column) {
-            Some(wanted) => self
-                .catalog
-                .relation(wanted)
-                .or_else(|| self.catalog.table_of_index(wanted))
-                .into_iter()
-                .collect(),
-            None => self.catalog.relations().collect(),
-        }
+    /// The constant rows of the relation that the query may want.
+    pub(crate) fn fixed_rows(&self) -> Vec<Row> {
+        let equalities = keys::equalities(self.relation, self.search.conditions);
+        let rows = facts::rows(&self.relation.name).iter();
+        rows.filter(|row| keys::may_match(row, &equalities)).cloned().collect()
     }
 
-    /// All relations but the system catalogs.
+    /// Those of `all` objects that can give a wanted row. `one` finds such an object by its OID.
+    fn select<T>(
+        &self,
+        all: impl Iterator<Item = &'a Arc<T>>,
+        one: impl Fn(&'a Catalog, Oid) -> Option<&'a Arc<T>>,
+    ) -> IntoIter<&'a Arc<T>> {
+        let found: Vec<_> = match &self.descriptors {
+            Some(oids) => oids.iter().filter_map(|oid| one(self.catalog, *oid)).collect(),
+            None => all.collect(),
+        };
+        found.into_iter()
+    }
+
+    /// The relations that can give a wanted row. The following methods do the same for other
+    /// objects.
+    pub fn relations(&self) -> IntoIter<&'a Arc<Relation>> {
+        self.select(self.catalog.relations(), Catalog::relation)
+    }
+
+    /// As [`Scope::relations`], without the system catalogs.
     pub fn user_relations(&self) -> impl Iterator<Item = &'a Arc<Relation>> + use<'a> {
-        self.catalog.relations().filter(|relation| !relation.is_virtual())
+        self.relations().filter(|relation| !relation.is_virtual())
+    }
+
+    pub(crate) fn user_types(&self) -> IntoIter<&'a Arc<UserType>> {
+        self.select(self.catalog.user_types(), Catalog::user_type)
+    }
+
+    pub(crate) fn routines(&self) -> IntoIter<&'a Arc<Routine>> {
+        self.select(self.catalog.routines(), Catalog::routine)
+    }
+
+    pub(crate) fn row_security(&self) -> IntoIter<&'a Arc<RowSecurity>> {
+        self.select(self.catalog.all_row_security(), Catalog::row_security_by_oid)
+    }
+
+    pub(crate) fn extended_statistics(&self) -> IntoIter<&'a Arc<ExtendedStatistics>> {
+        self.select(self.catalog.extended_statistics(), Catalog::statistics)
+    }
+
+    pub(crate) fn schemas(&self) -> IntoIter<&'a Arc<Schema>> {
+        self.select(self.catalog.schemas(), |catalog, oid| {
+            catalog
+                .schema(oid)
+                .filter(|_| oid != TEMPORARY_SCHEMA || catalog.has_temporary_objects())
+        })
     }
 
     pub fn role_name(&self, role: Oid) -> String {
@@ -171,6 +252,11 @@ pub fn opt_acl(catalog: &Catalog, grants: Option<&Vec<Grant>>) -> Datum {
 /// within one system catalog as long as `whole` fits in 20 bits and `part` in 11 bits.
 pub fn part_oid(whole: Oid, part: u32) -> Oid {
     0x8000_0000 | ((whole & 0x000F_FFFF) << 11) | (part & 0x7FF)
+}
+
+/// Maps all [`part_oid`]s of one object to the first of them, and any other OID to itself.
+pub(crate) fn first_part_oid(oid: Oid) -> Oid {
+    if oid >= 0x8000_0000 { oid & !0x7FF } else { oid }
 }
 
 /// `format_type`, also for user-defined types.

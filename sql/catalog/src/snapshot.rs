@@ -3,15 +3,18 @@
 
 mod bootstrap;
 mod encoding;
+mod history;
+mod lookups;
 mod stored;
 mod type_numbers;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use functions::{BuiltinTypes, CastDef, TypeCatalog, TypeFacts, TypeKind};
 use protocol::{TableId, Timestamp};
-use rpds::{HashTrieMapSync, RedBlackTreeMapSync};
+use rpds::{HashTrieMapSync, RedBlackTreeMapSync, RedBlackTreeSetSync};
 use types::{Oid, oid};
 
 pub use self::bootstrap::bootstrap_descriptors;
@@ -59,8 +62,8 @@ pub enum DescriptorChange {
 }
 
 /// A snapshot of the catalog: all descriptors as of one timestamp, together with the built-in
-/// system relations. The maps that grow with the number of tables, types and routines are
-/// persistent data structures, so a clone shares their memory.
+/// system relations. The maps that grow with the number of tables, types, routines, schemas and
+/// roles are persistent data structures, so a clone shares their memory.
 #[derive(Clone, Default)]
 pub struct Catalog {
     /// The commit timestamp of the newest descriptor. The running transaction's own changes do not
@@ -70,9 +73,9 @@ pub struct Catalog {
     /// cluster.
     pub database: Oid,
     databases: BTreeMap<Oid, Arc<Database>>,
-    schemas: BTreeMap<Oid, Arc<Schema>>,
+    schemas: RedBlackTreeMapSync<Oid, Arc<Schema>>,
     relations: RedBlackTreeMapSync<Oid, Arc<Relation>>,
-    roles: BTreeMap<Oid, Arc<Role>>,
+    roles: RedBlackTreeMapSync<Oid, Arc<Role>>,
     types: RedBlackTreeMapSync<Oid, Arc<UserType>>,
     extensions: BTreeMap<Oid, Arc<Extension>>,
     routines: RedBlackTreeMapSync<Oid, Arc<Routine>>,
@@ -81,14 +84,14 @@ pub struct Catalog {
     casts: BTreeMap<Oid, Arc<Cast>>,
     /// Maps (source type, target type) to the OID of the user-defined cast between them.
     cast_types: HashMap<(Oid, Oid), Oid>,
-    statistics: BTreeMap<Oid, Arc<ExtendedStatistics>>,
+    statistics: RedBlackTreeMapSync<Oid, Arc<ExtendedStatistics>>,
     subscriptions: BTreeMap<Oid, Arc<Subscription>>,
     collations: BTreeMap<Oid, Arc<Collation>>,
     text_search: BTreeMap<Oid, Arc<TextSearchObject>>,
-    row_security: BTreeMap<Oid, Arc<RowSecurity>>,
+    row_security: RedBlackTreeMapSync<Oid, Arc<RowSecurity>>,
     /// Maps a table's OID to the OID of its row-level security descriptor.
-    secured_tables: HashMap<Oid, Oid>,
-    schema_names: HashMap<String, Oid>,
+    secured_tables: HashTrieMapSync<Oid, Oid>,
+    schema_names: HashTrieMapSync<String, Oid>,
     relation_names: HashTrieMapSync<(Oid, String), Oid>,
     /// Maps (schema, index name) to (table OID, index OID). Indexes and relations share one
     /// namespace.
@@ -96,7 +99,7 @@ pub struct Catalog {
     index_owners: HashTrieMapSync<Oid, Oid>,
     /// (schema, name) → the number of constraints with that name.
     constraint_names: HashTrieMapSync<(Oid, String), usize>,
-    role_names: HashMap<String, Oid>,
+    role_names: HashTrieMapSync<String, Oid>,
     type_names: HashTrieMapSync<(Oid, String), Oid>,
     /// Maps the OID of an array type to the OID of its element type, for arrays of user-defined
     /// types and of row types.
@@ -105,9 +108,13 @@ pub struct Catalog {
     row_types: HashTrieMapSync<Oid, Oid>,
     table_ids: HashTrieMapSync<TableId, Oid>,
     /// Parent and child of each `INHERITS` link.
-    inheritance_links: BTreeSet<(Oid, Oid)>,
+    inheritance_links: RedBlackTreeSetSync<(Oid, Oid)>,
     /// The objects in the temporary schema.
-    temporary: BTreeSet<Oid>,
+    temporary: RedBlackTreeSetSync<Oid>,
+    lookups: lookups::Lookups,
+    history: history::History,
+    /// See [`Catalog::definitions_stamp`].
+    definitions_stamp: u64,
     pub(crate) publications: Publications,
     pub(crate) present_access: PresentAccess,
     gaps: Arc<stored::Gaps>,
@@ -182,7 +189,7 @@ impl Catalog {
             comment: None,
             built_ins: Default::default(),
         }));
-        catalog.schema_names.insert("pg_temp".to_owned(), TEMPORARY_SCHEMA);
+        catalog.schema_names.insert_mut("pg_temp".to_owned(), TEMPORARY_SCHEMA);
         for descriptor in descriptors {
             catalog.put(descriptor);
         }
@@ -191,7 +198,7 @@ impl Catalog {
 
     /// This catalog after some changes, as the transaction that makes them sees it.
     pub fn with_changes(&self, changes: &[DescriptorChange]) -> Catalog {
-        let mut catalog = self.clone();
+        let mut catalog = Catalog { history: history::History::default(), ..self.clone() };
         for change in changes {
             match change {
                 DescriptorChange::Put(descriptor) => catalog.put(descriptor.clone()),
@@ -252,13 +259,36 @@ impl Catalog {
         self.databases.get(&oid).map(|database| Descriptor::Database((**database).clone()))
     }
 
+    /// Two catalogs with the same stamp differ only in relations and their row security.
+    pub fn definitions_stamp(&self) -> u64 {
+        self.definitions_stamp
+    }
+
+    fn renew_definitions_stamp(&mut self) {
+        static LAST: AtomicU64 = AtomicU64::new(0);
+        self.definitions_stamp = LAST.fetch_add(1, Ordering::Relaxed) + 1;
+    }
+
     fn remove(&mut self, oid: Oid) {
-        self.temporary.remove(&oid);
-        if let Some(schema) = self.schemas.remove(&oid) {
-            self.schema_names.remove(&schema.name);
+        self.unlink(oid);
+        self.lookups.remove(oid);
+    }
+
+    /// Removes a descriptor, but leaves its entries in `lookups`, most of which its next version
+    /// keeps.
+    fn unlink(&mut self, oid: Oid) {
+        if !self.contains(oid) {
+            return;
         }
-        if let Some(role) = self.roles.remove(&oid) {
-            self.role_names.remove(&role.name);
+        if !self.relations.contains_key(&oid) && !self.row_security.contains_key(&oid) {
+            self.renew_definitions_stamp();
+        }
+        self.temporary.remove_mut(&oid);
+        if let Some(schema) = take(&mut self.schemas, oid) {
+            self.schema_names.remove_mut(&schema.name);
+        }
+        if let Some(role) = take(&mut self.roles, oid) {
+            self.role_names.remove_mut(&role.name);
         }
         if let Some(user_type) = take(&mut self.types, oid) {
             self.type_names.remove_mut(&(user_type.schema, user_type.name.clone()));
@@ -270,7 +300,7 @@ impl Catalog {
             self.row_types.remove_mut(&relation.type_oid);
             self.table_ids.remove_mut(&relation.table_id);
             for parent in &relation.inheritance.parents {
-                self.inheritance_links.remove(&(*parent, oid));
+                self.inheritance_links.remove_mut(&(*parent, oid));
                 if let Some(parent) = self.relations.get_mut(parent) {
                     Arc::make_mut(parent).inheritance.children.0.remove(&oid);
                 }
@@ -282,7 +312,7 @@ impl Catalog {
             }
         }
         self.extensions.remove(&oid);
-        self.statistics.remove(&oid);
+        take(&mut self.statistics, oid);
         self.subscriptions.remove(&oid);
         self.collations.remove(&oid);
         self.publications.remove(oid);
@@ -291,8 +321,8 @@ impl Catalog {
         if let Some(cast) = self.casts.remove(&oid) {
             self.cast_types.remove(&(cast.source, cast.target));
         }
-        if let Some(security) = self.row_security.remove(&oid) {
-            self.secured_tables.remove(&security.table);
+        if let Some(security) = take(&mut self.row_security, oid) {
+            self.secured_tables.remove_mut(&security.table);
         }
         if let Some(routine) = take(&mut self.routines, oid)
             && let Some(named) = self.routine_names.get_mut(&routine.name)
@@ -303,21 +333,30 @@ impl Catalog {
     }
 
     fn put(&mut self, descriptor: Descriptor) {
-        self.remove(descriptor.oid());
+        self.unlink(descriptor.oid());
+        self.link(descriptor);
+    }
+
+    /// Adds a descriptor that is new, or whose earlier version has been unlinked.
+    fn link(&mut self, mut descriptor: Descriptor) {
+        self.lookups.put(&mut descriptor);
+        if !matches!(descriptor, Descriptor::Relation(_) | Descriptor::RowSecurity(_)) {
+            self.renew_definitions_stamp();
+        }
         if descriptor.schema() == Some(TEMPORARY_SCHEMA) {
-            self.temporary.insert(descriptor.oid());
+            self.temporary.insert_mut(descriptor.oid());
         }
         match descriptor {
             Descriptor::Database(database) => {
                 self.databases.insert(database.oid, Arc::new(database));
             }
             Descriptor::Schema(schema) => {
-                self.schema_names.insert(schema.name.clone(), schema.oid);
-                self.schemas.insert(schema.oid, Arc::new(schema));
+                self.schema_names.insert_mut(schema.name.clone(), schema.oid);
+                self.schemas.insert_mut(schema.oid, Arc::new(schema));
             }
             Descriptor::Role(role) => {
-                self.role_names.insert(role.name.clone(), role.oid);
-                self.roles.insert(role.oid, Arc::new(role));
+                self.role_names.insert_mut(role.name.clone(), role.oid);
+                self.roles.insert_mut(role.oid, Arc::new(role));
             }
             Descriptor::Type(user_type) => {
                 self.type_names
@@ -329,7 +368,7 @@ impl Catalog {
                 self.extensions.insert(extension.oid, Arc::new(extension));
             }
             Descriptor::Statistics(statistics) => {
-                self.statistics.insert(statistics.oid, Arc::new(statistics));
+                self.statistics.insert_mut(statistics.oid, Arc::new(statistics));
             }
             Descriptor::Subscription(subscription) => {
                 self.subscriptions.insert(subscription.oid, Arc::new(subscription));
@@ -352,8 +391,8 @@ impl Catalog {
                 self.casts.insert(cast.oid, Arc::new(cast));
             }
             Descriptor::RowSecurity(security) => {
-                self.secured_tables.insert(security.table, security.oid);
-                self.row_security.insert(security.oid, Arc::new(security));
+                self.secured_tables.insert_mut(security.table, security.oid);
+                self.row_security.insert_mut(security.oid, Arc::new(security));
             }
             Descriptor::Routine(routine) => {
                 let mut named = self.routine_names.get(&routine.name).cloned().unwrap_or_default();
@@ -405,7 +444,7 @@ impl Catalog {
         let links = self.inheritance_links.range((oid, 0)..=(oid, Oid::MAX));
         relation.inheritance.children.0 = links.map(|link| link.1).collect();
         for parent in &relation.inheritance.parents {
-            self.inheritance_links.insert((*parent, oid));
+            self.inheritance_links.insert_mut((*parent, oid));
             if let Some(parent) = self.relations.get_mut(parent) {
                 Arc::make_mut(parent).inheritance.children.0.insert(oid);
             }
@@ -416,6 +455,11 @@ impl Catalog {
     /// configured for it.
     pub fn row_security(&self, table: Oid) -> Option<&Arc<RowSecurity>> {
         self.row_security.get(self.secured_tables.get(&table)?)
+    }
+
+    /// A row-level security descriptor, by its own OID.
+    pub fn row_security_by_oid(&self, oid: Oid) -> Option<&Arc<RowSecurity>> {
+        self.row_security.get(&oid)
     }
 
     pub fn all_row_security(&self) -> impl Iterator<Item = &Arc<RowSecurity>> {
@@ -560,6 +604,11 @@ impl Catalog {
 
     pub fn relations(&self) -> impl Iterator<Item = &Arc<Relation>> {
         self.relations.values()
+    }
+
+    /// The numbers of schemas, relations, types and routines.
+    pub(crate) fn counts(&self) -> [usize; 4] {
+        [self.schemas.size(), self.relations.size(), self.types.size(), self.routines.size()]
     }
 
     pub fn relation(&self, oid: Oid) -> Option<&Arc<Relation>> {

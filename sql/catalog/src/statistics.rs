@@ -200,7 +200,7 @@ fn table(element: Oid, rows: Vec<Vec<Datum>>) -> Datum {
 }
 
 pub fn pg_statistic_ext(scope: &Scope<'_>) -> Vec<Row> {
-    let shown = scope.catalog.extended_statistics().map(|statistics| {
+    let shown = scope.extended_statistics().map(|statistics| {
         vec![
             Datum::Oid(statistics.oid),
             Datum::Oid(statistics.table),

@@ -198,23 +198,17 @@ pub trait SystemContext: EvalContext {
 
     fn cursors(&self) -> Vec<CursorRow>;
 
-    /// The estimated size of a table or of one of its indexes.
+    /// The estimated size of a table or of one of its indexes. It reads only a few entries.
     fn stored_bytes(&self, table: TableId, index: Option<u16>) -> u64;
 
     /// Counts the committed rows of a table, or the entries of one of its indexes, and their sizes,
     /// by reading all of them.
     fn measure(&self, table: TableId, index: Option<u16>) -> SqlResult<Measurement>;
 
-    /// Measures the exact size in bytes of a table or index. [`SystemContext::stored_bytes`]
-    /// returns an estimate of this size.
-    fn measure_bytes(&self, table: TableId, index: Option<u16>) -> SqlResult<u64> {
-        self.measure(table, index).map(|found| found.key_bytes + found.value_bytes)
-    }
-
-    /// Like [`SystemContext::measure_bytes`], but may return a recently cached result for a large
-    /// table.
+    /// Like [`SystemContext::stored_bytes`], but reads all entries if there is no basis for an
+    /// estimate.
     fn recent_bytes(&self, table: TableId, index: Option<u16>) -> SqlResult<u64> {
-        self.measure_bytes(table, index)
+        self.measure(table, index).map(|found| found.key_bytes + found.value_bytes)
     }
 
     /// The catalog of the given database, which need not be the session's own; `None` if there is

@@ -7,6 +7,7 @@ use protocol::{TableId, Timestamp};
 use types::{Array, Datum, Oid, SqlResult, oid};
 
 use crate::descriptor::*;
+use crate::keys::{Key, Search, Test};
 use crate::snapshot::{Catalog, bootstrap_descriptors};
 use crate::system::*;
 use crate::test_support::{column, table};
@@ -409,7 +410,8 @@ fn system_relation_rows_match_column_types() {
     let (catalog, session) = (catalog(), Session::default());
     let mut filled = 0;
     for relation in crate::system_relations() {
-        let rows = crate::virtual_rows(&catalog, &relation, &[], &session).expect("rows");
+        let rows =
+            crate::virtual_rows(&catalog, &relation, Default::default(), &session).expect("rows");
         filled += usize::from(!rows.is_empty());
         for row in rows {
             assert_eq!(row.len(), relation.columns.len(), "{}", relation.name);
@@ -429,8 +431,9 @@ fn equality_conditions_filter_system_catalog_rows() {
     let count = |name: &str, column: &str, wanted: Datum| {
         let relation = catalog.relation_by_name(11, name).expect("a system relation");
         let position = relation.columns.iter().position(|c| c.name == column).expect("a column");
-        let equals = [(position, wanted)];
-        crate::virtual_rows(&catalog, relation, &equals, &session).expect("rows").len()
+        let conditions = [(Key { column: position, test: Test::Equal }, wanted)];
+        let search = Search { conditions: &conditions, columns: None };
+        crate::virtual_rows(&catalog, relation, search, &session).expect("rows").len()
     };
     assert_eq!(count("pg_attribute", "attrelid", Datum::Oid(30_000)), 4);
     assert_eq!(count("pg_attribute", "attrelid", Datum::Oid(30_002)), 3);

@@ -132,7 +132,7 @@ pub fn pg_trigger(scope: &Scope<'_>) -> Vec<Row> {
 
 /// Implements `pg_get_triggerdef`: returns the CREATE TRIGGER statement of a trigger.
 pub fn definition(scope: &Scope<'_>, oid: Oid, pretty: bool) -> Option<String> {
-    let (relation, trigger) = scope.user_relations().find_map(|relation| {
+    let (relation, trigger) = scope.catalog.relations_holding(oid).find_map(|relation| {
         let trigger = relation.triggers.iter().find(|trigger| trigger.oid == oid)?;
         Some((relation, trigger))
     })?;

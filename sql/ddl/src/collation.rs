@@ -175,7 +175,7 @@ pub(crate) fn collation_dependents(catalog: &Catalog, oid: Oid) -> Vec<(Object, 
     let stored = collations::stored_name(oid);
     let uses = |key: &IndexColumn| key.collation == stored;
     let mut found = index_method::indexes_where(catalog, |index| index.columns.iter().any(uses));
-    for table in catalog.relations() {
+    for table in catalog.relations_mentioning(oid) {
         for column in table.live_columns().filter(|column| column.collation == stored) {
             found.push(match table.view {
                 Some(_) => Object::Relation(table.oid),
@@ -185,7 +185,7 @@ pub(crate) fn collation_dependents(catalog: &Catalog, oid: Oid) -> Vec<(Object, 
         let mut keys = table.partitioning.iter().flat_map(|partitioning| &partitioning.keys);
         found.extend(keys.any(uses).then_some(Object::Relation(table.oid)));
     }
-    for user_type in catalog.user_types() {
+    for user_type in catalog.types_mentioning(oid) {
         let declared =
             user_type.collations.iter().filter(|(_, name)| Some(name) == stored.as_ref());
         for (part, _) in declared {

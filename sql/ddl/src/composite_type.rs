@@ -241,7 +241,7 @@ fn columns_storing(
     catalog: &Catalog,
     ty: Oid,
 ) -> impl Iterator<Item = (&catalog::Relation, &catalog::Column)> {
-    let tables = catalog.relations().filter(|known| catalog::is_stored(known.kind));
+    let tables = retype::tables_storing(catalog, ty);
     let columns =
         tables.flat_map(|table| table.live_columns().map(move |column| (&**table, column)));
     columns.filter(move |(_, column)| retype::contains_type(catalog, column.type_oid, ty))

@@ -187,16 +187,18 @@ fn declared_dependents(catalog: &Catalog, object: Object) -> SqlResult<Vec<Depen
 
 fn schema_members(catalog: &Catalog, schema: Oid) -> Vec<Dependent> {
     let mut found = publication::members_of_object(catalog, schema);
-    for relation in catalog.relations().filter(|relation| relation.schema == schema) {
+    for relation in
+        catalog.relations_mentioning(schema).filter(|relation| relation.schema == schema)
+    {
         let owned = relation.sequence.as_ref().is_some_and(|sequence| {
             sequence.owned_by.is_some_and(|(table, _)| catalog.relation(table).is_some())
         });
         found.push((Object::Relation(relation.oid), owned));
     }
-    for user_type in catalog.user_types().filter(|known| known.schema == schema) {
+    for user_type in catalog.types_mentioning(schema).filter(|known| known.schema == schema) {
         found.push((Object::Type(user_type.oid), false));
     }
-    for routine in catalog.routines().filter(|known| known.schema == schema) {
+    for routine in catalog.routines_mentioning(schema).filter(|known| known.schema == schema) {
         found.push((Object::Routine(routine.oid), false));
     }
     for collation in catalog.collations().filter(|known| known.schema == schema) {
@@ -220,12 +222,14 @@ fn schema_members(catalog: &Catalog, schema: Oid) -> Vec<Dependent> {
     found
 }
 
+/// The foreign keys that reference `target`, a table or an index, and satisfy `is_match`.
 fn foreign_keys_to(
     catalog: &Catalog,
+    target: Oid,
     is_match: impl Fn(&catalog::ForeignKey) -> bool,
 ) -> Vec<(Oid, Oid)> {
     let mut found = Vec::new();
-    for relation in catalog.relations() {
+    for relation in catalog.relations_mentioning(target) {
         for constraint in &relation.constraints {
             if let ConstraintKind::ForeignKey(key) = &constraint.kind
                 && is_match(key)
@@ -238,7 +242,7 @@ fn foreign_keys_to(
 }
 
 fn index_dependents(catalog: &Catalog, index: Oid) -> Vec<Dependent> {
-    foreign_keys_to(catalog, |key| key.parent_index == index)
+    foreign_keys_to(catalog, index, |key| key.parent_index == index)
         .into_iter()
         .map(|(table, constraint)| (Object::Constraint(table, constraint), false))
         .collect()
@@ -247,24 +251,24 @@ fn index_dependents(catalog: &Catalog, index: Oid) -> Vec<Dependent> {
 fn relation_dependents(catalog: &Catalog, oid: Oid) -> SqlResult<Vec<Dependent>> {
     let relation = lookup::relation_by_oid(catalog, oid)?;
     let mut found = publication::members_of_object(catalog, oid);
-    for other in catalog.relations() {
+    for other in catalog.relations_mentioning(oid) {
         let owner = other.sequence.as_ref().and_then(|sequence| sequence.owned_by);
         if owner.is_some_and(|(table, _)| table == oid) {
             found.push((Object::Relation(other.oid), true));
         }
     }
-    for statistics in catalog.extended_statistics().filter(|known| known.table == oid) {
+    for statistics in catalog.statistics_of(oid) {
         found.push((Object::Statistics(statistics.oid), true));
     }
     for view in uses::views_of(catalog, oid) {
         found.push((Object::Relation(view), false));
     }
-    for table in catalog.relations() {
+    for table in catalog.relations_mentioning(oid) {
         for trigger in table.triggers.iter().filter(|trigger| trigger.other_table == oid) {
             found.push((Object::Trigger(table.oid, trigger.oid), true));
         }
     }
-    for (table, constraint) in foreign_keys_to(catalog, |key| key.parent == oid) {
+    for (table, constraint) in foreign_keys_to(catalog, oid, |key| key.parent == oid) {
         if table != oid {
             found.push((Object::Constraint(table, constraint), false));
         }
@@ -272,17 +276,18 @@ fn relation_dependents(catalog: &Catalog, oid: Oid) -> SqlResult<Vec<Dependent>>
     if relation.type_oid != 0 {
         found.push((Object::Type(relation.type_oid), true));
     }
-    for routine in catalog.routines().filter(|known| known.depends_on.contains(&oid)) {
+    for routine in catalog.routines_mentioning(oid).filter(|known| known.depends_on.contains(&oid))
+    {
         found.push((Object::Routine(routine.oid), false));
     }
     Ok(found)
 }
 
-fn columns_of_type(catalog: &Catalog, types: &[Oid]) -> Vec<Dependent> {
+fn columns_of_type(catalog: &Catalog, ty: Oid) -> Vec<Dependent> {
     let mut found = Vec::new();
-    for relation in catalog.relations().filter(|relation| !relation.is_virtual()) {
+    for relation in catalog.relations_mentioning(ty).filter(|relation| !relation.is_virtual()) {
         for column in relation.live_columns() {
-            if types.contains(&column.type_oid) {
+            if column.type_oid == ty {
                 let object = match relation.kind {
                     RelationKind::View | RelationKind::MaterializedView => {
                         Object::Relation(relation.oid)
@@ -297,15 +302,14 @@ fn columns_of_type(catalog: &Catalog, types: &[Oid]) -> Vec<Dependent> {
 }
 
 fn type_dependents(catalog: &Catalog, oid: Oid) -> SqlResult<Vec<Dependent>> {
-    let types = [oid];
-    let mut found = columns_of_type(catalog, &types);
-    found.extend(routine_alter::routines_of_type(catalog, &types));
-    found.extend(uses::operators_and_casts_of_type(catalog, &types));
+    let mut found = columns_of_type(catalog, oid);
+    found.extend(routine_alter::routines_of_type(catalog, oid));
+    found.extend(uses::operators_and_casts_of_type(catalog, &[oid]));
     let array = functions::type_catalog::array_type(catalog, oid);
     if array != 0 {
         found.push((Object::Type(array), true));
     }
-    for other in catalog.user_types() {
+    for other in catalog.types_mentioning(oid) {
         let uses = match &other.kind {
             UserTypeKind::Domain { base, .. } => *base == oid,
             UserTypeKind::Composite(fields) => {
@@ -364,14 +368,14 @@ fn column_dependents(catalog: &Catalog, oid: Oid, number: i16) -> SqlResult<Vec<
             found.push((Object::Constraint(oid, constraint.oid), true));
         }
     }
-    for (child, constraint) in
-        foreign_keys_to(catalog, |key| key.parent == oid && key.parent_columns.contains(&number))
-    {
+    for (child, constraint) in foreign_keys_to(catalog, oid, |key| {
+        key.parent == oid && key.parent_columns.contains(&number)
+    }) {
         if child != oid {
             found.push((Object::Constraint(child, constraint), false));
         }
     }
-    for statistics in catalog.extended_statistics().filter(|known| known.table == oid) {
+    for statistics in catalog.statistics_of(oid) {
         if statistics.columns.contains(&number) {
             found.push((Object::Statistics(statistics.oid), true));
         }
@@ -382,7 +386,7 @@ fn column_dependents(catalog: &Catalog, oid: Oid, number: i16) -> SqlResult<Vec<
         }
     }
     found.extend(column.default.iter().map(|_| (Object::Default(oid, number), true)));
-    for sequence in catalog.relations() {
+    for sequence in catalog.relations_mentioning(oid) {
         let owner = sequence.sequence.as_ref().and_then(|sequence| sequence.owned_by);
         if owner == Some((oid, number)) {
             found.push((Object::Relation(sequence.oid), true));

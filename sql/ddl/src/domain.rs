@@ -203,13 +203,13 @@ fn validate_columns(
     let mut next = 0;
     while let Some(under) = domains.get(next).copied() {
         next += 1;
-        let over = ddl.catalog().user_types().filter(
+        let over = ddl.catalog().types_mentioning(under).filter(
             |known| matches!(known.kind, UserTypeKind::Domain { base, .. } if base == under),
         );
         domains.extend(over.map(|known| known.oid));
     }
     let mut found = Vec::new();
-    for relation in ddl.catalog().relations().filter(|known| catalog::is_stored(known.kind)) {
+    for relation in retype::tables_storing(ddl.catalog(), domain) {
         for column in relation.live_columns() {
             if domains.contains(&column.type_oid) {
                 found.push((relation.oid, column.number));

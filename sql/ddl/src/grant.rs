@@ -211,7 +211,7 @@ fn grant_relations(ddl: &mut DdlContext<'_>, grant: &Grant, grantees: &[Oid]) ->
                 }
                 relations.extend(
                     ddl.catalog()
-                        .relations()
+                        .relations_mentioning(schema)
                         .filter(|relation| {
                             relation.schema == schema
                                 && !relation.is_virtual()

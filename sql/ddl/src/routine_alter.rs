@@ -334,17 +334,17 @@ pub(crate) fn alter_function(ddl: &mut DdlContext<'_>, alter: &AlterFunction) ->
     Ok(())
 }
 
-/// The routines that use one of the types as an argument, a result or an aggregate state.
-pub(crate) fn routines_of_type(catalog: &Catalog, types: &[Oid]) -> Vec<(Object, bool)> {
+/// The routines that use the type as an argument, a result or an aggregate state.
+pub(crate) fn routines_of_type(catalog: &Catalog, used: Oid) -> Vec<(Object, bool)> {
     catalog
-        .routines()
+        .routines_mentioning(used)
         .filter(|routine| {
             let arguments = routine.arguments.iter().map(|argument| argument.type_oid);
             let states = routine.aggregate.iter().flat_map(|parts| {
                 [parts.state].into_iter().chain(parts.moving.as_ref().map(|parts| parts.state))
             });
             let mut all = arguments.chain([routine.result]).chain(states);
-            all.any(|ty| ty != 0 && types.contains(&ty))
+            all.any(|ty| ty == used)
         })
         .map(|routine| (Object::Routine(routine.oid), false))
         .collect()

@@ -209,7 +209,7 @@ pub(crate) fn create_sequence(ddl: &mut DdlContext<'_>, create: &CreateSequence)
 
 /// The sequences that belong to columns of the table.
 pub(crate) fn owned_sequences(catalog: &Catalog, table: Oid) -> Vec<Oid> {
-    let owned = catalog.relations().filter_map(|relation| {
+    let owned = catalog.relations_mentioning(table).filter_map(|relation| {
         (relation.sequence.as_ref()?.owned_by?.0 == table).then_some(relation.oid)
     });
     owned.collect()

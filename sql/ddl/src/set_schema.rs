@@ -73,7 +73,7 @@ pub(crate) fn alter_object_schema(
         return Ok(());
     }
     let mut moved = vec![relation.clone()];
-    moved.extend(ddl.catalog().relations().filter_map(|other| {
+    moved.extend(ddl.catalog().relations_mentioning(relation.oid).filter_map(|other| {
         let (table, _) = other.sequence.as_ref()?.owned_by?;
         (table == relation.oid).then(|| other.clone())
     }));

@@ -235,8 +235,7 @@ fn bind_expressions(
 
 /// Binds the table's statistics expressions again after a change of column types.
 pub(crate) fn rebind_statistics(ddl: &mut DdlContext<'_>, table: &Relation) -> SqlResult<()> {
-    let objects = ddl.catalog().extended_statistics();
-    let objects = objects.filter(|one| one.table == table.oid && !one.expressions.is_empty());
+    let objects = ddl.catalog().statistics_of(table.oid).filter(|one| !one.expressions.is_empty());
     for old in objects.cloned().collect::<Vec<_>>() {
         let mut new = (*old).clone();
         for text in &mut new.expressions {

@@ -1,8 +1,6 @@
 //! Finds what depends on an object: the stored definitions that reference it and, for a function,
 //! operator or type, the triggers, routines, operators and casts that use it.
 
-use std::collections::BTreeMap;
-
 use catalog::Catalog;
 use catalog::bound::{self, Owner, Reference, Site, Stored, Tree, Usage};
 use planner::bind::stored::{Context, Input};
@@ -13,9 +11,9 @@ use crate::dependents::Object;
 use crate::descriptors::constraint_index;
 use crate::stored;
 
-/// Maps each referenced object to the objects whose stored definitions reference it. The flag is
-/// true if the dependent object is dropped automatically, without CASCADE.
-pub(crate) type UsageIndex = BTreeMap<Reference, Vec<(Object, bool)>>;
+/// The references in one descriptor's stored definitions, each with the object that the definition
+/// belongs to. The flag is true if that object is dropped automatically, without CASCADE.
+pub(crate) type References = Vec<(Reference, Object, bool)>;
 
 fn needing_cascade(objects: Vec<Object>) -> Vec<(Object, bool)> {
     objects.into_iter().map(|object| (object, false)).collect()
@@ -45,15 +43,19 @@ fn owning_object(stored: &Stored<'_>) -> Object {
     }
 }
 
-fn build_usage_index(context: Context<'_>) -> UsageIndex {
-    let mut uses = UsageIndex::new();
-    for stored in bound::all_stored(context.catalog) {
-        let unbound =
-            Context { owner: stored.owner, usage: stored.usage, input: Input::Stored, ..context };
-        let tree = Tree::decode(stored.text).or_else(|| Some(unbound.text(stored.text).ok()?.tree));
+fn references_in(scope: &Scope<'_>, descriptor: Oid) -> References {
+    let mut found = References::new();
+    for stored in bound::stored_in(scope.catalog(), descriptor) {
+        let bind = |context: Context<'_>| {
+            let (owner, usage) = (stored.owner, stored.usage);
+            Context { owner, usage, input: Input::Stored, ..context }.text(stored.text)
+        };
+        let tree = Tree::decode(stored.text).or_else(|| {
+            Some(stored::with_binder(scope, Owner::None, Usage::Query, bind).ok()?.tree)
+        });
         let table = stored.owner.relation();
         let own = table.map_or(stored.descriptor, |table| table.oid);
-        for reference in tree.iter().flat_map(|tree| tree.dependencies(context.catalog, table)) {
+        for reference in tree.iter().flat_map(|tree| tree.dependencies(scope.catalog(), table)) {
             let is_own_column = matches!(reference, Reference::Column(table, _) if table == own);
             // Skip a relation's references to itself. Also skip the columns of its partition key,
             // because the `inheritance` module already prevents changes to them.
@@ -62,24 +64,37 @@ fn build_usage_index(context: Context<'_>) -> UsageIndex {
             {
                 let is_automatic = is_own_column
                     && matches!(stored.site, Site::Check(_) | Site::Index(_) | Site::Statistics);
-                uses.entry(reference).or_default().push((owning_object(&stored), is_automatic));
+                found.push((reference, owning_object(&stored), is_automatic));
             }
         }
     }
-    uses
+    found
 }
 
 /// Returns the objects whose stored definitions, such as view queries, contain `reference`. Each
 /// comes with a flag that is true if it is dropped automatically, without CASCADE, when the
 /// referenced object is dropped.
 pub(crate) fn users_of(scope: &Scope<'_>, reference: Reference) -> Vec<(Object, bool)> {
-    let uses = scope.usage_index(|| {
-        stored::with_binder(scope, Owner::None, Usage::Query, |context| {
-            Ok(build_usage_index(context))
-        })
-        .unwrap_or_default()
-    });
-    uses.get(&reference).cloned().unwrap_or_default()
+    let Some(object) = stored::oid_of(&reference) else { return Vec::new() };
+    let catalog = scope.catalog();
+    let mut candidates = catalog.mentioning(object);
+    // A tree may name a table's column as a field of the table's row type.
+    if let (Reference::Column(..), Some(table)) = (reference, catalog.relation(object))
+        && table.type_oid != 0
+    {
+        candidates.extend(catalog.mentioning(table.type_oid));
+    }
+    // An error names the first user, which is a view or table if there is one.
+    let mut candidates = Vec::from_iter(candidates);
+    candidates
+        .sort_by_key(|oid| (catalog.relation(*oid).is_none(), catalog.routine(*oid).is_some()));
+    let mut users = Vec::new();
+    for descriptor in candidates {
+        let references = scope.references_in(descriptor, || references_in(scope, descriptor));
+        let matching = references.iter().filter(|(found, ..)| *found == reference);
+        users.extend(matching.map(|(_, user, is_automatic)| (*user, *is_automatic)));
+    }
+    users
 }
 
 /// The objects whose stored definitions reference `object`. The flag is true for those that are
@@ -117,7 +132,7 @@ pub(crate) fn definitions_using(scope: &Scope<'_>, object: Object) -> Vec<(Objec
 pub(crate) fn views_of(catalog: &Catalog, relation: Oid) -> Vec<Oid> {
     let reads = |view: &catalog::View| view.depends_on.contains(&relation);
     catalog
-        .relations()
+        .relations_mentioning(relation)
         .filter(|one| one.view.as_ref().is_some_and(reads))
         .map(|view| view.oid)
         .collect()
@@ -127,11 +142,11 @@ pub(crate) fn views_of(catalog: &Catalog, relation: Oid) -> Vec<Oid> {
 /// trigger's function. Calls in stored expressions are not included.
 pub(crate) fn routine_dependents(catalog: &Catalog, oid: Oid) -> SqlResult<Vec<(Object, bool)>> {
     let mut found = Vec::new();
-    for relation in catalog.relations() {
+    for relation in catalog.relations_mentioning(oid) {
         let triggers = relation.triggers.iter().filter(|known| known.function == oid);
         found.extend(triggers.map(|trigger| Object::Trigger(relation.oid, trigger.oid)));
     }
-    for other in catalog.routines() {
+    for other in catalog.routines_mentioning(oid) {
         let in_aggregate = other.aggregate.iter().any(|parts| parts.functions().any(|f| f == oid));
         if in_aggregate || other.depends_on.contains(&oid) {
             found.push(Object::Routine(other.oid));
@@ -147,8 +162,9 @@ pub(crate) fn routine_dependents(catalog: &Catalog, oid: Oid) -> SqlResult<Vec<(
 /// The objects that depend on the operator: the aggregates that have it as their sort operator.
 pub(crate) fn operator_dependents(catalog: &Catalog, oid: Oid) -> SqlResult<Vec<(Object, bool)>> {
     let sorted = |parts: &catalog::AggregateParts| parts.sort_operator == oid;
-    let aggregates =
-        catalog.routines().filter(|known| known.aggregate.as_deref().is_some_and(sorted));
+    let aggregates = catalog
+        .routines_mentioning(oid)
+        .filter(|known| known.aggregate.as_deref().is_some_and(sorted));
     Ok(needing_cascade(aggregates.map(|aggregate| Object::Routine(aggregate.oid)).collect()))
 }
 

@@ -55,7 +55,7 @@ impl Printer {
     }
 
     pub fn scope<'a>(&'a self, relation: &'a Relation) -> Scope<'a> {
-        Scope { catalog: &self.catalog, context: &*self.environment, relation, equals: &[] }
+        Scope::new(&self.catalog, &*self.environment, relation)
     }
 
     pub fn name(&self, schema: Oid, name: &str) -> String {

@@ -60,6 +60,19 @@ pub fn is_bound(text: &str) -> bool {
     matches!(split(text), Some((_, _, "")))
 }
 
+/// Every user-defined OID in the tree of a stored definition, and perhaps other numbers. `None` if
+/// the definition has no tree.
+///
+/// The encoded tree is searched for varints of three to five bytes. Decoding it would be slower,
+/// and its recursion could make a catalog fail to load because of one deep or damaged tree.
+pub(crate) fn possible_oids(text: &str) -> Option<Vec<Oid>> {
+    let (tree, _, "") = split(text)? else { return None };
+    let bytes = URL_SAFE_NO_PAD.decode(tree).ok()?;
+    let starts = (0..bytes.len()).filter(|start| bytes[*start] > 0x7F);
+    let numbers = starts.filter_map(|start| postcard::from_bytes::<Oid>(&bytes[start..]).ok());
+    Some(numbers.filter(|number| *number >= types::oid::FIRST_USER_OID).collect())
+}
+
 /// The SQL of a stored definition.
 pub fn sql(text: &str) -> &str {
     match split(text) {

@@ -121,7 +121,7 @@ pub fn stored_in<'a>(catalog: &'a Catalog, descriptor: Oid) -> Vec<Stored<'a>> {
         }
         let body = routine.standard_body.map(|_| &routine.body);
         add(Site::Routine, Usage::Query, Owner::Routine(routine), body);
-    } else if let Some(security) = catalog.all_row_security().find(|one| one.oid == descriptor)
+    } else if let Some(security) = catalog.row_security_by_oid(descriptor)
         && let Some(table) = catalog.relation(security.table)
     {
         for policy in &security.policies {

@@ -151,7 +151,7 @@ fn index(scope: &Scope<'_>, arguments: &Arguments<'_>) -> Datum {
 }
 
 fn constraint(scope: &Scope<'_>, oid: Oid, pretty: bool) -> Datum {
-    for relation in scope.user_relations() {
+    for relation in scope.catalog.relations_holding(oid) {
         if let Some(found) = relation.constraints.iter().find(|found| found.oid == oid) {
             return text(&definitions::constraint(scope, relation, found, pretty));
         }
@@ -162,7 +162,7 @@ fn constraint(scope: &Scope<'_>, oid: Oid, pretty: bool) -> Datum {
             return text(&format!("TRIGGER{deferrable}{initially}"));
         }
     }
-    for user_type in scope.catalog.user_types() {
+    for user_type in scope.catalog.types_holding(oid) {
         let UserTypeKind::Domain { checks, base, .. } = &user_type.kind else { continue };
         for ((name, sql), part) in checks.iter().zip(0..) {
             if part_oid(user_type.oid, part) == oid {
@@ -198,7 +198,8 @@ fn view(scope: &Scope<'_>, arguments: &Arguments<'_>) -> SqlResult<Datum> {
 
 fn rule(scope: &Scope<'_>, oid: Oid, pretty: bool) -> Datum {
     let found = scope
-        .user_relations()
+        .catalog
+        .relations_holding(oid)
         .find(|relation| relation.view.is_some() && part_oid(relation.oid, 0) == oid);
     let Some(relation) = found else { return Datum::Null };
     let name =
@@ -233,7 +234,9 @@ fn owned_sequence<'a>(scope: &Scope<'a>, relation: &Relation, number: i16) -> Op
     let column = relation.column_by_number(number)?;
     // The column's own entry is stale after ALTER SEQUENCE … OWNED BY.
     let recorded = column.owned_sequence.and_then(|sequence| scope.catalog.relation(sequence));
-    (recorded.into_iter().chain(scope.user_relations()))
+    let others =
+        std::iter::once(relation.oid).flat_map(|oid| scope.catalog.relations_mentioning(oid));
+    (recorded.into_iter().chain(others))
         .find(|candidate| {
             candidate.sequence.as_ref().is_some_and(|s| s.owned_by == Some((relation.oid, number)))
         })
@@ -317,8 +320,12 @@ fn description(scope: &Scope<'_>, object: Oid, class: Option<&str>, part: i32) -
         "pg_statistic_ext" => constraints::STATISTICS_CATALOG,
         _ => 0,
     });
-    constraints::comments(scope, Some(object))
-        .into_iter()
-        .find(|(_, found, number, _)| class.is_none_or(|class| class == *found) && *number == part)
-        .map_or(Datum::Null, |(_, _, _, comment)| text(&comment))
+    constraints::comments(
+        &scope.within(scope.catalog.holding(object)),
+        Some(object),
+        Some(part.into()),
+    )
+    .into_iter()
+    .find(|(_, found, number, _)| class.is_none_or(|class| class == *found) && *number == part)
+    .map_or(Datum::Null, |(_, _, _, comment)| text(&comment))
 }

@@ -22,7 +22,7 @@ use crate::scope::{Scope, part_oid};
 pub(super) fn object(scope: &Scope<'_>, class: Oid, object: Oid, part: i64) -> Option<String> {
     let catalog = scope.catalog;
     let named = |of| objects::object_name(catalog, scope.context, of, object);
-    let relations = || catalog.relations();
+    let relations = || catalog.relations_holding(object);
     Some(match class {
         CLASS_CATALOG => {
             let Some(relation) = catalog.relation(object) else {
@@ -85,7 +85,7 @@ pub(super) fn object(scope: &Scope<'_>, class: Oid, object: Oid, part: i64) -> O
             let found = relation.triggers.iter().find(|known| known.oid == object)?;
             Some(format!("trigger {} on {}", found.name, relation_phrase(scope, relation)?))
         })?,
-        POLICY_CATALOG => catalog.all_row_security().find_map(|security| {
+        POLICY_CATALOG => catalog.row_security_holding(object).find_map(|security| {
             let found = security.policies.iter().find(|known| known.oid == object)?;
             let table = relation_phrase(scope, catalog.relation(security.table)?)?;
             Some(format!("policy {} on {table}", found.name))
@@ -103,7 +103,7 @@ pub(super) fn object(scope: &Scope<'_>, class: Oid, object: Oid, part: i64) -> O
 
 /// Describes the `pg_class` entry of a composite type, or one of its fields.
 fn field(scope: &Scope<'_>, object: Oid, part: i64) -> Option<String> {
-    let mut types = scope.catalog.user_types();
+    let mut types = scope.catalog.types_holding(object);
     let found = types.find(|found| part_oid(found.oid, 0) == object)?;
     let UserTypeKind::Composite(fields) = &found.kind else { return None };
     let name = objects::object_name(scope.catalog, scope.context, oid::REGTYPE, found.oid)?;
@@ -114,7 +114,7 @@ fn field(scope: &Scope<'_>, object: Oid, part: i64) -> Option<String> {
 }
 
 fn domain_constraint(scope: &Scope<'_>, object: Oid) -> Option<String> {
-    scope.catalog.user_types().find_map(|domain| {
+    scope.catalog.types_holding(object).find_map(|domain| {
         let UserTypeKind::Domain { checks, .. } = &domain.kind else { return None };
         let mut parts = checks.iter().zip(0..);
         let ((name, _), _) = parts.find(|(_, part)| part_oid(domain.oid, *part) == object)?;

@@ -149,25 +149,25 @@ fn table_part(scope: &Scope<'_>, class: Oid, object: Oid) -> Option<Identified> 
         format!("{} on {}", quote_identifier(name), table_name(table))
     };
     match class {
-        CONSTRAINT_CATALOG => catalog.relations().find_map(|table| {
+        CONSTRAINT_CATALOG => catalog.relations_holding(object).find_map(|table| {
             let found = table.constraints.iter().find(|known| known.oid == object)?;
             let identity = on_table(&found.name, table);
             Some(Identified::unnamed("table constraint", Some(table.schema), identity))
         }),
-        TRIGGER_CATALOG => catalog.relations().find_map(|table| {
+        TRIGGER_CATALOG => catalog.relations_holding(object).find_map(|table| {
             let found = table.triggers.iter().find(|known| known.oid == object)?;
             Some(Identified::unnamed("trigger", None, on_table(&found.name, table)))
         }),
-        REWRITE_CATALOG => catalog.relations().find_map(|view| {
+        REWRITE_CATALOG => catalog.relations_holding(object).find_map(|view| {
             view.view.as_ref().filter(|_| part_oid(view.oid, 0) == object)?;
             Some(Identified::unnamed("rule", None, on_table("_RETURN", view)))
         }),
-        POLICY_CATALOG => catalog.all_row_security().find_map(|security| {
+        POLICY_CATALOG => catalog.row_security_holding(object).find_map(|security| {
             let found = security.policies.iter().find(|known| known.oid == object)?;
             let table = catalog.relation(security.table)?;
             Some(Identified::unnamed("policy", None, on_table(&found.name, table)))
         }),
-        ATTRDEF_CATALOG => catalog.relations().find_map(|table| {
+        ATTRDEF_CATALOG => catalog.relations_holding(object).find_map(|table| {
             let mut columns = table.live_columns();
             let column = columns.find(|one| part_oid(table.oid, one.number as u32) == object)?;
             let identity = format!("for {}.{}", table_name(table), quote_identifier(&column.name));
@@ -178,7 +178,7 @@ fn table_part(scope: &Scope<'_>, class: Oid, object: Oid) -> Option<Identified> 
 }
 
 fn domain_constraint(scope: &Scope<'_>, object: Oid) -> Option<Identified> {
-    scope.catalog.user_types().find_map(|domain| {
+    scope.catalog.types_holding(object).find_map(|domain| {
         let UserTypeKind::Domain { checks, .. } = &domain.kind else { return None };
         let mut parts = checks.iter().zip(0..);
         let ((name, _), _) = parts.find(|(_, part)| part_oid(domain.oid, *part) == object)?;

@@ -81,7 +81,7 @@ pub fn call(
         .find(|relation| relation.schema == PG_CATALOG)
         .expect("pg_catalog has relations");
     check_restricted(catalog, context.current_role(), name)?;
-    let scope = Scope { catalog, context, relation, equals: &[] };
+    let scope = Scope::new(catalog, context, relation);
     let arguments = Arguments(arguments);
     let groups = [
         definitions::call,

@@ -38,10 +38,10 @@ pub fn call_set(
     if let Some((_, view)) = VIEWS.iter().find(|(function, _)| *function == name)
         && let Some(relation) = relation_named(view)
     {
-        return pg_catalog::rows(&Scope { catalog, context, relation, equals: &[] });
+        return pg_catalog::rows(&Scope::new(catalog, context, relation));
     }
     let relation = relation_named("pg_class").expect("pg_class is a system relation");
-    let scope = Scope { catalog, context, relation, equals: &[] };
+    let scope = Scope::new(catalog, context, relation);
     Ok(match name {
         "aclexplode" => match arguments.first() {
             Some(Datum::Array(items)) => items

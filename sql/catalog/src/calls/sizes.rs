@@ -1,5 +1,5 @@
-//! `pg_relation_size` and related functions: the bytes of committed keys and values, before
-//! compression and replication.
+//! `pg_relation_size` and related functions: the estimated bytes of committed keys and values,
+//! before compression and replication.
 
 use types::{Datum, SqlError, SqlResult, sqlstate};
 
@@ -26,7 +26,7 @@ pub(super) fn call(
 
 fn row_bytes(scope: &Scope<'_>, relation: &Relation) -> SqlResult<u64> {
     match crate::is_stored(relation.kind) {
-        true => scope.context.measure_bytes(relation.table_id, None),
+        true => scope.context.recent_bytes(relation.table_id, None),
         false => Ok(0),
     }
 }
@@ -36,7 +36,7 @@ fn row_bytes(scope: &Scope<'_>, relation: &Relation) -> SqlResult<u64> {
 fn index_bytes(scope: &Scope<'_>, relation: &Relation) -> SqlResult<u64> {
     let secondary =
         relation.indexes.iter().filter(|index| !index.primary && crate::is_stored(relation.kind));
-    secondary.map(|index| scope.context.measure_bytes(relation.table_id, Some(index.number))).sum()
+    secondary.map(|index| scope.context.recent_bytes(relation.table_id, Some(index.number))).sum()
 }
 
 fn total_bytes(scope: &Scope<'_>, relation: &Relation) -> SqlResult<u64> {
@@ -71,7 +71,7 @@ fn relation_size(
     }
     Ok(Some(match (function, relation.index_by_oid(oid)) {
         ("pg_indexes_size", Some(_)) => 0,
-        (_, Some(index)) => scope.context.measure_bytes(relation.table_id, Some(index.number))?,
+        (_, Some(index)) => scope.context.recent_bytes(relation.table_id, Some(index.number))?,
         ("pg_indexes_size", None) => index_bytes(scope, relation)?,
         ("pg_total_relation_size", None) => total_bytes(scope, relation)?,
         (_, None) => row_bytes(scope, relation)?,

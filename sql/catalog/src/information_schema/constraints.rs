@@ -1,6 +1,6 @@
 //! `table_constraints`, `key_column_usage`, `referential_constraints` and related views.
 
-use types::Datum;
+use types::{Datum, Oid};
 
 use super::{Builder, is_column_shown, may_change, owns, shown_types, yes_or_no};
 use crate::definitions;
@@ -11,25 +11,35 @@ use crate::descriptor::{
 use crate::facts::text;
 use crate::scope::Scope;
 
+/// Whether the relation is in the schema, if one is given.
+fn is_in(scope: &Scope<'_>, relation: &Relation, schema: Option<&str>) -> bool {
+    let own = || scope.catalog.schema(relation.schema);
+    schema.is_none_or(|schema| own().is_some_and(|own| own.name == schema))
+}
+
 fn tables<'a>(scope: &Scope<'a>) -> Vec<&'a Relation> {
     let (name, schema) = (scope.equal_text("table_name"), scope.equal_text("table_schema"));
     // In the `constraint_*_usage` views, `table_name` and `table_schema` name the referenced table
     // instead of the constraint's own table, so conditions on them cannot be applied here.
     let own = !scope.relation.name.starts_with("constraint_");
+    let schema = scope.equal_text("constraint_schema").or(schema.filter(|_| own));
     scope
         .user_relations()
         .map(|relation| &**relation)
         .filter(|relation| relation.kind == RelationKind::Table)
         .filter(|relation| !own || name.is_none_or(|name| name == relation.name))
-        .filter(|relation| {
-            !own || schema.is_none_or(|schema| schema == scope.schema_name(relation.schema))
-        })
+        .filter(|relation| is_in(scope, relation, schema))
         .collect()
 }
 
 /// The generated name of a NOT NULL constraint, which the standard treats as a check.
 fn not_null_name(relation: &Relation, number: AttributeNumber) -> String {
     format!("{}_{}_{number}_not_null", relation.schema, relation.oid)
+}
+
+/// The OID of the table in a [`not_null_name`].
+pub(crate) fn table_of_not_null(name: &str) -> Option<Oid> {
+    name.strip_suffix("_not_null")?.split('_').nth(1)?.parse().ok()
 }
 
 fn key_columns(relation: &Relation, constraint: &Constraint) -> Vec<AttributeNumber> {
@@ -156,10 +166,11 @@ fn used<'a>(
 }
 
 pub(super) fn constraint_column_usage(builder: &mut Builder<'_>) {
+    let schema = builder.scope.equal_text("table_schema");
     for relation in tables(builder.scope) {
         for constraint in &relation.constraints {
             let (table, numbers) = used(builder.scope, relation, constraint);
-            if !owns(builder.scope, table.owner) {
+            if !is_in(builder.scope, table, schema) || !owns(builder.scope, table.owner) {
                 continue;
             }
             for number in numbers {
@@ -178,13 +189,14 @@ pub(super) fn constraint_column_usage(builder: &mut Builder<'_>) {
 }
 
 pub(super) fn constraint_table_usage(builder: &mut Builder<'_>) {
+    let schema = builder.scope.equal_text("table_schema");
     for relation in tables(builder.scope) {
         for constraint in &relation.constraints {
             if matches!(constraint.kind, ConstraintKind::Check { .. }) {
                 continue;
             }
             let (table, _) = used(builder.scope, relation, constraint);
-            if !owns(builder.scope, table.owner) {
+            if !is_in(builder.scope, table, schema) || !owns(builder.scope, table.owner) {
                 continue;
             }
             builder.row(&[
@@ -264,7 +276,7 @@ pub(super) fn check_constraints(builder: &mut Builder<'_>) {
             row(builder, relation.schema, &name, &format!("{} IS NOT NULL", column.name));
         }
     }
-    for user_type in scope.catalog.user_types().filter(|one| owns(scope, one.owner)) {
+    for user_type in scope.user_types().filter(|one| owns(scope, one.owner)) {
         let UserTypeKind::Domain { checks, base, .. } = &user_type.kind else { continue };
         for (name, sql) in checks {
             let clause = format!("({})", definitions::domain_check(scope, *base, sql, false));

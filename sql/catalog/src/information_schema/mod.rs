@@ -10,6 +10,7 @@ mod usage;
 
 use types::{Datum, Oid, Row, oid};
 
+pub(crate) use self::constraints::table_of_not_null;
 use crate::descriptor::{AttributeNumber, Relation, RelationKind, UserType, UserTypeKind};
 use crate::facts::text;
 use crate::objects;
@@ -116,7 +117,6 @@ fn shown_types<'a>(scope: &Scope<'a>) -> Vec<&'a UserType> {
 fn shown_relations<'a>(scope: &Scope<'a>) -> Vec<&'a Relation> {
     let (name, schema) = (scope.equal_text("table_name"), scope.equal_text("table_schema"));
     scope
-        .catalog
         .relations()
         .map(|relation| &**relation)
         .filter(|relation| {

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use types::network::Inet;
 use types::{Datum, Oid, Row, SqlResult, oid};
 
+use crate::descriptor::{Relation, RelationKind};
 use crate::facts::text;
 use crate::privileges::{has_privileges_of, reads_all_statistics};
 use crate::scope::{Scope, array, is_system_schema, opt_text, text_array};
@@ -259,14 +260,19 @@ pub fn pg_cursors(scope: &Scope<'_>) -> Vec<Row> {
         .collect()
 }
 
+/// The relations that satisfy the query's conditions on `relid` and `relname`.
+fn asked_relations<'a>(scope: &Scope<'a>) -> impl Iterator<Item = &'a Relation> {
+    let (oid, name) = (scope.equal_oid("relid"), scope.equal_text("relname"));
+    scope.catalog.relations().map(|relation| &**relation).filter(move |relation| {
+        oid.is_none_or(|oid| oid == relation.oid) && name.is_none_or(|name| name == relation.name)
+    })
+}
+
 /// The rows of `pg_stat_*_tables` and `pg_statio_*_tables`. Counters that Quorate does not keep are
 /// 0.
 pub fn table_statistics(scope: &Scope<'_>, users_only: bool) -> Vec<Row> {
-    use crate::descriptor::RelationKind;
     let used = RelationUse::of_all(scope);
-    scope
-        .catalog
-        .relations()
+    asked_relations(scope)
         .filter(|relation| {
             matches!(
                 relation.kind,
@@ -372,7 +378,8 @@ pub fn statement_statistics(scope: &Scope<'_>) -> Vec<Row> {
 pub fn index_statistics(scope: &Scope<'_>) -> Vec<Row> {
     let mut rows = Vec::new();
     let used = RelationUse::of_all(scope);
-    for relation in scope.user_relations().filter(|relation| !relation.is_partitioned()) {
+    for relation in asked_relations(scope).filter(|one| !one.is_virtual() && !one.is_partitioned())
+    {
         for index in &relation.indexes {
             let used = used.get(&index.oid).copied().unwrap_or_default();
             rows.push(

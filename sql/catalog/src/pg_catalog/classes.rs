@@ -1,5 +1,7 @@
 //! `pg_class`, `pg_attribute`, `pg_attrdef`, `pg_index` and `pg_namespace`.
 
+use std::borrow::Cow;
+
 use syntax::ast::Expr;
 use types::{Datum, Oid, Row, oid};
 
@@ -73,6 +75,14 @@ fn persistence(relation: &Relation) -> Datum {
     })
 }
 
+/// The bytes of a table or one of its indexes, and the table's rows. Both need storage, so each is
+/// 0 unless the query reads it.
+fn size(scope: &Scope<'_>, table: &Relation, index: Option<u16>) -> (u64, f64) {
+    let bytes = scope.reads("relpages").then(|| scope.context.stored_bytes(table.table_id, index));
+    let rows = scope.reads("reltuples").then(|| scope.context.estimated_rows(table.oid));
+    (bytes.unwrap_or(0), rows.unwrap_or(0.0))
+}
+
 fn pages(bytes: u64) -> Datum {
     Datum::Int4(i32::try_from(bytes.div_ceil(8_192)).unwrap_or(i32::MAX))
 }
@@ -89,8 +99,8 @@ pub fn has_foreign_keys(relation: &Relation) -> bool {
 pub fn pg_class(scope: &Scope<'_>) -> Vec<Row> {
     let mut rows = Vec::new();
     let name = scope.equal_text("relname");
-    let wanted = scope.equal_oid("oid");
-    for relation in scope.relations("oid") {
+    let (wanted, schema) = (scope.equal_oid("oid"), scope.equal_oid("relnamespace"));
+    for relation in scope.relations().filter(|one| schema.is_none_or(|oid| oid == one.schema)) {
         let fits = |candidate: &str, number: Oid| {
             name.is_none_or(|name| name == candidate) && wanted.is_none_or(|oid| oid == number)
         };
@@ -131,10 +141,7 @@ fn relation_row(scope: &Scope<'_>, relation: &Relation) -> Row {
         (grants, _) => grants.clone(),
     };
     let (bytes, estimate) = if stored {
-        (
-            scope.context.stored_bytes(relation.table_id, None),
-            scope.context.estimated_rows(relation.oid),
-        )
+        size(scope, relation, None)
     } else {
         (0, if relation.kind == RelationKind::Sequence { 1.0 } else { -1.0 })
     };
@@ -179,7 +186,7 @@ fn relation_row(scope: &Scope<'_>, relation: &Relation) -> Row {
 }
 
 fn index_row(scope: &Scope<'_>, relation: &Relation, index: &Index) -> Row {
-    let bytes = scope.context.stored_bytes(relation.table_id, Some(index.number));
+    let (bytes, estimate) = size(scope, relation, Some(index.number));
     let is_part = relation
         .partition
         .as_ref()
@@ -197,7 +204,7 @@ fn index_row(scope: &Scope<'_>, relation: &Relation, index: &Index) -> Row {
         Datum::Oid(if relation.is_partitioned() { 0 } else { index.oid }),
         Datum::Oid(0),
         pages(bytes),
-        Datum::Float4(scope.context.estimated_rows(relation.oid).max(0.0) as f32),
+        Datum::Float4(estimate.max(0.0) as f32),
         Datum::Int4(0),
         Datum::Oid(0),
         Datum::Bool(false),
@@ -225,9 +232,9 @@ fn index_row(scope: &Scope<'_>, relation: &Relation, index: &Index) -> Row {
 
 /// The relation's columns. For a sequence, these are `last_value`, `log_cnt` and `is_called`, as in
 /// PostgreSQL.
-fn sequence_or_own_columns(relation: &Relation) -> Vec<Column> {
+fn sequence_or_own_columns(relation: &Relation) -> Cow<'_, [Column]> {
     if relation.kind != RelationKind::Sequence || !relation.columns.is_empty() {
-        return relation.columns.clone();
+        return Cow::Borrowed(&relation.columns);
     }
     [("last_value", oid::INT8), ("log_cnt", oid::INT8), ("is_called", oid::BOOL)]
         .into_iter()
@@ -411,10 +418,16 @@ fn expression_name(sql: &str) -> String {
 pub fn pg_attribute(scope: &Scope<'_>) -> Vec<Row> {
     let mut rows = Vec::new();
     let wanted = scope.equal_oid("attrelid");
-    for relation in scope.relations("attrelid") {
+    let (name, number) = (scope.equal_text("attname"), scope.equal_integer("attnum"));
+    let fits = |column: &&Column| {
+        name.is_none_or(|name| name == column.name)
+            && number.is_none_or(|number| number == i64::from(column.number))
+    };
+    for relation in scope.relations() {
         if wanted.is_none_or(|oid| oid == relation.oid) {
             let columns = sequence_or_own_columns(relation);
-            rows.extend(columns.iter().map(|column| attribute_row(scope, relation.oid, column)));
+            let columns = columns.iter().filter(fits);
+            rows.extend(columns.map(|column| attribute_row(scope, relation.oid, column)));
         }
         for index in &relation.indexes {
             if wanted.is_none_or(|oid| oid == index.oid) {
@@ -423,7 +436,7 @@ pub fn pg_attribute(scope: &Scope<'_>) -> Vec<Row> {
             }
         }
     }
-    for user_type in scope.catalog.user_types() {
+    for user_type in scope.user_types() {
         let crate::descriptor::UserTypeKind::Composite(fields) = &user_type.kind else { continue };
         let relation = part_oid(user_type.oid, 0);
         if wanted.is_none_or(|oid| oid == relation) {
@@ -439,9 +452,12 @@ pub fn pg_attribute(scope: &Scope<'_>) -> Vec<Row> {
 
 pub fn pg_attrdef(scope: &Scope<'_>) -> Vec<Row> {
     let mut rows = Vec::new();
-    for relation in scope.relations("adrelid") {
+    let number = scope.equal_integer("adnum");
+    for relation in scope.relations() {
         for column in relation.live_columns() {
-            if let Some(default) = &column.default {
+            if let Some(default) = &column.default
+                && number.is_none_or(|number| number == i64::from(column.number))
+            {
                 rows.push(vec![
                     Datum::Oid(part_oid(relation.oid, column.number as u32)),
                     Datum::Oid(relation.oid),
@@ -559,8 +575,7 @@ fn inherited_collation(catalog: &Catalog, relation: &Relation, key: &IndexKey) -
 pub fn pg_index(scope: &Scope<'_>) -> Vec<Row> {
     let mut rows = Vec::new();
     let wanted = scope.equal_oid("indexrelid");
-    let column = if wanted.is_some() { "indexrelid" } else { "indrelid" };
-    for relation in scope.relations(column) {
+    for relation in scope.relations() {
         for index in &relation.indexes {
             if wanted.is_none_or(|oid| oid == index.oid) {
                 rows.push(pg_index_row(scope, relation, index));
@@ -640,7 +655,7 @@ fn initial_schema_grants(schema: &Schema) -> Option<Vec<Grant>> {
 /// `pg_init_privs`: the initial grants of system objects, so that pg_dump does not dump them as
 /// changes.
 pub fn pg_init_privs(scope: &Scope<'_>) -> Vec<Row> {
-    let schemas = scope.catalog.schemas().filter_map(|schema| {
+    let schemas = scope.schemas().filter_map(|schema| {
         Some((schema.oid, NAMESPACE_CATALOG, 0, initial_schema_grants(schema)?))
     });
     let relations =
@@ -667,7 +682,6 @@ pub fn pg_init_privs(scope: &Scope<'_>) -> Vec<Row> {
 
 pub fn pg_namespace(scope: &Scope<'_>) -> Vec<Row> {
     scope
-        .catalog
         .schemas()
         .map(|schema| {
             let grants = initial_schema_grants(schema).or_else(|| schema.grants.clone());

@@ -207,7 +207,7 @@ fn trigger_constraint_row(relation: &Relation, trigger: &Trigger, oid: Oid) -> R
 pub fn pg_constraint(scope: &Scope<'_>) -> Vec<Row> {
     let mut rows = Vec::new();
     let wanted = scope.equal_oid("oid");
-    for relation in scope.relations("conrelid") {
+    for relation in scope.relations() {
         for constraint in &relation.constraints {
             if wanted.is_none_or(|wanted| wanted == constraint.oid) {
                 rows.push(constraint_row(scope, relation, constraint));
@@ -218,7 +218,7 @@ pub fn pg_constraint(scope: &Scope<'_>) -> Vec<Row> {
             rows.extend(oid.map(|oid| trigger_constraint_row(relation, trigger, oid)));
         }
     }
-    for user_type in scope.catalog.user_types() {
+    for user_type in scope.user_types() {
         let UserTypeKind::Domain { checks, .. } = &user_type.kind else { continue };
         for ((name, sql), part) in checks.iter().zip(0..) {
             let no = || Datum::Null;
@@ -257,8 +257,7 @@ pub fn pg_constraint(scope: &Scope<'_>) -> Vec<Row> {
 
 pub fn pg_sequence(scope: &Scope<'_>) -> Vec<Row> {
     scope
-        .relations("seqrelid")
-        .into_iter()
+        .relations()
         .filter_map(|relation| {
             let sequence = relation.sequence.as_ref()?;
             Some(vec![
@@ -275,9 +274,14 @@ pub fn pg_sequence(scope: &Scope<'_>) -> Vec<Row> {
         .collect()
 }
 
-/// Returns all `COMMENT ON` texts, or only those on the object `wanted`. Each tuple holds the
-/// object's OID, the OID of its system catalog, the column number or 0, and the text.
-pub fn comments(scope: &Scope<'_>, wanted: Option<Oid>) -> Vec<(Oid, Oid, i32, String)> {
+/// Returns all `COMMENT ON` texts, or at least those on the object `wanted` with the column number
+/// `wanted_part`. Each tuple holds the object's OID, the OID of its system catalog, the column
+/// number or 0, and the text.
+pub fn comments(
+    scope: &Scope<'_>,
+    wanted: Option<Oid>,
+    wanted_part: Option<i64>,
+) -> Vec<(Oid, Oid, i32, String)> {
     let fixed =
         crate::facts::rows("pg_description").iter().filter_map(|row| match row.as_slice() {
             [Datum::Oid(object), Datum::Oid(class), Datum::Int4(part), Datum::Text(comment)]
@@ -293,14 +297,15 @@ pub fn comments(scope: &Scope<'_>, wanted: Option<Oid>) -> Vec<(Oid, Oid, i32, S
     let mut add = |object: Oid, class: Oid, part: i32, comment: &Option<String>| {
         if let Some(comment) = comment
             && wanted.is_none_or(|wanted| wanted == object)
+            && wanted_part.is_none_or(|wanted| wanted == i64::from(part))
         {
             found.push((object, class, part, comment.clone()));
         }
     };
-    for schema in scope.catalog.schemas() {
+    for schema in scope.schemas() {
         add(schema.oid, NAMESPACE_CATALOG, 0, &schema.comment);
     }
-    for user_type in scope.catalog.user_types() {
+    for user_type in scope.user_types() {
         add(user_type.oid, TYPE_CATALOG, 0, &user_type.comment);
         let comment = |name: &String| {
             user_type.part_comments.iter().find(|one| one.0 == *name).map(|one| one.1.clone())
@@ -315,7 +320,7 @@ pub fn comments(scope: &Scope<'_>, wanted: Option<Oid>) -> Vec<(Oid, Oid, i32, S
             }
         }
     }
-    for routine in scope.catalog.routines() {
+    for routine in scope.routines() {
         add(routine.oid, PROC_CATALOG, 0, &routine.comment);
     }
     let plpgsql = AVAILABLE_EXTENSIONS.iter().find(|(name, ..)| *name == "plpgsql");
@@ -336,7 +341,7 @@ pub fn comments(scope: &Scope<'_>, wanted: Option<Oid>) -> Vec<(Oid, Oid, i32, S
     for object in scope.catalog.text_search_objects() {
         add(object.oid, object.class() as Oid, 0, &object.comment);
     }
-    for statistics in scope.catalog.extended_statistics() {
+    for statistics in scope.extended_statistics() {
         add(statistics.oid, STATISTICS_CATALOG, 0, &statistics.comment);
     }
     for operator in scope.catalog.operators() {
@@ -345,7 +350,7 @@ pub fn comments(scope: &Scope<'_>, wanted: Option<Oid>) -> Vec<(Oid, Oid, i32, S
     for cast in scope.catalog.casts() {
         add(cast.oid, CAST_CATALOG, 0, &cast.comment);
     }
-    for policy in scope.catalog.all_row_security().flat_map(|security| &security.policies) {
+    for policy in scope.row_security().flat_map(|security| &security.policies) {
         add(policy.oid, POLICY_CATALOG, 0, &policy.comment);
     }
     for relation in scope.user_relations() {
@@ -367,7 +372,7 @@ pub fn comments(scope: &Scope<'_>, wanted: Option<Oid>) -> Vec<(Oid, Oid, i32, S
 }
 
 pub fn pg_description(scope: &Scope<'_>) -> Vec<Row> {
-    comments(scope, scope.equal_oid("objoid"))
+    comments(scope, scope.equal_oid("objoid"), scope.equal_integer("objsubid"))
         .into_iter()
         .map(|(object, class, part, comment)| {
             vec![Datum::Oid(object), Datum::Oid(class), Datum::Int4(part), text(&comment)]

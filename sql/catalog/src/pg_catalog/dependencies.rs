@@ -1,5 +1,7 @@
 //! Builds `pg_depend`, the dependencies between objects. pg_dump uses them to order its output.
 
+use std::sync::LazyLock;
+
 use types::{Datum, Oid, Row, oid};
 
 use super::constraints::{
@@ -100,10 +102,10 @@ fn of_definition(scope: &Scope<'_>, stored: &Stored<'_>) -> Vec<(Object, Object,
 
 pub fn pg_depend(scope: &Scope<'_>) -> Vec<Row> {
     let mut rows = Vec::new();
-    for user_type in scope.catalog.user_types() {
+    for user_type in scope.user_types() {
         of_type(user_type, &mut rows);
     }
-    for routine in scope.catalog.routines() {
+    for routine in scope.routines() {
         of_routine(scope, routine, &mut rows);
     }
     for relation in scope.user_relations() {
@@ -117,7 +119,7 @@ pub fn pg_depend(scope: &Scope<'_>) -> Vec<Row> {
         let on = (NAMESPACE_CATALOG, extension.schema, 0);
         rows.push(dependency((EXTENSION_CATALOG, extension.oid, 0), on, 'n'));
     }
-    for statistics in scope.catalog.extended_statistics() {
+    for statistics in scope.extended_statistics() {
         let object = (STATISTICS_CATALOG, statistics.oid, 0);
         rows.push(dependency(object, (NAMESPACE_CATALOG, statistics.schema, 0), 'n'));
         for number in &statistics.columns {
@@ -125,14 +127,17 @@ pub fn pg_depend(scope: &Scope<'_>) -> Vec<Row> {
             rows.push(dependency(object, on, 'a'));
         }
     }
-    for security in scope.catalog.all_row_security() {
+    for security in scope.row_security() {
         for policy in &security.policies {
             let object = (POLICY_CATALOG, policy.oid, 0);
             rows.push(dependency(object, (CLASS_CATALOG, security.table, 0), 'a'));
         }
     }
-    let definitions =
-        bound::all_stored(scope.catalog).flat_map(|stored| of_definition(scope, &stored));
+    let stored: Vec<Stored<'_>> = match scope.descriptors() {
+        Some(oids) => oids.iter().flat_map(|oid| bound::stored_in(scope.catalog, *oid)).collect(),
+        None => bound::all_stored(scope.catalog).collect(),
+    };
+    let definitions = stored.iter().flat_map(|stored| of_definition(scope, stored));
     let definitions: std::collections::BTreeSet<_> = definitions.collect();
     rows.extend(definitions.into_iter().map(|(object, on, kind)| dependency(object, on, kind)));
     super::operators::dependencies(scope, &mut rows);
@@ -304,12 +309,15 @@ fn of_indexes(relation: &Relation, rows: &mut Vec<Row>) {
 /// Lists the schema `sys` and its objects as members of the extension `plpgsql`, so that pg_dump
 /// omits them.
 fn sys_dependencies(scope: &Scope<'_>, rows: &mut Vec<Row>) {
-    let relations = scope.catalog.relations().filter(|relation| relation.schema == SYS);
-    let functions = functions::tables::all_functions()
-        .filter(|function| super::routines::function_schema(function) == SYS);
+    static FUNCTIONS: LazyLock<Vec<Oid>> = LazyLock::new(|| {
+        let in_sys = functions::tables::all_functions()
+            .filter(|function| super::routines::function_schema(function) == SYS);
+        in_sys.map(|function| function.oid).collect()
+    });
+    let relations = scope.relations().filter(|relation| relation.schema == SYS);
     let objects = relations
         .map(|relation| (CLASS_CATALOG, relation.oid, 0))
-        .chain(functions.map(|function| (PROC_CATALOG, function.oid, 0)))
+        .chain(FUNCTIONS.iter().map(|function| (PROC_CATALOG, *function, 0)))
         .chain([(NAMESPACE_CATALOG, SYS, 0)]);
     rows.extend(objects.map(|own| dependency(own, (EXTENSION_CATALOG, PLPGSQL_EXTENSION, 0), 'e')));
 }

@@ -18,14 +18,14 @@ mod views;
 
 use types::{Oid, Row, SqlResult};
 
+use crate::large_objects;
 use crate::scope::Scope;
-use crate::{facts, large_objects};
 
 /// The access methods of the extension `vector`.
 const IVFFLAT: Oid = 9_960;
 const HNSW: Oid = 9_961;
 
-/// The rows of a `pg_catalog` relation. Rows that fail the query's equality conditions may be left
+/// The rows of a `pg_catalog` relation. Rows that fail the query's conditions may be left
 /// out. Relations for unimplemented features, such as rules, have only their
 /// static rows, if any.
 pub fn rows(scope: &Scope<'_>) -> SqlResult<Vec<Row>> {
@@ -71,7 +71,7 @@ fn base_rows(scope: &Scope<'_>) -> SqlResult<Vec<Row>> {
         "pg_stats_ext" => crate::statistics::pg_stats_ext(scope),
         "pg_statistic_ext" => crate::statistics::pg_statistic_ext(scope),
         "pg_operator" => operators::pg_operator(scope),
-        "pg_collation" => crate::collations::pg_collation(scope.catalog),
+        "pg_collation" => crate::collations::pg_collation(scope),
         "pg_publication" => publications::pg_publication(scope.catalog),
         "pg_publication_rel" => publications::pg_publication_rel(scope.catalog),
         "pg_publication_namespace" => publications::pg_publication_namespace(scope.catalog),
@@ -125,16 +125,16 @@ fn base_rows(scope: &Scope<'_>) -> SqlResult<Vec<Row>> {
         | "pg_stat_user_indexes"
         | "pg_statio_user_indexes" => activity::index_statistics(scope),
         "pg_am" => pg_am(scope),
-        fixed => facts::rows(fixed).to_vec(),
+        _ => scope.fixed_rows(),
     })
 }
 
 fn pg_am(scope: &Scope<'_>) -> Vec<Row> {
-    let is_shown = |row: &&Row| match row.first() {
+    let is_shown = |row: &Row| match row.first() {
         Some(types::Datum::Oid(method)) => is_shown_method(scope, *method),
         _ => true,
     };
-    facts::rows("pg_am").iter().filter(is_shown).cloned().collect()
+    scope.fixed_rows().into_iter().filter(is_shown).collect()
 }
 
 /// Whether the catalog lists the access method. An extension's access methods are listed only after

@@ -141,7 +141,7 @@ pub(super) fn dependencies(scope: &Scope<'_>, rows: &mut Vec<Row>) {
         ];
         needs((CAST_CATALOG, cast.oid, 0), &on);
     }
-    for routine in scope.catalog.routines() {
+    for routine in scope.routines() {
         if let Some(parts) = &routine.aggregate {
             let on: Vec<_> = parts.functions().map(|function| (PROC_CATALOG, function)).collect();
             needs((PROC_CATALOG, routine.oid, 0), &on);

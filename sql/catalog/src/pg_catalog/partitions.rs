@@ -41,7 +41,7 @@ fn key_types(relation: &Relation) -> Vec<Oid> {
 
 pub fn pg_partitioned_table(scope: &Scope<'_>) -> Vec<Row> {
     let mut rows = Vec::new();
-    for relation in scope.relations("partrelid") {
+    for relation in scope.relations() {
         let Some(partitioning) = &relation.partitioning else { continue };
         let default = members(scope, relation).and_then(|members| members.default_partition());
         let types = key_types(relation);

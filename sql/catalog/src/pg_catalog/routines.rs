@@ -212,7 +212,7 @@ pub fn pg_proc(scope: &Scope<'_>) -> Vec<Row> {
     let others = |wanted: &dyn Fn(&TypeFunction) -> bool| -> Vec<Row> {
         facts::type_functions()
             .iter()
-            .filter(|function| tables::function(function.oid).is_none() && wanted(function))
+            .filter(|function| wanted(function) && tables::function(function.oid).is_none())
             .map(type_function_row)
             .collect()
     };
@@ -240,7 +240,7 @@ pub fn pg_proc(scope: &Scope<'_>) -> Vec<Row> {
     }
     let wanted_oid = scope.equal_oid("oid");
     let wanted_name = scope.equal_text("proname");
-    let user_defined = scope.catalog.routines().filter(|routine| {
+    let user_defined = scope.routines().filter(|routine| {
         wanted_oid.is_none_or(|wanted| routine.oid == wanted)
             && wanted_name.is_none_or(|wanted| routine.name == wanted)
     });

@@ -177,12 +177,11 @@ pub fn pg_type(scope: &Scope<'_>) -> Vec<Row> {
         (Some(wanted), Some(Datum::Oid(number))) => *number == wanted,
         _ => true,
     };
-    let mut rows: Vec<Row> =
-        facts::rows("pg_type").iter().filter(|row| is_wanted(row)).cloned().collect();
+    let mut rows = scope.fixed_rows();
     if wanted.is_some() && !rows.is_empty() {
         return rows;
     }
-    for relation in scope.catalog.relations().filter(|relation| relation.type_oid != 0) {
+    for relation in scope.relations().filter(|relation| relation.type_oid != 0) {
         let array = relation.array_type_oid;
         if wanted.is_some_and(|wanted| wanted != relation.type_oid && wanted != array) {
             continue;
@@ -211,7 +210,7 @@ pub fn pg_type(scope: &Scope<'_>) -> Vec<Row> {
             rows.push(type_row(scope, &parts));
         }
     }
-    for user_type in scope.catalog.user_types() {
+    for user_type in scope.user_types() {
         user_type_rows(scope, user_type, &mut rows);
     }
     rows.retain(|row| is_wanted(row));
@@ -221,7 +220,7 @@ pub fn pg_type(scope: &Scope<'_>) -> Vec<Row> {
 pub fn pg_enum(scope: &Scope<'_>) -> Vec<Row> {
     let wanted = scope.equal_oid("enumtypid");
     let mut rows = Vec::new();
-    for user_type in scope.catalog.user_types() {
+    for user_type in scope.user_types() {
         let UserTypeKind::Enum(labels) = &user_type.kind else { continue };
         if wanted.is_some_and(|wanted| wanted != user_type.oid) {
             continue;
@@ -241,7 +240,7 @@ pub fn pg_enum(scope: &Scope<'_>) -> Vec<Row> {
 /// The built-in and the user-defined range types.
 pub fn pg_range(scope: &Scope<'_>) -> Vec<Row> {
     let mut rows = facts::rows("pg_range").to_vec();
-    for user_type in scope.catalog.user_types() {
+    for user_type in scope.user_types() {
         let UserTypeKind::Range(parts) = &user_type.kind else { continue };
         rows.push(
             [
@@ -263,7 +262,7 @@ pub fn pg_range(scope: &Scope<'_>) -> Vec<Row> {
 /// Rows of `pg_class` for composite types.
 pub fn composite_classes(scope: &Scope<'_>) -> Vec<Row> {
     let mut rows = Vec::new();
-    for user_type in scope.catalog.user_types() {
+    for user_type in scope.user_types() {
         let UserTypeKind::Composite(fields) = &user_type.kind else { continue };
         let number = part_oid(user_type.oid, 0);
         let count = i16::try_from(fields.len()).unwrap_or(i16::MAX);

@@ -16,8 +16,7 @@ use crate::scope::{Scope, letter, part_oid};
 /// Each view has one rule, `_RETURN`.
 pub fn pg_rewrite(scope: &Scope<'_>) -> Vec<Row> {
     scope
-        .relations("ev_class")
-        .into_iter()
+        .relations()
         .filter_map(|relation| {
             let view = relation.view.as_ref()?;
             Some(vec![

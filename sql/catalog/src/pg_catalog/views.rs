@@ -15,7 +15,6 @@ use crate::scope::{Scope, array};
 pub fn pg_tables(scope: &Scope<'_>) -> Vec<Row> {
     let wanted = scope.equal_text("tablename");
     scope
-        .catalog
         .relations()
         .filter(|relation| matches!(relation.kind, RelationKind::Table | RelationKind::Virtual))
         .filter(|relation| wanted.is_none_or(|wanted| wanted == relation.name))
@@ -38,7 +37,6 @@ pub fn pg_tables(scope: &Scope<'_>) -> Vec<Row> {
 
 pub fn pg_views(scope: &Scope<'_>) -> Vec<Row> {
     scope
-        .catalog
         .relations()
         .filter(|relation| matches!(relation.kind, RelationKind::View | RelationKind::VirtualView))
         .map(|relation| {
@@ -54,7 +52,6 @@ pub fn pg_views(scope: &Scope<'_>) -> Vec<Row> {
 
 pub fn pg_matviews(scope: &Scope<'_>) -> Vec<Row> {
     scope
-        .catalog
         .relations()
         .filter(|relation| relation.kind == RelationKind::MaterializedView)
         .map(|relation| {

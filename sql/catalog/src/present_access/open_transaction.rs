@@ -45,11 +45,12 @@ impl Catalog {
     pub fn with_access_changes(&self, now: &Arc<Catalog>) -> Catalog {
         let base = self.present_access.committed.as_deref().unwrap_or(self);
         let mut access = self.present_access.clone();
-        access.superseded.extend(superseded(base, now));
+        let changed = now.changed_since(base);
+        access.superseded.extend(superseded(base, now, &changed));
         let mut merge = Merge { own: self, base, now, access, changes: Vec::new() };
         merge.roles();
-        merge.objects();
-        merge.row_security();
+        merge.objects(&changed);
+        merge.row_security(&changed);
         let mut catalog = self.with_changes(&merge.changes);
         let (version, committed) = (now.version, Some(Arc::clone(now)));
         catalog.present_access = PresentAccess { version, committed, ..merge.access };
@@ -205,7 +206,7 @@ impl Merge<'_> {
         });
     }
 
-    fn objects(&mut self) {
+    fn objects(&mut self, changed: &BTreeSet<Oid>) {
         let (own, base, now) = (self.own, self.base, self.now);
         for (mut own, base, now) in base.databases().filter_map(|one| {
             versions(one, find_database(now, one.oid), || find_database(own, one.oid))
@@ -215,8 +216,9 @@ impl Merge<'_> {
             self.owner(&mut own.owner, base.owner, now.owner);
             self.put(Descriptor::Database(own));
         }
-        for (mut own, base, now) in base
-            .schemas()
+        for (mut own, base, now) in changed
+            .iter()
+            .filter_map(|oid| base.schema(*oid))
             .filter_map(|one| versions(one, now.schema(one.oid), || own.schema(one.oid)))
         {
             let signatures: BTreeSet<_> =
@@ -234,8 +236,9 @@ impl Merge<'_> {
             self.owner(&mut own.owner, base.owner, now.owner);
             self.put(Descriptor::Schema(own));
         }
-        for (mut own, base, now) in base
-            .user_types()
+        for (mut own, base, now) in changed
+            .iter()
+            .filter_map(|oid| base.user_type(*oid))
             .filter_map(|one| versions(one, now.user_type(one.oid), || own.user_type(one.oid)))
         {
             let grants = [&own, base, now].map(type_grants);
@@ -243,14 +246,16 @@ impl Merge<'_> {
             self.owner(&mut own.owner, base.owner, now.owner);
             self.put(Descriptor::Type(own));
         }
-        for (own, base, now) in base
-            .routines()
+        for (own, base, now) in changed
+            .iter()
+            .filter_map(|oid| base.routine(*oid))
             .filter_map(|one| versions(one, now.routine(one.oid), || own.routine(one.oid)))
         {
             self.routine(own, base, now);
         }
-        for (own, base, now) in base
-            .relations()
+        for (own, base, now) in changed
+            .iter()
+            .filter_map(|oid| base.relation(*oid))
             .filter(|one| !one.is_virtual())
             .filter_map(|one| versions(one, now.relation(one.oid), || own.relation(one.oid)))
         {
@@ -288,9 +293,10 @@ impl Merge<'_> {
         self.put(Descriptor::Relation(Box::new(own)));
     }
 
-    fn row_security(&mut self) {
+    fn row_security(&mut self, changed: &BTreeSet<Oid>) {
         let (own, base, now) = (self.own, self.base, self.now);
-        let secured = base.all_row_security().chain(now.all_row_security());
+        let versions = |oid: &Oid| [base, now].map(|catalog| catalog.row_security_by_oid(*oid));
+        let secured = changed.iter().flat_map(versions).flatten();
         for table in secured.map(|one| one.table).collect::<BTreeSet<Oid>>() {
             let (before, after) = (base.row_security(table), now.row_security(table));
             if before == after || own.relation(table).and(now.relation(table)).is_none() {

@@ -155,14 +155,22 @@ impl Catalog {
         let mut catalog = Catalog { version, ..self.clone() };
         // Apply all removals before the additions, because a name may have moved from one object to
         // another.
+        let mut dropped = BTreeSet::new();
         for row in removed {
-            decode(row)?.into_iter().for_each(|descriptor| catalog.remove(descriptor.oid()));
+            dropped.extend(decode(row)?.map(|descriptor| descriptor.oid()));
         }
+        dropped.iter().for_each(|oid| catalog.unlink(*oid));
+        let mut changed = dropped.clone();
         for row in added {
-            decode(row)?
-                .into_iter()
-                .for_each(|one| catalog.put(one.as_seen_by(BOOTSTRAP_DATABASE, self.database)));
+            let Some(descriptor) = decode(row)? else { continue };
+            if !dropped.remove(&descriptor.oid()) {
+                catalog.unlink(descriptor.oid());
+                changed.insert(descriptor.oid());
+            }
+            catalog.link(descriptor.as_seen_by(BOOTSTRAP_DATABASE, self.database));
         }
+        dropped.into_iter().for_each(|oid| catalog.lookups.remove(oid));
+        catalog.history = self.history.followed_by(changed);
         (self.database == BOOTSTRAP_DATABASE || catalog.own_database().is_some()).then_some(catalog)
     }
 

@@ -2,13 +2,14 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
+use std::rc::Rc;
 
 use catalog::{Catalog, DescriptorChange};
 use types::{Oid, SqlResult};
 
 use super::uncommitted_catalog::UncommittedCatalog;
 use crate::DdlEnvironment;
-use crate::uses::UsageIndex;
+use crate::uses::References;
 
 /// The state for resolving names, checking privileges and binding expressions. Only
 /// [`DdlContext`](super::DdlContext) can change its catalog.
@@ -60,10 +61,9 @@ impl<'a> Scope<'a> {
         self.catalog.changes()
     }
 
-    /// Returns the index that maps each object to the stored definitions that reference it. If the
-    /// index is not cached, calls `build` to compute it.
-    pub fn usage_index(&self, build: impl FnOnce() -> UsageIndex) -> &UsageIndex {
-        self.catalog.usage_index(build)
+    /// The references in a descriptor's stored definitions. Calls `find` unless they are cached.
+    pub fn references_in(&self, oid: Oid, find: impl FnOnce() -> References) -> Rc<References> {
+        self.catalog.references_in(oid, find)
     }
 
     /// The role whose privileges apply, and which owns new objects.

@@ -6,7 +6,7 @@ use std::collections::{BTreeSet, HashMap};
 
 use catalog::bound::{self, Owner, Stored, Tree, Usage};
 use catalog::user_values::composite_fields;
-use catalog::{Descriptor, DescriptorChange};
+use catalog::{Catalog, Descriptor, DescriptorChange};
 use planner::bind::stored::{Context, Input};
 use syntax::ast::{AlterEnumAction, AlterTableAction, Statement};
 use types::Oid;
@@ -26,8 +26,12 @@ pub(crate) fn refresh_definitions(ddl: &mut DdlContext<'_>, statement: &Statemen
         written_descriptors(ddl.scope().changes()).map(Descriptor::oid).collect();
     let effect = name_effect(ddl.scope(), statement);
     let mut candidates = written.clone();
-    if !matches!(&effect, NameEffect::Reshapes(objects) if objects.is_empty()) {
-        candidates.extend(bound::all_stored(ddl.catalog()).map(|stored| stored.descriptor));
+    match &effect {
+        NameEffect::Reshapes(objects) => {
+            let objects = objects.iter().filter(|oid| **oid != 0);
+            candidates.extend(objects.flat_map(|oid| ddl.catalog().mentioning(*oid)));
+        }
+        NameEffect::Renames => candidates.extend(affected_by_renames(ddl.catalog(), &written)),
     }
     let (mut changes, mut tables) = (Vec::new(), BTreeSet::new());
     for oid in candidates {
@@ -68,6 +72,28 @@ pub(crate) fn refresh_definitions(ddl: &mut DdlContext<'_>, statement: &Statemen
     if !changes.is_empty() {
         ddl.apply(changes);
     }
+}
+
+/// The descriptors whose stored SQL may contain a name that belongs to one of `renamed`.
+fn affected_by_renames(catalog: &Catalog, renamed: &BTreeSet<Oid>) -> BTreeSet<Oid> {
+    let (mut found, mut respelled) = (BTreeSet::new(), renamed.clone());
+    let mut pending = Vec::from_iter(renamed.iter().copied());
+    while let Some(oid) = pending.pop() {
+        // No tree mentions the extension that a built-in text search object belongs to.
+        if catalog.extensions().any(|extension| extension.oid == oid) {
+            return catalog.all_oids().collect();
+        }
+        for user in catalog.own_oids(oid).into_iter().flat_map(|own| catalog.mentioning(own)) {
+            found.insert(user);
+            // A relation is spelled with its schema's name, and no other. The spelling of another
+            // object may include any name that it uses, such as a function's argument types.
+            let is_respelled = catalog.relation(user).is_none() || catalog.schema(oid).is_some();
+            if is_respelled && respelled.insert(user) {
+                pending.push(user);
+            }
+        }
+    }
+    found
 }
 
 fn written_descriptors(changes: &[DescriptorChange]) -> impl Iterator<Item = &Descriptor> {

@@ -120,8 +120,7 @@ pub(crate) fn copy_columns(
         }
     }
     if includes(like, "statistics") {
-        let of_source = ddl.catalog().extended_statistics();
-        for statistics in of_source.filter(|known| known.table == source.oid) {
+        for statistics in ddl.catalog().statistics_of(source.oid) {
             copied.statistics.push(CopiedStatistics {
                 statistics: Arc::clone(statistics),
                 numbers: numbers.clone(),

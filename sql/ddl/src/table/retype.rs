@@ -1,6 +1,9 @@
 //! Handles the effects of a column type change on foreign keys, and on columns that store values of
 //! the altered table's row type.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
 use catalog::{Catalog, Column, ConstraintKind, Relation};
 use syntax::ast::{AlterColumnAction, AlterTableAction, ColumnSelector, Expr};
 use types::{Oid, SqlResult, oid};
@@ -97,6 +100,22 @@ pub(crate) fn contains_type(catalog: &Catalog, outer: Oid, inner: Oid) -> bool {
     outer >= oid::FIRST_USER_OID && catalog::inheritance::closure(outer, parts).contains(&inner)
 }
 
+/// The tables that may have a column whose type is or contains `ty`.
+pub(crate) fn tables_storing(catalog: &Catalog, ty: Oid) -> impl Iterator<Item = &Arc<Relation>> {
+    let mut users = BTreeSet::new();
+    catalog::inheritance::closure(ty, |inner| {
+        let mut outer = vec![functions::type_catalog::array_type(catalog, inner)];
+        for user in catalog.mentioning(inner) {
+            users.insert(user);
+            outer.push(catalog.relation(user).map_or(user, |relation| relation.type_oid));
+        }
+        outer.retain(|outer| contains_type(catalog, *outer, ty));
+        outer
+    });
+    let relations = users.into_iter().filter_map(|oid| catalog.relation(oid));
+    relations.filter(|relation| catalog::is_stored(relation.kind))
+}
+
 pub(crate) fn require_not_member_of_itself(
     scope: &Scope<'_>,
     table: &Relation,
@@ -112,7 +131,7 @@ pub(crate) fn require_not_member_of_itself(
 /// Fails if a column of any table stores values of `table`'s row type. When a column of `table`
 /// changes its type, the matching field of those stored values would keep the old type.
 pub(crate) fn require_row_type_unstored(catalog: &Catalog, table: &Relation) -> SqlResult<()> {
-    for other in catalog.relations().filter(|other| catalog::is_stored(other.kind)) {
+    for other in tables_storing(catalog, table.type_oid) {
         let mut columns = other.live_columns();
         if let Some(column) =
             columns.find(|one| contains_type(catalog, one.type_oid, table.type_oid))

@@ -108,7 +108,7 @@ pub(crate) fn set_table_type(
 }
 
 pub(crate) fn typed_tables(catalog: &Catalog, type_oid: Oid) -> Vec<Oid> {
-    let tables = catalog.relations().filter(|table| table.of_type == type_oid);
+    let tables = catalog.relations_mentioning(type_oid).filter(|table| table.of_type == type_oid);
     tables.map(|table| table.oid).collect()
 }
 

@@ -1,12 +1,14 @@
 //! Scans of `pg_catalog`, `information_schema` and `sys`, whose rows are computed.
 //!
-//! A correlated subquery scans the same catalog again for every outer row. To make that cheap, the
-//! second large scan of a catalog caches its rows for the rest of the statement. Later scans look
-//! up the cached rows by hash, using the scan's equality conditions or the keys of the parent join.
+//! A join or a correlated subquery scans the same catalog again for every outer row. A scan by a
+//! key builds only a few rows. Once the scans have built many in all, the catalog's rows are cached
+//! for the rest of the statement. Later scans look up the cached rows by hash, using the scan's
+//! equality conditions or the keys of the parent join.
 
 use std::sync::Arc;
 
 use catalog::Relation;
+use catalog::keys::{self, Key, Search, Test};
 use planner::expression::Expr;
 use protocol::threshold::Threshold;
 use types::{Datum, Oid, Row, SqlResult};
@@ -19,9 +21,11 @@ use crate::keys::{FastMap, hash_all};
 use crate::node::BATCH_ROWS;
 use crate::row_versions::append_computed_system_values;
 
-/// A system catalog is cached for the rest of the statement only after a scan of it has produced
-/// more than this many rows. A smaller scan is assumed to be a cheap key lookup.
-const FEW_ROWS: Threshold = Threshold::new(32, 1..=8);
+/// Scans of a system catalog use the cache once they have built more than `FEW_ROWS` rows. Scans by
+/// a key are counted apart, against `FEW_ROWS_BY_KEY`. That limit bounds the cost of a join that the
+/// planner has underestimated.
+const FEW_ROWS: Threshold = Threshold::new(256, 1..=8);
+const FEW_ROWS_BY_KEY: Threshold = Threshold::new(16_384, 1..=64);
 /// The system catalogs whose rows depend only on the statement's catalog snapshot, and so cannot
 /// change during the statement.
 const STABLE_CATALOGS: [&str; 18] = [
@@ -45,13 +49,18 @@ const STABLE_CATALOGS: [&str; 18] = [
     "pg_type",
 ];
 
-/// This statement's cache of the rows of system catalogs, by catalog OID. The first large scan of a
-/// catalog only adds the entry `None`. The second large scan caches the catalog's rows.
+/// This statement's cache of the rows of system catalogs, by catalog OID.
 #[derive(Default)]
-pub struct CachedCatalogs(FastMap<Oid, Option<CachedCatalog>>);
+pub struct CachedCatalogs {
+    catalogs: FastMap<Oid, CachedCatalog>,
+    /// The rows built so far, by catalog and by whether the scan had a key.
+    built_rows: FastMap<(Oid, bool), usize>,
+}
 
 struct CachedCatalog {
     rows: Vec<Row>,
+    /// The columns of `rows` that are valid.
+    columns: Vec<usize>,
     /// Hash indexes over the cached rows. Each is a list of columns, and a map from the hash of
     /// those columns' values to row positions.
     indexes: Vec<(Vec<usize>, FastMap<u64, Vec<usize>>)>,
@@ -97,7 +106,7 @@ impl VirtualScanState {
         &mut self,
         relation: &Arc<Relation>,
         columns: &[usize],
-        equals: &[(usize, Expr)],
+        equals: &[(Key, Expr)],
         filter: Option<&Expr>,
         context: &Context,
     ) -> SqlResult<Option<Batch>> {
@@ -125,49 +134,35 @@ impl VirtualScanState {
         &self,
         relation: &Relation,
         columns: &[usize],
-        equals: &[(usize, Expr)],
+        equals: &[(Key, Expr)],
         context: &Context,
     ) -> SqlResult<Vec<Row>> {
         let mut known = Vec::with_capacity(equals.len());
-        for (column, expression) in equals {
+        for (key, expression) in equals {
             match evaluate(expression, &[], &context.scope())? {
                 Datum::Null => return Ok(Vec::new()),
-                value => known.push((*column, value)),
+                value => known.push((*key, value)),
             }
         }
-        let was_scanned =
-            context.cached_catalogs.borrow().0.get(&relation.oid).map(Option::is_some);
-        match was_scanned {
-            None => {
-                let rows = context.env().virtual_rows(relation, &known)?;
-                let is_stable = relation.schema == catalog::PG_CATALOG
-                    && STABLE_CATALOGS.contains(&relation.name.as_str());
-                if is_stable && rows.len() > FEW_ROWS.get() {
-                    context.cached_catalogs.borrow_mut().0.insert(relation.oid, None);
-                }
-                let reads_system = columns.iter().any(|column| *column >= relation.columns.len());
-                let pick = |mut row: Row| {
-                    if reads_system {
-                        append_computed_system_values(relation, &mut row);
-                    }
-                    columns
-                        .iter()
-                        .map(|column| row.get_mut(*column).map(std::mem::take).unwrap_or_default())
-                        .collect()
-                };
-                return Ok(rows.into_iter().map(pick).collect());
-            }
-            Some(false) => {
-                let mut rows = context.env().virtual_rows(relation, &[])?;
-                rows.iter_mut().for_each(|row| append_computed_system_values(relation, row));
-                let cached = CachedCatalog { rows, indexes: Vec::new() };
-                context.cached_catalogs.borrow_mut().0.insert(relation.oid, Some(cached));
-            }
-            Some(true) => {}
+        let is_stable = relation.schema == catalog::PG_CATALOG
+            && STABLE_CATALOGS.contains(&relation.name.as_str());
+        if !is_stable {
+            return build(relation, columns, &known, context);
         }
-        let mut catalogs = context.cached_catalogs.borrow_mut();
-        let cached =
-            catalogs.0.get_mut(&relation.oid).and_then(Option::as_mut).expect("cached above");
+        let is_by_key = known.iter().any(|(key, value)| keys::is_direct(relation, *key, value));
+        let (counter, limit) =
+            ((relation.oid, is_by_key), if is_by_key { FEW_ROWS_BY_KEY } else { FEW_ROWS });
+        let built = context.cached_catalogs.borrow().built_rows.get(&counter).copied();
+        if built.is_none_or(|built| built <= limit.get()) {
+            let rows = build(relation, columns, &known, context)?;
+            let built_rows = &mut context.cached_catalogs.borrow_mut().built_rows;
+            *built_rows.entry(counter).or_default() += rows.len().max(1);
+            return Ok(rows);
+        }
+        cache(relation, columns, context)?;
+        known.retain(|(key, _)| key.test == Test::Equal);
+        let mut cache = context.cached_catalogs.borrow_mut();
+        let cached = cache.catalogs.get_mut(&relation.oid).expect("cached above");
         let positions = match self
             .join_keys
             .as_ref()
@@ -179,7 +174,7 @@ impl VirtualScanState {
             None if known.is_empty() => (0..cached.rows.len()).collect(),
             None => {
                 let hash = hash_all(known.iter().map(|(_, value)| value));
-                cached.look_up(known.iter().map(|(column, _)| *column).collect(), &[hash])
+                cached.look_up(known.iter().map(|(key, _)| key.column).collect(), &[hash])
             }
         };
         let pick = |position: usize| {
@@ -190,4 +185,39 @@ impl VirtualScanState {
         };
         Ok(positions.into_iter().map(pick).collect())
     }
+}
+
+/// Builds the `columns` of at least the rows that satisfy `conditions`.
+fn build(
+    relation: &Relation,
+    columns: &[usize],
+    conditions: &[(Key, Datum)],
+    context: &Context,
+) -> SqlResult<Vec<Row>> {
+    let rows =
+        context.env().virtual_rows(relation, Search { conditions, columns: Some(columns) })?;
+    let reads_system = columns.iter().any(|column| *column >= relation.columns.len());
+    let pick = |mut row: Row| {
+        if reads_system {
+            append_computed_system_values(relation, &mut row);
+        }
+        let take = |column: &usize| row.get_mut(*column).map(std::mem::take).unwrap_or_default();
+        columns.iter().map(take).collect()
+    };
+    Ok(rows.into_iter().map(pick).collect())
+}
+
+/// Caches all rows of a catalog, unless they are cached with these columns.
+fn cache(relation: &Relation, columns: &[usize], context: &Context) -> SqlResult<()> {
+    let columns = match context.cached_catalogs.borrow().catalogs.get(&relation.oid) {
+        Some(known) if columns.iter().all(|one| known.columns.contains(one)) => return Ok(()),
+        Some(known) => [&known.columns[..], columns].concat(),
+        None => columns.to_vec(),
+    };
+    let search = Search { conditions: &[], columns: Some(&columns) };
+    let mut rows = context.env().virtual_rows(relation, search)?;
+    rows.iter_mut().for_each(|row| append_computed_system_values(relation, row));
+    let cached = CachedCatalog { rows, columns, indexes: Vec::new() };
+    context.cached_catalogs.borrow_mut().catalogs.insert(relation.oid, cached);
+    Ok(())
 }
