@@ -281,7 +281,7 @@ fn encode_value(value: &Datum, type_oid: Oid, out: &mut Vec<u8>) -> Result<(), E
             let span = datetime::interval_span(value) as u128 ^ 1 << 127;
             out.extend_from_slice(&span.to_be_bytes());
         }
-        Datum::Jsonb(value) => encode_json(value, out),
+        Datum::Jsonb(value) => encode_json(value.view(), out),
         Datum::Array(array) => encode_array(array, out)?,
         Datum::Record(fields) => encode_record(fields, out)?,
         Datum::Unsigned(value) => out.extend_from_slice(&value.to_be_bytes()),
@@ -386,7 +386,7 @@ fn decode_value(bytes: &mut &[u8], type_oid: Oid, depth: usize) -> Result<Datum,
         Kind::Bytea => Datum::Bytea(take_escaped(bytes)?.into()),
         Kind::Char => Datum::Char(take_byte(bytes)?),
         Kind::Oid => Datum::Oid(u32::from_be_bytes(take_array(bytes)?)),
-        Kind::Uuid => Datum::Uuid(Arc::new(Uuid::from_bytes(take_array(bytes)?))),
+        Kind::Uuid => Datum::Uuid(Uuid::from_bytes(take_array(bytes)?)),
         Kind::Date => Datum::Date(unflip32(bytes)?),
         Kind::Time => Datum::Time(unflip64(bytes)?),
         Kind::Timestamp => Datum::Timestamp(unflip64(bytes)?),
@@ -399,7 +399,7 @@ fn decode_value(bytes: &mut &[u8], type_oid: Oid, depth: usize) -> Result<Datum,
             let span = (u128::from_be_bytes(take_array(bytes)?) ^ 1 << 127) as i128;
             Datum::Interval(Arc::new(interval_of_span(span)?))
         }
-        Kind::Jsonb => Datum::Jsonb(Arc::new(decode_json(bytes)?)),
+        Kind::Jsonb => Datum::Jsonb(decode_json(bytes)?.into()),
         Kind::Array => {
             let element = element.ok_or(EncodingError::Unsupported(type_oid))?;
             decode_array(bytes, element, depth)?

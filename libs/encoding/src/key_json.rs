@@ -5,7 +5,7 @@
 //! numeric, a boolean byte, an array's length (4 bytes) and elements, or an object's length and its
 //! escaped keys with their values.
 
-use types::json::{self, Json};
+use types::json::{self, Json, JsonbRef, Value};
 
 use crate::EncodingError;
 use crate::key::{put_escaped, take_escaped};
@@ -19,33 +19,33 @@ const BOOL: u8 = 3;
 const ARRAY: u8 = 4;
 const OBJECT: u8 = 5;
 
-pub(crate) fn encode_json(value: &Json, out: &mut Vec<u8>) {
-    let empty = matches!(value, Json::Array(elements) if elements.is_empty());
+pub(crate) fn encode_json(value: JsonbRef<'_>, out: &mut Vec<u8>) {
+    let empty = matches!(value.value(), Value::Array(elements) if elements.len() == 0);
     out.push(u8::from(!empty));
     if !empty {
         encode_inside(value, out);
     }
 }
 
-fn encode_inside(value: &Json, out: &mut Vec<u8>) {
+fn encode_inside(value: JsonbRef<'_>, out: &mut Vec<u8>) {
     limits::check();
-    match value {
-        Json::Null => out.push(NULL),
-        Json::String(value) => {
+    match value.value() {
+        Value::Null => out.push(NULL),
+        Value::String(value) => {
             out.push(STRING);
             put_escaped(value.as_bytes(), out);
         }
-        Json::Number(value) => {
+        Value::Number(value) => {
             out.push(NUMBER);
-            encode_numeric(value, out);
+            encode_numeric(&value, out);
         }
-        Json::Bool(value) => out.extend_from_slice(&[BOOL, (*value).into()]),
-        Json::Array(elements) => {
+        Value::Bool(value) => out.extend_from_slice(&[BOOL, value.into()]),
+        Value::Array(elements) => {
             out.push(ARRAY);
             out.extend_from_slice(&(elements.len() as u32).to_be_bytes());
-            elements.iter().for_each(|element| encode_inside(element, out));
+            elements.for_each(|element| encode_inside(element, out));
         }
-        Json::Object(pairs) => {
+        Value::Object(pairs) => {
             out.push(OBJECT);
             out.extend_from_slice(&(pairs.len() as u32).to_be_bytes());
             for (key, value) in pairs {

@@ -63,8 +63,6 @@ pub fn encode_stored_column(
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use super::*;
     use crate::{RowView, encode_row};
 
@@ -78,7 +76,7 @@ mod tests {
             (oid::VARCHAR, Datum::text("é  ")),
             (oid::BPCHAR, Datum::text(" é  ")),
             (oid::BYTEA, Datum::Bytea(vec![0, 1, 0, 255, 0].into())),
-            (oid::UUID, Datum::Uuid(Arc::new(uuid::Uuid::from_u128(0xff00_0102)))),
+            (oid::UUID, Datum::Uuid(uuid::Uuid::from_u128(0xff00_0102))),
         ] {
             let mut row = Vec::new();
             encode_row(std::slice::from_ref(&value), &[type_oid], &mut row).expect("encoded");

@@ -1,5 +1,7 @@
 //! Helpers that consume a byte slice from the front, and variable-length integers.
 
+pub(crate) use types::varint::put as put_varint;
+
 use crate::EncodingError;
 
 /// Consumes and returns the first `count` bytes.
@@ -17,29 +19,15 @@ pub(crate) fn take_byte(bytes: &mut &[u8]) -> Result<u8, EncodingError> {
     take_array::<1>(bytes).map(|[byte]| byte)
 }
 
-/// Writes seven bits per byte, least significant first.
-pub(crate) fn put_varint(mut value: u64, out: &mut Vec<u8>) {
-    while value >= 0x80 {
-        out.push(value as u8 | 0x80);
-        value >>= 7;
-    }
-    out.push(value as u8);
-}
-
 pub(crate) fn take_varint(bytes: &mut &[u8]) -> Result<u64, EncodingError> {
-    let mut value = 0;
-    for shift in (0..64).step_by(7) {
-        let byte = take_byte(bytes)?;
-        let part = u64::from(byte & 0x7f);
-        if shift == 63 && part > 1 {
-            break;
-        }
-        value |= part << shift;
-        if byte < 0x80 {
-            return Ok(value);
-        }
-    }
-    Err(EncodingError::Corrupt("variable-length integer"))
+    let Some((value, rest)) = types::varint::split(bytes) else {
+        // The longest integer has ten bytes.
+        let is_truncated = bytes.len() < 10;
+        let corrupt = EncodingError::Corrupt("variable-length integer");
+        return Err(if is_truncated { EncodingError::Truncated } else { corrupt });
+    };
+    *bytes = rest;
+    Ok(value)
 }
 
 /// Reads a length or count, and checks that it does not exceed the remaining bytes.

@@ -65,10 +65,10 @@ pub fn write_datum(datum: &Datum, out: &mut Vec<u8>) {
             out.extend_from_slice(text.as_bytes());
         }
         _ => {
-            let mut bytes = Vec::new();
-            write_value(datum, &mut bytes);
-            put_varint(bytes.len() as u64, out);
-            out.extend_from_slice(&bytes);
+            out.push(0);
+            let start = out.len();
+            write_value(datum, out);
+            types::varint::fill((out.len() - start) as u64, start - 1, out);
         }
     }
 }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use types::bits::BitString;
-use types::json::{self, Json};
+use types::json::Jsonb;
 use types::network::Inet;
 use types::numeric::Numeric;
 use types::range::{Bound, Multirange, Range};
@@ -13,13 +13,12 @@ use uuid::Uuid;
 
 use crate::EncodingError;
 use crate::kind::Kind;
-use crate::reader::{put_varint, take, take_array, take_byte, take_length, take_varint, text};
+use crate::reader::{put_varint, take_array, take_byte, take_length, take_varint, text};
 use crate::spill::{read_nested, write_datum};
 
-/// The tag byte of an encoded `numeric`. `SMALL_NUMBER` is followed by a mantissa of up to 128
-/// bits, and `LARGE_NUMBER` by PostgreSQL's binary form.
-const SMALL_NUMBER: u8 = 0;
-const LARGE_NUMBER: u8 = 1;
+/// The most elements that an array's decoder reserves room for or decodes between two checks of the
+/// statement's limits.
+const ELEMENTS_AT_ONCE: usize = 4_096;
 
 pub(crate) fn write_value(datum: &Datum, out: &mut Vec<u8>) {
     limits::check();
@@ -34,7 +33,7 @@ pub(crate) fn write_value(datum: &Datum, out: &mut Vec<u8>) {
         | Datum::TimestampTz(value) => out.extend_from_slice(&value.to_le_bytes()),
         Datum::Float4(value) => out.extend_from_slice(&value.to_le_bytes()),
         Datum::Float8(value) => out.extend_from_slice(&value.to_le_bytes()),
-        Datum::Numeric(value) => write_numeric(value, out),
+        Datum::Numeric(value) => value.write_stored(out),
         Datum::Hstore(value) => out.extend(value.to_bytes()),
         Datum::Text(value) | Datum::Citext(value) | Datum::Ltree(value) => {
             out.extend_from_slice(value.as_bytes())
@@ -52,7 +51,7 @@ pub(crate) fn write_value(datum: &Datum, out: &mut Vec<u8>) {
             out.extend_from_slice(&value.days.to_le_bytes());
             out.extend_from_slice(&value.months.to_le_bytes());
         }
-        Datum::Jsonb(value) => write_json(value, out),
+        Datum::Jsonb(value) => out.extend_from_slice(value.as_bytes()),
         Datum::Array(array) => {
             out.extend_from_slice(&types::oid::to_stored(array.element).to_le_bytes());
             put_varint(array.dimensions.len() as u64, out);
@@ -93,135 +92,6 @@ pub(crate) fn write_value(datum: &Datum, out: &mut Vec<u8>) {
     }
 }
 
-fn write_numeric(value: &Numeric, out: &mut Vec<u8>) {
-    let Some((mantissa, scale)) = value.as_parts() else {
-        out.push(LARGE_NUMBER);
-        value.to_wire(out);
-        return;
-    };
-    out.push(SMALL_NUMBER);
-    put_varint(scale.into(), out);
-    let bytes = mantissa.to_le_bytes();
-    // Omit high bytes that only extend the sign, as long as the last remaining byte keeps the right
-    // sign bit.
-    let sign = if mantissa < 0 { 0xff } else { 0 };
-    let mut kept = bytes.len();
-    while kept > 0 && bytes[kept - 1] == sign {
-        let below = if kept > 1 { bytes[kept - 2] } else { 0 };
-        if below & 0x80 != sign & 0x80 {
-            break;
-        }
-        kept -= 1;
-    }
-    out.extend_from_slice(&bytes[..kept]);
-}
-
-fn read_numeric(mut bytes: &[u8]) -> Result<Numeric, EncodingError> {
-    match take_byte(&mut bytes)? {
-        SMALL_NUMBER => {
-            let scale = u16::try_from(take_varint(&mut bytes)?)
-                .ok()
-                .filter(|&scale| i32::from(scale) <= types::numeric::MAX_SCALE)
-                .ok_or(EncodingError::Corrupt("scale of a number"))?;
-            let negative = bytes.last().is_some_and(|&byte| byte >= 0x80);
-            if bytes.len() <= 8 {
-                let mut mantissa = if negative { [0xff; 8] } else { [0; 8] };
-                mantissa[..bytes.len()].copy_from_slice(bytes);
-                return Ok(Numeric::from_short(i64::from_le_bytes(mantissa), scale));
-            }
-            let mut mantissa = if negative { [0xff; 16] } else { [0; 16] };
-            let slots = mantissa
-                .get_mut(..bytes.len())
-                .ok_or(EncodingError::Corrupt("mantissa of a number"))?;
-            slots.copy_from_slice(bytes);
-            Ok(Numeric::from_parts(i128::from_le_bytes(mantissa), scale))
-        }
-        LARGE_NUMBER => {
-            Numeric::from_wire(bytes).map_err(|_| EncodingError::Corrupt("digits of a number"))
-        }
-        _ => Err(EncodingError::Corrupt("form of a number")),
-    }
-}
-
-pub(crate) fn write_json(value: &Json, out: &mut Vec<u8>) {
-    limits::check();
-    match value {
-        Json::Null => out.push(0),
-        Json::Bool(value) => out.push(1 + u8::from(*value)),
-        Json::Number(value) => {
-            out.push(3);
-            let mut bytes = Vec::new();
-            write_numeric(value, &mut bytes);
-            put_varint(bytes.len() as u64, out);
-            out.extend_from_slice(&bytes);
-        }
-        Json::String(value) => {
-            out.push(4);
-            write_text(value, out);
-        }
-        Json::Array(elements) => {
-            out.push(5);
-            put_varint(elements.len() as u64, out);
-            elements.iter().for_each(|element| write_json(element, out));
-        }
-        Json::Object(pairs) => {
-            out.push(6);
-            put_varint(pairs.len() as u64, out);
-            for (key, value) in pairs {
-                write_text(key, out);
-                write_json(value, out);
-            }
-        }
-    }
-}
-
-fn write_text(value: &str, out: &mut Vec<u8>) {
-    put_varint(value.len() as u64, out);
-    out.extend_from_slice(value.as_bytes());
-}
-
-fn read_text(bytes: &mut &[u8]) -> Result<String, EncodingError> {
-    let length = take_length(bytes)?;
-    text(take(bytes, length)?).map(str::to_owned)
-}
-
-fn read_json(bytes: &mut &[u8], depth: usize) -> Result<Json, EncodingError> {
-    limits::check();
-    if depth > json::MAX_DEPTH {
-        return Err(EncodingError::Corrupt("nested too deep"));
-    }
-    Ok(match take_byte(bytes)? {
-        0 => Json::Null,
-        1 => Json::Bool(false),
-        2 => Json::Bool(true),
-        3 => {
-            let length = take_length(bytes)?;
-            Json::Number(read_numeric(take(bytes, length)?)?)
-        }
-        4 => Json::String(read_text(bytes)?),
-        5 => {
-            let count = take_length(bytes)?;
-            let mut elements = Vec::new();
-            for _ in 0..count {
-                elements.push(read_json(bytes, depth + 1)?);
-            }
-            Json::Array(elements)
-        }
-        6 => {
-            let count = take_length(bytes)?;
-            let mut pairs = Vec::new();
-            for _ in 0..count {
-                let key = read_text(bytes)?;
-                pairs.push((key, read_json(bytes, depth + 1)?));
-            }
-            // `Json::object` sorts the keys. Valid input is already sorted, but this keeps the keys
-            // sorted for corrupt input too.
-            Json::object(pairs)
-        }
-        _ => return Err(EncodingError::Corrupt("kind of a JSON value")),
-    })
-}
-
 /// Decodes a value that occupies all of `bytes`.
 pub(crate) fn read_value(
     kind: Kind,
@@ -237,7 +107,10 @@ pub(crate) fn read_value(
         Kind::Int8 => Datum::Int8(i64::from_le_bytes(take_array(input)?)),
         Kind::Float4 => Datum::Float4(f32::from_le_bytes(take_array(input)?)),
         Kind::Float8 => Datum::Float8(f64::from_le_bytes(take_array(input)?)),
-        Kind::Numeric => return Ok(Datum::Numeric(read_numeric(bytes)?)),
+        Kind::Numeric => {
+            let number = Numeric::from_stored(bytes);
+            return number.map(Datum::Numeric).ok_or(EncodingError::Corrupt("number"));
+        }
         Kind::Text => return Ok(Datum::Text(text(bytes)?.into())),
         Kind::Ltree => return Ok(Datum::Ltree(text(bytes)?.into())),
         Kind::Hstore => return crate::reader::hstore(bytes),
@@ -245,7 +118,7 @@ pub(crate) fn read_value(
         Kind::Bytea => return Ok(Datum::Bytea(bytes.into())),
         Kind::Char => Datum::Char(take_byte(input)?),
         Kind::Oid => Datum::Oid(u32::from_le_bytes(take_array(input)?)),
-        Kind::Uuid => Datum::Uuid(Arc::new(Uuid::from_bytes(take_array(input)?))),
+        Kind::Uuid => Datum::Uuid(Uuid::from_bytes(take_array(input)?)),
         Kind::Date => Datum::Date(i32::from_le_bytes(take_array(input)?)),
         Kind::Time => Datum::Time(i64::from_le_bytes(take_array(input)?)),
         Kind::TimeTz => Datum::TimeTz(
@@ -260,7 +133,10 @@ pub(crate) fn read_value(
             let months = i32::from_le_bytes(take_array(input)?);
             Datum::Interval(Arc::new(Interval { months, days, microseconds }))
         }
-        Kind::Jsonb => Datum::Jsonb(Arc::new(read_json(input, 0)?)),
+        Kind::Jsonb => {
+            let value = Jsonb::from_stored(bytes);
+            return value.map(Datum::Jsonb).ok_or(EncodingError::Corrupt("jsonb"));
+        }
         Kind::Array => read_array(input, depth)?,
         Kind::Record => {
             let count = take_length(input)?;
@@ -353,9 +229,40 @@ fn read_array(input: &mut &[u8], depth: usize) -> Result<Datum, EncodingError> {
     if product != count as i64 {
         return Err(EncodingError::Corrupt("dimensions of an array"));
     }
-    let mut elements = Vec::new();
-    for _ in 0..count {
-        elements.push(read_nested(input, depth + 1)?);
+    let mut elements = Vec::with_capacity(count.min(ELEMENTS_AT_ONCE));
+    while elements.len() < count {
+        let first = read_nested(input, depth + 1)?;
+        let (kind, wanted) = (Kind::of(&first), (count - elements.len() - 1).min(ELEMENTS_AT_ONCE));
+        elements.push(first);
+        let mut same = SameKind { kind, input, wanted, elements: &mut elements };
+        match kind {
+            Kind::Int4 => same.read(|bytes| Datum::Int4(i32::from_le_bytes(bytes))),
+            Kind::Int8 => same.read(|bytes| Datum::Int8(i64::from_le_bytes(bytes))),
+            Kind::Float4 => same.read(|bytes| Datum::Float4(f32::from_le_bytes(bytes))),
+            Kind::Float8 => same.read(|bytes| Datum::Float8(f64::from_le_bytes(bytes))),
+            Kind::Uuid => same.read(|bytes| Datum::Uuid(Uuid::from_bytes(bytes))),
+            _ => {}
+        }
     }
     Ok(Datum::Array(Arc::new(Array { element, dimensions, elements })))
+}
+
+/// Decodes consecutive array elements of one fixed-length kind, without a dispatch for each.
+struct SameKind<'a, 'b> {
+    kind: Kind,
+    input: &'a mut &'b [u8],
+    /// The most elements to decode.
+    wanted: usize,
+    elements: &'a mut Vec<Datum>,
+}
+
+impl SameKind<'_, '_> {
+    fn read<const LENGTH: usize>(&mut self, decode: impl Fn([u8; LENGTH]) -> Datum) {
+        for _ in 0..self.wanted {
+            let rest = self.input.strip_prefix(&[self.kind as u8]);
+            let Some((bytes, rest)) = rest.and_then(<[u8]>::split_first_chunk) else { return };
+            self.elements.push(decode(*bytes));
+            *self.input = rest;
+        }
+    }
 }

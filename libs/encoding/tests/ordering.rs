@@ -8,7 +8,7 @@ use encoding::{
 };
 use proptest::prelude::*;
 use types::compare::compare;
-use types::json::Json;
+use types::json::{Json, Jsonb};
 use types::numeric::Numeric;
 use types::{Array, Datum, Interval, Oid, oid};
 
@@ -55,9 +55,9 @@ fn value_of(type_oid: Oid) -> BoxedStrategy<Datum> {
             .boxed(),
         oid::CHAR => any::<u8>().prop_map(Datum::Char).boxed(),
         oid::OID => any::<u32>().prop_map(Datum::Oid).boxed(),
-        oid::UUID => any::<u128>()
-            .prop_map(|value| Datum::Uuid(Arc::new(uuid::Uuid::from_u128(value))))
-            .boxed(),
+        oid::UUID => {
+            any::<u128>().prop_map(|value| Datum::Uuid(uuid::Uuid::from_u128(value))).boxed()
+        }
         oid::DATE => any::<i32>().prop_map(Datum::Date).boxed(),
         oid::TIME => (0..=86_400_000_000_i64).prop_map(Datum::Time).boxed(),
         oid::TIMETZ => (0..=86_400_000_000_i64, -57_599..57_599)
@@ -74,7 +74,7 @@ fn value_of(type_oid: Oid) -> BoxedStrategy<Datum> {
                 })
                 .boxed()
         }
-        oid::JSONB => json().prop_map(|value| Datum::Jsonb(Arc::new(value))).boxed(),
+        oid::JSONB => json().prop_map(|value| Datum::Jsonb(value.into())).boxed(),
         oid::INT4_ARRAY => {
             let element = prop_oneof![Just(Datum::Null), (-2..2).prop_map(Datum::Int4)];
             prop::collection::vec(element, 0..4)
@@ -195,6 +195,35 @@ proptest! {
         let _ = decode_row(&bytes, &[type_oid, oid::INT8, 99_999]);
         let _ = read_datum(&mut bytes.as_slice());
     }
+}
+
+#[test]
+fn stored_numbers_and_jsonb_match_golden_bytes() {
+    let stored = |value: Datum| {
+        let mut out = Vec::new();
+        write_datum(&value, &mut out);
+        out
+    };
+    for (text, expected) in [
+        ("0.00", vec![0, 2]),
+        ("-1", vec![0, 0, 255]),
+        ("1.27", vec![0, 2, 127]),
+        ("128", vec![0, 0, 128, 0]),
+        ("-128", vec![0, 0, 128]),
+        ("-129", vec![0, 0, 127, 255]),
+        ("18446744073709551616", vec![0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1]),
+        ("1e40", vec![1, 0, 1, 0, 10, 0, 0, 0, 0, 0, 1]),
+    ] {
+        let number = Datum::Numeric(Numeric::parse(text).expect("a number"));
+        assert_eq!(stored(number)[2..], expected, "{text}");
+    }
+    let json = |text: &str| stored(Datum::Jsonb(Jsonb::parse(text).expect("JSON")));
+    assert_eq!(
+        json(r#"{"bb": [null, false, true], "c": "x", "a": 1.5}"#),
+        [19, 22, 6, 3, 1, b'a', 3, 3, 0, 1, 15, 1, b'c', 4, 1, b'x', 2, b'b', b'b', 5, 3, 0, 1, 2]
+    );
+    let nulls = json(&format!("[{}]", ["null"; 200].join(",")));
+    assert_eq!(nulls, [vec![19, 203, 1, 5, 200, 1], vec![0; 200]].concat());
 }
 
 #[test]

@@ -36,6 +36,13 @@ impl Retained {
         let _entered = Entered(ENTERED.replace(Some(self.clone())));
         work()
     }
+
+    /// Passes each value of this set to [`retain`], so that the current session or job keeps it too.
+    pub fn share(&self) {
+        let values: Vec<_> =
+            self.0.lock().unwrap_or_else(PoisonError::into_inner).values().cloned().collect();
+        values.into_iter().for_each(retain);
+    }
 }
 
 /// Keeps `value` alive until the current session or job ends. If the thread works for neither, the

@@ -29,7 +29,7 @@ pub enum Datum {
     /// The one-byte type `"char"`.
     Char(u8),
     Oid(Oid),
-    Uuid(Arc<Uuid>),
+    Uuid(Uuid),
     /// Days since 2000-01-01; `i32::MIN` and `i32::MAX` are −infinity and infinity.
     Date(i32),
     /// Microseconds since midnight, 0 to 86,400,000,000.
@@ -43,7 +43,7 @@ pub enum Datum {
     TimestampTz(i64),
     Interval(Arc<Interval>),
     /// `jsonb`. The type `json` keeps its input text and is [`Datum::Text`].
-    Jsonb(Arc<crate::json::Json>),
+    Jsonb(crate::json::Jsonb),
     Array(Arc<Array>),
     /// A composite value, with the type of each field.
     Record(Arc<[(Oid, Datum)]>),

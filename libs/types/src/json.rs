@@ -1,16 +1,27 @@
 //! `json` and `jsonb` values.
 //!
 //! A `json` value keeps its original text and is only [validated](validate). A `jsonb` value is a
-//! [`Json`] tree, with exact numbers and with object members sorted by key.
+//! [`Jsonb`], which holds the stored bytes: a [`JsonbRef`] reads them in place, and a [`Builder`]
+//! writes them. The [`Json`] tree serves code that needs owned parts.
 
+mod binary;
+mod builder;
 mod order;
 mod parse;
+#[cfg(test)]
+mod properties;
 pub mod slices;
 #[cfg(test)]
 mod tests;
+mod view;
 mod write;
 
+use std::cmp::Ordering;
+
+pub use binary::Jsonb;
+pub use builder::{Builder, Open};
 pub use parse::{MAX_DEPTH, validate};
+pub use view::{Elements, JsonbRef, Members, Value};
 pub use write::write_string;
 
 use crate::error::SqlResult;
@@ -20,8 +31,8 @@ use crate::numeric::Numeric;
 /// storing a document have a lower limit, [`MAX_DEPTH`].
 pub const MAX_BUILT_DEPTH: usize = 5_000;
 
-/// A `jsonb` value. The members of an object are sorted by key length and then by key bytes, and no
-/// key occurs twice. Use [`Json::object`] to build an object in this form.
+/// A `jsonb` value as a tree. The members of an object are sorted by [`compare_keys`], and no key
+/// occurs twice. Use [`Json::object`] to build an object in this form.
 #[derive(Debug)]
 pub enum Json {
     Null,
@@ -33,9 +44,13 @@ pub enum Json {
 }
 
 /// The order of keys in an object: by length, then by bytes.
-fn compare_keys(left: &str, right: &str) -> std::cmp::Ordering {
-    limits::check();
-    left.len().cmp(&right.len()).then_with(|| left.as_bytes().cmp(right.as_bytes()))
+#[inline]
+pub fn compare_keys(left: &[u8], right: &[u8]) -> Ordering {
+    // Keys are short and mostly differ early, so a loop is faster than a call of `memcmp`.
+    left.len().cmp(&right.len()).then_with(|| {
+        let difference = left.iter().zip(right).find(|(left, right)| left != right);
+        difference.map_or(Ordering::Equal, |(left, right)| left.cmp(right))
+    })
 }
 
 impl Json {
@@ -47,81 +62,27 @@ impl Json {
     /// Builds an object from unsorted pairs. If a key repeats, its last value is kept.
     pub fn object(mut pairs: Vec<(String, Json)>) -> Json {
         // The sort is stable, so repeated keys stay in input order.
-        pairs.sort_by(|(left, _), (right, _)| compare_keys(left, right));
-        let mut kept: Vec<(String, Json)> = Vec::with_capacity(pairs.len());
-        for pair in pairs {
-            match kept.last_mut() {
-                Some(last) if last.0 == pair.0 => *last = pair,
-                _ => kept.push(pair),
+        pairs.sort_by(|(left, _), (right, _)| {
+            limits::check();
+            compare_keys(left.as_bytes(), right.as_bytes())
+        });
+        pairs.dedup_by(|later, kept| {
+            let is_repeated = later.0 == kept.0;
+            if is_repeated {
+                std::mem::swap(later, kept);
             }
-        }
-        Json::Object(kept)
+            is_repeated
+        });
+        Json::Object(pairs)
     }
 
     pub fn get(&self, key: &str) -> Option<&Json> {
         let Json::Object(pairs) = self else {
             return None;
         };
-        let index = pairs.binary_search_by(|(other, _)| compare_keys(other, key)).ok()?;
-        pairs.get(index).map(|(_, value)| value)
-    }
-
-    /// The element of an array at `index`; negative indexes count from the end. `None` if there is
-    /// no such element or this is not an array.
-    pub fn get_index(&self, index: i64) -> Option<&Json> {
-        let Json::Array(elements) = self else {
-            return None;
-        };
-        let index = if index < 0 { index.checked_add(elements.len() as i64)? } else { index };
-        elements.get(usize::try_from(index).ok()?)
-    }
-
-    /// The `#>` operator: follows `path`, in which each step is an object key or an array index.
-    pub fn get_path<S: AsRef<str>>(&self, path: &[S]) -> Option<&Json> {
-        path.iter().try_fold(self, |value, step| match value {
-            Json::Object(_) => value.get(step.as_ref()),
-            Json::Array(_) => value.get_index(step.as_ref().trim().parse::<i32>().ok()?.into()),
-            _ => None,
-        })
-    }
-
-    /// The `@>` operator: whether this value contains `other`.
-    pub fn contains(&self, other: &Json) -> bool {
-        match (self, other) {
-            // As a special case, a top-level array contains a scalar that equals one of its
-            // elements. This does not apply to nested arrays.
-            (
-                Json::Array(elements),
-                Json::Null | Json::Bool(_) | Json::Number(_) | Json::String(_),
-            ) => elements.iter().any(|element| element == other),
-            _ => self.contains_inside(other),
-        }
-    }
-
-    fn contains_inside(&self, other: &Json) -> bool {
-        limits::check();
-        match (self, other) {
-            (Json::Object(_), Json::Object(pairs)) => pairs
-                .iter()
-                .all(|(key, value)| self.get(key).is_some_and(|own| own.contains_inside(value))),
-            (Json::Array(own), Json::Array(wanted)) => {
-                wanted.iter().all(|value| own.iter().any(|element| element.contains_inside(value)))
-            }
-            (Json::Object(_) | Json::Array(_), _) | (_, Json::Object(_) | Json::Array(_)) => false,
-            _ => self == other,
-        }
-    }
-
-    /// The name of the value's JSON type, as `jsonb_typeof` returns it.
-    pub fn type_name(&self) -> &'static str {
-        match self {
-            Json::Null => "null",
-            Json::Bool(_) => "boolean",
-            Json::Number(_) => "number",
-            Json::String(_) => "string",
-            Json::Array(_) => "array",
-            Json::Object(_) => "object",
-        }
+        let found =
+            pairs.binary_search_by(|(other, _)| compare_keys(other.as_bytes(), key.as_bytes()));
+        pairs.get(found.ok()?).map(|(_, value)| value)
     }
 
     /// The result of `->>`: a string without its quotes, and `None` for JSON null.

@@ -25,11 +25,14 @@ pub mod network;
 pub mod numeric;
 pub mod oid;
 pub mod query_int;
+#[cfg(test)]
+mod random;
 pub mod range;
 pub mod snapshot;
 pub mod sqlstate;
 pub mod text_search;
 pub mod tid;
+pub mod varint;
 pub mod vector;
 
 pub use datum::{Array, ArrayDimension, Datum, Interval, Row};

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use crate::json::{self, Json};
+use crate::json::{self, Json, Jsonb};
 use crate::range::Range;
 use crate::{Datum, Oid};
 
@@ -22,13 +22,13 @@ impl Datum {
     /// Whether arrays, records and ranges nest at most `levels` deep in this value, and each
     /// `jsonb` value in it nests at most [`json::MAX_DEPTH`] deep.
     pub fn nests_within(&self, levels: usize) -> bool {
-        let mut json_depth = 0;
-        let depth = self.depth(&mut |json| json_depth = json.depth().max(json_depth));
-        depth <= levels && json_depth <= json::MAX_DEPTH
+        let mut json_fits = true;
+        let depth = self.depth(&mut |json| json_fits &= json.nests_within(json::MAX_DEPTH));
+        depth <= levels && json_fits
     }
 
     /// How deeply arrays, records and ranges are nested in this value.
-    fn depth(&self, visit_json: &mut dyn FnMut(&Json)) -> usize {
+    fn depth(&self, visit_json: &mut dyn FnMut(&Jsonb)) -> usize {
         fn bounds(range: &Range) -> impl Iterator<Item = &Datum> {
             range.lower.value.iter().chain(&range.upper.value)
         }
@@ -52,16 +52,6 @@ impl Datum {
 }
 
 impl Json {
-    fn depth(&self) -> usize {
-        limits::check();
-        let deepest = match self {
-            Json::Array(items) => items.iter().map(Json::depth).max(),
-            Json::Object(pairs) => pairs.iter().map(|pair| pair.1.depth()).max(),
-            Json::Null | Json::Bool(_) | Json::Number(_) | Json::String(_) => None,
-        };
-        deepest.map_or(0, |depth| depth + 1)
-    }
-
     fn clone_at(&self, depth: usize) -> Json {
         limits::check_depth(depth, json::MAX_BUILT_DEPTH);
         let inner = |value: &Json| value.clone_at(depth + 1);
@@ -78,8 +68,7 @@ impl Json {
     }
 }
 
-/// Cloning checks the nesting depth. Every function that nests one JSON document inside another
-/// first clones the inner document, so this check bounds the depth of all documents.
+/// Cloning checks the nesting depth and the statement's limits.
 impl Clone for Json {
     fn clone(&self) -> Json {
         self.clone_at(0)

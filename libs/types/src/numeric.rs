@@ -6,14 +6,14 @@
 //! form is chosen by size alone, so equal values with equal scales always have the same form.
 //! Result scales follow PostgreSQL's rules exactly: they are visible to users.
 //!
-//! A value takes 16 bytes. It needs no heap allocation if its mantissa fits 64 bits, which is the
-//! usual case.
+//! A value takes 16 bytes. It needs no heap allocation if its mantissa has at most 33 digits.
 
 mod convert;
 mod digits;
 mod functions;
 mod logarithm;
 mod power;
+mod stored;
 #[cfg(test)]
 mod tests;
 mod text;
@@ -46,6 +46,8 @@ const SMALL_LIMIT: i128 = 10_i128.pow(35);
 #[derive(Clone, Debug)]
 pub struct Numeric(Stored);
 
+const _: () = assert!(size_of::<Numeric>() == 16);
+
 /// The in-memory representation of a `numeric` value.
 #[derive(Clone, Debug)]
 enum Stored {
@@ -54,8 +56,12 @@ enum Stored {
         mantissa: i64,
         scale: u16,
     },
-    /// The value `mantissa / 10^scale`, stored as `(mantissa, scale)`, where the mantissa needs
-    /// more than 64 bits.
+    /// The same with a little-endian mantissa of up to 112 bits, which is all that fits 16 bytes.
+    Medium {
+        mantissa: [u8; 14],
+        scale: u8,
+    },
+    /// Any other `(mantissa, scale)`.
     Long(Box<(i128, u16)>),
     Large(Box<Digits>),
     NaN,
@@ -63,8 +69,8 @@ enum Stored {
     NegativeInfinity,
 }
 
-/// A borrowed view of a number for arithmetic. It merges the stored variants `Short` and `Long`
-/// into `Small`.
+/// A borrowed view of a number for arithmetic. It merges the stored variants `Short`, `Medium` and
+/// `Long` into `Small`.
 #[derive(Clone, Copy, Debug)]
 enum Form<'a> {
     /// `mantissa / 10^scale`, with `|mantissa| < SMALL_LIMIT`.
@@ -80,7 +86,23 @@ enum Form<'a> {
 
 /// Ten to the `exponent`, if it fits.
 fn ten_to(exponent: u32) -> Option<i128> {
-    (exponent <= 38).then(|| 10_i128.pow(exponent))
+    static POWERS: [i128; 39] = {
+        let (mut powers, mut exponent) = ([1; 39], 1);
+        while exponent < powers.len() {
+            powers[exponent] = powers[exponent - 1] * 10;
+            exponent += 1;
+        }
+        powers
+    };
+    POWERS.get(exponent as usize).copied()
+}
+
+/// The mantissa of a [`Stored::Medium`].
+#[inline]
+fn widened(mantissa: &[u8; 14]) -> i128 {
+    let mut bytes = [0; 16];
+    bytes[2..].copy_from_slice(mantissa);
+    i128::from_le_bytes(bytes) >> 16
 }
 
 fn overflow() -> SqlError {
@@ -120,9 +142,13 @@ impl Numeric {
 
     fn small(mantissa: i128, scale: u16) -> Numeric {
         debug_assert!(mantissa.abs() < SMALL_LIMIT, "a small mantissa");
-        Numeric(match i64::try_from(mantissa) {
-            Ok(mantissa) => Stored::Short { mantissa, scale },
-            Err(_) => Stored::Long(Box::new((mantissa, scale))),
+        Numeric(match (i64::try_from(mantissa), u8::try_from(scale)) {
+            (Ok(mantissa), _) => Stored::Short { mantissa, scale },
+            (Err(_), Ok(scale)) if (mantissa << 16) >> 16 == mantissa => {
+                let [mantissa @ .., _, _] = mantissa.to_le_bytes();
+                Stored::Medium { mantissa, scale }
+            }
+            (Err(_), _) => Stored::Long(Box::new((mantissa, scale))),
         })
     }
 
@@ -134,6 +160,9 @@ impl Numeric {
         match &self.0 {
             Stored::Short { mantissa, scale } => {
                 Form::Small { mantissa: (*mantissa).into(), scale: *scale }
+            }
+            Stored::Medium { mantissa, scale } => {
+                Form::Small { mantissa: widened(mantissa), scale: (*scale).into() }
             }
             Stored::Long(parts) => Form::Small { mantissa: parts.0, scale: parts.1 },
             Stored::Large(digits) => Form::Large(digits),
@@ -158,6 +187,7 @@ impl Numeric {
     }
 
     /// `mantissa / 10^scale`, for a scale of at most [`MAX_SCALE`].
+    #[inline]
     pub fn from_short(mantissa: i64, scale: u16) -> Numeric {
         Numeric(Stored::Short { mantissa, scale: scale.min(MAX_SCALE as u16) })
     }
@@ -218,11 +248,13 @@ impl Numeric {
     }
 
     /// The value as `mantissa / 10^scale` if it is small enough for arithmetic on integers.
+    #[inline]
     pub fn as_parts(&self) -> Option<(i128, u16)> {
         match &self.0 {
             Stored::Short { mantissa, scale } => Some(((*mantissa).into(), *scale)),
+            Stored::Medium { mantissa, scale } => Some((widened(mantissa), (*scale).into())),
             Stored::Long(parts) => Some(**parts),
-            _ => None,
+            Stored::Large(_) | Stored::NaN | Stored::Infinity | Stored::NegativeInfinity => None,
         }
     }
 
@@ -324,6 +356,7 @@ impl Numeric {
     }
 
     /// Both mantissas and their scale, if both values are `Short` and have the same scale.
+    #[inline]
     fn short_pair(&self, other: &Numeric) -> Option<(i64, i64, u16)> {
         match (&self.0, &other.0) {
             (
@@ -474,21 +507,18 @@ impl Numeric {
         if self.is_nan() {
             return Ok(Numeric::nan());
         }
-        let failure = |detail: String| {
+        let failure = |rule: &str| {
             SqlError::new(sqlstate::NUMERIC_VALUE_OUT_OF_RANGE, "numeric field overflow")
-                .detail(detail)
+                .detail(format!("A field with precision {precision}, scale {scale} {rule}."))
         };
-        let field = format!("A field with precision {precision}, scale {scale}");
         if self.is_infinite() {
-            return Err(failure(format!("{field} cannot hold an infinite value.")));
+            return Err(failure("cannot hold an infinite value"));
         }
         let rounded = self.round_to_scale(scale)?;
         let room = precision - scale;
         if !rounded.is_zero() && rounded.leading_exponent() >= room {
             let bound = if room == 0 { "1".to_owned() } else { format!("10^{room}") };
-            return Err(failure(format!(
-                "{field} must round to an absolute value less than {bound}."
-            )));
+            return Err(failure(&format!("must round to an absolute value less than {bound}")));
         }
         Ok(rounded)
     }
@@ -636,11 +666,11 @@ impl Eq for Numeric {}
 impl Hash for Numeric {
     fn hash<H: Hasher>(&self, state: &mut H) {
         // Equal values must have equal hashes whatever their scale, so trailing zeros are removed
-        // first. A `Long` or `Large` value may then fit in `Stored::Short`.
+        // first. A longer value may then fit in `Stored::Short`.
         let trimmed;
         let short = match &self.0 {
             Stored::Short { mantissa, scale } => Some((*mantissa, *scale)),
-            Stored::Long(_) | Stored::Large(_) => {
+            Stored::Medium { .. } | Stored::Long(_) | Stored::Large(_) => {
                 trimmed = self.trim_scale();
                 match &trimmed.0 {
                     Stored::Short { mantissa, scale } => Some((*mantissa, *scale)),

@@ -189,7 +189,7 @@ pub fn write_text(
         Datum::Int4(value) => out.push_str(itoa::Buffer::new().format(*value)),
         Datum::Int8(value) => out.push_str(itoa::Buffer::new().format(*value)),
         Datum::Text(text) if type_oid != types::oid::CHAR => out.push_str(text),
-        _ => out.push_str(&functions::input_output::output(environment, type_oid, datum)?),
+        _ => input_output::append_output(environment, type_oid, datum, out)?,
     }
     Ok(())
 }

@@ -162,12 +162,12 @@ pub fn datum_bytes(datum: &Datum) -> usize {
         Datum::Text(text) | Datum::Citext(text) | Datum::Ltree(text) => 16 + text.len(),
         Datum::Bytea(bytes) => 16 + bytes.len(),
         Datum::Numeric(number) => 48 + number.large_bytes(),
-        Datum::Uuid(_) | Datum::Interval(_) => 32,
+        Datum::Interval(_) => 32,
         Datum::Array(array) => 64 + array.elements.iter().map(datum_bytes).sum::<usize>(),
         Datum::Record(fields) => {
             16 + fields.iter().map(|(_, value)| 8 + datum_bytes(value)).sum::<usize>()
         }
-        Datum::Jsonb(json) => json_bytes(json),
+        Datum::Jsonb(json) => json.size_bytes(),
         Datum::Inet(_) => 48,
         Datum::Vector(values) => 16 + 4 * values.len(),
         Datum::Bits(bits) => 48 + bits.bytes().len(),
@@ -184,6 +184,7 @@ pub fn datum_bytes(datum: &Datum) -> usize {
         | Datum::Float8(_)
         | Datum::Char(_)
         | Datum::Oid(_)
+        | Datum::Uuid(_)
         | Datum::Date(_)
         | Datum::Time(_)
         | Datum::TimeTz(..)
@@ -199,20 +200,6 @@ pub fn datum_bytes(datum: &Datum) -> usize {
 fn range_bytes(range: &types::range::Range) -> usize {
     let bounds = [&range.lower, &range.upper].into_iter().filter_map(|bound| bound.value.as_ref());
     std::mem::size_of::<types::range::Range>() + bounds.map(datum_bytes).sum::<usize>()
-}
-
-fn json_bytes(json: &types::json::Json) -> usize {
-    limits::check();
-    use types::json::Json;
-    match json {
-        Json::Null | Json::Bool(_) => 32,
-        Json::Number(number) => 64 + number.large_bytes(),
-        Json::String(text) => 32 + text.len(),
-        Json::Array(items) => 32 + items.iter().map(json_bytes).sum::<usize>(),
-        Json::Object(pairs) => {
-            32 + pairs.iter().map(|(key, value)| 32 + key.len() + json_bytes(value)).sum::<usize>()
-        }
-    }
 }
 
 #[cfg(test)]

@@ -33,6 +33,7 @@ pub(crate) mod mathematics;
 pub(crate) mod money;
 pub(crate) mod networks;
 pub(crate) mod openpgp;
+mod parse_cache;
 pub(crate) mod patterns;
 pub(crate) mod ranges;
 pub(crate) mod regular_expression_functions;

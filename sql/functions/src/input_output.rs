@@ -40,9 +40,21 @@ fn mapped(
 
 /// The text form of a value of this type; the empty string for NULL.
 pub fn output(context: &dyn EvalContext, type_oid: Oid, value: &Datum) -> SqlResult<String> {
+    let mut written = String::new();
+    append_output(context, type_oid, value, &mut written)?;
+    Ok(written)
+}
+
+/// Appends the result of [`output`].
+pub fn append_output(
+    context: &dyn EvalContext,
+    type_oid: Oid,
+    value: &Datum,
+    out: &mut String,
+) -> SqlResult<()> {
     limits::check();
     match value {
-        Datum::Oid(object) if names_an_object(type_oid) => Ok(match *object {
+        Datum::Oid(object) if names_an_object(type_oid) => out.push_str(&match *object {
             // For `regoper` and `regoperator`, OID 0 prints as `0`, because the usual `-` would be
             // an operator name.
             0 if matches!(type_oid, oid::REGOPER | oid::REGOPERATOR) => "0".to_owned(),
@@ -59,17 +71,15 @@ pub fn output(context: &dyn EvalContext, type_oid: Oid, value: &Datum) -> SqlRes
                 Datum::Null => Ok(Datum::Null),
                 item => output(context, array.element, item).map(Datum::text),
             })?;
-            output(context, oid::TEXT_ARRAY, &texts)
+            append_output(context, oid::TEXT_ARRAY, &texts, out)?;
         }
-        Datum::Enum(position) => label(context, type_oid, *position),
+        Datum::Enum(position) => out.push_str(&label(context, type_oid, *position)?),
         value => {
-            let mut written = String::new();
             let named = with_labels(context, value, true)?;
-            let value = named.as_ref().unwrap_or(value);
-            types::io::output(type_oid, value, context.formats(), &mut written);
-            Ok(written)
+            types::io::output(type_oid, named.as_ref().unwrap_or(value), context.formats(), out);
         }
     }
+    Ok(())
 }
 
 /// The label of an enum's value.
@@ -112,9 +122,10 @@ fn with_labels(
                     elements.get_or_insert_with(|| array.elements.clone())[position] = text;
                 }
             }
-            let (element, dimensions) = (array.element, array.dimensions.clone());
-            Ok(elements
-                .map(|elements| Datum::Array(Array { element, dimensions, elements }.into())))
+            Ok(elements.map(|elements| {
+                let (element, dimensions) = (array.element, array.dimensions.clone());
+                Datum::Array(Array { element, dimensions, elements }.into())
+            }))
         }
         Datum::Money(_) if with_objects => {
             context.formats().require_locale(LocaleSetting::Monetary).map(|()| None)

@@ -104,7 +104,6 @@ const UNITS: &[(&str, Unit)] = &[
 
 impl Unit {
     pub fn parse(name: &str) -> Option<Unit> {
-        let name = name.to_ascii_lowercase();
-        UNITS.iter().find(|(known, _)| *known == name).map(|(_, unit)| *unit)
+        UNITS.iter().find(|(known, _)| known.eq_ignore_ascii_case(name)).map(|(_, unit)| *unit)
     }
 }

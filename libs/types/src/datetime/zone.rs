@@ -1,6 +1,7 @@
 //! Time zones.
 
 use std::cell::RefCell;
+use std::sync::Arc;
 
 use jiff::Timestamp;
 use jiff::civil::DateTime;
@@ -16,7 +17,8 @@ use crate::sqlstate;
 /// A time zone's rules. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Zone {
-    name: String,
+    /// `None` for a zone that is only an offset.
+    name: Option<Arc<str>>,
     rules: Rules,
 }
 
@@ -30,12 +32,14 @@ enum Rules {
     Abbreviation(TimeZone),
 }
 
-/// A one-entry cache: the last zone name that was looked up, and its zone.
-type Cache = RefCell<Option<(String, Zone)>>;
+/// The zone names that were last looked up, oldest first, and their zones.
+type Cache = RefCell<Vec<(String, Zone)>>;
+
+const CACHED_ZONES: usize = 8;
 
 thread_local! {
-    static LAST_ARGUMENT: Cache = const { RefCell::new(None) };
-    static LAST_SETTING: Cache = const { RefCell::new(None) };
+    static ARGUMENTS: Cache = const { RefCell::new(Vec::new()) };
+    static SETTINGS: Cache = const { RefCell::new(Vec::new()) };
 }
 
 /// The length of 400 years, after which the Gregorian calendar repeats, weekdays included.
@@ -50,9 +54,7 @@ const DEFAULT_DAYLIGHT_RULE: &str = ",M3.2.0,M11.1.0";
 const MAX_TRANSITIONS: usize = 4;
 
 fn cached(cache: &Cache, name: &str, look_up: fn(&str) -> Option<Zone>) -> SqlResult<Zone> {
-    if let Some((key, zone)) = &*cache.borrow()
-        && key == name
-    {
+    if let Some((_, zone)) = cache.borrow().iter().rfind(|(key, _)| key == name) {
         return Ok(zone.clone());
     }
     /// PostgreSQL's `TZ_STRLEN_MAX`.
@@ -61,7 +63,11 @@ fn cached(cache: &Cache, name: &str, look_up: fn(&str) -> Option<Zone>) -> SqlRe
     let zone = trimmed.and_then(look_up).ok_or_else(|| not_recognized(name))?;
     // The cache outlives the statement, so it must not keep a name that is padded with blanks.
     if name.len() <= MAX_NAME_BYTES {
-        cache.replace(Some((name.to_owned(), zone.clone())));
+        let mut cache = cache.borrow_mut();
+        if cache.len() == CACHED_ZONES {
+            cache.remove(0);
+        }
+        cache.push((name.to_owned(), zone.clone()));
     }
     Ok(zone)
 }
@@ -96,15 +102,16 @@ fn posix_parts(name: &str) -> Option<(&str, i32, &str)> {
 }
 
 impl Zone {
+    fn new(name: &str, rules: Rules) -> Zone {
+        Zone { name: Some(name.into()), rules }
+    }
+
     pub fn utc() -> Zone {
-        Zone { name: "UTC".to_owned(), rules: Rules::Fixed(0) }
+        Zone::new("UTC", Rules::Fixed(0))
     }
 
     pub fn fixed(seconds_east: i32) -> Zone {
-        let sign = if seconds_east < 0 { '-' } else { '+' };
-        let size = seconds_east.unsigned_abs();
-        let name = format!("{sign}{:02}:{:02}", size / 3600, size / 60 % 60);
-        Zone { name, rules: Rules::Fixed(seconds_east) }
+        Zone { name: None, rules: Rules::Fixed(seconds_east) }
     }
 
     /// Parses a case-insensitive IANA name, an abbreviation, a POSIX zone or an offset such as
@@ -113,7 +120,7 @@ impl Zone {
     /// A positive bare offset is west of UTC, as in POSIX, because PostgreSQL reads `AT TIME ZONE
     /// '+5'` and `SET TimeZone = '+05:30'` that way.
     pub fn parse(name: &str) -> SqlResult<Zone> {
-        LAST_ARGUMENT.with(|cache| {
+        ARGUMENTS.with(|cache| {
             cached(cache, name, |name| Zone::abbreviated(name).or_else(|| Zone::named(name)))
         })
     }
@@ -121,7 +128,7 @@ impl Zone {
     /// Like [`Zone::parse`], but for the `TimeZone` setting, where an IANA name takes precedence
     /// over an abbreviation. So `CET` is the zone with summer time, not a fixed offset.
     pub fn parse_setting(name: &str) -> SqlResult<Zone> {
-        LAST_SETTING.with(|cache| {
+        SETTINGS.with(|cache| {
             cached(cache, name, |name| Zone::named(name).or_else(|| Zone::abbreviated(name)))
         })
     }
@@ -150,26 +157,24 @@ impl Zone {
             Ok(index) => Rules::Fixed(ABBREVIATIONS[index].1),
             Err(_) => Rules::Abbreviation(TimeZone::get(defining_zone(&name)?).ok()?),
         };
-        Some(Zone { name, rules })
+        Some(Zone::new(&name, rules))
     }
 
     fn named(name: &str) -> Option<Zone> {
         let name = name.to_ascii_uppercase();
         if name == "UTC" || name == "GMT" {
-            return Some(Zone { name, rules: Rules::Fixed(0) });
+            return Some(Zone::new(&name, Rules::Fixed(0)));
         }
         if let Ok(zone) = TimeZone::get(&name) {
-            return Some(Zone {
-                name: zone.iana_name().unwrap_or(&name).to_owned(),
-                rules: Rules::Table(zone),
-            });
+            let name = zone.iana_name().unwrap_or(&name);
+            return Some(Zone::new(name, Rules::Table(zone.clone())));
         }
         let rules = match posix_parts(&name)? {
             (_, seconds, "") => Rules::Fixed(seconds),
             (.., daylight) if daylight.contains(',') => Rules::Table(TimeZone::posix(&name).ok()?),
             _ => Rules::Table(TimeZone::posix(&format!("{name}{DEFAULT_DAYLIGHT_RULE}")).ok()?),
         };
-        Some(Zone { name, rules })
+        Some(Zone::new(&name, rules))
     }
 
     /// Whether the zone's offset depends on the date, so that a time of day alone is not enough to
@@ -194,8 +199,14 @@ impl Zone {
         matches!(self.rules, Rules::Fixed(_))
     }
 
-    pub fn name(&self) -> &str {
-        &self.name
+    pub fn name(&self) -> String {
+        if let Some(name) = &self.name {
+            return name.to_string();
+        }
+        let seconds_east = self.offset_at(0);
+        let sign = if seconds_east < 0 { '-' } else { '+' };
+        let size = seconds_east.unsigned_abs();
+        format!("{sign}{:02}:{:02}", size / 3600, size / 60 % 60)
     }
 
     /// Seconds east of UTC at an instant (microseconds since 2000-01-01 UTC).
@@ -204,16 +215,16 @@ impl Zone {
             Rules::Fixed(seconds) => *seconds,
             Rules::Table(zone) => zone.to_offset(instant(timestamptz)).seconds(),
             Rules::Abbreviation(zone) => {
-                let at = instant(timestamptz);
+                let (at, name) = (instant(timestamptz), self.name.as_deref().unwrap_or_default());
                 let current = zone.to_offset_info(at);
-                if current.abbreviation() == self.name {
+                if current.abbreviation() == name {
                     return current.offset().seconds();
                 }
                 let mut nearby = zone
                     .preceding(at)
                     .take(MAX_TRANSITIONS)
                     .chain(zone.following(at).take(MAX_TRANSITIONS));
-                let last_use = nearby.find(|transition| transition.abbreviation() == self.name);
+                let last_use = nearby.find(|transition| transition.abbreviation() == name);
                 last_use.map_or(current.offset(), |transition| transition.offset()).seconds()
             }
         }
@@ -243,7 +254,8 @@ impl Zone {
     pub fn abbreviation_at(&self, timestamptz: i64) -> String {
         match &self.rules {
             Rules::Fixed(_) | Rules::Abbreviation(_) => {
-                posix_parts(&self.name).map_or(self.name.as_str(), |parts| parts.0).to_owned()
+                let name = self.name();
+                posix_parts(&name).map_or(name.as_str(), |parts| parts.0).to_owned()
             }
             Rules::Table(zone) => {
                 zone.to_offset_info(instant(timestamptz)).abbreviation().to_owned()

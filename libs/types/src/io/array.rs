@@ -353,9 +353,9 @@ fn write_level(
         match next.next() {
             None | Some(Datum::Null) => out.push_str("NULL"),
             Some(datum) => {
-                let mut text = String::new();
-                element(datum, &mut text);
-                write_quoted(&text, delimiter, out);
+                let start = out.len();
+                element(datum, out);
+                quote_from(start, delimiter, out);
             }
         }
         return;
@@ -371,19 +371,22 @@ fn write_level(
     out.push('}');
 }
 
-/// Writes an element, in quotes if it would otherwise parse differently.
-fn write_quoted(text: &str, delimiter: char, out: &mut String) {
+/// Quotes the element that `out` has from `start` on, if it would otherwise parse differently.
+fn quote_from(start: usize, delimiter: char, out: &mut String) {
+    let text = &out[start..];
+    let needs_escape = |byte: u8| matches!(byte, b'"' | b'\\');
+    let is_special = |byte: u8| needs_escape(byte) || matches!(byte, b'{' | b'}') || is_space(byte);
     let plain = !text.is_empty()
         && !text.eq_ignore_ascii_case("null")
-        && !text.chars().any(|character| {
-            character == delimiter
-                || matches!(character, '"' | '\\' | '{' | '}')
-                || (character.is_ascii() && is_space(character as u8))
-        });
+        && !text.bytes().any(|byte| is_special(byte) || char::from(byte) == delimiter);
     if plain {
-        out.push_str(text);
         return;
     }
+    if !text.bytes().any(needs_escape) {
+        out.insert(start, '"');
+        return out.push('"');
+    }
+    let text = out.split_off(start);
     out.push('"');
     for character in text.chars() {
         limits::check();

@@ -13,7 +13,7 @@ use crate::bits::BitString;
 use crate::builtin::{element_of, multirange_of, range_of, type_name};
 use crate::error::{SqlError, SqlResult};
 use crate::formats::Formats;
-use crate::json::{self, Json};
+use crate::json::{self, Jsonb};
 use crate::network::Inet;
 use crate::numeric::Numeric;
 use crate::oid::{self, Oid};
@@ -59,7 +59,7 @@ pub fn send(type_oid: Oid, datum: &Datum, formats: &Formats, out: &mut BytesMut)
         Datum::Float4(value) => out.put_f32(*value),
         Datum::Float8(value) => out.put_f64(*value),
         Datum::Numeric(value) => {
-            let mut bytes = Vec::new();
+            let mut bytes = Vec::with_capacity(32);
             value.to_wire(&mut bytes);
             out.put_slice(&bytes);
         }
@@ -90,9 +90,9 @@ pub fn send(type_oid: Oid, datum: &Datum, formats: &Formats, out: &mut BytesMut)
             out.put_i32(value.days);
             out.put_i32(value.months);
         }
-        Datum::Jsonb(_) => {
-            let mut text = String::new();
-            output(type_oid, datum, formats, &mut text);
+        Datum::Jsonb(value) => {
+            let mut text = String::with_capacity(value.as_bytes().len() * 3 / 2);
+            value.view().write(&mut text);
             out.put_u8(JSONB_VERSION);
             out.put_slice(text.as_bytes());
         }
@@ -374,7 +374,7 @@ fn receive_value(
             let offset = u64::from(u16::from_be_bytes(reader.array()?));
             crate::tid::literal((block << 16) | offset)
         }
-        oid::UUID => Datum::Uuid(Arc::new(Uuid::from_bytes(reader.array()?))),
+        oid::UUID => Datum::Uuid(Uuid::from_bytes(reader.array()?)),
         oid::OID
         | oid::XID
         | oid::CID
@@ -449,7 +449,7 @@ fn receive_jsonb(reader: &mut Reader<'_>) -> SqlResult<Datum> {
             format!("unsupported jsonb version number {version}"),
         ));
     }
-    Ok(Datum::Jsonb(Arc::new(Json::parse(reader.text()?)?)))
+    Ok(Datum::Jsonb(Jsonb::parse(reader.text()?)?))
 }
 
 fn receive_jsonpath(reader: &mut Reader<'_>) -> SqlResult<Datum> {

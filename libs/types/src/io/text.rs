@@ -17,7 +17,7 @@ use crate::bits::BitString;
 use crate::builtin::{element_of, multirange_of, range_of, type_by_sql_name, type_name};
 use crate::error::{SqlError, SqlResult};
 use crate::formats::{Formats, IntervalFormat};
-use crate::json::{self, Json};
+use crate::json::{self, Jsonb};
 use crate::jsonpath::JsonPath;
 use crate::numeric::{Numeric, trim};
 use crate::oid::{self, Oid};
@@ -57,12 +57,12 @@ pub fn input(
         oid::CHAR => Datum::Char(parse_char(text)),
         oid::BYTEA => Datum::Bytea(parse_bytea(text)?.into()),
         oid::TID => crate::tid::parse(text)?,
-        oid::UUID => Datum::Uuid(Arc::new(parse_uuid(text)?)),
+        oid::UUID => Datum::Uuid(parse_uuid(text)?),
         oid::JSON => {
             json::validate(text)?;
             Datum::text(text)
         }
-        oid::JSONB => Datum::Jsonb(Arc::new(Json::parse(text)?)),
+        oid::JSONB => Datum::Jsonb(Jsonb::parse(text)?),
         oid::TSVECTOR => Datum::text(text_search::Vector::parse(text)?.to_string()),
         oid::TSQUERY => Datum::text(text_search::Query::parse(text)?.to_string()),
         oid::JSONPATH => Datum::text(JsonPath::parse(text)?.to_string()),
@@ -311,9 +311,7 @@ pub fn output(type_oid: Oid, datum: &Datum, formats: &Formats, out: &mut String)
         }
         Datum::Float4(value) => write_float4(*value, formats.extra_float_digits, out),
         Datum::Float8(value) => write_float8(*value, formats.extra_float_digits, out),
-        Datum::Numeric(value) => {
-            let _ = write!(out, "{value}");
-        }
+        Datum::Numeric(value) => value.write(out),
         Datum::Text(value) | Datum::Citext(value) | Datum::Ltree(value) => out.push_str(value),
         Datum::Hstore(value) => value.write(out),
         Datum::Bytea(value) if type_oid == oid::TID => formats.sent_tids.write(value, out),
@@ -324,9 +322,7 @@ pub fn output(type_oid: Oid, datum: &Datum, formats: &Formats, out: &mut String)
             let _ = write!(out, "\\{value:03o}");
         }
         Datum::Oid(value) => write_oid(type_oid, *value, out),
-        Datum::Uuid(value) => {
-            let _ = write!(out, "{}", value.hyphenated());
-        }
+        Datum::Uuid(value) => out.push_str(value.hyphenated().encode_lower(&mut [0; 36])),
         Datum::Date(value) => datetime::format_date(*value, formats, out),
         Datum::Time(value) => datetime::format_time(*value, out),
         Datum::TimeTz(value, west) => datetime::format_timetz(*value, *west, out),
@@ -336,7 +332,7 @@ pub fn output(type_oid: Oid, datum: &Datum, formats: &Formats, out: &mut String)
             let format: IntervalFormat = formats.interval_format;
             datetime::format_interval(value, format, out);
         }
-        Datum::Jsonb(value) => value.write(out),
+        Datum::Jsonb(value) => value.view().write(out),
         Datum::Array(array) if matches!(type_oid, oid::INT2VECTOR | oid::OIDVECTOR) => {
             for (index, element) in array.elements.iter().enumerate() {
                 out.push_str(if index > 0 { " " } else { "" });

@@ -1,6 +1,8 @@
 //! Reading JSON, with PostgreSQL's messages.
 
-use super::Json;
+use std::borrow::Cow;
+
+use super::{Builder, Json, Jsonb};
 use crate::error::{SqlError, SqlResult};
 use crate::numeric::Numeric;
 use crate::sqlstate;
@@ -22,10 +24,18 @@ pub(super) fn parse(text: &str) -> SqlResult<Json> {
     parser.document()
 }
 
+pub(super) fn encode(text: &str) -> SqlResult<Jsonb> {
+    let mut parser = Parser { text, position: 0, build: true };
+    let mut builder = Builder::new();
+    parser.encode(0, "JSON value", &mut builder)?;
+    parser.finish()?;
+    Ok(builder.finish())
+}
+
 pub(super) struct Parser<'a> {
     pub(super) text: &'a str,
     pub(super) position: usize,
-    /// Whether to build the tree. If so, escapes that cannot be converted to text are errors.
+    /// Whether to build the value. If so, escapes that cannot be converted to text are errors.
     pub(super) build: bool,
 }
 
@@ -137,7 +147,8 @@ impl<'a> Parser<'a> {
         match self.peek() {
             Some(b'{') => self.object(depth + 1),
             Some(b'[') => self.array(depth + 1),
-            Some(b'"') => self.string().map(Json::String),
+            Some(b'"') if !self.build => self.string().map(|_| Json::Null),
+            Some(b'"') => self.string().map(|text| Json::String(text.into_owned())),
             Some(b'-' | b'0'..=b'9') => self.number(),
             _ => {
                 let end = self.token_end();
@@ -151,6 +162,38 @@ impl<'a> Parser<'a> {
                 Ok(value)
             }
         }
+    }
+
+    /// Like [`Parser::value`], but appends the value to `out`.
+    fn encode(&mut self, depth: usize, expected: &str, out: &mut Builder) -> SqlResult<()> {
+        self.skip_space();
+        match self.peek() {
+            Some(b'{') => {
+                let object = out.open();
+                self.members(depth + 1, &mut |parser, key| {
+                    out.key(&key);
+                    parser.encode(depth + 1, "JSON value", out)
+                })?;
+                out.close_object(object);
+            }
+            Some(b'[') => {
+                let array = out.open();
+                self.elements(depth + 1, &mut |parser, expected| {
+                    parser.encode(depth + 1, expected, out)
+                })?;
+                out.close_array(array);
+            }
+            Some(b'"') => out.string(&self.string()?),
+            _ => out.tree(&self.value(depth, expected)?),
+        }
+        Ok(())
+    }
+
+    /// Checks the next value, and returns its source text.
+    fn part(&mut self, depth: usize, expected: &str) -> SqlResult<&'a str> {
+        let start = self.position;
+        self.value(depth, expected)?;
+        Ok(&self.text[start..self.position])
     }
 
     fn check_depth(&self, depth: usize) -> SqlResult<()> {
@@ -169,7 +212,9 @@ impl<'a> Parser<'a> {
             return self.array_parts(depth, &mut |_| ()).map(|()| Json::Null);
         }
         let mut elements = Vec::new();
-        self.array_values(depth, &mut |_, element| elements.push(element))?;
+        self.elements(depth, &mut |parser, expected| {
+            parser.value(depth, expected).map(|element| elements.push(element))
+        })?;
         Ok(Json::Array(elements))
     }
 
@@ -179,10 +224,15 @@ impl<'a> Parser<'a> {
         depth: usize,
         emit: &mut dyn FnMut(&'a str),
     ) -> SqlResult<()> {
-        self.array_values(depth, &mut |text, _| emit(text))
+        self.elements(depth, &mut |parser, expected| parser.part(depth, expected).map(&mut *emit))
     }
 
-    fn array_values(&mut self, depth: usize, emit: &mut dyn FnMut(&'a str, Json)) -> SqlResult<()> {
+    /// Parses an array. `element` parses each element, given the words for what is expected there.
+    fn elements(
+        &mut self,
+        depth: usize,
+        element: &mut dyn FnMut(&mut Self, &str) -> SqlResult<()>,
+    ) -> SqlResult<()> {
         self.check_depth(depth)?;
         self.position += 1;
         self.skip_space();
@@ -193,10 +243,8 @@ impl<'a> Parser<'a> {
         let mut expected = "array element or \"]\"";
         loop {
             self.skip_space();
-            let start = self.position;
-            let element = self.value(depth, expected)?;
+            element(self, expected)?;
             expected = "JSON value";
-            emit(&self.text[start..self.position], element);
             self.skip_space();
             match self.peek() {
                 Some(b',') => self.position += 1,
@@ -214,7 +262,9 @@ impl<'a> Parser<'a> {
             return self.object_parts(depth, &mut |_, _| ()).map(|()| Json::Null);
         }
         let mut pairs = Vec::new();
-        self.object_values(depth, &mut |key, _, value| pairs.push((key, value)))?;
+        self.members(depth, &mut |parser, key| {
+            parser.value(depth, "JSON value").map(|value| pairs.push((key.into_owned(), value)))
+        })?;
         Ok(Json::object(pairs))
     }
 
@@ -222,15 +272,18 @@ impl<'a> Parser<'a> {
     pub(super) fn object_parts(
         &mut self,
         depth: usize,
-        emit: &mut dyn FnMut(String, &'a str),
+        emit: &mut dyn FnMut(Cow<'a, str>, &'a str),
     ) -> SqlResult<()> {
-        self.object_values(depth, &mut |key, text, _| emit(key, text))
+        self.members(depth, &mut |parser, key| {
+            parser.part(depth, "JSON value").map(|part| emit(key, part))
+        })
     }
 
-    fn object_values(
+    /// Parses an object. `value` parses the value after each key.
+    fn members(
         &mut self,
         depth: usize,
-        emit: &mut dyn FnMut(String, &'a str, Json),
+        value: &mut dyn FnMut(&mut Self, Cow<'a, str>) -> SqlResult<()>,
     ) -> SqlResult<()> {
         self.check_depth(depth)?;
         self.position += 1;
@@ -253,9 +306,7 @@ impl<'a> Parser<'a> {
             }
             self.position += 1;
             self.skip_space();
-            let start = self.position;
-            let value = self.value(depth, "JSON value")?;
-            emit(key, &self.text[start..self.position], value);
+            value(self, key)?;
             self.skip_space();
             match self.peek() {
                 Some(b',') => self.position += 1,
@@ -316,13 +367,15 @@ impl<'a> Parser<'a> {
         Numeric::parse(&self.text[start..end]).map(Json::Number)
     }
 
-    fn string(&mut self) -> SqlResult<String> {
+    fn string(&mut self) -> SqlResult<Cow<'a, str>> {
         let start = self.position;
         let mut position = start + 1;
         let mut value = String::new();
         let mut copied = position;
         loop {
             limits::check();
+            let is_plain = |byte: &&u8| !matches!(byte, b'"' | b'\\' | 0..=0x1f);
+            position += self.bytes()[position..].iter().take_while(is_plain).count();
             let Some(&byte) = self.bytes().get(position) else {
                 let token = &self.text[start..];
                 let detail = format!("Token \"{token}\" is invalid.");
@@ -334,17 +387,16 @@ impl<'a> Parser<'a> {
                     let detail = format!("Character with value 0x{byte:02x} must be escaped.");
                     return Err(self.error(detail, position));
                 }
-                b'\\' => {
+                _ => {
                     value.push_str(&self.text[copied..position]);
                     position = self.escape(position + 1, &mut value)?;
                     copied = position;
                 }
-                _ => position += 1,
             }
         }
-        value.push_str(&self.text[copied..position]);
         self.position = position + 1;
-        Ok(value)
+        let last = &self.text[copied..position];
+        Ok(if value.is_empty() { last.into() } else { (value + last).into() })
     }
 
     /// Decodes the escape after a backslash, and returns the offset after it.

@@ -1,6 +1,8 @@
 //! Access to the parts of a `json` value as source text, which preserves white space, escapes, key
 //! order and duplicate keys.
 
+use std::borrow::Cow;
+
 use super::Json;
 use super::parse::Parser;
 use crate::error::SqlResult;
@@ -10,7 +12,7 @@ use crate::error::SqlResult;
 pub enum Parts<'a> {
     /// An object's members in the order written: each key with its escapes decoded, and the source
     /// text of its value.
-    Object(Vec<(String, &'a str)>),
+    Object(Vec<(Cow<'a, str>, &'a str)>),
     Array(Vec<&'a str>),
     Scalar(&'a str),
 }

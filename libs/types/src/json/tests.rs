@@ -18,6 +18,7 @@ fn jsonb_text_output_matches_postgresql() {
         ("[true,false,null]", "[true, false, null]"),
     ] {
         assert_eq!(Json::parse(text).expect(text).to_string(), expected);
+        assert_eq!(Jsonb::parse(text).expect(text).view().to_string(), expected);
         validate(text).expect(text);
     }
 }
@@ -39,16 +40,17 @@ fn json_syntax_errors_carry_detail_and_context() {
         ("\"\\x\"", "Escape sequence \"\\x\" is invalid.", "JSON data, line 1: \"\\x..."),
         ("[1,]", "Expected JSON value, but found \"]\".", "JSON data, line 1: [1,]"),
     ] {
-        for error in [Json::parse(text).expect_err(text), validate(text).expect_err(text)] {
+        for error in [Json::parse(text).map(drop), Jsonb::parse(text).map(drop), validate(text)] {
+            let error = error.expect_err(text);
             assert_eq!(error.sqlstate(), "22P02");
             assert_eq!(error.message(), "invalid input syntax for type json");
             assert_eq!(error.fields().detail.as_deref(), Some(detail), "{text}");
             assert_eq!(error.fields().context.as_deref(), Some(context), "{text}");
         }
     }
-    assert_eq!(Json::parse("\"\\u0000\"").expect_err("nul").sqlstate(), "22P05");
+    assert_eq!(Jsonb::parse("\"\\u0000\"").expect_err("nul").sqlstate(), "22P05");
     let deep = "[".repeat(100_000);
-    assert_eq!(Json::parse(&deep).expect_err("deep").sqlstate(), "54001");
+    assert_eq!(Jsonb::parse(&deep).expect_err("deep").sqlstate(), "54001");
 }
 
 #[test]
@@ -72,18 +74,19 @@ fn jsonb_order_matches_postgresql() {
     for (index, left) in ascending.iter().enumerate() {
         for (other, right) in ascending.iter().enumerate() {
             let (left, right) =
-                (Json::parse(left).expect("json"), Json::parse(right).expect("json"));
-            assert_eq!(left.cmp(&right), index.cmp(&other), "{left} {right}");
+                (Jsonb::parse(left).expect("json"), Jsonb::parse(right).expect("json"));
+            assert_eq!(left.cmp(&right), index.cmp(&other), "{left:?} {right:?}");
         }
     }
 }
 
 #[test]
 fn jsonb_path_lookup_and_containment_match_postgresql() {
-    let value = Json::parse(r#"{"a": [10, {"b": null}], "c": "x"}"#).expect("json");
-    assert_eq!(value.get_path(&["a", "0"]).expect("found").to_string(), "10");
-    assert_eq!(value.get_path(&["a", "-1", "b"]).map(Json::type_name), Some("null"));
-    assert!(value.get_path(&["a", "7"]).is_none());
+    let value = Jsonb::parse(r#"{"a": [10, {"b": null}], "c": "x"}"#).expect("json");
+    let at = |path: &[&str]| path.iter().try_fold(value.view(), |value, step| value.get_step(step));
+    assert_eq!(at(&["a", "0"]).expect("found").to_string(), "10");
+    assert_eq!(at(&["a", "-1", "b"]).map(JsonbRef::type_name), Some("null"));
+    assert!(at(&["a", "7"]).is_none());
     for (left, right, expected) in [
         (r#"{"a": 1, "b": 2}"#, r#"{"b": 2}"#, true),
         ("[1, 2, 3]", "[3, 1, 1]", true),
@@ -93,8 +96,8 @@ fn jsonb_path_lookup_and_containment_match_postgresql() {
         ("[[1]]", "[1]", false),
         ("{}", "[]", false),
     ] {
-        let (left, right) = (Json::parse(left).expect("json"), Json::parse(right).expect("json"));
-        assert_eq!(left.contains(&right), expected, "{left} {right}");
+        let (left, right) = (Jsonb::parse(left).expect("json"), Jsonb::parse(right).expect("json"));
+        assert_eq!(left.view().contains(right.view()), expected, "{left:?} {right:?}");
     }
     let mut pretty = String::new();
     Json::parse("{\"a\":[1]}").expect("json").write_pretty(&mut pretty);
@@ -106,7 +109,7 @@ fn extracted_json_members_keep_their_source_text() {
     use super::slices::{Parts, at_path, parts};
     let text = r#" {"a" : [1 , 2.0], "\u0062":{ } } "#;
     let Ok(Parts::Object(members)) = parts(text) else { panic!("an object") };
-    assert_eq!(members, [("a".to_owned(), "[1 , 2.0]"), ("b".to_owned(), "{ }")]);
+    assert_eq!(members, [("a".into(), "[1 , 2.0]"), ("b".into(), "{ }")]);
     assert_eq!(at_path(text, &["a", "-1"]).expect("valid"), Some("2.0"));
     assert_eq!(at_path(text, &["a", "x"]).expect("valid"), None);
     assert_eq!(parts(" 1 "), Ok(Parts::Scalar("1")));

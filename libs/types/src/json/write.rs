@@ -3,33 +3,82 @@
 use std::fmt;
 use std::fmt::Write;
 
-use super::Json;
+use super::binary::{Reader, Token, number, text};
+use super::{Json, JsonbRef};
 
 /// Appends `text` as a JSON string with its quotes.
 pub fn write_string(text: &str, out: &mut String) {
+    let needs_escape = |byte: u8| byte < 0x20 || byte == b'"' || byte == b'\\';
+    limits::reserve(text.len());
     out.push('"');
-    for character in text.chars() {
+    let mut rest = text;
+    while let Some(at) = rest.bytes().position(needs_escape) {
         limits::check();
-        match character {
-            '"' => out.push_str("\\\""),
-            '\\' => out.push_str("\\\\"),
-            '\n' => out.push_str("\\n"),
-            '\r' => out.push_str("\\r"),
-            '\t' => out.push_str("\\t"),
-            '\u{8}' => out.push_str("\\b"),
-            '\u{c}' => out.push_str("\\f"),
-            character if (character as u32) < 0x20 => {
+        out.push_str(&rest[..at]);
+        match rest.as_bytes()[at] {
+            b'"' => out.push_str("\\\""),
+            b'\\' => out.push_str("\\\\"),
+            b'\n' => out.push_str("\\n"),
+            b'\r' => out.push_str("\\r"),
+            b'\t' => out.push_str("\\t"),
+            0x08 => out.push_str("\\b"),
+            0x0c => out.push_str("\\f"),
+            byte => {
                 // Writing to a string cannot fail.
-                let _ = write!(out, "\\u{:04x}", character as u32);
+                let _ = write!(out, "\\u{byte:04x}");
             }
-            character => out.push(character),
         }
+        rest = &rest[at + 1..];
     }
+    out.push_str(rest);
     out.push('"');
 }
 
-impl Json {
+impl JsonbRef<'_> {
     /// Writes the value as PostgreSQL prints `jsonb`: `{"a": 1, "b": [1, 2]}`.
+    pub fn write(self, out: &mut String) {
+        write_next(&mut Reader(self.bytes), out);
+    }
+}
+
+fn write_next(reader: &mut Reader<'_>, out: &mut String) {
+    limits::check();
+    match reader.token() {
+        Token::Null => out.push_str("null"),
+        Token::Bool(value) => out.push_str(if value { "true" } else { "false" }),
+        Token::Number(bytes) => number(bytes).write(out),
+        Token::String(bytes) => write_string(text(bytes), out),
+        Token::Array(count) => {
+            out.push('[');
+            for index in 0..count {
+                out.push_str(if index > 0 { ", " } else { "" });
+                write_next(reader, out);
+            }
+            out.push(']');
+        }
+        Token::Object(count) => {
+            out.push('{');
+            for index in 0..count {
+                out.push_str(if index > 0 { ", " } else { "" });
+                write_string(text(reader.counted()), out);
+                out.push_str(": ");
+                write_next(reader, out);
+            }
+            out.push('}');
+        }
+    }
+}
+
+impl fmt::Display for JsonbRef<'_> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut text = String::new();
+        self.write(&mut text);
+        formatter.write_str(&text)
+    }
+}
+
+impl Json {
+    /// Writes the same text as [`JsonbRef::write`].
     pub fn write(&self, out: &mut String) {
         limits::check();
         match self {
@@ -60,9 +109,7 @@ impl Json {
             Json::Null => out.push_str("null"),
             Json::Bool(true) => out.push_str("true"),
             Json::Bool(false) => out.push_str("false"),
-            Json::Number(number) => {
-                let _ = write!(out, "{number}");
-            }
+            Json::Number(number) => number.write(out),
             Json::String(text) => write_string(text, out),
             Json::Array(_) | Json::Object(_) => {}
         }

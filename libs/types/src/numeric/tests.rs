@@ -227,3 +227,29 @@ fn numeric_converts_to_and_from_native_numbers() {
     assert_eq!(number("0.1").to_f64(), 0.1);
     assert!(number("1e400").try_to_f64().is_err());
 }
+
+#[test]
+fn numbers_of_every_length_print_and_are_stored_exactly() {
+    let random = &mut crate::random::Random(1);
+    let digits = ["0", "0", "1", "5", "9"];
+    let edges = [1_i128 << 63, 1 << 111].into_iter().flat_map(|edge| [edge - 1, edge, edge + 1]);
+    let mut texts: Vec<String> = edges.map(|edge| edge.to_string()).collect();
+    for _ in 0..5_000 {
+        let (whole, fraction) = (random.text(&digits, 22), random.text(&digits, 28));
+        let whole = Some(whole.trim_start_matches('0')).filter(|whole| !whole.is_empty());
+        texts.push(format!("{}.{fraction}1", whole.unwrap_or("0")));
+    }
+    for text in texts.iter().flat_map(|text| [text.clone(), format!("-{text}")]) {
+        let value = number(&text);
+        let (mut written, mut stored) = (String::new(), Vec::new());
+        value.write(&mut written);
+        assert_eq!(written, text);
+        value.write_stored(&mut stored);
+        let read = Numeric::from_stored(&stored).expect("well formed");
+        assert_eq!(format!("{read:?}"), format!("{value:?}"));
+        let padded = value.mul(&number("1.00")).expect("in range");
+        assert!(padded == value && hash_of(&padded) == hash_of(&value), "{text}");
+        let back = value.add(&value).and_then(|double| double.sub(&value)).expect("in range");
+        assert_eq!(back.to_string(), text);
+    }
+}

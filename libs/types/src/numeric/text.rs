@@ -1,15 +1,20 @@
 //! Reading and printing numbers.
 
-use std::fmt;
+use std::fmt::{self, Write};
 use std::str::FromStr;
 
+use smallvec::SmallVec;
+
 use super::digits::{Digits, GROUP_DIGITS, GroupVec};
-use super::{Form, MAX_SCALE, Numeric, overflow};
+use super::{Form, MAX_SCALE, Numeric, Stored, overflow};
 use crate::error::{SqlError, SqlResult};
 use crate::sqlstate;
 
 /// A number with a larger exponent overflows, regardless of its digits.
 const MAX_EXPONENT: i64 = 1 << 29;
+
+/// Decimal digits, one in each byte.
+type DigitVec = SmallVec<[u8; 48]>;
 
 fn syntax_error(text: &str) -> SqlError {
     SqlError::new(
@@ -29,6 +34,31 @@ pub(crate) fn trim(text: &str) -> &str {
 }
 
 impl Numeric {
+    /// Appends the text form. It is several times faster than `write!` for most values.
+    pub fn write(&self, out: &mut String) {
+        let Stored::Short { mantissa, scale: scale @ ..24 } = self.0 else {
+            // Writing to a string cannot fail.
+            let _ = write!(out, "{self}");
+            return;
+        };
+        let mut digits = [b'0'; 24];
+        let (mut start, mut rest) = (digits.len(), mantissa.unsigned_abs());
+        while rest > 0 {
+            start -= 1;
+            digits[start] += (rest % 10) as u8;
+            rest /= 10;
+        }
+        let point = digits.len() - usize::from(scale);
+        if mantissa < 0 {
+            out.push('-');
+        }
+        out.extend(digits[start.min(point - 1)..point].iter().copied().map(char::from));
+        if scale > 0 {
+            out.push('.');
+            out.extend(digits[point..].iter().copied().map(char::from));
+        }
+    }
+
     /// Parses the text form. Invalid syntax fails with 22P02.
     pub fn parse(text: &str) -> SqlResult<Numeric> {
         let body = trim(text);
@@ -64,7 +94,7 @@ fn special(word: &str, negative: bool, signed: bool) -> Option<Numeric> {
 
 /// Appends the digits at `position` to `into`, and advances past them. A single underscore is
 /// allowed between two digits.
-fn take_digits(bytes: &[u8], position: &mut usize, into: &mut Vec<u8>) -> Option<()> {
+fn take_digits(bytes: &[u8], position: &mut usize, into: &mut DigitVec) -> Option<()> {
     while let Some(&byte) = bytes.get(*position) {
         limits::check();
         if byte.is_ascii_digit() {
@@ -85,7 +115,7 @@ fn take_digits(bytes: &[u8], position: &mut usize, into: &mut Vec<u8>) -> Option
 
 fn decimal(bytes: &[u8], negative: bool, text: &str) -> SqlResult<Numeric> {
     let wrong = || syntax_error(text);
-    let mut digits = Vec::with_capacity(bytes.len());
+    let mut digits = DigitVec::with_capacity(bytes.len());
     let mut position = 0;
     take_digits(bytes, &mut position, &mut digits).ok_or_else(wrong)?;
     let whole = digits.len();
@@ -103,7 +133,7 @@ fn decimal(bytes: &[u8], negative: bool, text: &str) -> SqlResult<Numeric> {
         if matches!(bytes.get(position), Some(b'+' | b'-')) {
             position += 1;
         }
-        let mut written = Vec::new();
+        let mut written = DigitVec::new();
         take_digits(bytes, &mut position, &mut written).ok_or_else(wrong)?;
         if written.is_empty() {
             return Err(wrong());

@@ -1,22 +1,21 @@
 //! Decides whether a `tsvector` document matches a `tsquery`.
 
 use super::query::{Operand, Query};
-use super::vector::Vector;
+use super::search::VectorText;
 
 /// Returns the ascending positions at which a query word occurs in the document, or `None` if it
 /// occurs but its positions are unknown.
 pub type Lookup<'a> = &'a dyn Fn(&Operand) -> Option<Vec<i32>>;
 
 /// The `@@` operator. A lexeme without positions matches regardless of the weights in the query.
-pub fn matches(vector: &Vector, query: &Query) -> bool {
+pub fn matches(vector: VectorText<'_>, query: &Query) -> bool {
     holds(query, &|operand| {
         let mut at = Vec::new();
         for lexeme in vector.find_all(&operand.word, operand.prefix) {
-            limits::check();
-            if lexeme.positions.is_empty() {
+            if !lexeme.has_positions() {
                 return None;
             }
-            let weighted = lexeme.positions.iter().filter(|position| {
+            let weighted = lexeme.positions().filter(|position| {
                 operand.weights == 0 || operand.weights & (1 << position.weight) != 0
             });
             at.extend(weighted.map(|position| i32::from(position.at)));

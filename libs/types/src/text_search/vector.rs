@@ -1,6 +1,6 @@
 //! `tsvector`: sorted lexemes, each with its positions in the document.
 
-use std::fmt;
+use std::fmt::{self, Write};
 
 use crate::error::{SqlError, SqlResult};
 use crate::sqlstate;
@@ -87,30 +87,11 @@ impl Vector {
         }
         Ok(Vector::new(lexemes))
     }
-
-    pub fn find(&self, word: &str) -> Option<&Lexeme> {
-        let found = self
-            .lexemes
-            .binary_search_by(|lexeme| lexeme.word.as_bytes().cmp(word.as_bytes()))
-            .ok()?;
-        self.lexemes.get(found)
-    }
-
-    /// The lexemes that equal `word`, or that start with it if `prefix` is set.
-    pub fn find_all(&self, word: &str, prefix: bool) -> &[Lexeme] {
-        let before = |lexeme: &Lexeme| lexeme.word.as_bytes() < word.as_bytes();
-        let start = self.lexemes.partition_point(before);
-        let fits = |lexeme: &&Lexeme| {
-            if prefix { lexeme.word.starts_with(word) } else { lexeme.word == word }
-        };
-        let count = self.lexemes[start..].iter().take_while(fits).count();
-        &self.lexemes[start..start + count]
-    }
 }
 
 impl fmt::Display for Vector {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut out = String::new();
+        let mut out = String::with_capacity(self.lexemes.len() * 16);
         for (index, lexeme) in self.lexemes.iter().enumerate() {
             limits::check();
             if index > 0 {
@@ -119,7 +100,7 @@ impl fmt::Display for Vector {
             write_word(&lexeme.word, &mut out);
             for (index, position) in lexeme.positions.iter().enumerate() {
                 out.push(if index == 0 { ':' } else { ',' });
-                out.push_str(&position.at.to_string());
+                write!(out, "{}", position.at)?;
                 if let Some(letter) = ["", "C", "B", "A"].get(usize::from(position.weight)) {
                     out.push_str(letter);
                 }

@@ -107,7 +107,7 @@ impl History {
     /// The rows of `sys.transactions` or `sys.conflicts`, newest first, each with its database's
     /// OID appended. `None` for other views.
     pub fn rows(&self, relation: &str) -> Option<Vec<Row>> {
-        let id = |id: TransactionId| Datum::Uuid(id.0.into());
+        let id = |id: TransactionId| Datum::Uuid(id.0);
         let count = |count: usize| Datum::Int8(i64::try_from(count).unwrap_or(i64::MAX));
         Some(match relation {
             "transactions" => {
@@ -180,7 +180,8 @@ mod tests {
         assert_eq!(transactions.len(), CAPACITY);
         assert!(matches!(&transactions[0][4], Datum::Text(outcome) if **outcome == *"committed"));
         let conflicts = history.rows("conflicts").expect("known");
-        let is = |datum: &Datum, number| matches!(datum, Datum::Uuid(found) if *found == id(number).0.into());
+        let is =
+            |datum: &Datum, number| matches!(datum, Datum::Uuid(found) if *found == id(number).0);
         assert!(is(&conflicts[0][2], CAPACITY as u128 + 3));
         assert!(is(&conflicts[0][3], 7));
         assert!(history.rows("jobs").is_none());

@@ -88,12 +88,10 @@ pub(super) fn call(
             };
             context.status_by_number(number).map(|status| status.map_or(Datum::Null, text))
         }
-        "transaction_id" | "sys.transaction_id" => {
-            context.transaction_id().map(|id| Datum::Uuid(id.into()))
-        }
+        "transaction_id" | "sys.transaction_id" => context.transaction_id().map(Datum::Uuid),
         "transaction_status" | "sys.transaction_status" => match arguments.0.first() {
             Some(Datum::Uuid(transaction)) => {
-                context.transaction_status(**transaction).map(|status| text(&status))
+                context.transaction_status(*transaction).map(|status| text(&status))
             }
             _ => Ok(Datum::Null),
         },

@@ -33,7 +33,7 @@ pub(super) fn assign(
             Ok(Datum::record(fields))
         }
         AssignmentTarget::Subscripts { element, subscripts } => match &base {
-            Datum::Jsonb(json) => set_json(json, subscripts, value, row, scope),
+            Datum::Jsonb(json) => set_json(&json.to_tree(), subscripts, value, row, scope),
             Datum::Array(array) => set_array(array, subscripts, value, row, scope),
             _ => {
                 let empty =
@@ -216,7 +216,7 @@ fn set_json(
 /// Returns `json`, which may be NULL, with the element at `path` set to `value`.
 pub fn with_json_part(json: &Datum, path: &[Datum], value: Datum) -> SqlResult<Datum> {
     match json {
-        Datum::Jsonb(json) => with_part(json, path, value),
+        Datum::Jsonb(json) => with_part(&json.to_tree(), path, value),
         _ if matches!(path.first(), Some(Datum::Text(_))) => {
             with_part(&Json::Object(Vec::new()), path, value)
         }
@@ -226,7 +226,7 @@ pub fn with_json_part(json: &Datum, path: &[Datum], value: Datum) -> SqlResult<D
 
 fn with_part(json: &Json, path: &[Datum], value: Datum) -> SqlResult<Datum> {
     let value = match value {
-        Datum::Jsonb(value) => (*value).clone(),
+        Datum::Jsonb(value) => value.to_tree(),
         _ => Json::Null,
     };
     let keys = path.iter().map(|step| match step {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use functions::FunctionDef;
 use planner::expression::{Expr, Subscript, SubscriptBounds};
-use types::json::Json;
+use types::json::{Jsonb, Value};
 use types::{Array, ArrayDimension, Datum, Oid, SqlError, SqlResult, sqlstate};
 
 use super::{Scope, call_test, evaluate, evaluate_borrowed};
@@ -265,12 +265,12 @@ fn slice(
 }
 
 fn json_element(
-    json: &Json,
+    json: &Jsonb,
     subscripts: &[SubscriptBounds],
     row: &[Datum],
     scope: &Scope<'_>,
 ) -> SqlResult<Datum> {
-    let mut current = json;
+    let mut current = json.for_search();
     for bounds in subscripts {
         let SubscriptBounds::Index(expression) = bounds else {
             return Err(SqlError::new(
@@ -281,8 +281,8 @@ fn json_element(
         let key = evaluate_borrowed(expression, row, scope)?;
         let next = match &*key {
             Datum::Null => return Ok(Datum::Null),
-            Datum::Text(key) => match current {
-                Json::Array(_) => key.parse().ok().and_then(|index| current.get_index(index)),
+            Datum::Text(key) => match current.value() {
+                Value::Array(_) => key.parse().ok().and_then(|index| current.get_index(index)),
                 _ => current.get(key),
             },
             Datum::Int2(index) => current.get_index(i64::from(*index)),
@@ -295,5 +295,5 @@ fn json_element(
             None => return Ok(Datum::Null),
         }
     }
-    Ok(Datum::Jsonb(current.clone().into()))
+    Ok(Datum::Jsonb(current.to_jsonb()))
 }

@@ -1,9 +1,13 @@
-//! Partial aggregation of integer columns, directly from stored rows.
+//! Partial aggregation on integers that are read directly from stored rows.
 //!
-//! It applies if the group keys, the join keys and the arguments of `count`, `sum`, `avg`, `min`
-//! and `max` are all plain columns of an [`IntegerKind`], and no join multiplies rows. No row is
-//! decoded then. Adding a row cannot overflow, because sums have 128 bits. The results are the same
-//! partial states that the aggregates' accumulators would have produced.
+//! It applies if no join multiplies rows, the join keys are plain columns of an [`IntegerKind`], and
+//! the aggregates are `count`, `sum`, `avg`, `min` and `max`. A group key may also be a
+//! [`CodedKey`], and an aggregate's argument a [`Term`]. No row is decoded then. Sums of integers
+//! cannot overflow, because they have 128 bits. The results are the same partial states that the
+//! aggregates' accumulators would have produced.
+
+mod coded_keys;
+mod terms;
 
 use std::borrow::Cow;
 use std::hash::{Hash, Hasher};
@@ -13,24 +17,40 @@ use encoding::RowView;
 use hashbrown::HashTable;
 use planner::expression::{Aggregate, Expr};
 use planner::plan::{AggregateNode, ScanColumn};
+use types::numeric::Numeric;
 use types::{Datum, Oid, Row, SqlResult};
 
 use super::aggregate::hash_of;
 use super::hash_join::Table;
 use super::partial_aggregate::PartialGroup;
 use super::pipeline::{Pipeline, ProbeOutput, Step};
+use crate::evaluate::Scope;
 use crate::integer_columns::{IntegerColumn, IntegerKind, integer_of};
 use crate::keys::FastHasher;
 use crate::rows::RowCodec;
+use coded_keys::{CodedKey, Dictionary};
+use terms::Term;
 
 /// An aggregation and the [`Pipeline`] below it, expressed over the columns of stored rows.
 pub(super) struct IntegerProgram {
+    codec: Arc<RowCodec>,
     joins: Vec<Join>,
-    keys: Vec<Operand>,
+    keys: Vec<Key>,
     /// The only grouping set. It contains all keys.
     set: Vec<usize>,
-    /// Each aggregate's function and argument. Only `count(*)` has no argument.
-    calls: Vec<(Function, Option<Operand>)>,
+    calls: Vec<(Function, Argument)>,
+}
+
+enum Key {
+    Integer(Operand),
+    Coded(CodedKey),
+}
+
+enum Argument {
+    /// The `*` of `count(*)`.
+    Row,
+    Integer(Operand),
+    Number(Term),
 }
 
 struct Join {
@@ -45,6 +65,8 @@ struct Join {
 #[derive(Clone, Copy)]
 enum Source {
     Stored(IntegerColumn),
+    /// The position of any other column of the stored row.
+    Encoded(usize),
     /// A column of the right row that the join at position `join` has matched.
     Joined {
         join: usize,
@@ -68,11 +90,13 @@ enum Function {
 }
 
 /// The state of one aggregate for one group.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Default)]
 struct Total {
     /// The number of inputs that were not NULL.
     rows: i64,
     value: i128,
+    /// Takes the place of `value` if the inputs are `numeric`.
+    number: Option<Numeric>,
 }
 
 impl Function {
@@ -80,9 +104,9 @@ impl Function {
     fn of(function: Oid) -> Option<Function> {
         Some(match function {
             2147 | 2803 => Function::Count,
-            2100..=2102 | 2107..=2109 => Function::Sum,
-            2131..=2133 | 2138 | 2142 | 2143 => Function::Min,
-            2115..=2117 | 2122 | 2126 | 2127 => Function::Max,
+            2100..=2103 | 2107..=2109 | 2114 => Function::Sum,
+            2131..=2133 | 2138 | 2142 | 2143 | 2146 => Function::Min,
+            2115..=2117 | 2122 | 2126 | 2127 | 2130 => Function::Max,
             _ => return None,
         })
     }
@@ -100,9 +124,33 @@ impl Function {
         total.rows += 1;
     }
 
+    #[inline]
+    fn add_number(self, total: &mut Total, number: Numeric) -> SqlResult<()> {
+        total.rows += 1;
+        match (self, &mut total.number) {
+            (Function::Count, _) => {}
+            (_, held @ None) => *held = Some(number),
+            (Function::Sum, Some(sum)) => *sum = sum.add(&number)?,
+            (Function::Min, Some(least)) if number < *least => *least = number,
+            (Function::Max, Some(greatest)) if number > *greatest => *greatest = number,
+            (Function::Min | Function::Max, Some(_)) => {}
+        }
+        Ok(())
+    }
+
+    /// Like [`Function::state`], for `numeric` inputs.
+    fn number_state(self, total: &Total) -> Row {
+        let number = total.number.clone().map_or(Datum::Null, Datum::Numeric);
+        match self {
+            Function::Count => vec![Datum::Int8(total.rows)],
+            Function::Sum => vec![number, Datum::Int8(total.rows)],
+            Function::Min | Function::Max => vec![number],
+        }
+    }
+
     /// Converts `total` to the format of [`functions::definition::Accumulator::state`]. `kind` is
     /// that of the aggregate's argument.
-    fn state(self, Total { rows, value }: Total, kind: IntegerKind) -> Row {
+    fn state(self, &Total { rows, value, .. }: &Total, kind: IntegerKind) -> Row {
         match self {
             Function::Count => vec![Datum::Int8(rows)],
             Function::Sum => [(value >> 64) as i64, value as i64, rows].map(Datum::Int8).into(),
@@ -111,32 +159,83 @@ impl Function {
     }
 }
 
-/// Returns the source of `expression`, if it is a column that has one.
-fn source_of(expression: &Expr, sources: &[Option<Source>]) -> Option<Source> {
-    let Expr::Column { index, .. } = expression else { return None };
-    *sources.get(*index)?
+/// The columns of a row at one stage of the pipeline.
+struct Columns<'a> {
+    codec: &'a RowCodec,
+    sources: Vec<Option<Source>>,
+    /// The joins before the stage.
+    joins: Vec<Join>,
+}
+
+impl Columns<'_> {
+    /// Returns the source of `expression`, if it is a column that has one.
+    fn source_of(&self, expression: &Expr) -> Option<Source> {
+        let Expr::Column { index, .. } = expression else { return None };
+        *self.sources.get(*index)?
+    }
+
+    /// Whether `source` is an encoded column whose type passes `is_type`, or a joined column whose
+    /// values are all NULL or pass `is_value`.
+    fn holds_only(
+        &self,
+        source: Source,
+        is_type: impl Fn(Oid) -> bool,
+        is_value: impl Fn(&Datum) -> bool,
+    ) -> bool {
+        match source {
+            Source::Stored(_) => false,
+            Source::Encoded(position) => {
+                self.codec.types().get(position).is_some_and(|&type_oid| is_type(type_oid))
+            }
+            Source::Joined { join, column } => {
+                let fits = |value: &Datum| value.is_null() || is_value(value);
+                self.joins[join].table.rows().all(|row| row.get(column).is_some_and(fits))
+            }
+        }
+    }
+}
+
+/// A stored row, and the rows that the joins have matched with it.
+struct Input<'a> {
+    codec: &'a RowCodec,
+    view: &'a RowView<'a>,
+    lookups: &'a [Lookup<'a>],
+}
+
+impl<'a> Input<'a> {
+    /// Returns `None` if the join has no match.
+    #[inline]
+    fn joined(&self, join: usize, column: usize) -> Option<&'a Datum> {
+        self.lookups[join].found.map(|row| &row[column])
+    }
+
+    fn value(&self, source: Source) -> SqlResult<Datum> {
+        match source {
+            Source::Stored(column) => Ok(column.kind.datum(column.read(self.view)?)),
+            Source::Encoded(position) => self.codec.column(self.view, position),
+            Source::Joined { join, column } => {
+                Ok(self.joined(join, column).cloned().unwrap_or_default())
+            }
+        }
+    }
 }
 
 impl Operand {
-    fn of(expression: &Expr, sources: &[Option<Source>], joins: &[Join]) -> Option<Operand> {
+    fn of(expression: &Expr, columns: &Columns<'_>) -> Option<Operand> {
         let Expr::Column { ty, .. } = expression else { return None };
-        let (source, kind) = (source_of(expression, sources)?, IntegerKind::of_type(ty.oid)?);
-        let has_kind = match source {
-            Source::Stored(column) => column.kind == kind,
-            Source::Joined { join, column } => {
-                let mut rows = joins[join].table.rows();
-                rows.all(|row| row.get(column).is_some_and(|value| kind.describes(value)))
-            }
-        };
+        let (source, kind) = (columns.source_of(expression)?, IntegerKind::of_type(ty.oid)?);
+        let has_kind = matches!(source, Source::Stored(column) if column.kind == kind)
+            || columns.holds_only(source, |_| false, |value| kind.describes(value));
         has_kind.then_some(Operand { source, kind })
     }
 
     #[inline]
-    fn read(&self, view: &RowView<'_>, lookups: &[Lookup<'_>]) -> SqlResult<Option<i64>> {
+    fn read(&self, input: &Input<'_>) -> SqlResult<Option<i64>> {
         match &self.source {
-            Source::Stored(column) => column.read(view),
+            Source::Stored(column) => column.read(input.view),
+            Source::Encoded(_) => Ok(integer_of(&input.value(self.source)?)),
             Source::Joined { join, column } => {
-                Ok(lookups[*join].found.and_then(|row| integer_of(&row[*column])))
+                Ok(input.joined(*join, *column).and_then(integer_of))
             }
         }
     }
@@ -149,59 +248,74 @@ impl IntegerProgram {
         node: &AggregateNode,
         pipeline: &Pipeline,
         columns: &[ScanColumn],
-        codec: &RowCodec,
+        codec: &Arc<RowCodec>,
+        scope: &Scope<'_>,
     ) -> Option<IntegerProgram> {
         let [set] = node.sets.as_slice() else { return None };
         if !(0..node.keys.len()).all(|key| set.contains(&key)) {
             return None;
         }
-        let stored = |column: &ScanColumn| codec.integer_column(*column).map(Source::Stored);
-        let mut sources: Vec<Option<Source>> = columns.iter().map(stored).collect();
-        let mut joins = Vec::new();
+        let stored = |column: &ScanColumn| {
+            let ScanColumn::Attribute(position) = *column else { return None };
+            Some(codec.integer_column(*column).map_or(Source::Encoded(position), Source::Stored))
+        };
+        let sources = columns.iter().map(stored).collect();
+        let mut columns = Columns { codec, sources, joins: Vec::new() };
         for (stage, step) in pipeline.steps().enumerate() {
             match step {
                 Step::Filter(_) => return None,
                 // The expressions of a pipeline cannot fail, so unused ones need not be evaluated.
-                Step::Project(expressions) => {
-                    sources = expressions.iter().map(|value| source_of(value, &sources)).collect();
+                Step::Project(values) => {
+                    columns.sources = values.iter().map(|value| columns.source_of(value)).collect();
                 }
                 Step::Probe(probe) => {
                     let ([key], None) = (probe.keys.as_slice(), &probe.condition) else {
                         return None;
                     };
-                    let key = Operand::of(key, &sources, &joins)?;
+                    let (key, join) = (Operand::of(key, &columns)?, columns.joins.len());
                     if matches!(probe.output, ProbeOutput::Pairs | ProbeOutput::PairsOrPadded) {
                         if !probe.table.has_unique_keys() {
                             return None;
                         }
-                        let joined = |column| Some(Source::Joined { join: joins.len(), column });
-                        sources.extend((0..probe.right_width).map(joined));
+                        let joined = |column| Some(Source::Joined { join, column });
+                        columns.sources.extend((0..probe.right_width).map(joined));
                     }
                     let table = Arc::clone(&probe.table);
-                    joins.push(Join { stage, table, key, output: probe.output });
+                    columns.joins.push(Join { stage, table, key, output: probe.output });
                 }
             }
         }
-        let operand = |expression: &Expr| Operand::of(expression, &sources, &joins);
+        let argument = |expression: &Expr| match Operand::of(expression, &columns) {
+            Some(operand) => Some(Argument::Integer(operand)),
+            // `numeric` can overflow, and that error would have to fail only the row's group.
+            None if node.marks_failed_groups => None,
+            None => Term::of(expression, &columns, scope, 0).map(Argument::Number),
+        };
         let call = |aggregate: &Aggregate| {
             let Aggregate { distinct, order_by, filter, .. } = aggregate;
             let is_plain = !distinct && order_by.is_empty() && filter.is_none();
             let function = Function::of(aggregate.function.oid).filter(|_| is_plain)?;
             match (function, aggregate.arguments.as_slice()) {
-                (Function::Count, []) => Some((function, None)),
-                (_, [argument]) => Some((function, Some(operand(argument)?))),
+                (Function::Count, []) => Some((function, Argument::Row)),
+                (_, [expression]) => Some((function, argument(expression)?)),
                 _ => None,
             }
         };
+        let key = |expression: &Expr| match Operand::of(expression, &columns) {
+            Some(operand) => Some(Key::Integer(operand)),
+            None => CodedKey::of(expression, &columns).map(Key::Coded),
+        };
+        let keys = node.keys.iter().map(key).collect::<Option<_>>()?;
         let calls = node.aggregates.iter().map(call).collect::<Option<_>>()?;
-        let keys = node.keys.iter().map(operand).collect::<Option<_>>()?;
-        Some(IntegerProgram { joins, keys, set: set.clone(), calls })
+        let (codec, joins) = (Arc::clone(codec), columns.joins);
+        Some(IntegerProgram { codec, joins, keys, set: set.clone(), calls })
     }
 
     pub fn start(&self) -> IntegerGroups<'_> {
         IntegerGroups {
             program: self,
             lookups: vec![Lookup::default(); self.joins.len()],
+            dictionaries: self.keys.iter().map(|_| Dictionary::default()).collect(),
             positions: HashTable::new(),
             keys: Vec::new(),
             totals: Vec::new(),
@@ -225,6 +339,8 @@ struct Lookup<'a> {
 pub(super) struct IntegerGroups<'a> {
     program: &'a IntegerProgram,
     lookups: Vec<Lookup<'a>>,
+    /// One for each key. Those of integer keys stay empty.
+    dictionaries: Vec<Dictionary>,
     positions: HashTable<usize>,
     /// The keys of all groups, group after group.
     keys: Vec<Option<i64>>,
@@ -251,16 +367,19 @@ impl IntegerGroups<'_> {
     /// Estimates the memory of the groups that [`IntegerGroups::finish`] returns.
     pub fn size_bytes(&self) -> usize {
         let values = self.keys.len() + 4 * self.totals.len();
-        self.count() * size_of::<PartialGroup>() + values * size_of::<Datum>()
+        let numbers = self.totals.iter().filter_map(|total| total.number.as_ref());
+        let heap_bytes = numbers.map(Numeric::large_bytes).sum::<usize>()
+            + self.dictionaries.iter().map(Dictionary::size_bytes).sum::<usize>();
+        self.count() * size_of::<PartialGroup>() + values * size_of::<Datum>() + heap_bytes
     }
 
     /// Passes a stored row through the joins, and adds it to its group.
     #[inline]
     pub fn add(&mut self, view: &RowView<'_>) -> SqlResult<()> {
-        let program = self.program;
+        let (program, codec) = (self.program, &*self.program.codec);
         self.rows += 1;
         for (position, join) in program.joins.iter().enumerate() {
-            let key = join.key.read(view, &self.lookups)?;
+            let key = join.key.read(&Input { codec, view, lookups: &self.lookups })?;
             let lookup = &mut self.lookups[position];
             if lookup.key != key {
                 lookup.key = key;
@@ -276,8 +395,12 @@ impl IntegerGroups<'_> {
                 return Ok(());
             }
         }
-        for (operand, held) in program.keys.iter().zip(&mut self.key) {
-            let number = operand.read(view, &self.lookups)?;
+        let input = Input { codec, view, lookups: &self.lookups };
+        for (position, (key, held)) in program.keys.iter().zip(&mut self.key).enumerate() {
+            let number = match key {
+                Key::Integer(operand) => operand.read(&input)?,
+                Key::Coded(key) => self.dictionaries[position].number(key, &input)?,
+            };
             if *held != number {
                 (*held, self.last) = (number, None);
             }
@@ -286,14 +409,21 @@ impl IntegerGroups<'_> {
             Some(group) => group,
             None => self.find_or_insert(),
         };
+        let input = Input { codec, view, lookups: &self.lookups };
         let totals = &mut self.totals[group * program.calls.len()..];
         for ((function, argument), total) in program.calls.iter().zip(totals) {
-            let number = match argument {
-                Some(argument) => argument.read(view, &self.lookups)?,
-                None => Some(0),
-            };
-            if let Some(number) = number {
-                function.add(total, number);
+            match argument {
+                Argument::Row => total.rows += 1,
+                Argument::Integer(operand) => {
+                    if let Some(number) = operand.read(&input)? {
+                        function.add(total, number);
+                    }
+                }
+                Argument::Number(term) => {
+                    if let Some(number) = term.read(&input)? {
+                        function.add_number(total, number)?;
+                    }
+                }
             }
         }
         Ok(())
@@ -326,10 +456,16 @@ impl IntegerGroups<'_> {
         let mut groups = Vec::with_capacity(self.count());
         for group in 0..self.count() {
             let numbers = program.keys.iter().zip(&self.keys[group * program.keys.len()..]);
-            let keys: Row = numbers.map(|(key, number)| key.kind.datum(*number)).collect();
+            let values = numbers.zip(&self.dictionaries).map(|((key, number), values)| match key {
+                Key::Integer(operand) => operand.kind.datum(*number),
+                Key::Coded(_) => values.value(*number),
+            });
+            let keys: Row = values.collect();
             let totals = program.calls.iter().zip(&self.totals[group * program.calls.len()..]);
-            let states = totals.map(|((function, argument), total)| {
-                function.state(*total, argument.map_or(IntegerKind::Int8, |argument| argument.kind))
+            let states = totals.map(|((function, argument), total)| match argument {
+                Argument::Row => function.state(total, IntegerKind::Int8),
+                Argument::Integer(operand) => function.state(total, operand.kind),
+                Argument::Number(_) => function.number_state(total),
             });
             let hash = hash_of(0, &program.set, &keys.iter().map(Cow::Borrowed).collect());
             groups.push(PartialGroup { set: 0, hash, keys, states: states.collect() });
@@ -354,6 +490,23 @@ mod tests {
             let FunctionBody::Aggregate(definition) = builtin.body else {
                 panic!("{} is no aggregate", builtin.name);
             };
+            checked += 1;
+            if *builtin.arguments == [types::oid::NUMERIC] {
+                for texts in ["", "1.0 -2.25 1.00 -2.250", "Infinity 1e40 -Infinity", "NaN 1"] {
+                    let mut accumulator = builtin.accumulator(definition, &builtin.arguments);
+                    let mut total = Total::default();
+                    for text in texts.split_whitespace() {
+                        let number = Numeric::parse(text).expect("a number");
+                        function.add_number(&mut total, number.clone()).expect("in range");
+                        let value = Datum::Numeric(number);
+                        accumulator.add(&NoSession::default(), &[value]).expect("in range");
+                    }
+                    let (found, expected) =
+                        (Some(function.number_state(&total)), accumulator.state());
+                    assert_eq!(format!("{found:?}"), format!("{expected:?}"), "{}", builtin.oid);
+                }
+                continue;
+            }
             let kind = builtin.arguments.first().copied().and_then(IntegerKind::of_type);
             let kind = kind.unwrap_or(IntegerKind::Int8);
             for numbers in inputs {
@@ -364,11 +517,10 @@ mod tests {
                     function.add(&mut total, integer_of(&value).expect("an integer"));
                     accumulator.add(&NoSession::default(), &[value]).expect("cannot fail");
                 }
-                let (found, expected) = (Some(function.state(total, kind)), accumulator.state());
+                let (found, expected) = (Some(function.state(&total, kind)), accumulator.state());
                 assert_eq!(format!("{found:?}"), format!("{expected:?}"), "{}", builtin.oid);
             }
-            checked += 1;
         }
-        assert_eq!(checked, 20);
+        assert_eq!(checked, 24);
     }
 }

@@ -8,7 +8,7 @@
 //!
 //! Filters, projections and hash joins may lie between the scan and the aggregation. They form a
 //! [`Pipeline`], through which the helper thread passes each row first. If all of them work on
-//! plain integer columns, an `IntegerProgram` does the same work without decoding the rows.
+//! simple columns, an `IntegerProgram` does the same work without decoding the rows.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -26,8 +26,7 @@ use super::integer_aggregate::{IntegerGroups, IntegerProgram};
 use super::pipeline::{Pipeline, scan_below};
 use crate::context::Context;
 use crate::environment::Environment;
-use crate::evaluate::array_sets::ArraySets;
-use crate::evaluate::{InSet, Scope, constant_sets};
+use crate::evaluate::{Caches, InSet, Scope, constant_sets};
 use crate::inspect::is_pushable;
 use crate::keys::{FastMap, borrowed_keys, same};
 
@@ -54,7 +53,7 @@ pub struct PartialProgram {
     parameters: Arc<[Datum]>,
     exec: Vec<Datum>,
     in_sets: FastMap<usize, Arc<InSet>>,
-    array_sets: Arc<ArraySets>,
+    caches: Arc<Caches>,
     /// Set when a full batch has too many groups, or when any batch has too many join matches.
     /// Later batches are then passed on unaggregated.
     is_disabled: AtomicBool,
@@ -93,7 +92,8 @@ impl PartialProgram {
             scan_below(&node.input, context).map(|scan| &scan.operator)
         {
             let codec = context.codec(&scan.relation)?;
-            integers = IntegerProgram::new(node, &pipeline, &scan.columns, &codec);
+            integers =
+                IntegerProgram::new(node, &pipeline, &scan.columns, &codec, &context.scope());
         }
         let mut expressions = pipeline.expressions();
         expressions.extend(&node.keys);
@@ -112,7 +112,7 @@ impl PartialProgram {
             parameters: Arc::clone(context.parameters()),
             exec: context.exec_parameters.borrow().clone(),
             in_sets,
-            array_sets: Arc::clone(&context.array_sets),
+            caches: Arc::clone(&context.caches),
             is_disabled: AtomicBool::new(false),
         })
     }
@@ -157,7 +157,7 @@ impl PartialProgram {
         is_full: bool,
     ) -> SqlResult<Option<Vec<PartialGroup>>> {
         let scope = Scope::detached(&*self.env, &self.parameters, &self.exec)
-            .with_sets(&self.in_sets, &self.array_sets);
+            .with_sets(&self.in_sets, &self.caches);
         let mut batch = BatchGroups {
             grouping: Grouping {
                 keys: &self.keys,

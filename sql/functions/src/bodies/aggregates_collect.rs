@@ -1,10 +1,10 @@
 //! Aggregates that collect their inputs into a string, an array or a JSON value.
 
-use types::json::Json;
+use types::json::{Builder, Open};
 use types::{Array, ArrayDimension, Datum, Oid, SqlError, SqlResult, sqlstate};
 
 use crate::bodies::arguments::{bytes, check_length, reserve_length, text, wrong_kind};
-use crate::bodies::json_values::{json_key, key_text, to_json_text, to_json_value};
+use crate::bodies::json_values::{append_json, append_jsonb, json_key, key_text};
 use crate::context::EvalContext;
 use crate::definition::Accumulator;
 
@@ -25,14 +25,14 @@ pub(crate) fn datum_bytes(value: &Datum) -> usize {
         Datum::Record(fields) => {
             16 + fields.iter().map(|field| 32 + datum_bytes(&field.1)).sum::<usize>()
         }
-        Datum::Numeric(_) | Datum::Interval(_) | Datum::Uuid(_) | Datum::Inet(_) => 48,
+        Datum::Numeric(_) | Datum::Interval(_) | Datum::Inet(_) => 48,
         Datum::Vector(values) => 16 + 4 * values.len(),
         Datum::Bits(bits) => 48 + bits.bytes().len(),
         Datum::Range(range) => range_bytes(range),
         Datum::Multirange(multirange) => {
             64 + multirange.ranges.iter().map(range_bytes).sum::<usize>()
         }
-        Datum::Jsonb(_) => 256,
+        Datum::Jsonb(value) => value.size_bytes(),
         _ => 0,
     }
 }
@@ -207,120 +207,135 @@ impl Accumulator for ArrayOfArrays {
     }
 }
 
+/// The members that a JSON aggregate has collected.
+enum Collected {
+    /// The `json` text between the brackets or braces.
+    Text(String),
+    /// A `jsonb` array or object that is still open.
+    Binary(Box<Builder>, Open),
+}
+
+impl Collected {
+    fn new(binary: bool) -> Collected {
+        if !binary {
+            return Collected::Text(String::new());
+        }
+        let mut builder = Box::new(Builder::new());
+        let open = builder.open();
+        Collected::Binary(builder, open)
+    }
+
+    fn size_bytes(&self) -> usize {
+        match self {
+            Collected::Text(written) => written.len(),
+            Collected::Binary(builder, _) => builder.size_bytes(),
+        }
+    }
+
+    /// The collected value: `json` text between `ends`, or a `jsonb` value that `close` completes.
+    fn result(&self, ends: [&str; 2], close: fn(&mut Builder, Open)) -> Datum {
+        limits::reserve(self.size_bytes());
+        match self {
+            Collected::Text(written) => Datum::text([ends[0], written, ends[1]].concat()),
+            Collected::Binary(builder, open) => {
+                let mut builder = Builder::clone(builder);
+                close(&mut builder, *open);
+                Datum::Jsonb(builder.finish())
+            }
+        }
+    }
+}
+
 pub(super) struct JsonList {
     type_oid: Oid,
-    binary: bool,
-    written: String,
-    items: Vec<Json>,
-    rows: u64,
-    bytes: usize,
+    items: Collected,
+    has_rows: bool,
 }
 
 impl JsonList {
     pub(super) fn new(types: &[Oid], binary: bool) -> JsonList {
         let type_oid = types.first().copied().unwrap_or(types::oid::TEXT);
-        JsonList { type_oid, binary, written: String::new(), items: Vec::new(), rows: 0, bytes: 0 }
+        JsonList { type_oid, items: Collected::new(binary), has_rows: false }
     }
 }
 
 impl Accumulator for JsonList {
     fn add(&mut self, context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<()> {
-        if self.binary {
-            self.items.push(to_json_value(context, &arguments[0], self.type_oid, 0)?);
-            self.bytes += 48 + datum_bytes(&arguments[0]);
-        } else {
-            if self.rows > 0 {
-                let structured = matches!(arguments[0], Datum::Record(_) | Datum::Array(_));
-                self.written.push_str(if structured { ", \n " } else { ", " });
+        match &mut self.items {
+            Collected::Binary(out, _) => {
+                append_jsonb(context, &arguments[0], self.type_oid, 0, out)?
             }
-            self.written.push_str(&to_json_text(context, &arguments[0], self.type_oid)?);
-            self.bytes = self.written.len();
+            Collected::Text(out) => {
+                if self.has_rows {
+                    let structured = matches!(arguments[0], Datum::Record(_) | Datum::Array(_));
+                    out.push_str(if structured { ", \n " } else { ", " });
+                }
+                append_json(context, &arguments[0], self.type_oid, out)?;
+            }
         }
-        self.rows += 1;
-        check_length(context, self.bytes)
+        self.has_rows = true;
+        check_length(context, self.items.size_bytes())
     }
 
     fn result(&mut self, _: &dyn EvalContext) -> SqlResult<Datum> {
-        if self.rows == 0 {
+        if !self.has_rows {
             return Ok(Datum::Null);
         }
-        Ok(if self.binary {
-            Datum::Jsonb(Json::Array(self.items.clone()).into())
-        } else {
-            Datum::text(format!("[{}]", self.written))
-        })
+        Ok(self.items.result(["[", "]"], Builder::close_array))
     }
 
     fn size_bytes(&self) -> usize {
-        size_of::<Self>() + self.bytes
+        size_of::<Self>() + self.items.size_bytes()
     }
 }
 
 pub(super) struct JsonMap {
     key_type: Oid,
     type_oid: Oid,
-    binary: bool,
-    written: String,
-    pairs: Vec<(String, Json)>,
-    rows: u64,
-    bytes: usize,
+    members: Collected,
+    has_rows: bool,
 }
 
 impl JsonMap {
     pub(super) fn new(types: &[Oid], binary: bool) -> JsonMap {
         let type_at = |position: usize| types.get(position).copied().unwrap_or(types::oid::TEXT);
-        JsonMap {
-            key_type: type_at(0),
-            type_oid: type_at(1),
-            binary,
-            written: String::new(),
-            pairs: Vec::new(),
-            rows: 0,
-            bytes: 0,
-        }
+        let members = Collected::new(binary);
+        JsonMap { key_type: type_at(0), type_oid: type_at(1), members, has_rows: false }
     }
 }
 
 impl Accumulator for JsonMap {
     fn add(&mut self, context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<()> {
-        if self.binary && arguments[0].is_null() {
-            return Err(SqlError::new(
-                sqlstate::INVALID_PARAMETER_VALUE,
-                "field name must not be null",
-            ));
-        }
-        let key = match self.binary {
-            true => key_text(context, &arguments[0], self.key_type, 0)?,
-            false => json_key(context, &arguments[0], self.key_type)?,
-        };
-        if self.binary {
-            self.bytes += 64 + key.len() + datum_bytes(&arguments[1]);
-            self.pairs.push((key, to_json_value(context, &arguments[1], self.type_oid, 0)?));
-        } else {
-            if self.rows > 0 {
-                self.written.push_str(", ");
+        match &mut self.members {
+            Collected::Binary(..) if arguments[0].is_null() => {
+                return Err(SqlError::new(
+                    sqlstate::INVALID_PARAMETER_VALUE,
+                    "field name must not be null",
+                ));
             }
-            types::json::write_string(&key, &mut self.written);
-            self.written.push_str(" : ");
-            self.written.push_str(&to_json_text(context, &arguments[1], self.type_oid)?);
-            self.bytes = self.written.len();
+            Collected::Binary(out, _) => {
+                out.key(&key_text(context, &arguments[0], self.key_type, 0)?);
+                append_jsonb(context, &arguments[1], self.type_oid, 0, out)?;
+            }
+            Collected::Text(out) => {
+                out.push_str(if self.has_rows { ", " } else { "" });
+                types::json::write_string(&json_key(context, &arguments[0], self.key_type)?, out);
+                out.push_str(" : ");
+                append_json(context, &arguments[1], self.type_oid, out)?;
+            }
         }
-        self.rows += 1;
-        check_length(context, self.bytes)
+        self.has_rows = true;
+        check_length(context, self.members.size_bytes())
     }
 
     fn result(&mut self, _: &dyn EvalContext) -> SqlResult<Datum> {
-        if self.rows == 0 {
+        if !self.has_rows {
             return Ok(Datum::Null);
         }
-        Ok(if self.binary {
-            Datum::Jsonb(Json::object(self.pairs.clone()).into())
-        } else {
-            Datum::text(format!("{{ {} }}", self.written))
-        })
+        Ok(self.members.result(["{ ", " }"], Builder::close_object))
     }
 
     fn size_bytes(&self) -> usize {
-        size_of::<Self>() + self.bytes
+        size_of::<Self>() + self.members.size_bytes()
     }
 }

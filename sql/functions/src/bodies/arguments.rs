@@ -1,6 +1,7 @@
 //! Typed access to function arguments. A datum that does not have the declared type is a planner
 //! bug, and causes an internal error instead of a panic.
 
+use types::json::Jsonb;
 use types::{Array, Datum, Interval, SqlError, SqlResult, sqlstate};
 
 use crate::context::EvalContext;
@@ -44,7 +45,13 @@ getters! {
     timestamp: i64 = Timestamp, "timestamp";
     timestamptz: i64 = TimestampTz, "timestamptz";
     numeric: types::numeric::Numeric = Numeric, "numeric";
-    jsonb: std::sync::Arc<types::json::Json> = Jsonb, "jsonb";
+}
+
+pub(crate) fn jsonb(arguments: &[Datum], position: usize) -> SqlResult<&Jsonb> {
+    match &arguments[position] {
+        Datum::Jsonb(value) => Ok(value),
+        other => Err(wrong_kind("jsonb", other)),
+    }
 }
 
 pub(crate) fn interval(arguments: &[Datum], position: usize) -> SqlResult<Interval> {

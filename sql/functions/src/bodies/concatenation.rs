@@ -1,5 +1,7 @@
 //! `concat`, `concat_ws` and `format`: variadic functions over values of any type.
 
+use std::borrow::Cow;
+
 use types::{Datum, Oid, SqlError, SqlResult, oid, sqlstate};
 
 use crate::bodies::arguments::{invalid_parameter, reserve_length};
@@ -10,13 +12,13 @@ use crate::input_output::output;
 /// The values and types of a VARIADIC "any" call, after the first `fixed` arguments. A `VARIADIC
 /// array` argument is expanded; the binder marks such a call by passing one more type than there
 /// are arguments. Returns `None` if that array is NULL.
-pub(crate) fn spread(
-    arguments: &[Datum],
-    types: &[Oid],
+pub(crate) fn spread<'a>(
+    arguments: &'a [Datum],
+    types: &'a [Oid],
     fixed: usize,
-) -> Option<(Vec<Datum>, Vec<Oid>)> {
+) -> Option<(Cow<'a, [Datum]>, Cow<'a, [Oid]>)> {
     if types.len() <= arguments.len() {
-        return Some((arguments[fixed..].to_vec(), types[fixed..].to_vec()));
+        return Some((arguments[fixed..].into(), types[fixed..].into()));
     }
     match arguments.last() {
         Some(Datum::Array(array)) => {
@@ -25,7 +27,7 @@ pub(crate) fn spread(
             let mut kinds = types[fixed..arguments.len() - 1].to_vec();
             values.extend(array.elements.iter().cloned());
             kinds.extend(std::iter::repeat_n(element, array.elements.len()));
-            Some((values, kinds))
+            Some((values.into(), kinds.into()))
         }
         _ => None,
     }

@@ -160,7 +160,7 @@ fn hash_value(value: &Datum, seed: u64) -> SqlResult<Option<u64>> {
             let (family, length) = if value.is_v6 { (3, 16) } else { (2, 4) };
             hash_bytes(&[&[family, value.bits][..], &value.address[..length]].concat(), seed)
         }
-        Datum::Jsonb(value) => hash_jsonb(value, seed),
+        Datum::Jsonb(value) => hash_jsonb(&value.to_tree(), seed),
         _ => return Ok(None),
     }))
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use limits::Checked;
 use types::hstore::{Hstore, Pair};
-use types::json::{self, Json};
+use types::json::{self, Json, Jsonb};
 use types::{Array, ArrayDimension, Datum, Oid, Row, SqlError, SqlResult, oid, sqlstate};
 
 use super::arguments::{array, scalar_functions, text, wrong_kind};
@@ -80,7 +80,7 @@ scalar_functions! {
     to_json(a) => Datum::text(json_text(map(a, 0)?, json::write_string));
     to_json_loose(a) => Datum::text(json_text(map(a, 0)?, write_guessed));
     to_jsonb(a) => Datum::Jsonb(json_object(map(a, 0)?).into());
-    to_jsonb_loose(a) => Datum::Jsonb(Json::parse(&json_text(map(a, 0)?, write_guessed))?.into());
+    to_jsonb_loose(a) => Datum::Jsonb(Jsonb::parse(&json_text(map(a, 0)?, write_guessed))?);
     exists_any(a) => {
         let map = map(a, 0)?;
         Datum::Bool(keys(a)?.any(|key| map.get(key).is_some()))

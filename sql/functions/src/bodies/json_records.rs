@@ -8,8 +8,8 @@
 use std::sync::Arc;
 
 use limits::Checked;
-use types::json::Json;
 use types::json::slices::{self, Parts};
+use types::json::{self, JsonbRef};
 use types::{Array, ArrayDimension, Datum, Oid, Row, SqlError, SqlResult, builtin, oid, sqlstate};
 
 use crate::bodies::arguments::{invalid_parameter, wrong_kind};
@@ -22,10 +22,10 @@ const MAXIMUM_DIMENSIONS: usize = 6;
 type Field = (String, Oid, i32);
 type Emit<'a> = &'a mut dyn FnMut(Row) -> SqlResult<bool>;
 
-/// A parsed `jsonb` value, or the original text of a `json` value.
+/// A `jsonb` value, or the original text of a `json` value.
 #[derive(Clone, Copy)]
 enum Value<'a> {
-    Tree(&'a Json),
+    Binary(JsonbRef<'a>),
     Written(&'a str),
 }
 
@@ -41,14 +41,18 @@ enum Shape {
 impl<'a> Value<'a> {
     fn shape(self) -> Shape {
         match self {
-            Value::Tree(Json::Null) | Value::Written("null") => Shape::Null,
-            Value::Tree(Json::String(_)) => Shape::String,
-            Value::Tree(Json::Array(_)) => Shape::Array,
-            Value::Tree(Json::Object(_)) => Shape::Object,
+            Value::Binary(value) => match value.value() {
+                json::Value::Null => Shape::Null,
+                json::Value::String(_) => Shape::String,
+                json::Value::Array(_) => Shape::Array,
+                json::Value::Object(_) => Shape::Object,
+                json::Value::Bool(_) | json::Value::Number(_) => Shape::Other,
+            },
+            Value::Written("null") => Shape::Null,
             Value::Written(text) if text.starts_with('"') => Shape::String,
             Value::Written(text) if text.starts_with('[') => Shape::Array,
             Value::Written(text) if text.starts_with('{') => Shape::Object,
-            _ => Shape::Other,
+            Value::Written(_) => Shape::Other,
         }
     }
 
@@ -68,7 +72,17 @@ impl<'a> Value<'a> {
         self.expect(Shape::Object, "populate_composite")?;
         let names = fields.iter().checked().map(|field| &field.0);
         match self {
-            Value::Tree(tree) => Ok(names.map(|name| tree.get(name).map(Value::Tree)).collect()),
+            Value::Binary(object) => {
+                let json::Value::Object(members) = object.value() else { return Ok(Vec::new()) };
+                let members: Vec<(&str, JsonbRef<'a>)> = members.collect();
+                let find = |name: &String| {
+                    let found = members.binary_search_by(|member| {
+                        json::compare_keys(member.0.as_bytes(), name.as_bytes())
+                    });
+                    found.ok().map(|position| Value::Binary(members[position].1))
+                };
+                Ok(names.map(find).collect())
+            }
             Value::Written(text) => slices::parts(text)
                 .map(|parts| names.map(|name| parts.member(name).map(Value::Written)).collect()),
         }
@@ -76,8 +90,10 @@ impl<'a> Value<'a> {
 
     fn elements(self) -> SqlResult<Vec<Value<'a>>> {
         Ok(match self {
-            Value::Tree(Json::Array(list)) => list.iter().map(Value::Tree).collect(),
-            Value::Tree(_) => Vec::new(),
+            Value::Binary(value) => match value.value() {
+                json::Value::Array(list) => list.map(Value::Binary).collect(),
+                _ => Vec::new(),
+            },
             Value::Written(text) => match slices::parts(text)? {
                 Parts::Array(list) => list.into_iter().map(Value::Written).collect(),
                 _ => Vec::new(),
@@ -87,7 +103,7 @@ impl<'a> Value<'a> {
 
     fn text(self) -> SqlResult<String> {
         match self {
-            Value::Tree(tree) => Ok(tree.to_text().unwrap_or_default()),
+            Value::Binary(value) => Ok(value.to_text().unwrap_or_default().into_owned()),
             Value::Written(text) => slices::part_text(text).map(Option::unwrap_or_default),
         }
     }
@@ -139,8 +155,8 @@ fn converted(
         }
         (_, Shape::Null) => Ok(Datum::Null),
         (None, _) | (_, Shape::String) => match (value, type_oid) {
-            (Value::Tree(tree), oid::JSONB) => Ok(Datum::Jsonb(Arc::new(tree.clone()))),
-            (Value::Tree(tree), oid::JSON) => Ok(Datum::text(tree.to_string())),
+            (Value::Binary(value), oid::JSONB) => Ok(Datum::Jsonb(value.to_jsonb())),
+            (Value::Binary(value), oid::JSON) => Ok(Datum::text(value.to_string())),
             (Value::Written(text), oid::JSON | oid::JSONB) => {
                 input(context, type_oid, text, modifier)
             }
@@ -271,31 +287,31 @@ struct Call<'a> {
 impl<'a> Call<'a> {
     fn new(context: &'a dyn EvalContext, arguments: &'a [Datum]) -> SqlResult<Call<'a>> {
         let (base, document, shape) = match arguments {
-            [document, Datum::Jsonb(shape)] => (&Datum::Null, document, shape),
-            [base, document, .., Datum::Jsonb(shape)] => (base, document, shape),
+            [document, Datum::Jsonb(shape)] => (&Datum::Null, document, shape.view()),
+            [base, document, .., Datum::Jsonb(shape)] => (base, document, shape.view()),
             _ => return Err(unknown_row_type("json_to_recordset")),
         };
-        let (Some(Json::String(function)), Some(Json::Array(list))) =
-            (shape.get_index(0), shape.get_index(1))
+        let (Some(json::Value::String(function)), Some(json::Value::Array(list))) =
+            (shape.get_index(0).map(JsonbRef::value), shape.get_index(1).map(JsonbRef::value))
         else {
             return Err(unknown_row_type("json_to_recordset"));
         };
-        let number = |list: &Json, index| match list.get_index(index) {
-            Some(Json::Number(number)) => number.to_i64().ok(),
+        let number = |list: JsonbRef<'_>, index| match list.get_index(index).map(JsonbRef::value) {
+            Some(json::Value::Number(number)) => number.to_i64().ok(),
             _ => None,
         };
-        let field = |parts: &Json| {
+        let field = |parts: JsonbRef<'_>| {
             Some((
-                parts.get_index(0)?.to_text()?,
+                parts.get_index(0)?.to_text()?.into_owned(),
                 number(parts, 1)? as Oid,
                 number(parts, 2)? as i32,
             ))
         };
         let row_type = number(shape, 2).map_or(oid::RECORD, |row_type| row_type as Oid);
-        let fields = if list.is_empty() {
+        let fields = if list.len() == 0 {
             fields_of(context, row_type, base, function)?
         } else {
-            list.iter().filter_map(field).collect()
+            list.filter_map(field).collect()
         };
         if let (oid::RECORD, Datum::Record(given)) = (row_type, base)
             && !given.iter().map(|value| value.0).eq(fields.iter().map(|field| field.1))
@@ -307,7 +323,7 @@ impl<'a> Call<'a> {
         }
         let document = match document {
             Datum::Null => None,
-            Datum::Jsonb(tree) => Some(Value::Tree(tree)),
+            Datum::Jsonb(value) => Some(Value::Binary(value.view())),
             Datum::Text(text) => Some(Value::Written(text.trim_ascii())),
             other => return Err(wrong_kind("json", other)),
         };

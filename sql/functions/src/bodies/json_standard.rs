@@ -5,11 +5,11 @@
 use std::collections::HashSet;
 
 use types::json::slices::{self, Parts};
-use types::json::{self, Json};
+use types::json::{self, Json, Value};
 use types::{Datum, Oid, SqlError, SqlResult, oid, sqlstate};
 
 use crate::bodies::arguments::{boolean, text};
-use crate::bodies::json_build::{json_key, to_json_text};
+use crate::bodies::json_build::{append_json, json_key};
 use crate::context::EvalContext;
 use crate::definition::Accumulator;
 
@@ -51,7 +51,7 @@ pub(crate) fn object(
         }
         json::write_string(&key, &mut out);
         out.push_str(" : ");
-        out.push_str(&to_json_text(context, &arguments[at + 1], types[at + 1])?);
+        append_json(context, &arguments[at + 1], types[at + 1], &mut out)?;
     }
     out.push('}');
     Ok(Datum::text(out))
@@ -74,7 +74,7 @@ pub(crate) fn array(
         if out.len() > 1 {
             out.push_str(", ");
         }
-        out.push_str(&to_json_text(context, value, type_oid)?);
+        append_json(context, value, type_oid, &mut out)?;
     }
     out.push(']');
     Ok(Datum::text(out))
@@ -118,9 +118,9 @@ pub(crate) fn is_json(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Dat
     };
     let document = match &arguments[0] {
         Datum::Jsonb(value) => {
-            let first = match &**value {
-                Json::Array(_) => Some('['),
-                Json::Object(_) => Some('{'),
+            let first = match value.view().value() {
+                Value::Array(_) => Some('['),
+                Value::Object(_) => Some('{'),
                 _ => None,
             };
             return Ok(Datum::Bool(kind_fits(first)));
@@ -175,7 +175,7 @@ impl Accumulator for Selective {
         if let Some(seen) = &mut self.seen {
             let key = json_key(context, &arguments[0], self.key_type)?;
             self.bytes += key.len() + 48;
-            if !seen.insert(key.clone()) {
+            if !seen.insert(key.to_string()) {
                 return Err(if self.binary {
                     SqlError::new(
                         sqlstate::DUPLICATE_JSON_OBJECT_KEY_VALUE,

@@ -1,10 +1,12 @@
 //! `json` functions. `json` is stored as text, and extracted parts keep their original formatting.
 
+use std::borrow::Cow;
+
 use types::json::slices::{self, Parts};
 use types::{Datum, Row, SqlResult};
 
 use crate::bodies::arguments::{int4, int4_result, text};
-use crate::bodies::json_values::{rows, steps, type_error};
+use crate::bodies::json_values::{rows, texts, type_error};
 use crate::context::EvalContext;
 
 macro_rules! slice_functions {
@@ -36,7 +38,7 @@ fn part_datum(part: &str) -> SqlResult<Datum> {
 }
 
 fn slice_at_path<'a>(document: &'a str, arguments: &[Datum]) -> SqlResult<Option<&'a str>> {
-    match steps(arguments, 1)? {
+    match texts(arguments)?.collect::<Option<Vec<&str>>>() {
         Some(steps) => slices::at_path(document, &steps),
         None => Ok(None),
     }
@@ -101,7 +103,7 @@ fn json_items<'a>(value: &'a str, function: &str) -> SqlResult<Vec<&'a str>> {
     }
 }
 
-fn json_pairs<'a>(value: &'a str, function: &str) -> SqlResult<Vec<(String, &'a str)>> {
+fn json_pairs<'a>(value: &'a str, function: &str) -> SqlResult<Vec<(Cow<'a, str>, &'a str)>> {
     match (slices::parts(value)?, function) {
         (Parts::Object(pairs), _) => Ok(pairs),
         (Parts::Array(_), "json_object_keys") => {

@@ -1,10 +1,7 @@
 //! The `jsonb` functions. This module also re-exports the other JSON functions. Each function is
 //! named after the PostgreSQL C function that it implements (`pg_proc.prosrc`).
 
-use std::sync::Arc;
-
-use limits::Checked;
-use types::json::Json;
+use types::json::{Builder, Elements, Json, JsonbRef, Members, Value};
 use types::numeric::Numeric;
 use types::{Datum, Row, SqlError, SqlResult, sqlstate};
 
@@ -16,69 +13,51 @@ use crate::context::EvalContext;
 pub(crate) use crate::bodies::json_build::*;
 pub(crate) use crate::bodies::json_text::*;
 
-fn document(value: &Datum) -> SqlResult<Arc<Json>> {
-    match value {
-        Datum::Jsonb(value) => Ok(Arc::clone(value)),
-        Datum::Text(text) => Json::parse(text).map(Arc::new),
-        other => Err(wrong_kind("json", other)),
-    }
-}
-
 fn jsonb_result(value: Json) -> Datum {
     Datum::Jsonb(value.into())
 }
 
-fn as_text(value: &Json) -> Datum {
+fn as_jsonb(value: JsonbRef<'_>) -> Datum {
+    Datum::Jsonb(value.to_jsonb())
+}
+
+fn as_text(value: JsonbRef<'_>) -> Datum {
     value.to_text().map_or(Datum::Null, Datum::text)
 }
 
 macro_rules! access_functions {
-    ($($name:ident($document:ident, $arguments:ident) $kind:ident => $found:expr;)*) => {$(
+    ($($name:ident($document:ident, $arguments:ident) $convert:ident => $found:expr;)*) => {$(
         pub(crate) fn $name(_: &dyn EvalContext, $arguments: &[Datum]) -> SqlResult<Datum> {
-            let $document = &*jsonb($arguments, 0)?;
-            let found: Option<&Json> = $found;
-            Ok(found.map_or(Datum::Null, |found| access_functions!(@$kind $arguments, found)))
+            let $document = jsonb($arguments, 0)?.for_search();
+            Ok($found.map_or(Datum::Null, $convert))
         }
     )*};
-    (@value $arguments:ident, $found:ident) => { jsonb_result($found.clone()) };
-    (@text $arguments:ident, $found:ident) => { as_text($found) };
 }
 
-fn field<'a>(value: &'a Json, key: &str) -> Option<&'a Json> {
-    match value {
-        Json::Object(_) => value.get(key),
-        _ => None,
-    }
-}
-
-fn element(value: &Json, index: i32) -> Option<&Json> {
-    match value {
-        Json::Array(_) => value.get_index(i64::from(index)),
-        Json::Object(_) => None,
+fn element(value: JsonbRef<'_>, index: i32) -> Option<JsonbRef<'_>> {
+    if value.is_scalar() {
         // PostgreSQL stores a scalar as an array of one element, so the indexes 0 and -1 return it.
-        _ => (index == 0 || index == -1).then_some(value),
+        return (index == 0 || index == -1).then_some(value);
     }
+    value.get_index(index.into())
 }
 
-/// Reads the text array argument at `position` as a JSON path. Returns `None` if an element is
-/// NULL.
-pub(super) fn steps(arguments: &[Datum], position: usize) -> SqlResult<Option<Vec<String>>> {
-    let mut steps = Vec::new();
-    for item in &array(arguments, position)?.elements {
+/// The elements of the text array that is the second argument. `None` stands for NULL.
+pub(super) fn texts(arguments: &[Datum]) -> SqlResult<impl Iterator<Item = Option<&str>> + Clone> {
+    Ok(array(arguments, 1)?.elements.iter().map(|item| {
         limits::check();
-        match item {
-            Datum::Text(step) => steps.push(step.to_string()),
-            Datum::Null => return Ok(None),
-            other => return Err(wrong_kind("text", other)),
-        }
-    }
-    Ok(Some(steps))
+        if let Datum::Text(text) = item { Some(&**text) } else { None }
+    }))
 }
 
 /// Reads the path argument of a function that modifies the JSON document `value`. A NULL path
 /// element is an error if the elements before it lead to an object or array. If they lead to a
 /// scalar or to nothing, the result is `None` and the caller leaves the document unchanged.
-fn edited_path(value: &Json, arguments: &[Datum], scalar: &str) -> SqlResult<Option<Vec<String>>> {
+fn edited_path<'a>(
+    value: JsonbRef<'_>,
+    arguments: &'a [Datum],
+    scalar: &str,
+) -> SqlResult<Option<Vec<&'a str>>> {
     let path = array(arguments, 1)?;
     if path.dimensions.len() > 1 {
         return Err(SqlError::new(
@@ -86,17 +65,17 @@ fn edited_path(value: &Json, arguments: &[Datum], scalar: &str) -> SqlResult<Opt
             "wrong number of array subscripts",
         ));
     }
-    if !matches!(value, Json::Object(_) | Json::Array(_)) {
+    if value.is_scalar() {
         return Err(type_error(scalar));
     }
-    let mut steps = Vec::with_capacity(path.elements.len());
+    let mut steps: Vec<&str> = Vec::with_capacity(path.elements.len());
     for item in &path.elements {
         limits::check();
         match item {
-            Datum::Text(step) => steps.push(step.to_string()),
+            Datum::Text(step) => steps.push(step),
             Datum::Null => {
-                let met = value.get_path(&steps);
-                if !matches!(met, Some(Json::Object(_) | Json::Array(_))) {
+                let met = steps.iter().try_fold(value, |value, step| value.get_step(step));
+                if met.is_none_or(JsonbRef::is_scalar) {
                     return Ok(None);
                 }
                 return Err(SqlError::new(
@@ -110,39 +89,17 @@ fn edited_path(value: &Json, arguments: &[Datum], scalar: &str) -> SqlResult<Opt
     Ok(Some(steps))
 }
 
-fn at_path<'a>(value: &'a Json, arguments: &[Datum]) -> SqlResult<Option<&'a Json>> {
-    Ok(steps(arguments, 1)?.and_then(|steps| value.get_path(&steps)))
+fn at_path<'a>(value: JsonbRef<'a>, arguments: &[Datum]) -> SqlResult<Option<JsonbRef<'a>>> {
+    Ok(texts(arguments)?.try_fold(value, |value, step| value.get_step(step?)))
 }
 
 access_functions! {
-    jsonb_object_field(value, a) value => field(value, text(a, 1)?);
-    jsonb_object_field_text(value, a) text => field(value, text(a, 1)?);
-    jsonb_array_element(value, a) value => element(value, int4(a, 1)?);
-    jsonb_array_element_text(value, a) text => element(value, int4(a, 1)?);
-    jsonb_extract_path(value, a) value => at_path(value, a)?;
-    jsonb_extract_path_text(value, a) text => at_path(value, a)?;
-}
-
-fn has_key(value: &Json, key: &str) -> bool {
-    limits::check();
-    match value {
-        Json::Object(_) => value.get(key).is_some(),
-        Json::Array(items) => {
-            items.iter().any(|item| matches!(item, Json::String(text) if text == key))
-        }
-        Json::String(text) => text == key,
-        _ => false,
-    }
-}
-
-fn keys(arguments: &[Datum]) -> SqlResult<Vec<String>> {
-    let list = array(arguments, 1)?.elements.iter();
-    Ok(list
-        .filter_map(|item| match item {
-            Datum::Text(key) => Some(key.to_string()),
-            _ => None,
-        })
-        .collect())
+    jsonb_object_field(value, a) as_jsonb => value.get(text(a, 1)?);
+    jsonb_object_field_text(value, a) as_text => value.get(text(a, 1)?);
+    jsonb_array_element(value, a) as_jsonb => element(value, int4(a, 1)?);
+    jsonb_array_element_text(value, a) as_text => element(value, int4(a, 1)?);
+    jsonb_extract_path(value, a) as_jsonb => at_path(value, a)?;
+    jsonb_extract_path_text(value, a) as_text => at_path(value, a)?;
 }
 
 pub(super) fn type_error(message: &str) -> SqlError {
@@ -152,65 +109,71 @@ pub(super) fn type_error(message: &str) -> SqlError {
 macro_rules! jsonb_functions {
     ($($name:ident($value:ident, $arguments:ident) => $result:expr;)*) => {$(
         pub(crate) fn $name(_: &dyn EvalContext, $arguments: &[Datum]) -> SqlResult<Datum> {
-            let whole = document(&$arguments[0])?;
-            let $value = &*whole;
+            let $value = jsonb($arguments, 0)?;
             $result
         }
     )*};
 }
 
 jsonb_functions! {
-    jsonb_contains(value, a) => Ok(Datum::Bool(value.contains(&*jsonb(a, 1)?)));
-    jsonb_contained(value, a) => Ok(Datum::Bool(jsonb(a, 1)?.contains(value)));
-    jsonb_exists(value, a) => Ok(Datum::Bool(has_key(value, text(a, 1)?)));
-    jsonb_exists_any(value, a) => Ok(Datum::Bool(keys(a)?.iter().any(|key| has_key(value, key))));
-    jsonb_exists_all(value, a) => Ok(Datum::Bool(keys(a)?.iter().all(|key| has_key(value, key))));
-    jsonb_concat(value, a) => Ok(jsonb_result(concatenated(value, &*jsonb(a, 1)?)));
-    jsonb_delete(value, a) => without_keys(value, &[text(a, 1)?.to_owned()]).map(jsonb_result);
-    jsonb_delete_array(value, a) => without_keys(value, &keys(a)?).map(jsonb_result);
-    jsonb_delete_idx(value, a) => without_index(value, int4(a, 1)?).map(jsonb_result);
+    jsonb_contains(value, a) => Ok(Datum::Bool(value.for_search().contains(jsonb(a, 1)?.view())));
+    jsonb_contained(value, a) => Ok(Datum::Bool(jsonb(a, 1)?.for_search().contains(value.view())));
+    jsonb_exists(value, a) => Ok(Datum::Bool(value.for_search().has_key(text(a, 1)?)));
+    jsonb_exists_any(value, a) =>
+        Ok(Datum::Bool(texts(a)?.flatten().any(|key| value.for_search().has_key(key))));
+    jsonb_exists_all(value, a) =>
+        Ok(Datum::Bool(texts(a)?.flatten().all(|key| value.for_search().has_key(key))));
+    jsonb_concat(value, a) => Ok(concatenated([value.view(), jsonb(a, 1)?.view()]));
+    jsonb_delete(value, a) => without_keys(value.view(), std::iter::once(text(a, 1)?));
+    jsonb_delete_array(value, a) => without_keys(value.view(), texts(a)?.flatten());
+    jsonb_delete_idx(value, a) => without_index(value.view(), int4(a, 1)?);
     jsonb_delete_path(value, a) => {
-        let Some(steps) = edited_path(value, a, "cannot delete path in scalar")? else {
+        let Some(steps) = edited_path(value.view(), a, "cannot delete path in scalar")? else {
             return Ok(a[0].clone());
         };
         // An empty array has nothing to delete, so the path is not validated.
-        if matches!(value, Json::Array(items) if items.is_empty()) {
-            return Ok(jsonb_result(value.clone()));
+        if matches!(value.view().value(), Value::Array(items) if items.len() == 0) {
+            return Ok(a[0].clone());
         }
-        edited(value, &steps, 0, &Edit::Delete).map(jsonb_result)
+        built(|out| Edit::Delete.apply(value.view(), &steps, 0, out))
     };
     jsonb_set(value, a) => {
-        let Some(steps) = edited_path(value, a, "cannot set path in scalar")? else {
+        let Some(steps) = edited_path(value.view(), a, "cannot set path in scalar")? else {
             return Ok(a[0].clone());
         };
-        let edit = Edit::Set { value: &*jsonb(a, 2)?, create: boolean(a, 3)? };
-        edited(value, &steps, 0, &edit).map(jsonb_result)
+        let edit = Edit::Set { value: jsonb(a, 2)?.view(), create: boolean(a, 3)? };
+        built(|out| edit.apply(value.view(), &steps, 0, out))
     };
     jsonb_insert(value, a) => {
-        let Some(steps) = edited_path(value, a, "cannot set path in scalar")? else {
+        let Some(steps) = edited_path(value.view(), a, "cannot set path in scalar")? else {
             return Ok(a[0].clone());
         };
-        let edit = Edit::Insert { value: &*jsonb(a, 2)?, after: boolean(a, 3)? };
-        edited(value, &steps, 0, &edit).map(jsonb_result)
+        let edit = Edit::Insert { value: jsonb(a, 2)?.view(), after: boolean(a, 3)? };
+        built(|out| edit.apply(value.view(), &steps, 0, out))
     };
-    jsonb_typeof(value, a) => Ok(Datum::text(value.type_name()));
-    jsonb_array_length(value, a) => array_length(value);
-    jsonb_strip_nulls(value, a) => Ok(jsonb_result(stripped(value)));
+    jsonb_typeof(value, a) => Ok(Datum::text(value.view().type_name()));
+    jsonb_array_length(value, a) => array_length(value.view());
+    jsonb_strip_nulls(value, a) => {
+        let mut out = Builder::new();
+        strip_nulls(value.view(), &mut out);
+        Ok(Datum::Jsonb(out.finish()))
+    };
     jsonb_pretty(value, a) => {
         let mut out = String::new();
-        value.write_pretty(&mut out);
+        value.to_tree().write_pretty(&mut out);
         Ok(Datum::text(out))
     };
-    jsonb_bool(value, a) => match value {
-        Json::Bool(value) => Ok(Datum::Bool(*value)),
-        other => Err(cannot_cast(other, "boolean")),
+    jsonb_bool(value, a) => match value.view().value() {
+        Value::Bool(value) => Ok(Datum::Bool(value)),
+        _ => Err(cannot_cast(value.view(), "boolean")),
     };
-    jsonb_numeric(value, a) => Ok(Datum::Numeric(numeric_of(value, "numeric")?.clone()));
-    jsonb_int2(value, a) => numeric_of(value, "smallint")?.to_i16().map(Datum::Int2);
-    jsonb_int4(value, a) => numeric_of(value, "integer")?.to_i32().map(Datum::Int4);
-    jsonb_int8(value, a) => numeric_of(value, "bigint")?.to_i64().map(Datum::Int8);
-    jsonb_float4(value, a) => Ok(Datum::Float4(numeric_of(value, "real")?.to_f32()));
-    jsonb_float8(value, a) => Ok(Datum::Float8(numeric_of(value, "double precision")?.to_f64()));
+    jsonb_numeric(value, a) => numeric_of(value.view(), "numeric").map(Datum::Numeric);
+    jsonb_int2(value, a) => numeric_of(value.view(), "smallint")?.to_i16().map(Datum::Int2);
+    jsonb_int4(value, a) => numeric_of(value.view(), "integer")?.to_i32().map(Datum::Int4);
+    jsonb_int8(value, a) => numeric_of(value.view(), "bigint")?.to_i64().map(Datum::Int8);
+    jsonb_float4(value, a) => Ok(Datum::Float4(numeric_of(value.view(), "real")?.to_f32()));
+    jsonb_float8(value, a) =>
+        Ok(Datum::Float8(numeric_of(value.view(), "double precision")?.to_f64()));
 }
 
 /// `jsonb_set_lax`: the last argument selects how a NULL new value is treated.
@@ -245,94 +208,99 @@ pub(crate) fn jsonb_set_lax(context: &dyn EvalContext, arguments: &[Datum]) -> S
     }
 }
 
-fn cannot_cast(value: &Json, target: &str) -> SqlError {
-    let kind = value.type_name();
-    let article = if matches!(kind, "array" | "object") {
-        "array or object".to_owned()
-    } else {
-        kind.to_owned()
-    };
-    let named = match value {
-        Json::Array(_) | Json::Object(_) => kind.to_owned(),
-        _ => article,
-    };
-    invalid_parameter(format!("cannot cast jsonb {named} to type {target}"))
+fn cannot_cast(value: JsonbRef<'_>, target: &str) -> SqlError {
+    invalid_parameter(format!("cannot cast jsonb {} to type {target}", value.type_name()))
 }
 
-fn numeric_of<'a>(value: &'a Json, target: &str) -> SqlResult<&'a Numeric> {
-    match value {
-        Json::Number(number) => Ok(number),
-        other => Err(cannot_cast(other, target)),
+fn numeric_of(value: JsonbRef<'_>, target: &str) -> SqlResult<Numeric> {
+    match value.value() {
+        Value::Number(number) => Ok(number),
+        _ => Err(cannot_cast(value, target)),
     }
 }
 
-fn array_length(value: &Json) -> SqlResult<Datum> {
-    match value {
-        Json::Array(items) => int4_result(items.len()),
-        Json::Object(_) => Err(type_error("cannot get array length of a non-array")),
+fn array_length(value: JsonbRef<'_>) -> SqlResult<Datum> {
+    match value.value() {
+        Value::Array(items) => int4_result(items.len()),
+        Value::Object(_) => Err(type_error("cannot get array length of a non-array")),
         _ => Err(type_error("cannot get array length of a scalar")),
     }
 }
 
-fn stripped(value: &Json) -> Json {
-    limits::check();
-    match value {
-        Json::Object(pairs) => Json::Object(
-            pairs
-                .iter()
-                .filter(|(_, value)| !matches!(value, Json::Null))
-                .map(|(key, value)| (key.clone(), stripped(value)))
-                .collect(),
-        ),
-        Json::Array(items) => Json::Array(items.iter().map(stripped).collect()),
-        other => other.clone(),
+fn strip_nulls(value: JsonbRef<'_>, out: &mut Builder) {
+    match value.value() {
+        Value::Object(members) => {
+            let object = out.open();
+            for (key, value) in members.filter(|member| !matches!(member.1.value(), Value::Null)) {
+                out.key(key);
+                strip_nulls(value, out);
+            }
+            out.close_object(object);
+        }
+        Value::Array(items) => {
+            let array = out.open();
+            items.for_each(|item| strip_nulls(item, out));
+            out.close_array(array);
+        }
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => out.copy(value),
     }
 }
 
-fn concatenated(left: &Json, right: &Json) -> Json {
-    match (left, right) {
-        (Json::Object(left), Json::Object(right)) => {
-            Json::object(left.iter().chain(right).cloned().collect())
-        }
-        (left, right) => {
-            let items = |value: &Json| match value {
-                Json::Array(items) => items.clone(),
-                other => vec![other.clone()],
-            };
-            let mut joined = items(left);
-            joined.extend(items(right));
-            Json::Array(joined)
-        }
+fn object_of<'a>(members: impl Iterator<Item = (&'a str, JsonbRef<'a>)>) -> Datum {
+    let mut out = Builder::new();
+    let object = out.open();
+    for (key, value) in members {
+        out.key(key);
+        out.copy(value);
     }
+    out.close_object(object);
+    Datum::Jsonb(out.finish())
 }
 
-fn without_keys(value: &Json, keys: &[String]) -> SqlResult<Json> {
-    match value {
-        Json::Object(pairs) => Ok(Json::Object(
-            pairs.iter().checked().filter(|(key, _)| !keys.contains(key)).cloned().collect(),
-        )),
-        Json::Array(items) => Ok(Json::Array(
-            items
-                .iter()
-                .checked()
-                .filter(|item| !matches!(item, Json::String(text) if keys.contains(text)))
-                .cloned()
-                .collect(),
-        )),
+fn array_of<'a>(items: impl Iterator<Item = JsonbRef<'a>>) -> Datum {
+    let mut out = Builder::new();
+    let array = out.open();
+    items.for_each(|item| out.copy(item));
+    out.close_array(array);
+    Datum::Jsonb(out.finish())
+}
+
+fn concatenated(sides: [JsonbRef<'_>; 2]) -> Datum {
+    if let [Value::Object(left), Value::Object(right)] = sides.map(JsonbRef::value) {
+        return object_of(left.chain(right));
+    }
+    array_of(sides.into_iter().flat_map(|side| {
+        let (items, single) = match side.value() {
+            Value::Array(items) => (Some(items), None),
+            _ => (None, Some(side)),
+        };
+        items.into_iter().flatten().chain(single)
+    }))
+}
+
+fn without_keys<'k>(
+    value: JsonbRef<'_>,
+    keys: impl Iterator<Item = &'k str> + Clone,
+) -> SqlResult<Datum> {
+    match value.value() {
+        Value::Object(members) => {
+            Ok(object_of(members.filter(|member| !keys.clone().any(|key| key == member.0))))
+        }
+        Value::Array(items) => {
+            Ok(array_of(items.filter(|item| !keys.clone().any(|key| item.is_string(key)))))
+        }
         _ => Err(type_error("cannot delete from scalar")),
     }
 }
 
-fn without_index(value: &Json, index: i32) -> SqlResult<Json> {
-    match value {
-        Json::Array(items) => {
-            let mut items = items.clone();
-            if let Some(position) = position_of(index, items.len()) {
-                items.remove(position);
-            }
-            Ok(Json::Array(items))
+fn without_index(value: JsonbRef<'_>, index: i32) -> SqlResult<Datum> {
+    match value.value() {
+        Value::Array(items) => {
+            let deleted = position_of(index, items.len());
+            let kept = items.enumerate().filter(|(position, _)| Some(*position) != deleted);
+            Ok(array_of(kept.map(|(_, item)| item)))
         }
-        Json::Object(_) => Err(type_error("cannot delete from object using integer index")),
+        Value::Object(_) => Err(type_error("cannot delete from object using integer index")),
         _ => Err(type_error("cannot delete from scalar")),
     }
 }
@@ -343,78 +311,121 @@ fn position_of(index: i32, length: usize) -> Option<usize> {
     usize::try_from(position).ok().filter(|&position| position < length)
 }
 
+#[derive(Clone, Copy)]
 enum Edit<'a> {
-    Set { value: &'a Json, create: bool },
-    Insert { value: &'a Json, after: bool },
+    Set { value: JsonbRef<'a>, create: bool },
+    Insert { value: JsonbRef<'a>, after: bool },
     Delete,
 }
 
-fn edited(value: &Json, steps: &[String], depth: usize, edit: &Edit<'_>) -> SqlResult<Json> {
-    limits::check();
-    let Some((step, rest)) = steps.split_first() else {
-        return Ok(value.clone());
-    };
-    match value {
-        Json::Object(pairs) => {
-            let mut pairs = pairs.clone();
-            let position = pairs.iter().position(|(key, _)| key == step);
-            match (position, rest.is_empty()) {
-                (Some(position), false) => {
-                    pairs[position].1 = edited(&pairs[position].1, rest, depth + 1, edit)?;
-                }
-                (Some(position), true) => match edit {
-                    Edit::Set { value, .. } => pairs[position].1 = (*value).clone(),
-                    Edit::Insert { .. } => {
-                        return Err(invalid_parameter("cannot replace existing key")
-                            .hint("Try using the function jsonb_set to replace key value."));
-                    }
-                    Edit::Delete => {
-                        pairs.remove(position);
-                    }
-                },
-                (None, true) => match edit {
-                    Edit::Set { value, create: true } | Edit::Insert { value, .. } => {
-                        pairs.push((step.clone(), (*value).clone()));
-                    }
-                    Edit::Set { .. } | Edit::Delete => {}
-                },
-                (None, false) => {}
-            }
-            Ok(Json::object(pairs))
+impl<'a> Edit<'a> {
+    /// The value to add if the last step of the path finds nothing.
+    fn created(self) -> Option<JsonbRef<'a>> {
+        match self {
+            Edit::Set { value, create: true } | Edit::Insert { value, .. } => Some(value),
+            Edit::Set { create: false, .. } | Edit::Delete => None,
         }
-        Json::Array(items) => {
-            let index: i32 = step.trim().parse().map_err(|_| {
-                SqlError::new(
-                    sqlstate::INVALID_TEXT_REPRESENTATION,
-                    format!("path element at position {} is not an integer: \"{step}\"", depth + 1),
-                )
-            })?;
-            let mut items = items.clone();
-            match (position_of(index, items.len()), rest.is_empty()) {
-                (Some(position), false) => {
-                    items[position] = edited(&items[position], rest, depth + 1, edit)?;
-                }
-                (Some(position), true) => match edit {
-                    Edit::Set { value, .. } => items[position] = (*value).clone(),
-                    Edit::Insert { value, after } => {
-                        items.insert(position + usize::from(*after), (*value).clone());
-                    }
-                    Edit::Delete => {
-                        items.remove(position);
-                    }
-                },
-                (None, true) => match edit {
-                    Edit::Set { value, create: true } | Edit::Insert { value, .. } => {
-                        let at = if index < 0 { 0 } else { items.len() };
-                        items.insert(at, (*value).clone());
-                    }
-                    Edit::Set { .. } | Edit::Delete => {}
-                },
-                (None, false) => {}
+    }
+
+    /// Appends `value` with the edit made at the end of `path`. The first `depth` steps of the path
+    /// have led to `value`.
+    fn apply(
+        self,
+        value: JsonbRef<'_>,
+        path: &[&str],
+        depth: usize,
+        out: &mut Builder,
+    ) -> SqlResult<()> {
+        match value.value() {
+            Value::Object(members) if depth < path.len() => {
+                self.in_object(members, path, depth, out)
             }
-            Ok(Json::Array(items))
+            Value::Array(items) if depth < path.len() => self.in_array(items, path, depth, out),
+            _ => {
+                out.copy(value);
+                Ok(())
+            }
         }
-        scalar => Ok(scalar.clone()),
+    }
+
+    fn in_object(
+        self,
+        members: Members<'_>,
+        path: &[&str],
+        depth: usize,
+        out: &mut Builder,
+    ) -> SqlResult<()> {
+        let (step, is_last) = (path[depth], depth + 1 == path.len());
+        let mut created = self.created().filter(|_| is_last);
+        let object = out.open();
+        for (key, member) in members {
+            if key != step {
+                out.key(key);
+                out.copy(member);
+                continue;
+            }
+            created = None;
+            match self {
+                _ if !is_last => {
+                    out.key(key);
+                    self.apply(member, path, depth + 1, out)?;
+                }
+                Edit::Set { value, .. } => {
+                    out.key(key);
+                    out.copy(value);
+                }
+                Edit::Insert { .. } => {
+                    return Err(invalid_parameter("cannot replace existing key")
+                        .hint("Try using the function jsonb_set to replace key value."));
+                }
+                Edit::Delete => {}
+            }
+        }
+        if let Some(value) = created {
+            out.key(step);
+            out.copy(value);
+        }
+        out.close_object(object);
+        Ok(())
+    }
+
+    fn in_array(
+        self,
+        items: Elements<'_>,
+        path: &[&str],
+        depth: usize,
+        out: &mut Builder,
+    ) -> SqlResult<()> {
+        let (step, is_last) = (path[depth], depth + 1 == path.len());
+        let index: i32 = step.trim().parse().map_err(|_| {
+            SqlError::new(
+                sqlstate::INVALID_TEXT_REPRESENTATION,
+                format!("path element at position {} is not an integer: \"{step}\"", depth + 1),
+            )
+        })?;
+        let target = position_of(index, items.len());
+        let created = self.created().filter(|_| is_last && target.is_none());
+        let array = out.open();
+        if let (Some(value), ..0) = (created, index) {
+            out.copy(value);
+        }
+        for (position, item) in items.enumerate() {
+            match self {
+                _ if Some(position) != target => out.copy(item),
+                _ if !is_last => self.apply(item, path, depth + 1, out)?,
+                Edit::Set { value, .. } => out.copy(value),
+                Edit::Insert { value, after } => {
+                    out.copy(if after { item } else { value });
+                    out.copy(if after { value } else { item });
+                }
+                Edit::Delete => {}
+            }
+        }
+        if let (Some(value), 0..) = (created, index) {
+            out.copy(value);
+        }
+        out.close_array(array);
+        Ok(())
     }
 }
 
@@ -517,19 +528,19 @@ pub(super) fn rows(
     Ok(())
 }
 
-fn items(value: &Json) -> SqlResult<&[Json]> {
-    match value {
-        Json::Array(items) => Ok(items),
-        Json::Object(_) => Err(type_error("cannot extract elements from an object")),
+fn items(value: JsonbRef<'_>) -> SqlResult<Elements<'_>> {
+    match value.value() {
+        Value::Array(items) => Ok(items),
+        Value::Object(_) => Err(type_error("cannot extract elements from an object")),
         _ => Err(type_error("cannot extract elements from a scalar")),
     }
 }
 
-fn pairs<'a>(value: &'a Json, function: &str) -> SqlResult<&'a [(String, Json)]> {
-    match value {
-        Json::Object(pairs) => Ok(pairs),
+fn pairs<'a>(value: JsonbRef<'a>, function: &str) -> SqlResult<Members<'a>> {
+    match value.value() {
+        Value::Object(pairs) => Ok(pairs),
         // Only `jsonb_object_keys` has different messages for arrays and scalars.
-        Json::Array(_) if function == "jsonb_object_keys" => {
+        Value::Array(_) if function == "jsonb_object_keys" => {
             Err(type_error(&format!("cannot call {function} on an array")))
         }
         _ if function == "jsonb_object_keys" => {
@@ -546,26 +557,19 @@ macro_rules! set_functions {
             $arguments: &[Datum],
             emit: &mut dyn FnMut(Row) -> SqlResult<bool>,
         ) -> SqlResult<()> {
-            let $value = &*jsonb($arguments, 0)?;
+            let $value = jsonb($arguments, 0)?.view();
             rows(context, $rows, emit)
         }
     )*};
 }
 
 set_functions! {
-    jsonb_array_elements(value, a) => {
-        items(value)?.iter().map(|item| Ok(vec![jsonb_result(item.clone())]))
-    };
-    jsonb_array_elements_text(value, a) => {
-        items(value)?.iter().map(|item| Ok(vec![as_text(item)]))
-    };
+    jsonb_array_elements(value, a) => items(value)?.map(|item| Ok(vec![as_jsonb(item)]));
+    jsonb_array_elements_text(value, a) => items(value)?.map(|item| Ok(vec![as_text(item)]));
     jsonb_each(value, a) => pairs(value, "jsonb_each")?
-        .iter()
-        .map(|(key, item)| Ok(vec![Datum::text(key.as_str()), jsonb_result(item.clone())]));
+        .map(|(key, item)| Ok(vec![Datum::text(key), as_jsonb(item)]));
     jsonb_each_text(value, a) => pairs(value, "jsonb_each_text")?
-        .iter()
-        .map(|(key, item)| Ok(vec![Datum::text(key.as_str()), as_text(item)]));
+        .map(|(key, item)| Ok(vec![Datum::text(key), as_text(item)]));
     jsonb_object_keys(value, a) => pairs(value, "jsonb_object_keys")?
-        .iter()
-        .map(|(key, _)| Ok(vec![Datum::text(key.as_str())]));
+        .map(|(key, _)| Ok(vec![Datum::text(key)]));
 }

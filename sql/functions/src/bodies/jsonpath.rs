@@ -3,42 +3,23 @@
 
 mod datetime_item;
 mod evaluate;
+mod item;
 mod object_ids;
 
-use std::cell::RefCell;
-use std::sync::Arc;
+use std::rc::Rc;
 
-use types::json::Json;
+use types::json::{Builder, Jsonb, Value};
 use types::jsonpath::{Accessor, JsonPath, Node};
 use types::{Datum, Row, SqlError, SqlResult, sqlstate};
 
 use crate::bodies::arguments::{boolean, invalid_parameter, jsonb, text};
+use crate::bodies::parse_cache::ParseCache;
 use crate::context::EvalContext;
 use evaluate::{Evaluation, is_suppressed};
-
-/// The capacity of each thread's cache of parsed paths.
-const CACHED_PATHS: usize = 32;
+use item::Item;
 
 thread_local! {
-    static CACHE: RefCell<Vec<(Arc<str>, Arc<JsonPath>)>> = const { RefCell::new(Vec::new()) };
-}
-
-/// Parses a `jsonpath` expression, or returns it from this thread's cache of parsed paths.
-fn parsed(path: &str) -> SqlResult<Arc<JsonPath>> {
-    let found = CACHE.with_borrow(|cache| {
-        cache.iter().find(|(text, _)| **text == *path).map(|(_, tree)| Arc::clone(tree))
-    });
-    if let Some(tree) = found {
-        return Ok(tree);
-    }
-    let tree = Arc::new(JsonPath::parse(path)?);
-    CACHE.with_borrow_mut(|cache| {
-        if cache.len() >= CACHED_PATHS {
-            cache.remove(0);
-        }
-        cache.push((path.into(), Arc::clone(&tree)));
-    });
-    Ok(tree)
+    static PATHS: ParseCache<JsonPath> = const { ParseCache::new() };
 }
 
 /// Fails if a `like_regex` pattern in the path is invalid. Patterns are checked in advance because
@@ -87,39 +68,39 @@ pub(crate) fn check_patterns(node: &Node) -> SqlResult<()> {
 
 /// The arguments of a call of a `jsonb_path_*` function. `silent` suppresses the errors for which
 /// [`is_suppressed`] is true.
-struct Query {
-    document: Arc<Json>,
-    path: Arc<JsonPath>,
-    variables: Option<Arc<Json>>,
+struct Query<'a> {
+    document: &'a Jsonb,
+    path: Rc<JsonPath>,
+    variables: Option<&'a Jsonb>,
     silent: bool,
 }
 
-fn query(arguments: &[Datum]) -> SqlResult<Query> {
+fn query(arguments: &[Datum]) -> SqlResult<Query<'_>> {
     let variables = if arguments.len() > 2 { Some(jsonb(arguments, 2)?) } else { None };
-    if let Some(variables) = &variables
-        && !matches!(**variables, Json::Object(_))
+    if let Some(variables) = variables
+        && !matches!(variables.view().value(), Value::Object(_))
     {
         return Err(invalid_parameter("\"vars\" argument is not an object").detail(
             "Jsonpath parameters should be encoded as key-value pairs of \"vars\" object.",
         ));
     }
+    let path = text(arguments, 1)?;
     Ok(Query {
         document: jsonb(arguments, 0)?,
-        path: parsed(text(arguments, 1)?)?,
+        path: PATHS.with(|paths| paths.get(path, JsonPath::parse))?,
         variables,
         silent: if arguments.len() > 3 { boolean(arguments, 3)? } else { false },
     })
 }
 
-impl Query {
+impl Query<'_> {
     /// Returns all items that the path yields. If `silent` suppresses an error, returns the items
     /// found before that error.
-    fn items(&self, context: &dyn EvalContext, zones: bool) -> SqlResult<Vec<Json>> {
-        let evaluation =
-            Evaluation::new(context, &self.path, &self.document, self.variables.as_deref(), zones);
+    fn items<'s>(&'s self, context: &'s dyn EvalContext, zones: bool) -> SqlResult<Vec<Item<'s>>> {
+        let evaluation = Evaluation::new(context, &self.path, self.document, self.variables, zones);
         let mut items = Vec::new();
         match evaluation.run(&mut |item| {
-            items.push(item.into_json());
+            items.push(item);
             Ok(true)
         }) {
             Err(error) if !(self.silent && is_suppressed(&error)) => Err(error),
@@ -128,8 +109,7 @@ impl Query {
     }
 
     fn exists(&self, context: &dyn EvalContext, zones: bool) -> SqlResult<Datum> {
-        let evaluation =
-            Evaluation::new(context, &self.path, &self.document, self.variables.as_deref(), zones);
+        let evaluation = Evaluation::new(context, &self.path, self.document, self.variables, zones);
         match evaluation.exists() {
             Err(error) if self.silent && is_suppressed(&error) => Ok(Datum::Null),
             found => found.map(Datum::Bool),
@@ -138,8 +118,8 @@ impl Query {
 
     fn matches(&self, context: &dyn EvalContext, zones: bool) -> SqlResult<Datum> {
         match self.items(context, zones)?.as_slice() {
-            [Json::Bool(value)] => Ok(Datum::Bool(*value)),
-            [Json::Null] => Ok(Datum::Null),
+            [Item::Bool(value)] => Ok(Datum::Bool(*value)),
+            [Item::Null] => Ok(Datum::Null),
             _ if self.silent => Ok(Datum::Null),
             _ => Err(SqlError::new(
                 sqlstate::SINGLETON_SQL_JSON_ITEM_REQUIRED,
@@ -149,12 +129,16 @@ impl Query {
     }
 
     fn array(&self, context: &dyn EvalContext, zones: bool) -> SqlResult<Datum> {
-        Ok(Datum::Jsonb(Json::Array(self.items(context, zones)?).into()))
+        let mut out = Builder::new();
+        let array = out.open();
+        self.items(context, zones)?.iter().for_each(|item| item.append_to(&mut out));
+        out.close_array(array);
+        Ok(Datum::Jsonb(out.finish()))
     }
 
     fn first(&self, context: &dyn EvalContext, zones: bool) -> SqlResult<Datum> {
         let first = self.items(context, zones)?.into_iter().next();
-        Ok(first.map_or(Datum::Null, |item| Datum::Jsonb(item.into())))
+        Ok(first.map_or(Datum::Null, |item| Datum::Jsonb(item.to_jsonb())))
     }
 }
 
@@ -199,8 +183,9 @@ fn rows(
     zones: bool,
     emit: &mut dyn FnMut(Row) -> SqlResult<bool>,
 ) -> SqlResult<()> {
-    for item in query(arguments)?.items(context, zones)? {
-        if !emit(vec![Datum::Jsonb(item.into())])? {
+    let query = query(arguments)?;
+    for item in query.items(context, zones)? {
+        if !emit(vec![Datum::Jsonb(item.to_jsonb())])? {
             break;
         }
     }

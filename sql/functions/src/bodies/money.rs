@@ -153,22 +153,26 @@ pub(crate) fn cash_words(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<
 }
 
 struct Sum {
-    total: Option<i64>,
+    total: i64,
+    rows: u64,
 }
 
 impl Accumulator for Sum {
     fn add(&mut self, _: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<()> {
-        let total = self.total.unwrap_or(0).checked_add(cash(arguments, 0)?);
-        self.total = Some(total.ok_or_else(|| out_of_range("money"))?);
+        let total = self.total.checked_add(cash(arguments, 0)?);
+        self.total = total.ok_or_else(|| out_of_range("money"))?;
+        self.rows += 1;
         Ok(())
     }
 
-    fn remove(&mut self, _: &dyn EvalContext, _: &[Datum]) -> SqlResult<bool> {
-        Ok(false)
+    fn remove(&mut self, _: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<bool> {
+        let Some(total) = self.total.checked_sub(cash(arguments, 0)?) else { return Ok(false) };
+        (self.total, self.rows) = (total, self.rows - 1);
+        Ok(true)
     }
 
     fn result(&mut self, _: &dyn EvalContext) -> SqlResult<Datum> {
-        Ok(self.total.map_or(Datum::Null, Datum::Money))
+        Ok(if self.rows == 0 { Datum::Null } else { Datum::Money(self.total) })
     }
 
     fn size_bytes(&self) -> usize {
@@ -177,4 +181,4 @@ impl Accumulator for Sum {
 }
 
 pub(crate) static SUM: AggregateDef =
-    AggregateDef { start: |_| Box::new(Sum { total: None }), skips_null: true, kind: 'n' };
+    AggregateDef { start: |_| Box::new(Sum { total: 0, rows: 0 }), skips_null: true, kind: 'n' };

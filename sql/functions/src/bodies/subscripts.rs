@@ -8,9 +8,8 @@ use crate::context::EvalContext;
 /// `jsonb[subscript]`. The subscript is an object key or an array index, regardless of its SQL
 /// type.
 pub(crate) fn jsonb_fetch(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
-    Ok(jsonb(arguments, 0)?
-        .get_path(&[text(arguments, 1)?])
-        .map_or(Datum::Null, |found| Datum::Jsonb(found.clone().into())))
+    let found = jsonb(arguments, 0)?.for_search().get_step(text(arguments, 1)?);
+    Ok(found.map_or(Datum::Null, |found| Datum::Jsonb(found.to_jsonb())))
 }
 
 /// Implements the `hstore` assignment `map[key] = value`. A NULL map counts as empty.

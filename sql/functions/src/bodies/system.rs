@@ -103,7 +103,7 @@ system_functions! {
         let mut bytes = [0u8; 16];
         rand::RngCore::fill_bytes(&mut rand::rng(), &mut bytes);
         let generated = uuid::Builder::from_random_bytes(bytes).into_uuid();
-        Ok(Datum::Uuid(generated.into()))
+        Ok(Datum::Uuid(generated))
     };
     uuidv7(c, a) => {
         let mut bytes = [0u8; 10];
@@ -111,7 +111,7 @@ system_functions! {
         // Convert the clock's microseconds since 2000 to milliseconds since 1970.
         let milliseconds = u64::try_from(c.clock_time() / 1000 + 946_684_800_000).unwrap_or(0);
         let generated = uuid::Builder::from_unix_timestamp_millis(milliseconds, &bytes).into_uuid();
-        Ok(Datum::Uuid(generated.into()))
+        Ok(Datum::Uuid(generated))
     };
     pg_size_pretty(c, a) => Ok(Datum::text(pretty_size(i128::from(integer(&a[0])?))));
     pg_size_pretty_numeric(c, a) => {
@@ -130,6 +130,7 @@ system_functions! {
             Datum::Uuid(_) | Datum::Interval(_) => 16,
             Datum::Text(text) => text.len() + if text.len() < 127 { 1 } else { 4 },
             Datum::Bytea(bytes) => bytes.len() + if bytes.len() < 127 { 1 } else { 4 },
+            Datum::Jsonb(value) => value.as_bytes().len() + 4,
             other => datum_bytes(other),
         })
     };

@@ -13,14 +13,16 @@ mod tokens;
 mod unaccent;
 mod vectors;
 
+use std::rc::Rc;
 use std::sync::Arc;
 
 use limits::Checked;
 use types::json::Json;
-use types::text_search::{Operand, Query, Vector, matches, parse_query};
+use types::text_search::{Operand, Query, Vector, VectorText, matches, parse_query};
 use types::{Array, Datum, Row, Severity, SqlError, SqlResult, oid, sqlstate};
 
 use crate::bodies::arguments::{int4, integer, invalid_parameter, jsonb, text};
+use crate::bodies::parse_cache::ParseCache;
 use crate::context::EvalContext;
 use configuration::Configuration;
 pub use configuration::{Mappings, SIMPLE_CONFIGURATION, builtin_mappings};
@@ -29,8 +31,22 @@ pub(crate) use rewriting::*;
 pub use tokens::KINDS as TOKEN_TYPES;
 pub(crate) use vectors::*;
 
+thread_local! {
+    static QUERIES: ParseCache<Query> = const { ParseCache::new() };
+}
+
+fn vector_text(arguments: &[Datum], position: usize) -> SqlResult<VectorText<'_>> {
+    text(arguments, position).map(VectorText::new)
+}
+
 fn vector(arguments: &[Datum], position: usize) -> SqlResult<Vector> {
-    Vector::parse(text(arguments, position)?)
+    vector_text(arguments, position).map(VectorText::to_vector)
+}
+
+/// Like [`query`], for an argument that is usually the same for every row.
+fn cached_query(arguments: &[Datum], position: usize) -> SqlResult<Rc<Query>> {
+    let text = text(arguments, position)?;
+    QUERIES.with(|queries| queries.get(text, Query::parse))
 }
 
 fn query(arguments: &[Datum], position: usize) -> SqlResult<Query> {
@@ -90,16 +106,20 @@ configured_functions! {
         finished(context, websearch(configuration, value), value)
     };
     jsonb_string_to_tsvector, jsonb_string_to_tsvector_byid(context, configuration, arguments) =>
-        json_vector(configuration, &*jsonb(arguments, 0)?, JsonParts::STRINGS);
+        json_vector(configuration, &jsonb(arguments, 0)?.to_tree(), JsonParts::STRINGS);
     json_string_to_tsvector, json_string_to_tsvector_byid(context, configuration, arguments) =>
         json_vector(configuration, &Json::parse(text(arguments, 0)?)?, JsonParts::STRINGS);
     jsonb_to_tsvector, jsonb_to_tsvector_byid(context, configuration, arguments) =>
-        json_vector(configuration, &*jsonb(arguments, 0)?, JsonParts::read(&*jsonb(arguments, 1)?)?);
+        json_vector(
+            configuration,
+            &jsonb(arguments, 0)?.to_tree(),
+            JsonParts::read(&jsonb(arguments, 1)?.to_tree())?,
+        );
     json_to_tsvector, json_to_tsvector_byid(context, configuration, arguments) =>
         json_vector(
             configuration,
             &Json::parse(text(arguments, 0)?)?,
-            JsonParts::read(&*jsonb(arguments, 1)?)?,
+            JsonParts::read(&jsonb(arguments, 1)?.to_tree())?,
         );
     ts_headline, ts_headline_byid(context, configuration, arguments) =>
         headline::headline(configuration, text(arguments, 0)?, &query(arguments, 1)?, "").map(Datum::text);
@@ -332,23 +352,23 @@ pub(crate) fn get_current_ts_config(context: &dyn EvalContext, _: &[Datum]) -> S
 }
 
 pub(crate) fn ts_match_vq(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
-    Ok(Datum::Bool(matches(&vector(arguments, 0)?, &query(arguments, 1)?)))
+    Ok(Datum::Bool(matches(vector_text(arguments, 0)?, &*cached_query(arguments, 1)?)))
 }
 
 pub(crate) fn ts_match_qv(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
-    Ok(Datum::Bool(matches(&vector(arguments, 1)?, &query(arguments, 0)?)))
+    Ok(Datum::Bool(matches(vector_text(arguments, 1)?, &*cached_query(arguments, 0)?)))
 }
 
 pub(crate) fn ts_match_tt(context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     let configuration = Configuration::of_session(context)?;
     let wanted = lexized_query(&configuration, &plain(text(arguments, 1)?), Join::And);
-    let document = configuration.vector(text(arguments, 0)?);
-    Ok(Datum::Bool(matches(&document, &wanted.without_stop_words())))
+    let document = configuration.vector(text(arguments, 0)?).to_string();
+    Ok(Datum::Bool(matches(VectorText::new(&document), &wanted.without_stop_words())))
 }
 
 pub(crate) fn ts_match_tq(context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
-    let document = Configuration::of_session(context)?.vector(text(arguments, 0)?);
-    Ok(Datum::Bool(matches(&document, &query(arguments, 1)?)))
+    let document = Configuration::of_session(context)?.vector(text(arguments, 0)?).to_string();
+    Ok(Datum::Bool(matches(VectorText::new(&document), &*cached_query(arguments, 1)?)))
 }
 
 macro_rules! rank_functions {
@@ -361,8 +381,8 @@ macro_rules! rank_functions {
                 Some(position) => int4(rest, position)?,
                 None => 0,
             };
-            let result = ranking::$compute(&weights, &vector(rest, 0)?, &query(rest, 1)?, method);
-            Ok(Datum::Float4(result))
+            let (vector, query) = (vector_text(rest, 0)?, cached_query(rest, 1)?);
+            Ok(Datum::Float4(ranking::$compute(&weights, vector, &query, method)))
         }
     )*};
 }

@@ -2,7 +2,7 @@
 //! conditions.
 
 use encoding::{KeyColumn, key};
-use types::json::Json;
+use types::json::{JsonbRef, Value};
 use types::jsonpath::{Accessor, Comparison, JsonPath, Node};
 use types::numeric::Numeric;
 use types::{Datum, SqlResult, oid};
@@ -34,17 +34,17 @@ fn number(value: &Numeric) -> SqlResult<Vec<u8>> {
 }
 
 /// The index entry of a JSON scalar. Returns `None` for an array or object.
-fn scalar(json: &Json) -> SqlResult<Option<Vec<u8>>> {
-    Ok(Some(match json {
-        Json::Null => vec![NULL],
-        Json::Bool(value) => vec![BOOL, u8::from(*value)],
-        Json::Number(value) => number(value)?,
-        Json::String(text) => tagged(STRING, text.as_bytes()),
-        Json::Array(_) | Json::Object(_) => return Ok(None),
+fn scalar(json: JsonbRef<'_>) -> SqlResult<Option<Vec<u8>>> {
+    Ok(Some(match json.value() {
+        Value::Null => vec![NULL],
+        Value::Bool(value) => vec![BOOL, u8::from(value)],
+        Value::Number(value) => number(&value)?,
+        Value::String(text) => tagged(STRING, text.as_bytes()),
+        Value::Array(_) | Value::Object(_) => return Ok(None),
     }))
 }
 
-pub(super) fn entries(json: &Json) -> SqlResult<Vec<Vec<u8>>> {
+pub(super) fn entries(json: JsonbRef<'_>) -> SqlResult<Vec<Vec<u8>>> {
     let mut found = Vec::new();
     collect(json, true, &mut found)?;
     Ok(found)
@@ -52,16 +52,16 @@ pub(super) fn entries(json: &Json) -> SqlResult<Vec<Vec<u8>>> {
 
 /// Appends the index entries of a JSON value to `found`. `is_element` is true for array elements
 /// and for the root, because a scalar document counts as an array of one element.
-fn collect(json: &Json, is_element: bool, found: &mut Vec<Vec<u8>>) -> SqlResult<()> {
+fn collect(json: JsonbRef<'_>, is_element: bool, found: &mut Vec<Vec<u8>>) -> SqlResult<()> {
     limits::check();
-    match json {
-        Json::String(text) if is_element => found.push(tagged(KEY, text.as_bytes())),
-        Json::Array(items) => {
+    match json.value() {
+        Value::String(text) if is_element => found.push(tagged(KEY, text.as_bytes())),
+        Value::Array(items) => {
             for item in items {
                 collect(item, true, found)?;
             }
         }
-        Json::Object(pairs) => {
+        Value::Object(pairs) => {
             for (key, value) in pairs {
                 found.push(tagged(KEY, key.as_bytes()));
                 collect(value, false, found)?;
@@ -81,21 +81,21 @@ fn path_entry(path: u64, scalar: &[u8]) -> Vec<u8> {
     hash(hash(path, &[0xfe]), scalar).to_be_bytes().to_vec()
 }
 
-pub(super) fn path_entries(json: &Json) -> SqlResult<Vec<Vec<u8>>> {
+pub(super) fn path_entries(json: JsonbRef<'_>) -> SqlResult<Vec<Vec<u8>>> {
     let mut found = Vec::new();
     collect_paths(json, HASH_START, &mut found)?;
     Ok(found)
 }
 
-fn collect_paths(json: &Json, path: u64, found: &mut Vec<Vec<u8>>) -> SqlResult<()> {
+fn collect_paths(json: JsonbRef<'_>, path: u64, found: &mut Vec<Vec<u8>>) -> SqlResult<()> {
     limits::check();
-    match json {
-        Json::Array(items) => {
+    match json.value() {
+        Value::Array(items) => {
             for item in items {
                 collect_paths(item, path, found)?;
             }
         }
-        Json::Object(pairs) => {
+        Value::Object(pairs) => {
             for (key, value) in pairs {
                 collect_paths(value, path_step(path, key), found)?;
             }
@@ -109,7 +109,7 @@ pub(super) fn query(operator: &str, argument: &Datum) -> SqlResult<EntryQuery> {
     let key = |text: &str| EntryQuery::entry(tagged(KEY, text.as_bytes()));
     match (operator, argument) {
         ("@>", Datum::Jsonb(json)) => {
-            Ok(EntryQuery::and(entries(json)?.into_iter().map(EntryQuery::entry)))
+            Ok(EntryQuery::and(entries(json.view())?.into_iter().map(EntryQuery::entry)))
         }
         ("?", Datum::Text(text)) => Ok(key(text)),
         ("?|" | "?&", Datum::Array(array)) => {
@@ -128,7 +128,7 @@ pub(super) fn query(operator: &str, argument: &Datum) -> SqlResult<EntryQuery> {
 pub(super) fn path_query(operator: &str, argument: &Datum) -> SqlResult<EntryQuery> {
     match (operator, argument) {
         ("@>", Datum::Jsonb(json)) => {
-            Ok(EntryQuery::and(path_entries(json)?.into_iter().map(EntryQuery::Entry)))
+            Ok(EntryQuery::and(path_entries(json.view())?.into_iter().map(EntryQuery::Entry)))
         }
         ("@?" | "@@", Datum::Text(text)) => of_path(operator, text, true),
         (_, other) => Err(wrong_kind("condition of an index over jsonb", other)),

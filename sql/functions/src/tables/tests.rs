@@ -121,7 +121,7 @@ fn hostile(type_oid: Oid) -> Vec<Datum> {
         }
         BYTEA => vec![Datum::Bytea([].into()), Datum::Bytea([0, 255, b'\\'].into())],
         CHAR => [0, b'a', 255].map(Datum::Char).to_vec(),
-        UUID => vec![Datum::Uuid(Arc::new(uuid::Uuid::nil()))],
+        UUID => vec![Datum::Uuid(uuid::Uuid::nil())],
         DATE => [i32::MIN, -2_451_545, 0, 8_000, i32::MAX].map(Datum::Date).to_vec(),
         TIME => [0, 86_400_000_000].map(Datum::Time).to_vec(),
         TIMETZ => vec![Datum::TimeTz(0, -57_599), Datum::TimeTz(86_400_000_000, 57_599)],

@@ -2,8 +2,6 @@
 //! argument that tells `json_to_recordset` and similar functions which fields their result rows
 //! have.
 
-use std::sync::Arc;
-
 use functions::type_catalog::{base_type, category};
 use syntax::ast;
 use types::json::Json;
@@ -79,7 +77,7 @@ pub(super) fn row_shape(function: &str, row_type: Oid, fields: &[(String, SqlTyp
         Json::Array(fields.collect()),
         number(row_type.into()),
     ];
-    constant(Datum::Jsonb(Arc::new(Json::Array(shape))), oid::JSONB)
+    constant(Datum::Jsonb(Json::Array(shape).into()), oid::JSONB)
 }
 
 /// The result fields of `json_populate_record`. Empty for an anonymous record, whose fields are

@@ -5,7 +5,6 @@
 
 use std::sync::Arc;
 
-use types::json::Json;
 use types::numeric::Numeric;
 use types::range::{Bound, Range};
 use types::{Datum, compare};
@@ -23,9 +22,7 @@ pub(crate) fn identical(left: &Datum, right: &Datum) -> bool {
         (Datum::Float4(left), Datum::Float4(right)) => left.to_bits() == right.to_bits(),
         (Datum::Interval(left), Datum::Interval(right)) => left == right,
         (Datum::Hstore(left), Datum::Hstore(right)) => left == right,
-        (Datum::Jsonb(left), Datum::Jsonb(right)) => {
-            Arc::ptr_eq(left, right) || identical_json(left, right)
-        }
+        (Datum::Jsonb(left), Datum::Jsonb(right)) => left.as_bytes() == right.as_bytes(),
         (Datum::Array(left), Datum::Array(right)) => {
             Arc::ptr_eq(left, right)
                 || left.dimensions == right.dimensions
@@ -106,25 +103,4 @@ fn identical_ranges(left: &Range, right: &Range) -> bool {
     left.is_empty == right.is_empty
         && (left.is_empty
             || is_same(&left.lower, &right.lower) && is_same(&left.upper, &right.upper))
-}
-
-fn identical_json(left: &Json, right: &Json) -> bool {
-    limits::check();
-    match left {
-        Json::Null => matches!(right, Json::Null),
-        Json::Bool(left) => matches!(right, Json::Bool(right) if left == right),
-        Json::String(left) => matches!(right, Json::String(right) if left == right),
-        Json::Number(left) => {
-            matches!(right, Json::Number(right) if identical_numbers(left, right))
-        }
-        Json::Array(left) => {
-            matches!(right, Json::Array(right) if pairwise(left, right, identical_json))
-        }
-        Json::Object(left) => {
-            let Json::Object(right) = right else { return false };
-            pairwise(left, right, |left, right| {
-                left.0 == right.0 && identical_json(&left.1, &right.1)
-            })
-        }
-    }
 }

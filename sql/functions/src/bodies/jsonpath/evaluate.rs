@@ -7,7 +7,7 @@
 
 use std::cmp::Ordering;
 
-use types::json::Json;
+use types::json::{Builder, Jsonb, JsonbRef, Value};
 use types::jsonpath::{
     Accessor, Arithmetic, Comparison, JsonPath, LAST_LEVEL, Method, Node, RegexFlags,
 };
@@ -15,55 +15,13 @@ use types::numeric::Numeric;
 use types::{SqlError, SqlResult, sqlstate};
 
 use super::datetime_item::DatetimeItem;
+use super::item::{Emit, Item};
 use super::object_ids::ObjectIds;
 use crate::bodies::regular_expressions::{Flags, Pattern, Syntax, compile};
 use crate::context::EvalContext;
 
-/// One result item of a path expression.
-#[derive(Clone, Debug)]
-pub(super) enum Item<'a> {
-    Borrowed(&'a Json),
-    Owned(Json),
-    Datetime(DatetimeItem),
-}
-
-impl Item<'_> {
-    pub(super) fn into_json(self) -> Json {
-        match self {
-            Item::Borrowed(value) => value.clone(),
-            Item::Owned(value) => value,
-            Item::Datetime(datetime) => Json::String(datetime.to_string()),
-        }
-    }
-
-    fn json(&self) -> Option<&Json> {
-        match self {
-            Item::Borrowed(value) => Some(value),
-            Item::Owned(value) => Some(value),
-            Item::Datetime(_) => None,
-        }
-    }
-
-    fn number(&self) -> Option<&Numeric> {
-        match self.json() {
-            Some(Json::Number(number)) => Some(number),
-            _ => None,
-        }
-    }
-
-    fn type_name(&self) -> &'static str {
-        match self {
-            Item::Datetime(datetime) => datetime.type_name(),
-            other => other.json().map_or("null", Json::type_name),
-        }
-    }
-}
-
 /// The result of a predicate in three-valued logic. `None` means unknown.
 type Truth = Option<bool>;
-/// A callback that receives each item that a jsonpath expression yields. It returns `false` to stop
-/// the evaluation.
-type Emit<'e, 'a> = &'e mut dyn FnMut(Item<'a>) -> SqlResult<bool>;
 
 /// Whether this is a data exception (SQLSTATE class 22). Such errors are suppressed by the `silent`
 /// argument and inside predicates.
@@ -74,8 +32,8 @@ pub(super) fn is_suppressed(error: &SqlError) -> bool {
 pub(super) struct Evaluation<'a> {
     context: &'a dyn EvalContext,
     path: &'a JsonPath,
-    document: &'a Json,
-    variables: Option<&'a Json>,
+    document: &'a Jsonb,
+    variables: Option<&'a Jsonb>,
     /// Whether dates and times with a time zone may be compared with those without one. The
     /// session's time zone is used for the conversion.
     zones: bool,
@@ -99,8 +57,8 @@ impl<'a> Evaluation<'a> {
     pub(super) fn new(
         context: &'a dyn EvalContext,
         path: &'a JsonPath,
-        document: &'a Json,
-        variables: Option<&'a Json>,
+        document: &'a Jsonb,
+        variables: Option<&'a Jsonb>,
         zones: bool,
     ) -> Evaluation<'a> {
         Evaluation {
@@ -109,7 +67,7 @@ impl<'a> Evaluation<'a> {
             document,
             variables,
             zones,
-            object_ids: ObjectIds::new(document),
+            object_ids: ObjectIds::new(document.view()),
         }
     }
 
@@ -123,7 +81,7 @@ impl<'a> Evaluation<'a> {
     }
 
     fn root_scope(&self) -> Scope<'a> {
-        Scope { current: Item::Borrowed(self.document), last: -1, lenient: self.path.lax }
+        Scope { current: Item::of(self.document.view()), last: -1, lenient: self.path.lax }
     }
 
     /// Whether `node` yields any item. Strict mode keeps evaluating after the first item, so that
@@ -151,21 +109,20 @@ impl<'a> Evaluation<'a> {
     fn items(&self, node: &'a Node, scope: &Scope<'a>, emit: Emit<'_, 'a>) -> SqlResult<bool> {
         limits::check();
         self.context.check_interrupts()?;
-        let owned = |value: Json| Item::Owned(value);
         match node {
-            Node::Null => emit(owned(Json::Null)),
-            Node::Bool(value) => emit(owned(Json::Bool(*value))),
-            Node::Number(value) => emit(owned(Json::Number(value.clone()))),
-            Node::String(value) => emit(owned(Json::String(value.clone()))),
-            Node::Variable(name) => emit(Item::Borrowed(self.variable(name)?)),
-            Node::Root => emit(Item::Borrowed(self.document)),
+            Node::Null => emit(Item::Null),
+            Node::Bool(value) => emit(Item::Bool(*value)),
+            Node::Number(value) => emit(Item::Number(value.clone())),
+            Node::String(value) => emit(Item::String(value.as_str().into())),
+            Node::Variable(name) => emit(self.variable(name)?),
+            Node::Root => emit(Item::of(self.document.for_search())),
             Node::Current => emit(scope.current.clone()),
-            Node::Last => emit(owned(Json::Number(Numeric::from(scope.last)))),
+            Node::Last => emit(Item::Number(Numeric::from(scope.last))),
             Node::Path(start, accessors) => {
                 self.items(start, scope, &mut |item| self.apply(item, accessors, scope, true, emit))
             }
             Node::Arithmetic(operator, left, right) => {
-                emit(owned(Json::Number(self.arithmetic(*operator, left, right, scope)?)))
+                emit(Item::Number(self.arithmetic(*operator, left, right, scope)?))
             }
             Node::Plus(inner) | Node::Minus(inner) => {
                 let negate = matches!(node, Node::Minus(_));
@@ -180,7 +137,7 @@ impl<'a> Evaluation<'a> {
                         ));
                     };
                     let number = if negate { number.neg() } else { number.clone() };
-                    if !emit(owned(Json::Number(number)))? {
+                    if !emit(Item::Number(number))? {
                         return Ok(false);
                     }
                 }
@@ -188,15 +145,15 @@ impl<'a> Evaluation<'a> {
             }
             predicate => {
                 let truth = self.truth(predicate, scope)?;
-                emit(owned(truth.map_or(Json::Null, Json::Bool)))
+                emit(truth.map_or(Item::Null, Item::Bool))
             }
         }
     }
 
-    fn variable(&self, name: &str) -> SqlResult<&'a Json> {
+    fn variable(&self, name: &str) -> SqlResult<Item<'a>> {
         // The operators `@?` and `@@` take no variables, so every variable is null.
-        let Some(variables) = self.variables else { return Ok(&Json::Null) };
-        variables.get(name).ok_or_else(|| {
+        let Some(variables) = self.variables else { return Ok(Item::Null) };
+        variables.for_search().get(name).map(Item::of).ok_or_else(|| {
             error(
                 sqlstate::UNDEFINED_OBJECT,
                 format!("could not find jsonpath variable \"{name}\""),
@@ -209,11 +166,11 @@ impl<'a> Evaluation<'a> {
     fn unwrapped(&self, node: &'a Node, scope: &Scope<'a>) -> SqlResult<Vec<Item<'a>>> {
         let mut list = Vec::new();
         self.items(node, scope, &mut |item| {
-            match elements(&item) {
-                Some(inside) if self.lax() => list.extend(inside),
-                _ => list.push(item),
-            }
-            Ok(true)
+            let mut add = |item: Item<'a>| -> SqlResult<bool> {
+                list.push(item);
+                Ok(true)
+            };
+            if self.lax() && item.is_array() { item.each_child(&mut add) } else { add(item) }
         })?;
         Ok(list)
     }
@@ -275,32 +232,23 @@ impl<'a> Evaluation<'a> {
                 | Accessor::Levels(..)
                 | Accessor::Method(Method::Type | Method::Size)
         );
-        if wants_element
-            && unwrap
-            && let Some(inside) = elements(&item)
-        {
-            for element in inside {
-                if !self.apply(element, steps, scope, false, emit)? {
-                    return Ok(false);
-                }
-            }
-            return Ok(true);
+        if wants_element && unwrap && item.is_array() {
+            return item.each_child(&mut |element| self.apply(element, steps, scope, false, emit));
         }
+        let mut apply_rest = |item: Item<'a>| self.apply(item, rest, scope, true, emit);
         match step {
             Accessor::Key(key) => self.key(&item, key, rest, scope, emit),
-            Accessor::AnyKey => match members(&item) {
-                Some(values) => self.apply_all(values, rest, scope, emit),
-                None => self.structural(scope, sqlstate::SQL_JSON_OBJECT_NOT_FOUND, || {
-                    "jsonpath wildcard member accessor can only be applied to an object".to_owned()
-                }),
-            },
-            Accessor::AnyElement => match elements(&item) {
-                Some(inside) => self.apply_all(inside, rest, scope, emit),
-                None if self.lax() => self.apply(item, rest, scope, true, emit),
-                None => self.structural(scope, sqlstate::SQL_JSON_ARRAY_NOT_FOUND, || {
+            Accessor::AnyKey if item.is_object() => item.each_child(&mut apply_rest),
+            Accessor::AnyKey => self.structural(scope, sqlstate::SQL_JSON_OBJECT_NOT_FOUND, || {
+                "jsonpath wildcard member accessor can only be applied to an object".to_owned()
+            }),
+            Accessor::AnyElement if item.is_array() => item.each_child(&mut apply_rest),
+            Accessor::AnyElement if self.lax() => apply_rest(item),
+            Accessor::AnyElement => {
+                self.structural(scope, sqlstate::SQL_JSON_ARRAY_NOT_FOUND, || {
                     "jsonpath wildcard array accessor can only be applied to an array".to_owned()
-                }),
-            },
+                })
+            }
             Accessor::Elements(subscripts) => self.subscripts(item, subscripts, rest, scope, emit),
             Accessor::Levels(first, last) => {
                 let lenient = Scope { lenient: true, ..scope.clone() };
@@ -326,7 +274,7 @@ impl<'a> Evaluation<'a> {
                 Ok(true)
             }
             Accessor::Datetime(template) => {
-                let Some(Json::String(text)) = item.json() else {
+                let Item::String(text) = &item else {
                     return Err(error(
                         sqlstate::INVALID_ARGUMENT_FOR_SQL_JSON_DATETIME_FUNCTION,
                         "jsonpath item method .datetime() can only be applied to a string",
@@ -336,21 +284,6 @@ impl<'a> Evaluation<'a> {
                 self.apply(Item::Datetime(datetime), rest, scope, true, emit)
             }
         }
-    }
-
-    fn apply_all(
-        &self,
-        items: Vec<Item<'a>>,
-        rest: &'a [Accessor],
-        scope: &Scope<'a>,
-        emit: Emit<'_, 'a>,
-    ) -> SqlResult<bool> {
-        for item in items {
-            if !self.apply(item, rest, scope, true, emit)? {
-                return Ok(false);
-            }
-        }
-        Ok(true)
     }
 
     /// Handles a jsonpath structural error, such as a missing key. If `scope.lenient` is set, the
@@ -372,16 +305,12 @@ impl<'a> Evaluation<'a> {
         scope: &Scope<'a>,
         emit: Emit<'_, 'a>,
     ) -> SqlResult<bool> {
-        let found = match item {
-            Item::Borrowed(value @ Json::Object(_)) => value.get(key).map(Item::Borrowed),
-            Item::Owned(value @ Json::Object(_)) => value.get(key).cloned().map(Item::Owned),
-            _ => {
-                return self.structural(scope, sqlstate::SQL_JSON_MEMBER_NOT_FOUND, || {
-                    "jsonpath member accessor can only be applied to an object".to_owned()
-                });
-            }
-        };
-        match found {
+        if !item.is_object() {
+            return self.structural(scope, sqlstate::SQL_JSON_MEMBER_NOT_FOUND, || {
+                "jsonpath member accessor can only be applied to an object".to_owned()
+            });
+        }
+        match item.part(|object| object.get(key)) {
             Some(found) => self.apply(found, rest, scope, true, emit),
             None => self.structural(scope, sqlstate::SQL_JSON_MEMBER_NOT_FOUND, || {
                 format!("JSON object does not contain key \"{key}\"")
@@ -421,16 +350,14 @@ impl<'a> Evaluation<'a> {
         scope: &Scope<'a>,
         emit: Emit<'_, 'a>,
     ) -> SqlResult<bool> {
-        let list = match elements(&item) {
-            Some(list) => list,
-            None if self.lax() => vec![item],
-            None => {
-                return self.structural(scope, sqlstate::SQL_JSON_ARRAY_NOT_FOUND, || {
-                    "jsonpath array accessor can only be applied to an array".to_owned()
-                });
-            }
-        };
-        let size = list.len() as i64;
+        if !item.is_array() && !self.lax() {
+            return self.structural(scope, sqlstate::SQL_JSON_ARRAY_NOT_FOUND, || {
+                "jsonpath array accessor can only be applied to an array".to_owned()
+            });
+        }
+        // Lax mode treats any other item as an array of one element.
+        let size = item.array_length().unwrap_or(1) as i64;
+        let mut apply_rest = |item: Item<'a>| self.apply(item, rest, scope, true, emit);
         let inner = Scope { last: size - 1, ..scope.clone() };
         for (from, to) in subscripts {
             let from = self.subscript(from, &inner)?;
@@ -444,12 +371,18 @@ impl<'a> Evaluation<'a> {
                     "jsonpath array subscript is out of bounds",
                 ));
             }
-            for index in from.max(0)..=to.min(size - 1) {
-                limits::check();
-                let element = list[index as usize].clone();
-                if !self.apply(element, rest, scope, true, emit)? {
-                    return Ok(false);
-                }
+            let (from, to) = (from.max(0), to.min(size - 1));
+            let continues = if from > to {
+                true
+            } else if !item.is_array() {
+                apply_rest(item.clone())?
+            } else if from == to {
+                item.part(|array| array.get_index(from)).map_or(Ok(true), &mut apply_rest)?
+            } else {
+                item.each_child_from(from as usize, (to - from + 1) as usize, &mut apply_rest)?
+            };
+            if !continues {
+                return Ok(false);
             }
         }
         Ok(true)
@@ -469,23 +402,14 @@ impl<'a> Evaluation<'a> {
         if level > last {
             return Ok(true);
         }
-        let Some(children) = elements(item).or_else(|| members(item)) else {
-            return Ok(true);
-        };
-        for child in children {
-            let is_leaf = !matches!(child.json(), Some(Json::Array(_) | Json::Object(_)));
+        item.each_child(&mut |child| {
+            let is_leaf = child.container().is_none();
             let wanted = level >= first || (first == LAST_LEVEL && last == LAST_LEVEL && is_leaf);
             if wanted && !self.apply(child.clone(), rest, scope, true, emit)? {
                 return Ok(false);
             }
-            if level < last
-                && !is_leaf
-                && !self.levels(&child, level + 1, bounds, rest, scope, emit)?
-            {
-                return Ok(false);
-            }
-        }
-        Ok(true)
+            Ok(level >= last || self.levels(&child, level + 1, bounds, rest, scope, emit)?)
+        })
     }
 
     fn method(
@@ -494,11 +418,11 @@ impl<'a> Evaluation<'a> {
         item: &Item<'a>,
         scope: &Scope<'a>,
     ) -> SqlResult<Vec<Item<'a>>> {
-        let number = |value: Numeric| Ok(vec![Item::Owned(Json::Number(value))]);
+        let number = |value: Numeric| Ok(vec![Item::Number(value)]);
         match method {
-            Method::Type => Ok(vec![Item::Owned(Json::String(item.type_name().to_owned()))]),
-            Method::Size => match item.json() {
-                Some(Json::Array(list)) => number(Numeric::from(list.len() as i64)),
+            Method::Type => Ok(vec![Item::String(item.type_name().into())]),
+            Method::Size => match item.array_length() {
+                Some(length) => number(Numeric::from(length as i64)),
                 _ if self.lax() => number(Numeric::from(1_i64)),
                 _ if scope.lenient => Ok(Vec::new()),
                 _ => Err(error(
@@ -524,23 +448,15 @@ impl<'a> Evaluation<'a> {
             }
             Method::Double => number(double(item)?),
             Method::KeyValue => {
-                let Some(object @ Json::Object(pairs)) = item.json() else {
+                let object = item.container().map(|object| (object, object.value()));
+                let Some((object, Value::Object(members))) = object else {
                     return Err(error(
                         sqlstate::SQL_JSON_OBJECT_NOT_FOUND,
                         "jsonpath item method .keyvalue() can only be applied to an object",
                     ));
                 };
-                let id = self.object_ids.of(object);
-                Ok(pairs
-                    .iter()
-                    .map(|(key, value)| {
-                        Item::Owned(Json::object(vec![
-                            ("id".to_owned(), Json::Number(Numeric::from(id))),
-                            ("key".to_owned(), Json::String(key.clone())),
-                            ("value".to_owned(), value.clone()),
-                        ]))
-                    })
-                    .collect())
+                let id = Numeric::from(self.object_ids.of(object));
+                Ok(members.map(|(key, value)| key_value(&id, key, value)).collect())
             }
         }
     }
@@ -586,9 +502,9 @@ impl<'a> Evaluation<'a> {
             }
             Node::StartsWith(left, right) => {
                 self.each_pair(left, Some((right, false)), scope, &|left, right| {
-                    Ok(match (left.json(), right.json()) {
-                        (Some(Json::String(text)), Some(Json::String(prefix))) => {
-                            Some(text.starts_with(prefix.as_str()))
+                    Ok(match (left, right) {
+                        (Item::String(text), Item::String(prefix)) => {
+                            Some(text.starts_with(&**prefix))
                         }
                         _ => None,
                     })
@@ -602,8 +518,8 @@ impl<'a> Evaluation<'a> {
             other => {
                 let mut truth = None;
                 self.items(other, scope, &mut |item| {
-                    if let Some(Json::Bool(value)) = item.json() {
-                        truth = Some(*value);
+                    if let Item::Bool(value) = item {
+                        truth = Some(value);
                     }
                     Ok(true)
                 })?;
@@ -629,7 +545,7 @@ impl<'a> Evaluation<'a> {
         };
         let Some(left) = suppress_errors(self.unwrapped(left, scope))? else { return Ok(None) };
         let right = match right {
-            None => vec![Item::Owned(Json::Null)],
+            None => vec![Item::Null],
             Some((node, true)) => match suppress_errors(self.unwrapped(node, scope))? {
                 Some(items) => items,
                 None => return Ok(None),
@@ -673,18 +589,12 @@ impl<'a> Evaluation<'a> {
                     None => return Ok(None),
                 }
             }
-            (left, right) => match (left.json(), right.json()) {
-                (Some(Json::Null), Some(Json::Null)) => Ordering::Equal,
-                (Some(Json::Null), _) | (_, Some(Json::Null)) => {
-                    return Ok(Some(operator == Comparison::NotEqual));
-                }
-                (Some(Json::Bool(left)), Some(Json::Bool(right))) => left.cmp(right),
-                (Some(Json::Number(left)), Some(Json::Number(right))) => left.cmp(right),
-                (Some(Json::String(left)), Some(Json::String(right))) => {
-                    left.as_bytes().cmp(right.as_bytes())
-                }
-                _ => return Ok(None),
-            },
+            (Item::Null, Item::Null) => Ordering::Equal,
+            (Item::Null, _) | (_, Item::Null) => return Ok(Some(operator == Comparison::NotEqual)),
+            (Item::Bool(left), Item::Bool(right)) => left.cmp(right),
+            (Item::Number(left), Item::Number(right)) => left.cmp(right),
+            (Item::String(left), Item::String(right)) => left.as_bytes().cmp(right.as_bytes()),
+            _ => return Ok(None),
         };
         Ok(Some(match operator {
             Comparison::Equal => order.is_eq(),
@@ -697,28 +607,22 @@ impl<'a> Evaluation<'a> {
     }
 }
 
-fn elements<'a>(item: &Item<'a>) -> Option<Vec<Item<'a>>> {
-    match item {
-        Item::Borrowed(Json::Array(list)) => Some(list.iter().map(Item::Borrowed).collect()),
-        Item::Owned(Json::Array(list)) => Some(list.iter().cloned().map(Item::Owned).collect()),
-        _ => None,
-    }
-}
-
-fn members<'a>(item: &Item<'a>) -> Option<Vec<Item<'a>>> {
-    match item {
-        Item::Borrowed(Json::Object(pairs)) => {
-            Some(pairs.iter().map(|(_, value)| Item::Borrowed(value)).collect())
-        }
-        Item::Owned(Json::Object(pairs)) => {
-            Some(pairs.iter().map(|(_, value)| Item::Owned(value.clone())).collect())
-        }
-        _ => None,
-    }
+/// The object that `.keyvalue()` returns for one member of the object `id`.
+fn key_value<'a>(id: &Numeric, key: &str, value: JsonbRef<'_>) -> Item<'a> {
+    let mut out = Builder::new();
+    let object = out.open();
+    out.key("id");
+    out.number(id);
+    out.key("key");
+    out.string(key);
+    out.key("value");
+    out.copy(value);
+    out.close_object(object);
+    Item::Owned(out.finish())
 }
 
 fn like_regex(subject: &Item<'_>, pattern: &str, flags: RegexFlags) -> SqlResult<Truth> {
-    let Some(Json::String(text)) = subject.json() else {
+    let Item::String(text) = subject else {
         return Ok(None);
     };
     Ok(Some(compiled(pattern, flags)?.is_match(text)))
@@ -738,9 +642,9 @@ pub(super) fn compiled(pattern: &str, flags: RegexFlags) -> SqlResult<std::rc::R
 }
 
 fn double(item: &Item<'_>) -> SqlResult<Numeric> {
-    let (text, kind) = match item.json() {
-        Some(Json::Number(number)) => (number.to_string(), "numeric"),
-        Some(Json::String(text)) => (text.clone(), "string"),
+    let (text, kind) = match item {
+        Item::Number(number) => (number.to_string(), "numeric"),
+        Item::String(text) => (text.to_string(), "string"),
         _ => {
             return Err(error(
                 sqlstate::NON_NUMERIC_SQL_JSON_ITEM,

@@ -1,6 +1,7 @@
 //! Text search dictionaries: the templates `simple`, `snowball` and `unaccent`, and the built-in
 //! languages.
 
+use std::borrow::Cow;
 use std::collections::HashSet;
 use std::sync::OnceLock;
 
@@ -205,8 +206,11 @@ impl Dictionary {
             }
             Dictionary::Simple { accepts: false, .. } => Lexized::Unknown,
             Dictionary::Snowball { language, .. } if word.len() <= MAX_STEM_BYTES => {
-                let stem = Stemmer::create(language.algorithm).stem(&lower).into_owned();
-                Lexized::Lexeme(if stem.is_empty() { lower } else { stem })
+                match Stemmer::create(language.algorithm).stem(&lower) {
+                    Cow::Owned(stem) if !stem.is_empty() => Lexized::Lexeme(stem),
+                    // The stemmer borrows a word that it leaves unchanged.
+                    Cow::Owned(_) | Cow::Borrowed(_) => Lexized::Lexeme(lower),
+                }
             }
             _ => Lexized::Lexeme(lower),
         }

@@ -1,7 +1,5 @@
 //! `ts_headline`: an excerpt of a document with the query's words highlighted.
 
-use std::sync::Arc;
-
 use limits::Checked;
 use types::json::Json;
 use types::text_search::{Lookup, MAX_POSITION, MatchPositions, Operand, Query, holds, places};
@@ -434,7 +432,7 @@ pub(super) fn of_jsonb(configuration: &Configuration, arguments: &[Datum]) -> Sq
             other => other.clone(),
         })
     }
-    Ok(Datum::Jsonb(Arc::new(walk(&*jsonb(arguments, 0)?, &shown)?)))
+    Ok(Datum::Jsonb(walk(&jsonb(arguments, 0)?.to_tree(), &shown)?.into()))
 }
 
 /// Like [`of_jsonb`] for `json` text. Preserves the key order and the formatting of numbers.

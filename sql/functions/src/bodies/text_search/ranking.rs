@@ -1,7 +1,7 @@
 //! The text search ranking functions `ts_rank` and `ts_rank_cd`. They use PostgreSQL's formulas and
 //! the same floating-point precision.
 
-use types::text_search::{Operand, Position, Query, Vector, holds};
+use types::text_search::{LexemeText, Operand, Position, Query, VectorText, holds};
 use types::{Datum, SqlError, SqlResult, sqlstate};
 
 use crate::bodies::arguments::array;
@@ -56,34 +56,33 @@ fn operands(query: &Query) -> Vec<&Operand> {
     list
 }
 
-fn document_length(vector: &Vector) -> usize {
-    vector.lexemes.iter().map(|lexeme| lexeme.positions.len().max(1)).sum()
+/// The number of words in the document, and of distinct words. Counting reads the whole document,
+/// so both are zero unless the normalization `method` uses them.
+fn word_counts(vector: VectorText<'_>, method: i32) -> (usize, usize) {
+    if method & (1 | 2 | 8 | 16) == 0 {
+        return (0, 0);
+    }
+    let add = |(length, unique), lexeme| (length + positions(lexeme).count(), unique + 1);
+    vector.lexemes().fold((0, 0), add)
 }
 
 fn weight_of(weights: &Weights, position: Position) -> f32 {
     weights[usize::from(position.weight & 3)]
 }
 
-/// Returns a lexeme's positions and `true`. A lexeme whose positions were stripped gets the dummy
-/// position 0 and `false`.
-fn positions(list: &[Position]) -> (Vec<Position>, bool) {
-    if list.is_empty() {
-        (vec![Position { at: 0, weight: 0 }], false)
-    } else {
-        (list.to_vec(), true)
-    }
+/// A lexeme's positions. A lexeme whose positions were stripped gets the dummy position 0.
+fn positions(lexeme: LexemeText<'_>) -> impl Iterator<Item = Position> {
+    lexeme.positions().chain((!lexeme.has_positions()).then_some(Position { at: 0, weight: 0 }))
 }
 
-fn rank_or(weights: &Weights, vector: &Vector, query: &Query) -> f32 {
+fn rank_or(weights: &Weights, vector: VectorText<'_>, query: &Query) -> f32 {
     let operands = operands(query);
     let mut result: f32 = 0.0;
     for operand in &operands {
         for lexeme in vector.find_all(&operand.word, operand.prefix) {
-            limits::check();
-            let (places, _) = positions(&lexeme.positions);
             let (mut sum, mut best, mut best_index) = (0.0_f32, -1.0_f32, 0_usize);
-            for (index, place) in places.iter().enumerate() {
-                let weight = weight_of(weights, *place);
+            for (index, place) in positions(lexeme).enumerate() {
+                let weight = weight_of(weights, place);
                 sum += weight / ((index + 1) * (index + 1)) as f32;
                 if weight > best {
                     best = weight;
@@ -105,31 +104,28 @@ fn word_distance(distance: i32) -> f32 {
     (1.0 / (1.005 + 0.05 * (f64::from(distance as f32) / 1.5 - 2.0).exp())) as f32
 }
 
-fn rank_and(weights: &Weights, vector: &Vector, query: &Query) -> f32 {
+fn rank_and(weights: &Weights, vector: VectorText<'_>, query: &Query) -> f32 {
     let operands = operands(query);
     if operands.len() < 2 {
         return rank_or(weights, vector, query);
     }
     let mut result: f32 = -1.0;
-    let mut seen: Vec<Option<(Vec<Position>, bool)>> = vec![None; operands.len()];
+    let mut seen: Vec<Option<LexemeText<'_>>> = vec![None; operands.len()];
     for (index, operand) in operands.iter().enumerate() {
         for lexeme in vector.find_all(&operand.word, operand.prefix) {
-            limits::check();
-            let (own, real) = positions(&lexeme.positions);
-            for (others, other_real) in seen[..index].iter().flatten() {
-                limits::check();
-                for one in &own {
+            for &earlier in seen[..index].iter().flatten() {
+                for one in positions(lexeme) {
                     limits::check();
-                    for other in others {
+                    for other in positions(earlier) {
                         let mut distance = (i32::from(one.at) - i32::from(other.at)).abs();
-                        if distance == 0 && real && *other_real {
+                        if distance == 0 && lexeme.has_positions() && earlier.has_positions() {
                             continue;
                         }
                         if distance == 0 {
                             distance = LARGEST_DISTANCE;
                         }
-                        let product = weight_of(weights, *one)
-                            * weight_of(weights, *other)
+                        let product = weight_of(weights, one)
+                            * weight_of(weights, other)
                             * word_distance(distance);
                         let current = f64::from(product).sqrt() as f32;
                         result = if result < 0.0 {
@@ -140,14 +136,14 @@ fn rank_and(weights: &Weights, vector: &Vector, query: &Query) -> f32 {
                     }
                 }
             }
-            seen[index] = Some((own, real));
+            seen[index] = Some(lexeme);
         }
     }
     result
 }
 
-pub(super) fn rank(weights: &Weights, vector: &Vector, query: &Query, method: i32) -> f32 {
-    if vector.lexemes.is_empty() || *query == Query::Empty {
+pub(super) fn rank(weights: &Weights, vector: VectorText<'_>, query: &Query, method: i32) -> f32 {
+    if vector.is_empty() || *query == Query::Empty {
         return 0.0;
     }
     let mut result = match query {
@@ -157,8 +153,7 @@ pub(super) fn rank(weights: &Weights, vector: &Vector, query: &Query, method: i3
     if result < 0.0 {
         result = 1e-20;
     }
-    let length = document_length(vector);
-    let unique = vector.lexemes.len();
+    let (length, unique) = word_counts(vector, method);
     if method & 1 != 0 {
         result = (f64::from(result) / (((length + 1) as f64).ln() / 2.0_f64.ln())) as f32;
     }
@@ -201,7 +196,12 @@ fn satisfied(query: &Query, operands: &[&Operand], places: &[Place]) -> bool {
 
 /// `ts_rank_cd`: ranks by the density of covers, the minimal runs of positions that satisfy the
 /// query.
-pub(super) fn cover_density(weights: &Weights, vector: &Vector, query: &Query, method: i32) -> f32 {
+pub(super) fn cover_density(
+    weights: &Weights,
+    vector: VectorText<'_>,
+    query: &Query,
+    method: i32,
+) -> f32 {
     let mut operands = Vec::new();
     query.operands(&mut operands);
     operands.sort();
@@ -209,8 +209,7 @@ pub(super) fn cover_density(weights: &Weights, vector: &Vector, query: &Query, m
     let mut places: Vec<Place> = Vec::new();
     for (index, operand) in operands.iter().enumerate() {
         for lexeme in vector.find_all(&operand.word, operand.prefix) {
-            limits::check();
-            for position in &lexeme.positions {
+            for position in lexeme.positions() {
                 if operand.weights == 0 || operand.weights & (1 << position.weight) != 0 {
                     places.push(Place {
                         at: position.at,
@@ -252,8 +251,7 @@ pub(super) fn cover_density(weights: &Weights, vector: &Vector, query: &Query, m
         extents += 1;
         start = first + 1;
     }
-    let length = document_length(vector);
-    let unique = vector.lexemes.len();
+    let (length, unique) = word_counts(vector, method);
     if method & 1 != 0 && unique > 0 {
         density /= ((length + 1) as f64).ln();
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use types::text_search::{Lexeme, MAX_POSITION, Position, Vector};
 use types::{Array, Datum, Row, SqlError, SqlResult, oid, sqlstate};
 
-use super::{vector, written};
+use super::{vector, vector_text, written};
 use crate::bodies::arguments::{array, byte, invalid_parameter, text};
 use crate::context::EvalContext;
 
@@ -44,7 +44,7 @@ pub(crate) fn tsvector_strip(_: &dyn EvalContext, arguments: &[Datum]) -> SqlRes
 }
 
 pub(crate) fn tsvector_length(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
-    Ok(Datum::Int4(vector(arguments, 0)?.lexemes.len() as i32))
+    Ok(Datum::Int4(vector_text(arguments, 0)?.lexemes().count() as i32))
 }
 
 pub(crate) fn tsvector_setweight(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {

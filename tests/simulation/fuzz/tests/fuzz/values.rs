@@ -8,7 +8,7 @@ use rand::rngs::StdRng;
 use types::builtin::TYPE_INFO;
 use types::formats::Formats;
 use types::io::InputContext;
-use types::json::Json;
+use types::json::Jsonb;
 use types::{Datum, Oid};
 
 /// Sample inputs, each valid for some type.
@@ -152,12 +152,12 @@ fn json_output_round_trips() {
         } else {
             mutated_text(&samples, random)
         };
-        let Ok(json) = Json::parse(&text) else { return };
+        let Ok(json) = Jsonb::parse(&text) else { return };
         let mut first = String::new();
-        json.write(&mut first);
-        let again = Json::parse(&first).unwrap_or_else(|error| panic!("{first}: {error:?}"));
+        json.view().write(&mut first);
+        let again = Jsonb::parse(&first).unwrap_or_else(|error| panic!("{first}: {error:?}"));
         let mut second = String::new();
-        again.write(&mut second);
+        again.view().write(&mut second);
         assert_eq!(first, second, "{text}");
     });
 }

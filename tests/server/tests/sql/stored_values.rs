@@ -1,0 +1,129 @@
+//! `jsonb`, `tsvector`, `uuid` and `numeric` values are read in their stored form.
+
+use tests::connect::connect;
+use tests::server::metric;
+use tests::wait::poll;
+use tests::{Options, Server};
+
+use crate::cases::{Case, check_cases};
+
+const SETUP: &str = "
+    create table t as select i, md5(i::text)::uuid as u, i + 0.1234567890123456789 as n,
+        (select jsonb_object_agg('key' || k, jsonb_build_object('v', i + k, 's', 'text'))
+         from generate_series(1, 30) k) as j,
+        (select string_agg('w' || (i + 7 * k) % 500 || ':' || k, ' ')
+         from generate_series(1, 50) k)::tsvector as v
+    from generate_series(1, 1000) i";
+
+/// Queries that read all of `t` and keep few rows, with the allocations allowed for each row.
+const SCANS: &[(Case, f64)] = &[
+    (("select count(*) from t where not j ? 'key30'", "0"), 1.0),
+    (("select count(*) from t where j @> '{\"key9\": {\"v\": 10.0}}'", "1"), 1.0),
+    (("select count(*) from t where j #>> '{key17,s}' <> 'text'", "0"), 2.0),
+    (("select count(*) from t where j -> 'key2' ->> 's' <> 'text'", "0"), 3.0),
+    (("select count(*) from t where j @? '$.key5.v ? (@ == 31)'", "1"), 3.0),
+    (("select count(*) from t where v @@ 'w77 & !w500'", "100"), 1.0),
+    (("select count(*) from t where ts_rank(v, 'w77') > 0", "100"), 2.0),
+    (
+        ("select count(*) from t where u < '10000000-0000-0000-0000-000000000000' or n < 0", "77"),
+        0.0,
+    ),
+    (("select sum(n * 2 - 1) from t", "1000246.9135780246913578000"), 0.0),
+];
+
+#[tokio::test(flavor = "multi_thread")]
+async fn scans_of_stored_values_allocate_little_for_each_row() {
+    let server = Server::start(Options::default());
+    let client = connect(&server).await;
+    client.batch_execute(SETUP).await.expect("setup");
+    let allocations = || metric(&server, "quorate_allocations_total").expect("the counter");
+    for &(case, allowed) in SCANS {
+        let before = allocations();
+        check_cases(&client, &[case; 20]).await;
+        let after = poll(std::time::Duration::from_secs(10), || {
+            Some(allocations()).filter(|&now| now > before)
+        });
+        // The margin covers planning, the metrics page and background work.
+        let for_each_row = (after.expect("the counter rises") - before) / 20_000.0;
+        assert!(for_each_row < allowed + 0.9, "{}: {for_each_row}", case.0);
+    }
+}
+
+#[rustfmt::skip]
+const ANSWERS: &[Case] = &[
+    ("create table big as select jsonb_build_object('list', jsonb_agg(i), 'map',
+        jsonb_object_agg('k' || i, i order by i desc)) as j from generate_series(1, 3000) i", ""),
+    // A large value has an index from its second search on.
+    ("select sum((j #>> array['list', i::text])::int), sum((j #> array['map', 'k' || i])::int),
+        count(*) filter (where j @> jsonb_build_object('map', jsonb_build_object('k' || i, i)))
+      from big, generate_series(-1, 3001) i", "4504500|4501500|3000"),
+    ("update big set j = jsonb_set(j, '{map,k7}', '[]') #- '{list,0}' || '{\"a\": 1}'", ""),
+    ("select j #> '{map,k7}', jsonb_array_length(j -> 'list'), j ?& '{a,map}' from big", "[]|2999|t"),
+    ("select jsonb_build_object('b', 1, 'a', 2, 'b', 3), '{\"b\": 1, \"a\": 2, \"b\": 3}'::jsonb",
+     r#"{"a": 2, "b": 3}|{"a": 2, "b": 3}"#),
+    ("select jsonb_object_agg(k, v) over (order by v) from (values ('b', 1), ('a', 2), ('b', 3)) p (k, v)",
+     r#"{"b": 1} ; {"a": 2, "b": 1} ; {"a": 2, "b": 3}"#),
+    ("select sum((j -> 'list' -> i)::int), sum(jsonb_path_query_first(j, '$.list[$i]', jsonb_build_object('i', i))::int)
+      from big, generate_series(0, 3000) i", "4501499|4501499"),
+    ("select jsonb_path_query_array(j, '$.list[*] ? (@ == $.map.k2999)'), jsonb_path_query_array(j, '$.list[1 to 2, last]')
+      from big", "[2999]|[3, 4, 3000]"),
+    ("create table lists as select array[1, null, 2, 3] as a, array[[1.5, 2], [null, 4]]::float8[] as f,
+        (select array_agg(nullif(i, 4100)::int8) from generate_series(1, 9000) i) as b", ""),
+    ("select a, f, b[4097], b[4100], b[9000], (select sum(i) from unnest(b) i) from lists",
+     "{1,NULL,2,3}|{{1.5,2},{NULL,4}}|4097||9000|40500400"),
+    ("select jsonb_path_query_array(j, p::jsonpath), j @? p::jsonpath
+      from (values ('{\"a\": [5, 6], \"b\": 1, \"c\": 2}'::jsonb)) d (j), unnest(array[
+        '$.a[$.b]', '$ ? (@.b == 1)', '$ ? (@.b == 1).c', '$.a[*] ? (@ > $.c + 3)',
+        '$ ? (@.a[@.b] == 6).b', '$ ? (exists(@.* ? (@ == 2))).b', '$.keyvalue().key']) p",
+     r#"[6]|t ; [{"a": [5, 6], "b": 1, "c": 2}]|t ; [2]|t ; [6]|t ; [1]|t ; [1]|t ; ["a", "b", "c"]|t"#),
+    (r"select v @@ $$'it''s'$$, v @@ $$'a '$$, v @@ $$'a':*$$, v @@ $$'b\\'$$, v @@ 'b', length(v)
+      from (values ($$'it''s':1 'a ':2 'a ''b':3 'b\\':4 ' ''':5$$::tsvector)) d (v)", "t|t|t|t|f|5"),
+];
+
+#[tokio::test]
+async fn operations_on_stored_values_give_postgresql_answers() {
+    let server = Server::start(Options::default());
+    check_cases(&connect(&server).await, ANSWERS).await;
+}
+
+const SALES: &str = "
+    create table shops as select i as id, 'region ' || i % 3 as region, i / 4.0 as fee
+    from generate_series(1, 9) i;
+    create table sales as select i % 11 as shop, i % 7 as quantity, nullif(i % 3, 2) = 1 as paid,
+        (array['a', 'a ', '', null, 'é'])[i % 5 + 1]::text as label,
+        (array['a', 'a ', '', null, 'é'])[i % 5 + 1]::bpchar as padded, md5((i % 4)::text)::uuid as u,
+        case i when 7007 then 'NaN' when 8008 then 'Infinity' when 9009 then 1e50
+            else round(nullif(i % 13, 0) / 3.0, i % 4) end as price
+    from generate_series(1, 10000) i;
+    alter table sales add status text default 'old', add tax numeric default 0.20;
+    insert into sales select 1, 2, true, 'b', 'b', null, 9223372036854775807, s, t
+    from unnest(array['old', 'new', null]) s, unnest(array[0.1, null]) t, generate_series(1, 50);
+    analyze";
+
+/// A long scan aggregates stored rows without decoding them. A materialized query prevents that.
+#[tokio::test]
+async fn aggregates_of_stored_rows_equal_those_of_decoded_rows() {
+    let server = Server::start(Options::default());
+    let client = connect(&server).await;
+    client.batch_execute(SALES).await.expect("setup");
+    for (keys, join) in [
+        ("label, paid", ""),
+        ("padded, u", ""),
+        ("status, shop", ""),
+        ("region", "left join shops on id = shop"),
+    ] {
+        let fee = if join.is_empty() { "1" } else { "fee" };
+        let query = format!(
+            "select string_agg(g::text, ' ' order by g::text) from (
+               select {keys}, count(*), count(price), sum(price), avg(price * quantity),
+                 min(price - tax) + 0.0000, max(price) + 0.0000, sum(price * ({fee} + tax))
+               from sales {join} group by {keys}) g"
+        );
+        let decoded = format!("with sales as materialized (select * from sales) {query}");
+        let mut answers = Vec::new();
+        for sql in [&query, &decoded] {
+            answers.push(client.query_one(sql, &[]).await.expect(sql).get::<_, String>(0));
+        }
+        assert_eq!(answers[0], answers[1], "{keys}");
+    }
+}
