@@ -156,6 +156,7 @@ fn check_sql(scope: &Scope<'_>, routine: &mut Routine) -> SqlResult<()> {
             let options = PlanOptions {
                 parameter_types: &types,
                 variables: &variables,
+                keeps_calls: true,
                 ..PlanOptions::default()
             };
             let planned = match planner::plan_statement(

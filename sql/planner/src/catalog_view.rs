@@ -66,6 +66,18 @@ pub trait CatalogView {
     /// Fails with 42501 unless the current role may call this built-in function.
     fn check_execute(&self, function: &functions::FunctionDef) -> SqlResult<()>;
 
+    /// Whether the session allows a plan to contain the function's body instead of a call. That
+    /// skips the checks that a call makes, such as that of the EXECUTE privilege.
+    fn may_inline(&self, _routine: &catalog::Routine) -> bool {
+        false
+    }
+
+    /// Whether a function was replaced after the snapshot. The answer decides whether another
+    /// function, which calls it, is inlined.
+    fn is_superseded(&self, routine: Oid) -> bool {
+        self.catalog_snapshot().is_superseded(routine)
+    }
+
     /// A user-defined type. A relation's row type is returned as a composite type. Returns `None`
     /// for array types, which [`CatalogView::types`] describes.
     fn user_type_by_oid(&self, type_oid: Oid) -> Option<Arc<UserType>>;

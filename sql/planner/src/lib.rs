@@ -52,6 +52,9 @@ pub struct PlanOptions<'a> {
     /// Whether the statement was generated from a definition in the catalog. Privileges on the
     /// schemas that it names were checked when the definition was stored.
     pub is_stored: bool,
+    /// SQL functions are not inlined, so the plan lists exactly the functions and relations that
+    /// the statement uses itself.
+    pub keeps_calls: bool,
     /// The variables of the function that contains the statement.
     pub variables: &'a [bind::Variable],
     /// Whether a function's variable takes precedence over a column with the same name.
@@ -59,7 +62,7 @@ pub struct PlanOptions<'a> {
     /// If set, the statement takes no parameters. A reference `$n` is then an error, instead of
     /// implicitly declaring a parameter.
     pub without_parameters: bool,
-    /// The query belongs to a cursor, so the planner favors a low start-up cost.
+    /// Only the first rows may be read, as from a cursor, so the planner favors a low start-up cost.
     pub is_cursor: bool,
     /// The values of the parameters `$1`, `$2` and so on, if a custom plan is requested. The plan
     /// is then valid only for these values.
@@ -115,6 +118,20 @@ pub fn bind_expression_for_relation(
         failure.fields_mut().location = None;
         failure
     })
+}
+
+/// Binds an index key, an index predicate or a statistics expression in the form that it has in a
+/// statement's conditions, where SQL functions are inlined.
+pub(crate) fn bind_key_expression(
+    relation: &Arc<Relation>,
+    sql: &str,
+    catalog: &dyn CatalogView,
+) -> SqlResult<expression::Expr> {
+    let mut bound = bind_expression_for_relation(relation, sql, None, catalog)?;
+    if bind::inlining::scalar::inline_calls(&mut bound, catalog) {
+        optimize::fold::fold(&mut bound, catalog.evaluation());
+    }
+    Ok(bound)
 }
 
 /// Like [`bind_expression_for_relation`], but takes a syntax tree instead of SQL text. `clause` is

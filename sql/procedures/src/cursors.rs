@@ -38,7 +38,7 @@ impl Cursor {
     }
 }
 
-impl Interpreter<'_> {
+impl Interpreter {
     fn cursor_variable(&self, path: &[String]) -> SqlResult<usize> {
         let name = path.join(".");
         let Some((index, [])) = self.find(path) else {

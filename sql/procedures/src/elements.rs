@@ -82,7 +82,7 @@ pub(crate) fn append(array: &mut Arc<Array>, value: Datum) -> SqlResult<()> {
     Ok(())
 }
 
-impl Interpreter<'_> {
+impl Interpreter {
     /// Returns a copy of `old`, a value of type `ty`, in which `new` replaces the part that `parts`
     /// selects.
     pub(crate) fn replaced(
@@ -231,7 +231,7 @@ impl Interpreter<'_> {
         variable.require_assignable()?;
         let mut subscripts = Vec::new();
         for subscript in leading_subscripts(parts) {
-            let (value, given) = self.evaluate_in_body(subscript)?;
+            let (value, given) = self.evaluate(subscript)?;
             subscripts.push(not_null(self.host.coerce(
                 value,
                 given.oid,

@@ -1,5 +1,5 @@
-//! The fast path for simple PL/pgSQL expressions. Each is prepared once per call of the routine,
-//! and then evaluated directly over the values of the variables.
+//! The fast path for simple PL/pgSQL expressions. An interpreter prepares each of them once, and
+//! then evaluates it directly over the values of the variables.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -12,29 +12,29 @@ use crate::interpreter::Interpreter;
 use crate::scopes::{Scope, Slot};
 use crate::tree::{Part, Sql};
 
-/// The cached state of one expression or SQL statement in a routine's body. It lasts for one call
-/// of the routine.
+/// The cached state of one expression or SQL statement in a routine's body. It lasts as long as
+/// the interpreter.
 #[derive(Default)]
-pub(crate) struct Site<'a> {
+pub(crate) struct Site {
     /// The variable scope in which this expression or statement last ran.
     pub scope: RefCell<Option<Arc<Scope>>>,
-    preparation: RefCell<Preparation<'a>>,
+    preparation: RefCell<Preparation>,
     /// The index of the assigned variable, if the statement assigns to a whole variable and not to
     /// a field or element. The first execution sets it.
     target: Option<usize>,
 }
 
 #[derive(Default)]
-enum Preparation<'a> {
+enum Preparation {
     #[default]
     Pending,
     /// The expression cannot use the fast path, and must run as an SQL statement.
     Statement,
-    Simple(Box<Prepared<'a>>),
+    Simple(Box<Prepared>),
 }
 
-struct Prepared<'a> {
-    expression: Box<dyn Expression + 'a>,
+struct Prepared {
+    expression: Box<dyn Expression>,
     result_type: SqlType,
     inputs: Vec<Input>,
     /// Holds copies of the inputs during one evaluation. Only an expression that reads a field, an
@@ -65,10 +65,10 @@ impl Input {
     }
 }
 
-impl<'a> Interpreter<'a> {
-    /// Like [`Interpreter::evaluate`], but evaluates a simple expression directly, without running
-    /// an SQL statement.
-    pub(crate) fn evaluate_in_body(&self, sql: &Sql) -> SqlResult<(Datum, SqlType)> {
+impl Interpreter {
+    /// The value of an expression, with its type. A simple expression is evaluated directly,
+    /// without running an SQL statement.
+    pub(crate) fn evaluate(&self, sql: &Sql) -> SqlResult<(Datum, SqlType)> {
         let mut preparation = self.sites[sql.number].preparation.borrow_mut();
         let is_current = match &*preparation {
             Preparation::Pending => false,
@@ -84,7 +84,7 @@ impl<'a> Interpreter<'a> {
             Preparation::Simple(prepared) => {
                 Ok((self.value_of(&*prepared.expression, prepared)?, prepared.result_type))
             }
-            Preparation::Pending | Preparation::Statement => self.evaluate(sql),
+            Preparation::Pending | Preparation::Statement => self.evaluate_as_statement(sql),
         }
     }
 
@@ -138,7 +138,7 @@ impl<'a> Interpreter<'a> {
     /// The slow path of an assignment. As needed, it looks up the target, prepares the expression,
     /// and checks or converts the value.
     fn assign_with_checks(&mut self, path: &[String], parts: &[Part], sql: &Sql) -> SqlResult<()> {
-        let (value, ty) = self.evaluate_in_body(sql)?;
+        let (value, ty) = self.evaluate(sql)?;
         if let Some(index) = self.sites[sql.number].target {
             self.store(index, value, ty)?;
             self.set_target(sql, index);
@@ -170,7 +170,7 @@ impl<'a> Interpreter<'a> {
         prepared.appended = appended.map(|(_, element)| element);
     }
 
-    fn prepare(&self, sql: &Sql) -> SqlResult<Preparation<'a>> {
+    fn prepare(&self, sql: &Sql) -> SqlResult<Preparation> {
         let scope = self.scope_of(sql);
         let prepared = self.host.prepare(sql.statement(), scope.id_of(sql), &scope.bindings)?;
         let Some(expression) = prepared else { return Ok(Preparation::Statement) };
@@ -197,7 +197,7 @@ impl<'a> Interpreter<'a> {
     }
 
     #[inline]
-    fn is_valid(&self, prepared: &Prepared<'_>) -> bool {
+    fn is_valid(&self, prepared: &Prepared) -> bool {
         let is_unchanged = |input: &Input| match input.slot {
             Slot::Found => true,
             Slot::Variable { index, .. } => self.variables[index].ty == input.ty,
@@ -212,7 +212,7 @@ impl<'a> Interpreter<'a> {
     /// Evaluates `expression` with the inputs of `prepared`. `expression` is either the whole
     /// prepared expression or a part of it.
     #[inline]
-    fn value_of(&self, expression: &dyn Expression, prepared: &Prepared<'_>) -> SqlResult<Datum> {
+    fn value_of(&self, expression: &dyn Expression, prepared: &Prepared) -> SqlResult<Datum> {
         match &prepared.buffer {
             None => expression.evaluate(&self.values),
             Some(buffer) => self.value_with(expression, &prepared.inputs, &mut buffer.borrow_mut()),

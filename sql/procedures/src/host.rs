@@ -99,7 +99,7 @@ pub trait RowSource {
 
 /// An expression that reads no table and calls no user-defined function, so it needs no statement
 /// of its own.
-pub trait Expression {
+pub trait Expression: Send {
     /// The parameters that this expression reads.
     fn inputs(&self) -> Vec<usize>;
 
@@ -125,7 +125,7 @@ pub trait Expression {
 }
 
 /// The interface through which a running function uses its session and transaction.
-pub trait Host {
+pub trait Host: Send + Sync {
     /// Runs SQL. `values` holds the values of the variables, by [`Binding::parameter`].
     fn execute(
         &self,
@@ -154,21 +154,26 @@ pub trait Host {
         sql: &str,
         id: Option<StatementId>,
         variables: &[Binding],
-    ) -> SqlResult<Option<Box<dyn Expression + '_>>>;
+    ) -> SqlResult<Option<Box<dyn Expression>>>;
 
     /// Returns the variables that a CALL statement passes as the procedure's OUT and INOUT
     /// arguments. Each variable is given as the parts of its possibly qualified name.
     fn call_targets(&self, sql: &str, variables: &[Binding]) -> SqlResult<Vec<Vec<String>>>;
 
+    /// A counter that changes whenever the catalog, the transaction or a setting does.
+    fn epoch(&self) -> u64;
+
     fn setting(&self, name: &str) -> Option<String>;
 
-    /// Starts SQL like [`Host::execute`], without computing its rows yet.
+    /// Starts SQL like [`Host::execute`], without computing its rows yet. With `may_stop`, the
+    /// first rows may be the only ones that are fetched.
     fn start(
         &self,
         sql: &str,
         id: Option<StatementId>,
         variables: &[Binding],
         values: Vec<Datum>,
+        may_stop: bool,
     ) -> SqlResult<Box<dyn RowSource>>;
 
     /// Converts a value as an assignment to a variable of type `to` does.

@@ -1,6 +1,9 @@
 //! Executes a PL/pgSQL block: variables, control flow and exception handlers. All SQL runs through
 //! the `Host` trait, which represents the calling session and its transaction.
 
+use std::borrow::Cow;
+use std::sync::Arc;
+
 use types::{Datum, SqlError, SqlResult, SqlType, oid, sqlstate};
 
 use crate::call_stack::CallFrame;
@@ -17,13 +20,17 @@ const LOOP_ROWS: (usize, usize) = (10, 50);
 /// checks for cancellation itself while it runs.
 const STEPS_PER_CHECK: u32 = 16;
 
+/// The names and types of a row's fields.
+pub type Fields = Arc<[(String, SqlType)]>;
+
 /// An argument of the call, which the body sees as a variable.
 #[derive(Clone, Debug)]
 pub struct Argument {
     /// The argument's name; empty for an unnamed argument.
-    pub name: String,
+    pub name: Cow<'static, str>,
     pub ty: SqlType,
-    pub fields: Option<Vec<(String, SqlType)>>,
+    pub fields: Option<Fields>,
+    /// The value that each call starts with, unless [`Interpreter::set_argument`] replaces it.
     pub value: Datum,
     pub output: bool,
 }
@@ -34,7 +41,7 @@ pub struct Signature {
     /// The function's name. The body may use it to qualify an argument, as in `name.argument`.
     /// Empty for DO.
     pub name: String,
-    pub frame: std::sync::Arc<CallFrame>,
+    pub frame: Arc<CallFrame>,
     pub result: SqlType,
     /// The fields of the result, if it is a row of known shape.
     pub fields: Option<Vec<SqlType>>,
@@ -47,11 +54,11 @@ pub struct Signature {
 /// A variable without its value, which is in [`Interpreter::values`].
 #[derive(Clone)]
 pub(crate) struct Variable {
-    pub name: String,
-    pub qualifier: Option<String>,
+    pub name: Cow<'static, str>,
+    pub qualifier: Option<Arc<str>>,
     pub ty: SqlType,
     /// The fields of a row or record variable. A record has none until it is assigned.
-    pub fields: Option<Vec<(String, SqlType)>>,
+    pub fields: Option<Fields>,
     pub is_record: bool,
     pub constant: bool,
     pub not_null: bool,
@@ -60,7 +67,17 @@ pub(crate) struct Variable {
     /// For `ALIAS FOR`: the index of the original variable.
     pub alias_of: Option<usize>,
     /// The query that a cursor variable is bound to.
-    pub cursor: Option<std::sync::Arc<crate::tree::Cursor>>,
+    pub cursor: Option<Arc<crate::tree::Cursor>>,
+    /// Set if the variable can be reused when its declaration runs again.
+    pub origin: Option<Origin>,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct Origin {
+    /// The address of the variable's declaration.
+    pub declaration: usize,
+    /// The [`Host::epoch`] at which the variable's type was resolved.
+    pub epoch: u64,
 }
 
 pub(crate) enum Flow {
@@ -69,14 +86,18 @@ pub(crate) enum Flow {
     Return,
 }
 
-/// The execution state of one call of a PL/pgSQL function.
-pub struct Interpreter<'a> {
-    pub(crate) host: &'a dyn Host,
-    pub(crate) signature: &'a Signature,
-    pub(crate) scopes: &'a Scopes,
+/// The execution state of a PL/pgSQL function. It runs one call at a time, always of the same body.
+pub struct Interpreter {
+    pub(crate) host: Arc<dyn Host>,
+    pub(crate) signature: Signature,
+    pub(crate) scopes: Arc<Scopes>,
     pub(crate) variables: Vec<Variable>,
     /// The value of each of `variables`. A simple expression reads this list as its parameters.
     pub(crate) values: Vec<Datum>,
+    /// The `values` before the arguments of a call are set.
+    initial_values: Vec<Datum>,
+    /// The variables of blocks that have ended, kept for the next time that those blocks run.
+    pub(crate) spare_variables: Vec<Variable>,
     pub(crate) outputs: Vec<usize>,
     /// The number of leading `variables` that are arguments.
     pub(crate) arguments: usize,
@@ -88,7 +109,7 @@ pub struct Interpreter<'a> {
     /// Errors being handled, innermost last.
     pub(crate) handled: Vec<SqlError>,
     /// The resolved state of each expression and SQL statement of the body, indexed by its number.
-    pub(crate) sites: Vec<Site<'a>>,
+    pub(crate) sites: Vec<Site>,
     steps: u32,
 }
 
@@ -100,14 +121,14 @@ pub(crate) fn error(state: &'static str, message: impl Into<String>) -> SqlError
     SqlError::new(state, message)
 }
 
-impl<'a> Interpreter<'a> {
+impl Interpreter {
     pub fn new(
-        host: &'a dyn Host,
-        signature: &'a Signature,
-        scopes: &'a Scopes,
+        host: Arc<dyn Host>,
+        signature: Signature,
+        scopes: Arc<Scopes>,
         arguments: Vec<Argument>,
-    ) -> Interpreter<'a> {
-        let mut outputs = Vec::new();
+    ) -> Interpreter {
+        let (mut outputs, qualifier) = (Vec::new(), Arc::from(signature.name.as_str()));
         let mut variables = Vec::with_capacity(arguments.len());
         let mut values = Vec::with_capacity(arguments.len());
         for (index, argument) in arguments.into_iter().enumerate() {
@@ -116,15 +137,16 @@ impl<'a> Interpreter<'a> {
             }
             variables.push(Variable {
                 name: argument.name,
-                qualifier: Some(signature.name.clone()),
+                qualifier: Some(Arc::clone(&qualifier)),
                 is_record: argument.ty.oid == oid::RECORD,
                 ty: argument.ty,
-                fields: argument.fields.or_else(|| anonymous_fields(&argument.value)),
+                fields: argument.fields,
                 constant: false,
                 not_null: false,
                 needs_qualifier: false,
                 alias_of: None,
                 cursor: None,
+                origin: None,
             });
             values.push(argument.value);
         }
@@ -135,7 +157,9 @@ impl<'a> Interpreter<'a> {
             signature,
             scopes,
             variables,
+            initial_values: values.clone(),
             values,
+            spare_variables: Vec::new(),
             outputs,
             returned: Vec::new(),
             found: false,
@@ -149,11 +173,11 @@ impl<'a> Interpreter<'a> {
     /// The interpreter of a trigger function. `variables` are `NEW`, `OLD` and the `TG_` variables,
     /// which unlike arguments have no numbers.
     pub fn for_trigger(
-        host: &'a dyn Host,
-        signature: &'a Signature,
-        scopes: &'a Scopes,
+        host: Arc<dyn Host>,
+        signature: Signature,
+        scopes: Arc<Scopes>,
         variables: Vec<Argument>,
-    ) -> Interpreter<'a> {
+    ) -> Interpreter {
         let mut interpreter = Interpreter::new(host, signature, scopes, variables);
         interpreter.positional = 0;
         interpreter
@@ -164,7 +188,8 @@ impl<'a> Interpreter<'a> {
     pub fn declare_result(&mut self) {
         let (index, ty) = (self.variables.len(), self.signature.result);
         self.push("$0", None, ty, Datum::Null);
-        self.variables[index].fields = self.host.fields_of(ty);
+        self.initial_values.push(Datum::Null);
+        self.variables[index].fields = self.host.fields_of(ty).map(Fields::from);
     }
 
     /// Declares `OLD.tableoid` and `NEW.tableoid` for a trigger function.
@@ -172,21 +197,37 @@ impl<'a> Interpreter<'a> {
         for row in ["old", "new"] {
             let index = self.variables.len();
             self.push("tableoid", Some(row.to_owned()), SqlType::new(oid::OID), Datum::Oid(table));
+            self.initial_values.push(Datum::Oid(table));
             self.variables[index].needs_qualifier = true;
         }
     }
 
+    /// Sets the value of the argument at `index` for the next call.
+    pub fn set_argument(&mut self, index: usize, value: Datum) {
+        let variable = &mut self.variables[index];
+        if variable.fields.is_none() {
+            variable.fields = anonymous_fields(&value).map(Fields::from);
+        }
+        self.values[index] = value;
+    }
+
+    /// Whether another call may follow one that succeeded. It may not if an argument is a `record`,
+    /// because that takes the type of each value that is assigned to it.
+    pub fn is_reusable(&self) -> bool {
+        self.variables.iter().all(|variable| !variable.is_record)
+    }
+
     /// Runs the function's body. Returns its result, or all its results if the function returns a
     /// set.
-    pub fn run(mut self, block: &Block) -> SqlResult<Vec<Datum>> {
+    pub fn run(&mut self, block: &Block) -> SqlResult<Vec<Datum>> {
         self.sites.resize_with(block.sql_count, Site::default);
+        (self.found, self.row_count) = (false, 0);
         // An expression that exceeds a resource limit unwinds the stack. The unwinding is caught
         // here, unless a block with exception handlers catches it first.
         let finished = limits::catch(|| self.block(block).and_then(|flow| self.finish(flow)));
-        match finished {
-            Ok(()) => Ok(self.returned),
-            Err(failure) => Err(self.with_context(failure)),
-        }
+        finished.map_err(|failure| self.with_context(failure))?;
+        self.values.clone_from(&self.initial_values);
+        Ok(std::mem::take(&mut self.returned))
     }
 
     pub(crate) fn with_context(&self, failure: SqlError) -> SqlError {
@@ -305,8 +346,7 @@ impl<'a> Interpreter<'a> {
         explanation.unwrap_or(failure)
     }
 
-    /// The value of an expression, with its type.
-    pub(crate) fn evaluate(&self, expression: &Sql) -> SqlResult<(Datum, SqlType)> {
+    pub(crate) fn evaluate_as_statement(&self, expression: &Sql) -> SqlResult<(Datum, SqlType)> {
         let (_, rows) = self.execute(expression, RowLimit::StopAfter(2))?;
         let [(_, ty)] = rows.columns.as_slice() else {
             return Err(error(
@@ -327,7 +367,7 @@ impl<'a> Interpreter<'a> {
     }
 
     fn condition(&self, expression: &Sql) -> SqlResult<bool> {
-        let (value, given) = self.evaluate_in_body(expression)?;
+        let (value, given) = self.evaluate(expression)?;
         let value = match given.oid {
             oid::BOOL => value,
             other => self.host.coerce(value, other, SqlType::new(oid::BOOL))?,
@@ -400,8 +440,9 @@ impl<'a> Interpreter<'a> {
                 }
             }
             Kind::ForInteger { .. } => return self.for_integer(&statement.kind),
-            Kind::ForQuery { label, targets, source, body } => {
-                return self.for_query(label.as_ref(), targets, source, body);
+            Kind::ForQuery { label, targets, source, body, may_stop } => {
+                let query = self.start(source, *may_stop)?;
+                return self.for_query(label.as_ref(), targets, query, body);
             }
             Kind::ForCursor { .. } => return self.for_cursor(&statement.kind),
             Kind::Open { cursor, what } => self.open(cursor, what)?,
@@ -452,10 +493,9 @@ impl<'a> Interpreter<'a> {
         &mut self,
         label: Option<&String>,
         targets: &[Vec<String>],
-        source: &Source,
+        mut query: Box<dyn RowSource>,
         body: &[Statement],
     ) -> SqlResult<Flow> {
-        let mut query = self.start(source)?;
         let (columns, mut rows, mut any) = (query.columns(), Vec::new(), false);
         let (mut wanted, later) = if query.may_prefetch() { LOOP_ROWS } else { (1, 1) };
         loop {
@@ -662,19 +702,25 @@ impl<'a> Interpreter<'a> {
         Ok((text, bindings, values))
     }
 
-    pub(crate) fn start(&self, source: &Source) -> SqlResult<Box<dyn RowSource>> {
+    pub(crate) fn start(&self, source: &Source, may_stop: bool) -> SqlResult<Box<dyn RowSource>> {
         match source {
             Source::Sql(sql) => {
                 let (scope, text) = (self.scope_of(sql), sql.statement());
                 self.host
-                    .start(text, scope.id_of(sql), &scope.bindings, self.parameters(&scope))
+                    .start(
+                        text,
+                        scope.id_of(sql),
+                        &scope.bindings,
+                        self.parameters(&scope),
+                        may_stop,
+                    )
                     .map_err(|failure| {
                         in_statement(self.explain_missing_field(failure, text), text)
                     })
             }
             Source::Dynamic(dynamic) => {
                 let (text, bindings, values) = self.dynamic(dynamic)?;
-                let started = self.host.start(&text, None, &bindings, values);
+                let started = self.host.start(&text, None, &bindings, values, may_stop);
                 started.map_err(|failure| in_statement(failure, &text))
             }
         }

@@ -4,10 +4,10 @@
 //! transactions, catalogs or plans: it passes every expression and statement to its [`Host`] as
 //! SQL, together with the variables in scope.
 //!
-//! The parser numbers the expressions and statements of a function's body. Each call of the
-//! function keeps an array, indexed by those numbers, that caches what the call has resolved. All
-//! calls of one function share the same [`Scopes`], which list the variables that each statement
-//! can refer to.
+//! The parser numbers the expressions and statements of a function's body. An interpreter keeps an
+//! array, indexed by those numbers, that caches what it has resolved, and can run one call after
+//! another. All interpreters of one function share the same [`Scopes`], which list the variables
+//! that each statement can refer to.
 
 mod call_stack;
 mod compile;
@@ -33,7 +33,7 @@ pub use host::{
     Binding, Command, Expression, Host, Mark, NewCursor, RowLimit, RowSource, Rows, Shape,
     SliceBounds, StatementId,
 };
-pub use interpreter::{Argument, Interpreter, Signature};
+pub use interpreter::{Argument, Fields, Interpreter, Signature};
 pub use options::VariableConflict;
 pub use parser::{ParseError, compile, parse};
 pub use scopes::Scopes;

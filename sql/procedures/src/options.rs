@@ -85,7 +85,7 @@ impl Block {
     }
 }
 
-impl Interpreter<'_> {
+impl Interpreter {
     pub(crate) fn extra_check(&self, check: &str, problem: SqlError) -> SqlResult<()> {
         if let Some(warning) = extra_check(&|name| self.host.setting(name), check, problem)? {
             self.host.notice(warning);

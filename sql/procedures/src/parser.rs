@@ -565,7 +565,7 @@ impl Parser<'_> {
         if self.accept("execute") {
             let source = Source::Dynamic(self.dynamic(&["loop"])?);
             self.expect("loop")?;
-            return Ok(Kind::ForQuery { label, targets, source, body: self.loop_body()? });
+            return Ok(for_query(label, targets, source, self.loop_body()?));
         }
         if let [variable] = targets.as_slice()
             && let [variable] = variable.as_slice()
@@ -579,7 +579,7 @@ impl Parser<'_> {
         if !self.accept("..") {
             self.expect("loop")?;
             let source = Source::Sql(self.number_statement(from));
-            return Ok(Kind::ForQuery { label, targets, source, body: self.loop_body()? });
+            return Ok(for_query(label, targets, source, self.loop_body()?));
         }
         let [variable] = targets.as_slice() else {
             return Err(self.error("integer FOR loop must have only one target variable"));
@@ -748,4 +748,13 @@ impl Parser<'_> {
         }
         Ok(Kind::Sql { text: self.number_statement(text), into })
     }
+}
+
+fn for_query(
+    label: Option<String>,
+    targets: Vec<Vec<String>>,
+    source: Source,
+    body: Vec<Statement>,
+) -> Kind {
+    Kind::ForQuery { label, targets, source, may_stop: crate::tree::has_exit(&body), body }
 }

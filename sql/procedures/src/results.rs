@@ -12,7 +12,7 @@ const BATCH_ROWS: usize = 1_000;
 const TRIGGER_MISMATCH: &str =
     "returned row structure does not match the structure of the triggering table";
 
-impl Interpreter<'_> {
+impl Interpreter {
     pub(crate) fn return_value(&mut self, value: Option<&Sql>) -> SqlResult<Flow> {
         if !self.signature.returns_set {
             self.return_next(value)?;
@@ -52,6 +52,14 @@ impl Interpreter<'_> {
                     "returned record type does not match expected record type"
                 }
             }
+            // A row of the table's own type, which the variable OLD has, needs no conversion.
+            (Datum::Record(values), Some(fields))
+                if is_trigger
+                    && given.oid == self.variables[0].ty.oid
+                    && values.iter().zip(fields).all(|((from, _), to)| *from == to.oid) =>
+            {
+                return Ok(value);
+            }
             (Datum::Record(values), Some(fields)) if is_trigger || result.oid == oid::RECORD => {
                 let values = values.iter().zip(fields).map(|((from, value), to)| {
                     Ok((to.oid, self.host.coerce(value.clone(), *from, *to)?))
@@ -70,7 +78,7 @@ impl Interpreter<'_> {
         let row = match value {
             None => self.output_value(),
             Some(expression) => {
-                let (value, given) = self.evaluate_in_body(expression)?;
+                let (value, given) = self.evaluate(expression)?;
                 self.result_value(value, given)?
             }
         };
@@ -100,7 +108,7 @@ impl Interpreter<'_> {
 
     pub(crate) fn return_query(&mut self, source: &Source) -> SqlResult<()> {
         self.require_set("RETURN QUERY")?;
-        let mut query = self.start(source)?;
+        let mut query = self.start(source, false)?;
         let columns = query.columns();
         if columns.is_empty() {
             return Err(error(sqlstate::SYNTAX_ERROR, "query does not return tuples"));

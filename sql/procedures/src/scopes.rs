@@ -54,7 +54,7 @@ impl Scope {
     fn has_types_of(&self, variables: &[Variable]) -> bool {
         let mut pairs = self.variables.iter().zip(variables);
         self.variables.len() == variables.len()
-            && pairs.all(|(own, other)| own.ty == other.ty && own.fields == other.fields)
+            && pairs.all(|(own, other)| own.ty == other.ty && has_same_fields(own, other))
     }
 
     fn has_names_of(&self, variables: &[Variable]) -> bool {
@@ -64,6 +64,11 @@ impl Scope {
                 && own.alias_of == other.alias_of
         })
     }
+}
+
+fn has_same_fields(one: &Variable, other: &Variable) -> bool {
+    matches!((&one.fields, &other.fields), (Some(one), Some(other)) if Arc::ptr_eq(one, other))
+        || one.fields == other.fields
 }
 
 /// A cache of the scopes that the calls of one function have resolved. A scope does not depend on
@@ -95,7 +100,7 @@ impl Scopes {
     }
 }
 
-impl Interpreter<'_> {
+impl Interpreter {
     /// Returns the scope in which to run `sql`. Reuses the scope of the statement's previous
     /// execution, unless a variable's type has changed.
     pub(crate) fn scope_of(&self, sql: &Sql) -> Arc<Scope> {
@@ -144,7 +149,7 @@ impl Interpreter<'_> {
         }
         for (named, variable) in self.variables.iter().enumerate() {
             let index = variable.alias_of.unwrap_or(named);
-            let fields = self.variables[index].fields.as_ref().map_or(0, Vec::len);
+            let fields = self.variables[index].fields.as_ref().map_or(0, |all| all.len());
             slots.extend((0..fields).map(|field| Slot::Field { named, index, field }));
             if named >= self.arguments {
                 slots.push(Slot::Variable { named, index });
@@ -155,18 +160,18 @@ impl Interpreter<'_> {
 
     fn binding(&self, slot: Slot, parameter: usize) -> Binding {
         let (qualifier, name, ty) = match slot {
-            Slot::Found => (Some(&self.signature.name), "found", SqlType::new(oid::BOOL)),
+            Slot::Found => (Some(&*self.signature.name), "found", SqlType::new(oid::BOOL)),
             Slot::Variable { named, index } => {
                 let named = &self.variables[named];
-                (named.qualifier.as_ref(), named.name.as_str(), self.variables[index].ty)
+                (named.qualifier.as_deref(), &*named.name, self.variables[index].ty)
             }
             Slot::Field { named, index, field } => {
                 let fields = self.variables[index].fields.as_deref().unwrap_or_default();
-                (Some(&self.variables[named].name), fields[field].0.as_str(), fields[field].1)
+                (Some(&*self.variables[named].name), fields[field].0.as_str(), fields[field].1)
             }
         };
         Binding {
-            qualifiers: qualifier.into_iter().cloned().collect(),
+            qualifiers: qualifier.into_iter().map(str::to_owned).collect(),
             bare: match slot {
                 Slot::Found => true,
                 Slot::Variable { named, .. } => !self.variables[named].needs_qualifier,

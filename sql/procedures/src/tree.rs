@@ -199,6 +199,8 @@ pub enum Kind {
         targets: Vec<Vec<String>>,
         source: Source,
         body: Vec<Statement>,
+        /// Whether the body has an EXIT or RETURN, so that the loop may not need all rows.
+        may_stop: bool,
     },
     /// A loop over the rows of a bound cursor.
     ForCursor {
@@ -303,6 +305,16 @@ impl Block {
         each(&self.body, visit)?;
         self.handlers.iter().try_for_each(|handler| each(&handler.body, visit))
     }
+}
+
+/// Whether the statements contain an EXIT or RETURN, outside exception handlers.
+pub(crate) fn has_exit(statements: &[Statement]) -> bool {
+    limits::check();
+    statements.iter().any(|statement| match &statement.kind {
+        Kind::Leave { is_continue: false, .. } | Kind::Return(_) => true,
+        Kind::Block(block) => has_exit(&block.body),
+        other => children(other).bodies.into_iter().any(has_exit),
+    })
 }
 
 type Visit<'v, E> = &'v mut dyn FnMut(Text<'_>, u32) -> Result<(), E>;

@@ -3,7 +3,7 @@
 use types::{Datum, Row, SqlError, SqlResult, SqlType, oid, sqlstate};
 
 use crate::host::Shape;
-use crate::interpreter::{Interpreter, Variable, error};
+use crate::interpreter::{Fields, Interpreter, Origin, Variable, error};
 use crate::scanner::scan;
 use crate::tree::{Declaration, Part};
 
@@ -30,7 +30,7 @@ impl Variable {
     }
 }
 
-impl Interpreter<'_> {
+impl Interpreter {
     pub(crate) fn push(
         &mut self,
         name: &str,
@@ -40,8 +40,8 @@ impl Interpreter<'_> {
     ) {
         limits::check();
         self.variables.push(Variable {
-            name: name.to_owned(),
-            qualifier,
+            name: name.to_owned().into(),
+            qualifier: qualifier.map(Into::into),
             ty,
             fields: None,
             is_record: false,
@@ -50,13 +50,15 @@ impl Interpreter<'_> {
             needs_qualifier: false,
             alias_of: None,
             cursor: None,
+            origin: None,
         });
         self.values.push(value);
     }
 
     /// Removes all variables after the first `count`.
     pub(crate) fn truncate_variables(&mut self, count: usize) {
-        self.variables.truncate(count);
+        let ended = self.variables.drain(count.min(self.variables.len())..).rev();
+        self.spare_variables.extend(ended.filter(|variable| variable.origin.is_some()));
         self.values.truncate(count);
     }
 
@@ -71,43 +73,64 @@ impl Interpreter<'_> {
         if let Some(original) = &declaration.alias {
             return self.declare_alias(&declaration.name, original, label);
         }
-        let Shape { ty, fields } = self.declared_type(&declaration.type_name)?;
+        let variable = self.declared_variable(declaration, label)?;
         let (value, given) = match &declaration.default {
             None => (Datum::Null, SqlType::new(oid::UNKNOWN)),
             Some(default) => self.evaluate(default)?,
         };
-        self.variables.push(Variable {
-            name: declaration.name.clone(),
-            qualifier: label.cloned(),
+        self.variables.push(variable);
+        self.values.push(Datum::Null);
+        self.store(self.variables.len() - 1, value, given)
+    }
+
+    /// Creates the variable of a declaration, or reuses the one from its previous execution.
+    fn declared_variable(
+        &mut self,
+        declaration: &Declaration,
+        label: Option<&String>,
+    ) -> SqlResult<Variable> {
+        let (address, epoch) = (std::ptr::from_ref(declaration).addr(), self.host.epoch());
+        let is_own = |spare: &Variable| spare.origin.is_some_and(|one| one.declaration == address);
+        if let Some(position) = self.spare_variables.iter().rposition(is_own) {
+            let mut spare = self.spare_variables.remove(position);
+            if spare.is_record {
+                (spare.ty, spare.fields) = (SqlType::new(oid::RECORD), None);
+            }
+            if spare.origin.is_some_and(|origin| origin.epoch == epoch) {
+                return Ok(spare);
+            }
+        }
+        let Shape { ty, fields } = self.declared_type(&declaration.type_name)?;
+        let is_fixed = self.type_of_variable(&declaration.type_name).is_none();
+        Ok(Variable {
+            name: declaration.name.clone().into(),
+            qualifier: label.map(|label| label.as_str().into()),
             ty,
-            fields,
+            fields: fields.map(Fields::from),
             is_record: ty.oid == oid::RECORD,
             constant: declaration.constant,
             not_null: declaration.not_null,
             needs_qualifier: false,
             alias_of: None,
             cursor: declaration.cursor.clone(),
-        });
-        self.values.push(Datum::Null);
-        self.store(self.variables.len() - 1, value, given)
+            origin: is_fixed.then_some(Origin { declaration: address, epoch }),
+        })
     }
 
     /// Resolves a type name, `name%TYPE` or `name%ROWTYPE`.
     pub(crate) fn declared_type(&self, written: &str) -> SqlResult<Shape> {
-        let tokens = scan(written);
-        let [name @ .., percent, attribute] = tokens.as_slice() else {
-            return self.host.type_named(written);
-        };
-        if percent.text == "%" && attribute.text == "rowtype" {
-            return self.host.type_named(&written[..percent.start]);
+        if let Some(ty) = self.type_of_variable(written) {
+            return Ok(Shape { ty, fields: self.host.fields_of(ty) });
         }
-        let parts = name.split(|token| token.text == ".");
-        let path: Vec<String> =
-            parts.map(|part| part.iter().map(|token| token.text.as_str()).collect()).collect();
-        match self.type_of(&path).filter(|_| percent.text == "%" && attribute.text == "type") {
-            Some(ty) => Ok(Shape { ty, fields: self.host.fields_of(ty) }),
+        match split_attribute(written, "rowtype") {
+            Some((_, end)) => self.host.type_named(&written[..end]),
             None => self.host.type_named(written),
         }
+    }
+
+    /// Resolves `name%TYPE`, if `name` is a variable or one of its fields.
+    fn type_of_variable(&self, written: &str) -> Option<SqlType> {
+        self.type_of(&split_attribute(written, "type")?.0)
     }
 
     /// The type of a variable or of one of its fields.
@@ -159,7 +182,7 @@ impl Interpreter<'_> {
                 return Some((index, rest));
             }
             let (second, rest) = rest.split_first()?;
-            (named.name == *second && named.qualifier.as_ref() == Some(first))
+            (named.name == *second && named.qualifier.as_deref() == Some(first.as_str()))
                 .then_some((index, rest))
         })
     }
@@ -235,16 +258,16 @@ impl Interpreter<'_> {
             self.values[index] = self.host.coerce(value, given.oid, variable.ty)?;
             return Ok(());
         }
-        (variable.ty, variable.fields) =
-            match (self.host.fields_of(given), anonymous_fields(&value)) {
-                (Some(fields), _) => (given, Some(fields)),
-                (None, Some(fields)) => (self.host.record_type(&fields), Some(fields)),
-                (None, None) if value.is_null() => (SqlType::new(oid::RECORD), None),
-                (None, None) => {
-                    let message = "cannot assign non-composite value to a record variable";
-                    return Err(error(sqlstate::DATATYPE_MISMATCH, message));
-                }
-            };
+        (variable.ty, variable.fields) = if let Some(fields) = self.host.fields_of(given) {
+            (given, Some(fields.into()))
+        } else if let Some(fields) = anonymous_fields(&value) {
+            (self.host.record_type(&fields), Some(fields.into()))
+        } else if value.is_null() {
+            (SqlType::new(oid::RECORD), None)
+        } else {
+            let message = "cannot assign non-composite value to a record variable";
+            return Err(error(sqlstate::DATATYPE_MISMATCH, message));
+        };
         self.values[index] = value;
         Ok(())
     }
@@ -297,13 +320,13 @@ impl Interpreter<'_> {
             let variable = &mut self.variables[index];
             variable.require_assignable()?;
             if !variable.is_record {
-                let width = variable.fields.as_ref().map_or(0, Vec::len);
+                let width = variable.fields.as_ref().map_or(0, |all| all.len());
                 self.check_width(columns.len(), width)?;
                 return self.store(index, value, SqlType::new(oid::RECORD));
             }
             if variable.fields.as_deref() != Some(columns) {
                 (variable.ty, variable.fields) =
-                    (self.host.record_type(columns), Some(columns.to_vec()));
+                    (self.host.record_type(columns), Some(columns.into()));
             }
             self.values[index] = value;
             return Ok(());
@@ -316,6 +339,15 @@ impl Interpreter<'_> {
         }
         Ok(())
     }
+}
+
+/// If `written` has the form `name%attribute`, returns the parts of the name and the offset of `%`.
+fn split_attribute(written: &str, attribute: &str) -> Option<(Vec<String>, usize)> {
+    let tokens = written.contains('%').then(|| scan(written))?;
+    let [name @ .., percent, last] = tokens.as_slice() else { return None };
+    let parts = name.split(|token| token.text == ".");
+    let path = parts.map(|part| part.iter().map(|token| token.text.as_str()).collect());
+    (percent.text == "%" && last.text == attribute).then(|| (path.collect(), percent.start))
 }
 
 /// The fields of an anonymous record, named `f1`, `f2` and so on.

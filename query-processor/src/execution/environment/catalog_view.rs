@@ -1,4 +1,7 @@
 //! The catalog as the planner sees it in one statement, through the session's search path.
+//!
+//! A method that looks up a relation, a statistic or a setting must record that with [`note`], so
+//! that cached plans depend on it.
 
 use std::sync::Arc;
 
@@ -13,6 +16,7 @@ use types::{Datum, Oid, SqlError, SqlResult, sqlstate};
 use super::StatementEnvironment;
 use crate::execution::environment::role::EffectiveRole;
 use crate::execution::literals::read_statement_literal;
+use crate::execution::plan_cache::reads::{self, note};
 
 /// The schemas in which functions and operators are looked up.
 fn schemas_of_calls(catalog: &Catalog, role: &EffectiveRole, schema: Option<&str>) -> Vec<Oid> {
@@ -27,14 +31,42 @@ fn schemas_of_calls(catalog: &Catalog, role: &EffectiveRole, schema: Option<&str
     }
 }
 
+impl StatementEnvironment {
+    fn find_relation(&self, schema: Option<&str>, name: &str) -> SqlResult<Option<Arc<Relation>>> {
+        if let Some(schema) = schema {
+            let Some(found) = self.catalog.schema_by_name(schema) else {
+                return Err(SqlError::new(
+                    sqlstate::INVALID_SCHEMA_NAME,
+                    format!("schema \"{schema}\" does not exist"),
+                ));
+            };
+            return self.catalog.find_relation(&[found.oid], name);
+        }
+        if let Some(table) =
+            self.calls.transitions().iter().find(|table| table.relation.name == name)
+        {
+            return Ok(Some(Arc::clone(&table.relation)));
+        }
+        let path = catalog::visibility::path_for_relation(self.lookup_path(), name);
+        self.catalog.find_relation(&path, name)
+    }
+
+    pub(super) fn note_setting(&self, name: &str) {
+        let value = || self.session.with_settings(|all| all.get(name).map(str::to_owned));
+        note(|reads| reads.setting(name, value));
+    }
+}
+
 /// Looks up types in the statement's catalog. A type's name is schema-qualified unless the type is
 /// visible through the search path.
 impl TypeCatalog for StatementEnvironment {
     fn facts(&self, type_oid: Oid) -> Option<TypeFacts> {
+        note(|reads| reads.row_type(&self.catalog, type_oid));
         self.catalog.facts(type_oid)
     }
 
     fn type_name(&self, type_oid: Oid) -> Option<String> {
+        note(|reads| reads.row_type(&self.catalog, type_oid));
         let path = self.catalog.complete_path(self.role.search_path());
         catalog::objects::user_defined_type_name(&self.catalog, &path, type_oid)
             .or_else(|| self.catalog.type_name(type_oid))
@@ -87,22 +119,13 @@ impl CatalogView for StatementEnvironment {
     }
 
     fn relation(&self, schema: Option<&str>, name: &str) -> SqlResult<Option<Arc<Relation>>> {
-        if let Some(schema) = schema {
-            let Some(found) = self.catalog.schema_by_name(schema) else {
-                return Err(SqlError::new(
-                    sqlstate::INVALID_SCHEMA_NAME,
-                    format!("schema \"{schema}\" does not exist"),
-                ));
-            };
-            return self.catalog.find_relation(&[found.oid], name);
-        }
-        if let Some(table) =
-            self.calls.transitions().iter().find(|table| table.relation.name == name)
-        {
-            return Ok(Some(Arc::clone(&table.relation)));
-        }
-        let path = catalog::visibility::path_for_relation(self.lookup_path(), name);
-        self.catalog.find_relation(&path, name)
+        let found = self.find_relation(schema, name);
+        note(|reads| {
+            let found = found.as_ref().ok().and_then(Option::as_ref);
+            reads.name(schema, name, found);
+            found.into_iter().for_each(|found| reads.relation(&self.catalog, found.oid));
+        });
+        found
     }
 
     fn check_schema_usage(&self, schema: Option<&str>) -> SqlResult<()> {
@@ -138,10 +161,12 @@ impl CatalogView for StatementEnvironment {
     }
 
     fn relation_by_oid(&self, relation: Oid) -> Option<Arc<Relation>> {
+        note(|reads| reads.relation(&self.catalog, relation));
         self.catalog.relation(relation).cloned()
     }
 
     fn policies(&self, relation: &Relation, role: Option<Oid>) -> SqlResult<Option<Vec<Policy>>> {
+        note(|reads| reads.relation(&self.catalog, relation.oid));
         let role = role.unwrap_or(self.role.oid());
         let Some(found) = row_security::enforced(&self.catalog, relation, role) else {
             return Ok(None);
@@ -169,7 +194,19 @@ impl CatalogView for StatementEnvironment {
         catalog::built_in_functions::check_execute(&self.catalog, self.role.oid(), function)
     }
 
+    fn may_inline(&self, routine: &catalog::Routine) -> bool {
+        crate::execution::routines::may_inline(self, routine)
+    }
+
+    fn is_superseded(&self, routine: Oid) -> bool {
+        note(|reads| {
+            reads.routines.insert(routine);
+        });
+        self.catalog.is_superseded(routine)
+    }
+
     fn user_type_by_oid(&self, type_oid: Oid) -> Option<Arc<UserType>> {
+        note(|reads| reads.row_type(&self.catalog, type_oid));
         if let Some(found) = self.catalog.user_type(type_oid) {
             return Some(Arc::clone(found));
         }
@@ -179,7 +216,7 @@ impl CatalogView for StatementEnvironment {
     }
 
     fn statistics(&self, relation: Oid) -> Option<Arc<Statistics>> {
-        let analyzed = self.analyzed(relation)?;
+        let analyzed = reads::statistics(relation, self.analyzed(relation))?;
         let exists = |group: &catalog::statistics::GroupStatistics| {
             self.catalog.statistics(group.object).is_some()
         };
@@ -192,12 +229,14 @@ impl CatalogView for StatementEnvironment {
     }
 
     fn added_rows(&self, relation: Oid, analyzed: f64) -> f64 {
-        self.catalog.relation(relation).map_or(0.0, |found| {
+        let added = self.catalog.relation(relation).map_or(0.0, |found| {
             self.growth_of(found).added_for_plan((relation, found.table_id), analyzed as i64) as f64
-        })
+        });
+        reads::added_rows(relation, analyzed, added)
     }
 
     fn planner_setting(&self, name: &str) -> Option<String> {
+        self.note_setting(name);
         self.session.with_settings(|settings| settings.get(name).map(str::to_owned))
     }
 

@@ -21,6 +21,19 @@ impl StatementEnvironment {
         inner
     }
 
+    /// Prepares a function's environment for another call from `caller`, as if
+    /// [`StatementEnvironment::for_routine`] had just created it. The session's epoch must be
+    /// unchanged, and both environments must have the same transaction.
+    pub fn begin_call(&self, caller: &StatementEnvironment, inherits_view: bool) {
+        self.attempt.set_catalog_at(caller.attempt.catalog_at());
+        self.attempt.set_snapshot(caller.snapshot());
+        self.catalog_pin.set_free(caller.catalog_pin.is_free());
+        self.usage.begin_call();
+        if let Some(view) = caller.view().filter(|_| inherits_view) {
+            self.view.get_or_init(|| view.clone());
+        }
+    }
+
     /// Creates an environment for another statement at the same call depth, with the session's
     /// current catalog, transaction and settings.
     pub fn again(&self) -> StatementEnvironment {

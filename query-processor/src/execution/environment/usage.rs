@@ -36,6 +36,12 @@ impl StatementUsage {
         self.touched.lock().clear();
     }
 
+    /// Forgets the tables and sequences that an earlier call of a function used.
+    pub fn begin_call(&self) {
+        self.forget_touched();
+        self.sequence_draws.lock().clear();
+    }
+
     pub fn flushed_bytes(&self) -> usize {
         self.flushed_bytes.load(Ordering::Relaxed)
     }

@@ -1,10 +1,10 @@
 //! The function calls and triggers that enclose a statement.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use procedures::CallFrame;
 
-use crate::execution::routines::compiled::CompiledRoutines;
+use crate::execution::routines::activations::IdleActivations;
 use crate::execution::routines::triggers::TransitionTable;
 
 /// The function and trigger calls that enclose a statement. Empty for a statement that the client
@@ -13,9 +13,8 @@ use crate::execution::routines::triggers::TransitionTable;
 pub struct CallStack {
     /// The innermost PL/pgSQL call, for error contexts.
     frame: Option<Arc<CallFrame>>,
-    /// The cache of parsed and planned functions. All function calls within one client statement
-    /// share it, including nested calls.
-    compiled: OnceLock<Arc<CompiledRoutines>>,
+    /// The activations of the functions and triggers that this statement has called.
+    pub(super) idle: IdleActivations,
     routine_depth: u32,
     trigger_depth: i32,
     transitions: Vec<TransitionTable>,
@@ -26,7 +25,7 @@ impl CallStack {
     pub fn inherited(&self) -> CallStack {
         CallStack {
             frame: self.frame.clone(),
-            compiled: Arc::clone(self.compiled_routines()).into(),
+            idle: self.idle.nested(),
             routine_depth: self.routine_depth,
             trigger_depth: self.trigger_depth,
             transitions: self.transitions.clone(),
@@ -64,9 +63,5 @@ impl CallStack {
     /// The transition tables of the trigger function that runs this statement.
     pub fn transitions(&self) -> &[TransitionTable] {
         &self.transitions
-    }
-
-    pub(super) fn compiled_routines(&self) -> &Arc<CompiledRoutines> {
-        self.compiled.get_or_init(Arc::default)
     }
 }

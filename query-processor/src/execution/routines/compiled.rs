@@ -1,68 +1,140 @@
-//! Caches the parsed bodies and the plans of functions for the duration of a client's statement.
-//!
-//! The cache matters because a function in a select list or a row trigger is called once per row. A
-//! function's entry is replaced when the catalog, a setting or the role changes. A plan is
-//! therefore used only under the conditions for which it was made and checked.
+//! The compiled form of a function. It is kept in the node's plan cache and shared by all sessions,
+//! so it holds no values and no plans. The plans of its statements are separate cache entries.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
-use std::ops::Range;
 use std::sync::Arc;
 
-use catalog::{Routine, bound};
+use catalog::{Relation, Routine, bound};
+use functions::record_shapes::typed_row;
+use limits::Retained;
 use parking_lot::Mutex;
-use procedures::{Block, Scopes, StatementId};
+use planner::CatalogView;
+use procedures::{Block, Scopes, StatementId, VariableConflict};
+use protocol::threshold::Threshold;
 use syntax::ast::Statement;
-use types::{Oid, SqlError, SqlResult};
+use types::{Oid, SqlError, SqlResult, SqlType};
 
-use crate::execution::custom_plans::GenericPlan;
 use crate::execution::environment::StatementEnvironment;
-use crate::execution::routines::statements::parse;
+use crate::execution::plan_cache::{self, Parsed};
+use crate::execution::routines::statements::{Source, parse, refused};
 use crate::execution::session_cell::SessionCell;
 
-/// A function's cached plans.
-pub type Plans = Arc<Mutex<HashMap<PlanKey, Arc<CachedStatement>>>>;
+/// The number of PL/pgSQL statements that a function remembers by their ids. Others are looked up
+/// by their text.
+const MAXIMUM_STATEMENTS: Threshold = Threshold::new(1_000, 1..=8);
+/// The most record shapes, and the most definitions of transition tables, that a function keeps.
+const MAXIMUM_KEPT: usize = 64;
 
-#[derive(PartialEq, Eq, Hash)]
-pub enum PlanKey {
-    /// A statement that is written in a PL/pgSQL body.
-    Numbered(StatementId),
-    /// The text of any other statement, followed by the names and types of its variables.
-    Text(String),
-}
-
-pub struct CachedStatement {
-    /// The parsed statement, kept for making custom plans.
-    pub syntax: Statement,
-    pub generic: GenericPlan,
+/// Identifies a statement of a function's body, with the names and types of its variables.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Place {
+    Procedural(StatementId),
+    /// The position of a statement in an SQL body.
+    Sql(usize),
 }
 
 pub enum Body {
     Procedural(Block),
-    Sql {
-        text: String,
-        statements: Vec<Range<usize>>,
-    },
+    /// The text of each statement.
+    Sql(Vec<String>),
     /// A SQL-standard function body (`BEGIN ATOMIC` or `RETURN`), whose names were resolved at
     /// CREATE FUNCTION.
     Bound(Vec<Statement>),
 }
 
-pub struct Compiled {
-    pub body: Body,
-    pub plans: Plans,
-    /// The scopes of a PL/pgSQL body, to which the keys of `plans` refer.
-    pub scopes: Scopes,
-    /// The role, `change_epoch` and `settings_epoch` under which the function was compiled. The
-    /// epochs advance when the catalog, the transaction or a setting changes. The cache entry is
-    /// reused only while all three values are unchanged.
-    conditions: (Oid, u64, u64),
+impl Body {
+    /// The statements of an SQL body.
+    pub fn sources(&self) -> impl Iterator<Item = Source<'_>> {
+        let (texts, trees): (&[String], &[Statement]) = match self {
+            Body::Procedural(_) => (&[], &[]),
+            Body::Sql(texts) => (texts, &[]),
+            Body::Bound(trees) => (&[], trees),
+        };
+        let texts = texts.iter().enumerate().map(|(at, sql)| Source::Placed(Place::Sql(at), sql));
+        let trees = trees.iter().enumerate();
+        texts.chain(trees.map(|(position, syntax)| Source::Bound { position, syntax }))
+    }
 }
 
-#[derive(Default)]
-pub struct CompiledRoutines(Mutex<HashMap<Oid, Arc<Compiled>>>);
+pub struct Compiled {
+    pub body: Body,
+    pub conflicts: VariableConflict,
+    /// The scopes of a PL/pgSQL body, to which its [`StatementId`]s refer.
+    pub scopes: Arc<Scopes>,
+    statements: Mutex<HashMap<Place, Arc<Parsed>>>,
+    /// The types of the record variables. Keeping them registered keeps their numbers, by which
+    /// later sessions find the same scopes and plans.
+    shapes: Mutex<(Vec<SqlType>, Retained)>,
+    /// A plan is reused only for the same definition of a transition table, by address.
+    transitions: Mutex<Vec<Arc<Relation>>>,
+}
 
-fn parse_body(environment: &StatementEnvironment, routine: &Routine) -> SqlResult<Body> {
+impl Compiled {
+    pub fn new(environment: &StatementEnvironment, body: Body) -> Compiled {
+        let setting =
+            || VariableConflict::named(&environment.planner_setting("plpgsql.variable_conflict")?);
+        let conflicts = match &body {
+            Body::Procedural(block) => {
+                block.variable_conflict.or_else(setting).unwrap_or(VariableConflict::Error)
+            }
+            Body::Sql(_) | Body::Bound(_) => VariableConflict::UseColumn,
+        };
+        Compiled {
+            body,
+            conflicts,
+            scopes: Arc::default(),
+            statements: Mutex::default(),
+            shapes: Mutex::default(),
+            transitions: Mutex::default(),
+        }
+    }
+
+    pub fn block(&self) -> SqlResult<&Block> {
+        match &self.body {
+            Body::Procedural(block) => Ok(block),
+            Body::Sql(_) | Body::Bound(_) => {
+                Err(refused("SQL functions cannot be called as triggers"))
+            }
+        }
+    }
+
+    pub fn statement(&self, place: Place) -> Option<Arc<Parsed>> {
+        self.statements.lock().get(&place).cloned()
+    }
+
+    pub fn remember(&self, place: Place, parsed: &Arc<Parsed>) {
+        let mut statements = self.statements.lock();
+        if matches!(place, Place::Sql(_)) || statements.len() < MAXIMUM_STATEMENTS.get() {
+            statements.insert(place, Arc::clone(parsed));
+        }
+    }
+
+    /// The type of anonymous records with these fields.
+    pub fn record_type(&self, fields: &[(String, SqlType)]) -> SqlType {
+        let ty = typed_row(fields.iter().cloned());
+        let (known, retained) = &mut *self.shapes.lock();
+        if known.len() < MAXIMUM_KEPT && !known.contains(&ty) {
+            known.push(retained.enter(|| typed_row(fields.iter().cloned())));
+        }
+        ty
+    }
+
+    /// Returns the definition of a transition table that earlier calls used, if it is equal.
+    pub fn transition_table(&self, table: Relation) -> Arc<Relation> {
+        let mut known = self.transitions.lock();
+        if let Some(same) = known.iter().find(|known| ***known == table) {
+            return Arc::clone(same);
+        }
+        let table = Arc::new(table);
+        if known.len() < MAXIMUM_KEPT {
+            known.push(Arc::clone(&table));
+        }
+        table
+    }
+}
+
+pub(super) fn parse_body(environment: &StatementEnvironment, routine: &Routine) -> SqlResult<Body> {
     if routine.standard_body.is_some() && bound::is_bound(&routine.body) {
         let owner = bound::Owner::Routine(routine);
         return bound::statements(&environment.catalog, owner, &routine.body).map(Body::Bound);
@@ -72,8 +144,8 @@ fn parse_body(environment: &StatementEnvironment, routine: &Routine) -> SqlResul
         None => with_escapes(&environment.session, &routine.body),
     };
     if routine.language == "sql" {
-        let statements = parse(&text)?.into_iter().map(|one| one.text_range).collect();
-        return Ok(Body::Sql { text: text.into_owned(), statements });
+        let statements = parse(&text)?.into_iter().map(|one| text[one.text_range].to_owned());
+        return Ok(Body::Sql(statements.collect()));
     }
     procedures::parse(&text).map(Body::Procedural).map_err(|failure| {
         let mut failure = SqlError::from(failure);
@@ -82,35 +154,25 @@ fn parse_body(environment: &StatementEnvironment, routine: &Routine) -> SqlResul
     })
 }
 
-/// The parsed body and cached plans of a function that is about to run in `environment`.
+/// The definition of a function that is about to run in `environment`. `routine` comes from the
+/// calling statement's catalog, and is out of date if a function that the statement called has
+/// replaced it since.
+pub(super) fn current<'a>(
+    environment: &'a StatementEnvironment,
+    routine: &'a Routine,
+) -> &'a Routine {
+    environment.catalog.routine(routine.oid).map_or(routine, |found| &**found)
+}
+
+/// Compiles a function that is about to run in `environment`, or finds it in the cache.
 pub(super) fn compiled_routine(
     environment: &StatementEnvironment,
     routine: &Routine,
+    argument_types: &[Oid],
 ) -> SqlResult<Arc<Compiled>> {
-    let conditions =
-        (environment.role.oid(), environment.change_epoch(), environment.session.settings_epoch());
-    // Bypass the cache for a trigger function with transition tables, because its plans are valid
-    // for only one firing of the trigger.
-    let cache = environment
-        .calls
-        .transitions()
-        .is_empty()
-        .then(|| &environment.calls.compiled_routines().0);
-    let known = cache.and_then(|cache| cache.lock().get(&routine.oid).cloned());
-    if let Some(known) = known.filter(|known| known.conditions == conditions) {
-        return Ok(known);
-    }
-    // `routine` comes from the calling statement's catalog snapshot. It is out of date if a
-    // function called by that statement has since run CREATE OR REPLACE on it. Later statements
-    // reuse the cache entry, so compile the current definition.
-    let current = environment.catalog.routine(routine.oid).map_or(routine, |found| &**found);
-    let body = parse_body(environment, current)?;
-    let compiled =
-        Arc::new(Compiled { body, plans: Plans::default(), scopes: Scopes::default(), conditions });
-    if let Some(cache) = cache {
-        cache.lock().insert(routine.oid, Arc::clone(&compiled));
-    }
-    Ok(compiled)
+    plan_cache::routine(environment, routine.oid, argument_types, || {
+        Ok(Compiled::new(environment, parse_body(environment, current(environment, routine))?))
+    })
 }
 
 /// Rewrites the string literals in a function's text if `standard_conforming_strings` is off.

@@ -4,11 +4,13 @@
 //! its writes to the transaction. A stable or immutable function may not write, and has the same
 //! view as the calling statement.
 
+mod activations;
 mod builtin_triggers;
 pub(crate) mod call_stack;
 mod compiled;
 mod conversions;
 mod expressions;
+mod function_calls;
 mod locking;
 pub(crate) mod queries;
 pub(crate) mod session_requests;
@@ -17,17 +19,21 @@ pub(crate) mod statements;
 pub(crate) mod triggers;
 mod utility;
 
+use std::sync::Arc;
+
 use catalog::Routine;
-use functions::type_catalog::{is_polymorphic, name_of};
-use functions::{RoutineCall, record_shapes};
-use procedures::{Argument, CompileContext, Interpreter, Returns, Scopes, Signature};
-use types::{Datum, Oid, Row, SqlError, SqlResult, SqlType, oid, sqlstate};
+use catalog::privileges::{check_routine, has_routine_privilege};
+use functions::RoutineCall;
+use planner::CatalogView;
+use procedures::{CompileContext, Interpreter, Returns, Signature};
+use types::{Row, SqlError, SqlResult, SqlType, oid, sqlstate};
 
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::privileges::run_as_owner;
 use crate::execution::privileges::superseded::check_superseded_call;
-use crate::execution::routines::compiled::{Body, Compiled, compiled_routine, with_escapes};
-use crate::execution::routines::statements::{Call, Source, fields_of, refused};
+use crate::execution::routines::compiled::{Body, Compiled, with_escapes};
+use crate::execution::routines::function_calls::FunctionActivation;
+use crate::execution::routines::statements::{Call, refused};
 
 /// The deepest nesting of function calls.
 const MAXIMUM_DEPTH: u32 = 256;
@@ -39,7 +45,8 @@ pub fn run_block(environment: &StatementEnvironment, body: &str) -> SqlResult<()
     let mut inner = environment.for_routine(None);
     inner.modes.set_may_commit(environment.modes.may_commit());
     let frame = inner.calls.push_frame("inline_code_block".to_owned());
-    let call = Call::for_block(inner, true, &block);
+    let compiled = Arc::new(Compiled::new(&inner, Body::Procedural(block)));
+    let call = Arc::new(Call::new(inner, true, Arc::clone(&compiled)));
     let signature = Signature {
         name: String::new(),
         frame,
@@ -49,14 +56,21 @@ pub fn run_block(environment: &StatementEnvironment, body: &str) -> SqlResult<()
         procedure: false,
         routine: 0,
     };
-    let scopes = Scopes::default();
-    Interpreter::new(&call, &signature, &scopes, Vec::new()).run(&block).map(|_| ())
+    let mut interpreter =
+        Interpreter::new(call, signature, Arc::clone(&compiled.scopes), Vec::new());
+    interpreter.run(compiled.block()?).map(drop)
 }
 
 /// Runs a user-defined function.
 pub fn call(environment: &StatementEnvironment, called: &RoutineCall<'_>) -> SqlResult<Vec<Row>> {
+    // An idle activation has passed the checks below, under the same catalog, role and settings.
+    if let Some(activation) =
+        activations::resume(environment, |idle: &FunctionActivation| idle.serves(called))
+    {
+        return with_stack(environment, || activation.run(environment, called));
+    }
     let oid = called.routine;
-    let routine = environment.catalog.routine(oid).cloned().ok_or_else(|| {
+    let routine = environment.catalog.routine(oid).ok_or_else(|| {
         SqlError::new(
             sqlstate::UNDEFINED_FUNCTION,
             format!("function with OID {oid} does not exist"),
@@ -68,11 +82,21 @@ pub fn call(environment: &StatementEnvironment, called: &RoutineCall<'_>) -> Sql
     // The caller of an aggregate needs EXECUTE on it, and its owner on the support functions.
     let aggregate = called.aggregate().and_then(|oid| environment.catalog.routine(oid));
     let role = aggregate.map_or(environment.role.oid(), |aggregate| aggregate.owner);
-    catalog::privileges::check_routine(&environment.catalog, role, &routine)?;
-    check_superseded_call(environment, &routine)?;
+    check_routine(&environment.catalog, role, routine)?;
+    check_superseded_call(environment, routine)?;
     run_as_owner::evaluate(environment, [routine.owner], |environment| {
-        with_stack(environment, || execute(environment, &routine, called))
+        with_stack(environment, || {
+            let _settings = SettingOverrides::new(environment, routine)?;
+            FunctionActivation::new(environment, routine, called)?.run(environment, called)
+        })
     })
+}
+
+/// Whether [`call`] would run the function as the current role, and without a further check.
+pub fn may_inline(environment: &StatementEnvironment, routine: &Routine) -> bool {
+    has_routine_privilege(&environment.catalog, environment.role.oid(), routine, false)
+        && !environment.is_superseded(routine.oid)
+        && environment.planner_setting("quorate.run_as_owner").as_deref() != Some("on")
 }
 
 /// Runs one nested call, on a new stack if little of the current one is left.
@@ -85,146 +109,6 @@ pub fn with_stack<T>(
             .hint(format!("Function calls can be nested at most {MAXIMUM_DEPTH} levels deep.")));
     }
     limits::with_stack(run)
-}
-
-fn execute(
-    environment: &StatementEnvironment,
-    declared: &Routine,
-    called: &RoutineCall<'_>,
-) -> SqlResult<Vec<Row>> {
-    let role = declared.security_definer.then_some(declared.owner);
-    let _settings = SettingOverrides::new(environment, declared)?;
-    let routine = &resolve_polymorphic(environment, declared, called)?;
-    let mut inner = environment.for_routine(role);
-    inner.modes.set_may_commit(
-        environment.modes.may_commit()
-            && declared.procedure
-            && !declared.security_definer
-            && declared.settings.is_empty(),
-    );
-    if declared.volatility != 'v' {
-        inner.inherit_view(environment);
-    }
-    // Whether the caller expects the result as separate columns. It does if the call has a column
-    // definition list, or if the function has OUT parameters and is called in FROM.
-    let wants_fields = match called.columns {
-        [] => false,
-        [only] => only.oid != routine.result,
-        _ => true,
-    };
-    let fields: Option<Vec<SqlType>> = match routine.outputs().count() {
-        _ if routine.result != oid::RECORD => fields_of(environment, routine.result)
-            .map(|fields| fields.into_iter().map(|field| field.1).collect()),
-        0 | 1 => wants_fields.then(|| called.columns.to_vec()),
-        _ => Some(routine.outputs().map(|output| SqlType::new(output.type_oid)).collect()),
-    };
-    let compiled = compiled_routine(&inner, declared)?;
-    let plans = &compiled.plans;
-    let mut values = match &compiled.body {
-        Body::Sql { text, statements } => {
-            let call = Call::for_sql(inner, routine.volatility == 'v', false).sharing(plans);
-            let statements = statements.iter().map(|range| Source::Text(&text[range.clone()]));
-            sql_functions::run(&call, routine, statements, fields.as_deref(), called)?
-        }
-        Body::Bound(statements) => {
-            let call = Call::for_sql(inner, routine.volatility == 'v', true).sharing(plans);
-            let statements = statements.iter().enumerate();
-            let statements =
-                statements.map(|(position, syntax)| Source::Bound { position, syntax });
-            sql_functions::run(&call, routine, statements, fields.as_deref(), called)?
-        }
-        Body::Procedural(block) => {
-            run_plpgsql(inner, declared, routine, (block, &compiled), fields, called)?
-        }
-    };
-    if !routine.returns_set {
-        values.resize(1, Datum::Null);
-    }
-    let row = |value| match value {
-        Datum::Record(fields) if wants_fields => {
-            fields.iter().map(|field| field.1.clone()).collect()
-        }
-        _ if wants_fields => vec![Datum::Null; called.columns.len()],
-        value => vec![value],
-    };
-    Ok(values.into_iter().map(row).collect())
-}
-
-/// Runs the body of a PL/pgSQL function. `routine` is `declared` with its polymorphic types
-/// resolved for this call.
-fn run_plpgsql(
-    mut environment: StatementEnvironment,
-    declared: &Routine,
-    routine: &Routine,
-    (block, compiled): (&procedures::Block, &Compiled),
-    fields: Option<Vec<SqlType>>,
-    called: &RoutineCall<'_>,
-) -> SqlResult<Vec<Datum>> {
-    let types: Vec<String> =
-        declared.inputs().map(|input| name_of(&*environment.catalog, input.type_oid)).collect();
-    let signature = Signature {
-        name: routine.name.clone(),
-        frame: environment.calls.push_frame(format!("{}({})", routine.name, types.join(","))),
-        result: SqlType::new(routine.result),
-        fields,
-        returns_set: routine.returns_set,
-        procedure: routine.procedure,
-        routine: routine.oid,
-    };
-    let mut given = called.arguments.iter().enumerate();
-    let argument = |argument: &catalog::RoutineArgument| {
-        // CALL passes a placeholder for each OUT parameter.
-        let is_given = argument.mode != 't' && (argument.mode != 'o' || routine.procedure);
-        let (ty, value) = match is_given.then(|| given.next()).flatten() {
-            Some((position, value)) if argument.mode != 'o' => {
-                (argument_type(argument.type_oid, called, position), value.clone())
-            }
-            _ => (SqlType::new(argument.type_oid), Datum::Null),
-        };
-        let fields = fields_of(&environment, ty.oid).or_else(|| record_shapes::fields(ty));
-        let output = matches!(argument.mode, 'o' | 'b' | 't');
-        Argument { name: argument.name.clone(), ty, fields, value, output }
-    };
-    let arguments = routine.arguments.iter().map(argument).collect();
-    let call =
-        Call::for_block(environment, routine.volatility == 'v', block).sharing(&compiled.plans);
-    let mut interpreter = Interpreter::new(&call, &signature, &compiled.scopes, arguments);
-    if is_polymorphic(declared.result) {
-        interpreter.declare_result();
-    }
-    interpreter.run(block)
-}
-
-/// The type of the argument at `position` in the function's body. A `record` has the fields of the
-/// row that was passed.
-fn argument_type(declared: Oid, called: &RoutineCall<'_>, position: usize) -> SqlType {
-    match called.argument_types.get(position) {
-        Some(given) if declared == oid::RECORD => record_shapes::identified(*given),
-        _ => SqlType::new(declared),
-    }
-}
-
-/// Returns a copy of the routine in which the actual types of this call replace the polymorphic
-/// types.
-fn resolve_polymorphic(
-    environment: &StatementEnvironment,
-    routine: &Routine,
-    called: &RoutineCall<'_>,
-) -> SqlResult<Routine> {
-    let given = routine
-        .arguments
-        .iter()
-        .filter(|argument| routine.procedure || !matches!(argument.mode, 'o' | 't'));
-    let declared: Vec<Oid> = given.map(|argument| argument.type_oid).collect();
-    let actual = called.argument_types.iter().map(|ty| record_shapes::identified(*ty).oid);
-    let bindings =
-        functions::polymorphism::bind(environment, &actual.collect::<Vec<_>>(), &declared, true)?;
-    let mut routine = routine.clone();
-    let types = routine.arguments.iter_mut().map(|argument| &mut argument.type_oid);
-    for ty in types.chain([&mut routine.result]) {
-        *ty = bindings.resolve(environment, *ty)?;
-    }
-    Ok(routine)
 }
 
 /// Applies a function's SET clauses until it is dropped.

@@ -28,12 +28,43 @@ const BATCH_ROWS: Threshold = Threshold::new(1_000, 1..=16);
 /// A fetch takes a thread, so the cursors of a deeper recursion compute their rows at OPEN.
 const MAXIMUM_CURSOR_DEPTH: u32 = 8;
 
+/// `SELECT INTO STRICT` reads this many rows, to find out whether there is more than one.
+const FIRST_ROWS: usize = 2;
+
+/// The rows for which a statement is planned.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Goal {
+    AllRows,
+    /// Fetching may stop at any row.
+    FastStart,
+    /// At most [`FIRST_ROWS`] rows are fetched.
+    FirstRows,
+}
+
+impl Goal {
+    /// Adds a LIMIT to a sorted query of which only the first rows are fetched, so that it reads an
+    /// index or keeps only those rows. Any other query stops early without one.
+    pub fn apply(self, mut statement: ast::Statement) -> ast::Statement {
+        if let (Goal::FirstRows, ast::Statement::Query(query)) = (self, &mut statement)
+            && !query.order_by.is_empty()
+            && query.limit.is_none()
+        {
+            let value = ast::LiteralValue::Integer(FIRST_ROWS as i32);
+            let count = Some(ast::Expr::Literal(ast::Literal { value, location: 0 }));
+            query.limit = Some(ast::Limit { count, with_ties: false });
+        }
+        statement
+    }
+}
+
 /// When the rows of a statement are wanted.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Fetching {
     Now(RowLimit),
     /// Before the function returns.
-    InCall,
+    InCall {
+        may_stop: bool,
+    },
     /// Through a cursor, perhaps after the function has returned.
     ByCursor,
 }
@@ -43,7 +74,15 @@ impl Fetching {
     pub fn limit(self) -> RowLimit {
         match self {
             Fetching::Now(limit) => limit,
-            Fetching::InCall | Fetching::ByCursor => RowLimit::ALL,
+            Fetching::InCall { .. } | Fetching::ByCursor => RowLimit::ALL,
+        }
+    }
+
+    pub fn goal(self) -> Goal {
+        match self {
+            Fetching::Now(RowLimit::StopAfter(..=FIRST_ROWS)) => Goal::FirstRows,
+            Fetching::InCall { may_stop: true } | Fetching::ByCursor => Goal::FastStart,
+            Fetching::Now(_) | Fetching::InCall { may_stop: false } => Goal::AllRows,
         }
     }
 
@@ -56,7 +95,7 @@ impl Fetching {
         let may_restart = plan.effects.waits_for_rows && environment.transaction.is_locking();
         match self {
             Fetching::Now(_) => false,
-            Fetching::InCall => is_query && !may_restart,
+            Fetching::InCall { .. } => is_query && !may_restart,
             // The functions in the query of a SECURITY DEFINER function must not run under the
             // settings of whoever fetches from the cursor.
             Fetching::ByCursor => {

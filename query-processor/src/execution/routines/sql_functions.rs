@@ -2,61 +2,93 @@
 
 use catalog::Routine;
 use functions::RoutineCall;
-use procedures::{Binding, Host, RowLimit, Rows};
+use procedures::{Binding, Expression, Host, RowLimit, Rows};
 use types::{Datum, SqlError, SqlResult, SqlType, oid, sqlstate};
 
-use crate::execution::routines::statements::{Call, Source};
+use crate::execution::routines::expressions::SimpleExpression;
+use crate::execution::routines::function_calls::{argument_type, inputs};
+use crate::execution::routines::statements::Call;
 
-/// Runs `statements`, the body of an SQL function or procedure. The last statement gives the
-/// result. If the result is a row of known shape, `fields` holds its field types.
-pub fn run<'t>(
-    call: &Call,
-    routine: &Routine,
-    statements: impl ExactSizeIterator<Item = Source<'t>>,
-    fields: Option<&[SqlType]>,
-    called: &RoutineCall<'_>,
-) -> SqlResult<Vec<Datum>> {
-    let given = routine
-        .arguments
-        .iter()
-        .filter(|argument| routine.procedure || !matches!(argument.mode, 'o' | 't'));
-    let inputs =
-        given.zip(called.arguments.iter().enumerate()).filter(|(argument, _)| argument.mode != 'o');
-    let values: Vec<Datum> = inputs.clone().map(|(_, (_, value))| value.clone()).collect();
-    let bindings: Vec<Binding> = inputs
-        .enumerate()
-        .map(|(parameter, (argument, (position, _)))| Binding {
-            qualifiers: vec![routine.name.clone()],
-            bare: !argument.name.is_empty(),
-            name: argument.name.clone(),
-            ty: super::argument_type(argument.type_oid, called, position),
-            parameter,
-            positional: true,
-        })
-        .collect();
-    let (mut last, count) = (Rows::default(), statements.len());
-    for (number, source) in (1..).zip(statements) {
-        let limit = match routine.returns_set || routine.result == oid::VOID {
-            _ if number < count => RowLimit::DISCARD,
-            true => RowLimit::ALL,
-            false => RowLimit::StopAfter(1),
+/// The state that the calls of an SQL function or procedure share.
+pub struct SqlFunction {
+    bindings: Vec<Binding>,
+    /// The field types of the result, if it is a row of known shape.
+    fields: Option<Vec<SqlType>>,
+    /// Set if the body is one expression that needs no executor.
+    expression: Option<SimpleExpression>,
+}
+
+impl SqlFunction {
+    pub fn new(
+        call: &Call,
+        routine: &Routine,
+        fields: Option<Vec<SqlType>>,
+        called: &RoutineCall<'_>,
+    ) -> SqlFunction {
+        let binding = |(parameter, (index, position)): (usize, (usize, usize))| {
+            let argument = &routine.arguments[index];
+            Binding {
+                qualifiers: vec![routine.name.clone()],
+                bare: !argument.name.is_empty(),
+                name: argument.name.clone(),
+                ty: argument_type(argument.type_oid, called, position),
+                parameter,
+                positional: true,
+            }
         };
-        let executed = call.execute_source(source, &bindings, values.clone(), limit);
-        last = executed.map(|(_, rows)| rows).map_err(|failure| {
-            let inner = failure
-                .fields()
-                .context
-                .as_ref()
-                .map_or(String::new(), |inner| format!("{inner}\n"));
-            failure.context(format!("{inner}SQL function \"{}\" statement {number}", routine.name))
-        })?;
+        let bindings: Vec<Binding> = inputs(routine, called).enumerate().map(binding).collect();
+        let is_scalar = !routine.returns_set
+            && !routine.procedure
+            && fields.is_none()
+            && !matches!(routine.result, oid::VOID | oid::RECORD);
+        let mut sources = call.compiled.body.sources();
+        // If planning fails, running the statement reports the error.
+        let expression = match (sources.next(), sources.next()) {
+            (Some(only), None) if is_scalar => {
+                call.simple_expression(only, &bindings).ok().flatten()
+            }
+            _ => None,
+        };
+        SqlFunction { bindings, fields, expression }
     }
-    if routine.result == oid::VOID {
-        let passes_void_on =
-            matches!(last.columns.as_slice(), [(_, only)] if only.oid == oid::VOID);
-        return Ok(last.rows.into_iter().flatten().filter(|_| passes_void_on).collect());
+
+    /// Runs the body. Its last statement gives the result.
+    pub fn run(
+        &self,
+        call: &Call,
+        routine: &Routine,
+        called: &RoutineCall<'_>,
+    ) -> SqlResult<Vec<Datum>> {
+        if let Some(expression) = &self.expression {
+            let value = expression.evaluate(called.arguments);
+            let value = value.map_err(|failure| in_statement(failure, routine, 1))?;
+            let (from, to) = (expression.result_type().oid, SqlType::new(routine.result));
+            return Ok(vec![call.coerce(value, from, to)?]);
+        }
+        let (mut last, count) = (Rows::default(), call.compiled.body.sources().count());
+        for (number, source) in (1..).zip(call.compiled.body.sources()) {
+            let limit = match routine.returns_set || routine.result == oid::VOID {
+                _ if number < count => RowLimit::DISCARD,
+                true => RowLimit::ALL,
+                false => RowLimit::StopAfter(1),
+            };
+            let values = inputs(routine, called).map(|(_, at)| called.arguments[at].clone());
+            let executed = call.execute_source(source, &self.bindings, values.collect(), limit);
+            last = executed.map_err(|failure| in_statement(failure, routine, number))?.1;
+        }
+        if routine.result == oid::VOID {
+            let passes_void_on =
+                matches!(last.columns.as_slice(), [(_, only)] if only.oid == oid::VOID);
+            return Ok(last.rows.into_iter().flatten().filter(|_| passes_void_on).collect());
+        }
+        results(call, routine, self.fields.as_deref(), last)
     }
-    results(call, routine, fields, last)
+}
+
+/// Adds the function's statement to the CONTEXT of an error.
+fn in_statement(failure: SqlError, routine: &Routine, number: usize) -> SqlError {
+    let inner = failure.fields().context.as_ref().map_or(String::new(), |one| format!("{one}\n"));
+    failure.context(format!("{inner}SQL function \"{}\" statement {number}", routine.name))
 }
 
 fn results(

@@ -12,7 +12,6 @@ use procedures::{
     Binding, Command, Direction, Expression, Host, NewCursor, RowLimit, RowSource, Rows, Shape,
     SliceBounds, StatementId, VariableConflict,
 };
-use protocol::threshold::Threshold;
 use syntax::ast::{self, FetchDirection, Statement};
 use types::{Datum, Oid, Row, SqlError, SqlResult, SqlType, sqlstate};
 
@@ -20,16 +19,14 @@ use crate::execution::custom_plans::GenericPlan;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::explain;
 use crate::execution::lock_visibility::{catch_up_in_function, stale_schema};
-use crate::execution::prepared::is_planned;
+use crate::execution::plan_cache::{self, Parsed};
+use crate::execution::prepared::{is_planned, plan_with};
 use crate::execution::privileges::follow_access_in_function;
-use crate::execution::routines::compiled::{CachedStatement, PlanKey, Plans, with_escapes};
+use crate::execution::routines::compiled::{Body, Compiled, Place, with_escapes};
 use crate::execution::routines::expressions::SimpleExpression;
-use crate::execution::routines::queries::{Fetching, Query};
+use crate::execution::routines::queries::{Fetching, Goal, Query};
 use crate::execution::routines::session_requests::{self, SessionMark};
 use crate::transaction::nesting::Suspension;
-
-/// The number of plans cached per function.
-const MAXIMUM_PLANS: Threshold = Threshold::new(1_000, 1..=8);
 
 /// A cache of assignment casts, by source and target type.
 type Casts = HashMap<(Oid, SqlType), Option<Arc<Expr>>>;
@@ -38,10 +35,10 @@ type Casts = HashMap<(Oid, SqlType), Option<Arc<Expr>>>;
 #[derive(Clone, Copy)]
 pub enum Source<'a> {
     Text(&'a str),
-    /// A statement of a PL/pgSQL body, whose id is its key in the plan cache.
-    Numbered(StatementId, &'a str),
+    /// A statement that is written in the function's body.
+    Placed(Place, &'a str),
     /// A statement of a function body that was parsed and resolved at CREATE FUNCTION. `position`
-    /// is the statement's index in the body, and serves as its key in the plan cache.
+    /// is the statement's index in the body.
     Bound {
         position: usize,
         syntax: &'a Statement,
@@ -55,48 +52,40 @@ pub enum Source<'a> {
 
 impl<'a> Source<'a> {
     fn new(sql: &'a str, id: Option<StatementId>) -> Source<'a> {
-        id.map_or(Source::Text(sql), |id| Source::Numbered(id, sql))
+        id.map_or(Source::Text(sql), |id| Source::Placed(Place::Procedural(id), sql))
     }
 
-    fn key(self, variables: &[Binding]) -> PlanKey {
-        let mut key = match self {
-            Source::Numbered(id, _) => return PlanKey::Numbered(id),
-            Source::Text(sql) => sql.to_owned(),
-            Source::Bound { position, .. } => position.to_string(),
-            // The prefix distinguishes this plan from that of the query without row keys.
-            Source::Keyed { sql, .. } => format!("\0{sql}"),
-        };
-        for variable in variables {
-            key.push('\0');
-            key.push_str(&variable.name);
-            let mut digits = itoa::Buffer::new();
-            let Binding { ty, parameter, .. } = variable;
-            for number in [i64::from(ty.oid), ty.modifier.into(), *parameter as i64] {
-                key.push('\0');
-                key.push_str(digits.format(number));
-            }
-            key.extend(variable.qualifiers.iter().map(String::as_str));
+    fn place(self) -> Option<Place> {
+        match self {
+            Source::Placed(place, _) => Some(place),
+            Source::Bound { position, .. } => Some(Place::Sql(position)),
+            Source::Text(_) | Source::Keyed { .. } => None,
         }
-        PlanKey::Text(key)
     }
 }
 
-/// Runs the SQL statements of one function call.
+/// What a statement's plan depends on, besides its text and its function.
+#[derive(Clone, Copy)]
+struct Usage<'a> {
+    variables: &'a [Binding],
+    /// A place in a function's body always has the same goal.
+    goal: Goal,
+}
+
+/// Runs the SQL statements of a function, for one call at a time.
 pub struct Call {
     /// The environment in which the function's statements run, and the session's epoch at the time
     /// that environment was built. The epoch is a counter that changes with the session's catalog,
     /// transaction or settings. After such a change, the environment is rebuilt.
     environment: Mutex<(Arc<StatementEnvironment>, u64)>,
+    /// The epoch at which the first environment was built.
+    first_epoch: u64,
     volatile: bool,
-    conflicts: VariableConflict,
-    /// Whether the statements come from a stored definition, whose names were already resolved when
-    /// the definition was created.
-    is_stored: bool,
+    pub(super) compiled: Arc<Compiled>,
     /// Holds the suspension of the statement that called the function. That statement is suspended
     /// when the function first starts a statement of its own.
     suspended: Mutex<Option<Suspension>>,
     pub(super) casts: Mutex<Casts>,
-    plans: Plans,
     marks: Mutex<Vec<Subtransaction>>,
 }
 
@@ -112,51 +101,37 @@ pub fn refused(what: &str) -> SqlError {
 }
 
 impl Call {
-    pub fn new(
-        environment: Arc<StatementEnvironment>,
-        volatile: bool,
-        conflicts: VariableConflict,
-    ) -> Call {
+    pub fn new(environment: StatementEnvironment, volatile: bool, compiled: Arc<Compiled>) -> Call {
         // The *epoch* is a counter that changes with the session's catalog, transaction or
         // settings. Record the epoch that `environment` was built for. If the session's epoch
         // already differs, this call's first statement builds a new environment.
         let epoch = environment.change_epoch() + environment.session.settings_epoch();
         Call {
-            environment: Mutex::new((environment, epoch)),
+            environment: Mutex::new((Arc::new(environment), epoch)),
+            first_epoch: epoch,
             volatile,
-            conflicts,
-            is_stored: false,
+            compiled,
             suspended: Mutex::default(),
             casts: Mutex::default(),
-            plans: Plans::default(),
             marks: Mutex::default(),
         }
     }
 
-    /// Creates a call that runs plain SQL rather than PL/pgSQL. `is_stored` means that the SQL
-    /// comes from a definition whose names were resolved at DDL time.
-    pub fn for_sql(environment: StatementEnvironment, volatile: bool, is_stored: bool) -> Call {
-        let mut call = Call::new(Arc::new(environment), volatile, VariableConflict::UseColumn);
-        call.is_stored = is_stored;
-        call
+    /// Ends a call, which resumes the calling statement. Returns whether `caller` may use this for
+    /// its next call.
+    pub(super) fn end(&self, caller: &StatementEnvironment) -> bool {
+        drop(self.suspended.lock().take());
+        caller.session.epoch() == self.first_epoch
+            && self.environment.lock().0.change_epoch() == caller.change_epoch()
     }
 
-    pub fn for_block(
-        environment: StatementEnvironment,
-        volatile: bool,
-        block: &procedures::Block,
-    ) -> Call {
-        let conflicts = block.variable_conflict.or_else(|| {
-            environment.session.with_settings(|settings| {
-                VariableConflict::named(settings.get("plpgsql.variable_conflict")?)
-            })
-        });
-        Call::new(Arc::new(environment), volatile, conflicts.unwrap_or(VariableConflict::Error))
-    }
-
-    /// Makes this call use `plans`, the plan cache that all calls of the function share.
-    pub(super) fn sharing(self, plans: &Plans) -> Call {
-        Call { plans: Arc::clone(plans), ..self }
+    /// Begins another call from `caller`. Returns `false` if the environment is out of date.
+    pub(super) fn begin_again(&self, caller: &StatementEnvironment) -> bool {
+        let is_current = caller.session.epoch() == self.first_epoch;
+        if is_current {
+            self.environment.lock().0.begin_call(caller, !self.volatile);
+        }
+        is_current
     }
 
     /// The environment of the next statement, with the current catalog, transaction and settings.
@@ -168,7 +143,6 @@ impl Call {
         let (environment, known) = &mut *self.environment.lock();
         let epoch = environment.session.epoch();
         if epoch != *known {
-            self.plans.lock().clear();
             self.casts.lock().clear();
             (*environment, *known) = (Arc::new(environment.again()), epoch);
         }
@@ -212,54 +186,80 @@ impl Call {
     /// Plans a statement with these PL/pgSQL variables as its parameters. The result is a generic
     /// plan, valid for any values of the variables, if `values` is empty or if the statement reads
     /// no table.
-    fn plan(
+    fn plan(&self, source: Source<'_>, usage: Usage<'_>, values: &[Datum]) -> SqlResult<Planned> {
+        let parsed = match self.parse_source(source, usage)? {
+            Ok(parsed) => parsed,
+            Err(other) => return Ok(other),
+        };
+        let make = || self.make_plan(&parsed.syntax, usage, &[]);
+        let generic = plan_cache::generic_plan(&self.environment(), &parsed, make)?;
+        self.choose_plan((&parsed.syntax, &generic), usage, values).map(Planned::Rows)
+    }
+
+    /// Finds the syntax tree under which the statement's plans are cached. The inner `Err` is a
+    /// statement that has no such plan.
+    fn parse_source(
         &self,
         source: Source<'_>,
-        variables: &[Binding],
-        values: &[Datum],
-    ) -> SqlResult<Planned> {
-        let key = source.key(variables);
-        // Call `environment()` before the cache lookup, because it clears the plan cache if the
-        // catalog or a setting has changed.
-        let environment = self.environment();
-        let known = self.plans.lock().get(&key).cloned();
-        if let Some(known) = known.filter(|known| known.generic.is_current(&environment)) {
-            return self.choose_plan(&known, variables, values).map(Planned::Rows);
+        usage: Usage<'_>,
+    ) -> SqlResult<Result<Arc<Parsed>, Planned>> {
+        if let Some(known) = source.place().and_then(|place| self.compiled.statement(place)) {
+            return Ok(Ok(known));
         }
-        let statement = match source {
-            Source::Bound { syntax, .. } | Source::Keyed { syntax, .. } => syntax.clone(),
-            Source::Text(sql) | Source::Numbered(_, sql) => {
-                match <[syntax::ParsedStatement; 1]>::try_from(parse(sql)?) {
-                    Ok([one]) => one.statement,
-                    Err(several) => return Ok(Planned::Script(several)),
-                }
-            }
+        let mut other = None;
+        let shared = |text: &str, parse: &mut dyn FnMut() -> SqlResult<Option<Statement>>| {
+            plan_cache::parsed(&self.environment(), &self.cache_key(text, usage), parse)
         };
-        match statement {
-            Statement::Explain(explain) if is_planned(&explain.statement) => {
-                Ok(Planned::Explain(explain))
+        let parsed = match source {
+            Source::Bound { syntax, .. } => {
+                Some(Arc::new(Parsed::new(Arc::new(usage.goal.apply(syntax.clone())))))
             }
-            Statement::Execute(execute) => Ok(Planned::Execute(execute)),
-            statement if !is_planned(&statement) => Ok(Planned::Utility(Box::new(statement))),
-            statement => {
-                let epoch = environment.estimates_epoch();
-                let planned = self.make_plan(&statement, variables, &[])?;
-                let generic = GenericPlan::new(planned, epoch, &environment);
-                let cached = Arc::new(CachedStatement { syntax: statement, generic });
-                let mut plans = self.plans.lock();
-                if plans.len() < MAXIMUM_PLANS.get() || plans.contains_key(&key) {
-                    plans.insert(key, Arc::clone(&cached));
-                }
-                drop(plans);
-                self.choose_plan(&cached, variables, values).map(Planned::Rows)
+            Source::Keyed { syntax, .. } => {
+                let text = format!("\0{}", syntax::deparse(syntax).unwrap_or_default());
+                shared(&text, &mut || Ok(Some(syntax.clone())))?
             }
+            Source::Text(sql) | Source::Placed(_, sql) => shared(sql, &mut || {
+                let statement = plannable(parse(sql)?).map(|one| usage.goal.apply(one));
+                Ok(statement.map_err(|unplanned| other = Some(unplanned)).ok())
+            })?,
+        };
+        let Some(parsed) = parsed else { return other.map(Err).ok_or_else(stale_schema) };
+        if let Some(place) = source.place() {
+            self.compiled.remember(place, &parsed);
         }
+        Ok(Ok(parsed))
+    }
+
+    /// Combines a statement's text with everything else that [`Call::make_plan`] gives the planner.
+    fn cache_key(&self, text: &str, usage: Usage<'_>) -> String {
+        let mut key = String::with_capacity(text.len() + 32 * (usage.variables.len() + 1));
+        let mut add = |numbers: &[i64], name: &str| {
+            let mut digits = itoa::Buffer::new();
+            for number in numbers.iter().chain([&(name.len() as i64)]) {
+                key.push_str(digits.format(*number));
+                key.push(',');
+            }
+            key.push_str(name);
+        };
+        add(&[self.compiled.conflicts as i64, self.is_stored().into(), usage.goal as i64], text);
+        for Binding { qualifiers, bare, name, ty, parameter, positional } in usage.variables {
+            let flags = i64::from(*bare) + 2 * i64::from(*positional) + 4 * qualifiers.len() as i64;
+            add(&[ty.oid.into(), ty.modifier.into(), *parameter as i64, flags], name);
+            qualifiers.iter().for_each(|qualifier| add(&[], qualifier));
+        }
+        key
+    }
+
+    /// Whether the statements come from a stored definition, whose names were already resolved when
+    /// the definition was created.
+    fn is_stored(&self) -> bool {
+        matches!(self.compiled.body, Body::Bound(_))
     }
 
     fn choose_plan(
         &self,
-        CachedStatement { syntax, generic }: &CachedStatement,
-        variables: &[Binding],
+        (syntax, generic): (&Statement, &GenericPlan),
+        usage: Usage<'_>,
         values: &[Datum],
     ) -> SqlResult<Arc<planner::plan::Statement>> {
         // A statement that reads no table always gets the generic plan, because the PL/pgSQL
@@ -267,7 +267,7 @@ impl Call {
         if generic.is_final() || generic.plan.relations.is_empty() {
             return Ok(Arc::clone(&generic.plan));
         }
-        let custom = generic.custom_plan(values, || self.make_plan(syntax, variables, values))?;
+        let custom = generic.custom_plan(values, || self.make_plan(syntax, usage, values))?;
         Ok(custom.unwrap_or_else(|| Arc::clone(&generic.plan)))
     }
 
@@ -276,7 +276,7 @@ impl Call {
         statement: &Statement,
         variables: &[Binding],
     ) -> SqlResult<Arc<planner::plan::Statement>> {
-        self.make_plan(statement, variables, &[]).map(Arc::new)
+        self.make_plan(statement, Usage { variables, goal: Goal::AllRows }, &[]).map(Arc::new)
     }
 
     /// Plans the statement for the parameter `values`, or makes a generic plan if `values` is
@@ -284,9 +284,10 @@ impl Call {
     fn make_plan(
         &self,
         statement: &Statement,
-        variables: &[Binding],
+        usage: Usage<'_>,
         values: &[Datum],
     ) -> SqlResult<planner::plan::Statement> {
+        let Usage { variables, goal } = usage;
         let mut types: Vec<Oid> = vec![0; variables.len()];
         for variable in variables {
             types[variable.parameter] = variable.ty.oid;
@@ -300,24 +301,32 @@ impl Call {
                 parameter: variable.parameter,
                 positional: variable.positional,
                 ty: SqlType::with_modifier(variable.ty.oid, variable.ty.modifier),
-                conflicts: self.conflicts == VariableConflict::Error,
+                conflicts: self.compiled.conflicts == VariableConflict::Error,
             })
             .collect();
         let options = planner::PlanOptions {
             parameter_types: &types,
             parameter_values: values,
             variables: &names,
-            prefers_variables: self.conflicts == VariableConflict::UseVariable,
+            prefers_variables: self.compiled.conflicts == VariableConflict::UseVariable,
             without_parameters: names.is_empty(),
-            is_stored: self.is_stored,
+            is_stored: self.is_stored(),
+            is_cursor: goal == Goal::FastStart,
             ..planner::PlanOptions::default()
         };
-        let environment = &*self.environment();
-        let planned =
-            planner::plan_statement(statement, environment, &options).map_err(without_position)?;
+        plan_with(statement, &options, &self.environment()).map_err(without_position)
+    }
 
-        crate::execution::privileges::check(&planned, environment)?;
-        Ok(planned)
+    /// Prepares a statement for direct evaluation, if it is `SELECT expression`.
+    pub(super) fn simple_expression(
+        &self,
+        source: Source<'_>,
+        variables: &[Binding],
+    ) -> SqlResult<Option<SimpleExpression>> {
+        let (environment, epoch) = self.environment_with_epoch();
+        let usage = Usage { variables, goal: Goal::FirstRows };
+        let Planned::Rows(plan) = self.plan(source, usage, &[])? else { return Ok(None) };
+        Ok(SimpleExpression::new(plan, environment, epoch))
     }
 
     /// Plans and runs a statement.
@@ -347,13 +356,9 @@ impl Call {
         }
         let escaped;
         let (source, sql) = match source {
-            Source::Text(sql) => {
+            Source::Text(sql) | Source::Placed(_, sql) => {
                 escaped = with_escapes(&self.environment().session, sql);
-                (Source::Text(&escaped), &*escaped)
-            }
-            Source::Numbered(id, sql) => {
-                escaped = with_escapes(&self.environment().session, sql);
-                (Source::Numbered(id, &escaped), &*escaped)
+                (unless_rewritten(source, &escaped), &*escaped)
             }
             // `Source::Bound` is a statement of a function body that was resolved at CREATE
             // FUNCTION. It needs no SQL text, because the code below uses the text only for utility
@@ -362,7 +367,8 @@ impl Call {
             Source::Keyed { sql, .. } => (source, sql),
         };
         let mut prepared = None;
-        let plan = match self.plan(source, variables, &parameters)? {
+        let usage = Usage { variables, goal: fetching.goal() };
+        let plan = match self.plan(source, usage, &parameters)? {
             Planned::Rows(plan) => plan,
             Planned::Execute(execute) => {
                 let statement;
@@ -389,7 +395,7 @@ impl Call {
         };
         let replan = |values: &[Datum]| match &prepared {
             Some(prepared) => prepared.plan_again_for(values, &self.environment()),
-            None => match self.plan(source, variables, values)? {
+            None => match self.plan(source, usage, values)? {
                 Planned::Rows(plan) => Ok(plan),
                 Planned::Execute(_)
                 | Planned::Utility(_)
@@ -441,12 +447,10 @@ impl Call {
         let environment = self.begin_statement();
         let _pinned = environment.catalog_pin.hold();
         let plan = || {
-            let epoch = environment.estimates_epoch();
-            let planned = self.make_plan(&explain.statement, variables, &[])?;
-            let generic = GenericPlan::new(planned, epoch, &environment);
-            let syntax = explain.statement.clone();
-            let cached = CachedStatement { syntax, generic };
-            let plan = self.choose_plan(&cached, variables, &parameters)?;
+            let usage = Usage { variables, goal: Goal::AllRows };
+            let planned = self.make_plan(&explain.statement, usage, &[])?;
+            let generic = GenericPlan::of(planned, &environment);
+            let plan = self.choose_plan((&explain.statement, &generic), usage, &parameters)?;
             if options.analyze && environment.modes.is_read_only() {
                 crate::execution::transaction_modes::check_read_only(&plan)?;
             }
@@ -494,6 +498,28 @@ enum Planned {
     Script(Vec<syntax::ParsedStatement>),
 }
 
+/// Returns the only statement, if it goes through the planner.
+fn plannable(statements: Vec<syntax::ParsedStatement>) -> Result<Statement, Planned> {
+    let [one] = <[syntax::ParsedStatement; 1]>::try_from(statements).map_err(Planned::Script)?;
+    match one.statement {
+        Statement::Explain(explain) if is_planned(&explain.statement) => {
+            Err(Planned::Explain(explain))
+        }
+        Statement::Execute(execute) => Err(Planned::Execute(execute)),
+        statement if is_planned(&statement) => Ok(statement),
+        statement => Err(Planned::Utility(Box::new(statement))),
+    }
+}
+
+/// A statement whose string literals were rewritten is not the one that other calls find at its
+/// place in the body.
+fn unless_rewritten<'a>(source: Source<'a>, escaped: &'a str) -> Source<'a> {
+    match source {
+        Source::Placed(_, sql) if sql == escaped => source,
+        _ => Source::Text(escaped),
+    }
+}
+
 pub fn parse(sql: &str) -> SqlResult<Vec<syntax::ParsedStatement>> {
     syntax::parse(sql).map_err(|failure| SqlError::new(failure.sqlstate, failure.message))
 }
@@ -522,12 +548,14 @@ impl Host for Call {
         sql: &str,
         id: Option<StatementId>,
         variables: &[Binding],
-    ) -> SqlResult<Option<Box<dyn Expression + '_>>> {
-        let (environment, epoch) = self.environment_with_epoch();
-        let sql = with_escapes(&environment.session, sql);
-        let planned = self.plan(Source::new(&sql, id), variables, &[])?;
-        let Planned::Rows(plan) = planned else { return Ok(None) };
-        Ok(SimpleExpression::new(plan, environment, epoch).map(|simple| Box::new(simple) as Box<_>))
+    ) -> SqlResult<Option<Box<dyn Expression>>> {
+        let escaped = with_escapes(&self.environment().session, sql);
+        let source = unless_rewritten(Source::new(sql, id), &escaped);
+        Ok(self.simple_expression(source, variables)?.map(|simple| Box::new(simple) as Box<_>))
+    }
+
+    fn epoch(&self) -> u64 {
+        self.environment.lock().0.session.epoch()
     }
 
     fn call_targets(&self, sql: &str, variables: &[Binding]) -> SqlResult<Vec<Vec<String>>> {
@@ -544,8 +572,10 @@ impl Host for Call {
         id: Option<StatementId>,
         variables: &[Binding],
         values: Vec<Datum>,
+        may_stop: bool,
     ) -> SqlResult<Box<dyn RowSource>> {
-        let query = self.start_source(Source::new(sql, id), variables, values, Fetching::InCall)?;
+        let fetching = Fetching::InCall { may_stop };
+        let query = self.start_source(Source::new(sql, id), variables, values, fetching)?;
         Ok(query.into_row_source(&self.environment()))
     }
 
@@ -570,7 +600,7 @@ impl Host for Call {
     }
 
     fn record_type(&self, fields: &[(String, SqlType)]) -> SqlType {
-        functions::record_shapes::typed_row(fields.iter().cloned())
+        self.compiled.record_type(fields)
     }
 
     fn base_type(&self, ty: SqlType) -> SqlType {
@@ -684,7 +714,8 @@ impl Host for Call {
 pub fn query(environment: &StatementEnvironment, sql: &str) -> SqlResult<(Vec<Oid>, Vec<Row>)> {
     let mut inner = environment.for_routine(None);
     inner.inherit_view(environment);
-    let call = Call::new(Arc::new(inner), false, VariableConflict::UseColumn);
+    let compiled = Arc::new(Compiled::new(&inner, Body::Sql(Vec::new())));
+    let call = Call::new(inner, false, compiled);
     let result = call.query(sql, &[], Vec::new(), RowLimit::ALL)?;
     Ok((result.columns.iter().map(|column| column.1.oid).collect(), result.rows))
 }

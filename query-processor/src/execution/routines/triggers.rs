@@ -5,13 +5,16 @@ use std::sync::Arc;
 use catalog::triggers::{BEFORE, INSTEAD, ROW};
 use catalog::{Relation, RelationKind, Routine, bound};
 use executor::modify::triggers::{Event, Firing};
-use procedures::{Argument, Binding, Host, Interpreter, RowLimit, Signature};
+use procedures::{Argument, Binding, Expression, Fields, Interpreter, RowLimit, Signature};
 use syntax::ast;
 use types::{Array, Datum, Oid, Row, SqlError, SqlResult, SqlType, oid, sqlstate};
 
 use crate::execution::environment::StatementEnvironment;
-use crate::execution::routines::compiled::{Body, compiled_routine};
-use crate::execution::routines::statements::{Call, Source, refused};
+use crate::execution::plan_cache;
+use crate::execution::routines::activations::{self, Activation, IdleActivations, Pool};
+use crate::execution::routines::compiled::{Body, Compiled, current, parse_body};
+use crate::execution::routines::expressions::SimpleExpression;
+use crate::execution::routines::statements::Call;
 use crate::execution::routines::{SettingOverrides, with_stack};
 
 /// A trigger's OLD TABLE and NEW TABLE get this OID and the next. These are the two highest OIDs,
@@ -26,7 +29,7 @@ pub struct TransitionTable {
     pub rows: Arc<Vec<Row>>,
 }
 
-fn transition(name: &str, relation: &Relation, oid: Oid, rows: &Arc<Vec<Row>>) -> TransitionTable {
+fn transition(name: &str, relation: &Relation, oid: Oid) -> Relation {
     let mut table = relation.clone();
     table.oid = oid;
     table.kind = RelationKind::Virtual;
@@ -43,7 +46,7 @@ fn transition(name: &str, relation: &Relation, oid: Oid, rows: &Arc<Vec<Row>>) -
     for column in &mut table.columns {
         column.grants = None;
     }
-    TransitionTable { relation: Arc::new(table), rows: Arc::clone(rows) }
+    table
 }
 
 fn fields_of(relation: &Relation) -> Vec<(String, SqlType)> {
@@ -54,18 +57,15 @@ fn fields_of(relation: &Relation) -> Vec<(String, SqlType)> {
 /// Converts a table row to the record that the function sees, without dropped columns.
 fn record(relation: &Relation, row: Option<&Row>) -> Datum {
     let Some(row) = row else { return Datum::Null };
-    let fields = relation
-        .columns
-        .iter()
-        .zip(row)
-        .filter(|(column, _)| !column.dropped)
-        .map(|(column, value)| (column.type_oid, value.clone()));
-    Datum::Record(fields.collect())
+    let live = relation.columns.iter().zip(row).filter(|(column, _)| !column.dropped);
+    let mut fields = Vec::with_capacity(row.len());
+    fields.extend(live.map(|(column, value)| (column.type_oid, value.clone())));
+    Datum::Record(fields.into())
 }
 
 /// Converts the function's record to a table row, with NULL for dropped columns.
-fn row_of(relation: &Relation, fields: Row) -> Row {
-    let mut fields = fields.into_iter();
+fn row_of(relation: &Relation, fields: &[(Oid, Datum)]) -> Row {
+    let mut fields = fields.iter().map(|field| field.1.clone());
     let value = |column: &catalog::Column| match column.dropped {
         true => Datum::Null,
         false => fields.next().unwrap_or_default(),
@@ -73,18 +73,8 @@ fn row_of(relation: &Relation, fields: Row) -> Row {
     relation.columns.iter().map(value).collect()
 }
 
-fn argument(name: &str, ty: Oid, value: Datum) -> Argument {
-    Argument { name: name.to_owned(), ty: SqlType::new(ty), fields: None, value, output: false }
-}
-
-fn record_argument(name: &str, relation: &Relation, row: Option<&Row>) -> Argument {
-    Argument {
-        name: name.to_owned(),
-        ty: SqlType::new(relation.type_oid),
-        fields: Some(fields_of(relation)),
-        value: record(relation, row),
-        output: false,
-    }
+fn argument(name: &'static str, ty: Oid, value: Datum) -> Argument {
+    Argument { name: name.into(), ty: SqlType::new(ty), fields: None, value, output: false }
 }
 
 /// Builds the statement `SELECT expr`.
@@ -113,59 +103,171 @@ fn select_of(expr: ast::Expr) -> ast::Statement {
     }))
 }
 
-fn condition_holds(call: &Call, firing: &Firing<'_>, condition: &str) -> SqlResult<bool> {
-    let (mut bindings, mut parameters) = (Vec::new(), Vec::new());
-    for (name, row) in [("old", firing.old), ("new", firing.new)] {
-        let Datum::Record(values) = record(firing.relation, row) else { continue };
-        let fields = fields_of(firing.relation);
-        let table = (
-            ("tableoid".to_owned(), SqlType::new(oid::OID)),
-            &(oid::OID, Datum::Oid(firing.relation.oid)),
-        );
-        for ((field, ty), value) in fields.into_iter().zip(values.iter()).chain([table]) {
-            bindings.push(Binding {
-                qualifiers: vec![name.to_owned()],
-                bare: false,
-                name: field,
-                ty,
-                parameter: parameters.len(),
-                positional: false,
-            });
-            parameters.push(value.1.clone());
-        }
-        bindings.push(Binding {
-            qualifiers: Vec::new(),
-            bare: true,
-            name: name.to_owned(),
-            ty: SqlType::new(firing.relation.type_oid),
-            parameter: parameters.len(),
-            positional: false,
-        });
-        parameters.push(record(firing.relation, row));
+/// A WHEN condition, compiled for one event on one table.
+struct CompiledCondition {
+    compiled: Arc<Compiled>,
+    bindings: Arc<[Binding]>,
+}
+
+/// A trigger function, compiled for one table.
+struct CompiledFunction {
+    compiled: Arc<Compiled>,
+    fields: Fields,
+    /// Whether the body may refer to `OLD.tableoid` or `NEW.tableoid`.
+    reads_table_oid: bool,
+}
+
+/// Finds what was compiled of a trigger or function for `relation`, or compiles it.
+fn compiled_for<T: Send + Sync + 'static>(
+    environment: &StatementEnvironment,
+    relation: &Arc<Relation>,
+    (object, variant): (Oid, &[Oid]),
+    compile: impl FnOnce() -> SqlResult<T>,
+) -> SqlResult<Arc<T>> {
+    // The statement's definition of the table may be older than the catalog of the cache entry.
+    let is_current = |found: &Arc<Relation>| Arc::ptr_eq(found, relation) || found == relation;
+    match environment.catalog.relation(relation.oid).is_some_and(is_current) {
+        true => plan_cache::routine(environment, object, variant, compile),
+        false => compile().map(Arc::new),
     }
-    let result = match bound::is_bound(condition) {
-        true => {
-            let owner = bound::Owner::Relation(firing.relation);
-            let syntax =
-                select_of(bound::expression(&call.environment().catalog, owner, condition)?);
-            let source = Source::Bound { position: 0, syntax: &syntax };
-            call.execute_source(source, &bindings, parameters, RowLimit::StopAfter(1))?.1
-        }
-        false => call.query(
-            &format!("SELECT {condition}"),
-            &bindings,
-            parameters,
-            RowLimit::StopAfter(1),
-        )?,
+}
+
+/// A trigger's WHEN condition or function, ready for the rows of one event on one table.
+pub struct TriggerActivation {
+    site: Site,
+    call: Arc<Call>,
+    runner: Runner,
+}
+
+/// The trigger, its table and the event.
+type Site = (Oid, Oid, Event);
+
+enum Runner {
+    /// The expression is set if the condition needs no executor.
+    Condition(Arc<[Binding]>, Option<SimpleExpression>),
+    Function(Box<Interpreter>),
+}
+
+impl Activation for TriggerActivation {
+    fn call(&self) -> &Call {
+        &self.call
+    }
+
+    fn pool(idle: &IdleActivations) -> &Pool<Self> {
+        &idle.triggers
+    }
+}
+
+fn site_of(firing: &Firing<'_>) -> Site {
+    (firing.trigger.oid, firing.relation.oid, firing.event)
+}
+
+fn resume(
+    environment: &StatementEnvironment,
+    firing: &Firing<'_>,
+    is_condition: bool,
+) -> Option<Box<TriggerActivation>> {
+    activations::resume(environment, |idle: &TriggerActivation| {
+        idle.site == site_of(firing) && matches!(idle.runner, Runner::Condition(..)) == is_condition
+    })
+}
+
+/// The variables of a WHEN condition. For each row that the event has, they are its columns, its
+/// `tableoid` and the whole row.
+fn condition_bindings(firing: &Firing<'_>) -> Vec<Binding> {
+    let mut bindings: Vec<Binding> = Vec::new();
+    let mut add = |qualifier: Option<&str>, name: String, ty: SqlType| {
+        let (qualifiers, bare) = (qualifier.into_iter().map(str::to_owned), qualifier.is_none());
+        let (qualifiers, parameter) = (qualifiers.collect(), bindings.len());
+        bindings.push(Binding { qualifiers, bare, name, ty, parameter, positional: false });
     };
-    Ok(matches!(result.rows.first().and_then(|row| row.first()), Some(Datum::Bool(true))))
+    for (name, _) in [("old", firing.old), ("new", firing.new)].iter().filter(|row| row.1.is_some())
+    {
+        for (field, ty) in fields_of(firing.relation) {
+            add(Some(name), field, ty);
+        }
+        add(Some(name), "tableoid".to_owned(), SqlType::new(oid::OID));
+        add(None, (*name).to_owned(), SqlType::new(firing.relation.type_oid));
+    }
+    bindings
+}
+
+/// The values of [`condition_bindings`].
+fn condition_values(firing: &Firing<'_>, count: usize) -> Vec<Datum> {
+    let mut values = Vec::with_capacity(count);
+    for row in [firing.old, firing.new] {
+        let whole = record(firing.relation, row);
+        let Datum::Record(fields) = &whole else { continue };
+        values.extend(fields.iter().map(|field| field.1.clone()));
+        values.extend([Datum::Oid(firing.relation.oid), whole]);
+    }
+    values
+}
+
+fn activate_condition(
+    environment: &StatementEnvironment,
+    firing: &Firing<'_>,
+    condition: &str,
+) -> SqlResult<Box<TriggerActivation>> {
+    let (inner, relation) = (environment.for_routine(None), firing.relation);
+    let compile = || {
+        let body = match bound::is_bound(condition) {
+            true => {
+                let owner = bound::Owner::Relation(relation);
+                Body::Bound(vec![select_of(bound::expression(&inner.catalog, owner, condition)?)])
+            }
+            false => Body::Sql(vec![format!("SELECT {condition}")]),
+        };
+        let compiled = Arc::new(Compiled::new(&inner, body));
+        Ok(CompiledCondition { compiled, bindings: condition_bindings(firing).into() })
+    };
+    let variant = [relation.oid, firing.old.is_some().into(), firing.new.is_some().into()];
+    let found = compiled_for(&inner, relation, (firing.trigger.oid, &variant), compile)?;
+    let call = Arc::new(Call::new(inner, true, Arc::clone(&found.compiled)));
+    let bindings = Arc::clone(&found.bindings);
+    // If planning fails, running the statement reports the error.
+    let simple = |source| call.simple_expression(source, &bindings).ok()?;
+    let expression = call.compiled.body.sources().find_map(simple);
+    let runner = Runner::Condition(bindings, expression);
+    Ok(Box::new(TriggerActivation { site: site_of(firing), call, runner }))
+}
+
+impl TriggerActivation {
+    /// Returns the value of the condition or the result of the function.
+    fn run(&mut self, firing: &Firing<'_>) -> SqlResult<Datum> {
+        let value = match &mut self.runner {
+            Runner::Condition(bindings, Some(expression)) => {
+                return expression.evaluate(&condition_values(firing, bindings.len()));
+            }
+            Runner::Condition(bindings, None) => {
+                let Some(source) = self.call.compiled.body.sources().next() else {
+                    return Ok(Datum::Null);
+                };
+                let values = condition_values(firing, bindings.len());
+                let (_, result) =
+                    self.call.execute_source(source, bindings, values, RowLimit::StopAfter(1))?;
+                result.rows.into_iter().flatten().next()
+            }
+            Runner::Function(interpreter) => {
+                interpreter.set_argument(0, record(firing.relation, firing.old));
+                interpreter.set_argument(1, record(firing.relation, firing.new));
+                interpreter.run(self.call.compiled.block()?)?.pop()
+            }
+        };
+        Ok(value.unwrap_or_default())
+    }
 }
 
 /// Evaluates a trigger's WHEN condition.
 pub fn applies(environment: &StatementEnvironment, firing: &Firing<'_>) -> SqlResult<bool> {
     let Some(condition) = &firing.trigger.when else { return Ok(true) };
-    let call = Call::for_sql(environment.for_routine(None), true, bound::is_bound(condition));
-    condition_holds(&call, firing, condition)
+    let mut activation = match resume(environment, firing, true) {
+        Some(idle) => idle,
+        None => activate_condition(environment, firing, condition)?,
+    };
+    let value = activation.run(firing)?;
+    activations::finish(environment, activation);
+    Ok(matches!(value, Datum::Bool(true)))
 }
 
 /// Runs a trigger's function. For a BEFORE or INSTEAD OF row trigger, returns the row to write, or
@@ -175,44 +277,92 @@ pub fn fire(environment: &StatementEnvironment, firing: &Firing<'_>) -> SqlResul
     if let Some(function) = functions::tables::function(trigger.function) {
         return super::builtin_triggers::run(environment, function, firing);
     }
-    let routine = environment.catalog.routine(trigger.function).cloned().ok_or_else(|| {
+    let routine = environment.catalog.routine(trigger.function).ok_or_else(|| {
         SqlError::new(sqlstate::UNDEFINED_FUNCTION, "the trigger's function does not exist")
     })?;
-    with_stack(environment, || run(environment, firing, &routine))
+    let result = with_stack(environment, || {
+        let _settings = SettingOverrides::new(environment, routine)?;
+        let mut activation = match resume(environment, firing, false) {
+            Some(idle) => idle,
+            None => activate_function(environment, firing, routine)?,
+        };
+        let result = activation.run(firing)?;
+        // The rows of transition tables belong to the activation's environment.
+        if trigger.old_table.is_none() && trigger.new_table.is_none() {
+            activations::finish(environment, activation);
+        }
+        Ok(result)
+    })?;
+    Ok(match result {
+        Datum::Record(_) if firing.event == Event::Delete => firing.old.cloned(),
+        Datum::Record(fields) => Some(row_of(firing.relation, &fields)),
+        _ => None,
+    })
 }
 
-fn run(
+fn activate_function(
     environment: &StatementEnvironment,
     firing: &Firing<'_>,
     routine: &Routine,
-) -> SqlResult<Option<Row>> {
+) -> SqlResult<Box<TriggerActivation>> {
     let (relation, trigger) = (firing.relation, firing.trigger);
-    let role = routine.security_definer.then_some(routine.owner);
-    let _settings = SettingOverrides::new(environment, routine)?;
-    let mut inner = environment.for_routine(role);
+    let mut inner = environment.for_routine(routine.security_definer.then_some(routine.owner));
+    let found = compiled_for(&inner, relation, (routine.oid, &[relation.oid]), || {
+        let routine = current(&inner, routine);
+        Ok(CompiledFunction {
+            compiled: Arc::new(Compiled::new(&inner, parse_body(&inner, routine)?)),
+            fields: fields_of(relation).into(),
+            reads_table_oid: routine.body.to_ascii_lowercase().contains("tableoid"),
+        })
+    })?;
+    let compiled = Arc::clone(&found.compiled);
     let mut transitions = Vec::new();
     for (name, rows, oid) in [
         (&trigger.old_table, &firing.old_rows, FIRST_TRANSITION),
         (&trigger.new_table, &firing.new_rows, FIRST_TRANSITION - 1),
     ] {
         if let Some(name) = name {
-            transitions.push(transition(name, relation, oid, rows));
+            let relation = compiled.transition_table(transition(name, relation, oid));
+            transitions.push(TransitionTable { relation, rows: Arc::clone(rows) });
         }
     }
     inner.calls.enter_trigger(transitions);
-    let by_row = trigger.kind & ROW != 0;
-    let returns_row = by_row && trigger.kind & (BEFORE | INSTEAD) != 0;
+    let returns_row = trigger.kind & ROW != 0 && trigger.kind & (BEFORE | INSTEAD) != 0;
     let signature = Signature {
-        name: routine.name.clone(),
+        name: current(&inner, routine).name.clone(),
         frame: inner.calls.push_frame(format!("{}()", routine.name)),
         result: SqlType::new(oid::TRIGGER),
-        fields: returns_row.then(|| fields_of(relation).into_iter().map(|field| field.1).collect()),
+        fields: returns_row.then(|| found.fields.iter().map(|field| field.1).collect()),
         returns_set: false,
         procedure: false,
         routine: routine.oid,
     };
+    let scopes = Arc::clone(&compiled.scopes);
+    let call = Arc::new(Call::new(inner, routine.volatility == 'v', compiled));
+    let variables = variables(environment, firing, &found.fields);
+    let mut interpreter =
+        Interpreter::for_trigger(Arc::clone(&call) as Arc<_>, signature, scopes, variables);
+    if found.reads_table_oid {
+        interpreter.declare_table_oid(relation.oid);
+    }
+    let runner = Runner::Function(Box::new(interpreter));
+    Ok(Box::new(TriggerActivation { site: site_of(firing), call, runner }))
+}
+
+/// `OLD` and `NEW`, without their values, and the `TG_` variables.
+fn variables(
+    environment: &StatementEnvironment,
+    firing: &Firing<'_>,
+    fields: &Fields,
+) -> Vec<Argument> {
+    let (relation, trigger) = (firing.relation, firing.trigger);
+    let by_row = trigger.kind & ROW != 0;
     let schema = environment.catalog.schema(relation.schema);
-    let text = |value: &str| Datum::text(value.to_owned());
+    let text = |value: &str| Datum::Text(value.into());
+    let row = |name| Argument {
+        fields: Some(Arc::clone(fields)),
+        ..argument(name, relation.type_oid, Datum::Null)
+    };
     let arguments: Vec<Datum> = trigger.arguments.iter().map(|value| text(value)).collect();
     let count = i32::try_from(arguments.len()).unwrap_or(i32::MAX);
     let given = match arguments.is_empty() {
@@ -225,9 +375,9 @@ fn run(
             Datum::Array(Arc::new(array))
         }
     };
-    let declared = vec![
-        record_argument("old", relation, firing.old),
-        record_argument("new", relation, firing.new),
+    vec![
+        row("old"),
+        row("new"),
         argument("tg_name", oid::NAME, text(&trigger.name)),
         argument("tg_when", oid::TEXT, text(trigger.timing())),
         argument("tg_level", oid::TEXT, text(if by_row { "ROW" } else { "STATEMENT" })),
@@ -242,23 +392,5 @@ fn run(
             functions::type_catalog::array_type(&*environment.catalog, oid::TEXT),
             given,
         ),
-    ];
-    let compiled = compiled_routine(&inner, routine)?;
-    let Body::Procedural(block) = &compiled.body else {
-        return Err(refused("SQL functions cannot be called as triggers"));
-    };
-    let call = Call::for_block(inner, routine.volatility == 'v', block).sharing(&compiled.plans);
-    let mut interpreter = Interpreter::for_trigger(&call, &signature, &compiled.scopes, declared);
-    if ["tableoid", "TABLEOID"].iter().any(|name| routine.body.contains(name)) {
-        interpreter.declare_table_oid(relation.oid);
-    }
-    let mut result = interpreter.run(block)?;
-
-    Ok(match result.pop() {
-        Some(Datum::Record(_)) if firing.event == Event::Delete => firing.old.cloned(),
-        Some(Datum::Record(fields)) => {
-            Some(row_of(relation, fields.iter().map(|field| field.1.clone()).collect()))
-        }
-        _ => None,
-    })
+    ]
 }

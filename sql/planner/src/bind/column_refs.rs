@@ -5,6 +5,7 @@ use types::{SqlError, SqlResult, SqlType, sqlstate};
 
 use super::calls::bind_attribute_call;
 use super::expressions::select_field;
+use super::inlining::table::with_arguments;
 use super::overloads::takes_only;
 use super::records::fields_of;
 use super::scope::{Clause, Level, ScopeColumn};
@@ -39,7 +40,7 @@ pub(super) fn bind_column_ref(
             reference.location,
         )
         .detail("It could refer to either a PL/pgSQL variable or a table column.")),
-        (Err(_), Some((variable, _))) => Ok(variable),
+        (Err(_), Some((variable, _))) => Ok(with_arguments(binder, variable)),
         (Err(failure), None) => Err(failure),
     }
 }

@@ -135,6 +135,11 @@ fn bind_common_table(
     if let Some(Boundary::SubPlan(parameters)) = boundary
         && !parameters.is_empty()
     {
+        // Such a query runs once for each reference, but only once in a call of the function.
+        if !binder.variables.arguments().is_empty() {
+            let message = "a function is not inlined if a WITH query refers to an outer query";
+            return Err(unsupported(message, table.location));
+        }
         if !recursive
             && let Bound::Query { mut input, outputs } = bound
             && crate::tree::is_volatile(&mut input)

@@ -14,6 +14,7 @@ use super::coerce::{
 };
 use super::collations::{bind_collate, greatest_or_least};
 use super::column_refs::bind_column_ref;
+use super::inlining::table::with_arguments;
 use super::json::{bind_json_constructor, bind_json_test, bind_keyed_subscript};
 use super::lists::bind_in_list;
 use super::operators::{
@@ -102,7 +103,9 @@ fn bind_expr_node(binder: &mut Binder<'_>, expr: &ast::Expr) -> SqlResult<Expr> 
         ast::Expr::Parameter { number, location } => match binder.variables.numbered(*number) {
             Some(variable) => Ok(variable),
             None => {
-                binder.parameters.reference(*number, binder.variables.last_positional(), *location)
+                let last = binder.variables.last_positional();
+                let parameter = binder.parameters.reference(*number, last, *location)?;
+                Ok(with_arguments(binder, parameter))
             }
         },
         ast::Expr::Literal(literal) => bind_literal(binder.catalog, literal),

@@ -13,6 +13,7 @@ use super::column_refs::{
 };
 use super::cte::bind_cte_reference;
 use super::expressions::{bind_expr, location_of};
+use super::inlining::table::with_arguments;
 use super::joins::bind_join;
 use super::partitions::scan_partitions;
 use super::records::all_fields;
@@ -314,7 +315,9 @@ pub(super) fn expand_star(
             let Some((level, item)) = find_item(binder.catalog, &binder.scopes, schema, name)
             else {
                 return match binder.variables.find(&reference.fields) {
-                    Some((row, _)) => all_fields(binder.catalog, &row, location),
+                    Some((row, _)) => {
+                        all_fields(binder.catalog, &with_arguments(binder, row), location)
+                    }
                     None => Err(missing_relation_error(&binder.scopes, name, location)),
                 };
             };

@@ -19,6 +19,7 @@ mod deltas;
 pub mod expressions;
 mod from;
 mod grouping;
+pub(crate) mod inlining;
 mod insert;
 mod insert_values;
 mod joins;
@@ -62,6 +63,8 @@ use syntax::ast;
 use types::{Oid, SqlError, SqlResult, SqlType, sqlstate};
 
 pub use expressions::location_of;
+use inlining::statement::inline_scalar_functions;
+use inlining::table::Inlining;
 use row_locks::RowLocks;
 use scope::Clause;
 use state::{
@@ -97,12 +100,17 @@ pub(crate) fn bind(
         origin: if is_stored { TextOrigin::Catalog } else { TextOrigin::Statement },
         policies: PolicyExpansion::new(options.ignores_policies),
         statement: StatementContext::new(options.fills, options.parameter_values),
+        inlining: (!options.keeps_calls && !options.ignores_policies).then(Inlining::default),
         ..Binder::new(catalog)
     };
-    let root = statements::bind_statement(&mut binder, statement)?;
+    let mut root = statements::bind_statement(&mut binder, statement)?;
     let parameter_types = binder.parameters.types()?;
+    let inlining = binder.inlining.filter(|_| binder.privileges.has_met_routine());
     let (relations, routines) = binder.privileges.finish();
-    let columns = Columns { relations, routines, ..binder.columns };
+    let mut columns = Columns { relations, routines, ..binder.columns };
+    if let Some(inlining) = inlining {
+        inline_scalar_functions(catalog, &mut root, &mut columns, &inlining.inlined);
+    }
     Ok(BoundStatement { root, columns, parameter_types })
 }
 
@@ -124,6 +132,8 @@ pub(crate) struct Binder<'a> {
     policies: PolicyExpansion,
     written_row: WrittenRow,
     row_locks: RowLocks,
+    /// `None` if calls of SQL functions are kept.
+    inlining: Option<Inlining>,
     /// Records what each syntax node resolved to. It is `Some` only while binding a definition,
     /// such as a view, that will be stored in the catalog.
     notes: Option<Box<stored::Notes>>,
@@ -147,6 +157,7 @@ impl<'a> Binder<'a> {
             policies: PolicyExpansion::default(),
             written_row: WrittenRow::default(),
             row_locks: RowLocks::default(),
+            inlining: None,
             notes: None,
         }
     }

@@ -15,6 +15,7 @@ use super::collations::with_derived_collation;
 use super::column_names::figure_name;
 use super::expressions::{bind_expr, constant};
 use super::from::{Source, null_of, rename};
+use super::inlining::table::inline_table_function;
 use super::json::{populated_fields, row_shape, row_source};
 use super::scope::{Clause, Item, ScopeColumn};
 use super::state::StatementContext;
@@ -124,7 +125,9 @@ pub(super) fn bind_table_function(
     let item = Item { row_type, scalar, ..Item::derived(name, columns.clone()) };
     let input =
         Logical::Function { calls, ordinality: function.with_ordinality, columns: returned };
-    Ok(Source { input: input.projected(fields), items: vec![item], columns })
+    let mut source = Source { input: input.projected(fields), items: vec![item], columns };
+    inline_table_function(binder, &mut source);
+    Ok(source)
 }
 
 /// Allocates a column for each field of a composite value.

@@ -8,14 +8,24 @@ use super::Binder;
 use super::stored::qualify::{Object, note_name};
 use crate::CatalogView;
 
+/// Looks up the relation whose row type or column the name may denote. A cached plan then depends on
+/// that lookup.
+fn look_up_relation(name: &ast::TypeName, view: &dyn CatalogView) {
+    if let Some(relation) = name.names.iter().rev().nth(usize::from(name.percent_type)) {
+        drop(view.relation(written_schema(name), relation));
+    }
+}
+
 /// Resolves a type name that a user has written.
 pub fn resolve_type(name: &ast::TypeName, view: &dyn CatalogView) -> SqlResult<SqlType> {
+    look_up_relation(name, view);
     let (catalog, path) = (view.catalog_snapshot(), &view.lookup_path());
     TypeScope { catalog, path, is_stored: false }.resolve(name)
 }
 
 impl Binder<'_> {
     pub(super) fn resolve_type(&mut self, name: &ast::TypeName) -> SqlResult<SqlType> {
+        look_up_relation(name, self.catalog);
         let schema = written_schema(name).filter(|schema| *schema != "pg_catalog");
         self.origin.check_schema_usage(self.catalog, schema, name.location)?;
         let (catalog, path) = (self.catalog.catalog_snapshot(), &self.catalog.lookup_path());

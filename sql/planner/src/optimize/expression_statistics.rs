@@ -40,8 +40,7 @@ impl Estimator<'_> {
             let object = self.catalog.extended_statistics(group.object)?;
             let (sql, table) =
                 (object.expressions.get(position)?, self.catalog.relation_by_oid(table)?);
-            let mut own =
-                crate::bind_expression_for_relation(&table, sql, None, self.catalog).ok()?;
+            let mut own = crate::bind_key_expression(&table, sql, self.catalog).ok()?;
             walk::replace(&mut own, &mut |part| match part {
                 Expr::Column { index, ty } => Some(Expr::Column { index: first + index, ty: *ty }),
                 _ => None,

@@ -98,8 +98,7 @@ fn make_shape(planner: &Planner<'_>, table: &Table, index: &Index) -> Option<Ind
 /// Binds the SQL text of an index expression, so that it refers to the column ids that `table` has
 /// in this statement.
 fn index_expression(catalog: &dyn CatalogView, table: &Table, sql: &str) -> Option<Expr> {
-    let mut bound =
-        crate::bind_expression_for_relation(&table.relation, sql, None, catalog).ok()?;
+    let mut bound = crate::bind_key_expression(&table.relation, sql, catalog).ok()?;
     walk::replace(&mut bound, &mut |part| match part {
         Expr::Column { index, ty } => Some(Expr::Column { index: table.first + index, ty: *ty }),
         _ => None,

@@ -102,7 +102,7 @@ fn distance_index(
 
 fn covers_filter(catalog: &dyn CatalogView, index: &Index, scan: &Scan) -> bool {
     let Some(sql) = &index.predicate else { return true };
-    let bound = crate::bind_expression_for_relation(&scan.relation, sql, None, catalog);
+    let bound = crate::bind_key_expression(&scan.relation, sql, catalog);
     let (Ok(predicate), Some(mut filter)) = (bound, scan.filter.clone()) else { return false };
     // Rewrite the filter to refer to columns by their position in the relation, as the index
     // predicate does, instead of by their position in the scan's output.

@@ -10,7 +10,7 @@ const MAXIMUM_DEPTH: usize = 400;
 /// limit.
 pub const MAXIMUM_HEIGHT: usize = 10_000;
 
-#[derive(Default)]
+#[derive(Clone, Copy, Default)]
 pub struct Nesting {
     depth: usize,
     /// An upper bound on the height of the subtrees that have been bound so far at the current

@@ -13,6 +13,7 @@ pub struct Privileges {
     role: Option<Oid>,
     relations: Vec<RelationUse>,
     routines: Vec<Oid>,
+    has_met_routine: bool,
 }
 
 impl Privileges {
@@ -86,7 +87,28 @@ impl Privileges {
     pub fn require_execute(&mut self, function: &FunctionDef) {
         if function.oid >= oid::FIRST_USER_OID && !self.routines.contains(&function.oid) {
             self.routines.push(function.oid);
+            self.has_met_routine = true;
         }
+    }
+
+    /// Whether any user-defined function was required, even if it was removed again.
+    pub fn has_met_routine(&self) -> bool {
+        self.has_met_routine
+    }
+
+    /// Adds the privileges that the body of an inlined function needs.
+    pub fn absorb(&mut self, body: Privileges) {
+        self.relations.extend(body.relations);
+        for routine in body.routines {
+            if !self.routines.contains(&routine) {
+                self.routines.push(routine);
+            }
+        }
+    }
+
+    /// The relations used so far.
+    pub fn relations(&self) -> impl Iterator<Item = Oid> {
+        self.relations.iter().map(|used| used.relation.oid)
     }
 
     /// The user-defined functions called so far, in the order of their first use.

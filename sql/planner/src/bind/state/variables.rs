@@ -29,6 +29,8 @@ pub struct Variable {
 #[derive(Default)]
 pub struct Variables<'a> {
     declared: &'a [Variable],
+    /// In the body of an inlined table function, the value of each variable. Otherwise empty.
+    arguments: Vec<Expr>,
     hide_columns: bool,
     domain_value: Option<Box<Expr>>,
     merge_action: Option<ColumnId>,
@@ -38,6 +40,14 @@ impl<'a> Variables<'a> {
     /// With `hide_columns`, a variable takes precedence over a column of the same name.
     pub fn new(declared: &'a [Variable], hide_columns: bool) -> Variables<'a> {
         Variables { declared, hide_columns, ..Variables::default() }
+    }
+
+    pub fn arguments(&self) -> &[Expr] {
+        &self.arguments
+    }
+
+    pub fn set_arguments(&mut self, arguments: Vec<Expr>) {
+        self.arguments = arguments;
     }
 
     pub fn any_declared(&self) -> bool {

@@ -1,0 +1,114 @@
+//! Replaces calls of SQL functions with their bodies, under PostgreSQL's conditions.
+//!
+//! | function | body | inlined |
+//! | --- | --- | --- |
+//! | returns one value | one expression | in the bound statement, by [`scalar`] |
+//! | returns a set, and is called in FROM | one query | while FROM is bound, by [`table`] |
+//!
+//! A body is bound as it would be for a call: for the current role, along the current search path,
+//! and without the names of the calling statement. If that fails, the call stays, and reports the
+//! error when it runs. A definition that is being stored keeps all its calls.
+
+pub(crate) mod scalar;
+pub(super) mod statement;
+pub(super) mod table;
+
+use std::borrow::Cow;
+
+use catalog::{Routine, bound};
+use functions::{FunctionBody, FunctionDef, record_shapes};
+use syntax::ast;
+use types::{Oid, SqlType, oid};
+
+use super::record_names::is_anonymous;
+use super::state::{Parameters, TextOrigin, Variables};
+use super::{Binder, Variable};
+use crate::CatalogView;
+use crate::expression::Expr;
+use crate::walk::type_of;
+
+/// The definition of `function`, unless its attributes or the session rule out inlining.
+fn inlinable<'c>(catalog: &'c dyn CatalogView, function: &FunctionDef) -> Option<&'c Routine> {
+    if !matches!(function.body, FunctionBody::Routine { .. }) {
+        return None;
+    }
+    let routine = &**catalog.catalog_snapshot().routine(function.oid)?;
+    let is_plain = routine.language == "sql"
+        && !routine.procedure
+        && !routine.security_definer
+        && routine.settings.is_empty()
+        && routine.result != oid::VOID;
+    (is_plain && catalog.may_inline(routine) && !catalog.cost_settings().is_reference)
+        .then_some(routine)
+}
+
+/// Whether the arguments have exactly these types, and none is an anonymous record.
+fn have_types(arguments: &[Expr], types: &[Oid]) -> bool {
+    let fits = |(argument, ty): (&Expr, &Oid)| {
+        type_of(argument).oid == *ty && !is_anonymous(record_shapes::identified(*ty).oid)
+    };
+    arguments.len() == types.len() && arguments.iter().zip(types).all(fits)
+}
+
+/// A function body that consists of one query.
+struct Body {
+    query: Box<ast::Query>,
+    arguments: Vec<Variable>,
+    origin: TextOrigin,
+}
+
+impl Body {
+    /// Parses the body for a call whose arguments have these types.
+    fn parse(catalog: &dyn CatalogView, routine: &Routine, types: &[Oid]) -> Option<Body> {
+        let is_bound = routine.standard_body.is_some() && bound::is_bound(&routine.body);
+        let statements = if is_bound {
+            let owner = bound::Owner::Routine(routine);
+            bound::statements(catalog.catalog_snapshot(), owner, &routine.body)
+        } else {
+            crate::parse(&text_of(catalog, routine))
+        };
+        let Ok([ast::Statement::Query(query)]) = <[ast::Statement; 1]>::try_from(statements.ok()?)
+        else {
+            return None;
+        };
+        let inputs = routine.inputs().zip(types).enumerate();
+        let arguments = inputs.map(|(parameter, (input, ty))| Variable {
+            qualifiers: vec![routine.name.clone()],
+            bare: !input.name.is_empty(),
+            name: input.name.clone(),
+            parameter,
+            positional: true,
+            ty: SqlType::new(*ty),
+            conflicts: false,
+        });
+        let origin = if is_bound { TextOrigin::Catalog } else { TextOrigin::Statement };
+        Some(Body { query, arguments: arguments.collect(), origin })
+    }
+
+    /// A binder in which the function's arguments are the statement's parameters.
+    fn binder<'b>(&'b self, catalog: &'b dyn CatalogView) -> Binder<'b> {
+        let types: Vec<Oid> = self.arguments.iter().map(|argument| argument.ty.oid).collect();
+        Binder {
+            parameters: Parameters::new(&types, types.is_empty()),
+            variables: Variables::new(&self.arguments, false),
+            origin: self.origin,
+            ..Binder::new(catalog)
+        }
+    }
+}
+
+fn text_of<'r>(catalog: &dyn CatalogView, routine: &'r Routine) -> Cow<'r, str> {
+    let is_legacy = routine.standard_body.is_none()
+        && routine.body.contains('\\')
+        && catalog.planner_setting("standard_conforming_strings").as_deref() == Some("off");
+    match is_legacy {
+        true => Cow::Owned(syntax::legacy_strings::to_escape_strings(&routine.body)),
+        false => Cow::Borrowed(&routine.body),
+    }
+}
+
+/// Whether a body calls a function that was replaced after the snapshot. Such a call is checked
+/// more strictly inside a function than in the client's statement, so it must stay there.
+fn calls_superseded(binder: &Binder<'_>) -> bool {
+    binder.privileges.routines().iter().any(|routine| binder.catalog.is_superseded(*routine))
+}
