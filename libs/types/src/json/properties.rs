@@ -51,7 +51,7 @@ fn document(random: &mut Random, depth: usize) -> (Json, Jsonb) {
 
 fn step<'a>(tree: &'a Json, step: &str) -> Option<&'a Json> {
     let Json::Array(elements) = tree else { return tree.get(step) };
-    let index: i64 = step.parse::<i32>().ok()?.into();
+    let index: i64 = step.trim().parse::<i32>().ok()?.into();
     elements.get(usize::try_from(index + i64::from(index < 0) * elements.len() as i64).ok()?)
 }
 
