@@ -1,11 +1,12 @@
-//! `cargo xtask bench`: builds and runs the program of `tests/bench`.
+//! `cargo xtask bench`: builds and runs the program of `tests/bench`, or for `costs` that of
+//! `tests/differential`.
 
 use std::path::PathBuf;
 use std::process::Command;
 
 use launch::workspace::{release_program, test_program};
 
-use crate::forward::Forwarded;
+use crate::forward::{Forwarded, to_differential};
 
 /// A cargo option that optimizes the benchmark program, which generates and times the load. It is
 /// passed on the command line, not set in the profile, so that the program's unit tests stay
@@ -16,6 +17,8 @@ const OPTIMIZED: &[&str] = &["--config", "profile.dev.package.benchmarks.opt-lev
 pub enum Benchmark {
     /// Run an application's SQL on PostgreSQL and on Quorate, in both concurrency modes.
     App(Forwarded),
+    /// Report the statements that take over ten times the CPU time that they take on PostgreSQL.
+    Costs(Forwarded),
     /// Measure the CPU time to load rows with random keys and indexes, beside PostgreSQL.
     UuidLoad(Forwarded),
     /// Run the queries of TPC-H on PostgreSQL and on Quorate.
@@ -67,19 +70,26 @@ pub struct Options {
 }
 
 pub fn run(benchmark: &Benchmark) -> Result<(), String> {
-    let mut program = Command::new(test_program("benchmarks", OPTIMIZED)?);
     match benchmark {
-        Benchmark::App(forwarded) => forwarded.exec(program.arg("app")),
-        Benchmark::UuidLoad(forwarded) => forwarded.exec(program.arg("uuid-load")),
-        Benchmark::Tpch(forwarded) => forwarded.exec(program.arg("tpch")),
-        Benchmark::VsPostgres(forwarded) => forwarded.exec(program.arg("vs-postgres")),
-        Benchmark::Counts(forwarded) => forwarded.exec(program.arg("counts")),
-        Benchmark::Tpcc(forwarded) => forwarded.exec(program.arg("tpcc")),
-        Benchmark::Steadiness(forwarded) => forwarded.exec(program.arg("steadiness")),
-        Benchmark::Backup(forwarded) => forwarded.exec(program.arg("backup")),
-        Benchmark::Logical(forwarded) => forwarded.exec(program.arg("logical")),
-        Benchmark::Cluster(measurement) => measure_cluster(measurement, program.arg("cluster")),
+        Benchmark::App(forwarded) => forwarded.exec(&mut program("app")?),
+        Benchmark::Costs(forwarded) => to_differential("costs", forwarded),
+        Benchmark::UuidLoad(forwarded) => forwarded.exec(&mut program("uuid-load")?),
+        Benchmark::Tpch(forwarded) => forwarded.exec(&mut program("tpch")?),
+        Benchmark::VsPostgres(forwarded) => forwarded.exec(&mut program("vs-postgres")?),
+        Benchmark::Counts(forwarded) => forwarded.exec(&mut program("counts")?),
+        Benchmark::Tpcc(forwarded) => forwarded.exec(&mut program("tpcc")?),
+        Benchmark::Steadiness(forwarded) => forwarded.exec(&mut program("steadiness")?),
+        Benchmark::Backup(forwarded) => forwarded.exec(&mut program("backup")?),
+        Benchmark::Logical(forwarded) => forwarded.exec(&mut program("logical")?),
+        Benchmark::Cluster(measurement) => measure_cluster(measurement, &mut program("cluster")?),
     }
+}
+
+/// Builds the program of `tests/bench`, and returns the command that runs one of its benchmarks.
+fn program(benchmark: &str) -> Result<Command, String> {
+    let mut program = Command::new(test_program("benchmarks", OPTIMIZED)?);
+    program.arg(benchmark);
+    Ok(program)
 }
 
 fn measure_cluster(measurement: &Measurement, program: &mut Command) -> Result<(), String> {

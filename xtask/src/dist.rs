@@ -4,6 +4,8 @@
 //! package under `/usr`. The binary generates its own completions and manual pages; `tar` and
 //! `dpkg-deb` write the archives.
 
+mod pgo;
+
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -30,6 +32,10 @@ pub struct Options {
     /// machine.
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
+    /// Optimize with a profile of the benchmarks. This builds twice, and needs the llvm-profdata of
+    /// rustc's LLVM version and the programs of tests/setup.
+    #[arg(long, conflicts_with = "binary")]
+    pgo: bool,
     /// Output directory [default: target/dist].
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
@@ -53,6 +59,7 @@ enum Format {
 pub fn run(options: &Options) -> Outcome {
     let binary = match &options.binary {
         Some(binary) => std::path::absolute(binary).map_err(failed(binary))?,
+        None if options.pgo => pgo::program()?,
         None => dist_program()?,
     };
     let printed = output(Command::new(&binary).arg("--version"))?;

@@ -6,6 +6,9 @@ CPU time of all server processes, including background work. Work that comes min
 checkpoints, garbage collection) is not counted.
 
 All workloads run in optimistic mode, and then on the same data in locking mode.
+
+"plans" and "compilations" of functions are Quorate's counts per statement, and "allocations" its
+count per operation, in optimistic mode. A dash means that the binary does not export the count.
 """
 
 import argparse
@@ -16,6 +19,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from random import Random
 from typing import NamedTuple
+from urllib.request import ProxyHandler, build_opener
 
 from psycopg import pq
 from psycopg.conninfo import make_conninfo
@@ -29,14 +33,21 @@ MODES = ("optimistic", "locking")
 # Quorate stores its pages once a second, and that work belongs to the workload.
 SETTLE_SECONDS = 1.1
 SETTLE_SECONDS_AFTER_LOAD = 5
+COUNTERS = (
+    "quorate_plans_total",
+    "quorate_function_compilations_total",
+    "quorate_allocations_total",
+)
 
 Encoded = tuple[Kind, bytes, list[bytes]]
 Answer = tuple[bytes | None, list[list[bytes | None]]]
 
 
-class Ratios(NamedTuple):
+class Result(NamedTuple):
     speed: float
     cpu: float
+    # The table's cells for the COUNTERS.
+    counts: list[str]
 
 
 class Client:
@@ -99,6 +110,27 @@ def cpu_ratio(servers: list[Server], before: list[float]) -> float:
     return theirs / ours
 
 
+def read_counters(url: str) -> dict[str, float]:
+    with build_opener(ProxyHandler({})).open(url, timeout=30) as response:
+        lines = (line.partition(" ") for line in response.read().decode().splitlines())
+    return {name: float(value) for name, _, value in lines if name in COUNTERS}
+
+
+def counts_since(url: str, before: dict[str, float], statements: int, operations: int) -> list[str]:
+    # Reading the metrics allocates too. The second read shows how much.
+    after, again = read_counters(url), read_counters(url)
+    cells = []
+    for name, units, digits in zip(
+        COUNTERS, (statements, statements, operations), (2, 2, 0), strict=True
+    ):
+        if name in after:
+            increase = after[name] - before.get(name, 0) - (again[name] - after[name])
+            cells.append(f"{max(increase, 0) / units:,.{digits}f}")
+        else:
+            cells.append("-")
+    return cells
+
+
 def load(servers: list[Server]) -> float:
     """Creates and fills the tables. Returns the ratio of CPU time."""
     tables = [
@@ -117,17 +149,19 @@ def load(servers: list[Server]) -> float:
     return cpu_ratio(servers, before)
 
 
-def measure(servers: list[Server], name: str, mode: str, rounds: int) -> Ratios:
+def measure(servers: list[Server], metrics: str, name: str, mode: str, rounds: int) -> Result:
     make, operations, count = WORKLOADS[name]
     # PostgreSQL accepts the setting and ignores it.
     options = f"-c TimeZone=UTC -c quorate.concurrency={mode}"
     urls = [make_conninfo(server.url, options=options) for server in servers]
     clients = [[Client(url) for _ in range(count)] for url in urls]
     draws, speeds = Draws(f"{name}{MODES.index(mode)}"), []
+    statements = 0
     with ThreadPoolExecutor(count) as pool:
         for number in range(rounds + 1):
             # Round 0 warms up.
             if number == 1:
+                counters, statements = read_counters(metrics), 0
                 before = [server.cpu_seconds() for server in servers]
             scripts = []
             for client in range(count):
@@ -142,11 +176,13 @@ def measure(servers: list[Server], name: str, mode: str, rounds: int) -> Ratios:
                 seconds[side] = time.perf_counter() - start
                 answers[side] = [answer(result) for part in results for result in part]
             compare([statement for script in scripts for statement in script], answers)
+            statements += len(answers[0])
             speeds.append(seconds[1] / seconds[0])
     time.sleep(SETTLE_SECONDS)
-    ratios = Ratios(statistics.median(speeds[1:]), cpu_ratio(servers, before))
-    print(f"{mode} {name}: speed {ratios.speed:.2f}, CPU {ratios.cpu:.2f}", file=sys.stderr)
-    return ratios
+    speed, cpu = statistics.median(speeds[1:]), cpu_ratio(servers, before)
+    counts = counts_since(metrics, counters, statements, operations // count * count * rounds)
+    print(f"{mode} {name}: speed {speed:.2f}, CPU {cpu:.2f}, counts", *counts, file=sys.stderr)
+    return Result(speed, cpu, counts)
 
 
 def summary(ratios: dict[str, float]) -> str:
@@ -155,11 +191,15 @@ def summary(ratios: dict[str, float]) -> str:
     return f"geometric mean **{mean:.2f}**, lowest {ratios[lowest]:.2f} (`{lowest}`)"
 
 
-def report(results: dict[str, dict[str, Ratios]], names: list[str]) -> None:
-    print("| name | one operation | speed | CPU | speed, locking | CPU, locking |")
-    print("| --- " * 6 + "|")
+def report(results: dict[str, dict[str, Result]], names: list[str]) -> None:
+    print(
+        "| name | one operation | speed | CPU | speed, locking | CPU, locking "
+        "| plans per statement | compilations per statement | allocations |"
+    )
+    print("| --- " * 9 + "|")
     for name in names:
-        cells = " | ".join(f"{ratio:.2f}" for mode in MODES for ratio in results[mode][name])
+        modes = [results[mode][name] for mode in MODES]
+        cells = " | ".join([f"{one.speed:.2f} | {one.cpu:.2f}" for one in modes] + modes[0].counts)
         print(f"| `{name}` | {WORKLOADS[name].make.__doc__} | {cells} |")
     print()
     for mode, ratios in results.items():
@@ -170,6 +210,7 @@ def report(results: dict[str, dict[str, Ratios]], names: list[str]) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     add_arguments(parser)
+    parser.add_argument("--metrics", required=True, metavar="URL")
     parser.add_argument("--rounds", type=int, required=True)
     parser.add_argument("names", nargs="*", help="workloads; all by default")
     arguments = parser.parse_args()
@@ -179,7 +220,7 @@ def main() -> None:
     servers = from_arguments(arguments)
     loading = load(servers)
     results = {
-        mode: {name: measure(servers, name, mode, arguments.rounds) for name in names}
+        mode: {n: measure(servers, arguments.metrics, n, mode, arguments.rounds) for n in names}
         for mode in MODES
     }
     checks = list(map(encode, CHECKS))

@@ -74,6 +74,7 @@ pub struct TpchOptions {
 pub fn app(options: &AppOptions) -> Result<(), String> {
     let servers = Servers::start(&options.programs)?;
     let mut script = servers.comparison("python/app.py")?;
+    script.arg(format!("--metrics=http://{}/metrics", servers.addresses.http));
     step(script.arg(format!("--rounds={}", options.rounds)).args(&options.only))
 }
 
@@ -98,7 +99,7 @@ pub fn tpch(options: &TpchOptions) -> Result<(), String> {
 
 struct Servers {
     quorate: Server,
-    quorate_port: u16,
+    addresses: Addresses,
     postgres: PostgresServer,
     binaries: Binaries,
     /// Fields are dropped in order, so the data outlives the servers.
@@ -123,12 +124,12 @@ impl Servers {
         command.args(addresses.options()).args(["--cache=256MiB", "--row-cache=256MiB"]);
         command.arg("--admin-password-file").arg(path("password"));
         let quorate = node::start(&mut command, &addresses, &path("quorate.log"))?;
-        Ok(Servers { quorate, quorate_port: addresses.sql.port(), postgres, binaries, folder })
+        Ok(Servers { quorate, addresses, postgres, binaries, folder })
     }
 
     /// The SQL ports of Quorate and of PostgreSQL.
     fn ports(&self) -> [u16; 2] {
-        [self.quorate_port, self.postgres.target().port]
+        [self.addresses.sql.port(), self.postgres.target().port]
     }
 
     /// The command that runs a Python program of `tests/bench`.

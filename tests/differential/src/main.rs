@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | [`diff_postgres`] | Quorate with PostgreSQL 16, on the corpus or on [`random`] statements |
 //! | [`reference_plan`] | Quorate's optimized plans with its unoptimized reference plans |
+//! | [`costs`] | Quorate's CPU time with PostgreSQL's, on large inputs |
 #![expect(clippy::print_stdout, reason = "the report is the program's output")]
 
 mod answer_file;
@@ -11,6 +12,7 @@ mod answers;
 mod canonical;
 mod compare;
 mod corpus;
+mod costs;
 mod diff_postgres;
 mod known;
 mod random;
@@ -34,12 +36,16 @@ enum Command {
     /// Run generated queries with their optimized plans and with unoptimized reference plans, and
     /// report the differences in the results.
     ReferencePlan(reference_plan::Options),
+    /// Report the statements that take over ten times the CPU time that they take on PostgreSQL 16.
+    #[command(bin_name = "cargo xtask bench costs")]
+    Costs(costs::Options),
 }
 
 fn main() -> ExitCode {
     let result = match Command::parse() {
         Command::DiffPostgres(options) => diff_postgres::run(&options),
         Command::ReferencePlan(options) => reference_plan::run(&options),
+        Command::Costs(options) => costs::run(&options),
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,

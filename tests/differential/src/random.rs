@@ -5,7 +5,7 @@
 //! compared between the servers; the others run only on Quorate and are checked by SQLancer's
 //! oracles.
 
-mod generate;
+pub mod generate;
 pub mod grammar;
 pub mod interleavings;
 mod oracles;
@@ -156,7 +156,7 @@ pub fn run(options: &Options, servers: &Servers) -> Result<(), String> {
     }
 }
 
-fn seed_from_clock() -> u64 {
+pub fn seed_from_clock() -> u64 {
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     now.map_or(1, |elapsed| elapsed.as_secs())
 }

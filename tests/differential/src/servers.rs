@@ -17,6 +17,10 @@ use super::wire::{Address, Connection};
 /// How long a server may take to answer its first query.
 const START_LIMIT: Duration = Duration::from_secs(60);
 
+/// Makes Quorate plan again at each hit in its plan cache, and fail with XX000 if the plans differ.
+/// It is on unless the caller turns it off.
+pub const VERIFY_PLANS: &str = "QUORATE_VERIFY_PLANS";
+
 /// The two servers that are compared: one PostgreSQL and one Quorate.
 pub struct Servers {
     pub postgres: Instance,
@@ -55,7 +59,7 @@ impl Instance {
         let addresses = Addresses::free();
         let mut command = node::command(program, &folder.path().join("data"));
         command.arg("--insecure").args(addresses.options()).args(arguments);
-        command.envs(environment.iter().copied());
+        command.env(VERIFY_PLANS, "true").envs(environment.iter().copied());
         let server = node::start(&mut command, &addresses, &folder.path().join("log"))?;
         let instance = Instance::of(server, addresses.sql.port(), folder)?;
         Ok(Instance { node_port: Some(addresses.node.port()), ..instance })
@@ -72,12 +76,17 @@ impl Instance {
 
     /// Starts the PostgreSQL 16 that `tests/setup` finds or installs.
     pub fn start_postgres() -> Result<Instance, String> {
+        Instance::start_postgres_with(&[])
+    }
+
+    /// Each of the further `settings` is `name=value`.
+    pub fn start_postgres_with(settings: &[&str]) -> Result<Instance, String> {
         let programs = Programs::new(workspace::installed("postgres-16")?)?;
         let (folder, port) = (temporary_folder()?, free_port());
         let data = programs.initialize(folder.path(), &["-U", "admin", "-N"])?;
         // An ANALYZE in the background would make plans, and so the order of rows, depend on
         // timing.
-        let settings = ["fsync=off", "autovacuum=off", "wal_level=logical"];
+        let settings = [&["fsync=off", "autovacuum=off", "wal_level=logical"], settings].concat();
         let server = programs.start(&data, port, &settings, &folder.path().join("log"))?;
         Instance::of(server, port, folder)
     }
@@ -89,9 +98,14 @@ impl Instance {
         Ok(instance)
     }
 
+    /// The id of the server's process. `None` unless this program started the server.
+    pub fn process_id(&self) -> Option<u32> {
+        self.started.as_ref().map(|(process, _)| process.id())
+    }
+
     /// The server's current and peak memory use. `None` unless this program started the server.
     pub fn memory(&self) -> Option<String> {
-        self.started.as_ref().and_then(|(process, _)| peak_memory(process.id()))
+        self.process_id().and_then(peak_memory)
     }
 }
 

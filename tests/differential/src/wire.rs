@@ -99,8 +99,12 @@ pub struct Connection(blocking::Connection);
 
 impl Connection {
     pub fn open(address: &Address) -> io::Result<Connection> {
+        Connection::open_with_timeout(address, READ_TIMEOUT)
+    }
+
+    pub fn open_with_timeout(address: &Address, timeout: Duration) -> io::Result<Connection> {
         let stream = TcpStream::connect((address.host.as_str(), address.port))?;
-        stream.set_read_timeout(Some(READ_TIMEOUT))?;
+        stream.set_read_timeout(Some(timeout))?;
         let login = Login { user: &address.user, database: &address.database, ..Login::default() };
         blocking::Connection::open(stream, &login, MAX_MESSAGE_BYTES).map(Connection).map_err(to_io)
     }
@@ -116,6 +120,20 @@ impl Connection {
     pub fn binary(&mut self, sql: &str) -> io::Result<Answer> {
         let request = frontend::extended(sql, &[], &[frontend::BINARY_FORMAT])?;
         self.0.send(&[request, frontend::sync()].concat())?;
+        self.read_answer(None)
+    }
+
+    /// Prepares a named statement. `types` has the OID of each parameter's type, or 0.
+    pub fn prepare(&mut self, name: &str, sql: &str, types: &[u32]) -> io::Result<Answer> {
+        self.0.send(&[frontend::parse(name, sql, types)?, frontend::sync()].concat())?;
+        self.read_answer(None)
+    }
+
+    /// Runs a prepared statement, with parameters and results in text.
+    pub fn execute(&mut self, name: &str, values: &[String]) -> io::Result<Answer> {
+        let values: Vec<_> = values.iter().map(|value| Some(value.as_bytes())).collect();
+        let bind = frontend::bind("", name, &[], &values, &[])?;
+        self.0.send(&[bind, frontend::execute("", 0)?, frontend::sync()].concat())?;
         self.read_answer(None)
     }
 

@@ -218,6 +218,12 @@ pub const STEPS: &[Step] = &[
                 ],
             ),
         ]),
+    step("costs", Benchmark, "cargo xtask bench costs --seconds 1200")
+        .short("cargo xtask bench costs --percent 10 --seconds 20")
+        .gives(&[Row(
+            "costs",
+            &[("{} statements compared, {} skipped", "no finding in {0} statements; {1} skipped")],
+        )]),
     step("everyday", Benchmark, "cargo xtask bench vs-postgres --rounds 5 --seconds 10")
         .short("cargo xtask bench vs-postgres --rounds 1 --seconds 1")
         .gives(&[Report("everyday"), Row("everyday", PGBENCH)]),

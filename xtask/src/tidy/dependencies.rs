@@ -46,7 +46,7 @@ enum Layer {
     /// The benchmarks, which reuse the network relay of the consistency tests.
     Benchmarks,
     Differential,
-    /// Builds and starts programs for the benchmarks, the differential tests and `xtask`.
+    /// What the benchmarks, the tests and `xtask` share: starting programs, and the growth queries.
     Launch,
     Xtask,
 }
@@ -67,7 +67,7 @@ fn layer(folder: &str) -> Option<Layer> {
         "tests/consistency" | "tests/shapes" => Layer::Consistency,
         "tests/bench" => Layer::Benchmarks,
         "tests/differential" => Layer::Differential,
-        "tests/launch" => Layer::Launch,
+        "tests/launch" | "tests/growth" => Layer::Launch,
         folder if folder.starts_with("libs/") => Layer::Library,
         folder if folder.starts_with("sql/") => Layer::Engine,
         folder if folder.starts_with("clients/") || folder.starts_with("tools/") => Layer::Client,

@@ -31,6 +31,9 @@ const COLUMNS: [(&str, Kind); 5] = [
     ("e", Kind::Boolean),
 ];
 
+/// The first column of each table.
+const KEYS: [&str; 3] = ["a int primary key", "a int", "a int unique"];
+
 /// Index expressions. Queries use them too, so that the planner can match the indexes. `{i}` stands
 /// for an integer column, and so on; see [`Generator::fill`].
 const INDEX_EXPRESSIONS: [(Kind, &str); 7] = [
@@ -59,6 +62,10 @@ const INDEX_CONDITIONS: [&str; 10] = [
 
 /// The columns in scope: each one's qualified name and type.
 pub type Scope = Vec<(String, Kind)>;
+
+fn create_table(number: usize) -> String {
+    format!("create table t{number} ({}, b int, c text, d numeric(6,2), e boolean)", KEYS[number])
+}
 
 pub struct Generator {
     random: StdRng,
@@ -93,21 +100,47 @@ impl Generator {
 
     /// Statements that make three tables with rows and indexes, and two views over them.
     pub fn schema(&mut self) -> Vec<String> {
-        let own = COLUMNS.map(|(column, kind)| (column.to_owned(), kind)).to_vec();
         // Disable sequential scans in some rounds. The planner would otherwise never use an index
         // on tables this small.
         let reads = if self.chance(40) { "off" } else { "on" };
         let mut statements = vec![format!("set enable_seqscan = {reads}")];
-        let keys = ["a int primary key", "a int", "a int unique"];
-        for (number, key) in keys.iter().enumerate() {
-            statements.push(format!(
-                "create table t{number} ({key}, b int, c text, d numeric(6,2), e boolean)"
-            ));
+        for number in 0..KEYS.len() {
+            statements.push(create_table(number));
             let count = 1 + self.below(11);
             let rows: Vec<String> = (0..count).map(|row| self.row(number, row)).collect();
             statements.push(format!("insert into t{number} values {}", rows.join(", ")));
         }
-        for table in 0..3 {
+        statements.extend(self.indexes_and_views());
+        if self.chance(50) {
+            statements.push("analyze".to_owned());
+        }
+        statements
+    }
+
+    /// Like [`Generator::schema`], but each table has up to `rows` rows, and statistics. The number
+    /// of distinct values in a column varies with the seed. Integer expressions can overflow.
+    pub fn large_schema(&mut self, rows: u64) -> Vec<String> {
+        let mut statements = Vec::new();
+        for (number, key) in ["g", "nullif(g / 4, 2)", "nullif(g, 3)"].iter().enumerate() {
+            let count = rows / [1, 1, 1, 10, 100][self.below(5) as usize];
+            let [b, c, d] = [(); 3].map(|()| [10, 100, rows][self.below(3) as usize]);
+            statements.push(create_table(number));
+            statements.push(format!(
+                "insert into t{number} select {key}, nullif(g * 7 % {b}, 5), \
+                 case when g % 20 = 0 then 'x' when g % 20 > 1 then 'z' || g * 11 % {c} end, \
+                 nullif(g * 13 % {d} % 20000, 7) / 4.0, nullif(g % 7, 0) > 2 \
+                 from generate_series(1, {count}) g"
+            ));
+        }
+        statements.extend(self.indexes_and_views());
+        statements.push("analyze t0, t1, t2".to_owned());
+        statements
+    }
+
+    fn indexes_and_views(&mut self) -> Vec<String> {
+        let own = COLUMNS.map(|(column, kind)| (column.to_owned(), kind)).to_vec();
+        let mut statements = Vec::new();
+        for table in 0..KEYS.len() {
             for _ in 0..self.below(4) {
                 let columns = if self.chance(40) {
                     let expression = self.pick(&INDEX_EXPRESSIONS.map(|(_, template)| template));
@@ -134,9 +167,6 @@ impl Generator {
              from t1 group by b"
                 .to_owned(),
         );
-        if self.chance(50) {
-            statements.push("analyze".to_owned());
-        }
         statements
     }
 

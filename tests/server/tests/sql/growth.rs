@@ -1,14 +1,14 @@
 //! Tests that application queries do not read more rows as their tables grow. A query is exempt if
 //! it reads more rows in PostgreSQL too. See `tests/growth/README.md`.
 
+mod dimensions;
 mod needs_setup;
-mod queries;
 mod session;
 
+use growth::{Form, Query, Workload};
 use tests::{Options, Server, forming};
 
-use self::queries::Query;
-use self::session::{Form, Session};
+use self::session::Session;
 
 /// The two row counts with which the main tables are loaded. Each size has its own schema.
 const SIZES: [u64; 2] = [1_000, 5_000];
@@ -17,6 +17,15 @@ const SIZES: [u64; 2] = [1_000, 5_000];
 /// plan that changes with the size, and for batches that read a little ahead.
 fn grows([small, large]: [u64; 2]) -> bool {
     large > small + small / 2 + 50
+}
+
+/// The workload's queries. If the environment variable `GROWTH_ONLY` is set, only those whose names
+/// contain its value.
+fn selected(workload: Workload) -> Vec<Query> {
+    let (only, mut queries) = (std::env::var("GROWTH_ONLY").unwrap_or_default(), workload.queries);
+    queries.retain(|query| query.name.contains(&only));
+    assert!(!queries.is_empty(), "no query is named {only:?}");
+    queries
 }
 
 /// Starts a session, and loads the test tables in both `SIZES`.
@@ -32,7 +41,7 @@ fn application_queries_read_no_more_rows_as_tables_grow() {
     let local = loaded(&node);
     let role = forming::stall_tolerant(Options::default()).with(&["--role", "gateway"]);
     let gateway = forming::join(&node, vec![role]);
-    let queries = queries::all();
+    let queries = selected(Workload::rows(SIZES[1]));
     let mut failures = Vec::new();
     for (place, mut session) in [("node", local), ("gateway", Session::start(&gateway[0]))] {
         for query in queries.iter().filter(|query| !query.grows) {
@@ -59,7 +68,7 @@ fn rows_read_metric_includes_subqueries_dml_and_cascades() {
     let node = Server::start(Options::default());
     let mut session = Session::start(&node);
     session.run(
-        "CREATE SCHEMA rows_100; SET search_path = rows_100;
+        "CREATE SCHEMA size_100; SET search_path = size_100;
          CREATE TABLE parent (id int PRIMARY KEY, n int) WITH (autovacuum_enabled = false);
          CREATE TABLE child (id int PRIMARY KEY, parent_id int REFERENCES parent ON DELETE CASCADE);
          INSERT INTO parent SELECT g, g FROM generate_series(1, 100) g;

@@ -1,15 +1,9 @@
-//! Runs one query of the growth tests against tables of a given size. The query runs in a
-//! transaction that is rolled back.
+//! Runs one query of the growth tests against tables of a given size.
 
-use std::time::{Duration, Instant};
-
+use growth::{Form, Query, Workload};
 use tests::Server;
 use tests::wire::{Message, Wire, errors, frontend, values};
 
-use super::queries::{self, Query};
-
-/// The time limit for a response. It is long because loading a million rows takes minutes.
-const READ_LIMIT: Duration = Duration::from_secs(3_600);
 /// A query that counts the rows which a cursor has read. EXPLAIN ANALYZE cannot be used, because it
 /// would run the cursor to its end. The table statistics give an exact count, since nothing else
 /// reads these tables meanwhile.
@@ -19,19 +13,12 @@ const CURSOR_COUNT: &str = "SELECT sum(seq_tup_read + coalesce(idx_tup_fetch, 0)
 const POSTGRES_COUNT: &str = "SELECT sum(pg_stat_get_xact_tuples_returned(oid))
     FROM pg_class WHERE relnamespace = current_schema()::regnamespace";
 
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Form {
-    Simple,
-    Prepared,
-}
-
 pub struct Session(Wire);
 
 impl Session {
     pub fn start(server: &Server) -> Session {
         let mut wire = Wire::start(server);
-        wire.stream.set_read_timeout(Some(READ_LIMIT)).expect("a limit can be set");
-        wire.run("SET app.tenant = 2; SET app.user_id = 42; SET timezone = 'UTC'");
+        wire.run(growth::SETTINGS);
         Session(wire)
     }
 
@@ -40,20 +27,21 @@ impl Session {
     }
 
     pub fn load(&mut self, sizes: &[u64]) {
-        self.run("CREATE ROLE member");
+        self.run(growth::CREATE_ROLE);
         for &rows in sizes {
-            self.run(&format!(
-                "CREATE SCHEMA rows_{rows}; GRANT USAGE ON SCHEMA rows_{rows} TO member; SET search_path = rows_{rows}"
-            ));
-            for statement in queries::schema(rows) {
-                self.run(&statement);
-            }
+            self.set_up(&Workload::rows(rows));
+        }
+    }
+
+    pub fn set_up(&mut self, workload: &Workload) {
+        for statement in &workload.setup {
+            self.run(statement);
         }
     }
 
     /// The number of rows and index entries that Quorate reads for the query, and the query's plan.
     pub fn rows_read(&mut self, query: &Query, form: Form, rows: u64) -> (u64, String) {
-        if query.is_cursor() {
+        if query.fetch().is_some() {
             return (self.counted_by(CURSOR_COUNT, query, rows), query.simple.clone());
         }
         let plan = self.with_statement(query, form, rows, |session| {
@@ -63,7 +51,7 @@ impl Session {
                 Form::Prepared => format!("EXECUTE q ({})", quoted.join(", ")),
             };
             let explain = format!("EXPLAIN (ANALYZE, TIMING OFF) {statement}");
-            values(&session.rolled_back(query, |session| session.run(&explain)))
+            values(&session.in_transaction(query, |session| session.run(&explain)))
         });
         let total = plan.iter().find_map(|line| line.strip_prefix("Total Rows Read: "));
         (total.map_or(0, |total| total.parse().expect("a count")), plan.join("\n"))
@@ -78,7 +66,7 @@ impl Session {
             values(&session.run(counter))[0].parse().expect("a count")
         };
         self.with_statement(query, Form::Simple, rows, |session| {
-            session.rolled_back(query, |session| {
+            session.in_transaction(query, |session| {
                 let before = count(session);
                 session.execute(query, Form::Simple);
                 count(session) - before
@@ -90,7 +78,7 @@ impl Session {
     /// unless the query has its own ORDER BY.
     pub fn answer(&mut self, query: &Query, form: Form, rows: u64) -> Vec<String> {
         let messages = self.with_statement(query, form, rows, |session| {
-            session.rolled_back(query, |session| session.execute(query, form))
+            session.in_transaction(query, |session| session.execute(query, form))
         });
         let text = |row: &Message| {
             let columns = row.columns().into_iter().map(|column| column.map(String::from_utf8));
@@ -104,44 +92,30 @@ impl Session {
         answer
     }
 
-    /// The median time of `runs` executions.
-    pub fn time(&mut self, query: &Query, form: Form, rows: u64, runs: usize) -> Duration {
-        let mut times: Vec<Duration> = self.with_statement(query, form, rows, |session| {
-            let timed = |session: &mut Session| {
-                let begun = Instant::now();
-                session.execute(query, form);
-                begun.elapsed()
-            };
-            (0..runs).map(|_| session.rolled_back(query, timed)).collect()
-        });
-        times.sort();
-        times[runs / 2]
-    }
-
     /// Runs `body` with the search path set to the schema whose tables have the size `rows`. If
     /// `form` asks for a prepared statement, first prepares the query as `q`.
-    fn with_statement<T>(
+    pub fn with_statement<T>(
         &mut self,
         query: &Query,
         form: Form,
         rows: u64,
         body: impl FnOnce(&mut Session) -> T,
     ) -> T {
-        self.run(&format!("DEALLOCATE ALL; SET search_path = rows_{rows}"));
+        self.run(&format!("DEALLOCATE ALL; SET search_path = {}", growth::schema(rows)));
         if form == Form::Prepared {
             self.exchange(query, &[frontend::parse("q", &query.prepared, &query.types)]);
         }
         body(self)
     }
 
-    fn rolled_back<T>(&mut self, query: &Query, body: impl FnOnce(&mut Session) -> T) -> T {
-        self.run(if query.as_member { "BEGIN; SET LOCAL ROLE member" } else { "BEGIN" });
+    pub fn in_transaction<T>(&mut self, query: &Query, body: impl FnOnce(&mut Session) -> T) -> T {
+        self.run(query.begin());
         let result = body(self);
-        self.run("ROLLBACK");
+        self.run(query.end());
         result
     }
 
-    fn execute(&mut self, query: &Query, form: Form) -> Vec<Message> {
+    pub fn execute(&mut self, query: &Query, form: Form) -> Vec<Message> {
         let values: Vec<&str> = query.values.iter().map(String::as_str).collect();
         let messages = match form {
             Form::Simple => self.run(&query.simple),
@@ -149,7 +123,7 @@ impl Session {
                 self.exchange(query, &[frontend::bind("", "q", &values), frontend::execute("", 0)])
             }
         };
-        if query.is_cursor() { self.run("FETCH 10 FROM rows; CLOSE rows") } else { messages }
+        query.fetch().map_or(messages, |fetch| self.run(fetch))
     }
 
     fn exchange(&mut self, query: &Query, parts: &[Vec<u8>]) -> Vec<Message> {

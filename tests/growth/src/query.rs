@@ -1,9 +1,4 @@
-//! Reads the schema and the queries in `tests/growth`.
-
-use std::fs;
-use std::path::{Path, PathBuf};
-
-use super::session::Form;
+//! One query, with its values as literals and as parameters.
 
 /// The types that a parameter can be sent with, and their OIDs. Without a type, the server infers
 /// one.
@@ -26,13 +21,24 @@ const TYPES: &[(&str, u32)] = &[
     ("uuid", 2950),
 ];
 
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Form {
+    Simple,
+    Prepared,
+}
+
 pub struct Query {
     pub name: String,
-    /// Whether the query is expected to read more rows as the tables grow, because it does so on
-    /// PostgreSQL too.
+    /// Whether the query's work is expected to grow with the size, because it does so on PostgreSQL
+    /// too.
     pub grows: bool,
+    /// Whether only the benchmark runs the query, because Quorate's work grows faster than the
+    /// tests allow.
+    pub is_benchmark_only: bool,
+    /// Whether the query commits. The others run in a transaction that is rolled back.
+    pub commits: bool,
     /// The query runs as a role to which row-level security applies.
-    pub as_member: bool,
+    as_member: bool,
     /// The SQL with the values as literals.
     pub simple: String,
     /// The SQL with parameters `$1`, `$2` and so on.
@@ -59,16 +65,38 @@ impl Query {
             };
             prepared += &format!("${}{rest}", values.len());
         }
-        let (grows, as_member) = (name.contains("[grows]"), name.contains("[member]"));
-        Query { name: name.to_owned(), grows, as_member, simple, prepared, types, values }
+        Query {
+            name: name.to_owned(),
+            grows: name.contains("[grows]"),
+            is_benchmark_only: name.contains("[benchmark]"),
+            commits: name.contains("[commits]"),
+            as_member: name.contains("[member]"),
+            simple,
+            prepared,
+            types,
+            values,
+        }
+    }
+
+    /// The statements that precede the query.
+    pub fn begin(&self) -> &'static str {
+        if self.as_member { "BEGIN; SET LOCAL ROLE member" } else { "BEGIN" }
+    }
+
+    /// The statement that ends the query's transaction.
+    pub fn end(&self) -> &'static str {
+        if self.commits { "COMMIT" } else { "ROLLBACK" }
     }
 
     pub fn forms(&self) -> &'static [Form] {
         if self.values.is_empty() { &[Form::Simple] } else { &[Form::Simple, Form::Prepared] }
     }
 
-    pub fn is_cursor(&self) -> bool {
-        self.simple.to_lowercase().starts_with("declare")
+    /// If the query declares a cursor, the statements that read from it.
+    pub fn fetch(&self) -> Option<&'static str> {
+        let is_cursor =
+            self.simple.get(..7).is_some_and(|word| word.eq_ignore_ascii_case("declare"));
+        is_cursor.then_some("FETCH 10 FROM rows; CLOSE rows")
     }
 
     /// Whether the query has an ORDER BY outside of all parentheses.
@@ -77,35 +105,4 @@ impl Query {
         sql.match_indices("order by")
             .any(|(at, _)| sql[..at].matches('(').count() == sql[..at].matches(')').count())
     }
-}
-
-fn folder() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../growth")
-}
-
-/// The statements that create and fill the tables.
-pub fn schema(rows: u64) -> Vec<String> {
-    let text = fs::read_to_string(folder().join("schema.sql")).expect("the schema");
-    text.replace(":rows", &rows.to_string()).split_terminator(";\n").map(str::to_owned).collect()
-}
-
-/// All test queries. If the environment variable `GROWTH_ONLY` is set, only those whose names
-/// contain its value.
-pub fn all() -> Vec<Query> {
-    let entries = fs::read_dir(folder().join("queries")).expect("the queries");
-    let mut paths: Vec<PathBuf> = entries.map(|entry| entry.expect("an entry").path()).collect();
-    paths.sort();
-    let mut queries = Vec::new();
-    for path in paths {
-        let text = format!("\n{}", fs::read_to_string(&path).expect("a file of queries"));
-        let file = path.file_stem().expect("a file name").to_string_lossy();
-        for block in text.split("\n-- ").skip(1) {
-            let (name, sql) = block.split_once('\n').expect("a query follows its name");
-            queries.push(Query::new(&format!("{file}: {name}"), sql));
-        }
-    }
-    let only = std::env::var("GROWTH_ONLY").unwrap_or_default();
-    queries.retain(|query| query.name.contains(&only));
-    assert!(!queries.is_empty(), "no query is named {only:?}");
-    queries
 }
