@@ -40,7 +40,12 @@ pub(crate) fn has_own_filter(plan: &Plan) -> bool {
 }
 
 fn is_own(value: &Expr) -> bool {
-    !walk::any(value, &|part| matches!(part, Expr::SubPlan(_) | Expr::ExecParameter { .. }))
+    let is_foreign = |part: &Expr| match part {
+        Expr::SubPlan(subquery) => !matches!(&subquery.plan.operator, Operator::Values { rows }
+            if rows.iter().flatten().all(is_own)),
+        other => matches!(other, Expr::ExecParameter { .. }),
+    };
+    !walk::any(value, &is_foreign)
         && !walk::is_volatile(value)
         && !calls_routine(value, |volatility| volatility != Volatility::Immutable)
 }

@@ -4,7 +4,7 @@
 //! plan in every call. Rows are pulled in batches, and a batch is never empty.
 
 use planner::expression::Expr;
-use planner::plan::{Operator, Plan};
+use planner::plan::{HashJoinMode, Operator, Plan};
 use protocol::threshold::Threshold;
 use types::{Datum, Row, SqlError, SqlResult};
 
@@ -17,6 +17,7 @@ use crate::operators::distinct::{DistinctOnState, DistinctState};
 use crate::operators::functions::{FunctionScanState, ProjectSetState};
 use crate::operators::hash_join::HashJoinState;
 use crate::operators::index_join::IndexJoinState;
+use crate::operators::kept_join::KeptJoinState;
 use crate::operators::key_filter::KeyFilter;
 use crate::operators::limit::LimitState;
 use crate::operators::lock_rows::LockRowsState;
@@ -80,6 +81,7 @@ pub(crate) enum State {
     Window(Box<WindowState>),
     NestedLoop(Box<NestedLoopState>),
     HashJoin(Box<HashJoinState>),
+    KeptJoin(Box<KeptJoinState>),
     MergeJoin(Box<MergeJoinState>),
     IndexJoin(Box<IndexJoinState>),
     SetOperation(Box<SetOperationState>),
@@ -119,6 +121,9 @@ impl Node {
             }
             Operator::Window { input, .. } => State::Window(Box::new(WindowState::new(input))),
             Operator::NestedLoop(node) => State::NestedLoop(Box::new(NestedLoopState::new(node))),
+            Operator::HashJoin(node) if matches!(node.mode, HashJoinMode::KeepsTable { .. }) => {
+                State::KeptJoin(Box::new(KeptJoinState::new(node)))
+            }
             Operator::HashJoin(node) => State::HashJoin(Box::new(HashJoinState::new(node))),
             Operator::MergeJoin(node) => State::MergeJoin(Box::new(MergeJoinState::new(node))),
             Operator::IndexJoin(node) => {
@@ -234,6 +239,7 @@ impl Node {
             }
             (State::NestedLoop(state), Operator::NestedLoop(node)) => state.next(node, context),
             (State::HashJoin(state), Operator::HashJoin(node)) => state.next(node, context),
+            (State::KeptJoin(state), Operator::HashJoin(node)) => state.next(node, context),
             (State::MergeJoin(state), Operator::MergeJoin(node)) => state.next(node, context),
             (State::IndexJoin(state), Operator::IndexJoin(node)) => state.next(node, context),
             (State::SetOperation(state), Operator::SetOperation { left, right, kind, all }) => {
@@ -294,6 +300,7 @@ impl Node {
                 state.expect_rows(input, calls, rows)
             }
             (State::NestedLoop(state), Operator::NestedLoop(join)) => state.expect_rows(join, rows),
+            (State::KeptJoin(state), Operator::HashJoin(join)) => state.expect_rows(join, rows),
             (State::IndexJoin(state), Operator::IndexJoin(join)) => state.expect_rows(join, rows),
             (State::Append(state), Operator::Append { inputs, .. }) => {
                 state.expect_rows(inputs, rows)
@@ -443,6 +450,7 @@ impl Node {
                 state.rescan(input, changed);
             }
             (State::NestedLoop(state), Operator::NestedLoop(node)) => state.rescan(node, changed),
+            (State::KeptJoin(state), Operator::HashJoin(node)) => state.rescan(node, changed),
             _ => *self = Node::new(plan),
         }
     }

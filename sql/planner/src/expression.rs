@@ -224,6 +224,8 @@ pub struct SubPlan {
     pub ty: SqlType,
     /// Whether the subquery calls a volatile function or locks rows, at any depth.
     pub is_volatile: bool,
+    /// Whether the subquery's value may be reused for an outer row with identical `parameters`.
+    pub is_memoized: bool,
 }
 
 #[derive(Clone)]

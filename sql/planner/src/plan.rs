@@ -51,7 +51,7 @@ pub enum Operator {
     VirtualScan {
         relation: Arc<Relation>,
         columns: Vec<usize>,
-        equals: Vec<(usize, Expr)>,
+        equals: Vec<(crate::optimize::system_catalogs::Key, Expr)>,
         filter: Option<Expr>,
     },
     /// Keeps the rows that satisfy `condition`. If `one_time` is set, the condition uses no input
@@ -502,6 +502,8 @@ pub struct NestedLoop {
     pub parameters: Vec<(ExecParameter, Expr)>,
     /// The join condition, evaluated over the left row followed by the right row.
     pub condition: Option<Expr>,
+    /// Whether the right side's rows may be reused for a left row with identical `parameters`.
+    pub is_memoized: bool,
 }
 
 #[derive(Clone)]
@@ -518,6 +520,25 @@ pub struct HashJoin {
     /// The join condition other than the key equalities, evaluated over the left row followed by
     /// the right row.
     pub condition: Option<Expr>,
+    pub mode: HashJoinMode,
+}
+
+#[derive(Clone)]
+pub enum HashJoinMode {
+    Plain,
+    /// A semi-join that hashes the rows that it filters. It is a `Right` join without a condition
+    /// that yields each matched right row once, with NULL in the left columns.
+    RightSemi,
+    /// As `RightSemi`, but yields the unmatched right rows.
+    RightAnti,
+    /// The join is part of a plan that runs repeatedly, and its right side is the same in each run.
+    /// The right side is read once for the whole statement. The kind is `Inner`, `Left`, `Semi` or
+    /// `Anti`, there may be no keys, and the rows keep the order of both sides.
+    KeepsTable {
+        /// If the left side is one row without columns, a plan that gives the join's rows without a
+        /// hash table. The first few runs use it.
+        direct: Option<Box<Plan>>,
+    },
 }
 
 #[derive(Clone)]

@@ -2,26 +2,40 @@
 //!
 //! An uncorrelated subquery runs once per statement; under `IN`, its rows are hashed if the
 //! comparison allows it. A correlated subquery runs for each outer row, whose values are passed in
-//! execution parameters.
+//! execution parameters, unless a [`Memo`] has its value.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use planner::expression::{Expr, SubPlan, SubPlanKind};
+use planner::plan::HashJoin;
 use types::{Array, Datum, Row, SqlError, SqlResult, builtin, sqlstate};
 
 use super::{call_test, evaluate as evaluate_expression};
 use crate::context::{Context, internal};
 use crate::inspect::expression_type;
 use crate::keys::{HashKey, normalize};
-use crate::memory::{Reservation, row_bytes};
+use crate::memory::{Reservation, datum_bytes, row_bytes};
 use crate::node::Node;
+use crate::operators::kept_rows::KeptRows;
+use crate::operators::memo::Memo;
 use crate::operators::row_set::{RowSet, RowSetBuilder};
 use crate::spill::{BufferCursor, RowBuffer};
 
-/// The state kept between evaluations of one subquery.
+/// The state kept between evaluations of one subquery, or between runs of one hash join.
+#[derive(Default)]
 pub(crate) struct SubPlanState {
     node: Option<Node>,
+    memo: Option<Memo<Datum>>,
     result: Option<CachedResult>,
+    kept_rows: Option<Arc<Mutex<KeptRows>>>,
+}
+
+/// Returns the table that a hash join keeps. Like the results of subqueries, it is discarded when a
+/// WITH query that it may read is computed again.
+pub(crate) fn kept_rows(join: &HashJoin, context: &Context) -> Arc<Mutex<KeptRows>> {
+    let mut states = context.subplans.borrow_mut();
+    let kept = &mut states.entry(std::ptr::from_ref(join) as usize).or_default().kept_rows;
+    Arc::clone(kept.get_or_insert_with(|| Arc::new(Mutex::new(KeptRows::new(join, context)))))
 }
 
 #[derive(Clone)]
@@ -58,10 +72,8 @@ pub(super) fn evaluate(subplan: &SubPlan, row: &[Datum], context: &Context) -> S
             Some(known) => known,
             None => {
                 let result = compute_cached(subplan, context)?;
-                context
-                    .subplans
-                    .borrow_mut()
-                    .insert(slot, SubPlanState { node: None, result: Some(result.clone()) });
+                context.subplans.borrow_mut().entry(slot).or_default().result =
+                    Some(result.clone());
                 result
             }
         };
@@ -73,17 +85,35 @@ pub(super) fn evaluate(subplan: &SubPlan, row: &[Datum], context: &Context) -> S
     }
     // Take the subquery's execution state out of the map while it runs, so that a recursive
     // evaluation of the same subquery creates its own state.
-    let taken = context.subplans.borrow_mut().remove(&slot).and_then(|state| state.node);
-    let mut node = match taken {
-        Some(mut node) => {
-            node.rescan(&subplan.plan, true);
-            node
-        }
-        None => Node::new(&subplan.plan),
-    };
-    let result = run(subplan, &mut node, row, context);
-    context.subplans.borrow_mut().insert(slot, SubPlanState { node: Some(node), result: None });
+    let mut state = context.subplans.borrow_mut().remove(&slot).unwrap_or_default();
+    let result = state.run_correlated(subplan, row, context);
+    context.subplans.borrow_mut().insert(slot, state);
     result
+}
+
+impl SubPlanState {
+    fn run_correlated(
+        &mut self,
+        subplan: &SubPlan,
+        row: &[Datum],
+        context: &Context,
+    ) -> SqlResult<Datum> {
+        if subplan.is_memoized {
+            let memo = self.memo.get_or_insert_with(|| Memo::new(&subplan.plan, context));
+            if let Some(value) = memo.find(&subplan.parameters, context) {
+                return Ok(value);
+            }
+        }
+        if let Some(node) = &mut self.node {
+            node.rescan(&subplan.plan, true);
+        }
+        let node = self.node.get_or_insert_with(|| Node::new(&subplan.plan));
+        let value = run(subplan, node, row, context)?;
+        if let Some(memo) = self.memo.as_mut().filter(|memo| memo.is_recording()) {
+            memo.store(value.clone(), datum_bytes(&value), context);
+        }
+        Ok(value)
+    }
 }
 
 fn kind_number(kind: &SubPlanKind) -> usize {

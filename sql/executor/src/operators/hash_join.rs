@@ -8,7 +8,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use hashbrown::HashTable;
-use planner::plan::{HashJoin, JoinKind};
+use planner::plan::{HashJoin, HashJoinMode, JoinKind};
+use planner::walk::has_subplan;
 use protocol::threshold::Threshold;
 use types::{Datum, Row, SqlResult};
 
@@ -66,7 +67,7 @@ enum Probe {
 /// hashes fall into the same partition.
 struct PartitionPair {
     left: Option<SpillFile>,
-    right: Option<SpillFile>,
+    right: Option<SpillReader>,
     depth: u32,
 }
 
@@ -93,6 +94,8 @@ struct BuildRow {
     next: u32,
     last: u32,
     matched: bool,
+    /// False if the key contains a NULL.
+    is_findable: bool,
 }
 
 const END_OF_CHAIN: u32 = u32::MAX;
@@ -122,6 +125,7 @@ impl Table {
             next: END_OF_CHAIN,
             last: number,
             matched: false,
+            is_findable,
         });
         if !is_findable {
             return;
@@ -157,6 +161,14 @@ impl Table {
             first.hash == hash && self.key_values(first).equals(keys)
         };
         self.chains.find(hash, equals).copied()
+    }
+
+    /// Marks the rows that have the key of row `first` as matched, unless they already are.
+    fn mark_matched(&mut self, first: u32) {
+        let mut next = first;
+        while let Some(entry) = self.rows.get_mut(next as usize).filter(|entry| !entry.matched) {
+            (entry.matched, next) = (true, entry.next);
+        }
     }
 
     /// Returns the first row whose join key, which must have one column, equals `key`.
@@ -254,8 +266,9 @@ impl HashJoinState {
         let is_right = |column: usize| column.checked_sub(width);
         if let Some(filter) = filter.through(is_left).filter(|_| !keeps_rights) {
             self.left.node.push_key_filter(&join.left, filter);
-        } else if let Some(filter) =
-            filter.through(is_right).filter(|_| join.kind == JoinKind::Inner)
+        } else if let Some(filter) = filter
+            .through(is_right)
+            .filter(|_| matches!(join.kind, JoinKind::Inner | JoinKind::Right))
         {
             self.right.node.push_key_filter(&join.right, filter);
         }
@@ -355,11 +368,23 @@ impl HashJoinState {
     }
 
     fn build(&mut self, join: &HashJoin, context: &Context) -> SqlResult<()> {
+        // A subquery in a right key must not run, and perhaps fail, if there is nothing to join.
+        if join.right_keys.iter().any(has_subplan)
+            && !matches!(join.kind, JoinKind::Right | JoinKind::Full)
+        {
+            let Some(first) = self.left.next_row(&join.left, context)? else {
+                self.phase = Phase::Done;
+                return Ok(());
+            };
+            self.buffered.push_back(first);
+        }
         self.filter_build_side(join, context)?;
         let scope = context.scope();
         let mut table = Table::new(join, context);
         let mut partitions: Option<Partitions> = None;
+        let mut count = 0usize;
         while let Some(row) = self.right.next_row(&join.right, context)? {
+            count += 1;
             self.right_is_empty = false;
             let key = built_key(&table, join, &row, &scope)?;
             self.right_has_null |= key.is_none();
@@ -368,12 +393,12 @@ impl HashJoinState {
                 continue;
             }
             if let Some(partitions) = &mut partitions {
-                partitions.append(context, partition_hash(key.as_ref()), &row)?;
+                partitions.append(context, partition_hash(key.as_ref(), count), &row)?;
                 continue;
             }
             table.insert(key, row);
             if table.reservation.should_spill() {
-                partitions = Some(spill_table(&mut table, join, 0, context)?);
+                partitions = Some(spill_table(&mut table, 0, context)?);
             }
         }
         let Some(rights) = partitions else {
@@ -397,7 +422,11 @@ impl HashJoinState {
         let depth = rights.depth();
         for (left, right) in lefts.finish()?.into_iter().zip(rights.finish()?) {
             if left.is_some() || right.is_some() {
-                self.work.push(PartitionPair { left, right, depth });
+                self.work.push(PartitionPair {
+                    left,
+                    right: right.as_ref().map(SpillFile::reader),
+                    depth,
+                });
             }
         }
         Ok(())
@@ -412,7 +441,7 @@ impl HashJoinState {
         let scope = context.scope();
         let mut table = Table::new(join, context);
         let mut partitions: Option<Partitions> = None;
-        let mut reader = work.right.as_ref().map(SpillFile::reader);
+        let mut reader = work.right;
         let mut count = 0usize;
         while let Some(row) = reader.as_mut().map_or(Ok(None), SpillReader::next_row)? {
             count += 1;
@@ -421,7 +450,7 @@ impl HashJoinState {
             }
             let key = built_key(&table, join, &row, &scope)?;
             if let Some(partitions) = &mut partitions {
-                partitions.append(context, partition_hash(key.as_ref()), &row)?;
+                partitions.append(context, partition_hash(key.as_ref(), count), &row)?;
                 continue;
             }
             table.insert(key, row);
@@ -429,13 +458,19 @@ impl HashJoinState {
                 if work.depth + 1 >= MAXIMUM_PARTITION_DEPTH {
                     // The rows have been repartitioned the maximum number of times, and presumably
                     // all have the same key, so further partitioning would not separate them. Keep
-                    // them in memory, and fail only above the hard memory limit.
-                    if table.reservation.exceeds_hard_limit() {
+                    // them in memory up to the hard memory limit.
+                    if !table.reservation.exceeds_hard_limit() {
+                        continue;
+                    }
+                    if !matches!(join.kind, JoinKind::Inner | JoinKind::Right) {
                         return Err(out_of_memory(table.reservation.budget()));
                     }
-                    continue;
+                    // No left row depends on all right rows, so the rest can be joined separately.
+                    let left = work.left.clone();
+                    self.work.push(PartitionPair { left, right: reader, depth: work.depth });
+                    break;
                 }
-                partitions = Some(spill_table(&mut table, join, work.depth + 1, context)?);
+                partitions = Some(spill_table(&mut table, work.depth + 1, context)?);
             }
         }
         if let Some(rights) = partitions {
@@ -487,11 +522,17 @@ impl HashJoinState {
             let Some(table) = &mut self.table else {
                 break;
             };
-            let keys = borrowed_keys(&join.left_keys, &left, &scope)?;
-            let null = keys.iter().any(|value| value.is_null());
-            let first = if null { None } else { table.find(hash_of(&keys), &keys) };
-            drop(keys);
+            let (mut null, mut first) = (false, None);
+            if !self.right_is_empty {
+                let keys = borrowed_keys(&join.left_keys, &left, &scope)?;
+                null = keys.iter().any(|value| value.is_null());
+                first = if null { None } else { table.find(hash_of(&keys), &keys) };
+            }
             let matched = match first {
+                Some(first) if !matches!(join.mode, HashJoinMode::Plain) => {
+                    table.mark_matched(first);
+                    true
+                }
                 Some(first) => {
                     candidate.join(join, &mut left, first, &mut table.rows, context, &mut output)?
                 }
@@ -517,7 +558,8 @@ impl HashJoinState {
         Ok(())
     }
 
-    /// Emits the right rows without a match, starting at position `from`.
+    /// Emits the right rows without a match, starting at position `from`. A right semi-join emits
+    /// those with a match instead.
     fn unmatched(&mut self, join: &HashJoin, from: usize) {
         let Some(table) = &mut self.table else {
             self.phase = Phase::NextPartition;
@@ -527,7 +569,7 @@ impl HashJoinState {
         let width = join.left.columns.len();
         let (mut output, nulls) = (Batch::new(), vec![Datum::Null; width]);
         for entry in &table.rows[from..end] {
-            if !entry.matched {
+            if entry.matched == matches!(join.mode, HashJoinMode::RightSemi) {
                 output.push_pair(&nulls, &entry.row);
             }
         }
@@ -538,17 +580,11 @@ impl HashJoinState {
 }
 
 /// Moves the rows of the in-memory hash table to spill partitions on disk.
-fn spill_table(
-    table: &mut Table,
-    join: &HashJoin,
-    depth: u32,
-    context: &Context,
-) -> SqlResult<Partitions> {
-    let scope = context.scope();
+fn spill_table(table: &mut Table, depth: u32, context: &Context) -> SqlResult<Partitions> {
     let mut partitions = Partitions::new(depth);
-    for entry in table.rows.drain(..) {
-        let keys = borrowed_keys(&join.right_keys, &entry.row, &scope)?;
-        partitions.append(context, hash_of(&keys), &entry.row)?;
+    for (number, entry) in table.rows.drain(..).enumerate() {
+        let hash = if entry.is_findable { entry.hash } else { partition_hash(None, number) };
+        partitions.append(context, hash, &entry.row)?;
     }
     table.chains = HashTable::new();
     table.rows.shrink_to_fit();
@@ -600,9 +636,9 @@ fn built_key(
 }
 
 /// The hash that selects a row's spill partition. A row with a NULL key (`None`) matches nothing,
-/// so it can go to any partition.
-fn partition_hash(key: Option<&(u64, Row)>) -> u64 {
-    key.map_or(0, |(hash, _)| *hash)
+/// so such rows are spread over the partitions by their `number`.
+fn partition_hash(key: Option<&(u64, Row)>, number: usize) -> u64 {
+    key.map_or_else(|| hash_all([&Datum::Int8(number as i64)]), |(hash, _)| *hash)
 }
 
 /// A reusable row for evaluating the residual join condition on a pair of rows.

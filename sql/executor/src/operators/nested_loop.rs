@@ -1,24 +1,98 @@
 //! Nested loop joins: the right side runs once per left row.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use planner::plan::{JoinKind, NestedLoop};
 use types::{Datum, Row, SqlResult};
 
+use super::memo::Memo;
 use crate::batch::{Batch, BatchReader};
 use crate::context::Context;
 use crate::evaluate::{evaluate, evaluate_borrowed};
+use crate::memory::datum_bytes;
 use crate::node::{BATCH_ROWS, BatchSize, Input};
 use crate::spill::{BufferCursor, RowBuffer};
 
 pub struct NestedLoopState {
     left: Input,
-    right: Input,
+    right: RightSide,
     /// The current left row, and whether it has matched.
     current: Option<(Row, bool)>,
-    right_is_fresh: bool,
     kept: Option<BufferedRight>,
     size: BatchSize,
+}
+
+/// The right input, and its rows for earlier parameter values if the join is memoized.
+struct RightSide {
+    input: Input,
+    is_fresh: bool,
+    memo: Option<Memo<Arc<[Row]>>>,
+    /// The rows of the current run, while the memo records it.
+    recorded: Vec<Row>,
+    /// The memo's rows for the current left row, and how many of them have been read.
+    replayed: Option<(Arc<[Row]>, usize)>,
+}
+
+impl RightSide {
+    /// Begins the run for a left row.
+    fn start(&mut self, join: &NestedLoop, left: &Row, context: &Context) -> SqlResult<()> {
+        let scope = context.scope();
+        for (id, expression) in &join.parameters {
+            let value = evaluate(expression, left, &scope)?;
+            context.set_exec_parameter(*id, value);
+        }
+        if join.is_memoized {
+            let memo = self.memo.get_or_insert_with(|| Memo::new(&join.right, context));
+            self.recorded.clear();
+            self.replayed = memo.find(&join.parameters, context).map(|rows| (rows, 0));
+            if self.replayed.is_some() {
+                return Ok(());
+            }
+        }
+        if !std::mem::replace(&mut self.is_fresh, false) {
+            self.input.rescan(&join.right, !join.parameters.is_empty());
+        }
+        if matches!(join.kind, JoinKind::Semi | JoinKind::Anti) {
+            self.input.node.expect_rows(&join.right, 1);
+        }
+        Ok(())
+    }
+
+    fn next(&mut self, join: &NestedLoop, context: &Context) -> SqlResult<Option<&[Datum]>> {
+        if let Some((rows, read)) = &mut self.replayed {
+            *read += 1;
+            return Ok(rows.get(*read - 1).map(Vec::as_slice));
+        }
+        let row = self.input.next_slice(&join.right, context)?;
+        let Some(memo) = self.memo.as_mut().filter(|memo| memo.is_recording()) else {
+            return Ok(row);
+        };
+        if let Some(row) = row {
+            if !memo.reserve(size_of::<Row>() + row.iter().map(datum_bytes).sum::<usize>(), context)
+            {
+                self.recorded = Vec::new();
+                return Ok(Some(row));
+            }
+            self.recorded.push(row.to_vec());
+        }
+        // Without a condition, the first row is all that a semi- or anti-join reads.
+        let needs_one =
+            join.condition.is_none() && matches!(join.kind, JoinKind::Semi | JoinKind::Anti);
+        if row.is_none() || needs_one {
+            memo.store(self.recorded.drain(..).collect(), 0, context);
+        }
+        Ok(row)
+    }
+
+    fn rescan(&mut self, join: &NestedLoop, changed: bool) {
+        self.input.rescan(&join.right, changed || !join.parameters.is_empty());
+        (self.is_fresh, self.replayed) = (true, None);
+        // The right side may also read the parameters of an enclosing plan.
+        if changed {
+            self.memo = None;
+        }
+    }
 }
 
 /// The buffered right side of a RIGHT or FULL join, with a match flag per row.
@@ -43,9 +117,14 @@ impl NestedLoopState {
     pub fn new(join: &NestedLoop) -> NestedLoopState {
         NestedLoopState {
             left: Input::new(&join.left),
-            right: Input::new(&join.right),
+            right: RightSide {
+                input: Input::new(&join.right),
+                is_fresh: true,
+                memo: None,
+                recorded: Vec::new(),
+                replayed: None,
+            },
             current: None,
-            right_is_fresh: true,
             kept: None,
             size: BatchSize::default(),
         }
@@ -58,8 +137,7 @@ impl NestedLoopState {
 
     pub fn rescan(&mut self, join: &NestedLoop, changed: bool) {
         self.left.rescan(&join.left, changed);
-        self.right.rescan(&join.right, changed);
-        self.right_is_fresh = true;
+        self.right.rescan(join, changed);
         self.current = None;
         self.kept = None;
     }
@@ -81,7 +159,7 @@ impl NestedLoopState {
                 let Some(row) = self.left.next_row(&join.left, context)? else {
                     break;
                 };
-                self.start_right(join, &row, context)?;
+                self.right.start(join, &row, context)?;
                 self.current = Some((row, false));
             }
             let Some((left, matched)) = &mut self.current else {
@@ -91,7 +169,7 @@ impl NestedLoopState {
             if steps.is_multiple_of(1024) {
                 context.check_interrupts()?;
             }
-            let finished = match self.right.next_slice(&join.right, context)? {
+            let finished = match self.right.next(join, context)? {
                 Some(right) => {
                     let truth = test_pair(join, left, right, context)?;
                     match join.kind {
@@ -124,26 +202,10 @@ impl NestedLoopState {
         Ok(if output.is_empty() { None } else { Some(output) })
     }
 
-    fn start_right(&mut self, join: &NestedLoop, left: &Row, context: &Context) -> SqlResult<()> {
-        let scope = context.scope();
-        for (id, expression) in &join.parameters {
-            let value = evaluate(expression, left, &scope)?;
-            context.set_exec_parameter(*id, value);
-        }
-        if !self.right_is_fresh {
-            self.right.rescan(&join.right, !join.parameters.is_empty());
-        }
-        self.right_is_fresh = false;
-        if matches!(join.kind, JoinKind::Semi | JoinKind::Anti) {
-            self.right.node.expect_rows(&join.right, 1);
-        }
-        Ok(())
-    }
-
     fn next_buffered(&mut self, join: &NestedLoop, context: &Context) -> SqlResult<Option<Batch>> {
         if self.kept.is_none() {
             let mut rows = RowBuffer::new(context);
-            while let Some(row) = self.right.next_row(&join.right, context)? {
+            while let Some(row) = self.right.input.next_row(&join.right, context)? {
                 rows.push(context, row)?;
             }
             rows.finish()?;

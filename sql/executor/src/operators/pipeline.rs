@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use planner::expression::Expr;
-use planner::plan::{HashJoin, JoinKind, Operator, Plan};
+use planner::plan::{HashJoin, HashJoinMode, JoinKind, Operator, Plan};
 use types::{Datum, Row, SqlResult};
 
 use super::hash_join::Table;
@@ -114,6 +114,7 @@ pub fn scan_below<'a>(plan: &'a Plan, context: &Context) -> Option<&'a Plan> {
             }
             Operator::HashJoin(join)
                 if ProbeOutput::of(join.kind).is_some()
+                    && matches!(join.mode, HashJoinMode::Plain)
                     && join.left_keys.iter().chain(&join.condition).all(is_infallible) =>
             {
                 &join.left

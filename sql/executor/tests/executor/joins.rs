@@ -3,7 +3,7 @@
 
 use crate::support::*;
 use planner::expression::Expr;
-use planner::plan::{HashJoin, JoinKind, MergeJoin, NestedLoop, Operator, Plan};
+use planner::plan::{HashJoin, HashJoinMode, JoinKind, MergeJoin, NestedLoop, Operator, Plan};
 use types::{Datum, Row, compare};
 
 const KINDS: [JoinKind; 7] = [
@@ -102,6 +102,7 @@ fn check(budget: usize, sizes: &[(usize, usize)], distinct: i32) {
                             left_keys: vec![column(0)],
                             right_keys: vec![column(0)],
                             condition: extra_condition(extra),
+                            mode: HashJoinMode::Plain,
                         })),
                         4,
                     );
@@ -117,6 +118,7 @@ fn check(budget: usize, sizes: &[(usize, usize)], distinct: i32) {
                         kind,
                         parameters: Vec::new(),
                         condition: Some(Expr::And(parts)),
+                        is_memoized: false,
                     })),
                     4,
                 );
@@ -170,6 +172,7 @@ fn lateral_join_rescans_right_side_per_left_row() {
             kind: JoinKind::Inner,
             parameters: vec![(0, column(0))],
             condition: None,
+            is_memoized: false,
         })),
         2,
     );

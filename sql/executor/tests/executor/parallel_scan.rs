@@ -7,7 +7,8 @@ use crate::support::*;
 use executor::{Environment, Execution, RowCodec};
 use planner::expression::Expr;
 use planner::plan::{
-    AggregateNode, HashJoin, JoinKind, Operator, Plan, Scan, ScanColumn, StatementKind,
+    AggregateNode, HashJoin, HashJoinMode, JoinKind, Operator, Plan, Scan, ScanColumn,
+    StatementKind,
 };
 use protocol::storage::Direction;
 use types::{Datum, oid};
@@ -134,6 +135,7 @@ fn hash_join_results_are_unchanged_by_filtering_the_probe_side_scan() {
                     left_keys: vec![column(0)],
                     right_keys: vec![column(0)],
                     condition: None,
+                    mode: HashJoinMode::Plain,
                 })),
                 2,
             );
@@ -145,6 +147,7 @@ fn hash_join_results_are_unchanged_by_filtering_the_probe_side_scan() {
             left_keys: vec![column(0)],
             right_keys: vec![column(0)],
             condition: None,
+            mode: HashJoinMode::Plain,
         };
         let found = query(plan(Operator::HashJoin(Box::new(join)), 3), &env).expect("valid");
         found.len()
@@ -174,6 +177,7 @@ fn hash_join_results_are_unchanged_by_filtering_the_build_side_scan() {
             left_keys: vec![column(0)],
             right_keys: vec![column(0)],
             condition: None,
+            mode: HashJoinMode::Plain,
         };
         query(plan(Operator::HashJoin(Box::new(join)), 3), &env).expect("valid").len()
     };

@@ -9,7 +9,8 @@ use executor::{Environment, Execution, RowCodec};
 use functions::{FunctionBody, FunctionDef};
 use planner::expression::{Aggregate, Expr, SortKey};
 use planner::plan::{
-    AggregateNode, HashJoin, JoinKind, Operator, Plan, Scan, ScanColumn, StatementKind,
+    AggregateNode, HashJoin, HashJoinMode, JoinKind, Operator, Plan, Scan, ScanColumn,
+    StatementKind,
 };
 use protocol::storage::Direction;
 use types::{Datum, Row, oid};
@@ -127,7 +128,8 @@ fn join(left: Plan, key: usize, right: &[Row], kind: JoinKind, condition: Option
     let mut right = values(right);
     right.columns = plan(Operator::Values { rows: Vec::new() }, 2).columns;
     let (left_keys, right_keys) = (vec![column(key)], vec![column(0)]);
-    let join = HashJoin { left, right, kind, left_keys, right_keys, condition };
+    let join =
+        HashJoin { left, right, kind, left_keys, right_keys, condition, mode: HashJoinMode::Plain };
     plan(Operator::HashJoin(Box::new(join)), width)
 }
 

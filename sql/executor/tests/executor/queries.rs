@@ -67,6 +67,7 @@ fn subplan(kind: SubPlanKind, plan: Plan, parameters: Vec<(usize, Expr)>) -> Exp
         parameters,
         ty: INT4,
         is_volatile: false,
+        is_memoized: true,
     }))
 }
 

@@ -14,6 +14,7 @@ use super::scope::Boundary;
 use super::select::{BoundQuery, bind_query};
 use super::{Binder, error, unsupported};
 use crate::expression::{ExecParameter, Expr, SubPlan, SubPlanKind};
+use crate::families::Family;
 use crate::logical::{Columns, Logical, Output, Subquery};
 use crate::walk::type_of;
 
@@ -47,7 +48,7 @@ pub(super) fn make_subplan(
         columns: bound.outputs.iter().map(|output| output.id).collect(),
         first_row_only,
     });
-    Expr::SubPlan(Box::new(SubPlan { kind, plan, parameters, ty, is_volatile }))
+    Expr::SubPlan(Box::new(SubPlan { kind, plan, parameters, ty, is_volatile, is_memoized: false }))
 }
 
 /// Binds a single-row subquery as a record. Also returns the types of its fields.
@@ -258,8 +259,9 @@ fn bind_quantified_query(
             casts.push((id, right));
             bound.outputs[position].id = id;
         }
-        hashable =
-            hashable && call.function.oid < oid::FIRST_USER_OID && type_of(&left).oid == wanted.oid;
+        hashable = hashable
+            && call.function.oid < oid::FIRST_USER_OID
+            && Family::of(type_of(&left).oid) == Family::of(wanted.oid);
         lefts.push(left);
         tests.push(call.function);
     }

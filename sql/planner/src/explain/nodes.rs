@@ -8,9 +8,9 @@ use protocol::storage::Direction;
 use super::deparse::{expression, sort_keys};
 use crate::expression::{Aggregate, Expr, SortKey, WindowCall};
 use crate::plan::{
-    AggregateNode, BitmapSource, ConflictAction, EqualTo, Estimate, HashJoin, IndexJoin,
-    IndexRange, Insert, JoinKind, MergeJoin, Operator, Plan, ProjectSetItem, Scan, ScanColumn,
-    SetCall, SetKind, Statement, Target,
+    AggregateNode, BitmapSource, ConflictAction, EqualTo, Estimate, HashJoin, HashJoinMode,
+    IndexJoin, IndexRange, Insert, JoinKind, MergeJoin, Operator, Plan, ProjectSetItem, Scan,
+    ScanColumn, SetCall, SetKind, Statement, Target,
 };
 use crate::walk;
 
@@ -63,6 +63,7 @@ fn count_tables(plan: &Plan) -> usize {
         | Operator::WorkingTable { .. } => 1,
         Operator::IndexJoin(join) => 1 + count_tables(&join.left),
         Operator::NestedLoop(join) => count_tables(&join.left) + count_tables(&join.right),
+        Operator::HashJoin(join) if is_search(join) => count_tables(&join.right),
         Operator::HashJoin(join) => count_tables(&join.left) + count_tables(&join.right),
         Operator::MergeJoin(join) => count_tables(&join.left) + count_tables(&join.right),
         Operator::Append { inputs, .. } => inputs.iter().map(count_tables).max().unwrap_or(0),
@@ -84,6 +85,14 @@ fn count_tables(plan: &Plan) -> usize {
         Operator::Merge(node) => count_tables(&node.input),
         _ => 1,
     }
+}
+
+/// Whether a hash join searches its right side by outer values, and has no left side of its own.
+fn is_search(join: &HashJoin) -> bool {
+    matches!(join.mode, HashJoinMode::KeepsTable { .. })
+        && join.kind == JoinKind::Inner
+        && join.left.columns.is_empty()
+        && matches!(&join.left.operator, Operator::Values { rows } if rows.len() == 1)
 }
 
 struct Writer {
@@ -163,8 +172,12 @@ impl Writer {
             Operator::Values { rows } => exprs.extend(rows.iter().flatten()),
             Operator::Filter { condition, .. } => exprs.push(condition),
             Operator::Project { expressions, .. } => exprs.extend(expressions),
-            Operator::NestedLoop(join) => exprs.extend(&join.condition),
-            Operator::HashJoin(join) => exprs.extend(&join.condition),
+            Operator::NestedLoop(join) => {
+                exprs.extend(join.parameters.iter().map(|pair| &pair.1).chain(&join.condition));
+            }
+            Operator::HashJoin(join) => {
+                exprs.extend(join.left_keys.iter().chain(&join.right_keys).chain(&join.condition));
+            }
             Operator::Update(update) => exprs.extend(update.assignments.iter().map(|pair| &pair.1)),
             _ => {}
         }
@@ -217,6 +230,7 @@ impl Writer {
                 let sides = [self.node(&join.left), self.node(&join.right)];
                 join_node("Nested Loop", join.kind, sides, None, join.condition.as_ref(), estimate)
             }
+            Operator::HashJoin(join) if is_search(join) => self.hash_search(join, estimate),
             Operator::HashJoin(join) => self.hash_join(join, estimate),
             Operator::MergeJoin(join) => self.merge_join(join, estimate),
             Operator::IndexJoin(join) => self.index_join(join, estimate),
@@ -401,17 +415,40 @@ impl Writer {
 
     fn hash_join<'p>(&mut self, join: &'p HashJoin, estimate: Estimate) -> Node<'p> {
         let (left, right) = (self.node(&join.left), self.node(&join.right));
-        let keys = ("Hash Cond", keys_text(&join.left_keys, &left, &join.right_keys, &right));
-        let mut hash = over("Hash", &join.right, right);
+        let keys = hash_condition(join, &left, &right);
+        let is_kept = matches!(join.mode, HashJoinMode::KeepsTable { .. });
+        let (method, store) = match (keys.is_some(), is_kept) {
+            (true, true) => ("Hash Join", "Kept Hash"),
+            (true, false) => ("Hash Join", "Hash"),
+            (false, _) => ("Nested Loop", "Materialize"),
+        };
+        let mut hash = over(store, &join.right, right);
         hash.estimate.startup_cost = hash.estimate.total_cost;
-        join_node(
-            "Hash Join",
-            join.kind,
-            [left, hash],
-            Some(keys),
-            join.condition.as_ref(),
-            estimate,
-        )
+        let mut node =
+            join_node(method, join.kind, [left, hash], keys, join.condition.as_ref(), estimate);
+        match join.mode {
+            HashJoinMode::RightSemi => "Hash Right Semi Join".clone_into(&mut node.name),
+            HashJoinMode::RightAnti => "Hash Right Anti Join".clone_into(&mut node.name),
+            HashJoinMode::Plain | HashJoinMode::KeepsTable { .. } => {}
+        }
+        node
+    }
+
+    /// Builds the node of a search by outer values. If there is a direct plan, that is shown, with
+    /// the hash table as its child.
+    fn hash_search<'p>(&mut self, join: &'p HashJoin, estimate: Estimate) -> Node<'p> {
+        let right = self.node(&join.right);
+        let keys = hash_condition(join, &self.node(&join.left), &right);
+        let mut hash =
+            over(if keys.is_some() { "Kept Hash" } else { "Materialize" }, &join.right, right);
+        hash.estimate = estimate;
+        hash.properties.extend(keys);
+        let filter = join.condition.as_ref().map(|condition| expression(condition, &hash.outputs));
+        hash.properties.extend(filter.map(|filter| ("Filter", filter)));
+        let HashJoinMode::KeepsTable { direct: Some(direct) } = &join.mode else { return hash };
+        let mut node = self.node(direct);
+        node.children.push((Some("SubPlan for later runs".to_owned()), hash));
+        node
     }
 
     fn merge_join<'p>(&mut self, join: &'p MergeJoin, estimate: Estimate) -> Node<'p> {
@@ -757,6 +794,15 @@ fn join_name(kind: JoinKind, base: &str) -> String {
         "Nested Loop" => format!("Nested Loop {word} Join"),
         other => format!("{} {word} Join", other.trim_end_matches(" Join")),
     }
+}
+
+fn hash_condition(
+    join: &HashJoin,
+    left: &Node<'_>,
+    right: &Node<'_>,
+) -> Option<(&'static str, String)> {
+    let text = || ("Hash Cond", keys_text(&join.left_keys, left, &join.right_keys, right));
+    (!join.left_keys.is_empty()).then(text)
 }
 
 fn keys_text(left_keys: &[Expr], left: &Node<'_>, right_keys: &[Expr], right: &Node<'_>) -> String {

@@ -1,13 +1,13 @@
 //! Plans DISTINCT and DISTINCT ON.
 
-use types::SqlResult;
+use types::{Datum, SqlResult, SqlType, oid};
 
-use super::order::grouping_order;
+use super::order::{grouping_order, has_one_value};
 use super::physical::{Need, Physical, Planner};
 use super::row_goal::goal_before_grouping;
 use crate::expression::{Expr, SortKey};
 use crate::logical::{ColumnId, Logical};
-use crate::plan::Operator;
+use crate::plan::{Estimate, Operator};
 
 pub(super) fn plan_distinct(
     planner: &mut Planner<'_>,
@@ -33,6 +33,21 @@ pub(super) fn plan_distinct(
     }
     let input = planner.project_to(input, &columns)?;
     let mut estimate = input.plan.estimate;
+    // If all rows are equal, the first one is the result.
+    if (0..columns.len()).all(|position| has_one_value(&input.plan, position))
+        && !planner.settings.is_reference
+        && !planner.columns.effects.is_volatile
+    {
+        let limit = Some(Expr::Constant { value: Datum::Int8(1), ty: SqlType::new(oid::INT8) });
+        let operator =
+            Operator::Limit { input: Box::new(input.plan), limit, offset: None, with_ties: None };
+        return Ok(planner.physical(
+            operator,
+            columns,
+            Estimate { rows: 1.0, ..estimate },
+            Vec::new(),
+        ));
+    }
     estimate.total_cost += estimate.rows * planner.settings.cpu_operator * 2.0;
     estimate.rows = planner.estimator(estimate.rows).groups(keys.iter());
     let operator = Operator::Distinct { input: Box::new(input.plan) };

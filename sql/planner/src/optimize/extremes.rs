@@ -105,6 +105,7 @@ pub(super) fn plan_extremes(
                     kind: JoinKind::Inner,
                     parameters: Vec::new(),
                     condition: None,
+                    is_memoized: false,
                 };
                 let operator = Operator::NestedLoop(Box::new(join));
                 planner.physical(operator, layout, estimate, Vec::new())

@@ -36,13 +36,17 @@ pub fn may_fail(expr: &Expr) -> bool {
     may_fail_for(expr, &|_| true)
 }
 
+/// Whether the expression raises no error for any row or parameter, and runs no subquery.
+pub fn never_fails(expr: &Expr) -> bool {
+    !walk::any(expr, &|part| !is_total(part) || matches!(part, Expr::SubPlan(_)))
+}
+
 /// Combines the conditions with AND, putting those that cannot raise an error first. The conditions
 /// that can raise an error keep their relative order, because an earlier one may exclude the rows
 /// for which a later one would fail.
 pub fn ordered_conjunction(mut terms: Vec<Expr>) -> Option<Expr> {
-    let is_risky = |part: &Expr| !is_total(part) || matches!(part, Expr::SubPlan(_));
     if terms.len() > 1 {
-        terms.sort_by_cached_key(|term| walk::any(term, &is_risky));
+        terms.sort_by_cached_key(|term| !never_fails(term));
     }
     walk::conjunction(terms)
 }

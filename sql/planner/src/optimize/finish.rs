@@ -6,9 +6,10 @@ use std::sync::Arc;
 
 use types::{SqlResult, SqlType};
 
+use super::invariants::UNKNOWN_EVALUATIONS;
 use super::physical::{Need, Physical, Planner};
-use crate::expression::{ExecParameter, Expr};
-use crate::logical::ColumnId;
+use crate::expression::{ExecParameter, Expr, SubPlan, SubPlanKind};
+use crate::logical::{ColumnId, Subquery};
 use crate::plan::{Operator, Plan};
 use crate::walk;
 
@@ -117,27 +118,13 @@ impl Planner<'_> {
                 } else if let Operator::CteScan { id } = plan.plan.operator
                     && let Some(subquery) = self.columns.subqueries[id].take()
                 {
-                    let outer = std::mem::take(&mut self.outer_references);
-                    // EXISTS does not compute its select list.
-                    let columns =
-                        if subquery.first_row_only { Vec::new() } else { subquery.columns.clone() };
-                    let mut need = Need::of(&columns);
-                    need.limit = subquery.first_row_only.then_some(1.0);
-                    let backup = subquery.input.clone();
-                    let planned = self.plan_tree(subquery.input, &need)?;
-                    let planned = self.project_to(planned, &columns)?;
-                    self.outer_references = outer;
-                    plan.plan = Arc::new(planned.plan);
+                    self.plan_subquery(plan, &subquery, layout)?;
                     if plan.parameters.is_empty() {
                         self.init_plans.0.insert(id, Arc::clone(&plan.plan));
                     }
                     // Put the unplanned subquery back, because other copies of this expression may
                     // need it: if it has parameters, each copy is planned separately.
-                    self.columns.subqueries[id] = Some(crate::logical::Subquery {
-                        input: backup,
-                        columns: subquery.columns,
-                        first_row_only: subquery.first_row_only,
-                    });
+                    self.columns.subqueries[id] = Some(subquery);
                 }
             }
             _ => {}
@@ -149,6 +136,58 @@ impl Planner<'_> {
             }
         });
         failure
+    }
+
+    /// As [`Planner::finish`], for an expression that is evaluated for about `rows` rows.
+    pub(super) fn finish_for_rows(
+        &mut self,
+        expr: &mut Expr,
+        layout: &[ColumnId],
+        rows: f64,
+    ) -> SqlResult<()> {
+        let outer = std::mem::replace(&mut self.evaluations, rows);
+        let finished = self.finish(expr, layout);
+        self.evaluations = outer;
+        finished
+    }
+
+    /// Plans a subquery in an expression over rows with the columns `layout`.
+    fn plan_subquery(
+        &mut self,
+        plan: &mut SubPlan,
+        subquery: &Subquery,
+        layout: &[ColumnId],
+    ) -> SqlResult<()> {
+        // EXISTS does not compute its select list.
+        let columns = if subquery.first_row_only { &[][..] } else { &subquery.columns };
+        let mut need = Need::of(columns);
+        need.limit = subquery.first_row_only.then_some(1.0);
+        let mut input = subquery.input.clone();
+        let is_correlated = !plan.parameters.is_empty();
+        let may_memoize = is_correlated
+            && !self.settings.is_reference
+            && !matches!(plan.kind, SubPlanKind::Quantified { .. })
+            && self.is_deterministic_tree(&mut input);
+        // A subquery that reads only the values of a query further out is the same for all rows.
+        let is_outer = |id| !layout.contains(&id);
+        let is_same_for_rows = may_memoize
+            && !layout.is_empty()
+            && plan.parameters.iter().all(|(_, value)| walk::all_columns(value, &is_outer));
+        let references = std::mem::take(&mut self.outer_references);
+        let evaluations = std::mem::replace(&mut self.evaluations, UNKNOWN_EVALUATIONS);
+        let runs = self.runs;
+        let planned = if is_correlated {
+            let times = if is_same_for_rows { 1.0 } else { evaluations };
+            self.repeating(times, |planner| planner.plan_tree(input, &need))?
+        } else {
+            self.runs = 1.0;
+            self.plan_tree(input, &need)?
+        };
+        let planned = self.project_to(planned, columns)?.plan;
+        (self.outer_references, self.evaluations, self.runs) = (references, evaluations, runs);
+        plan.is_memoized = is_same_for_rows || may_memoize && self.is_worth_memoizing(&planned);
+        plan.plan = Arc::new(planned);
+        Ok(())
     }
 
     fn from_outside(&mut self, id: ColumnId, ty: SqlType) -> SqlResult<Expr> {

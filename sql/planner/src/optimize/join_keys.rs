@@ -35,7 +35,7 @@ pub struct ParameterizedSide {
 /// 1).
 pub fn key_of(term: &Expr, side: &Logical) -> Option<(ColumnId, usize)> {
     let (left, Comparison::Equal, right) = comparison(term)? else { return None };
-    if walk::is_volatile(term) || walk::has_subplan(term) {
+    if walk::is_volatile(term) {
         return None;
     }
     [(left, right, 1), (right, left, 0)].into_iter().find_map(|(own, other, position)| {
@@ -53,15 +53,19 @@ pub(super) fn parameterized_by_keys(
     on: &[Expr],
     runs: f64,
 ) -> Option<ParameterizedSide> {
-    if matches!(right, Logical::Table(_))
+    if matches!(right, Logical::Table(table) if !table.relation.is_virtual())
         || runs * cost_by_keys(planner, right, on)? >= size(planner, right).1
         || tree::is_volatile(right)
     {
         return None;
     }
     let (mut parameters, mut pushed, mut others) = (Vec::new(), Vec::new(), Vec::new());
+    // A key with a subquery is computed for every left row, so it is pushed only if it is needed.
+    let plain: Vec<Expr> = on.iter().filter(|term| !walk::has_subplan(term)).cloned().collect();
+    let needs_subqueries = plain.len() < on.len() && cost_by_keys(planner, right, &plain).is_none();
     for mut term in on.iter().cloned() {
-        if let (Some((_, position)), Expr::Call(call)) = (key_of(&term, right), &mut term) {
+        let key = key_of(&term, right).filter(|_| needs_subqueries || !walk::has_subplan(&term));
+        if let (Some((_, position)), Expr::Call(call)) = (key, &mut term) {
             let (id, value) = (planner.columns.slot(), &mut call.arguments[position]);
             let parameter = Expr::ExecParameter { id, ty: walk::type_of(value) };
             parameters.push((id, std::mem::replace(value, parameter)));
@@ -91,6 +95,9 @@ fn cost_by_column(planner: &Planner<'_>, node: &Logical, column: ColumnId) -> Op
         None => Some(column),
     };
     match node {
+        Logical::Table(table) if table.relation.is_virtual() => {
+            super::system_catalogs::lookup_cost(planner, table, column)
+        }
         Logical::Table(table) => cost_by_index(planner, table, column),
         Logical::Filter { input, .. }
         | Logical::Barrier { input }
@@ -140,7 +147,7 @@ fn cost_by_index(planner: &Planner<'_>, table: &Table, column: ColumnId) -> Opti
         let found = (rows / planner.estimator(rows).distinct(column)).max(1.0);
         lookup_cost(index.unique && index.columns.len() == 1, index.primary, found)
     });
-    costs.min_by(f64::total_cmp).filter(|_| !table.relation.is_virtual())
+    costs.min_by(f64::total_cmp)
 }
 
 fn cost_by_union_column(

@@ -2,21 +2,30 @@
 //! to run the right side once per left row, with that row's values as parameters. After that come a
 //! hash join, a merge join and a nested loop, in this order.
 
+use protocol::threshold::Threshold;
 use types::{SqlError, SqlResult, sqlstate};
 
 use super::access::{Access, access_paths, index_joinable};
 use super::cost::DISABLED;
 use super::failures::ordered_conjunction;
 use super::join_keys::{RESTART_COST, parameterized_by_keys};
-use super::join_order::{self, PAIR_COST, free_columns, lookup_cost, size};
+use super::join_order::{self, PAIR_COST, free_columns, lookup_cost, scan_size, size};
+use super::kept_joins::{self, Conditions};
+use super::key_lists::hash_lists;
 use super::order::ascending;
 use super::physical::{Need, Physical, Planner};
 use super::searched_join::parameterized_by_search;
 use super::selectivity::{Comparison, comparison};
 use crate::expression::{ExecParameter, Expr, SortKey};
 use crate::logical::{ColumnId, Join, Logical, Table};
-use crate::plan::{Estimate, HashJoin, IndexJoin, JoinKind, MergeJoin, NestedLoop, Operator, Plan};
+use crate::plan::{
+    Estimate, HashJoin, HashJoinMode, IndexJoin, JoinKind, MergeJoin, NestedLoop, Operator, Plan,
+};
 use crate::{families, walk};
+
+/// An outer join, a semi- or anti-join, or a join with further conditions hashes its left side only
+/// if the right side has at least this many rows. A smaller join keeps its left order.
+const SWAPPED_FROM_ROWS: Threshold = Threshold::new(5_000, 1..=16);
 
 /// A join whose left input has been planned, but whose algorithm has not been chosen yet.
 struct Pair {
@@ -28,11 +37,13 @@ struct Pair {
     /// The join conditions in `on` that are not among the equalities in `keys`.
     residual: Vec<Expr>,
     right_need: Need,
-    /// Whether the join's right side refers to columns of its left side, as with LATERAL.
+    /// Whether the join's right side refers to columns of its left side, as with LATERAL. It then
+    /// runs once per left row, and receives them as parameters.
     is_lateral: bool,
-    /// Whether the join's right side runs once per left row, and receives the left columns that it
-    /// uses as parameters.
-    is_parameterized: bool,
+    /// Whether the join runs repeatedly, and its left or its right side gives the same rows in each
+    /// run while the other does not.
+    is_left_invariant: bool,
+    is_right_invariant: bool,
     /// If the join can stop reading its left side early, the estimated number of left rows that it
     /// needs to produce the rows that the parent plan node wants. The number can be less than one
     /// if a left row has many matches.
@@ -47,10 +58,17 @@ struct Pair {
 /// enforce.
 type Search = (Access, Vec<Expr>);
 
+/// The planned right side of a nested loop.
+struct Inner {
+    right: Physical,
+    /// The values that the right side receives from each left row.
+    parameters: Vec<(ExecParameter, Expr)>,
+    is_memoized: bool,
+}
+
 /// A plan that runs a join's right side once per left row, with that row's join keys as parameters.
 struct KeyedPlan {
-    right: Physical,
-    parameters: Vec<(ExecParameter, Expr)>,
+    inner: Inner,
     on: Vec<Expr>,
     rows: f64,
 }
@@ -76,14 +94,22 @@ pub(super) fn plan_pair(planner: &mut Planner<'_>, join: Join, need: &Need) -> S
             matched,
         );
     }
-    if let Some(KeyedPlan { right, parameters, on, rows }) = pair.keyed_plan(planner, &mut right)? {
-        return nested_loop(planner, pair.kind, (pair.left, right), parameters, on, rows);
+    if let Some(KeyedPlan { inner, on, rows }) = pair.keyed_plan(planner, &mut right)? {
+        return nested_loop(planner, pair.kind, pair.left, inner, on, rows);
     }
-    let (right, parameters) = plan_right(planner, right, &pair.right_need, pair.is_parameterized)?;
-    let rows = pair.rows(planner, &right);
+    let inner = if pair.is_lateral {
+        plan_lateral(planner, right, &pair.right_need, pair.right_runs())?
+    } else {
+        let right = planner.plan(right, &pair.right_need)?;
+        Inner { right, parameters: Vec::new(), is_memoized: false }
+    };
+    let rows = pair.rows(planner, &inner.right);
+    if pair.keeps_table(planner, &inner.right) {
+        return pair.kept_join(planner, inner.right, rows);
+    }
     let settings = planner.settings;
-    if !pair.keys.is_empty() && !pair.is_parameterized && !pair.loops_sooner(planner, &right, rows)
-    {
+    if !pair.keys.is_empty() && !pair.loops_sooner(planner, &inner.right, rows) {
+        let right = inner.right;
         return match settings.hash_join || !settings.merge_join || !sortable(pair.kind) {
             true => pair.hash_join(planner, right, rows),
             false => pair.merge_join(planner, right, rows),
@@ -102,7 +128,7 @@ pub(super) fn plan_pair(planner: &mut Planner<'_>, join: Join, need: &Need) -> S
             "FULL JOIN is only supported with merge-joinable or hash-joinable join conditions",
         ));
     }
-    nested_loop(planner, pair.kind, (pair.left, right), parameters, pair.on, rows)
+    nested_loop(planner, pair.kind, pair.left, inner, pair.on, rows)
 }
 
 impl Pair {
@@ -134,11 +160,9 @@ impl Pair {
             free.clear();
             free_columns(&mut right, &mut free);
         }
-        // Decide whether this join passes column values to its right side as parameters. The right
-        // side may refer to columns of the left side and to columns of an enclosing join. Normally
-        // this join passes both kinds. A right or full join reads its right side only once, so it
-        // leaves the enclosing join to pass its own columns.
-        let is_parameterized = !free.is_empty() && (is_lateral || !keeps_right(kind));
+        let may_keep = kept_joins::may_keep(planner) && !is_lateral;
+        let [is_left_invariant, is_right_invariant] =
+            [&mut left, &mut right].map(|side| may_keep && planner.is_invariant_tree(side));
         let lateral = free.iter().filter(|id| left.makes(**id));
         let lateral: Vec<Expr> = lateral.map(|id| planner.columns.column(*id)).collect();
         let mut left_need = side_need(&both, &left).with(&lateral);
@@ -161,13 +185,10 @@ impl Pair {
             }
             _ => None,
         };
-        let (mut keys, mut residual) = (Vec::new(), Vec::new());
-        for term in &on {
-            match equal_sides(term, &left, &right).filter(|_| !is_lateral && !is_reference) {
-                Some(key) => keys.push(key),
-                None => residual.push(term.clone()),
-            }
-        }
+        let Conditions { keys, residual } = match is_lateral || is_reference {
+            true => Conditions { keys: Vec::new(), residual: on.clone() },
+            false => split_conditions(planner, &on, &left, &right),
+        };
         let left = planner.plan(left, &left_need)?;
         let left_goal = left_goal.filter(|goal| {
             *goal < left.plan.estimate.rows && planner.presorted(&left, &left_need.order).streams()
@@ -181,7 +202,8 @@ impl Pair {
             residual,
             right_need,
             is_lateral,
-            is_parameterized,
+            is_left_invariant: is_left_invariant && !is_right_invariant,
+            is_right_invariant: is_right_invariant && !is_left_invariant,
             left_goal,
             keeps_order,
         };
@@ -209,12 +231,7 @@ impl Pair {
         };
         let cost_of = |read| lookup_cost(access.unique, holds_row, read);
         let by_index = left.total_cost + settings.round_trip + left.rows * cost_of(read);
-        let (scan_cost, scan_rows) =
-            access_paths(planner, table, &[], &|id| self.right_need.has(id))
-                .into_iter()
-                .map(|access| (access.estimate.total_cost, access.estimate.rows))
-                .min_by(|a, b| a.0.total_cmp(&b.0))
-                .unwrap_or((0.0, 0.0));
+        let (scan_rows, scan_cost) = scan_size(planner, table, &|id| self.right_need.has(id));
         let starts_sooner = self.left_goal.is_some_and(|goal| {
             let per_right_row =
                 if self.keeps_order { goal.max(1.0) * PAIR_COST } else { 1.5 * settings.cpu_row };
@@ -245,23 +262,22 @@ impl Pair {
         right: &mut Logical,
     ) -> SqlResult<Option<KeyedPlan>> {
         let (settings, left) = (planner.settings, self.left.plan.estimate);
-        let runs = self.left_goal.unwrap_or(left.rows).max(1.0);
+        let runs = self.right_runs();
         let may_push_keys = index_joinable(self.kind)
             && !self.is_lateral
             && !settings.is_reference
             && settings.nested_loop;
-        let keyed = match &mut *right {
-            _ if !may_push_keys => None,
-            Logical::Table(table) if self.keys.is_empty() => {
-                parameterized_by_search(planner, table, &self.on)
-            }
-            other => parameterized_by_keys(planner, other, &self.on, runs),
+        if !may_push_keys {
+            return Ok(None);
+        }
+        let keyed = match parameterized_by_keys(planner, right, &self.on, runs) {
+            None if self.keys.is_empty() => parameterized_by_search(planner, right, &self.on),
+            keyed => keyed,
         };
         let Some(keyed) = keyed else { return Ok(None) };
         let limit = (yields_left_only(self.kind) && keyed.on.is_empty()).then_some(1.0);
         let need = Need { limit, ..self.right_need.clone() };
-        let (planned, mut parameters) =
-            plan_right(planner, keyed.right, &need, self.is_parameterized)?;
+        let inner = plan_repeated(planner, keyed.right, &need, runs)?;
         let (right_rows, whole_cost) = size(planner, right);
         let pairs = runs * right_rows * PAIR_COST;
         let joining = match (self.keys.is_empty(), self.keeps_order) {
@@ -270,13 +286,75 @@ impl Pair {
             (false, false) => 0.0,
         };
         let is_cheaper =
-            runs * (planned.plan.estimate.total_cost + RESTART_COST) < whole_cost + joining;
+            runs * (inner.right.plan.estimate.total_cost + RESTART_COST) < whole_cost + joining;
         Ok(is_cheaper.then(|| {
-            parameters.extend(keyed.parameters);
             let sides = (left.rows, right_rows);
             let rows = join_order::joined_rows(planner, self.kind, (right, &self.on), sides);
-            KeyedPlan { right: planned, parameters, on: keyed.on, rows }
+            KeyedPlan { inner: Inner { parameters: keyed.parameters, ..inner }, on: keyed.on, rows }
         }))
+    }
+
+    /// The estimated number of runs of a right side that runs once per left row.
+    fn right_runs(&self) -> f64 {
+        self.left_goal.unwrap_or(self.left.plan.estimate.rows).max(1.0)
+    }
+
+    /// Whether the join should keep the hash table of its invariant side for all its runs.
+    fn keeps_table(&self, planner: &Planner<'_>, right: &Physical) -> bool {
+        let has_subquery = |(a, b): &(Expr, Expr)| walk::has_subplan(a) || walk::has_subplan(b);
+        let is_own = |side: &Physical, key: &Expr| {
+            planner.is_invariant(key, &|id| side.layout.contains(&id))
+        };
+        if self.keys.iter().any(has_subquery) || self.residual.iter().any(walk::has_effects) {
+            return false;
+        }
+        if self.is_right_invariant {
+            return index_joinable(self.kind)
+                && self.keys.iter().all(|key| is_own(right, &key.1))
+                && kept_joins::is_worth_keeping(planner, right, &self.left);
+        }
+        self.is_left_invariant
+            && self.kind == JoinKind::Inner
+            && !self.keeps_order
+            && self.keys.iter().all(|key| is_own(&self.left, &key.0))
+            && kept_joins::is_worth_keeping(planner, &self.left, right)
+    }
+
+    fn kept_join(
+        self,
+        planner: &mut Planner<'_>,
+        right: Physical,
+        rows: f64,
+    ) -> SqlResult<Physical> {
+        let Pair { kind, left, mut keys, residual, is_left_invariant, .. } = self;
+        let mut sides = (left, right);
+        if is_left_invariant {
+            swap_sides(&mut sides, &mut keys);
+        }
+        kept_joins::join(planner, kind, sides, Conditions { keys, residual }, rows, None)
+    }
+
+    /// If a hash join should hash its left side, because that is the smaller one, returns the kind
+    /// and the mode of the join with exchanged sides.
+    fn swapped(&self, right: &Physical) -> Option<(JoinKind, HashJoinMode)> {
+        let (left_rows, right_rows) = (self.left.plan.estimate.rows, right.plan.estimate.rows);
+        let is_large = right_rows >= SWAPPED_FROM_ROWS.get() as f64
+            && right_rows > left_rows * 2.0
+            && self.left_goal.is_none();
+        // With a further condition, a semi- or anti-join could not stop at a row's first match.
+        let has_only_keys = self.residual.is_empty();
+        let (is_better, kind, mode) = match self.kind {
+            JoinKind::Inner => {
+                let is_better = is_large || has_only_keys && right_rows > left_rows * 1.5;
+                (is_better, JoinKind::Inner, HashJoinMode::Plain)
+            }
+            JoinKind::Left => (is_large, JoinKind::Right, HashJoinMode::Plain),
+            JoinKind::Right => (is_large, JoinKind::Left, HashJoinMode::Plain),
+            JoinKind::Semi => (is_large && has_only_keys, JoinKind::Right, HashJoinMode::RightSemi),
+            JoinKind::Anti => (is_large && has_only_keys, JoinKind::Right, HashJoinMode::RightAnti),
+            JoinKind::Full | JoinKind::NullAwareAnti => return None,
+        };
+        is_better.then_some((kind, mode))
     }
 
     /// The estimated rows of the join.
@@ -316,11 +394,8 @@ impl Pair {
         right: Physical,
         rows: f64,
     ) -> SqlResult<Physical> {
-        let Pair { kind, mut left, keys, residual, .. } = self;
-        let mut right = right;
-        let layout = [&left.layout[..], &right.layout].concat();
-        let condition = finish_condition(planner, residual, &layout)?;
-        let (mut left_keys, mut right_keys) = finish_keys(planner, keys, &left, &right)?;
+        let swapped = self.swapped(&right);
+        let Pair { kind, left, mut keys, residual, .. } = self;
         let (probe, build, cpu_row) =
             (left.plan.estimate, right.plan.estimate, planner.settings.cpu_row);
         let work = (probe.rows + build.rows) * cpu_row + rows * cpu_row;
@@ -330,14 +405,23 @@ impl Pair {
             rows,
             width: 0,
         };
-        // Build the hash table from the smaller side.
-        if kind == JoinKind::Inner && build.rows > probe.rows * 1.5 && condition.is_none() {
-            std::mem::swap(&mut left, &mut right);
-            std::mem::swap(&mut left_keys, &mut right_keys);
+        let mut sides = (left, right);
+        if swapped.is_some() {
+            swap_sides(&mut sides, &mut keys);
         }
-        let layout = output_layout(kind, &left, &right);
-        let node =
-            HashJoin { left: left.plan, right: right.plan, kind, left_keys, right_keys, condition };
+        let ((left, right), (kind, mode)) = (sides, swapped.unwrap_or((kind, HashJoinMode::Plain)));
+        let layout = [&left.layout[..], &right.layout].concat();
+        let condition = finish_condition(planner, residual, &layout)?;
+        let (left_keys, right_keys) = finish_keys(planner, keys, &left, &right)?;
+        let mut layout = output_layout(kind, &left, &right);
+        if matches!(mode, HashJoinMode::RightSemi | HashJoinMode::RightAnti) {
+            // These columns are NULL, and must not be taken for those of the subquery.
+            for id in &mut layout[..left.layout.len()] {
+                *id = planner.columns.add("unused", planner.columns.facts[*id].ty);
+            }
+        }
+        let (left, right) = (left.plan, right.plan);
+        let node = HashJoin { left, right, kind, left_keys, right_keys, condition, mode };
         Ok(planner.physical(Operator::HashJoin(Box::new(node)), layout, estimate, Vec::new()))
     }
 
@@ -383,14 +467,14 @@ fn yields_left_only(kind: JoinKind) -> bool {
     matches!(kind, JoinKind::Semi | JoinKind::Anti | JoinKind::NullAwareAnti)
 }
 
-fn output_layout(kind: JoinKind, left: &Physical, right: &Physical) -> Vec<ColumnId> {
+pub(super) fn output_layout(kind: JoinKind, left: &Physical, right: &Physical) -> Vec<ColumnId> {
     let right = if yields_left_only(kind) { &[][..] } else { &right.layout };
     [&left.layout[..], right].concat()
 }
 
 /// Converts a join's key pairs to two lists of executable expressions: one over the left row and
 /// one over the right row.
-fn finish_keys(
+pub(super) fn finish_keys(
     planner: &mut Planner<'_>,
     keys: Vec<(Expr, Expr)>,
     left: &Physical,
@@ -404,28 +488,40 @@ fn finish_keys(
     finished.collect()
 }
 
-/// Plans the right input of a join. If `parameterized` is set, its references to outer columns
-/// become execution parameters, which are returned with the plan.
-fn plan_right(
+/// Plans a right input that runs about `runs` times in each run of its join. The caller supplies
+/// its parameters.
+fn plan_repeated(
+    planner: &mut Planner<'_>,
+    mut right: Logical,
+    need: &Need,
+    runs: f64,
+) -> SqlResult<Inner> {
+    let is_deterministic = planner.is_deterministic_tree(&mut right);
+    let right = planner.repeating(runs, |planner| planner.plan(right, need))?;
+    let is_memoized = is_deterministic && planner.is_worth_memoizing(&right.plan);
+    Ok(Inner { right, parameters: Vec::new(), is_memoized })
+}
+
+/// Plans a right input that refers to the left one. Its references to outer columns become
+/// parameters.
+fn plan_lateral(
     planner: &mut Planner<'_>,
     right: Logical,
     need: &Need,
-    parameterized: bool,
-) -> SqlResult<(Physical, Vec<(ExecParameter, Expr)>)> {
-    if parameterized {
-        planner.outer_references.open_frame();
-    }
-    let planned = planner.plan(right, need);
-    let frame = if parameterized { planner.outer_references.close_frame() } else { Vec::new() };
+    runs: f64,
+) -> SqlResult<Inner> {
+    planner.outer_references.open_frame();
+    let planned = plan_repeated(planner, right, need, runs);
+    let frame = planner.outer_references.close_frame();
     let parameters = frame.into_iter().map(|(id, slot)| (slot, planner.columns.column(id)));
-    Ok((planned?, parameters.collect()))
+    Ok(Inner { parameters: parameters.collect(), ..planned? })
 }
 
 fn nested_loop(
     planner: &mut Planner<'_>,
     kind: JoinKind,
-    (left_plan, right_plan): (Physical, Physical),
-    mut parameters: Vec<(ExecParameter, Expr)>,
+    left_plan: Physical,
+    Inner { right: right_plan, mut parameters, is_memoized }: Inner,
     on: Vec<Expr>,
     rows: f64,
 ) -> SqlResult<Physical> {
@@ -471,7 +567,9 @@ fn nested_loop(
     if !settings.nested_loop {
         estimate.total_cost += DISABLED;
     }
-    let node = NestedLoop { left: left_plan.plan, right: inner, kind, parameters, condition };
+    let is_memoized = is_memoized && !parameters.is_empty();
+    let node =
+        NestedLoop { left: left_plan.plan, right: inner, kind, parameters, condition, is_memoized };
     Ok(planner.physical(Operator::NestedLoop(Box::new(node)), out_layout, estimate, order))
 }
 
@@ -479,11 +577,12 @@ fn sortable(kind: JoinKind) -> bool {
     matches!(kind, JoinKind::Inner | JoinKind::Left | JoinKind::Right | JoinKind::Full)
 }
 
-fn finish_condition(
+pub(super) fn finish_condition(
     planner: &mut Planner<'_>,
-    terms: Vec<Expr>,
+    mut terms: Vec<Expr>,
     layout: &[ColumnId],
 ) -> SqlResult<Option<Expr>> {
+    hash_lists(planner, &mut terms);
     let mut condition = ordered_conjunction(terms);
     if let Some(condition) = &mut condition {
         planner.finish(condition, layout)?;
@@ -501,12 +600,48 @@ fn has_keys(on: &[Expr], left: &Logical, right: &Logical) -> bool {
     on.iter().any(|term| equal_sides(term, left, right).is_some())
 }
 
+/// Divides the conditions of a hash or merge join into its keys and the others. A key with a
+/// subquery is computed for every row of its side. So it is used only if the other keys would leave
+/// more pairs than that to test.
+fn split_conditions(
+    planner: &Planner<'_>,
+    on: &[Expr],
+    left: &Logical,
+    right: &Logical,
+) -> Conditions {
+    let found: Vec<Option<(Expr, Expr)>> =
+        on.iter().map(|term| equal_sides(term, left, right)).collect();
+    let leaves_many_pairs = |(of_left, of_right): &(Expr, Expr)| {
+        let plain =
+            on.iter().zip(&found).filter(|(term, key)| key.is_some() && !walk::has_subplan(term));
+        let plain: Vec<Expr> = plain.map(|(term, _)| term.clone()).collect();
+        let sides = (size(planner, left).0, size(planner, right).0);
+        let rows_of = |key: &Expr, rows: f64| if walk::has_subplan(key) { rows } else { 0.0 };
+        plain.is_empty()
+            || join_order::joined_rows(planner, JoinKind::Inner, (right, &plain), sides)
+                > 2.0 * (rows_of(of_left, sides.0) + rows_of(of_right, sides.1))
+    };
+    let mut conditions = Conditions::default();
+    for (term, key) in on.iter().zip(&found) {
+        match key.as_ref().filter(|key| !walk::has_subplan(term) || leaves_many_pairs(key)) {
+            Some(key) => conditions.keys.push(key.clone()),
+            None => conditions.residual.push(term.clone()),
+        }
+    }
+    conditions
+}
+
+fn swap_sides(sides: &mut (Physical, Physical), keys: &mut [(Expr, Expr)]) {
+    std::mem::swap(&mut sides.0, &mut sides.1);
+    keys.iter_mut().for_each(|key| std::mem::swap(&mut key.0, &mut key.1));
+}
+
 /// If the term is an equality between an expression over `left` and one over `right`, returns these
 /// two expressions, converted to one type.
 pub(super) fn equal_sides(term: &Expr, left: &Logical, right: &Logical) -> Option<(Expr, Expr)> {
     let (a, kind, b) = comparison(term)?;
     let (a, b) = &families::as_one_type(a, b)?;
-    if kind != Comparison::Equal || walk::is_volatile(term) || walk::has_subplan(term) {
+    if kind != Comparison::Equal || walk::is_volatile(term) {
         return None;
     }
     let within = |expr: &Expr, side: &Logical| {

@@ -13,16 +13,17 @@
 use super::access::{access_paths, index_joinable, table_size};
 use super::index_shape::{KeyShape, index_shape};
 use super::join_keys::cost_by_keys;
+use super::kept_joins::run_cost;
 use super::limiting::UNKNOWN_LIMIT_ROWS;
 use super::physical::{Need, Planner, function_rows};
 use super::row_goal::first_rows_cost;
-use super::searched_join::{is_search_term, search_cost};
+use super::searched_join::cheapest_search;
 use super::selectivity::{Comparison, as_column, comparison, stripped};
 use crate::explain::deparse::operator_name;
 use crate::expression::{Call, Expr, SortKey};
 use crate::families::Family;
-use crate::logical::{ColumnId, Logical};
-use crate::plan::{Estimate, JoinKind};
+use crate::logical::{ColumnId, Logical, Table};
+use crate::plan::JoinKind;
 use crate::{tree, walk};
 
 /// The largest number of inputs for which all left-deep orders are tried.
@@ -436,19 +437,17 @@ fn add_searches(
 ) {
     for (place, node) in nodes.iter().enumerate() {
         leaves[place].lookups = lookups(planner, node, place, terms, joined);
-        if let Logical::Table(table) = node {
-            let searching: Vec<&Expr> =
-                terms.iter().copied().filter(|term| is_search_term(term, table)).collect();
-            let about = |term: &&Expr| places(nodes, std::slice::from_ref(*term));
-            let others = searching.iter().map(about).fold(0, |all, set| all | set) & !(1 << place);
-            let cost = search_cost(planner, table, &searching).filter(|_| others != 0);
-            leaves[place].keyed.extend(cost.map(|cost| (others, cost)));
-        } else {
+        if !matches!(node, Logical::Table(table) if !table.relation.is_virtual()) {
             let keyed = terms.iter().zip(joined).filter_map(|(term, about)| {
                 let cost = cost_by_keys(planner, node, std::slice::from_ref(*term))?;
                 Some((about.set & !(1 << place), cost))
             });
             leaves[place].keyed = keyed.filter(|(others, _)| *others != 0).collect();
+        }
+        if let Some((cost, searching)) = cheapest_search(planner, node, terms) {
+            let about = |term: &&Expr| places(nodes, std::slice::from_ref(*term));
+            let others = searching.iter().map(about).fold(0, |all, set| all | set) & !(1 << place);
+            leaves[place].keyed.extend((others != 0).then_some((others, cost)));
         }
     }
 }
@@ -529,21 +528,26 @@ fn lookups(
         .collect()
 }
 
+/// The estimated rows and cost of the cheapest way to read the `needed` columns of a table.
+pub(super) fn scan_size(
+    planner: &Planner<'_>,
+    table: &Table,
+    needed: &dyn Fn(ColumnId) -> bool,
+) -> (f64, f64) {
+    let best = access_paths(planner, table, &[], needed)
+        .into_iter()
+        .min_by(|a, b| a.estimate.total_cost.total_cmp(&b.estimate.total_cost));
+    best.map_or((0.0, 0.0), |access| (access.estimate.rows, run_cost(planner, table, &access)))
+}
+
 /// The estimated rows and cost of a logical tree, before it is planned.
 pub fn size(planner: &Planner<'_>, node: &Logical) -> (f64, f64) {
     limits::check();
     match node {
         Logical::Table(table) if !table.relation.is_virtual() => {
-            let best = access_paths(planner, table, &[], &|_| true)
-                .into_iter()
-                .min_by(|a, b| a.estimate.total_cost.total_cmp(&b.estimate.total_cost));
-            let estimate = best.map_or(Estimate::default(), |access| access.estimate);
-            (estimate.rows, estimate.total_cost)
+            scan_size(planner, table, &|_| true)
         }
-        Logical::Table(table) => {
-            let kept = planner.estimator(500.0).all(&table.filter);
-            ((500.0 * kept).max(1.0), 10.0)
-        }
+        Logical::Table(table) => super::system_catalogs::size(planner, table),
         Logical::Values { rows, .. } => (rows.len() as f64, 0.1),
         Logical::Cte { id, .. } => {
             let rows = planner.cte_rows(*id);

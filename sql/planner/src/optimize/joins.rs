@@ -2,6 +2,7 @@
 
 use types::SqlResult;
 
+use super::failures::may_fail;
 use super::join_methods::plan_pair;
 use super::join_order::{self, free_columns};
 use super::physical::{Need, Physical, Planner};
@@ -41,6 +42,12 @@ pub fn plan_join(planner: &mut Planner<'_>, mut join: Join, need: &Need) -> SqlR
         // one such row back, because the semi- and anti-joins need a left side.
         leaves.push(Logical::one_row());
     }
+    // A condition without columns of the inputs is tested once, before any input is read.
+    let is_outer = |id| !leaves.iter().any(|leaf| leaf.makes(id));
+    let is_tested_once = |term: &mut Expr| {
+        walk::all_columns(term, &is_outer) && !may_fail(term) && !walk::is_volatile(term)
+    };
+    let once: Vec<Expr> = terms.extract_if(.., is_tested_once).collect();
     let mut classes = join_order::Classes::of(planner, &leaves, &mut terms);
     let inner = leaves.len();
     leaves.extend(rights);
@@ -82,6 +89,7 @@ pub fn plan_join(planner: &mut Planner<'_>, mut join: Join, need: &Need) -> SqlR
         Some(other) => planner.plan(other, &need)?,
         None => planner.plan(Logical::one_row(), &need)?,
     };
+    remaining.extend(once);
     planner.filter(planned, remaining)
 }
 

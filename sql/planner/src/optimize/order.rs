@@ -44,17 +44,18 @@ pub fn grouping_order(groups: &[Expr], wanted: &[SortKey]) -> (Vec<(usize, SortK
     (order, serves)
 }
 
-/// Whether an index condition fixes the output column at `position` to a single value during each
-/// execution of the plan.
+/// Whether the output column at `position` has a single value during each execution of the plan,
+/// because it is a constant or an index condition fixes it.
 pub fn has_one_value(plan: &Plan, position: usize) -> bool {
     limits::check();
     let of_input = |input: &Plan| position < input.columns.len() && has_one_value(input, position);
     match &plan.operator {
         Operator::Scan(scan) => scans_one_value(scan, position),
         Operator::Filter { input, .. } | Operator::LockRows { input, .. } => of_input(input),
-        Operator::Project { input, expressions } => {
-            matches!(expressions.get(position), Some(Expr::Column { index, .. }) if has_one_value(input, *index))
-        }
+        Operator::Project { input, expressions } => match expressions.get(position) {
+            Some(Expr::Column { index, .. }) => has_one_value(input, *index),
+            other => matches!(other, Some(Expr::Constant { .. } | Expr::Parameter { .. })),
+        },
         Operator::IndexJoin(join) => of_input(&join.left),
         Operator::NestedLoop(join) => {
             !matches!(join.kind, JoinKind::Right | JoinKind::Full) && of_input(&join.left)

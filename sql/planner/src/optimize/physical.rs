@@ -11,9 +11,10 @@ use super::aggregation::plan_aggregation;
 use super::bitmap::{self, BitmapAccess};
 use super::cost::{self, Settings};
 use super::distinct::{plan_distinct, plan_distinct_on};
-use super::failures::ordered_conjunction;
+use super::failures::{may_fail, ordered_conjunction};
 use super::finish::{InitPlans, OuterReferences};
 use super::index_shape::ShapeCache;
+use super::invariants::UNKNOWN_EVALUATIONS;
 use super::join_order::{kept_of, least_kept, size};
 use super::limiting::{plan_limit, plan_set_operation};
 use super::order::{Presorted, has_one_value, never_null, provided};
@@ -21,7 +22,8 @@ use super::row_goal::{first_rows_of_access, groups_of, keep_narrowest, sort_in_g
 use super::selectivity::{Estimator, as_column};
 use super::shaping::{plan_project_set, plan_projection};
 use super::{
-    booleans, disjunctions, fold, joins, laterals, postpone, push, semi_join, sublinks, windows,
+    booleans, disjunctions, fold, joins, kept_joins, key_lists, laterals, postpone, push,
+    semi_join, sublinks, system_catalogs, windows,
 };
 use crate::catalog_view::{CatalogView, Statistics};
 use crate::expression::{Expr, SortKey};
@@ -116,6 +118,11 @@ pub struct Planner<'a> {
     pub(super) outer_references: OuterReferences,
     pub(super) init_plans: InitPlans,
     pub(super) shapes: ShapeCache,
+    /// The estimated number of runs of the tree that is being planned. Above one for any tree that
+    /// may run repeatedly.
+    pub(super) runs: f64,
+    /// The estimated number of rows for which the expression that is being finished is evaluated.
+    pub(super) evaluations: f64,
     /// The estimated rows of each WITH query.
     cte_rows: Vec<f64>,
     /// The estimated rows of the working table of each recursive query.
@@ -131,6 +138,8 @@ impl<'a> Planner<'a> {
             outer_references: OuterReferences::default(),
             init_plans: InitPlans::default(),
             shapes: ShapeCache::default(),
+            runs: 1.0,
+            evaluations: UNKNOWN_EVALUATIONS,
             cte_rows: Vec::new(),
             working_rows: Vec::new(),
         }
@@ -250,7 +259,7 @@ impl<'a> Planner<'a> {
         // planning can use them. Skip this if a condition is volatile, or if
         // `quorate.reference_plan` asks for an unoptimized plan.
         let mut inner = need.clone().with(&conditions);
-        let input = match input {
+        let mut input = match input {
             Logical::Join(mut join)
                 if join.kind == crate::plan::JoinKind::Inner
                     && !self.settings.is_reference
@@ -268,9 +277,13 @@ impl<'a> Planner<'a> {
             *limit /= kept_of(self, &input, size(self, &input).0, &conditions).max(f64::EPSILON);
         }
         let least = least_kept(&input, &conditions);
+        let is_invariant = kept_joins::may_keep(self) && self.is_invariant_tree(&mut input);
         let input = self.plan(input, &inner)?;
         let rows = input.plan.estimate.rows;
-        let mut filtered = self.filter(input, conditions)?;
+        let mut filtered = match is_invariant {
+            true => kept_joins::plan_filter(self, input, conditions)?,
+            false => self.filter(input, conditions)?,
+        };
         let estimate = &mut filtered.plan.estimate;
         estimate.rows = estimate.rows.max((rows * least).round());
         Ok(filtered)
@@ -283,7 +296,8 @@ impl<'a> Planner<'a> {
             self.working_rows.push(UNPLANNED_ROWS);
         }
         self.working_rows[recursive.id] = start.plan.estimate.rows * 10.0;
-        let step = self.plan(recursive.step, &Need::of(&recursive.step_columns))?;
+        let need = Need::of(&recursive.step_columns);
+        let step = self.repeating(10.0, |planner| planner.plan(recursive.step, &need))?;
         let step = self.project_to(step, &recursive.step_columns)?;
         let mut estimate = start.plan.estimate;
         estimate.total_cost += 10.0 * step.plan.estimate.total_cost;
@@ -371,7 +385,7 @@ impl<'a> Planner<'a> {
     fn table(&mut self, table: Table, need: &Need) -> SqlResult<Physical> {
         let wanted = need.clone().with(&table.filter);
         if table.relation.is_virtual() {
-            return self.virtual_table(table, &wanted);
+            return system_catalogs::plan_scan(self, table, &wanted);
         }
         let mut accesses = access_paths(self, &table, &[], &|id| wanted.has(id));
         if need.limit.is_some() {
@@ -398,15 +412,16 @@ impl<'a> Planner<'a> {
 
     /// Builds the scan operator for an access path. The scan outputs the columns that the parent
     /// node needs and the columns that its own filter uses.
-    pub fn scan(&mut self, table: &Table, mut access: Access, need: &Need) -> SqlResult<Physical> {
+    fn scan(&mut self, table: &Table, mut access: Access, need: &Need) -> SqlResult<Physical> {
         // Move conditions with subqueries to a separate filter above the scan. Leaving them in the
         // scan's own filter would prevent that whole filter from being pushed down to storage.
         let stays = table.guarded || access.bitmap.is_some();
-        let above: Vec<Expr> =
-            access.rest.extract_if(.., |term| !stays && walk::has_subplan(term)).collect();
+        // A hashed key list takes along the conditions that it may keep from failing.
+        let has_list = key_lists::hash_lists(self, &mut access.rest);
+        let moves = |term: &mut Expr| walk::has_subplan(term) || has_list && may_fail(term);
+        let above: Vec<Expr> = access.rest.extract_if(.., |term| !stays && moves(term)).collect();
         let need = if above.is_empty() { need } else { &need.clone().with(&above) };
-        let (scan, layout, order, estimate) = self.scan_parts(table, access, need, &[])?;
-        let scan = self.physical(Operator::Scan(Box::new(scan)), layout, estimate, order);
+        let scan = kept_joins::plan_scan(self, table, access, need)?;
         if above.is_empty() {
             return Ok(scan);
         }
@@ -431,7 +446,9 @@ impl<'a> Planner<'a> {
         for value in ranges.iter_mut().flat_map(IndexRange::values_mut) {
             self.finish(value, left)?;
         }
-        let mut filter = ordered_conjunction(access.rest);
+        let mut rest = access.rest;
+        key_lists::hash_lists(self, &mut rest);
+        let mut filter = ordered_conjunction(rest);
         if let Some(filter) = &mut filter {
             self.finish(filter, &layout)?;
         }
@@ -476,48 +493,10 @@ impl<'a> Planner<'a> {
         Ok(Bitmap { source, recheck, rest })
     }
 
-    fn virtual_table(&mut self, table: Table, wanted: &Need) -> SqlResult<Physical> {
-        let layout: Vec<ColumnId> =
-            (table.first..table.end()).filter(|id| wanted.has(*id)).collect();
-        let mut equals = Vec::new();
-        for term in &table.filter {
-            if let Some((left, super::selectivity::Comparison::Equal, right)) =
-                super::selectivity::comparison(term)
-            {
-                for (column, value) in [(left, right), (right, left)] {
-                    if let Some(id) = as_column(column)
-                        && id >= table.first
-                        && id < table.row_key()
-                        && walk::all_columns(value, &|other| {
-                            other < table.first || other >= table.end()
-                        })
-                        && walk::type_of(value).oid == self.columns.facts[id].ty.oid
-                    {
-                        let mut value = value.clone();
-                        self.finish(&mut value, &[])?;
-                        equals.push((id - table.first, value));
-                        break;
-                    }
-                }
-            }
-        }
-        let selective = if equals.is_empty() { 1.0 } else { 0.02 };
-        let mut filter = ordered_conjunction(table.filter);
-        if let Some(filter) = &mut filter {
-            self.finish(filter, &layout)?;
-        }
-        let operator = Operator::VirtualScan {
-            relation: table.relation,
-            columns: layout.iter().map(|id| id - table.first).collect(),
-            equals,
-            filter,
-        };
-        Ok(self.leaf(operator, layout, 500.0 * selective, 0.02))
-    }
-
-    pub fn filter(&mut self, input: Physical, conditions: Vec<Expr>) -> SqlResult<Physical> {
+    pub fn filter(&mut self, input: Physical, mut conditions: Vec<Expr>) -> SqlResult<Physical> {
         let rows = input.plan.estimate.rows;
         let selectivity = self.estimator(rows).all(&conditions);
+        key_lists::hash_lists(self, &mut conditions);
         let (once, per_row): (Vec<Expr>, Vec<Expr>) = conditions.into_iter().partition(|term| {
             !walk::is_volatile(term) && walk::all_columns(term, &|id| !input.layout.contains(&id))
         });
@@ -526,7 +505,11 @@ impl<'a> Planner<'a> {
             let Some(mut condition) = ordered_conjunction(terms) else {
                 continue;
             };
-            self.finish(&mut condition, &current.layout)?;
+            self.finish_for_rows(
+                &mut condition,
+                &current.layout,
+                if one_time { 1.0 } else { rows },
+            )?;
             let mut estimate = current.plan.estimate;
             estimate.total_cost += estimate.rows * self.settings.cpu_operator;
             if !one_time {
@@ -627,6 +610,9 @@ pub(super) fn function_rows<'c>(calls: impl Iterator<Item = &'c crate::plan::Set
                     }
                     _ => 10.0,
                 },
+                ("pg_partition_ancestors" | "_pg_expandarray" | "generate_subscripts", _, _) => {
+                    10.0
+                }
                 _ => 1_000.0,
             }
         })

@@ -58,6 +58,14 @@ pub fn detach(node: &mut Logical) -> Vec<Items> {
     detached
 }
 
+/// Removes from the right side of a join the expressions that [`projections`] would move above it.
+pub fn remove_postponed(right: &mut Logical, is_null_extended: bool) {
+    projections(right);
+    if has_fallible_projection(right) {
+        Lift { lifted: Vec::new() }.take(right, &mut [], Vec::new(), is_null_extended);
+    }
+}
+
 /// In `expr`, replaces each reference to a column that one of the `projections` computes with the
 /// expression that computes it.
 pub fn inline(expr: &mut Expr, projections: &[Items]) {

@@ -1,8 +1,9 @@
 //! Predicate pushdown and outer join simplification.
 
 use functions::FunctionKind;
+use types::Datum;
 
-use super::failures::may_fail_for;
+use super::failures::{may_fail, may_fail_for};
 use super::index_conditions::is_known;
 use super::selectivity::{as_column, comparison};
 use super::{booleans, disjunctions, equal_values, using_columns};
@@ -106,9 +107,11 @@ fn push_into_table(mut table: Box<Table>, conditions: Vec<Expr>) -> Logical {
                 return false;
             }
         }
+        // A condition on outer values alone is tested once, above the scan.
+        let is_outer = |id| !(table.first..table.end()).contains(&id);
         !is_protected
             && !walk::is_volatile(term)
-            && uses_any(term)
+            && (!all_columns(term, &is_outer) || may_fail(term))
             && (!table.guarded || !walk::leaks(term))
     });
     table.filter.extend(own);
@@ -164,7 +167,9 @@ fn push_into_set_operation(mut operation: Box<SetOperation>, conditions: Vec<Exp
 /// an index, and that every subquery in the condition can be computed before the table is read.
 fn may_be_index_key(term: &Expr, table: &Table) -> bool {
     let is_late = |part: &Expr| matches!(part, Expr::SubPlan(_)) && !is_known(part, table);
-    !table.relation.is_virtual() && !table.relation.indexes.is_empty() && !walk::any(term, &is_late)
+    (super::system_catalogs::has_keys(table)
+        || !table.relation.is_virtual() && !table.relation.indexes.is_empty())
+        && !walk::any(term, &is_late)
 }
 
 fn has_subplan_over_rows(term: &Expr) -> bool {
@@ -232,20 +237,38 @@ pub(super) fn renamed(mut term: Expr, from: &[ColumnId], to: &[ColumnId]) -> Exp
     term
 }
 
-fn push_join(join: Join, conditions: Vec<Expr>) -> Logical {
-    let Join { mut kind, left, right, on } = join;
-    let rejects = |side: &Logical, terms: &[Expr]| {
-        terms.iter().any(|term| rejects_nulls(term, &|id| side.makes(id)))
-    };
-    // If a condition above the join rejects the rows in which one side is NULL-extended, the join
-    // need not produce those rows. A LEFT or RIGHT join then becomes an inner join. A FULL join
-    // becomes a LEFT or RIGHT join, or an inner join if this holds for both sides.
-    if matches!(kind, JoinKind::Left | JoinKind::Full) && rejects(&right, &conditions) {
-        kind = if kind == JoinKind::Left { JoinKind::Inner } else { JoinKind::Right };
+/// If a condition above a join rejects the rows in which one side is NULL-extended, the join need
+/// not produce those rows. A LEFT or RIGHT join then becomes an inner join. A FULL join becomes a
+/// LEFT or RIGHT join, or an inner join if this holds for both sides.
+fn reduce_outer_join(join: &mut Join, conditions: &[Expr]) {
+    let Join { kind, left, right, .. } = join;
+    let rejects =
+        |side: &Logical| conditions.iter().any(|term| rejects_nulls(term, &|id| side.makes(id)));
+    if matches!(kind, JoinKind::Left | JoinKind::Full) && rejects(right) {
+        *kind = if *kind == JoinKind::Left { JoinKind::Inner } else { JoinKind::Right };
     }
-    if matches!(kind, JoinKind::Right | JoinKind::Full) && rejects(&left, &conditions) {
-        kind = if kind == JoinKind::Right { JoinKind::Inner } else { JoinKind::Left };
+    if matches!(kind, JoinKind::Right | JoinKind::Full) && rejects(left) {
+        *kind = if *kind == JoinKind::Right { JoinKind::Inner } else { JoinKind::Left };
     }
+}
+
+/// Reduces the outer joins in the input `side` of a join that drops the rows for which its
+/// conditions `on` never hold.
+fn reduce_outer_joins(side: &mut Logical, on: &[Expr]) {
+    limits::check();
+    let Logical::Join(join) = side else { return };
+    reduce_outer_join(join, on);
+    if !matches!(join.kind, JoinKind::Right | JoinKind::Full) {
+        reduce_outer_joins(&mut join.left, on);
+    }
+    if matches!(join.kind, JoinKind::Inner | JoinKind::Right) {
+        reduce_outer_joins(&mut join.right, on);
+    }
+}
+
+fn push_join(mut join: Join, conditions: Vec<Expr>) -> Logical {
+    reduce_outer_join(&mut join, &conditions);
+    let Join { kind, mut left, mut right, on } = join;
     let (mut to_left, mut to_right, mut stay, mut above) =
         (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     let only = |term: &Expr, side: &Logical, other: &Logical| {
@@ -280,6 +303,9 @@ fn push_join(join: Join, conditions: Vec<Expr>) -> Logical {
             }
             JoinKind::Right | JoinKind::Semi if only(&term, &left, &right) => to_left.push(term),
             JoinKind::Anti if only(&term, &right, &left) => to_right.push(term),
+            JoinKind::Left | JoinKind::Semi | JoinKind::Anti if never_holds(&term) => {
+                to_right.push(term);
+            }
             _ => stay.push(term),
         }
     }
@@ -313,6 +339,11 @@ fn push_join(join: Join, conditions: Vec<Expr>) -> Logical {
         }
     }
     if matches!(kind, JoinKind::Inner | JoinKind::Semi) {
+        // Inner joins are reordered, so a condition could then fail for a row that they drop.
+        if !stay.iter().any(may_fail) {
+            reduce_outer_joins(&mut left, &stay);
+            reduce_outer_joins(&mut right, &stay);
+        }
         let known = |id| right.makes(id).then(|| equal_values::among(&to_right, id))?;
         equal_values::transfer(&mut stay, &known, (&left, &mut to_left));
     }
@@ -323,6 +354,10 @@ fn push_join(join: Join, conditions: Vec<Expr>) -> Logical {
     }
     let right = push(right, to_right);
     Logical::Join(Box::new(Join { kind, left, right, on: stay })).filtered(above)
+}
+
+fn never_holds(term: &Expr) -> bool {
+    matches!(term, Expr::Constant { value: Datum::Bool(false) | Datum::Null, .. })
 }
 
 /// Whether the condition cannot be true for a row in which all the columns selected by `of` are

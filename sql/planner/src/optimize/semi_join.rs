@@ -62,7 +62,9 @@ pub fn drive_by_subqueries(planner: &Planner<'_>, node: &mut Logical) {
         drive_by_subqueries(planner, input);
     }
     let Logical::Join(join) = node else { return };
-    if join.kind != JoinKind::Semi || matches!(join.left, Logical::Table(_)) {
+    if join.kind != JoinKind::Semi
+        || matches!(&join.left, Logical::Table(table) if !table.relation.is_virtual())
+    {
         return;
     }
     let mut free = Vec::new();

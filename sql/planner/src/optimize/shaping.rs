@@ -55,8 +55,9 @@ pub(super) fn plan_projection(
             ..key.clone()
         });
     }
+    let rows = input.plan.estimate.rows.min(need.goal_in(&order).unwrap_or(f64::INFINITY));
     for (id, mut expr) in items {
-        planner.finish(&mut expr, &input.layout)?;
+        planner.finish_for_rows(&mut expr, &input.layout, rows)?;
         layout.push(id);
         expressions.push(expr);
     }

@@ -123,12 +123,15 @@ fn as_join(
         }
         _ => return None,
     }
-    if !plan.parameters.iter().all(|parameter| matches!(parameter.1, Expr::Column { .. })) {
+    let is_exists = matches!(plan.kind, SubPlanKind::Exists);
+    let passes_only =
+        |test: fn(&Expr) -> bool| plan.parameters.iter().all(|(_, value)| test(value));
+    // A subquery that reads only the values of a query further out is not correlated with `outer`.
+    let correlated = !passes_only(|value| matches!(value, Expr::ExecParameter { .. }));
+    if correlated && !passes_only(|value| matches!(value, Expr::Column { .. })) {
         return None;
     }
     let mut input = columns.subqueries[id].as_ref()?.input.clone();
-    let is_exists = matches!(plan.kind, SubPlanKind::Exists);
-    let correlated = !plan.parameters.is_empty();
     // Whether the conditions that link the subquery to the outer row must be evaluated before its
     // other expressions. Those expressions then cannot raise an error for a row that does not match
     // the outer row. IN needs this order, and so does an EXISTS with LIMIT or DISTINCT.
@@ -157,6 +160,11 @@ fn as_join(
     } else if is_exists {
         // Do not turn an uncorrelated EXISTS into a join: as a subquery it is computed only once.
         return None;
+    } else if !plan.parameters.is_empty() {
+        if plan.is_volatile {
+            return None;
+        }
+        substitute(&mut input, plan);
     }
     // The subquery is now an input of a join, so the subqueries nested in it can become joins too.
     flatten(&mut input, columns);

@@ -1,0 +1,172 @@
+//! The hash join that keeps its table when the plan around it runs again; see
+//! [`HashJoinMode::KeepsTable`].
+//!
+//! Most operators are created anew for each run, so the table belongs to the statement's context.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use planner::plan::{HashJoin, HashJoinMode, JoinKind, Plan};
+use protocol::threshold::Threshold;
+use types::{Datum, Row, SqlResult};
+
+use super::kept_rows::{KeptRows, Search};
+use crate::batch::Batch;
+use crate::context::{Context, internal};
+use crate::evaluate::{is_true, subplan};
+use crate::keys::key_of;
+use crate::node::{BatchSize, Input, Node};
+
+/// The number of runs that use the direct plan. Together they cost about as much as the table.
+const DIRECT_RUNS: Threshold = Threshold::new(8, 1..=2);
+
+pub struct KeptJoinState {
+    left: Input,
+    rows: Option<Arc<Mutex<KeptRows>>>,
+    is_started: bool,
+    /// The state of the direct plan, if this run uses it.
+    direct: Option<Node>,
+    current: Option<Probe>,
+    expected_rows: Option<usize>,
+    size: BatchSize,
+}
+
+/// A left row whose matches are being read.
+struct Probe {
+    row: Row,
+    search: Search,
+    has_matched: bool,
+}
+
+impl KeptJoinState {
+    pub fn new(join: &HashJoin) -> KeptJoinState {
+        KeptJoinState {
+            left: Input::new(&join.left),
+            rows: None,
+            is_started: false,
+            direct: None,
+            current: None,
+            expected_rows: None,
+            size: BatchSize::default(),
+        }
+    }
+
+    pub fn expect_rows(&mut self, join: &HashJoin, rows: usize) {
+        (self.expected_rows, self.size) = (Some(rows), BatchSize::expecting(rows));
+        self.left.node.expect_rows(&join.left, rows);
+    }
+
+    pub fn rescan(&mut self, join: &HashJoin, changed: bool) {
+        self.left.rescan(&join.left, changed);
+        (self.is_started, self.direct, self.current) = (false, None, None);
+        (self.expected_rows, self.size) = (None, BatchSize::default());
+    }
+
+    pub fn next(&mut self, join: &HashJoin, context: &Context) -> SqlResult<Option<Batch>> {
+        let HashJoinMode::KeepsTable { direct } = &join.mode else {
+            return Err(internal("a hash join does not keep its table"));
+        };
+        let shared = Arc::clone(self.rows.get_or_insert_with(|| subplan::kept_rows(join, context)));
+        let mut rows = shared.lock().unwrap_or_else(PoisonError::into_inner);
+        if !std::mem::replace(&mut self.is_started, true) {
+            rows.runs += 1;
+            if let Some(direct) = direct {
+                self.start_search(join, direct, rows.runs, context)?;
+            }
+        }
+        match (&mut self.direct, direct) {
+            (Some(node), Some(direct)) => node.next(direct, context),
+            _ => self.joined(join, &mut rows, context),
+        }
+    }
+
+    /// Starts run number `run` of a join that has a direct plan, and so a single left row.
+    fn start_search(
+        &mut self,
+        join: &HashJoin,
+        direct: &Plan,
+        run: usize,
+        context: &Context,
+    ) -> SqlResult<()> {
+        if run > DIRECT_RUNS.get() {
+            match self.next_probe(join, context) {
+                // The direct plan raises this error only if a row reaches the key's condition.
+                Err(error) if error.sqlstate().starts_with('2') => {}
+                probe => {
+                    self.current = probe?;
+                    return Ok(());
+                }
+            }
+        }
+        let node = self.direct.insert(Node::new(direct));
+        if let Some(rows) = self.expected_rows {
+            node.expect_rows(direct, rows);
+        }
+        Ok(())
+    }
+
+    fn next_probe(&mut self, join: &HashJoin, context: &Context) -> SqlResult<Option<Probe>> {
+        let Some(row) = self.left.next_row(&join.left, context)? else { return Ok(None) };
+        let search = Search::new(key_of(&join.left_keys, &row, &context.scope())?);
+        Ok(Some(Probe { row, search, has_matched: false }))
+    }
+
+    fn joined(
+        &mut self,
+        join: &HashJoin,
+        rows: &mut KeptRows,
+        context: &Context,
+    ) -> SqlResult<Option<Batch>> {
+        let returns_pairs = matches!(join.kind, JoinKind::Inner | JoinKind::Left);
+        let (mut output, size, mut steps) = (Batch::new(), self.size.take(), 0usize);
+        while output.len() < size {
+            steps += 1;
+            if steps.is_multiple_of(1024) {
+                context.check_interrupts()?;
+            }
+            if self.current.is_none() {
+                self.current = self.next_probe(join, context)?;
+            }
+            let Some(probe) = &mut self.current else { break };
+            if let Some(right) = rows.next_match(&mut probe.search, join, context)? {
+                if !satisfies(join, &mut probe.row, &right, context)? {
+                    continue;
+                }
+                probe.has_matched = true;
+                if returns_pairs {
+                    output.push_pair(&probe.row, &right);
+                    continue;
+                }
+            }
+            match (join.kind, probe.has_matched) {
+                (JoinKind::Left, false) => {
+                    probe.row.resize(probe.row.len() + join.right.columns.len(), Datum::Null);
+                    output.push_drained(&mut probe.row);
+                }
+                (JoinKind::Semi, true) | (JoinKind::Anti, false) => {
+                    output.push_drained(&mut probe.row);
+                }
+                (JoinKind::Inner | JoinKind::Left | JoinKind::Semi | JoinKind::Anti, _) => {}
+                (JoinKind::Right | JoinKind::Full | JoinKind::NullAwareAnti, _) => {
+                    return Err(internal("unsupported join type for a kept hash table"));
+                }
+            }
+            self.current = None;
+        }
+        Ok((!output.is_empty()).then_some(output))
+    }
+}
+
+/// Evaluates the join's condition for two rows. `left` serves as the buffer for the joined row.
+fn satisfies(
+    join: &HashJoin,
+    left: &mut Row,
+    right: &[Datum],
+    context: &Context,
+) -> SqlResult<bool> {
+    let Some(condition) = &join.condition else { return Ok(true) };
+    let width = left.len();
+    left.extend_from_slice(right);
+    let holds = is_true(condition, left, &context.scope());
+    left.truncate(width);
+    holds
+}

@@ -1,0 +1,100 @@
+//! The results of a correlated subquery or a LATERAL subquery, by its outer values.
+//!
+//! Outer values match only if they are identical: `1.0` and `1.00` are equal, but a subquery can
+//! tell them apart. A full memo is emptied. If it was rarely hit, it also pauses, so that unique
+//! outer values cost little.
+
+use encoding::write_datum;
+use planner::expression::{ExecParameter, Expr};
+use planner::plan::Plan;
+use protocol::threshold::Threshold;
+
+use crate::context::Context;
+use crate::keys::FastMap;
+use crate::memory::{MINIMUM_OPERATOR_BYTES, Reservation};
+
+/// A memo takes at most this many bytes, and at most the share `1 / BUDGET_DIVISOR` of the budget.
+const BYTES_MAX: Threshold = Threshold::new(16 << 20, 256..=4_096);
+const BUDGET_DIVISOR: usize = 8;
+/// The first runs are not recorded, as long as they cost less than `UNRECORDED_COST` together.
+const UNRECORDED_RUNS: Threshold = Threshold::new(64, 1..=2);
+const UNRECORDED_COST: f64 = 50.0;
+/// A full memo pauses if it has this many entries for each hit, for as many runs for each entry.
+const ENTRIES_PER_HIT: usize = 16;
+
+/// Whether rows that only save work may stay in memory. They leave half of the statement's budget
+/// to the operators that cannot spill.
+pub(super) fn may_keep(held: &Reservation, context: &Context) -> bool {
+    let memory = context.memory();
+    !held.should_spill()
+        && (held.bytes() <= MINIMUM_OPERATOR_BYTES || memory.used() <= memory.budget() / 2)
+}
+
+pub(crate) struct Memo<T> {
+    entries: FastMap<Box<[u8]>, T>,
+    /// The encoded outer values of the current run. Empty unless the run is being recorded.
+    key: Vec<u8>,
+    reservation: Reservation,
+    hits: usize,
+    paused_runs: usize,
+}
+
+impl<T: Clone> Memo<T> {
+    pub fn new(plan: &Plan, context: &Context) -> Memo<T> {
+        let cheap_runs = (UNRECORDED_COST / plan.estimate.total_cost) as usize;
+        Memo {
+            entries: FastMap::default(),
+            key: Vec::new(),
+            reservation: Reservation::new(context.memory()),
+            hits: 0,
+            paused_runs: cheap_runs.min(UNRECORDED_RUNS.get()),
+        }
+    }
+
+    /// Begins a run, after its `parameters` have been set. Returns the result of an earlier run
+    /// with the same values.
+    pub fn find(&mut self, parameters: &[(ExecParameter, Expr)], context: &Context) -> Option<T> {
+        self.key.clear();
+        if self.paused_runs > 0 {
+            self.paused_runs -= 1;
+            return None;
+        }
+        let slots = context.exec_parameters.borrow();
+        for (slot, _) in parameters {
+            write_datum(&slots[*slot], &mut self.key);
+        }
+        let found = self.entries.get(self.key.as_slice())?.clone();
+        self.hits += 1;
+        self.key.clear();
+        Some(found)
+    }
+
+    pub fn is_recording(&self) -> bool {
+        !self.key.is_empty()
+    }
+
+    /// Reserves `bytes` for the result of the current run. Returns `false`, and stops recording
+    /// the run, if the memo is full.
+    pub fn reserve(&mut self, bytes: usize, context: &Context) -> bool {
+        self.reservation.grow(bytes);
+        let capacity = BYTES_MAX.get().min(self.reservation.budget() / BUDGET_DIVISOR);
+        if self.reservation.bytes() <= capacity && may_keep(&self.reservation, context) {
+            return true;
+        }
+        let entries = self.entries.len() + 1;
+        if self.hits * ENTRIES_PER_HIT < entries {
+            self.paused_runs = entries * ENTRIES_PER_HIT;
+        }
+        (self.entries, self.key, self.hits) = (FastMap::default(), Vec::new(), 0);
+        self.reservation.clear();
+        false
+    }
+
+    /// Ends a recorded run. `bytes` is the size of `result` that has not been reserved yet.
+    pub fn store(&mut self, result: T, bytes: usize, context: &Context) {
+        if self.reserve(bytes + self.key.len() + 64, context) {
+            self.entries.insert(self.key.as_slice().into(), result);
+            self.key.clear();
+        }
+    }
+}

@@ -1,0 +1,144 @@
+//! Tests that subqueries and joins read each table a bounded number of times, whatever the number of
+//! outer rows. The expected results are those of PostgreSQL 16.
+
+use tests::connect::{connect, rows};
+use tests::{Options, Server};
+use tokio_postgres::Client;
+
+use crate::cases::check_cases;
+
+#[rustfmt::skip]
+const SETUP: &[&str] = &[
+    "create table c (id bigint primary key, old_id int, region int, n numeric, code char(4), txt text)",
+    "insert into c select g, nullif(g, 7), g % 5, case g % 2 when 0 then 1.0 else 1.00 end, g % 50, case when g % 3 > 0 then g::text else 'x' end from generate_series(1, 200) g",
+    "create table o (id bigint primary key, cust bigint, qty int, code char(6), txt text)",
+    "insert into o select g, nullif(g % 300 + 51, 60), g % 9, g % 70, case when g % 300 < 150 then g::text else 'x' end from generate_series(1, 600) g",
+    "create table item (id int primary key, o bigint, cust bigint, at int)",
+    "insert into item select g, g % 500, nullif(g % 150, 0), g from generate_series(1, 600) g",
+    "create index on item (at)",
+    "create table latest as select * from o",
+    "create index on latest (cust, id)",
+    "create sequence calls",
+    "analyze",
+];
+
+/// A query, its result, and the most rows that it may read.
+#[rustfmt::skip]
+const QUERIES: &[(&str, &str, Option<u64>)] = &[
+    // Subqueries in join keys.
+    ("select sum(o.qty) from c join o on o.id = (select max(id) from latest x where x.cust = c.id)", "609", Some(1_500)),
+    ("select count(*), sum(o.qty) from c left join o on o.id + 0 = (select max(id) from latest x where x.cust = c.id)", "200|609", Some(1_500)),
+    ("select count(*) from c join (select * from o where qty < 0) e on e.id + 0 = (select id from latest x where x.cust = c.id)", "0", Some(1_500)),
+    ("select count(*) from (select * from c where region < 0) e join o on e.id + 0 = (select id from latest x where x.cust = o.cust)", "0", Some(1_500)),
+    // IN across the types of one family.
+    ("select count(*) from c where old_id not in (select cust from o where cust is not null)", "50", Some(800)),
+    ("select count(*) from c where old_id not in (select cust from o)", "0", Some(800)),
+    // Correlated subqueries without an index.
+    ("select count(*) from c where region = 1 or exists (select from o where cust = c.old_id and qty = 3)", "66", Some(6_000)),
+    ("select count(*) from c where exists (select from (select cust, sum(qty) s from o group by cust) v where v.cust = c.id and s > 8)", "68", Some(6_000)),
+    ("select count(*) from c where not exists (select from (select distinct cust, qty from o) v where v.cust = c.id)", "51", Some(6_000)),
+    ("select count(*) from c where exists (select from (select cust from o union all select qty from o) v where v.cust = c.id)", "157", Some(12_000)),
+    ("select count(*) from c where region = 1 or exists (select from (select sum(qty) s from o group by code) v where v.s = c.id)", "47", Some(800)),
+    ("with w as materialized (select cust from o) select count(*) from c where region = 1 or exists (select from w where cust = c.id)", "159", Some(800)),
+    ("select count(*) from c where region = 1 or exists (select from o join item i on i.o = o.id where o.cust = c.id)", "159", Some(7_000)),
+    ("select sum((select id from o where o.code = c.code order by qty, id limit 1)) from c", "58940", Some(6_000)),
+    ("select sum((select txt::int from o where cust = c.id order by id limit 1)) from c", "11466", Some(6_000)),
+    ("select count(*) from c where region = 9 or exists (select from o where qty > c.id + 9 and cust = 100 / (c.id - 90))", "0", Some(7_000)),
+    ("select (select id from o where cust = c.id) from c", "ERROR 21000", None),
+    ("with recursive r (id) as (select 1::bigint union all select o.id from r join o on o.id - 1 = r.id) select count(*) from r", "600", Some(600)),
+    // LATERAL.
+    ("select sum(v) from c, lateral (select qty * 2 v from o where cust = c.id) s", "2406", Some(800)),
+    ("select count(*), sum(v) from c left join lateral (select txt::int v from o where cust = c.id) s on true", "349|67632", Some(800)),
+    ("select count(*), sum(v) from c left join lateral (select coalesce(txt::int, 0) + c.id v from o where cust = c.id) s on true", "349|105162", Some(6_000)),
+    ("select sum(s.id) from c, lateral (select id from o where cust = c.id order by id desc limit 1) s", "56166", Some(6_000)),
+    ("select sum(v) from c join lateral (select cust + 1 k, txt::int + c.id v from o) s on k = c.id", "104460", Some(800)),
+    ("select count(*), count(v) from c left join lateral (select c.id v from o where c.id = 3) s on true", "799|600", Some(800)),
+    // Repeated outer values. Equal values that differ give different results.
+    ("select sum((select sum(at) from item where at <= 60 and at + 0 > c.region)) from c", "365200", Some(2_000)),
+    ("select sum(s.v) from c, lateral (select sum(at) v from item where at <= 60 and at + 0 > c.region) s", "365200", Some(2_000)),
+    ("select sum(length((select c.n::text || min(at + 0) from item where at <= 60))) from c", "900", Some(2_000)),
+    // Subqueries that read only the values of a query further out.
+    ("select sum((select count(*) from o where qty = (select id from item where id = c.id))) from c where id < 4", "201", Some(2_500)),
+    ("select sum((select count(*) from o where cust in (select at from item where at < c.id * 40))) from c where id < 4", "192", Some(4_000)),
+    ("select sum((select count(*) from o where id in (select max(at) from item where at < c.id * 9 group by cust))) from c where id < 4", "51", Some(4_000)),
+    ("select count(distinct (select nextval('calls') from o where qty > c.region limit 1)) from c", "200", None),
+    ("select sum((select count(*) from o where cust = c.region + 51 and qty < current_setting('app.qty', true)::int)) from (select region, set_config('app.qty', (id % 9)::text, true) from c) c", "172", None),
+    // A range join that searches a table below a left join.
+    ("select count(*) from item i left join c on c.id = i.cust join (values (10), (90)) v (at) on i.at between v.at and v.at + 5", "12", Some(300)),
+    // A left join that a later join reduces, and one that it does not.
+    ("select count(*) from item i left join c on c.id = i.at join o on o.id = c.id where o.id < 3", "2", Some(20)),
+    ("select count(*) from item i left join c on c.id = i.at join o on o.id = coalesce(c.id, 1) where o.id < 3", "402", None),
+    // Constant conditions, sort keys and DISTINCT lists.
+    ("select count(*) from c join o on o.cust = c.id where 1 = 0", "0", Some(0)),
+    ("select count(*), count(o.id) from c left join o on false", "200|0", Some(200)),
+    ("select count(*) from (select -2 from c, o order by 1 limit 4) s", "4", None),
+    ("select distinct 1 from item", "1", Some(100)),
+    ("select count(*) from (select distinct 1 from item where id < 0) s", "0", None),
+    // Joins that hash their left side.
+    ("select count(*), count(g) from c left join generate_series(1, 5000) g on g % 150 = c.old_id and g % 9 > c.region", "3338|3286", None),
+    ("select count(*), sum(id) from c where exists (select from generate_series(1, 5000) g where g % 150 = c.old_id)", "148|11168", None),
+    ("select count(*), sum(id) from c where not exists (select from generate_series(1, 5000) g where g % 150 = c.old_id)", "52|8932", None),
+];
+
+async fn checked_server(options: Options) -> (Server, Client) {
+    let server = Server::start(options);
+    let client = connect(&server).await;
+    for statement in SETUP {
+        rows(&client, statement).await;
+    }
+    for (query, result, _) in QUERIES {
+        check_cases(&client, &[(*query, *result)]).await;
+    }
+    (server, client)
+}
+
+async fn plan(client: &Client, query: &str) -> String {
+    rows(client, &format!("explain (analyze, timing off) {query}")).await.join("\n")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn subqueries_and_joins_read_their_tables_a_bounded_number_of_times() {
+    let (_server, client) = checked_server(Options::default()).await;
+    for (query, _, most) in QUERIES {
+        let Some(most) = most else { continue };
+        let plan = plan(&client, query).await;
+        let read = plan.lines().find_map(|line| line.strip_prefix("Total Rows Read: "));
+        // A statement that reads nothing shows no total.
+        let read = read.or((*most == 0).then_some("0"));
+        let read: u64 = read.expect("a total").parse().expect("a count");
+        assert!(read <= *most, "{query}\n{plan}");
+    }
+    for (query, node) in [
+        ("select from c where old_id not in (select cust from o)", "hashed SubPlan"),
+        ("select g from c left join generate_series(1, 5000) g on g = old_id", "Hash Right Join"),
+        (
+            "select from c where old_id in (select g % 9 from generate_series(1, 5000) g)",
+            "Hash Right Semi Join",
+        ),
+        (
+            "select from c where not exists (select from generate_series(1, 5000) g where g = old_id)",
+            "Hash Right Anti Join",
+        ),
+    ] {
+        let plan = plan(&client, query).await;
+        assert!(plan.contains(node), "{query}\n{plan}");
+    }
+    let plan_of_constant = plan(&client, "select -2 from c, o order by 1 limit 4").await;
+    assert!(!plan_of_constant.contains("Sort"), "{plan_of_constant}");
+
+    // A long list of keys is hashed, and still keeps a later condition from failing.
+    let keys = (1..=50).filter(|id| id % 3 > 0).map(|id| format!("({id}, {})", id % 5));
+    let listed = format!("(old_id, region) in ({})", keys.collect::<Vec<_>>().join(", "));
+    for (rest, count) in [("", "33"), ("or id = 200", "34"), ("and txt::int > 1", "32")] {
+        let query = format!("select count(*) from c where {listed} {rest}");
+        assert_eq!(rows(&client, &query).await, [count], "{query}");
+        assert!(plan(&client, &query).await.contains("hashed SubPlan"), "{query}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn subqueries_and_joins_give_the_same_rows_when_they_spill() {
+    let mut options = Options::default();
+    options.environment.push(("QUORATE_TINY_THRESHOLDS".into(), "1".into()));
+    checked_server(options).await;
+}
