@@ -241,6 +241,26 @@ async fn inlined_functions_search_indexes_with_the_callers_privileges() {
 }
 
 #[tokio::test]
+async fn nested_functions_do_not_expand_exponentially() {
+    let server = Server::start(Options::default());
+    let client = connect(&server).await;
+    let mut setup = "set statement_timeout = '60s';
+        create function f0(x numeric) returns numeric language sql immutable return x;
+        create function g0(x numeric) returns setof numeric language sql stable as 'select x';"
+        .to_owned();
+    for (level, next) in (1..=32).zip(0..) {
+        setup += &format!(
+            "create function f{level}(x numeric) returns numeric language sql immutable
+                 return f{next}(x + x);
+             create function g{level}(x numeric) returns setof numeric language sql stable
+                 as 'select * from g{next}(x + x)';"
+        );
+    }
+    client.batch_execute(&setup).await.expect("the functions are created");
+    check_cases(&client, &[("select f32(1), * from g32(1)", "4294967296|4294967296")]).await;
+}
+
+#[tokio::test]
 async fn calls_share_their_compiled_function_but_no_values() {
     let server = Server::start(Options::default());
     check_cases(&connect(&server).await, REPEATED_CALLS).await;

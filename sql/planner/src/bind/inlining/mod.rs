@@ -14,6 +14,7 @@ pub(super) mod statement;
 pub(super) mod table;
 
 use std::borrow::Cow;
+use std::cell::Cell;
 
 use catalog::{Routine, bound};
 use functions::{FunctionBody, FunctionDef, record_shapes};
@@ -25,7 +26,7 @@ use super::state::{Parameters, TextOrigin, Variables};
 use super::{Binder, Variable};
 use crate::CatalogView;
 use crate::expression::Expr;
-use crate::walk::type_of;
+use crate::walk::{self, type_of};
 
 /// The definition of `function`, unless its attributes or the session rule out inlining.
 fn inlinable<'c>(catalog: &'c dyn CatalogView, function: &FunctionDef) -> Option<&'c Routine> {
@@ -48,6 +49,15 @@ fn have_types(arguments: &[Expr], types: &[Oid]) -> bool {
         type_of(argument).oid == *ty && !is_anonymous(record_shapes::identified(*ty).oid)
     };
     arguments.len() == types.len() && arguments.iter().zip(types).all(fits)
+}
+
+/// Whether more than `limit` nodes of the expression satisfy `counts`.
+fn has_more_than(expr: &Expr, limit: usize, counts: impl Fn(&Expr) -> bool) -> bool {
+    let found = Cell::new(0);
+    walk::any(expr, &|part| {
+        found.set(found.get() + usize::from(counts(part)));
+        found.get() > limit
+    })
 }
 
 /// A function body that consists of one query.

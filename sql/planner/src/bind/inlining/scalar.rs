@@ -3,7 +3,6 @@
 //! This runs after binding, so a call has the same name, type, collation and grouping whether or
 //! not it is inlined. Conditions and index expressions are inlined alike, and so still match.
 
-use std::cell::Cell;
 use std::collections::HashMap;
 use std::rc::Rc;
 
@@ -12,7 +11,7 @@ use functions::{CastContext, CastPath, FunctionBody, FunctionKind, Volatility};
 use syntax::ast;
 use types::{Oid, SqlType};
 
-use super::{Body, calls_superseded, have_types, inlinable};
+use super::{Body, calls_superseded, has_more_than, have_types, inlinable};
 use crate::CatalogView;
 use crate::bind::Binder;
 use crate::bind::coerce::{composite_fields, domain_base, try_coerce, unknown_to_text};
@@ -218,15 +217,6 @@ fn count_uses(expr: &Expr, uses: &mut [usize]) {
         uses[*number] += 1;
     }
     walk::children(expr, &mut |child| count_uses(child, uses));
-}
-
-/// Whether more than `limit` nodes of the expression satisfy `counts`.
-fn has_more_than(expr: &Expr, limit: usize, counts: impl Fn(&Expr) -> bool) -> bool {
-    let found = Cell::new(0);
-    walk::any(expr, &|part| {
-        found.set(found.get() + usize::from(counts(part)));
-        found.get() > limit
-    })
 }
 
 fn is_large(expr: &Expr) -> bool {

@@ -7,7 +7,7 @@ use catalog::Routine;
 use functions::CastContext;
 use types::{Collation, Oid, SqlType};
 
-use super::{Body, calls_superseded, have_types, inlinable};
+use super::{Body, calls_superseded, has_more_than, have_types, inlinable};
 use crate::bind::Binder;
 use crate::bind::coerce::{composite_fields, domain_base, relabel, try_coerce};
 use crate::bind::collations::collated;
@@ -24,6 +24,9 @@ use crate::{CatalogView, tree};
 /// The most calls in FROM that one statement tries to inline. Without a limit, functions that each
 /// call the next one twice would expand exponentially.
 const MAXIMUM_ATTEMPTS: usize = 256;
+/// A call stays if an argument has more nodes than this, besides constants. Without a limit, functions
+/// that each pass `x + x` to the next one would expand exponentially.
+const MAXIMUM_ARGUMENT_NODES: usize = 100;
 
 /// The state of inlining in one statement.
 #[derive(Default)]
@@ -46,7 +49,11 @@ pub fn inline_table_function(binder: &mut Binder<'_>, source: &mut Source) {
     let ([call], [item]) = (calls.as_slice(), source.items.as_mut_slice()) else { return };
     let Some(inlining) = binder.inlining.as_mut() else { return };
     let Some(routine) = inlinable(binder.catalog, &call.function) else { return };
-    let is_repeatable = |one: &Expr| !walk::is_volatile(one) && !walk::has_subplan(one);
+    let is_repeatable = |one: &Expr| {
+        !has_more_than(one, MAXIMUM_ARGUMENT_NODES, |part| !walk::is_constant(part))
+            && !walk::is_volatile(one)
+            && !walk::has_subplan(one)
+    };
     if !routine.returns_set
         || routine.strict
         || routine.volatility == 'v'
