@@ -202,6 +202,8 @@ struct QueryProcessorOptions {
     log_level: String,
     #[arg(long)]
     tiny_thresholds: Option<std::num::NonZeroU64>,
+    #[arg(long)]
+    verify_plans: bool,
 }
 
 #[derive(Debug, Args)]
@@ -271,6 +273,9 @@ pub async fn run(command_line: CommandLine) -> Result<ExitCode, Exit> {
             logging::start(&options.log_level);
             if let Some(seed) = options.tiny_thresholds {
                 protocol::threshold::make_tiny(seed);
+            }
+            if options.verify_plans {
+                query_processor::verify_plans();
             }
             let runtime = tokio::runtime::Handle::current();
             let serving =

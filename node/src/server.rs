@@ -75,6 +75,10 @@ pub async fn run(mut options: StartOptions) -> Result<(), Exit> {
         protocol::threshold::make_tiny(seed);
         tracing::warn!(seed = seed.get(), "--tiny-thresholds is for tests; this node will be slow");
     }
+    if options.verify_plans {
+        query_processor::verify_plans();
+        tracing::warn!("--verify-plans is for tests; this node will be slow");
+    }
     if options.end_with_parent {
         let signal = Some(rustix::process::Signal::TERM);
         rustix::process::set_parent_process_death_signal(signal)

@@ -47,6 +47,7 @@ pub mod subscriber;
 mod transaction;
 mod wire;
 
+pub use execution::plan_cache::verify_plans;
 pub use jobs::automatic_analyze;
 pub use processor::Processor;
 pub use services::directory::CatalogDirectory;

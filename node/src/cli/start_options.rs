@@ -247,6 +247,9 @@ pub struct StartOptions {
     /// and default to the shortest leases.
     #[arg(long, env = "QUORATE_TINY_THRESHOLDS", value_name = "SEED", hide = true)]
     pub tiny_thresholds: Option<NonZeroU64>,
+    /// For tests: plan again at each use of a cached plan, and fail if the plans differ.
+    #[arg(long, env = "QUORATE_VERIFY_PLANS", hide = true)]
+    pub verify_plans: bool,
     #[command(flatten)]
     pub standby: standby::StandbyOptions,
     #[command(flatten)]

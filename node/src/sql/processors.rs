@@ -137,10 +137,11 @@ impl Processors {
 fn launch(options: &StartOptions) -> Launch {
     let arguments = ["query-processor", "--log-level", &options.log_level].map(str::to_owned);
     let tiny = options.tiny_thresholds.map(|seed| format!("--tiny-thresholds={seed}"));
+    let verify = options.verify_plans.then(|| "--verify-plans".to_owned());
     Launch {
         // The running executable, even if its file has been replaced.
         program: PathBuf::from("/proc/self/exe"),
-        arguments: arguments.into_iter().chain(tiny).collect(),
+        arguments: arguments.into_iter().chain(tiny).chain(verify).collect(),
         memory: Some(options.qp_memory.unwrap_or_else(half_of_memory)).filter(|limit| *limit > 0),
     }
 }

@@ -5,10 +5,11 @@
 //! plan may depend on the values. The generic plan's [`Sensitivity`] says whether it does. If that
 //! is uncertain, the first executions try custom plans, as in PostgreSQL.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use planner::CatalogView;
+use planner::expression::Expr;
 use planner::parameters::{self, Dependence, Sensitivity};
 use planner::plan::Statement;
 use types::{Datum, SqlResult, sqlstate};
@@ -20,15 +21,17 @@ use crate::execution::environment::StatementEnvironment;
 const TRIALS: u64 = 5;
 /// The estimated cost of planning a statement is `PLANNING_COST * (relations + 1)`, in the
 /// planner's cost unit.
-const PLANNING_COST: f64 = 2.5;
+const PLANNING_COST: f64 = 25.0;
+/// A statement that costs this many times as much as its planning keeps getting custom plans.
+const NEGLIGIBLE_PLANNING: f64 = 40.0;
 
 /// A plan that is valid for all parameter values. It also keeps statistics about the custom plans,
 /// each made for specific values, that were tried in its place.
 pub struct GenericPlan {
     pub plan: Arc<Statement>,
-    estimates_epoch: u64,
     dependence: Dependence,
     trials: Mutex<Trials>,
+    parameter_casts: OnceLock<Vec<Expr>>,
 }
 
 /// Statistics about the custom plans that were tried for a statement.
@@ -41,9 +44,7 @@ struct Trials {
 }
 
 impl GenericPlan {
-    /// Wraps a generic plan. `estimates_epoch` must have been read before planning, so that
-    /// statistics that change during planning make the plan stale.
-    pub fn new(plan: Statement, estimates_epoch: u64, environment: &StatementEnvironment) -> Self {
+    pub fn of(plan: Statement, environment: &StatementEnvironment) -> Self {
         let mode = || environment.planner_setting("plan_cache_mode");
         let dependence = match (!plan.parameters.is_empty()).then(mode).flatten().as_deref() {
             _ if plan.needs_values => Dependence::forced(Sensitivity::High),
@@ -51,15 +52,13 @@ impl GenericPlan {
             Some("force_generic_plan") => Dependence::forced(Sensitivity::None),
             _ => parameters::dependence(&plan, environment),
         };
-        GenericPlan { plan: Arc::new(plan), estimates_epoch, dependence, trials: Mutex::default() }
+        let (plan, (trials, parameter_casts)) = (Arc::new(plan), Default::default());
+        GenericPlan { plan, dependence, trials, parameter_casts }
     }
 
-    /// Whether the statistics that the plan was based on are unchanged. Always true for a plan that
-    /// uses none, such as a lookup by a unique key.
-    pub fn is_current(&self, environment: &StatementEnvironment) -> bool {
-        self.plan.is_trivial
-            || self.plan.relations.is_empty()
-            || self.estimates_epoch == environment.estimates_epoch()
+    /// See [`parameters::casts`].
+    pub fn parameter_casts(&self) -> &[Expr] {
+        self.parameter_casts.get_or_init(|| parameters::casts(&self.plan))
     }
 
     /// Whether the generic plan is used for all parameter values.
@@ -105,9 +104,10 @@ impl GenericPlan {
     fn is_worth_trying(&self) -> bool {
         let trials = self.trials.lock();
         let planning = PLANNING_COST * (self.plan.relations.len() + 1) as f64;
+        let average = || trials.total_cost / trials.count as f64;
         trials.count < TRIALS
-            || trials.has_differed
-                && trials.total_cost / trials.count as f64 + planning < cost(&self.plan)
+            || average() >= NEGLIGIBLE_PLANNING * planning
+            || trials.has_differed && average() + planning < cost(&self.plan)
     }
 }
 

@@ -11,47 +11,57 @@ use functions::context::{DateOrder, Formats, IntervalFormat};
 use functions::input_output;
 use parking_lot::Mutex;
 use session::{LiteralDateOrder, LiteralSettings};
-use types::{Datum, Oid, SqlResult};
+use types::{Datum, Oid, SqlResult, oid};
 
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::environment::times::StatementTimes;
+use crate::execution::plan_cache::reads::note;
 
 /// Words whose meaning in a date or time literal depends on the current time.
 const RELATIVE_TIMES: [&str; 4] = ["now", "today", "tomorrow", "yesterday"];
 
-/// The settings under which the literals of one plan are parsed. Also records whether any of those
-/// literals may depend on the clock, as `'now'` does.
+/// The settings under which literals are parsed while a statement is planned. `None` means the
+/// session's current settings.
 #[derive(Default)]
-pub struct LiteralReading {
-    /// The settings under which literals are parsed. `None` means the session's current settings.
-    pub settings: Option<Arc<LiteralSettings>>,
-    pub may_depend_on_clock: bool,
-}
-
-/// Supplies the settings for parsing literals while a statement is planned, and records whether any
-/// literal may depend on the clock. The settings and that flag are kept in a [`LiteralReading`].
-#[derive(Default)]
-pub struct LiteralReader(Mutex<LiteralReading>);
+pub struct LiteralReader(Mutex<Option<Arc<LiteralSettings>>>);
 
 impl LiteralReader {
-    pub fn begin_plan(&self, settings: Option<Arc<LiteralSettings>>) {
-        *self.0.lock() = LiteralReading { settings, may_depend_on_clock: false };
+    pub fn set(&self, settings: Option<Arc<LiteralSettings>>) {
+        *self.0.lock() = settings;
     }
+}
 
-    pub fn end_plan(&self) -> LiteralReading {
-        std::mem::take(&mut *self.0.lock())
+/// Whether the value of a literal may depend on the clock, as that of `'now'` does.
+fn is_relative(type_oid: Oid, text: &str) -> bool {
+    let is_relative = |word: &str| RELATIVE_TIMES.iter().any(|one| word.eq_ignore_ascii_case(one));
+    match type_oid {
+        oid::VARCHAR | oid::BPCHAR | oid::NAME | oid::JSON | oid::JSONB => false,
+        // The date decides the offset of a time zone.
+        oid::TIMETZ => true,
+        _ => text.split(|c: char| !c.is_ascii_alphabetic()).any(is_relative),
     }
+}
 
-    /// Notes whether the literal `text` contains a word such as `now` or `today`, whose value
-    /// depends on the clock. Returns the settings with which to parse the literal.
-    fn note_literal(&self, text: &str) -> Option<Arc<LiteralSettings>> {
-        let is_relative =
-            |word: &str| RELATIVE_TIMES.iter().any(|one| word.eq_ignore_ascii_case(one));
-        let mut reading = self.0.lock();
-        reading.may_depend_on_clock |=
-            text.split(|c: char| !c.is_ascii_alphabetic()).any(is_relative);
-        reading.settings.clone()
+fn date_order(formats: &Formats) -> LiteralDateOrder {
+    match formats.date_order {
+        DateOrder::MonthDayYear => LiteralDateOrder::MonthDayYear,
+        DateOrder::DayMonthYear => LiteralDateOrder::DayMonthYear,
+        DateOrder::YearMonthDay => LiteralDateOrder::YearMonthDay,
     }
+}
+
+/// Whether `formats` parse literals as `settings` do, apart from the time.
+pub fn read_alike(settings: &LiteralSettings, formats: &Formats) -> bool {
+    let LiteralSettings {
+        now: _,
+        time_zone,
+        date_order: order,
+        sql_standard_intervals,
+        array_nulls,
+    } = settings;
+    (time_zone, *order, *array_nulls)
+        == (&formats.time_zone, date_order(formats), formats.array_nulls)
+        && *sql_standard_intervals == (formats.interval_format == IntervalFormat::SqlStandard)
 }
 
 /// The current values of everything that affects how a literal is parsed.
@@ -59,11 +69,7 @@ pub fn literal_settings(formats: &Formats, times: &StatementTimes) -> LiteralSet
     LiteralSettings {
         now: times.transaction(),
         time_zone: formats.time_zone.clone(),
-        date_order: match formats.date_order {
-            DateOrder::MonthDayYear => LiteralDateOrder::MonthDayYear,
-            DateOrder::DayMonthYear => LiteralDateOrder::DayMonthYear,
-            DateOrder::YearMonthDay => LiteralDateOrder::YearMonthDay,
-        },
+        date_order: date_order(formats),
         sql_standard_intervals: formats.interval_format == IntervalFormat::SqlStandard,
         array_nulls: formats.array_nulls,
     }
@@ -76,7 +82,9 @@ pub(super) fn read_statement_literal(
     text: &str,
     modifier: i32,
 ) -> SqlResult<Datum> {
-    let Some(settings) = environment.literals.note_literal(text) else {
+    note(|reads| reads.relative_literal |= is_relative(type_oid, text));
+    let settings = environment.literals.0.lock().clone();
+    let Some(settings) = settings else {
         return input_output::input(environment, type_oid, text, modifier);
     };
     let mut reader = environment.again();

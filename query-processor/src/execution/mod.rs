@@ -4,7 +4,7 @@
 pub(crate) mod bulk_load;
 pub(crate) mod current_of;
 mod current_snapshot;
-mod custom_plans;
+pub(crate) mod custom_plans;
 pub(crate) mod ddl;
 pub(crate) mod environment;
 pub(crate) mod explain;
@@ -17,6 +17,7 @@ pub(crate) mod literals;
 pub(crate) mod lock_visibility;
 pub(crate) mod locking;
 mod peers;
+pub(crate) mod plan_cache;
 pub(crate) mod prepared;
 pub(crate) mod privileges;
 mod role_usage;

@@ -1,24 +1,28 @@
-//! Prepared statements and their cached plans.
+//! Prepared statements, and the choice of a plan for each of their executions.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
-use catalog::{Catalog, Relation, RelationKind};
+use catalog::{Relation, RelationKind};
 use parking_lot::Mutex;
 use planner::plan::OutputColumn;
 use protocol::threshold::Threshold;
 use session::LiteralSettings;
 use syntax::ast::Statement;
+use syntax::parameterize::Pattern;
 use types::oid::TEXT;
 use types::{Datum, Oid, SqlError, SqlResult, SqlType, sqlstate};
 
 use crate::admission::memory::{Charge, Kept, SessionMemory, TextCharge, UNCOUNTED_BYTES};
+use crate::errors::guarded;
 use crate::execution::custom_plans::GenericPlan;
 use crate::execution::environment::StatementEnvironment;
-use crate::execution::literals::LiteralReading;
+use crate::execution::literals::read_alike;
+use crate::execution::lock_visibility::stale_schema;
+use crate::execution::plan_cache::templates::{Arguments, Template};
+use crate::execution::plan_cache::{self, OwnPlan, Parsed};
 use crate::settings::Settings;
-use crate::statistics::usage::{Counters, Usage};
 
 /// Rows requested from the executor at a time.
 pub const BATCH_ROWS: Threshold = Threshold::new(1_024, 1..=64);
@@ -44,40 +48,40 @@ pub struct Prepared {
     /// The settings that were in effect when the statement was prepared. Later plans use them, so
     /// that literals are parsed to the same values.
     pub literal_settings: Option<Arc<LiteralSettings>>,
-    /// Whether the statement's last execution was short. If so, the next execution may run directly
-    /// on the task that serves the connection instead of on a worker thread.
-    pub was_short: Arc<AtomicBool>,
+    /// Without this, `statement` is planned for each execution.
+    pub parsed: Option<Arc<Parsed>>,
+    /// Whether `statement` may have been parsed from another text, to which its positions refer.
+    pub is_shared: bool,
+    /// Set if `statement` is a template, whose parameters are not the client's.
+    arguments: Option<Arguments>,
+    /// The types of the parameters of `statement`, once they have been described to the client.
+    pub described: Option<Vec<Oid>>,
+    /// The last plan, if the plan cache does not hold it. That may be because it is too large, or
+    /// because it keeps this statement's parameter types or the values of its literals.
+    own_plan: Mutex<Option<OwnPlan>>,
+    /// Whether the shared plan has had other parameter types than `described`.
+    has_diverged: AtomicBool,
+    /// The generic plan for an environment in which the statement is about to run.
+    next_plan: Mutex<Option<(Weak<StatementEnvironment>, Arc<GenericPlan>)>>,
     without_parameters: bool,
     /// Whether to plan for a fast first row, as for a cursor.
     pub is_cursor: bool,
     /// The memory of `statement`.
     pub syntax_bytes: usize,
-    plan: Mutex<Option<CachedPlan>>,
     /// Set once the statement counts against its session's memory.
     charge: Mutex<Option<Charge>>,
     /// Counts `text` in place of `charge`, if other statements may share it.
     text_charge: OnceLock<Arc<TextCharge>>,
-    /// Set if parsing the same text again might infer different parameter types or give its
-    /// literals different values. The statement then cannot be reused for a new Parse message.
-    differs_from_new: AtomicBool,
     generic_plans: AtomicI64,
     custom_plans: AtomicI64,
-    counters: Mutex<Option<(CountedAs, Arc<Counters>)>>,
 }
 
-/// The role, the database and the [`crate::statistics::usage::Usage`] epoch for which a statement
-/// cached its `pg_stat_statements` counters. The cached counters are valid only while all three are
-/// unchanged.
-type CountedAs = (Oid, Oid, u64);
-
-struct CachedPlan {
-    /// The catalog that the plan was made for. The reference is weak, so that an idle session keeps
-    /// no old catalog alive.
-    catalog: Weak<Catalog>,
-    settings_epoch: u64,
-    role: Oid,
-    generic: Arc<GenericPlan>,
-    bytes: usize,
+/// A plan for one execution.
+pub struct Chosen {
+    pub plan: Arc<planner::plan::Statement>,
+    /// The values of the plan's parameters, unless they are the client's.
+    pub values: Option<Vec<Datum>>,
+    is_custom: bool,
 }
 
 impl Prepared {
@@ -105,22 +109,71 @@ impl Prepared {
             from_sql,
             prepared_at,
             literal_settings: None,
-            was_short: Arc::default(),
+            parsed: None,
+            is_shared: false,
+            arguments: None,
+            described: None,
+            own_plan: Mutex::new(None),
+            has_diverged: AtomicBool::new(false),
+            next_plan: Mutex::new(None),
             without_parameters: false,
             is_cursor: false,
             syntax_bytes: 0,
-            plan: Mutex::new(None),
             charge: Mutex::new(None),
             text_charge: OnceLock::new(),
-            differs_from_new: AtomicBool::new(false),
             generic_plans: AtomicI64::new(0),
             custom_plans: AtomicI64::new(0),
-            counters: Mutex::new(None),
         }
     }
 
+    /// A statement whose plans are reused.
+    pub fn cached(
+        text: Arc<str>,
+        parsed: Arc<Parsed>,
+        given_types: Vec<Oid>,
+        now: i64,
+    ) -> Prepared {
+        let statement = Some(Arc::clone(&parsed.syntax));
+        let mut prepared = Prepared::new(text, statement, given_types, false, now);
+        (prepared.syntax_bytes, prepared.parsed) = (parsed.bytes, Some(parsed));
+        prepared
+    }
+
+    /// The statement `text`, which has `pattern`, as an instance of `template`, with the generic
+    /// plan for `environment`. Returns `None` if it must be planned as it is written, which also
+    /// reports any error in it.
+    pub fn instance(
+        text: &Arc<str>,
+        (template, pattern): (&Template, &Pattern<'_>),
+        given_types: &[Oid],
+        environment: &Arc<StatementEnvironment>,
+    ) -> SqlResult<Option<(Prepared, Arc<GenericPlan>)>> {
+        let (parsed, now) = (Arc::clone(&template.parsed), environment.services.now());
+        let mut prepared = Prepared::cached(Arc::clone(text), parsed, given_types.to_vec(), now);
+        let bound = guarded(|| {
+            let generic = prepared.generic_plan(environment);
+            let generic = generic.inspect_err(|error| template.note_failure(error))?;
+            Ok(template.arguments(pattern, &generic, environment)?.zip(Some(generic)))
+        });
+        let (arguments, generic) = match bound {
+            Ok(Some(bound)) => bound,
+            Err(error) if is_interrupt(&error) => return Err(error),
+            Ok(None) | Err(_) => return Ok(None),
+        };
+        let Some(types) = arguments.client_types(&generic.plan.parameters, given_types.len())
+        else {
+            return Ok(None);
+        };
+        prepared.parameters = types;
+        prepared.described = Some(type_oids(&generic.plan.parameters));
+        prepared.syntax_bytes += text.len();
+        (prepared.arguments, prepared.is_shared) = (Some(arguments), true);
+        *prepared.next_plan.get_mut() = Some((Arc::downgrade(environment), Arc::clone(&generic)));
+        Ok(Some((prepared, generic)))
+    }
+
     /// The memory of everything but the plan and a shared text.
-    fn bytes_without_plan(&self) -> usize {
+    fn bytes(&self) -> usize {
         let columns = self.columns.as_deref().unwrap_or_default().iter();
         let columns: usize = columns.map(|one| size_of::<OutputColumn>() + one.name.len()).sum();
         let types = size_of_val(&*self.given_types) + size_of_val(&*self.parameters);
@@ -138,8 +191,7 @@ impl Prepared {
         if self.range.is_some() && (kept == Kept::Lasting || self.text.len() >= UNCOUNTED_BYTES) {
             self.share_text(memory, kept).charge.lock().resize(self.text.len())?;
         }
-        let plan_bytes = self.plan.lock().as_ref().map_or(0, |cached| cached.bytes);
-        let bytes = self.bytes_without_plan() + plan_bytes;
+        let bytes = self.bytes() + self.own_plan.lock().as_ref().map_or(0, |own| own.bytes);
         let mut charge = memory.charge(kept);
         if kept == Kept::Lasting || bytes >= UNCOUNTED_BYTES {
             charge.resize(bytes)?;
@@ -148,41 +200,20 @@ impl Prepared {
         Ok(())
     }
 
-    /// As [`Prepared::keep`], for a statement without a plan that cannot be refused.
+    /// As [`Prepared::keep`], for a statement that cannot be refused.
     pub fn keep_regardless(&self, memory: &Arc<SessionMemory>, kept: Kept) {
         self.share_text(memory, kept).charge.lock().set(self.text.len());
-        self.charge.lock().insert(memory.charge(kept)).set(self.bytes_without_plan());
+        self.charge.lock().insert(memory.charge(kept)).set(self.bytes());
     }
 
-    /// Counts a new plan in place of the cached one. Returns whether it may be cached.
+    /// Counts a plan in place of the one that was kept. Returns whether it may be kept.
     fn admit_plan(&self, plan_bytes: usize) -> bool {
         let Some(charge) = &mut *self.charge.lock() else { return true };
-        let rest = self.bytes_without_plan();
+        let rest = self.bytes();
         if charge.bytes() == 0 && rest + plan_bytes < UNCOUNTED_BYTES {
             return true;
         }
         charge.resize(rest + plan_bytes).inspect_err(|_| charge.set(rest)).is_ok()
-    }
-
-    /// Returns the statement's counters in `pg_stat_statements`. `range` is the part of `self.text`
-    /// that holds the statement.
-    pub fn counters(
-        &self,
-        usage: &Usage,
-        (user, database): (Oid, Oid),
-        range: Option<Range<usize>>,
-    ) -> Arc<Counters> {
-        let counted_as = (user, database, usage.epoch());
-        let mut known = self.counters.lock();
-        match &*known {
-            Some((same, counters)) if *same == counted_as => Arc::clone(counters),
-            _ => {
-                let text = range.and_then(|range| self.text.get(range)).unwrap_or(&self.text);
-                let counters = usage.counters(user, database, text);
-                *known = Some((counted_as, Arc::clone(&counters)));
-                counters
-            }
-        }
     }
 
     /// Marks the statement as one that has no parameters, such as a statement of the simple query
@@ -202,33 +233,7 @@ impl Prepared {
         self.custom_plans.load(Ordering::Relaxed)
     }
 
-    /// The last generic plan, if nothing that it depends on has changed.
-    fn known_plan(&self, environment: &StatementEnvironment) -> Option<Arc<GenericPlan>> {
-        let cached = self.plan.lock();
-        let cached = cached.as_ref()?;
-        let fits = std::ptr::eq(cached.catalog.as_ptr(), Arc::as_ptr(&environment.catalog))
-            && cached.settings_epoch == environment.session.settings_epoch()
-            && cached.generic.is_current(environment)
-            && cached.role == environment.role.oid();
-        fits.then(|| Arc::clone(&cached.generic))
-    }
-
-    /// Whether a Parse message with `text` and `given_types` would produce the same statement and
-    /// plan as this one. If so, this prepared statement can be reused.
-    pub fn equals_new_parse(
-        &self,
-        text: &str,
-        given_types: &[Oid],
-        environment: &StatementEnvironment,
-    ) -> bool {
-        *self.text == *text
-            && self.given_types == given_types
-            && !self.differs_from_new.load(Ordering::Relaxed)
-            && self.known_plan(environment).is_some()
-    }
-
-    /// The generic plan. It is rebuilt when the catalog, the role, the statistics or a setting has
-    /// changed.
+    /// The generic plan of a statement that is not an instance of a template.
     pub fn plan(
         &self,
         environment: &StatementEnvironment,
@@ -236,76 +241,139 @@ impl Prepared {
         Ok(Arc::clone(&self.generic_plan(environment)?.plan))
     }
 
-    /// The plan for one execution: the generic one, or a custom one for these values.
+    /// As [`Prepared::choose`], for a statement that is not an instance of a template.
     pub fn plan_for(
         &self,
         values: &[Datum],
         environment: &StatementEnvironment,
     ) -> SqlResult<Arc<planner::plan::Statement>> {
-        let (plan, counter) = self.choose_plan(values, environment)?;
-        counter.fetch_add(1, Ordering::Relaxed);
-        Ok(plan)
+        Ok(self.choose(values, environment)?.plan)
     }
 
-    /// Like [`Prepared::plan_for`], but does not increment the generic and custom plan counters.
-    /// Use it to replan an execution that has already been counted.
+    /// As [`Prepared::choose_again`], for a statement that is not an instance of a template.
     pub fn plan_again_for(
         &self,
         values: &[Datum],
         environment: &StatementEnvironment,
     ) -> SqlResult<Arc<planner::plan::Statement>> {
-        Ok(self.choose_plan(values, environment)?.0)
+        Ok(self.choose_again(values, environment)?.plan)
     }
 
-    fn choose_plan(
+    /// The plan for one execution: the generic one, or a custom one for the client's `values`.
+    pub fn choose(
         &self,
         values: &[Datum],
         environment: &StatementEnvironment,
-    ) -> SqlResult<(Arc<planner::plan::Statement>, &AtomicI64)> {
+    ) -> SqlResult<Chosen> {
+        let chosen = self.choose_again(values, environment)?;
+        let counter = if chosen.is_custom { &self.custom_plans } else { &self.generic_plans };
+        counter.fetch_add(1, Ordering::Relaxed);
+        Ok(chosen)
+    }
+
+    /// As [`Prepared::choose`], for an execution that has already been counted.
+    pub fn choose_again(
+        &self,
+        values: &[Datum],
+        environment: &StatementEnvironment,
+    ) -> SqlResult<Chosen> {
+        match self.choose_cached(values, environment) {
+            Err(error) if self.is_shared && !is_interrupt(&error) => {
+                self.as_written().ok_or(error)?.choose_cached(values, environment)
+            }
+            chosen => chosen,
+        }
+    }
+
+    /// The same statement, parsed from its own text and with no cached plan.
+    fn as_written(&self) -> Option<Prepared> {
+        let statement = syntax::parse(&self.text).ok()?.into_iter().nth(self.position)?.statement;
+        let (statement, types) = (Arc::new(statement), type_oids(&self.parameters));
+        let mut written = Prepared::new(Arc::clone(&self.text), Some(statement), types, false, 0);
+        written.literal_settings = self.literal_settings.clone();
+        Some(written)
+    }
+
+    fn choose_cached(
+        &self,
+        given: &[Datum],
+        environment: &StatementEnvironment,
+    ) -> SqlResult<Chosen> {
         let generic = self.generic_plan(environment)?;
-        Ok(match generic.custom_plan(values, || Ok(self.make_plan(values, environment)?.0))? {
-            Some(custom) => (custom, &self.custom_plans),
-            None => (Arc::clone(&generic.plan), &self.generic_plans),
-        })
+        let mapped = self.arguments.as_ref().map(|arguments| arguments.values(given));
+        let values = mapped.as_deref().unwrap_or(given);
+        let make = || self.make_plan(&type_oids(&generic.plan.parameters), values, environment);
+        let custom = generic.custom_plan(values, make)?;
+        let is_custom = custom.is_some();
+        let plan = custom.unwrap_or_else(|| Arc::clone(&generic.plan));
+        Ok(Chosen { plan, values: mapped, is_custom })
     }
 
     fn generic_plan(&self, environment: &StatementEnvironment) -> SqlResult<Arc<GenericPlan>> {
-        if let Some(known) = self.known_plan(environment) {
-            return Ok(known);
+        let next = self.next_plan.lock().take();
+        if let Some((_, plan)) = next.filter(|(then, _)| std::ptr::eq(then.as_ptr(), environment)) {
+            return Ok(plan);
         }
-        let (settings_epoch, estimates_epoch) =
-            (environment.session.settings_epoch(), environment.estimates_epoch());
-        let (made, bytes) = limits::measure(|| self.make_plan(&[], environment));
-        let (planned, reading) = made?;
-        let differs = !self.parameters.is_empty()
-            || reading.settings.is_some()
-            || reading.may_depend_on_clock;
-        self.differs_from_new.store(differs, Ordering::Relaxed);
-        let generic = Arc::new(GenericPlan::new(planned, estimates_epoch, environment));
-        let bytes = bytes + size_of_val(&*generic.plan);
-        *self.plan.lock() = self.admit_plan(bytes).then(|| CachedPlan {
-            catalog: Arc::downgrade(&environment.catalog),
-            settings_epoch,
-            role: environment.role.oid(),
-            generic: Arc::clone(&generic),
-            bytes,
-        });
-        Ok(generic)
+        // The lock is not held while planning, which may run a function that uses this statement.
+        let mut own = self.own_plan.lock().take();
+        let bytes = |own: &Option<OwnPlan>| own.as_ref().map_or(0, |own| own.bytes);
+        let before = bytes(&own);
+        let found = self.find_generic_plan(&mut own, environment);
+        if bytes(&own) == before || self.admit_plan(bytes(&own)) {
+            *self.own_plan.lock() = own;
+        }
+        found
+    }
+
+    fn find_generic_plan(
+        &self,
+        own: &mut Option<OwnPlan>,
+        environment: &StatementEnvironment,
+    ) -> SqlResult<Arc<GenericPlan>> {
+        let described = self.described.as_ref();
+        let make_own = || self.make_plan(described.unwrap_or(&self.given_types), &[], environment);
+        let Some(parsed) = &self.parsed else {
+            return Ok(Arc::new(GenericPlan::of(make_own()?, environment)));
+        };
+        let literals = self.literal_settings.as_deref();
+        let now = literals.map_or(environment.times.transaction(), |literals| literals.now);
+        if parsed.identity.is_some()
+            && literals.is_none_or(|literals| read_alike(literals, &environment.formats))
+            && !self.has_diverged.load(Ordering::Relaxed)
+        {
+            let make = || self.make_plan(&parsed.types, &[], environment);
+            let shared =
+                plan_cache::prepared_plan(environment, parsed.identity, (&mut *own, now), make);
+            let Some(described) = described else { return shared };
+            match shared {
+                Ok(shared) if shared.plan.parameters.iter().map(|ty| &ty.oid).eq(described) => {
+                    return Ok(shared);
+                }
+                Err(error) if is_interrupt(&error) || *described == parsed.types => {
+                    return Err(error);
+                }
+                Ok(_) => self.has_diverged.store(true, Ordering::Relaxed),
+                Err(_) => {}
+            }
+        }
+        // The literals of a template were read as types that it may no longer have.
+        if self.arguments.is_some() {
+            return Err(stale_schema());
+        }
+        // Parameters keep the types that were described to the client, even if DDL has since
+        // changed the columns from which those types were inferred.
+        plan_cache::prepared_plan(environment, None, (own, now), make_own)
     }
 
     /// Plans the statement for the parameter `values`, or makes a generic plan if `values` is
     /// empty.
     fn make_plan(
         &self,
+        types: &[Oid],
         values: &[Datum],
         environment: &StatementEnvironment,
-    ) -> SqlResult<(planner::plan::Statement, LiteralReading)> {
+    ) -> SqlResult<planner::plan::Statement> {
         let statement = self.statement.as_ref().expect("only statements are planned");
-        // Parameters keep the types that were described to the client, even if DDL has since
-        // changed the columns from which those types were inferred.
-        let described: Vec<Oid> = self.parameters.iter().map(|ty| ty.oid).collect();
-        let types = if described.is_empty() { &self.given_types } else { &described };
-        environment.literals.begin_plan(self.literal_settings.clone());
         let options = planner::PlanOptions {
             parameter_types: types,
             parameter_values: values,
@@ -313,10 +381,20 @@ impl Prepared {
             is_cursor: self.is_cursor,
             ..planner::PlanOptions::default()
         };
+        environment.literals.set(self.literal_settings.clone());
         let planned = plan_with(statement, &options, environment);
-        let reading = environment.literals.end_plan();
-        Ok((planned?, reading))
+        environment.literals.set(None);
+        planned
     }
+}
+
+pub fn type_oids(types: &[SqlType]) -> Vec<Oid> {
+    types.iter().map(|ty| ty.oid).collect()
+}
+
+/// Whether planning the statement in another way would not help, or would hide a bug.
+fn is_interrupt(error: &SqlError) -> bool {
+    [sqlstate::QUERY_CANCELED, sqlstate::INTERNAL_ERROR].contains(&error.sqlstate())
 }
 
 /// Analyzes, plans and checks privileges.
@@ -334,11 +412,13 @@ pub fn plan(
     plan_with(statement, &options, environment)
 }
 
-fn plan_with(
+/// Plans a statement without the cache, and checks its privileges.
+pub fn plan_with(
     statement: &Statement,
     options: &planner::PlanOptions<'_>,
     environment: &StatementEnvironment,
 ) -> SqlResult<planner::plan::Statement> {
+    plan_cache::count_plan();
     let planned = planner::plan_statement(statement, environment, options)?;
     crate::execution::privileges::check(&planned, environment)?;
     check_view_access(&planned, environment)?;

@@ -654,8 +654,9 @@ impl SessionCell {
             return None;
         }
         for name in REPORTED {
-            let value = inner.settings.get(name).unwrap_or_default().to_owned();
-            if inner.reported.get(name) != Some(&value) {
+            let value = inner.settings.get(name).unwrap_or_default();
+            if inner.reported.get(name).is_none_or(|reported| reported != value) {
+                let value = value.to_owned();
                 inner.reported.insert(name, value.clone());
                 changed.push((*name, value));
             }

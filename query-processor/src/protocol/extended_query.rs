@@ -1,25 +1,21 @@
-//! The extended query protocol: Parse, Bind, Describe, Execute and Close.
+//! The extended query protocol after [Parse](super::parse): Bind, Describe, Execute and Close.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::BytesMut;
 use pgwire::messages::data::{NoData, ParameterDescription};
-use pgwire::messages::extendedquery::{
-    BindComplete, CloseComplete, ParseComplete, PortalSuspended,
-};
+use pgwire::messages::extendedquery::{BindComplete, CloseComplete, PortalSuspended};
 use pgwire::messages::response::EmptyQueryResponse;
 use syntax::ast::{self, Statement};
 use types::{Datum, SqlError, SqlResult, sqlstate};
 
-use crate::admission::memory::Kept;
 use crate::errors::{self, guarded};
 use crate::execution::current_of::visible_columns;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::prepared::{self, BATCH_ROWS, Prepared};
 use crate::protocol::body::{Body, protocol_violation};
 use crate::protocol::simple_query::begin_statement;
-use crate::protocol::sql_text;
 use crate::session::Session;
 use crate::session::client::Client;
 use crate::session::commit::finish_implicit;
@@ -33,7 +29,6 @@ use crate::session::snapshot::{may_retry_stale_read, reused_environment, stateme
 use crate::session::stale_reads::choose_age;
 use crate::statements::arguments::Arguments;
 use crate::statements::cursors::fetch_cursor;
-use crate::statements::prepare::analyze_statement;
 use crate::statements::{UtilityResult, allowed_when_failed, run_utility_with};
 use crate::wire::{self, Format};
 
@@ -41,88 +36,6 @@ use crate::wire::{self, Format};
 /// statement is retried at Sync, the retry replaces the statement's unsent output, but must keep
 /// the CloseComplete messages that follow it.
 const CLOSE_COMPLETE: [u8; 5] = [b'3', 0, 0, 0, 4];
-
-pub async fn parse_message(session: &mut Session, mut body: Body) -> SqlResult<()> {
-    let name = body.string()?;
-    let text = sql_text(&session.client, body.string()?);
-    let count = body.count()?;
-    let mut types = Vec::new();
-    for _ in 0..count {
-        types.push(types::oid::from_stored(body.i32()? as types::Oid));
-    }
-    body.end()?;
-    let result = parse_statement(session, &name, &text, types).await;
-    session.extended_query.locate_error(result, &text)
-}
-
-async fn parse_statement(
-    session: &mut Session,
-    name: &str,
-    text: &Arc<str>,
-    types: Vec<types::Oid>,
-) -> SqlResult<()> {
-    if !name.is_empty() && session.prepared.contains_key(name) {
-        return Err(SqlError::new(
-            sqlstate::DUPLICATE_PREPARED_STATEMENT,
-            format!("prepared statement \"{name}\" already exists"),
-        ));
-    }
-    if name.is_empty() && is_unnamed_reusable(session, text, &types).await? {
-        wire::put(session.client.output(), &ParseComplete::new());
-        return Ok(());
-    }
-    let (statement, syntax_bytes) = limits::measure(|| parse_single(text));
-    let statement = statement?;
-    if let Some(statement) = &statement
-        && !allowed_when_failed(statement)
-    {
-        session.block.check_not_failed()?;
-    }
-    if name.is_empty() {
-        session.prepared.remove("");
-    }
-    let mut prepared =
-        analyze_statement(session, Arc::clone(text), statement, types, false).await?;
-    prepared.syntax_bytes = syntax_bytes + name.len();
-    let kept = if name.is_empty() { Kept::Transient } else { Kept::Lasting };
-    prepared.keep(&session.cell.resources.memory, kept)?;
-    session.prepared.insert(name.to_owned(), Arc::new(prepared));
-    wire::put(session.client.output(), &ParseComplete::new());
-    Ok(())
-}
-
-/// Parses the text of a Parse message. Returns `None` if it is empty.
-fn parse_single(text: &str) -> SqlResult<Option<Arc<Statement>>> {
-    let parsed = guarded(|| syntax::parse(text).map_err(|e| errors::from_syntax(e, text)))?;
-    if parsed.len() > 1 {
-        return Err(SqlError::new(
-            sqlstate::SYNTAX_ERROR,
-            "cannot insert multiple commands into a prepared statement",
-        ));
-    }
-    Ok(parsed.into_iter().next().map(|one| Arc::new(one.statement)))
-}
-
-/// Whether a Parse message can reuse the unnamed statement, because it has the same text and
-/// parameter types. Most drivers parse the same text for each execution.
-async fn is_unnamed_reusable(
-    session: &mut Session,
-    text: &str,
-    types: &[types::Oid],
-) -> SqlResult<bool> {
-    let Some(last) = session.prepared.get("").filter(|last| *last.text == *text).cloned() else {
-        return Ok(false);
-    };
-    let Some(statement) = last.statement.as_ref().filter(|one| prepared::is_planned(one)) else {
-        return Ok(false);
-    };
-    session.block.check_not_failed()?;
-    choose_age(session, statement).await?;
-    let environment = statement_environment(session).await?;
-    let is_known = last.equals_new_parse(text, types, &environment);
-    session.extended_query.keep_environment(Some(environment));
-    Ok(is_known)
-}
 
 pub async fn bind_message(session: &mut Session, mut body: Body) -> SqlResult<()> {
     let portal_name = body.string()?;

@@ -11,7 +11,7 @@ use types::{Oid, SqlError, SqlResult, oid, sqlstate};
 
 use crate::errors::unsupported;
 use crate::execution::environment::StatementEnvironment;
-use crate::execution::prepared::BATCH_ROWS;
+use crate::execution::prepared::{BATCH_ROWS, Prepared};
 use crate::protocol::body::{Body, protocol_violation};
 use crate::protocol::extended_query::decode_parameters;
 use crate::protocol::simple_query::begin_statement;
@@ -20,7 +20,7 @@ use crate::session::commit::finish_implicit;
 use crate::session::execute::{next_batch, start_planned};
 use crate::session::snapshot::statement_environment;
 use crate::statements::parse_one;
-use crate::statements::prepare::analyze_statement;
+use crate::statements::prepare::analyze;
 use crate::wire::{self, Format};
 
 pub(super) async fn function_call_message(session: &mut Session, mut body: Body) -> SqlResult<()> {
@@ -33,7 +33,12 @@ pub(super) async fn function_call_message(session: &mut Session, mut body: Body)
     let statement = Arc::new(parse_one(&text)?);
     session.cell.set_may_retry(false);
     begin_statement(session, &statement, &text).await?;
-    let prepared = Arc::new(analyze_statement(session, text, Some(statement), types, false).await?);
+    let now = session.services.now();
+    let parsed =
+        session.services.plans.statement(&text, &types, || Ok(Some((*statement).clone())))?;
+    let mut prepared = Prepared::new(text, Some(statement), types, false, now);
+    prepared.parsed = parsed;
+    analyze(session, &mut prepared).await?;
     let arguments = decode_parameters(&session.client, &environment, &prepared, &formats, &values)?;
     let mut running = start_planned(session, &prepared, arguments, &[]).await?;
     let mut rows = Vec::new();

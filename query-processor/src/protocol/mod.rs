@@ -7,6 +7,7 @@
 mod body;
 mod extended_query;
 mod function_call;
+mod parse;
 mod replication;
 mod simple_query;
 
@@ -24,9 +25,10 @@ use crate::errors::{self, panicked};
 use crate::execution::session_cell::SessionCell;
 use crate::protocol::body::{Body, protocol_violation};
 use crate::protocol::extended_query::{
-    bind_message, close_message, describe_message, execute_message, parse_message, retry_at_sync,
+    bind_message, close_message, describe_message, execute_message, retry_at_sync,
 };
 use crate::protocol::function_call::function_call_message;
+use crate::protocol::parse::parse_message;
 use crate::protocol::simple_query::query_message;
 use crate::session::Session;
 use crate::session::block_state::BlockState;

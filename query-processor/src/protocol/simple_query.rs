@@ -5,16 +5,17 @@ use std::sync::Arc;
 
 use pgwire::messages::response::EmptyQueryResponse;
 use syntax::ast::Statement;
-use syntax::parameterize::{Constant, parameterize};
-use types::{Datum, SqlResult};
+use syntax::parameterize::{Constant, Pattern, parameterize};
+use types::SqlResult;
 
 use crate::errors::{self, guarded};
-use crate::execution::environment::StatementEnvironment;
+use crate::execution::plan_cache::templates::Template;
 use crate::execution::prepared::{self, Prepared};
+use crate::protocol::parse::parse_single;
 use crate::session::Session;
 use crate::session::admission::count_transaction;
 use crate::session::commit::finish_implicit;
-use crate::session::execute::{count_utility, start_plan, start_planned};
+use crate::session::execute::{count_utility, start_planned, start_planned_in};
 use crate::session::output::{complete_statement, complete_utility, send_error, stream_all};
 use crate::session::portal::{Portal, Portals, Running, Source};
 use crate::session::retry::{RETRY_BUDGET, is_retryable, may_retry_after};
@@ -124,14 +125,11 @@ async fn run_simple_statement(
     range: Option<Range<usize>>,
 ) -> SqlResult<()> {
     begin_statement(session, &statement, text).await?;
-    session.timer.set_range(range);
+    session.timer.set_range(range.clone());
     if prepared::is_planned(&statement) {
-        let now = session.services.now();
-        let statement = Some(Arc::new(statement));
-        let prepared = Prepared::new(Arc::clone(text), statement, Vec::new(), false, now);
-        let prepared = Arc::new(prepared.without_parameters());
-        let running = start_planned(session, &prepared, Vec::new(), &[]).await?;
-        return stream_all(session, running).await;
+        let found = range.and_then(|range| find_template(session, &text[range]));
+        let template = found.as_ref().map(|(template, pattern)| (&**template, pattern));
+        return run_planned(session, text, template, Some(statement)).await;
     }
     count_utility(&session.services, &session.cell, &mut session.timer, &statement, text);
     if let Statement::Copy(copy) = &statement {
@@ -188,53 +186,50 @@ pub async fn begin_statement(
     choose_age(session, statement).await
 }
 
-/// Runs `text` with the cached plan of a statement that differs from it only in its constants.
-/// Returns `None` if the caller must parse and plan `text` instead.
-async fn run_cached(session: &mut Session, text: &Arc<str>) -> Option<SqlResult<()>> {
-    if session.block.is_failed() {
-        return None;
-    }
-    let (pattern, constants) = parameterize(text)?;
-    let memory = &session.cell.resources.memory;
-    let prepared = session.plan_cache.look_up(&pattern, session.services.now(), memory)?;
-    let statement = prepared.statement.as_ref()?;
-    if let Err(error) = begin_statement(session, statement, text).await {
-        return Some(Err(error));
-    }
-    let environment = match statement_environment(session).await {
-        Ok(environment) => environment,
-        Err(error) => return Some(Err(error)),
+/// The pattern of one statement of a query string, with its template if it has one.
+fn find_template<'t>(session: &Session, text: &'t str) -> Option<(Arc<Template>, Pattern<'t>)> {
+    let find = || {
+        let pattern = parameterize(text)?;
+        let has_parameters = !pattern.constants.iter().all(Constant::is_literal);
+        let template = (!has_parameters).then(|| session.services.plans.template(&pattern, &[]));
+        Some((template??, pattern))
     };
-    let plan = guarded(|| prepared.plan(&environment)).ok().filter(|plan| plan.is_trivial);
-    let Some(plan) = plan else {
-        session.plan_cache.reject(pattern);
-        return None;
-    };
-    let parameters = guarded(|| values(constants, &plan.parameters, &environment)).ok()?;
-    let started = start_plan(session, &prepared, environment, plan, parameters, &[]).await;
-    let result = match started {
-        Ok(running) => stream_all(session, running).await,
-        Err(error) => Err(error),
-    };
-    Some(result.map_err(|mut error| {
-        // Remove the error position, because it refers to the parameterized text and not to the
-        // client's.
-        error.fields_mut().location = None;
-        error
-    }))
+    guarded(|| Ok(find())).ok()?
 }
 
-fn values(
-    constants: Vec<Constant>,
-    parameters: &[types::SqlType],
-    environment: &StatementEnvironment,
-) -> SqlResult<Vec<Datum>> {
-    let each = constants.into_iter().zip(parameters).map(|(constant, ty)| match constant {
-        Constant::Int4(value) => Ok(Datum::Int4(value)),
-        Constant::Int8(value) => Ok(Datum::Int8(value)),
-        Constant::Unknown(text) => {
-            functions::input_output::input(environment, ty.oid, &text, ty.modifier)
+/// Runs a query string of one statement without parsing it, if it has a template. Returns `None` if
+/// the caller must parse it.
+async fn run_cached(session: &mut Session, text: &Arc<str>) -> Option<SqlResult<()>> {
+    let (template, pattern) = find_template(session, text)?;
+    let result = match begin_statement(session, &template.parsed.syntax, text).await {
+        Ok(()) => run_planned(session, text, Some((&template, &pattern)), None).await,
+        Err(error) => Err(error),
+    };
+    Some(result)
+}
+
+/// Runs a query or a data-modifying statement that has begun: as an instance of its template if
+/// that is possible, and otherwise as it is `written`.
+async fn run_planned(
+    session: &mut Session,
+    text: &Arc<str>,
+    template: Option<(&Template, &Pattern<'_>)>,
+    written: Option<Statement>,
+) -> SqlResult<()> {
+    let environment = statement_environment(session).await?;
+    let instance = template.map(|found| Prepared::instance(text, found, &[], &environment));
+    let mut prepared = match instance.transpose()?.flatten() {
+        Some((prepared, _)) => prepared,
+        None => {
+            let statement = match written {
+                Some(statement) => Some(statement),
+                None => parse_single(text)?,
+            };
+            let (statement, now) = (statement.map(Arc::new), session.services.now());
+            Prepared::new(Arc::clone(text), statement, Vec::new(), false, now).without_parameters()
         }
-    });
-    each.collect()
+    };
+    prepared.position = session.simple_query.position();
+    let running = start_planned_in(session, environment, &prepared, Vec::new(), &[]).await?;
+    stream_all(session, running).await
 }

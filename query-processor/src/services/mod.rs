@@ -18,6 +18,7 @@ pub(crate) mod monitor;
 pub mod node;
 pub(crate) mod notifications;
 pub mod peers;
+pub(crate) mod plan_store;
 pub mod pressure;
 pub(crate) mod publisher;
 pub mod pushdown;
@@ -53,6 +54,7 @@ use crate::services::monitor::{LocalMonitor, Monitor};
 use crate::services::node::{NodeView, ProcessorConfig};
 use crate::services::notifications::{NotificationService, Notifications};
 use crate::services::peers::{Broadcast, LocalBroadcast, Peers};
+use crate::services::plan_store::PlanCache;
 use crate::services::sequences::{Blocks, SequenceAllocator};
 use crate::services::statistics_cache::StatisticsCache;
 use crate::services::tasks::{JobSignals, Tasks};
@@ -72,6 +74,7 @@ pub struct Services {
     pub(crate) activity: SessionList,
     pub(crate) admission: Admission,
     pub(crate) statistics: StatisticsCache,
+    pub(crate) plans: PlanCache,
     pub(crate) vector_lists: CentroidCache,
     pub(crate) hot_keys: Arc<HotKeys>,
     /// Row and table locks.
@@ -159,6 +162,7 @@ impl Services {
                 shared,
                 activity: SessionList::default(),
                 statistics: StatisticsCache::default(),
+                plans: PlanCache::default(),
                 vector_lists: CentroidCache::default(),
                 hot_keys: Arc::default(),
                 jobs: Arc::default(),

@@ -32,6 +32,8 @@ use crate::wire;
 pub struct BoundPlan {
     pub plan: Arc<planner::plan::Statement>,
     parameters: Vec<Datum>,
+    /// The values of the client's parameters, if they are not those of the plan.
+    given: Option<Vec<Datum>>,
     columns: Arc<[planner::plan::OutputColumn]>,
     formats: Vec<wire::Format>,
     pub environment: Arc<StatementEnvironment>,
@@ -46,16 +48,36 @@ impl BoundPlan {
         prepared: &Prepared,
         environment: Arc<StatementEnvironment>,
     ) -> SqlResult<BoundPlan> {
-        let plan = guarded(|| prepared.plan_again_for(&self.parameters, &environment))?;
-        if plan.parameters != self.plan.parameters {
+        let given = self.given.unwrap_or(self.parameters);
+        let chosen = guarded(|| prepared.choose_again(&given, &environment))?;
+        let (plan, (parameters, given)) = (chosen.plan, split_values(chosen.values, given));
+        if prepared.described.is_none() && plan.parameters != self.plan.parameters {
             return Err(stale_schema());
         }
         let columns = result_columns(prepared, &plan, &environment)?;
         let mut formats = self.formats;
         formats.resize(columns.len(), formats.first().copied().unwrap_or(wire::Format::Text));
         environment.transaction.tables.note_plan(&plan);
-        let (parameters, placement) = (self.parameters, Placement::default());
-        Ok(BoundPlan { plan, parameters, columns, formats, environment, placement })
+        let placement = Placement::default();
+        Ok(BoundPlan { plan, parameters, given, columns, formats, environment, placement })
+    }
+
+    /// Whether the statement starts on the connection's thread, where it must not wait.
+    pub fn is_inline(&self) -> bool {
+        self.plan.is_trivial || self.placement.is_inline()
+    }
+
+    /// Makes the statement run on a worker thread, unless it is trivial.
+    pub fn leave_connection_thread(&mut self) {
+        self.placement = Placement::default();
+    }
+}
+
+/// The values of a plan's parameters, and the `given` ones if those are others.
+fn split_values(mapped: Option<Vec<Datum>>, given: Vec<Datum>) -> (Vec<Datum>, Option<Vec<Datum>>) {
+    match mapped {
+        Some(mapped) => (mapped, Some(given)),
+        None => (given, None),
     }
 }
 
@@ -78,7 +100,7 @@ fn result_columns(
                 (a.ty.oid, modifier(a.ty), &a.name) == (b.ty.oid, modifier(b.ty), &b.name)
             })
     };
-    if !prepared.columns.as_ref().is_none_or(is_same) {
+    if !prepared.columns.as_ref().is_none_or(|one| Arc::ptr_eq(one, &columns) || is_same(one)) {
         let message = "cached plan must not change result type";
         let error = SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message);
         return Err(error.routine("RevalidateCachedQuery"));
@@ -151,7 +173,7 @@ pub async fn next_batch(
 /// row is returned.
 pub async fn start_planned(
     session: &mut Session,
-    prepared: &Arc<Prepared>,
+    prepared: &Prepared,
     parameters: Vec<Datum>,
     formats: &[i16],
 ) -> SqlResult<Box<Running>> {
@@ -163,16 +185,17 @@ pub async fn start_planned(
 pub async fn start_planned_in(
     session: &mut Session,
     environment: Arc<StatementEnvironment>,
-    prepared: &Arc<Prepared>,
+    prepared: &Prepared,
     parameters: Vec<Datum>,
     formats: &[i16],
 ) -> SqlResult<Box<Running>> {
-    let plan = guarded(|| {
+    let chosen = guarded(|| {
         crate::fault_injection::reach(&prepared.text, "plan");
-        prepared.plan_for(&parameters, &environment)
+        prepared.choose(&parameters, &environment)
     })?;
     crate::fault_injection::reach(&prepared.text, "session");
-    start_plan(session, prepared, environment, plan, parameters, formats).await
+    let values = split_values(chosen.values, parameters);
+    start_with(session, prepared, environment, chosen.plan, values, formats).await
 }
 
 /// As [`start_planned`], with a plan that was made for `environment`.
@@ -184,15 +207,30 @@ pub async fn start_plan(
     parameters: Vec<Datum>,
     formats: &[i16],
 ) -> SqlResult<Box<Running>> {
+    start_with(session, prepared, environment, plan, (parameters, None), formats).await
+}
+
+async fn start_with(
+    session: &mut Session,
+    prepared: &Prepared,
+    environment: Arc<StatementEnvironment>,
+    plan: Arc<planner::plan::Statement>,
+    (parameters, given): (Vec<Datum>, Option<Vec<Datum>>),
+    formats: &[i16],
+) -> SqlResult<Box<Running>> {
     let columns = result_columns(prepared, &plan, &environment)?;
     let formats = wire::expand_formats(formats, columns.len(), "result")?;
     if environment.modes.is_read_only() {
         check_read_only(&plan)?;
     }
-    let user_and_database = (environment.role.oid(), session.cell.database_oid());
-    session
-        .timer
-        .count_as(|range| prepared.counters(&session.services.usage, user_and_database, range));
+    session.timer.count_as(|range| {
+        let text = range.and_then(|range| prepared.text.get(range)).unwrap_or(&prepared.text);
+        let (user, database) = (environment.role.oid(), session.cell.database_oid());
+        match &prepared.parsed {
+            Some(parsed) => parsed.counters(&session.services.usage, user, database, text),
+            None => session.services.usage.counters(user, database, text),
+        }
+    });
     let names = ["pg_prepared_statements", "pg_cursors"];
     if plan.relations.iter().any(|used| names.contains(&used.relation.name.as_str())) {
         publish_system_views(&session.cell, &session.prepared, &session.portals);
@@ -207,18 +245,18 @@ pub async fn start_plan(
     if plan.relations.is_empty() {
         unpin_catalog(&session.functions, &environment);
     }
-    let may_wait = !plan.is_self_contained
-        || environment.transaction.is_locking()
-        || session.services.storage.is_remote();
+    let may_wait = !plan.is_self_contained || session.services.storage.is_remote();
     // A statement on the connection's thread needs no permit. So if the role has a limit, even a
     // statement that was short last time runs on a worker.
     let is_limited =
         || session.cell.with_settings(|all| all.role_limits().active_statements.is_some());
-    let placement = match plan.is_trivial || may_wait || is_limited() {
-        true => Placement::default(),
-        false => Placement::by_history(&prepared.was_short),
+    let placement = match &prepared.parsed {
+        Some(parsed) if !(plan.is_trivial || may_wait || is_limited()) => {
+            Placement::by_history(&parsed.was_short)
+        }
+        _ => Placement::default(),
     };
-    let bound = BoundPlan { plan, parameters, columns, formats, environment, placement };
+    let bound = BoundPlan { plan, parameters, given, columns, formats, environment, placement };
     if bound.environment.transaction.is_locking() {
         return Box::pin(run_locking(session, prepared, bound)).await;
     }
@@ -229,7 +267,7 @@ pub async fn start_plan(
 }
 
 pub async fn run_bound(session: &mut Session, bound: BoundPlan) -> SqlResult<Box<Running>> {
-    let BoundPlan { plan, parameters, columns, formats, environment, placement } = bound;
+    let BoundPlan { plan, parameters, columns, formats, environment, placement, .. } = bound;
     let kind = plan.kind;
     if let Some(owner) = run_as_owner::writer(&environment, &plan) {
         let context = Arc::clone(&environment);

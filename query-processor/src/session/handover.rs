@@ -16,7 +16,8 @@ use types::{Row, SqlType, sqlstate};
 use crate::admission::memory::Kept;
 use crate::errors::warning;
 use crate::execution::current_of::CursorPosition;
-use crate::execution::prepared::Prepared;
+use crate::execution::plan_cache::Parsed;
+use crate::execution::prepared::{Prepared, type_oids};
 use crate::session::Session;
 use crate::session::admission::count_channels;
 use crate::session::portal::{CursorRows, Portal, PortalState};
@@ -88,6 +89,10 @@ impl Prepared {
         prepared.position = position;
         prepared.literal_settings = literal_settings.map(Arc::new);
         prepared.parameters = parameters.into_iter().map(parameter).collect();
+        let types = type_oids(&prepared.parameters);
+        let parsed = |syntax| Arc::new(Parsed::private(syntax, types.clone(), 0));
+        prepared.parsed = prepared.statement.clone().map(parsed);
+        prepared.described = Some(types);
         prepared.columns = columns.map(|columns| columns.into_iter().map(column).collect());
         prepared
     }

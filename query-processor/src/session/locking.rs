@@ -172,6 +172,8 @@ pub(super) async fn run_locking(
                         .client
                         .wait_for_lock(acquire_locks(&environment, &keys, mode, Wait::Queue))
                         .await?;
+                    // Further rows may be locked too, and a worker waits for them without restarts.
+                    bound.leave_connection_thread();
                 }
             }
         }
@@ -197,7 +199,7 @@ async fn run_attempt(
         session.functions.is_active().then(|| environment.transaction.suspend_statement());
     let start = begin_attempt(
         &environment,
-        if bound.plan.is_trivial { Runner::Connection } else { Runner::Thread },
+        if bound.is_inline() { Runner::Connection } else { Runner::Thread },
     );
     let result = match run_bound(session, bound).await {
         Ok(running) => Box::pin(run_to_end(session, running)).await,

@@ -21,7 +21,6 @@ mod large_commit;
 pub(crate) mod locking;
 pub(crate) mod output;
 pub(crate) mod placement;
-mod plan_cache;
 pub(crate) mod portal;
 pub(crate) mod prepared;
 pub(crate) mod retry;
@@ -49,7 +48,6 @@ use crate::session::block_state::BlockState;
 use crate::session::client::Client;
 use crate::session::extended_query::ExtendedQueryState;
 use crate::session::function_state::{FunctionHandler, FunctionState};
-use crate::session::plan_cache::PlanCache;
 use crate::session::portal::Portals;
 use crate::session::prepared::PreparedStatements;
 use crate::session::retry::RetryState;
@@ -74,7 +72,6 @@ pub struct Session {
     pub client: Client,
     pub block: BlockState,
     pub prepared: PreparedStatements,
-    pub plan_cache: PlanCache,
     pub portals: Portals,
     pub simple_query: SimpleQueryState,
     pub extended_query: ExtendedQueryState,
@@ -138,7 +135,6 @@ impl Session {
             client: Client::new(connection, handle, settings),
             block: BlockState::new(state.last_commit),
             prepared: PreparedStatements::new(reporter.is_some()),
-            plan_cache: PlanCache::default(),
             portals: Portals::new(memory),
             simple_query: SimpleQueryState::default(),
             extended_query: ExtendedQueryState::default(),

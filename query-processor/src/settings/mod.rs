@@ -6,6 +6,7 @@
 
 mod date_style;
 pub(crate) mod logging;
+pub(crate) mod planning;
 pub(crate) mod role_limits;
 pub(crate) mod search_path;
 pub(crate) mod table;
@@ -185,6 +186,7 @@ pub struct Settings {
     values: BTreeMap<String, String>,
     reset: BTreeMap<String, String>,
     formats: Arc<Formats>,
+    planning: String,
     statement_timeout_millis: u64,
     transaction_timeout_millis: u64,
     max_staleness_millis: u64,
@@ -233,6 +235,11 @@ impl Settings {
 
     pub fn formats(&self) -> &Arc<Formats> {
         &self.formats
+    }
+
+    /// The values of the settings on which every plan depends, as one string.
+    pub fn planning(&self) -> &str {
+        &self.planning
     }
 
     pub fn statement_timeout_millis(&self) -> u64 {
@@ -473,9 +480,9 @@ impl Settings {
             None => self.values.remove(name),
         };
         self.bytes -= value_bytes(name, before.as_ref());
-        // Skip `refresh` for transaction modes and custom settings: no cached value depends on
-        // them, and BEGIN and `set_config` may change them in every transaction.
-        if MODES.contains(&name) || find(name).is_none() {
+        // Skip `refresh` for transaction modes, the role and custom settings: no cached value
+        // depends on them, and every transaction may change them.
+        if MODES.contains(&name) || IDENTITY.contains(&name) || find(name).is_none() {
             self.epoch += 1;
             return before;
         }
@@ -519,6 +526,7 @@ impl Settings {
                 .collect(),
             sent_tids: Arc::clone(&self.formats.sent_tids),
         });
+        self.planning = planning::key(self.reset.iter().chain(&self.values));
         self.epoch += 1;
         let limit = |name: &str| u64::try_from(self.integer(name)).unwrap_or(0);
         let (statement, transaction) = (limit("statement_timeout"), limit("transaction_timeout"));

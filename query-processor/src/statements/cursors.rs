@@ -66,9 +66,7 @@ pub async fn declare_cursor(
     let (query, tables) = keyed.unwrap_or((plain, Vec::new()));
     let mut prepared =
         arguments.prepare(text, Statement::Query(Box::new(query)), session.services.now());
-    // `is_cursor` asks for a plan that returns its first rows early. Do not request that for a
-    // query that locks rows, because such a plan would lock them one at a time.
-    prepared.is_cursor = !declare.hold && declare.query.locking.is_empty();
+    prepared.is_cursor = wants_first_rows_early(declare);
     let plan = guarded(|| prepared.plan_for(&arguments.values, &environment))?;
     if plan.ctes.iter().any(|cte| cte.modifies) {
         let message = "DECLARE CURSOR must not contain data-modifying statements in WITH";
@@ -110,6 +108,12 @@ pub async fn declare_cursor(
     session.cell.set_cursor_position(&declare.name, Some(CursorPosition::before(&portal.tables)));
     session.portals.insert(declare.name.clone(), portal);
     tag("DECLARE CURSOR")
+}
+
+/// Whether the cursor's plan should favour its first rows. Such a plan would lock the rows of a
+/// locking query one at a time.
+pub(super) fn wants_first_rows_early(declare: &ast::DeclareCursor) -> bool {
+    !declare.hold && declare.query.locking.is_empty()
 }
 
 pub async fn fetch_cursor(session: &mut Session, fetch: &ast::Fetch) -> SqlResult<UtilityResult> {

@@ -246,13 +246,14 @@ async fn run_explain(
         other => {
             let query = arguments::inner_query(other)
                 .ok_or_else(|| unsupported("EXPLAIN of this statement"))?;
-            let prepared = Prepared::new(
+            let mut prepared = Prepared::new(
                 Arc::clone(text),
                 Some(Arc::new(query)),
                 arguments.types,
                 true,
                 session.services.now(),
             );
+            prepared.is_cursor = matches!(other, Statement::Declare(declare) if cursors::wants_first_rows_early(declare));
             (Arc::new(prepared), arguments.values)
         }
     };

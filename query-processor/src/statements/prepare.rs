@@ -2,12 +2,15 @@
 
 use std::sync::Arc;
 
-use syntax::ast::{self, Statement};
+use syntax::ast;
+use syntax::parameterize::MAXIMUM_BYTES;
 use types::{Datum, SqlError, SqlResult, oid, sqlstate};
 
 use crate::admission::memory::Kept;
 use crate::errors::guarded;
+use crate::execution::environment::StatementEnvironment;
 use crate::execution::literals::literal_settings;
+use crate::execution::plan_cache::Parsed;
 use crate::execution::prepared::{self, Prepared};
 use crate::session::Session;
 use crate::session::prepared::PreparedStatements;
@@ -19,34 +22,35 @@ use crate::wire;
 /// The most prepared statements that one session may hold.
 const MAXIMUM_PREPARED: usize = 10_000;
 
-/// Parses and analyzes a statement for later use.
-pub async fn analyze_statement(
-    session: &mut Session,
-    text: Arc<str>,
-    statement: Option<Arc<Statement>>,
-    given_types: Vec<types::Oid>,
-    from_sql: bool,
-) -> SqlResult<Prepared> {
+/// Records a statement's result columns, and the settings under which its literals were read.
+pub fn describe(
+    prepared: &mut Prepared,
+    plan: &planner::plan::Statement,
+    environment: &StatementEnvironment,
+) {
+    prepared.literal_settings =
+        Some(Arc::new(literal_settings(&environment.formats, &environment.times)));
+    if plan.kind == planner::plan::StatementKind::Select || !plan.root.columns.is_empty() {
+        prepared.columns = Some(wire::client_columns(&plan.root.columns, &environment.catalog));
+    }
+}
+
+/// Finds the parameter types and result columns of a statement that is kept for later use.
+pub async fn analyze(session: &mut Session, prepared: &mut Prepared) -> SqlResult<()> {
     if session.prepared.len() >= MAXIMUM_PREPARED {
         return Err(SqlError::new(
             sqlstate::PROGRAM_LIMIT_EXCEEDED,
             format!("a session may hold at most {MAXIMUM_PREPARED} prepared statements"),
         ));
     }
-    let now = session.services.now();
-    let mut prepared = Prepared::new(text, statement, given_types, from_sql, now);
-    let Some(statement) = prepared.statement.clone() else { return Ok(prepared) };
+    let Some(statement) = prepared.statement.clone() else { return Ok(()) };
     choose_age(session, &statement).await?;
     if prepared::is_planned(&statement) {
         let environment = statement_environment(session).await?;
         let plan = guarded(|| prepared.plan(&environment))?;
         prepared.parameters = plan.parameters.clone();
-        prepared.literal_settings =
-            Some(Arc::new(literal_settings(&environment.formats, &environment.times)));
-        if plan.kind == planner::plan::StatementKind::Select || !plan.root.columns.is_empty() {
-            let columns = wire::client_columns(&plan.root.columns, &environment.catalog);
-            prepared.columns = Some(columns);
-        }
+        prepared.described = Some(prepared::type_oids(&plan.parameters));
+        describe(prepared, &plan, &environment);
     } else {
         if prepared.text.contains('$')
             && let Some(query) = arguments::inner_query(&statement)
@@ -58,7 +62,7 @@ pub async fn analyze_statement(
         }
         prepared.columns = utility_columns(&session.prepared, &session.portals, &statement)?;
     }
-    Ok(prepared)
+    Ok(())
 }
 
 pub(super) async fn prepare_statement(
@@ -81,15 +85,26 @@ pub(super) async fn prepare_statement(
                 .map(|ty| if ty.oid == oid::UNKNOWN { 0 } else { ty.oid })
         })
         .collect::<SqlResult<Vec<_>>>()?;
-    let (statement, syntax_bytes) = limits::measure(|| Arc::new(prepare.statement.clone()));
-    let mut prepared =
-        analyze_statement(session, Arc::clone(text), Some(statement), given, true).await?;
+    let range = session.simple_query.range_in(text).unwrap_or(0..text.len());
+    let shared = match text.get(range).filter(|own| own.len() <= MAXIMUM_BYTES) {
+        Some(own) => {
+            session.services.plans.statement(own, &given, || Ok(Some(prepare.statement.clone())))?
+        }
+        None => None,
+    };
+    // The trees differ in their positions if the statement stands elsewhere in a query string.
+    let parsed = shared.filter(|shared| *shared.syntax == prepare.statement).unwrap_or_else(|| {
+        let (statement, bytes) = limits::measure(|| Arc::new(prepare.statement.clone()));
+        Arc::new(Parsed::private(statement, given.clone(), bytes))
+    });
+    let mut prepared = Prepared::cached(Arc::clone(text), parsed, given, session.services.now());
+    prepared.from_sql = true;
+    analyze(session, &mut prepared).await?;
     // A function passes the text of this statement alone.
     if !session.functions.is_active() {
         prepared.position = session.simple_query.position();
         prepared.range = session.simple_query.range_in(text);
     }
-    prepared.syntax_bytes = syntax_bytes;
     prepared.keep(&session.cell.resources.memory, Kept::Lasting)?;
     session.prepared.insert(prepare.name.clone(), Arc::new(prepared));
     tag("PREPARE")

@@ -12,7 +12,7 @@ use crate::expression::{Expr, SortKey};
 use crate::logical::{Bound, Columns};
 use crate::optimize::effort::is_unique_lookup;
 use crate::optimize::selectivity;
-use crate::plan::{EqualTo, Operator, Plan, Scan, Statement};
+use crate::plan::{ConflictAction, EqualTo, Operator, Plan, Scan, Statement};
 use crate::{tree, walk};
 
 /// The estimated costs from which a full scan and a range scan count as costly. If a costly scan
@@ -90,7 +90,7 @@ pub fn dependence(generic: &Statement, catalog: &dyn CatalogView) -> Dependence 
     // These flags detect a plan that parameter values cannot improve. Such a plan reads tables only
     // by unique key, and has no set-returning function that could repeat those lookups.
     let (mut has_choice, mut has_scan, mut has_function) = (false, false, false);
-    each_node(generic, &mut |plan, deciding| {
+    each_node(generic, &mut |plan, Parts { deciding, .. }| {
         let mut sensitivity = match deciding.iter().any(|expr| has_parameter(expr)) {
             true => Sensitivity::Possible,
             false => Sensitivity::None,
@@ -114,6 +114,27 @@ pub fn dependence(generic: &Statement, catalog: &dyn CatalogView) -> Dependence 
         found.sensitivity = found.sensitivity.max(sensitivity);
     });
     if has_choice || has_scan && has_function { found } else { Dependence::default() }
+}
+
+/// The built-in casts that a plan applies directly to its parameters.
+pub fn casts(statement: &Statement) -> Vec<Expr> {
+    fn converts_parameter(expr: &Expr) -> bool {
+        let Expr::Cast(cast) = expr else { return false };
+        cast.ty.oid < oid::FIRST_USER_OID
+            && cast.path.user_defined_function().is_none()
+            && (matches!(cast.operand, Expr::Parameter { .. }) || converts_parameter(&cast.operand))
+    }
+    fn collect(expr: &Expr, found: &mut Vec<Expr>) {
+        match converts_parameter(expr) {
+            true => found.push(expr.clone()),
+            false => walk::children(expr, &mut |child| collect(child, found)),
+        }
+    }
+    let mut found = Vec::new();
+    each_node(statement, &mut |_, parts| {
+        parts.deciding.iter().chain(&parts.others).for_each(|expr| collect(expr, &mut found));
+    });
+    found
 }
 
 /// Whether two plans of one statement have the same operators, and search the same indexes by the
@@ -162,16 +183,20 @@ fn add_common_values(scan: &Scan, catalog: &dyn CatalogView, found: &mut Vec<(us
     };
     for range in &scan.ranges {
         let keys = range.equal.iter().zip(&index.columns).filter_map(|(to, key)| match to {
-            EqualTo::Value(value) => Some((value, column_of(&key.key)?)),
+            EqualTo::Value(value) => Some((std::slice::from_ref(value), column_of(&key.key)?)),
+            EqualTo::AnyOf(Expr::Array { elements, .. }) => {
+                Some((&elements[..], column_of(&key.key)?))
+            }
             EqualTo::AnyOf(_) | EqualTo::IsNull | EqualTo::Each => None,
         });
         let combinations: f64 = keys.clone().map(|(_, column)| distinct(column)).product();
         let average_rows = statistics.rows.max(1.0) / combinations;
-        for (value, column) in keys {
-            let Some(number) = first_parameter(value) else { continue };
+        for (values, column) in keys {
             let least = COMMON_FACTOR.max(COMMON_ROWS / average_rows) / distinct(column);
             let common = column.most_common.iter().filter(|(_, share)| *share >= least);
-            found.extend(common.map(|(value, _)| (number, value.clone())));
+            for number in values.iter().filter_map(first_parameter) {
+                found.extend(common.clone().map(|(value, _)| (number, value.clone())));
+            }
         }
     }
 }
@@ -188,17 +213,18 @@ fn first_parameter(expr: &Expr) -> Option<usize> {
 }
 
 /// Visits the plan nodes of a statement and its subqueries. `visit` receives each node, together
-/// with those of its expressions whose values could change the planner's choices.
-fn each_node(statement: &Statement, visit: &mut dyn FnMut(&Plan, &[&Expr])) {
+/// with its expressions.
+fn each_node(statement: &Statement, visit: &mut dyn FnMut(&Plan, &Parts<'_>)) {
     for plan in statement.ctes.iter().map(|cte| &cte.plan).chain([&statement.root]) {
         visit_node(plan, visit);
     }
 }
 
-fn visit_node(plan: &Plan, visit: &mut dyn FnMut(&Plan, &[&Expr])) {
+fn visit_node(plan: &Plan, visit: &mut dyn FnMut(&Plan, &Parts<'_>)) {
     limits::check();
-    let Parts { inputs, deciding, others } = parts(plan);
-    visit(plan, &deciding);
+    let parts = parts(plan);
+    visit(plan, &parts);
+    let Parts { inputs, deciding, others } = parts;
     for input in inputs {
         visit_node(input, visit);
     }
@@ -207,7 +233,7 @@ fn visit_node(plan: &Plan, visit: &mut dyn FnMut(&Plan, &[&Expr])) {
     }
 }
 
-fn visit_subqueries(expr: &Expr, visit: &mut dyn FnMut(&Plan, &[&Expr])) {
+fn visit_subqueries(expr: &Expr, visit: &mut dyn FnMut(&Plan, &Parts<'_>)) {
     if let Expr::SubPlan(subquery) = expr {
         visit_node(&subquery.plan, visit);
     }
@@ -217,6 +243,7 @@ fn visit_subqueries(expr: &Expr, visit: &mut dyn FnMut(&Plan, &[&Expr])) {
 #[derive(Default)]
 struct Parts<'p> {
     inputs: Vec<&'p Plan>,
+    /// The node's expressions whose values could change the planner's choices.
     deciding: Vec<&'p Expr>,
     /// The node's expressions whose values do not affect the choice of plan. They are collected
     /// because they may contain subqueries that must be visited.
@@ -296,19 +323,29 @@ fn parts(plan: &Plan) -> Parts<'_> {
         Operator::Aggregate(node) => parts.inputs.push(&node.input),
         Operator::NestedLoop(join) => {
             parts.add_join([&join.left, &join.right], join.condition.as_ref());
+            parts.others.extend(join.parameters.iter().map(|(_, value)| value));
         }
         Operator::HashJoin(join) => {
             parts.add_join([&join.left, &join.right], join.condition.as_ref());
+            parts.others.extend(join.left_keys.iter().chain(&join.right_keys));
         }
         Operator::MergeJoin(join) => {
             parts.add_join([&join.left, &join.right], join.condition.as_ref());
+            parts.others.extend(join.left_keys.iter().chain(&join.right_keys));
         }
         Operator::SetOperation { left, right, .. }
         | Operator::Recursive { start: left, step: right, .. } => {
             parts.inputs.extend([&**left, &**right]);
         }
         Operator::Append { inputs, .. } => parts.inputs.extend(inputs),
-        Operator::Insert(insert) => parts.inputs.push(&insert.input),
+        Operator::Insert(insert) => {
+            parts.inputs.push(&insert.input);
+            if let Some(ConflictAction::Update { assignments, .. }) =
+                insert.on_conflict.as_ref().map(|conflict| &conflict.action)
+            {
+                parts.others.extend(assignments.iter().map(|(_, value)| value));
+            }
+        }
         Operator::Update(update) => {
             parts.inputs.push(&update.input);
             parts.others.extend(update.assignments.iter().map(|(_, value)| value));

@@ -52,6 +52,11 @@ impl Options {
         Options { secure: true, ..Options::default() }
     }
 
+    /// The node compares each cached plan that it uses with a new one.
+    pub fn verifying_plans() -> Options {
+        Options::default().with(&["--verify-plans"])
+    }
+
     pub fn with(mut self, arguments: &[&str]) -> Options {
         self.more.extend(arguments.iter().map(|argument| (*argument).to_owned()));
         self

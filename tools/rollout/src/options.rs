@@ -118,6 +118,7 @@ pub const CLASSES: &[(&str, Class)] = &[
     ("end-with-parent", Class::Own),
     ("json", Class::Own),
     ("tiny-thresholds", Class::Own),
+    ("verify-plans", Class::Own),
 ];
 
 /// One option of a node, as it is written on a command line.

@@ -23,12 +23,12 @@ pub struct StatementCaches {
 fn get_or_bind<T>(
     cache: &Mutex<HashMap<Oid, Arc<T>>>,
     oid: Oid,
-    bind: impl FnOnce() -> SqlResult<T>,
+    bind: impl FnOnce() -> SqlResult<Arc<T>>,
 ) -> SqlResult<Arc<T>> {
     if let Some(found) = cache.lock().get(&oid) {
         return Ok(Arc::clone(found));
     }
-    let bound = Arc::new(bind()?);
+    let bound = bind()?;
     cache.lock().insert(oid, Arc::clone(&bound));
     Ok(bound)
 }
@@ -38,7 +38,7 @@ impl StatementCaches {
     pub fn target(
         &self,
         relation: Oid,
-        bind: impl FnOnce() -> SqlResult<Target>,
+        bind: impl FnOnce() -> SqlResult<Arc<Target>>,
     ) -> SqlResult<Arc<Target>> {
         get_or_bind(&self.targets, relation, bind)
     }
@@ -49,7 +49,7 @@ impl StatementCaches {
         domain: Oid,
         bind: impl FnOnce() -> SqlResult<Expr>,
     ) -> SqlResult<Arc<Expr>> {
-        get_or_bind(&self.domain_checks, domain, bind)
+        get_or_bind(&self.domain_checks, domain, || bind().map(Arc::new))
     }
 
     pub fn vector_lists(&self, index: (TableId, u16)) -> Option<Arc<Lists>> {

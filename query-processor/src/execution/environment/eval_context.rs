@@ -11,6 +11,7 @@ use crate::execution::feed;
 use crate::execution::identity;
 use crate::execution::identity::set_in_function;
 use crate::execution::large_objects;
+use crate::execution::plan_cache::reads::note;
 use crate::execution::privileges::run_as_owner;
 use crate::execution::transaction_modes::change_transaction_mode;
 use crate::settings;
@@ -21,10 +22,12 @@ impl EvalContext for StatementEnvironment {
     }
 
     fn transaction_time(&self) -> i64 {
+        note(|reads| reads.clock = true);
         self.times.transaction()
     }
 
     fn statement_time(&self) -> i64 {
+        note(|reads| reads.clock = true);
         self.times.statement()
     }
 
@@ -64,6 +67,10 @@ impl EvalContext for StatementEnvironment {
     }
 
     fn setting(&self, name: &str) -> SqlResult<Option<String>> {
+        // Planning reads a custom setting only for an estimate.
+        if !name.contains('.') {
+            self.note_setting(name);
+        }
         Ok(self.session.with_settings(|settings| settings.show(name).ok()))
     }
 
@@ -102,6 +109,7 @@ impl EvalContext for StatementEnvironment {
     }
 
     fn catalog_function(&self, name: &str, arguments: &[Datum]) -> SqlResult<Datum> {
+        note(|reads| reads.whole_catalog = true);
         if name == "pg_trigger_depth" {
             return Ok(Datum::Int4(self.calls.trigger_depth()));
         }
@@ -117,27 +125,34 @@ impl EvalContext for StatementEnvironment {
     }
 
     fn catalog_set_function(&self, name: &str, arguments: &[Datum]) -> SqlResult<Vec<Row>> {
+        note(|reads| reads.whole_catalog = true);
         feed::calls::call_set(self, name, arguments)
             .unwrap_or_else(|| catalog::call_set_function(&self.catalog, self, name, arguments))
     }
 
     fn query(&self, sql: &str) -> SqlResult<(Vec<Oid>, Vec<Row>)> {
+        note(|reads| reads.has_effects = true);
         crate::execution::routines::statements::query(self, sql)
     }
 
     fn call_routine(&self, call: &functions::RoutineCall<'_>) -> SqlResult<Vec<Row>> {
+        note(|reads| reads.has_effects = true);
         crate::execution::routines::call(self, call)
     }
 
     fn object_by_name(&self, reg_type: Oid, text: &str) -> SqlResult<Oid> {
-        catalog::object_by_name(&self.catalog, self, reg_type, text)
+        let found = catalog::object_by_name(&self.catalog, self, reg_type, text);
+        note(|reads| reads.object(reg_type, text, found.as_ref().ok().copied()));
+        found
     }
 
     fn object_name(&self, reg_type: Oid, object: Oid) -> Option<String> {
+        note(|reads| reads.whole_catalog = true);
         catalog::object_name(&self.catalog, self, reg_type, object)
     }
 
     fn user_type_input(&self, type_oid: Oid, text: &str) -> SqlResult<Datum> {
+        note(|reads| reads.whole_catalog |= self.enum_labels(type_oid).is_none());
         catalog::user_values::read_value(&self.catalog, self, type_oid, text)
     }
 
@@ -150,6 +165,7 @@ impl EvalContext for StatementEnvironment {
     }
 
     fn check_domain(&self, domain: Oid, value: &Datum) -> SqlResult<()> {
+        note(|reads| reads.has_effects = true);
         let check =
             self.caches.domain_check(domain, || planner::bind_domain_check(domain, self))?;
         let owner = self.catalog.user_type(domain).map(|domain| domain.owner);
@@ -164,6 +180,7 @@ impl EvalContext for StatementEnvironment {
     }
 
     fn type_layout(&self, type_oid: Oid) -> Option<functions::context::TypeLayout> {
+        note(|reads| reads.row_type(&self.catalog, type_oid));
         catalog::user_values::layout(&self.catalog, type_oid)
     }
 
@@ -186,6 +203,7 @@ impl EvalContext for StatementEnvironment {
     }
 
     fn field_names(&self, type_oid: Oid) -> Option<Vec<String>> {
+        note(|reads| reads.row_type(&self.catalog, type_oid));
         if let Some(names) = functions::record_shapes::names(type_oid) {
             return Some(names);
         }
@@ -205,6 +223,7 @@ impl EvalContext for StatementEnvironment {
     }
 
     fn notice(&self, notice: SqlError) {
+        note(|reads| reads.has_effects = true);
         self.session.notice(notice);
     }
 

@@ -16,10 +16,11 @@ use protocol::pushdown::RangeReads;
 use protocol::storage::{ScanCursor, StoredRow};
 use protocol::transaction::{Check, Gap, RowDelta, SchemaUse, Write};
 use protocol::{Feature, TableId};
-use types::{Datum, Oid, Row, SqlResult};
+use types::{Oid, Row, SqlResult};
 
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::locking::tables::lock_table_in_place;
+use crate::execution::plan_cache;
 use crate::execution::privileges::run_as_owner::{evaluate, evaluate_trigger};
 use crate::settings::Settings;
 use crate::statistics::database::Counter;
@@ -29,6 +30,10 @@ use crate::transaction::{self, Transaction};
 impl Environment for StatementEnvironment {
     fn base_type(&self, type_oid: Oid) -> Oid {
         functions::type_catalog::base_type(&*self.catalog, type_oid)
+    }
+
+    fn settings_version(&self) -> u64 {
+        self.session.epoch()
     }
 
     fn get(&self, key: &[u8]) -> SqlResult<Option<Bytes>> {
@@ -181,17 +186,21 @@ impl Environment for StatementEnvironment {
         self.modes.is_deferred(constraint, initially)
     }
 
-    fn virtual_rows(&self, relation: &Relation, equals: &[(usize, Datum)]) -> SqlResult<Vec<Row>> {
+    fn virtual_rows(
+        &self,
+        relation: &Relation,
+        search: catalog::keys::Search<'_>,
+    ) -> SqlResult<Vec<Row>> {
         if let Some(table) =
             self.calls.transitions().iter().find(|table| table.relation.oid == relation.oid)
         {
             return Ok(table.rows.to_vec());
         }
-        catalog::virtual_rows(&self.catalog, relation, equals, self)
+        catalog::virtual_rows(&self.catalog, relation, search, self)
     }
 
     fn target(&self, relation: Oid) -> SqlResult<Arc<Target>> {
-        self.caches.target(relation, || planner::bind_target(relation, self))
+        self.caches.target(relation, || plan_cache::target(self, relation))
     }
 
     fn vector_lists(&self, codec: &RowCodec, position: usize) -> SqlResult<Arc<Lists>> {

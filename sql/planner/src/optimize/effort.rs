@@ -10,7 +10,7 @@ use types::Datum;
 
 use crate::expression::{Aggregate, Expr, SortKey, SubPlanKind};
 use crate::plan::{
-    Check, ConflictAction, EqualTo, IndexRange, Operator, Plan, PolicyCheck, Scan, Target,
+    Check, ConflictAction, EqualTo, IndexRange, Insert, Operator, Plan, PolicyCheck, Scan, Target,
 };
 use crate::walk;
 
@@ -119,9 +119,12 @@ fn of_checks(of_views: &[Check], of_policies: &[PolicyCheck]) -> Effort {
 }
 
 /// Classifies how much work or waiting it takes to write one row to the table, including its
-/// constraints and triggers.
-fn of_target(target: &Target) -> Effort {
-    if !target.incoming.is_empty()
+/// constraints and triggers. `may_change` says whether the write may change or remove the value that
+/// an existing row has in a column.
+fn of_target(target: &Target, may_change: impl Fn(usize) -> bool) -> Effort {
+    // A change of a referenced key reads or writes other tables, whose code is not in the plan.
+    let mut referenced = target.incoming.iter().flat_map(|key| &key.columns);
+    if referenced.any(|column| may_change(*column))
         || !target.relation.triggers.is_empty()
         || target.partitions.is_some()
     {
@@ -135,6 +138,10 @@ fn of_target(target: &Target) -> Effort {
         of_all(target.exclusions.iter().flat_map(|one| &one.condition)),
         of_all(target.bounds.iter().flat_map(|bound| &bound.key)),
     ])
+}
+
+fn is_assigned(target: &Target, assignments: &[(usize, Expr)], column: usize) -> bool {
+    assignments.iter().chain(&target.generated).any(|(assigned, _)| *assigned == column)
 }
 
 /// Classifies how much work or waiting is needed to evaluate a scan's expressions. The number of
@@ -171,6 +178,24 @@ fn of_first_rows(plan: &Plan) -> Option<Effort> {
     }
 }
 
+fn of_insert(insert: &Insert) -> Effort {
+    let (assignments, condition) = match insert.on_conflict.as_ref().map(|one| &one.action) {
+        None | Some(ConflictAction::Nothing) => (&[][..], None),
+        Some(ConflictAction::Update { assignments, condition }) => {
+            (&assignments[..], condition.as_ref())
+        }
+    };
+    let may_change =
+        |column| !assignments.is_empty() && is_assigned(&insert.target, assignments, column);
+    highest([
+        of_plan(&insert.input),
+        of_target(&insert.target, may_change),
+        of_checks(&insert.view_checks, &insert.policy_checks),
+        of_all(insert.returning.iter().flatten()),
+        of_all(assignments.iter().map(|(_, value)| value).chain(condition)),
+    ])
+}
+
 pub fn of_plan(plan: &Plan) -> Effort {
     limits::check();
     let bounded = |is_bounded| if is_bounded { Effort::Trivial } else { Effort::SelfContained };
@@ -196,28 +221,19 @@ pub fn of_plan(plan: &Plan) -> Effort {
                 of_sort(with_ties.iter().flatten()),
             ])
         }
-        Operator::Insert(insert) => highest([
-            of_plan(&insert.input),
-            of_target(&insert.target),
-            of_checks(&insert.view_checks, &insert.policy_checks),
-            of_all(insert.returning.iter().flatten()),
-            match insert.on_conflict.as_ref().map(|conflict| &conflict.action) {
-                None | Some(ConflictAction::Nothing) => Effort::Trivial,
-                Some(ConflictAction::Update { assignments, condition }) => {
-                    of_all(assignments.iter().map(|(_, value)| value).chain(condition))
-                }
-            },
-        ]),
+        Operator::Insert(insert) => of_insert(insert),
         Operator::Update(update) => highest([
             of_plan(&update.input),
-            of_target(&update.target),
+            of_target(&update.target, |column| {
+                is_assigned(&update.target, &update.assignments, column)
+            }),
             of_checks(&update.view_checks, &update.policy_checks),
             of_all(update.assignments.iter().map(|(_, value)| value)),
             of_all(update.returning.iter().flatten()),
         ]),
         Operator::Delete(delete) => highest([
             of_plan(&delete.input),
-            of_target(&delete.target),
+            of_target(&delete.target, |_| true),
             of_all(delete.returning.iter().flatten()),
         ]),
         Operator::Sort { input, keys, .. } => unbounded(&[of_plan(input), of_sort(keys)]),

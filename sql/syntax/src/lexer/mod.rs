@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use crate::error::SyntaxError;
 use crate::keywords::{self, Keyword};
 
-use scan::Scanner;
+pub use scan::{Scanner, is_space, is_word_part};
 
 /// PostgreSQL's NAMEDATALEN - 1.
 pub const MAX_IDENTIFIER_BYTES: usize = 63;

@@ -99,7 +99,7 @@ const REFUSED: &[&str] = &[
 
 #[tokio::test]
 async fn column_privileges_apply_on_every_access_path() {
-    let server = Server::start(Options::default());
+    let server = Server::start(Options::verifying_plans());
     let admin = connect(&server).await;
     admin
         .batch_execute(
@@ -167,7 +167,7 @@ async fn column_privileges_apply_on_every_access_path() {
 
 #[tokio::test]
 async fn default_privileges_apply_to_new_objects() {
-    let server = Server::start(Options::default());
+    let server = Server::start(Options::verifying_plans());
     let admin = connect(&server).await;
     admin
         .batch_execute(
@@ -238,7 +238,7 @@ async fn default_privileges_apply_to_new_objects() {
 
 #[tokio::test]
 async fn serialization_failure_shows_only_readable_keys() {
-    let server = Server::start(Options::default());
+    let server = Server::start(Options::verifying_plans());
     let (admin, tenant) = (connect(&server).await, connect(&server).await);
     rows(&admin, "create role tenant").await;
     rows(&tenant, "set role tenant").await;
@@ -273,7 +273,7 @@ async fn serialization_failure_shows_only_readable_keys() {
 
 #[tokio::test]
 async fn session_keeps_its_renamed_role_when_the_name_is_reused() {
-    let server = Server::start(Options::default());
+    let server = Server::start(Options::verifying_plans());
     let admin = connect(&server).await;
     rows(
         &admin,
@@ -311,7 +311,7 @@ async fn session_keeps_its_renamed_role_when_the_name_is_reused() {
 
 #[tokio::test]
 async fn initial_role_comes_from_role_defaults_or_startup_options() {
-    let server = Server::start(Options::default());
+    let server = Server::start(Options::verifying_plans());
     let admin = connect(&server).await;
     rows(
         &admin,

@@ -363,7 +363,7 @@ async fn random_policies_match_the_model_on_every_access_path() {
     let seed = number("POLICY_SEED", rand::random::<u32>().into());
     let rounds = number("POLICY_ROUNDS", 12);
     let mut random = StdRng::seed_from_u64(seed);
-    let server = Server::start(Options::default());
+    let server = Server::start(Options::verifying_plans());
     let admin = connect(&server).await;
     prepare(&admin).await;
     let mut sessions = Vec::new();
@@ -401,7 +401,7 @@ async fn random_policies_match_the_model_on_every_access_path() {
 
 #[tokio::test]
 async fn policy_that_tests_the_partition_of_a_new_row_is_refused() {
-    let server = Server::start(Options::default());
+    let server = Server::start(Options::verifying_plans());
     let client = connect(&server).await;
     let setup = "create role guest; create table p (id int) partition by list (id);
         create table closed partition of p default; grant all on p to guest;

@@ -18,7 +18,7 @@ async fn now(client: &Client) -> String {
 
 #[tokio::test]
 async fn as_of_system_time_works_for_statements_and_transactions() {
-    let server = Server::start(Options::default());
+    let server = Server::start(Options::verifying_plans());
     let client = connect(&server).await;
     run(&client, "create table t (id int primary key); insert into t values (1)").await;
     let before = now(&client).await;
@@ -55,7 +55,7 @@ async fn as_of_system_time_works_for_statements_and_transactions() {
 
 #[tokio::test]
 async fn as_of_system_time_uses_current_privileges() {
-    let server = Server::start(Options::default());
+    let server = Server::start(Options::verifying_plans());
     let client = connect(&server).await;
     run(
         &client,
@@ -70,7 +70,7 @@ async fn as_of_system_time_uses_current_privileges() {
 
 #[tokio::test]
 async fn session_with_max_staleness_can_write_and_sees_its_own_commits() {
-    let server = Server::start(Options::default());
+    let server = Server::start(Options::verifying_plans());
     let client = connect(&server).await;
     run(&client, "create table t (id int primary key)").await;
     run(&client, "set quorate.max_staleness = '5s'").await;
@@ -88,7 +88,7 @@ async fn session_with_max_staleness_can_write_and_sees_its_own_commits() {
 
 #[tokio::test]
 async fn lock_table_does_not_move_a_historical_snapshot() {
-    let server = Server::start(Options::default());
+    let server = Server::start(Options::verifying_plans());
     let client = connect(&server).await;
     run(&client, "create table t (v int); insert into t values (1)").await;
     let before = now(&client).await;
@@ -101,7 +101,7 @@ async fn lock_table_does_not_move_a_historical_snapshot() {
 /// snapshot.
 #[tokio::test]
 async fn imported_snapshot_does_not_move_after_a_conflict() {
-    let server = Server::start(Options::default());
+    let server = Server::start(Options::verifying_plans());
     let (client, other) = (connect(&server).await, connect(&server).await);
     let begin = "begin isolation level repeatable read";
     run(&client, "create table t (id int primary key, v int); insert into t values (1, 1)").await;

@@ -34,7 +34,7 @@ async fn everything_that_a_session_keeps_counts_against_its_role() {
         let admin = set_up(&server, &format!("{setup}; {MEMORY_LIMIT}")).await;
         for (begin, statement) in [
             ("", format!("prepare p# as select '{text}'")),
-            ("set role other", "prepare p# as select repeat('x', 50000)".to_owned()),
+            ("set role other", format!("prepare p# as select '{text}'")),
             ("", "declare c# cursor with hold for select repeat('x', 50000)".to_owned()),
             ("begin", "declare c# cursor for select * from t order by v".to_owned()),
             ("", format!("set my.v# = '{text}'")),

@@ -1,0 +1,149 @@
+//! The Parse message of the extended query protocol.
+//!
+//! An unnamed statement becomes an instance of a template. A named one keeps its literals and the
+//! numbers of its parameters, because SQL commands such as EXPLAIN EXECUTE can use it.
+
+use std::sync::Arc;
+
+use pgwire::messages::extendedquery::ParseComplete;
+use syntax::ast::Statement;
+use syntax::parameterize::{parameterize, without_comments};
+use types::{Oid, SqlError, SqlResult, sqlstate};
+
+use crate::admission::memory::Kept;
+use crate::errors::{self, guarded};
+use crate::execution::plan_cache::Parsed;
+use crate::execution::prepared::{Prepared, is_planned};
+use crate::protocol::body::Body;
+use crate::protocol::sql_text;
+use crate::session::Session;
+use crate::session::snapshot::statement_environment;
+use crate::session::stale_reads::choose_age;
+use crate::statements::allowed_when_failed;
+use crate::statements::prepare::{analyze, describe};
+use crate::wire;
+
+pub async fn parse_message(session: &mut Session, mut body: Body) -> SqlResult<()> {
+    let name = body.string()?;
+    let text = sql_text(&session.client, body.string()?);
+    let count = body.count()?;
+    let mut types = Vec::new();
+    for _ in 0..count {
+        types.push(types::oid::from_stored(body.i32()? as Oid));
+    }
+    body.end()?;
+    let result = parse_statement(session, name, &text, types).await;
+    session.extended_query.locate_error(result, &text)
+}
+
+async fn parse_statement(
+    session: &mut Session,
+    name: String,
+    text: &Arc<str>,
+    types: Vec<Oid>,
+) -> SqlResult<()> {
+    if !name.is_empty() && session.prepared.contains_key(&name) {
+        return Err(SqlError::new(
+            sqlstate::DUPLICATE_PREPARED_STATEMENT,
+            format!("prepared statement \"{name}\" already exists"),
+        ));
+    }
+    let shared = match name.is_empty() {
+        true => from_template(session, text, &types).await?,
+        false => from_shared_text(session, text, &types).await?,
+    };
+    let mut prepared = match shared {
+        Some(prepared) => prepared,
+        None => Box::pin(from_own_text(session, &name, text, types)).await?,
+    };
+    prepared.syntax_bytes += name.len();
+    let kept = if name.is_empty() { Kept::Transient } else { Kept::Lasting };
+    prepared.keep(&session.cell.resources.memory, kept)?;
+    session.prepared.insert(name, Arc::new(prepared));
+    wire::put(session.client.output(), &ParseComplete::new());
+    Ok(())
+}
+
+async fn from_template(
+    session: &mut Session,
+    text: &Arc<str>,
+    types: &[Oid],
+) -> SqlResult<Option<Prepared>> {
+    let plans = &session.services.plans;
+    let find = || {
+        let pattern = parameterize(text)?;
+        Some((plans.template(&pattern, types)?, pattern))
+    };
+    let Some((template, pattern)) = guarded(|| Ok(find()))? else { return Ok(None) };
+    session.block.check_not_failed()?;
+    session.prepared.remove("");
+    choose_age(session, &template.parsed.syntax).await?;
+    let environment = statement_environment(session).await?;
+    let instance = Prepared::instance(text, (&template, &pattern), types, &environment)?;
+    let Some((mut prepared, generic)) = instance else { return Ok(None) };
+    describe(&mut prepared, &generic.plan, &environment);
+    session.extended_query.keep_environment(Some(environment));
+    Ok(Some(prepared))
+}
+
+/// Returns `None` after an error in the statement, whose position only its own text gives.
+async fn from_shared_text(
+    session: &mut Session,
+    text: &Arc<str>,
+    types: &[Oid],
+) -> SqlResult<Option<Prepared>> {
+    let Some(key) = without_comments(text) else { return Ok(None) };
+    let parse = || {
+        let is_shared = |one: &Statement| is_planned(one) && one.as_of().is_none();
+        Ok(parse_single(text)?.filter(is_shared))
+    };
+    let Some(parsed) = session.services.plans.statement(&key, types, parse)? else {
+        return Ok(None);
+    };
+    session.block.check_not_failed()?;
+    let now = session.services.now();
+    let mut prepared = Prepared::cached(Arc::clone(text), parsed, types.to_vec(), now);
+    prepared.is_shared = true;
+    match Box::pin(analyze(session, &mut prepared)).await {
+        Err(error) if error.fields().location.is_some() => Ok(None),
+        analyzed => analyzed.map(|()| Some(prepared)),
+    }
+}
+
+async fn from_own_text(
+    session: &mut Session,
+    name: &str,
+    text: &Arc<str>,
+    types: Vec<Oid>,
+) -> SqlResult<Prepared> {
+    let (statement, bytes) = limits::measure(|| parse_single(text).map(|one| one.map(Arc::new)));
+    let statement = statement?;
+    if statement.as_ref().is_some_and(|statement| !allowed_when_failed(statement)) {
+        session.block.check_not_failed()?;
+    }
+    if name.is_empty() {
+        session.prepared.remove("");
+    }
+    let (text, now) = (Arc::clone(text), session.services.now());
+    let mut prepared = match statement {
+        Some(statement) => {
+            let parsed = Arc::new(Parsed::private(statement, types.clone(), bytes));
+            Prepared::cached(text, parsed, types, now)
+        }
+        None => Prepared::new(text, None, types, false, now),
+    };
+    analyze(session, &mut prepared).await?;
+    Ok(prepared)
+}
+
+/// Parses a text of at most one statement.
+pub(super) fn parse_single(text: &str) -> SqlResult<Option<Statement>> {
+    let parsed = guarded(|| syntax::parse(text).map_err(|e| errors::from_syntax(e, text)))?;
+    if parsed.len() > 1 {
+        return Err(SqlError::new(
+            sqlstate::SYNTAX_ERROR,
+            "cannot insert multiple commands into a prepared statement",
+        ));
+    }
+    Ok(parsed.into_iter().next().map(|one| one.statement))
+}

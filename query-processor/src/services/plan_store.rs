@@ -1,0 +1,143 @@
+//! The storage of the plan cache: a map of shared values that is bounded in bytes, and evicts the
+//! least recently used ones.
+
+use std::any::Any;
+use std::collections::HashSet;
+use std::hash::{DefaultHasher, Hasher};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+
+use dashmap::DashMap;
+use parking_lot::Mutex;
+use protocol::threshold::Threshold;
+
+const MAXIMUM_BYTES: Threshold = Threshold::new(256 << 20, (256 << 10)..=(2 << 20));
+/// The cache takes at most this part of the node's memory.
+const MEMORY_DIVISOR: usize = 16;
+/// One entry takes at most this part of the cache.
+const ENTRY_DIVISOR: usize = 8;
+/// The memory of an entry besides its key and what its value has allocated.
+const ENTRY_BYTES: usize = 512;
+/// The most keys that [`PlanCache::recurs`] remembers.
+const MAXIMUM_SEEN: usize = 28_000;
+
+type Value = Arc<dyn Any + Send + Sync>;
+
+struct Entry {
+    value: Value,
+    bytes: usize,
+    /// The cache's `clock` at the last use.
+    used_at: AtomicU64,
+}
+
+/// The statements, plans and compiled functions that the sessions of a process share.
+#[derive(Default)]
+pub struct PlanCache {
+    entries: DashMap<Box<[u8]>, Entry>,
+    bytes: AtomicUsize,
+    /// Counts insertions, so that a hit usually writes nothing.
+    clock: AtomicU64,
+    evicting: Mutex<()>,
+    /// The hashes of the keys that were recently given to [`PlanCache::recurs`].
+    seen: Mutex<HashSet<u64>>,
+}
+
+fn capacity() -> usize {
+    let share = MAXIMUM_BYTES.get().min(limits::Budget::installed().node_bytes / MEMORY_DIVISOR);
+    if limits::memory_is_short() { share / 4 } else { share }
+}
+
+impl PlanCache {
+    /// The value of `key`, if it has the type `T`.
+    pub(crate) fn get<T: Any + Send + Sync>(&self, key: &[u8]) -> Option<Arc<T>> {
+        let entry = self.entries.get(key)?;
+        let now = self.clock.load(Ordering::Relaxed);
+        if entry.used_at.load(Ordering::Relaxed) != now {
+            entry.used_at.store(now, Ordering::Relaxed);
+        }
+        Arc::clone(&entry.value).downcast().ok()
+    }
+
+    /// Whether this was recently asked about the same key. Statements that run only once are many, and
+    /// must not fill the cache.
+    pub(crate) fn recurs(&self, key: &[u8]) -> bool {
+        let mut hasher = DefaultHasher::new();
+        hasher.write(key);
+        let mut seen = self.seen.lock();
+        if seen.len() == MAXIMUM_SEEN {
+            seen.clear();
+        }
+        !limits::uncharged(|| seen.insert(hasher.finish()))
+    }
+
+    /// Stores a value for which the running statement has allocated `bytes`. The statement is then
+    /// not charged for it. Returns false if the value is too large.
+    pub(crate) fn insert(&self, key: &[u8], value: Value, bytes: usize) -> bool {
+        self.insert_within(key, value, bytes, capacity())
+    }
+
+    fn insert_within(&self, key: &[u8], value: Value, bytes: usize, capacity: usize) -> bool {
+        if key.len() + bytes > capacity / ENTRY_DIVISOR {
+            return false;
+        }
+        limits::release(bytes);
+        limits::uncharged(|| {
+            let bytes = ENTRY_BYTES + key.len() + bytes;
+            let used_at = (self.clock.fetch_add(1, Ordering::Relaxed) + 1).into();
+            self.bytes.fetch_add(bytes, Ordering::Relaxed);
+            self.forget(self.entries.insert(key.into(), Entry { value, bytes, used_at }));
+            if self.bytes.load(Ordering::Relaxed) > capacity {
+                self.shrink_to(capacity / 8 * 7);
+            }
+        });
+        true
+    }
+
+    fn forget(&self, removed: impl IntoIterator<Item = Entry>) {
+        for entry in removed {
+            self.bytes.fetch_sub(entry.bytes, Ordering::Relaxed);
+        }
+    }
+
+    fn shrink_to(&self, wanted: usize) {
+        let Some(_only) = self.evicting.try_lock() else { return };
+        let used_at = |entry: &Entry| entry.used_at.load(Ordering::Relaxed);
+        let mut ages: Vec<_> = self.entries.iter().map(|one| (used_at(&one), one.bytes)).collect();
+        ages.sort_unstable_by(|left, right| right.cmp(left));
+        let mut kept = 0;
+        let is_beyond = |(_, bytes): &(u64, usize)| {
+            kept += bytes;
+            kept > wanted
+        };
+        let Some((newest, _)) = ages.into_iter().find(is_beyond) else { return };
+        // The values are dropped after the map's locks have been released.
+        let mut removed = Vec::new();
+        self.entries.retain(|_, entry| {
+            let is_kept = used_at(entry) > newest;
+            if !is_kept {
+                self.bytes.fetch_sub(entry.bytes, Ordering::Relaxed);
+                removed.push(Arc::clone(&entry.value));
+            }
+            is_kept
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn plan_cache_stays_within_its_capacity_and_keeps_what_is_used() {
+        const CAPACITY: usize = 100_000;
+        let cache = PlanCache::default();
+        for number in 0..1_000_u32 {
+            cache.insert_within(&number.to_be_bytes(), Arc::new(number), 1_000, CAPACITY);
+            assert_eq!(cache.get::<u32>(&[0; 4]).as_deref(), Some(&0));
+            assert!(cache.bytes.load(Ordering::Relaxed) <= CAPACITY);
+        }
+        assert!(cache.get::<u32>(&1_u32.to_be_bytes()).is_none());
+        assert!(!cache.insert_within(b"large", Arc::new(1_u32), CAPACITY / 4, CAPACITY));
+        assert!(cache.get::<u32>(b"large").is_none());
+    }
+}

@@ -1,0 +1,229 @@
+//! The plan cache: which statements share a plan, and what makes a plan stale.
+
+use tests::connect::{connect, rows};
+use tests::server::metric;
+use tests::wire::{Wire, errors, frontend, values};
+use tests::{Options, Server};
+
+use crate::cases::{Case, check_cases};
+
+const TABLES: &str = "create table owner (id int primary key, name text);
+    create table item (id int primary key, owner int references owner, price numeric, at date);
+    insert into owner select n, 'owner ' || n from generate_series(1, 20) n;
+    insert into item select n, n, n, date '2020-01-01' + n from generate_series(1, 20) n;
+    create role reader;
+    grant select on owner, item to reader";
+
+/// Query processors are threads, so that the metrics have no delay.
+fn start() -> Server {
+    Server::start(Options::default().with(&["--qp-isolation", "thread"]))
+}
+
+fn unnamed(sql: &str, parameters: &[&str]) -> Vec<u8> {
+    [frontend::extended(sql, parameters), frontend::sync()].concat()
+}
+
+/// The numbers of plans and of function compilations so far.
+fn counts(server: &Server) -> [u64; 2] {
+    ["quorate_plans_total", "quorate_function_compilations_total"]
+        .map(|name| metric(server, name).unwrap_or(0.0) as u64)
+}
+
+/// Runs `request` with the numbers from 1 to 12, and checks that the last four plan nothing.
+fn assert_settles(server: &Server, what: &str, mut request: impl FnMut(u32)) {
+    (1..=8).for_each(&mut request);
+    let before = counts(server);
+    (9..=12).for_each(&mut request);
+    assert!(before[0] > 0);
+    assert_eq!(counts(server), before, "{what}");
+}
+
+/// Runs each query often enough that it uses a cached plan, and each other statement once.
+async fn check_repeatedly(options: Options, cases: &[Case]) {
+    let server = Server::start(options);
+    let (first, second) = (connect(&server).await, connect(&server).await);
+    rows(&first, TABLES).await;
+    for (sql, expected) in cases {
+        let (client, sql) = sql.strip_prefix("2: ").map_or((&first, *sql), |rest| (&second, rest));
+        let is_query = sql.starts_with("select") || sql.starts_with("execute");
+        check_cases(client, &vec![(sql, *expected); if is_query { 4 } else { 1 }]).await;
+    }
+}
+
+#[test]
+fn statements_are_not_planned_again_for_other_literals_sessions_or_unrelated_changes() {
+    let server = start();
+    let mut admin = Wire::start(&server);
+    admin.run(TABLES);
+    let join = "select name from item join owner on owner.id = item.owner where item.id =";
+    assert_settles(&server, "simple query", |n| {
+        let answer = Wire::start(&server).run(&format!("/* request {n} */ {join} {n}"));
+        assert_eq!(values(&answer), [format!("owner {n}")]);
+    });
+    let mut app = Wire::start(&server);
+    assert_settles(&server, "unnamed statement", |n| {
+        let answer = app.exchange(&[unnamed(&format!("{join} $1"), &[&n.to_string()])]);
+        assert_eq!(values(&answer), [format!("owner {n}")]);
+    });
+    app.run(&format!("prepare find (int) as {join} $1"));
+    assert_settles(&server, "settings and DDL", |n| {
+        admin.run(&format!("create table other_{n} (id int primary key)"));
+        app.run("begin read only; set local role reader; set local statement_timeout = 50000");
+        app.run(&format!("select set_config('app.tenant', '{n}', true)"));
+        assert_eq!(values(&app.run(&format!("execute find ({n})"))), [format!("owner {n}")]);
+        app.run("commit");
+    });
+    assert_settles(&server, "IN list", |n| {
+        let list: Vec<String> = (0..13 + n % 4).map(|item| (n * 100 + item).to_string()).collect();
+        let sql = format!("select id from item where id in ({}, {n})", list[1..].join(", "));
+        app.run("set plan_cache_mode = force_generic_plan");
+        assert_eq!(values(&app.run(&sql)), [n.to_string()]);
+    });
+}
+
+#[test]
+fn trigger_is_compiled_and_planned_once_for_all_sessions() {
+    let server = start();
+    Wire::start(&server).run(&format!(
+        "{TABLES};
+        create function price() returns trigger language plpgsql as $$ begin
+            new.price = (select length(name) from owner where id = new.owner); return new; end $$;
+        create trigger price before insert on item for each row execute function price()"
+    ));
+    assert_settles(&server, "trigger", |n| {
+        let sql = format!("insert into item values ({}, {n}) returning price", 100 + n);
+        assert_eq!(values(&Wire::start(&server).run(&sql)), [if n < 10 { "7" } else { "8" }]);
+    });
+    assert_eq!(counts(&server)[1], 1);
+}
+
+const CHANGES: &[Case] = &[
+    ("set role reader", ""),
+    ("select name from owner where id < 3", "owner 1 ; owner 2"),
+    ("2: revoke select on owner from reader", ""),
+    ("select name from owner where id < 3", "ERROR 42501"),
+    ("2: select name from owner where id < 3", "owner 1 ; owner 2"),
+    ("2: create role team; grant select on owner to team; grant team to reader", ""),
+    ("select name from owner where id < 3", "owner 1 ; owner 2"),
+    ("2: alter table owner enable row level security", ""),
+    ("select name from owner where id < 3", ""),
+    ("2: create policy own on owner using (id = current_setting('app.id')::int)", ""),
+    ("set app.id = 1", ""),
+    ("select name from owner where id < 3", "owner 1"),
+    ("set app.id = 2", ""),
+    ("select name from owner where id < 3", "owner 2"),
+    ("set row_security = off", ""),
+    ("select name from owner where id < 3", "ERROR 42501"),
+    ("2: alter role reader bypassrls", ""),
+    ("select name from owner where id < 3", "owner 1 ; owner 2"),
+    ("2: revoke team from reader", ""),
+    ("select name from owner where id < 3", "ERROR 42501"),
+    ("reset role; reset row_security; create schema s; set search_path = s, public", ""),
+    ("select name from owner where id < 3", "owner 1 ; owner 2"),
+    ("2: create view s.owner as select 1 id, 'view' as name", ""),
+    ("select name from owner where id < 3", "view"),
+    ("create temp table owner as select 1 id, 'temporary' as name", ""),
+    ("select name from owner where id < 3", "temporary"),
+    ("2: select name from owner where id < 3", "owner 1 ; owner 2"),
+    ("begin; alter table item rename price to cost; alter table item add price int", ""),
+    ("select price from item where id = 1", ""),
+    ("2: select price from item where id = 1", "1"),
+    ("rollback", ""),
+    ("select price from item where id = 1", "1"),
+    ("create function f(int) returns int immutable return $1 + 1", ""),
+    ("select f(id) from item where id = 1", "2"),
+    ("2: create or replace function s.f(int) returns int immutable return $1 + 2", ""),
+    ("select f(id) from item where id = 1", "3"),
+    ("select id from item where at = '01/02/2020'", "1"),
+    ("set datestyle = dmy", ""),
+    ("select id from item where at = '01/02/2020'", ""),
+    ("select 'now'::timestamptz = now()", "t"),
+];
+
+#[tokio::test]
+async fn cached_plan_follows_privileges_policies_names_and_settings() {
+    check_repeatedly(Options::default(), CHANGES).await;
+    check_repeatedly(Options::verifying_plans(), CHANGES).await;
+}
+
+/// Neighbouring statements differ only in their literals.
+const LITERALS: &[Case] = &[
+    ("select id, -id from item where id < 3 order by 1", "1|-1 ; 2|-2"),
+    ("select id, -id from item where id < 3 order by 2", "2|-2 ; 1|-1"),
+    ("select id / 2 from item where id < 4 group by id / 2 order by 1 limit 1", "0"),
+    ("select id / 1 from item where id < 3 group by id / 1 order by 1 limit 2", "1 ; 2"),
+    ("select count(*) from item where id::text > 1::text", "19"),
+    ("select count(*) from item where id::text > 2::text", "8"),
+    ("select count(*) from item where id::text > -1::text", "ERROR 42883"),
+    ("select id from item where at = '2020-01-02'", "1"),
+    ("select id from item where at = '2020-01-03'", "2"),
+    ("select id from item where at = 'never'", "ERROR 22007"),
+    ("select id from item where id not in (1, 2, 3, 4, 5) and id < 8", "6 ; 7"),
+    ("select id from item where id not in (1, 2, 3, 4, 5, 6) and id < 8", "7"),
+    ("select id from item where id not in (7, 2, 3, 4, 5) and id < 8", "1 ; 6"),
+    ("select pg_typeof('a')", "unknown"),
+    ("select pg_typeof('b')", "unknown"),
+    ("select concat('a', 1)", "a1"),
+    ("select concat('b', 2)", "b2"),
+    ("create table short (code varchar(2), length interval minute)", ""),
+    ("update short set code = 'a'", ""),
+    ("update short set code = 'b'", ""),
+    ("update short set code = 'c'", ""),
+    ("update short set code = 'long'", "ERROR 22001"),
+    ("insert into short (length) values ('1')", ""),
+    ("insert into short (length) values ('2')", ""),
+    ("insert into short (length) values ('3')", ""),
+    ("insert into short (length) values ('4')", ""),
+    ("select sum(length) from short", "00:10:00"),
+];
+
+#[tokio::test]
+async fn replaced_literals_keep_their_meaning_and_errors() {
+    check_repeatedly(Options::default(), LITERALS).await;
+    check_repeatedly(Options::verifying_plans(), LITERALS).await;
+}
+
+#[tokio::test]
+async fn unchanged_list_of_literals_selects_a_partial_index() {
+    let server = start();
+    let client = connect(&server).await;
+    let setup = "create table t as select n, n % 9 state from generate_series(1, 500) n;
+        create index rare on t (n) where state not in (1, 2, 3, 4, 5)";
+    rows(&client, setup).await;
+    rows(&client, "analyze t").await;
+    for n in (1..=6).map(|number| number * 9) {
+        let sql = format!("select n from t where state not in (1, 2, 3, 4, 5) and n = {n}");
+        assert_eq!(rows(&client, &sql).await, [n.to_string()]);
+    }
+    let scans = "select idx_scan from pg_stat_user_indexes where indexrelname = 'rare'";
+    assert_eq!(rows(&client, scans).await, ["6"]);
+}
+
+#[test]
+fn notices_and_error_positions_belong_to_each_text() {
+    let server = start();
+    let mut wire = Wire::start(&server);
+    wire.run(TABLES);
+    for n in 1..=5 {
+        let answer = wire.run("select to_tsquery('english', 'the'), 1");
+        assert_eq!(answer.iter().filter(|message| message.kind == 'N').count(), 1, "{n}");
+        let sql = format!("{}select missing from item where id = {n}", " ".repeat(n));
+        for message in [frontend::query(&sql), unnamed(&sql, &[])] {
+            let answer = wire.exchange(&[message]);
+            assert_eq!(errors(&answer), "42703");
+            let position = answer.iter().find(|one| one.kind == 'E').map(|one| one.fields());
+            assert_eq!(position.and_then(|mut all| all.remove(&'P')), Some((n + 8).to_string()));
+        }
+    }
+}
+
+#[test]
+fn prepared_statement_keeps_a_plan_that_is_too_large_for_the_cache() {
+    let options = ["--qp-isolation=thread", "--max-memory=256MiB"];
+    let server = Server::start(Options::default().with(&options));
+    let mut wire = Wire::start(&server);
+    wire.run("prepare large (int) as select length(left(repeat('x', 3000000), $1))");
+    assert_settles(&server, "large plan", |n| {
+        assert_eq!(values(&wire.run(&format!("execute large ({n})"))), [n.to_string()]);
+    });
+}
