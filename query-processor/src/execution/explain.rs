@@ -9,6 +9,7 @@ use types::{Datum, SqlError, SqlResult, SqlType, oid, sqlstate};
 
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::prepared::text_column;
+use crate::execution::privileges::run_as_owner;
 
 /// The options of an EXPLAIN statement.
 #[derive(Clone, Debug, Default)]
@@ -132,17 +133,32 @@ pub fn run(
     if !options.analyze {
         return Ok(planner::explain(&plan, &inner, None));
     }
+    match run_as_owner::writer(environment, &plan) {
+        Some(owner) => run_as_owner::as_writer(environment, owner, &plan, |owner| {
+            analyze(&plan, parameters, owner, inner)
+        }),
+        None => analyze(&plan, parameters, environment, inner),
+    }
+}
+
+/// Runs the plan, and returns its lines with the counts and times of that run.
+fn analyze(
+    plan: &Arc<planner::plan::Statement>,
+    parameters: Vec<Datum>,
+    environment: &Arc<StatementEnvironment>,
+    mut inner: planner::ExplainOptions,
+) -> SqlResult<Vec<String>> {
     let begun = Instant::now();
     let constraint_reads = environment.count_constraint_reads();
     let context = Arc::clone(environment) as Arc<dyn executor::Environment>;
     let mut execution =
-        executor::Execution::with_instrumentation(Arc::clone(&plan), parameters, context)?;
+        executor::Execution::with_instrumentation(Arc::clone(plan), parameters, context)?;
     while execution.fetch(crate::execution::prepared::BATCH_ROWS.get())?.is_some() {}
     execution.finish()?;
     inner.execution_ms = Some(milliseconds(begun));
     inner.rows_read = inner.summary.then(|| execution.rows_read() + constraint_reads.rows());
     let actuals = |node: &planner::plan::Plan| execution.actuals(node).map(node_actuals);
-    Ok(planner::explain(&plan, &inner, Some(&actuals)))
+    Ok(planner::explain(plan, &inner, Some(&actuals)))
 }
 
 fn milliseconds(begun: Instant) -> f64 {

@@ -17,7 +17,7 @@ use catalog::privileges::is_superuser;
 use executor::Execution;
 use executor::modify::triggers::Firing;
 use planner::plan::{Access, Statement, StatementKind};
-use types::{Datum, Oid, Row, SqlResult};
+use types::{Datum, Oid, Row, SqlError, SqlResult, sqlstate};
 
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::prepared::BATCH_ROWS;
@@ -89,31 +89,63 @@ pub fn evaluate_trigger<T>(
     evaluate(environment, owners, |environment| work(environment, firing))
 }
 
-/// The role for which [`write`] must execute the plan, if any.
-pub fn writer(environment: &StatementEnvironment, plan: &Statement) -> Option<Oid> {
-    if matches!(plan.kind, StatementKind::Select | StatementKind::Call) {
-        return None;
-    }
-    let written = plan.relations.iter().filter(|used| used.access != Access::Select);
-    choose(environment, written.map(|used| used.relation.owner))
+/// The owners of the relations that the plan writes, in the statement itself or in its WITH clause.
+fn written_owners(plan: &Statement) -> impl Iterator<Item = Oid> {
+    let writes = has_writing_cte(plan)
+        || !matches!(plan.kind, StatementKind::Select | StatementKind::Call);
+    let written = plan.relations.iter().filter(move |used| writes && used.access != Access::Select);
+    written.map(|used| used.relation.owner)
 }
 
-/// Executes a plan as `owner`. Returns the rows of its RETURNING list, and how many it has changed.
+fn has_writing_cte(plan: &Statement) -> bool {
+    plan.ctes.iter().any(|cte| cte.modifies)
+}
+
+/// The role as which the plan must be executed, if any.
+pub fn writer(environment: &StatementEnvironment, plan: &Statement) -> Option<Oid> {
+    let mut owners = written_owners(plan).peekable();
+    owners.peek()?;
+    choose(environment, owners)
+}
+
+/// Runs `work`, which executes `plan`, as the role that [`writer`] has chosen.
+pub fn as_writer<T>(
+    environment: &StatementEnvironment,
+    owner: Oid,
+    plan: &Statement,
+    work: impl FnOnce(&Arc<StatementEnvironment>) -> SqlResult<T>,
+) -> SqlResult<T> {
+    // One role executes the whole statement, so it would run the other owner's code.
+    let others = written_owners(plan).filter(|other| *other != owner);
+    if has_writing_cte(plan) && choose(environment, others).is_some() {
+        let message = "one statement cannot write the tables of several owners \
+                       while quorate.run_as_owner is on";
+        return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
+    }
+    switched(environment, owner, |owner| {
+        let _pinned = owner.catalog_pin.hold_for(plan);
+        work(owner)
+    })
+}
+
+/// Executes a plan as `owner`. Returns its rows, and the count for its command tag.
 pub fn write(
     environment: &StatementEnvironment,
     owner: Oid,
     plan: Arc<Statement>,
     parameters: Vec<Datum>,
 ) -> SqlResult<(Vec<Row>, u64)> {
-    switched(environment, owner, |owner| {
-        let _pinned = owner.catalog_pin.hold_for(&plan);
-        let mut execution = Execution::start(plan, parameters, Arc::clone(owner) as Arc<_>)?;
+    as_writer(environment, owner, &plan, |owner| {
+        let context = Arc::clone(owner) as Arc<_>;
+        let mut execution = Execution::start(Arc::clone(&plan), parameters, context)?;
         let mut rows = Vec::new();
         while let Some(batch) = execution.next_batch(BATCH_ROWS.get())? {
             limits::check();
             rows.extend(batch);
         }
         execution.finish()?;
-        Ok((rows, execution.affected_rows()))
+        let is_query = plan.kind == StatementKind::Select;
+        let count = if is_query { rows.len() as u64 } else { execution.affected_rows() };
+        Ok((rows, count))
     })
 }

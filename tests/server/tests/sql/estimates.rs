@@ -309,3 +309,19 @@ async fn analyze_bounds_the_memory_of_rows_that_grow_when_they_are_decoded() {
     let found = estimate(&client, "select from added where kind = 1 and note is not null").await;
     assert!((350..=650).contains(&found), "{found}");
 }
+
+#[tokio::test]
+async fn explain_of_a_cursor_shows_the_plan_for_its_first_rows() {
+    let server = Server::start(Options::default());
+    let client = connect(&server).await;
+    client.batch_execute(TASKS).await.expect("created");
+    for (fraction, sorts) in [(0.001, false), (1.0, true)] {
+        client
+            .batch_execute(&format!("set cursor_tuple_fraction = {fraction}"))
+            .await
+            .expect("set");
+        let plan =
+            rows(&client, "explain declare c cursor for select * from task order by owner").await;
+        assert_eq!(format!("{plan:?}").contains("Sort"), sorts, "{plan:?}");
+    }
+}
