@@ -39,6 +39,9 @@ const ABOUT_ONE_TABLE: &[&str] = &[
     "create table own (id serial primary key, n int check (n > 0)); commit; drop table own",
 ];
 
+/// Each thread of the node reports its allocations in batches of 1,024.
+const UNCOUNTED: f64 = 6.0 * 1_024.0;
+
 async fn create_tables(client: &Client, numbers: std::ops::Range<usize>) {
     let table = |n: usize| {
         let parent = n.saturating_sub(1);
@@ -53,8 +56,8 @@ async fn create_tables(client: &Client, numbers: std::ops::Range<usize>) {
         .expect("creates the tables");
 }
 
-/// The allocations of each statement, including its planning. The node counts them in batches and
-/// has background work, so each figure is the least of several sums.
+/// The allocations of each statement, including its planning. The node has background work, so
+/// each figure is the least of several sums.
 async fn allocations(server: &Server, client: &Client) -> Vec<f64> {
     let total = || metric(server, "quorate_allocations_total").expect("a counter");
     let mut found = Vec::new();
@@ -62,7 +65,7 @@ async fn allocations(server: &Server, client: &Client) -> Vec<f64> {
         let mut least = f64::INFINITY;
         for _ in 0..3 {
             let before = total();
-            client.batch_execute(&format!("{sql};").repeat(4)).await.expect(sql);
+            client.batch_execute(&format!("{sql};").repeat(8)).await.expect(sql);
             least = least.min(total() - before);
         }
         found.push(least);
@@ -80,7 +83,7 @@ async fn statements_about_one_table_allocate_no_more_in_a_larger_schema() {
     let large = allocations(&server, &client).await;
     let measured = ABOUT_ONE_TABLE.iter().zip(small.into_iter().zip(large));
     let grown: Vec<_> =
-        measured.filter(|(_, (small, large))| *large > small * 1.2 + 1_000.0).collect();
+        measured.filter(|(_, (small, large))| *large > small * 1.2 + UNCOUNTED).collect();
     assert!(grown.is_empty(), "{grown:#?}");
 }
 
