@@ -60,7 +60,7 @@ fn in_lists_of_similar_length_have_one_key() {
     for text in [
         "select 1 in (1, 2, 3, 4, 5::int), 6",
         "select 1 in (select 1, 2, 3, 4, 5)",
-        "select s.in(1, 2, 3, 4, 5)",
+        "select s.in(1, 2, 3, 4, 5), 6",
     ] {
         assert_eq!(replaced(text), text);
     }
