@@ -73,16 +73,29 @@ impl PlanCache {
     /// Stores a value for which the running statement has allocated `bytes`. The statement is then
     /// not charged for it. Returns false if the value is too large.
     pub(crate) fn insert(&self, key: &[u8], value: Value, bytes: usize) -> bool {
-        self.insert_within(key, value, bytes, capacity())
+        self.insert_holding(key, value, (bytes, 0))
     }
 
-    fn insert_within(&self, key: &[u8], value: Value, bytes: usize, capacity: usize) -> bool {
-        if key.len() + bytes > capacity / ENTRY_DIVISOR {
+    /// As [`PlanCache::insert`]. The second size is that of the shared memory which the value keeps
+    /// alive. It counts against the cache's capacity, but never makes a value too large.
+    pub(crate) fn insert_holding(&self, key: &[u8], value: Value, sizes: (usize, usize)) -> bool {
+        self.insert_within(key, value, sizes, capacity())
+    }
+
+    fn insert_within(
+        &self,
+        key: &[u8],
+        value: Value,
+        (bytes, held): (usize, usize),
+        capacity: usize,
+    ) -> bool {
+        let largest = capacity / ENTRY_DIVISOR;
+        if key.len() + bytes > largest {
             return false;
         }
         limits::release(bytes);
         limits::uncharged(|| {
-            let bytes = ENTRY_BYTES + key.len() + bytes;
+            let bytes = ENTRY_BYTES + largest.min(key.len() + bytes + held);
             let used_at = (self.clock.fetch_add(1, Ordering::Relaxed) + 1).into();
             self.bytes.fetch_add(bytes, Ordering::Relaxed);
             self.forget(self.entries.insert(key.into(), Entry { value, bytes, used_at }));
@@ -132,12 +145,23 @@ mod tests {
         const CAPACITY: usize = 100_000;
         let cache = PlanCache::default();
         for number in 0..1_000_u32 {
-            cache.insert_within(&number.to_be_bytes(), Arc::new(number), 1_000, CAPACITY);
+            cache.insert_within(&number.to_be_bytes(), Arc::new(number), (1_000, 0), CAPACITY);
             assert_eq!(cache.get::<u32>(&[0; 4]).as_deref(), Some(&0));
             assert!(cache.bytes.load(Ordering::Relaxed) <= CAPACITY);
         }
         assert!(cache.get::<u32>(&1_u32.to_be_bytes()).is_none());
-        assert!(!cache.insert_within(b"large", Arc::new(1_u32), CAPACITY / 4, CAPACITY));
+        assert!(!cache.insert_within(b"large", Arc::new(1_u32), (CAPACITY / 4, 0), CAPACITY));
         assert!(cache.get::<u32>(b"large").is_none());
+    }
+
+    #[test]
+    fn memory_that_values_keep_alive_counts_against_the_capacity() {
+        const CAPACITY: usize = 100_000;
+        let cache = PlanCache::default();
+        for key in 0..100_u8 {
+            assert!(cache.insert_within(&[key], Arc::new(key), (10, CAPACITY / 4), CAPACITY));
+        }
+        assert!(cache.entries.len() <= ENTRY_DIVISOR);
+        assert!(cache.get::<u8>(&[99]).is_some());
     }
 }

@@ -313,7 +313,8 @@ fn get_or_make<T: Any + Send + Sync>(
         Dependencies::new(reads, plan_of(&value), (epoch, literal_time), environment);
     let made = Arc::new(Cached { value, dependencies, retained });
     let key = if is_shared { shared } else { of_session };
-    let is_cached = is_cacheable && cache.insert(key, Arc::clone(&made) as Arc<_>, bytes);
+    let sizes = || (bytes, made.dependencies.reads.definition_bytes());
+    let is_cached = is_cacheable && cache.insert_holding(key, Arc::clone(&made) as Arc<_>, sizes());
     if let Some(own) = own {
         let keep = || Own { key: shared.into(), cached: Arc::clone(&made), bytes };
         *own = (is_reusable && !is_cached).then(keep);

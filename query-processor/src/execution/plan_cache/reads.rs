@@ -29,6 +29,13 @@ impl Definition {
         is_same(self.0.as_ref(), catalog.relation(relation))
             && is_same(self.1.as_ref(), catalog.row_security(relation))
     }
+
+    /// The memory of the definition, measured on a copy. System relations are never dropped, and do
+    /// not count.
+    fn bytes(&self) -> usize {
+        let relation = self.0.as_deref().filter(|relation| !relation.is_virtual());
+        limits::measure(|| std::hint::black_box((relation.cloned(), self.1.as_deref().cloned()))).1
+    }
 }
 
 /// What planning has read about the sizes of tables.
@@ -65,6 +72,11 @@ pub struct Reads {
 }
 
 impl Reads {
+    /// The memory that a cached value keeps alive if its relations are dropped or altered.
+    pub(super) fn definition_bytes(&self) -> usize {
+        self.relations.values().map(Definition::bytes).sum()
+    }
+
     pub(super) fn has_superseded_routine(&self, catalog: &Catalog) -> bool {
         self.routines.iter().any(|oid| catalog.is_superseded(*oid))
     }

@@ -67,15 +67,33 @@ pub struct Pattern<'a> {
 /// The text of one query or data-modifying statement, with single spaces in place of its comments
 /// and white space. `None` for any other text, and for one that is too long or has a lexical error.
 pub fn without_comments(sql: &str) -> Option<String> {
-    Some(scan(sql, false)?.key)
+    Some(scan(sql, Constants::Kept)?.key)
 }
 
 /// The pattern of a text that [`without_comments`] accepts.
 pub fn parameterize(sql: &str) -> Option<Pattern<'_>> {
-    scan(sql, true)
+    let padded = scan(sql, Constants::Padded)?;
+    if padded.repeats_padded_parameter() { scan(sql, Constants::Extracted) } else { Some(padded) }
+}
+
+/// What a scan does with the constants of a text.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Constants {
+    /// They stay in the key.
+    Kept,
+    Extracted,
+    /// They are extracted, and IN lists are padded.
+    Padded,
 }
 
 impl Pattern<'_> {
+    /// Whether a parameter that pads a list is used again. The padding gets new parameters, so the
+    /// list would not match a later copy of it, as in GROUP BY.
+    fn repeats_padded_parameter(&self) -> bool {
+        let is_padded = |at: usize| self.constants.get(at + 1).is_some_and(|next| next.is_padding);
+        self.constants.iter().any(|one| matches!(one.kind, Kind::Repeated(at) if is_padded(at)))
+    }
+
     /// The statement with parameters in place of the literals that are `replaced`. All parameters
     /// are numbered in the order of their first use.
     pub fn text(&self, replaced: &[bool]) -> String {
@@ -142,7 +160,7 @@ pub fn parse_one(text: &str) -> Option<Statement> {
     Some(one.statement)
 }
 
-fn scan(sql: &str, extracts: bool) -> Option<Pattern<'_>> {
+fn scan(sql: &str, mode: Constants) -> Option<Pattern<'_>> {
     if sql.len() > MAXIMUM_BYTES || sql.contains(MARK) {
         return None;
     }
@@ -155,7 +173,7 @@ fn scan(sql: &str, extracts: bool) -> Option<Pattern<'_>> {
     }
     let pattern = Pattern { key: String::with_capacity(sql.len() + 16), constants: Vec::new() };
     let mut scan =
-        Scan { scanner, pattern, extracts, follows_in: false, list: None, first_uses: Vec::new() };
+        Scan { scanner, pattern, mode, follows_in: false, list: None, first_uses: Vec::new() };
     while scan.scanner.position < sql.len() {
         scan.step()?;
     }
@@ -192,8 +210,7 @@ struct List {
 struct Scan<'a> {
     scanner: Scanner<'a>,
     pattern: Pattern<'a>,
-    /// If not set, constants stay in the key.
-    extracts: bool,
+    mode: Constants,
     follows_in: bool,
     list: Option<List>,
     /// The position among the constants of each parameter's first use.
@@ -275,7 +292,7 @@ impl<'a> Scan<'a> {
             Some(_) => Cow::Owned(format!("-{}", token.text)),
         };
         let kind = match token.kind {
-            _ if !self.extracts => None,
+            _ if self.mode == Constants::Kept => None,
             TokenKind::String => Some(Kind::String),
             TokenKind::Integer | TokenKind::Float => Some(match value.parse::<i64>() {
                 Ok(number) if i32::try_from(number).is_ok() => Kind::Int4,
@@ -319,7 +336,7 @@ impl<'a> Scan<'a> {
     fn pad_list(&mut self) {
         let Some(List { items, item_start: (start, before) }) = self.list.take() else { return };
         let Pattern { key, constants } = &mut self.pattern;
-        if items < PADDED_ITEMS || constants.len() != before + 1 {
+        if self.mode != Constants::Padded || items < PADDED_ITEMS || constants.len() != before + 1 {
             return;
         }
         let power = items.next_power_of_two();

@@ -67,6 +67,13 @@ fn in_lists_of_similar_length_have_one_key() {
 }
 
 #[test]
+fn repeated_list_of_parameters_is_not_padded() {
+    let list = "a in ( $1 , $2 , $3 , $4 , $5 )";
+    let text = format!("select {list} from t group by {list}");
+    assert_eq!(replaced(&text), text);
+}
+
+#[test]
 fn only_compared_and_stored_literals_are_replaced() {
     for (sql, expected) in [
         (

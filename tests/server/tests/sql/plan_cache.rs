@@ -183,6 +183,20 @@ async fn replaced_literals_keep_their_meaning_and_errors() {
     check_repeatedly(Options::verifying_plans(), LITERALS).await;
 }
 
+#[test]
+fn list_of_parameters_matches_its_copy_in_a_grouping_set() {
+    let server = start();
+    let mut wire = Wire::start(&server);
+    wire.run(TABLES);
+    let list = "id in ($1, $2, $3, $4, $5)";
+    let sql =
+        format!("select {list} from item where id = 1 group by id, rollup({list}) order by 1");
+    for _ in 0..4 {
+        let answer = wire.exchange(&[unnamed(&sql, &["1", "2", "3", "4", "5"])]);
+        assert_eq!(values(&answer), ["t", "NULL"]);
+    }
+}
+
 #[tokio::test]
 async fn unchanged_list_of_literals_selects_a_partial_index() {
     let server = start();
