@@ -2,7 +2,7 @@
 //!
 //! Outer values match only if they are identical: `1.0` and `1.00` are equal, but a subquery can
 //! tell them apart. A full memo is emptied. If it was rarely hit, it also pauses, so that unique
-//! outer values cost little.
+//! outer values cost little. A change of a setting also empties it.
 
 use encoding::write_datum;
 use planner::expression::{ExecParameter, Expr};
@@ -37,6 +37,8 @@ pub(crate) struct Memo<T> {
     reservation: Reservation,
     hits: usize,
     paused_runs: usize,
+    /// The version of the settings under which the entries were computed.
+    settings_version: u64,
 }
 
 impl<T: Clone> Memo<T> {
@@ -48,6 +50,7 @@ impl<T: Clone> Memo<T> {
             reservation: Reservation::new(context.memory()),
             hits: 0,
             paused_runs: cheap_runs.min(UNRECORDED_RUNS.get()),
+            settings_version: context.env().settings_version(),
         }
     }
 
@@ -58,6 +61,11 @@ impl<T: Clone> Memo<T> {
         if self.paused_runs > 0 {
             self.paused_runs -= 1;
             return None;
+        }
+        let version = context.env().settings_version();
+        if std::mem::replace(&mut self.settings_version, version) != version {
+            self.entries = FastMap::default();
+            self.reservation.clear();
         }
         let slots = context.exec_parameters.borrow();
         for (slot, _) in parameters {

@@ -9,7 +9,7 @@ use functions::Volatility;
 use super::join_order::free_columns;
 use super::physical::Planner;
 use crate::expression::Expr;
-use crate::logical::{ColumnId, Logical};
+use crate::logical::{Bound, ColumnId, Logical};
 use crate::plan::{Plan, SetCall};
 use crate::{tree, walk};
 
@@ -44,22 +44,37 @@ impl Planner<'_> {
     }
 
     /// Whether equal inputs give equal values throughout the statement. A stable function does not
-    /// qualify if the statement also calls a volatile one, which may change a setting.
+    /// qualify if a setting may change meanwhile.
     fn is_deterministic(&self, expr: &Expr) -> bool {
         !walk::has_effects(expr)
-            && (!self.columns.effects.is_volatile
-                || walk::volatility(expr) == Volatility::Immutable)
+            && (!self.settings_may_change || walk::volatility(expr) == Volatility::Immutable)
     }
 
     /// Whether the tree has no effects, and gives the same rows for the same outer values.
     pub(super) fn is_deterministic_tree(&self, node: &mut Logical) -> bool {
-        !tree::is_volatile(node) && (!self.columns.effects.is_volatile || is_immutable(node))
+        !tree::is_volatile(node) && (!self.settings_may_change || is_immutable(node))
     }
 
     /// Whether the results of a deterministic plan are worth keeping for repeated outer values.
     pub(super) fn is_worth_memoizing(&self, plan: &Plan) -> bool {
         !self.settings.is_reference && plan.estimate.total_cost >= MEMOIZED_FROM_COST
     }
+}
+
+/// Whether writing a row may fire a trigger, or calls a volatile function in a clause such as SET or
+/// RETURNING.
+pub(super) fn write_runs_volatile_code(bound: &Bound) -> bool {
+    let target = match bound {
+        Bound::Query { .. } => return false,
+        Bound::Insert(insert) => &insert.target,
+        Bound::Update(update) => &update.target,
+        Bound::Delete(delete) => &delete.target,
+        Bound::Merge(merge) => &merge.target,
+    };
+    // A partition may have triggers of its own.
+    !target.relation.triggers.is_empty()
+        || target.partitions.is_some()
+        || bound.expressions().into_iter().any(walk::has_effects)
 }
 
 /// Whether the expression reads an execution parameter that it does not set itself.

@@ -5,6 +5,7 @@ use types::SqlResult;
 use super::effort::{self, Effort};
 use super::fold;
 use super::inline_ctes::inline_ctes;
+use super::invariants::write_runs_volatile_code;
 use super::physical::{Need, Physical, Planner};
 use super::row_goal::cursor_goal;
 use crate::CatalogView;
@@ -28,6 +29,10 @@ pub fn plan_statement(
     let BoundStatement { root: mut bound, mut columns, parameter_types: parameters } = statement;
     columns.effects = crate::tree::effects(&mut bound, &mut columns);
     let mut planner = Planner::new(catalog, columns);
+    planner.settings_may_change = is_cursor
+        || planner.columns.effects.is_volatile
+        || write_runs_volatile_code(&bound)
+        || planner.columns.ctes.iter().any(|cte| write_runs_volatile_code(&cte.bound));
     if !planner.settings.is_reference {
         inline_ctes(&mut bound, &mut planner.columns);
     }

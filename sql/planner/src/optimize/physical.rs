@@ -123,6 +123,8 @@ pub struct Planner<'a> {
     pub(super) runs: f64,
     /// The estimated number of rows for which the expression that is being finished is evaluated.
     pub(super) evaluations: f64,
+    /// Whether code that can change a setting may run between two rows of the statement.
+    pub(super) settings_may_change: bool,
     /// The estimated rows of each WITH query.
     cte_rows: Vec<f64>,
     /// The estimated rows of the working table of each recursive query.
@@ -140,6 +142,7 @@ impl<'a> Planner<'a> {
             shapes: ShapeCache::default(),
             runs: 1.0,
             evaluations: UNKNOWN_EVALUATIONS,
+            settings_may_change: true,
             cte_rows: Vec::new(),
             working_rows: Vec::new(),
         }

@@ -142,3 +142,31 @@ async fn subqueries_and_joins_give_the_same_rows_when_they_spill() {
     options.environment.push(("QUORATE_TINY_THRESHOLDS".into(), "1".into()));
     checked_server(options).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn subqueries_see_settings_that_change_between_rows() {
+    let server = Server::start(Options::default());
+    let client = connect(&server).await;
+    #[rustfmt::skip]
+    const CASES: &[(&str, &str)] = &[
+        ("create table t as select g % 11 v from generate_series(1, 600) g", ""),
+        ("create table w (id int primary key, g int, v int)", ""),
+        ("insert into w select g, 1, 0 from generate_series(1, 100) g", ""),
+        ("analyze", ""),
+        ("set app.n = '0'", ""),
+        // A clause of the write changes the setting.
+        ("update w set g = g + 0 * set_config('app.n', id::text, true)::int, v = (select current_setting('app.n')::int + 0 * count(*) from t where t.v <> w.g)", ""),
+        ("select count(distinct v) from w", "100"),
+        // A trigger changes it.
+        ("create function note() returns trigger language plpgsql as $$ begin perform set_config('app.n', new.id::text, true); return new; end $$", ""),
+        ("create trigger note before update on w for each row execute function note()", ""),
+        ("update w set v = (select current_setting('app.n')::int + 0 * count(*) from t where t.v <> w.g)", ""),
+        ("select count(distinct v) from w", "100"),
+        ("update w set v = (select max(n) from (select v, current_setting('app.n')::int n from t offset 0) s where s.v = w.g)", ""),
+        ("select count(distinct v) from w", "100"),
+        // The body of a loop changes it. The loop may read some rows ahead.
+        ("create function last_seen() returns int language plpgsql as $$ declare n int; begin for n in select (select current_setting('app.n')::int + 0 * count(*) from t where t.v <> w.g) from w loop perform set_config('app.n', (current_setting('app.n')::int + 1)::text, true); end loop; return n; end $$", ""),
+        ("select last_seen() >= 50", "t"),
+    ];
+    check_cases(&client, CASES).await;
+}
