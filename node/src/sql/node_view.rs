@@ -10,7 +10,7 @@ use membership::cluster_version::Versions;
 use membership::view::Membership;
 use protocol::key::ShardMap;
 use protocol::storage::ReadStorage;
-use protocol::{ClusterVersion, JournalId, ShardId, TableId, Timestamp};
+use protocol::{ClusterVersion, JournalId, ShardId, Timestamp};
 use query_processor::jobs::garbage::GarbageCollector;
 use query_processor::services::slots::CommitBatch;
 use query_processor::services::slots::record::CommitPosition;
@@ -21,11 +21,6 @@ use types::{Array, Datum, SqlResult, oid};
 
 use crate::server::access::Access;
 use crate::sql::slots::SlotKeeper;
-
-/// The rows read per batch when a table's size is estimated.
-const SAMPLED_ROWS: usize = 1_000;
-/// The maximum number of rows that are read to estimate a table's size.
-const COUNTED_ROWS: usize = 200_000;
 
 /// Gives query processors access to the node's state, such as its storage, cluster membership and
 /// journals.
@@ -195,28 +190,6 @@ impl NodeView for View {
 
     fn start(&self) -> Start {
         Start { node: self.membership.node_id(), number: self.start }
-    }
-
-    fn stored_bytes(&self, table: TableId, index: Option<u16>) -> u64 {
-        let number = index.unwrap_or(protocol::key::PRIMARY_INDEX);
-        let start = protocol::key::prefix(table, number).to_vec();
-        let Some(end) = protocol::key::prefix_end(&start) else { return 0 };
-        let request = protocol::storage::ScanRequest {
-            start: start.into(),
-            end: end.into(),
-            tau: self.storage.watermark(),
-            direction: protocol::storage::Direction::Ascending,
-            filter: None,
-            limit: Some(COUNTED_ROWS as u64),
-        };
-        let Ok(mut cursor) = self.storage.scan(request) else { return 0 };
-        let mut bytes = 0u64;
-        let mut count = |key: &[u8], value: &[u8]| {
-            bytes += (key.len() + value.len()) as u64;
-            Ok(())
-        };
-        while cursor.visit(SAMPLED_ROWS, &mut count).is_ok_and(|visited| visited.more) {}
-        bytes
     }
 
     fn system_rows(&self, relation: &str) -> Option<Vec<Vec<Datum>>> {

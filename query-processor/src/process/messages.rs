@@ -300,8 +300,6 @@ pub enum Request {
     Pin { number: u64, tau: Timestamp },
     /// Releases the snapshot pin `number`. Response: `()`.
     Unpin { number: u64 },
-    /// Estimates the stored size of a table or of one of its indexes. Response: `u64`.
-    StoredBytes { table: TableId, index: Option<u16> },
     /// Reads the rows of a system view that the node provides. Response:
     /// `Option<Vec<Vec<Vec<u8>>>>`, with each value encoded as in a stored row.
     SystemRows { relation: String },
@@ -380,7 +378,7 @@ impl Request {
     pub fn only_reads(&self) -> bool {
         use Request::{
             Blockers, ChangedKeys, ChangedRows, Channels, Get, Locks, MultiGet, NotificationUsage,
-            Scan, SequenceStates, Sessions, Split, StoredBytes, SystemRows,
+            Scan, SequenceStates, Sessions, Split, SystemRows,
         };
         matches!(
             self,
@@ -390,7 +388,6 @@ impl Request {
                 | Scan { .. }
                 | Split { .. }
                 | Request::Ranges { .. }
-                | StoredBytes { .. }
                 | SystemRows { .. }
                 | Sessions
                 | Locks

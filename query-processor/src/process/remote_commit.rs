@@ -6,7 +6,7 @@ use encoding::read_datum;
 use protocol::adjudication::Commit;
 use protocol::journal::BoxFuture;
 use protocol::transaction::{CommitRequest, Outcome, Refusal, TransactionStatus};
-use protocol::{ClusterVersion, TableId, Timestamp, TransactionId};
+use protocol::{ClusterVersion, Timestamp, TransactionId};
 use types::{Datum, SqlResult};
 
 use crate::process::messages::{AsyncRequest, Request, WireError};
@@ -95,10 +95,6 @@ impl commit::Node for RemoteNodeView {
 impl NodeView for RemoteNodeView {
     fn lock_router(&self) -> Arc<dyn locks::Router> {
         Arc::new(RemoteRouter(Arc::clone(&self.rpc)))
-    }
-
-    fn stored_bytes(&self, table: TableId, index: Option<u16>) -> u64 {
-        self.rpc.call(&Request::StoredBytes { table, index }).unwrap_or_default()
     }
 
     fn system_rows(&self, relation: &str) -> Option<Vec<Vec<Datum>>> {

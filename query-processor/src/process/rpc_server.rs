@@ -103,9 +103,6 @@ fn answer(child: &Arc<Child>, socket: &RpcSocket, request: Request) -> io::Resul
             respond(services, &drop(child.pins.insert(number, storage.pin_snapshot(tau))))
         }
         Request::Unpin { number } => respond(services, &drop(child.pins.remove(&number))),
-        Request::StoredBytes { table, index } => {
-            respond(services, &services.node.stored_bytes(table, index))
-        }
         Request::SystemRows { relation } => {
             let value = |datum| {
                 let mut bytes = Vec::new();

@@ -4,7 +4,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use protocol::TableId;
 use serde::{Deserialize, Serialize};
 use types::SqlResult;
 
@@ -74,8 +73,6 @@ pub trait NodeView: commit::Node {
 
     /// Routes requests for row and table locks to the cluster's lock tables.
     fn lock_router(&self) -> Arc<dyn locks::Router>;
-
-    fn stored_bytes(&self, table: TableId, index: Option<u16>) -> u64;
 
     /// The rows of a view in the schema `sys` whose contents come from the node. `None` if the node
     /// does not provide that view.

@@ -91,8 +91,8 @@ pub fn evaluate_trigger<T>(
 
 /// The owners of the relations that the plan writes, in the statement itself or in its WITH clause.
 fn written_owners(plan: &Statement) -> impl Iterator<Item = Oid> {
-    let writes = has_writing_cte(plan)
-        || !matches!(plan.kind, StatementKind::Select | StatementKind::Call);
+    let writes =
+        has_writing_cte(plan) || !matches!(plan.kind, StatementKind::Select | StatementKind::Call);
     let written = plan.relations.iter().filter(move |used| writes && used.access != Access::Select);
     written.map(|used| used.relation.owner)
 }

@@ -1,8 +1,9 @@
 //! The sizes of tables and indexes, for `pg_class.relpages` and `pg_relation_size`. They count
 //! committed entries. [`crate::statistics::sizes`] has the arithmetic.
 
-use catalog::Relation;
 use catalog::system::Measurement;
+use catalog::{Index, IndexKey, Relation};
+use planner::Statistics;
 use protocol::TableId;
 use protocol::key::{PRIMARY_INDEX, prefix, prefix_end};
 use protocol::storage::{Direction, ScanRequest};
@@ -15,6 +16,9 @@ use crate::statistics::sizes::{FIRST_BYTES, FIRST_ENTRIES, KnownRows, extrapolat
 
 /// The first entries are read in steps of this many, because each may be large.
 const STEP_ENTRIES: usize = 16;
+/// A table that has lost more than this share of its analyzed rows has an unknown number of rows,
+/// because deletions are counted even if they are rolled back.
+const DELETED_SHARE_MAX: f64 = 0.2;
 
 pub struct Estimate {
     pub bytes: u64,
@@ -69,16 +73,45 @@ pub fn measure(
     read(environment, table, index, false).map(|(found, _)| found)
 }
 
-fn known_rows(environment: &StatementEnvironment, table: &Relation) -> KnownRows {
+/// The average bytes of the column values in an entry of the index.
+fn value_bytes(statistics: &Statistics, index: &Index) -> f64 {
+    let keys = index.columns.iter().filter_map(|column| match &column.key {
+        IndexKey::Column(number) => Some(number),
+        IndexKey::Expression { .. } => None,
+    });
+    let columns = keys.chain(&index.include).filter_map(|number| statistics.column(*number));
+    columns.map(|column| column.width * (1.0 - column.null_fraction)).sum()
+}
+
+/// What is known about the entries of a table or its `secondary` index, and whether their count is
+/// reliable.
+fn known_rows(
+    environment: &StatementEnvironment,
+    table: &Relation,
+    secondary: Option<&Index>,
+    first: Measurement,
+) -> (KnownRows, bool) {
     let growth = match table.is_temporary() {
         true => &environment.session.temporary_growth,
         false => &environment.services.statistics.growth,
     };
     let analyzed = environment.analyzed(table.oid).filter(|analyzed| analyzed.describes(table));
-    let (rows, bytes) =
-        analyzed.map_or((0.0, 0.0), |found| (found.statistics.rows, found.statistics.size_bytes));
-    let count = rows + growth.added((table.oid, table.table_id)) as f64;
-    KnownRows { count, row_bytes: (rows > 0.0).then(|| bytes / rows) }
+    let statistics = analyzed.as_ref().map(|found| &*found.statistics).filter(|one| one.rows > 0.0);
+    let rows = statistics.map_or(0.0, |statistics| statistics.rows);
+    let added = growth.added((table.oid, table.table_id)) as f64;
+    let has_row_count = added >= -DELETED_SHARE_MAX * rows;
+    let has_entry_per_row = secondary
+        .is_none_or(|one| one.predicate.is_none() && !one.is_inverted() && !one.is_vector());
+    let row_bytes = statistics.and_then(|statistics| match secondary {
+        None => Some(statistics.size_bytes / rows),
+        // The first entries of an index may be its shortest, such as those of empty strings.
+        Some(index) => Some(value_bytes(statistics, index)).filter(|bytes| {
+            let first_bytes = (first.key_bytes + first.value_bytes) as f64;
+            has_entry_per_row && bytes * first.count as f64 > first_bytes
+        }),
+    });
+    let count = if has_row_count { rows + added } else { rows };
+    (KnownRows { count, row_bytes }, has_row_count && has_entry_per_row)
 }
 
 /// Estimates the size of a table or index, and reads only its first entries.
@@ -93,10 +126,7 @@ pub fn estimate(
         return Ok(least);
     };
     let secondary = relation.indexes.iter().find(|one| Some(one.number) == index && !one.primary);
-    let mut rows = known_rows(environment, relation);
-    rows.row_bytes = rows.row_bytes.filter(|_| secondary.is_none());
-    let is_reliable = secondary
-        .is_none_or(|one| one.predicate.is_none() && !one.is_inverted() && !one.is_vector());
+    let (rows, is_reliable) = known_rows(environment, relation, secondary, first);
     Ok(extrapolate(first, rows).map_or(least, |bytes| Estimate { bytes, is_reliable }))
 }
 

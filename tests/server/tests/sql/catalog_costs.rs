@@ -230,6 +230,13 @@ async fn estimated_size_is_close_after_a_load_and_a_truncation() {
         (IS_CLOSE, "t ; t ; t"),
         ("analyze t", ""),
         (HAS_PAGES, "t"),
+        ("insert into t select g, g, repeat('x', 500) from generate_series(501, 2000) g", ""),
+        ("update t set s = '' where id <= 300; create index t_s on t (s)", ""),
+        ("analyze t", ""),
+        ("select pg_relation_size('t_s') / (pgstattuple('t_s')).table_len::float between 0.8 and 1.25", "t"),
+        ("begin; delete from t where id > 300; rollback", ""),
+        (IS_CLOSE, "t ; t ; t"),
+        (HAS_PAGES, "t"),
     ])
     .await;
 }
