@@ -9,7 +9,7 @@
 //! From cluster version 3 on, a member can also copy its slots from several nodes. For that, a majority
 //! of each slot's holders must have applied the entry durably.
 //!
-//! A node that keeps no log reports what its backup, standbys and replication slots need. That is kept
+//! From cluster version 3 on, each node reports what its backup, standbys and replication slots need. That is kept
 //! within the size limit. Replication slots have a limit of their own, which each member applies itself.
 //!
 //! Upholds: P3
