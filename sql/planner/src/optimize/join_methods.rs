@@ -371,7 +371,8 @@ impl Pair {
                 let is_right = |id| right.layout.contains(&id);
                 let matched =
                     join_order::match_fraction(planner, &self.on, &is_right, left_rows, right_rows);
-                (left_rows * join_order::kept_fraction(self.kind, matched)).max(1.0)
+                (left_rows * join_order::kept_fraction(self.kind, !self.on.is_empty(), matched))
+                    .max(1.0)
             }
         }
     }
@@ -732,7 +733,7 @@ pub(super) fn index_join(
     let left_rows = left.plan.estimate.rows;
     let rows = match kind {
         JoinKind::Semi | JoinKind::Anti => {
-            (left_rows * join_order::kept_fraction(kind, match_fraction)).max(1.0)
+            (left_rows * join_order::kept_fraction(kind, true, match_fraction)).max(1.0)
         }
         JoinKind::Left => (left_rows * scan_estimate.rows).max(left_rows),
         _ => (left_rows * scan_estimate.rows).max(1.0),

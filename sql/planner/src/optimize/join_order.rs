@@ -151,10 +151,13 @@ pub fn match_fraction(
     fraction
 }
 
-/// The fraction of the left rows that a semi- or anti-join keeps.
-pub fn kept_fraction(kind: JoinKind, match_fraction: f64) -> f64 {
+/// The fraction of the left rows that a semi- or anti-join keeps. `is_conditional` says whether a
+/// match depends on the left row.
+pub fn kept_fraction(kind: JoinKind, is_conditional: bool, match_fraction: f64) -> f64 {
     match kind {
         JoinKind::Semi => match_fraction.max(1e-6),
+        // It keeps all rows or none. An estimate of one right row also stands for no row.
+        _ if !is_conditional => 0.5,
         // Assume that an anti-join keeps some rows even if all values seem to match, because nobody
         // would write the query if it returned nothing.
         _ => (1.0 - match_fraction).max(0.02),
@@ -406,7 +409,7 @@ fn leaves_of(planner: &Planner<'_>, nodes: &mut [Logical], filters: &[Filter]) -
                 .fold(1.0, f64::max);
             let is_right = |id| nodes[place].makes(id);
             let match_fraction = match_fraction(planner, &filter.on, &is_right, left_rows, rows);
-            keeps = Some(kept_fraction(filter.kind, match_fraction));
+            keeps = Some(kept_fraction(filter.kind, !filter.on.is_empty(), match_fraction));
         }
         let all_rows = match &nodes[place] {
             Logical::Table(table) if !table.relation.is_virtual() => table_size(planner, table).0,
@@ -631,23 +634,33 @@ pub fn size(planner: &Planner<'_>, node: &Logical) -> (f64, f64) {
 /// Estimates the fraction of the input's rows that satisfy the conditions. `rows` is the input's
 /// row count.
 pub fn kept_of(planner: &Planner<'_>, input: &Logical, rows: f64, conditions: &[Expr]) -> f64 {
-    planner.estimator(rows).all(conditions).max(least_kept(input, conditions))
+    planner.estimator(rows).all(conditions).max(least_kept(planner, input, || rows, conditions))
 }
 
-/// A lower bound on the fraction of the rows of `input` that `conditions` keep. The bound is zero,
+/// A lower bound on the fraction of the `rows` of `input` that `conditions` keep. The bound is zero,
 /// unless `input` is a left join and a condition tests a column of its right side with `IS NULL`.
 /// Such a test keeps the unmatched rows, like an anti-join, even if the column holds no NULLs in
 /// its table.
-pub fn least_kept(input: &Logical, conditions: &[Expr]) -> f64 {
+pub fn least_kept(
+    planner: &Planner<'_>,
+    input: &Logical,
+    rows: impl FnOnce() -> f64,
+    conditions: &[Expr],
+) -> f64 {
     let Logical::Join(join) = input else { return 0.0 };
+    let is_right = |id| join.right.makes(id);
     let is_unmatched = |term: &Expr| {
         matches!(term, Expr::IsNull { operand, negated: false }
-            if as_column(operand).is_some_and(|id| join.right.makes(id)))
+            if as_column(operand).is_some_and(is_right))
     };
-    match join.kind == JoinKind::Left && conditions.iter().any(is_unmatched) {
-        true => kept_fraction(JoinKind::Anti, 1.0),
-        false => 0.0,
+    if join.kind != JoinKind::Left || !conditions.iter().any(is_unmatched) {
+        return 0.0;
     }
+    let (rows, right_rows) = (rows(), size(planner, &join.right).0);
+    let matched = match_fraction(planner, &join.on, &is_right, rows, right_rows);
+    let others: Vec<Expr> = conditions.iter().filter(|term| !is_unmatched(term)).cloned().collect();
+    kept_fraction(JoinKind::Anti, !join.on.is_empty(), matched)
+        * planner.estimator(rows).all(&others)
 }
 
 /// Estimates the row count of a join whose sides have `left` and `right` rows.
@@ -665,7 +678,11 @@ pub fn joined_rows(
         JoinKind::Full => all.max(left + right),
         JoinKind::Semi | JoinKind::Anti | JoinKind::NullAwareAnti => {
             let is_right = |id| right_side.makes(id);
-            left * kept_fraction(kind, match_fraction(planner, on, &is_right, left, right))
+            left * kept_fraction(
+                kind,
+                !on.is_empty(),
+                match_fraction(planner, on, &is_right, left, right),
+            )
         }
     };
     rows.max(1.0)

@@ -279,7 +279,7 @@ impl<'a> Planner<'a> {
         if let Some(limit) = &mut inner.limit {
             *limit /= kept_of(self, &input, size(self, &input).0, &conditions).max(f64::EPSILON);
         }
-        let least = least_kept(&input, &conditions);
+        let least = least_kept(self, &input, || size(self, &input).0, &conditions);
         let is_invariant = kept_joins::may_keep(self) && self.is_invariant_tree(&mut input);
         let input = self.plan(input, &inner)?;
         let rows = input.plan.estimate.rows;

@@ -325,3 +325,21 @@ async fn explain_of_a_cursor_shows_the_plan_for_its_first_rows() {
         assert_eq!(format!("{plan:?}").contains("Sort"), sorts, "{plan:?}");
     }
 }
+
+#[tokio::test]
+async fn exclusion_of_a_few_rows_keeps_most_of_the_estimate() {
+    let server = start();
+    let client = connect(&server).await;
+    run(&client, TASKS).await;
+    let hidden = "create table hidden (person int, task int, primary key (person, task));
+        insert into hidden select n % 50, n from generate_series(1, 400) n; analyze hidden";
+    run(&client, hidden).await;
+    for (filter, least, most) in [
+        ("left join hidden h on h.task = id and h.person = 5 where h.person is null", 4500, 5000),
+        ("left join task other on other.id = task.id where other.name is null", 1, 200),
+        ("where not exists (select from hidden where person = 77)", 2000, 5000),
+    ] {
+        let rows = estimate(&client, &format!("select task.id from task {filter}")).await;
+        assert!((least..=most).contains(&rows), "{filter}: {rows}");
+    }
+}
