@@ -11,6 +11,9 @@ pub enum EncodingError {
     /// The row was written by a newer version.
     #[error("unknown row format {0}")]
     UnknownVersion(u8),
+    /// The column's value is stored apart, and was not loaded into the row.
+    #[error("a large value was not loaded")]
+    NotLoaded,
     /// The value is not of the column's type.
     #[error("value does not have the type of its column")]
     WrongType,
@@ -24,7 +27,7 @@ impl From<EncodingError> for types::SqlError {
             EncodingError::Truncated
             | EncodingError::Corrupt(_)
             | EncodingError::UnknownVersion(_) => types::sqlstate::DATA_CORRUPTED,
-            EncodingError::WrongType => types::sqlstate::INTERNAL_ERROR,
+            EncodingError::NotLoaded | EncodingError::WrongType => types::sqlstate::INTERNAL_ERROR,
             EncodingError::Unsupported(_) => types::sqlstate::FEATURE_NOT_SUPPORTED,
         };
         types::SqlError::new(state, error.to_string())

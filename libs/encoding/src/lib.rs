@@ -3,6 +3,7 @@
 //! - [`key`]: keys whose byte order is the order of their values, ascending or descending. Equal
 //!   values have equal bytes, so a unique index only has to compare keys.
 //! - [`row`]: rows with random access to their columns.
+//! - [`references`]: rows whose large values are stored apart.
 //! - [`index_entry`]: the reference from an index entry to its row.
 //! - [`deltas`]: increments applied to the counter columns of an encoded row.
 //! - [`spill`]: a self-describing encoding of any datum, for spill files and descriptors.
@@ -27,5 +28,5 @@ mod value;
 pub use error::EncodingError;
 pub use key::{KeyColumn, decode_key, decodes_exactly, encode_key, encode_key_prefix, prefix_end};
 pub use key_stored::{encode_stored_column, is_scalar};
-pub use row::{RowView, RowWriter, decode_row, encode_row};
+pub use row::{RowView, RowWriter, decode_row, encode_row, references};
 pub use spill::{is_decodable, read_datum, write_datum};

@@ -9,21 +9,23 @@
 //! columns added later take their default.
 //!
 //! A table row may end in a version stamp of 4 bytes, after its last value. Readers that do not
-//! know the stamp ignore it.
+//! know the stamp ignore it. A row with large values has [another version](references).
 
+pub mod references;
 mod writer;
 
 use std::ops::Range;
 
 use types::{Datum, Oid};
 
+use self::references::{LOADED_VERSION, SKIPPED, STORED_VERSION};
 pub use self::writer::RowWriter;
 use crate::EncodingError;
 use crate::kind::Kind;
 use crate::spill::{read_datum, write_datum};
 use crate::value::{read_value, write_value};
 
-/// The version this module writes.
+/// The version of an ordinary row.
 pub const ROW_VERSION: u8 = 1;
 const HEADER_BYTES: usize = 4;
 
@@ -124,10 +126,13 @@ pub fn decode_row(bytes: &[u8], types: &[Oid]) -> Result<Vec<Datum>, EncodingErr
 #[derive(Clone, Copy, Debug)]
 pub struct RowView<'a> {
     bitmap: &'a [u8],
+    /// The bitmap of the columns that have references; empty in an ordinary row.
+    referenced: &'a [u8],
     offsets: &'a [u8],
     values: &'a [u8],
     count: usize,
     width: usize,
+    is_loaded: bool,
 }
 
 impl<'a> RowView<'a> {
@@ -135,7 +140,7 @@ impl<'a> RowView<'a> {
     pub fn new(bytes: &'a [u8]) -> Result<RowView<'a>, EncodingError> {
         let (header, rest) =
             bytes.split_at_checked(HEADER_BYTES).ok_or(EncodingError::Truncated)?;
-        if header[0] != ROW_VERSION {
+        if !matches!(header[0], ROW_VERSION | STORED_VERSION | LOADED_VERSION) {
             return Err(EncodingError::UnknownVersion(header[0]));
         }
         let width = usize::from(header[1]);
@@ -145,9 +150,14 @@ impl<'a> RowView<'a> {
         let count = usize::from(u16::from_le_bytes([header[2], header[3]]));
         let (bitmap, rest) =
             rest.split_at_checked(count.div_ceil(8)).ok_or(EncodingError::Truncated)?;
+        let (referenced, rest) = match header[0] {
+            ROW_VERSION => (&[][..], rest),
+            _ => rest.split_at_checked(bitmap.len()).ok_or(EncodingError::Truncated)?,
+        };
         let (offsets, values) =
             rest.split_at_checked(count * width).ok_or(EncodingError::Truncated)?;
-        Ok(RowView { bitmap, offsets, values, count, width })
+        let is_loaded = header[0] == LOADED_VERSION;
+        Ok(RowView { bitmap, referenced, offsets, values, count, width, is_loaded })
     }
 
     /// How many columns were written.
@@ -182,8 +192,11 @@ impl<'a> RowView<'a> {
 
     /// Decodes one column. A column that the row does not have is null.
     pub fn get(&self, column: usize, type_oid: Oid) -> Result<Datum, EncodingError> {
-        let Some(mut bytes) = self.raw(column)? else {
-            return Ok(Datum::Null);
+        let mut bytes = match self.raw(column) {
+            Ok(Some(bytes)) => bytes,
+            Ok(None) => return Ok(Datum::Null),
+            Err(EncodingError::NotLoaded) if self.is_loaded => return Ok(SKIPPED),
+            Err(error) => return Err(error),
         };
         match Kind::of_type(type_oid) {
             Some(kind) => read_value(kind, bytes, 0),
@@ -204,6 +217,9 @@ impl<'a> RowView<'a> {
         if self.is_null(column) {
             return Ok(None);
         }
+        if self.has_reference(column) {
+            return self.loaded_value(column).map(Some);
+        }
         self.values.get(self.extent(column)).map(Some).ok_or(EncodingError::Truncated)
     }
 
@@ -212,8 +228,7 @@ impl<'a> RowView<'a> {
         if self.raw(column)?.is_none() {
             return Ok(None);
         }
-        let values = HEADER_BYTES + self.bitmap.len() + self.offsets.len();
-        let extent = self.extent(column);
+        let (values, extent) = (self.values_start(), self.extent(column));
         Ok(Some(values + extent.start..values + extent.end))
     }
 
@@ -228,13 +243,16 @@ impl<'a> RowView<'a> {
     pub fn unstamped_bytes(&self) -> Result<usize, EncodingError> {
         let end = self.count.checked_sub(1).map_or(0, |last| self.end(last));
         let values = self.values.get(..end).ok_or(EncodingError::Truncated)?;
-        Ok(HEADER_BYTES + self.bitmap.len() + self.offsets.len() + values.len())
+        Ok(self.values_start() + values.len())
     }
 
-    /// The three parts of the encoded row after its header: the null bitmap, the offsets and the
-    /// values.
-    pub fn parts(&self) -> [&'a [u8]; 3] {
-        [self.bitmap, self.offsets, self.values]
+    /// Whether all values of the row are stored in it.
+    pub fn is_ordinary(&self) -> bool {
+        self.referenced.is_empty()
+    }
+
+    fn values_start(&self) -> usize {
+        HEADER_BYTES + self.bitmap.len() + self.referenced.len() + self.offsets.len()
     }
 
     /// The byte range of the column within `values`.

@@ -94,6 +94,7 @@ features! {
         ExclusionRowLocks: "Writers can share the lock on a group of an exclusion constraint.",
         BuiltInFunctionChanges: "Privileges and ALTER FUNCTION on built-in functions.",
         CountingAggregates: "User-defined aggregates over `int8inc`, `int8dec` and their `_any` forms.",
+        LargeValues: "Values above 8 KiB are stored apart from their rows.",
     }
 }
 

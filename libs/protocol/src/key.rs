@@ -1,8 +1,8 @@
 //! The key space: which table and which shard a key belongs to.
 //!
 //! A key is `table (4 bytes, big endian) ‖ index (2 bytes, big endian) ‖ encoded columns`. Index 1
-//! is the primary index, whose values are rows; the others are secondary indexes. Keys are ordered
-//! bytewise.
+//! is the primary index, whose values are rows, and index 65535 has their large values. The others
+//! are secondary indexes. Keys are ordered bytewise.
 
 mod system_tables;
 
@@ -15,6 +15,8 @@ pub const PREFIX_BYTES: usize = 6;
 pub const MAXIMUM_ENCODED_KEY_BYTES: usize = 65_534;
 /// The number of the index that holds the rows.
 pub const PRIMARY_INDEX: u16 = 1;
+/// The number of the index that holds the large values of the rows. No secondary index has it.
+pub const LARGE_VALUE_INDEX: u16 = u16::MAX;
 /// Ids below this are system tables, such as [`DESCRIPTOR_TABLE`].
 pub const FIRST_USER_TABLE: u32 = 1_000;
 /// Table ids from this value upwards are temporary tables, which belong to one session and have no

@@ -185,7 +185,7 @@ impl IndexCheck {
         let Some(row_key) = row_key(table, value) else {
             return Ok(EntryStatus::Orphan("unreadable entry".to_owned()));
         };
-        let Some(stored) = table.environment.get(&row_key)? else {
+        let Some(stored) = table.environment.get_stored(&row_key, false)? else {
             return Ok(EntryStatus::Orphan(table.describe_key(&row_key)));
         };
         let Some((row, entries)) = self.decode(table, &row_key, &stored)? else {
@@ -203,9 +203,9 @@ impl IndexCheck {
         &self,
         table: &Table<'_>,
         key: &[u8],
-        value: &[u8],
+        value: &Bytes,
     ) -> SqlResult<Option<(Vec<Datum>, Vec<IndexEntry>)>> {
-        let Ok(row) = table.codec.decode(value) else { return Ok(None) };
+        let Some(row) = super::large_values::read_row(table, key, value)? else { return Ok(None) };
         match self.expected(table, key, &row) {
             Ok(entries) => Ok(Some((row, entries))),
             Err(error) if is_operational(&error) => Err(error),

@@ -17,6 +17,7 @@ mod constraints;
 mod domains;
 mod hidden_functions;
 mod indexes;
+mod large_values;
 mod references;
 mod report;
 mod restore;

@@ -1,7 +1,7 @@
 //! The scans that check one table.
 //!
 //! 1. Scan the rows: check their constraints, and add the hashes of the index entries that they
-//!    should have to a checksum (the *fingerprint*) per index.
+//!    should have to a checksum (the *fingerprint*) per index. Then scan their large values.
 //! 2. Scan each index and subtract the hashes of its entries from the fingerprint.
 //! 3. Only if a fingerprint is not zero: scan both again, and look up the entries that may differ.
 //!
@@ -18,13 +18,13 @@ use executor::modify::errors::key_text;
 use executor::{Environment, RowCodec};
 use planner::plan::Target;
 use protocol::Timestamp;
-use protocol::key::{PREFIX_BYTES, prefix_end};
+use protocol::key::{LARGE_VALUE_INDEX, PREFIX_BYTES, prefix, prefix_end};
 use protocol::storage::{Direction, SnapshotPin, StoredRow};
 use types::{Datum, SqlError, SqlResult, sqlstate};
 
 use crate::check::domains::DomainCheck;
 use crate::check::indexes::IndexCheck;
-use crate::check::{ProblemKind, Reporter, constraints, qualified};
+use crate::check::{ProblemKind, Reporter, constraints, large_values, qualified};
 use crate::errors::{self, guarded};
 use crate::execution::environment::StatementEnvironment;
 use crate::jobs::system_session::SystemSession;
@@ -99,6 +99,12 @@ pub struct Table<'a> {
 }
 
 impl Table<'_> {
+    pub fn report_corrupt_row(&self, key: &[u8], reporter: &mut Reporter) {
+        let repair = "copy the readable rows to a new table, or restore it from a dump";
+        let object = format!("table {}", self.name);
+        reporter.violation(&object, ProblemKind::CorruptRow, repair, &self.describe_key(key));
+    }
+
     /// Describes a row for the report: by its primary key, or by all its columns if the table has
     /// no primary key.
     pub fn describe_row(&self, row: &[Datum]) -> String {
@@ -165,17 +171,22 @@ impl Scanner<'_> {
         let mut domains = DomainCheck::default();
         self.scan(&rows, &object, reporter, |table, stored, reporter| {
             reporter.totals().rows += 1;
-            let row = table.codec.decode(&stored.value).ok();
+            let row = large_values::read_row(table, &stored.key, &stored.value)?;
             let Some(row) = row.filter(|row| has_own_key(table.codec, row, &stored.key)) else {
-                let repair = "copy the readable rows to a new table, or restore it from a dump";
-                let example = table.describe_key(&stored.key);
-                reporter.violation(&object, ProblemKind::CorruptRow, repair, &example);
+                table.report_corrupt_row(&stored.key, reporter);
                 return Ok(());
             };
             constraints::check(table, &stored.key, &row, reporter)?;
             domains.check_row(table, &row, reporter)?;
             indexes.iter_mut().try_for_each(|one| one.add_row(table, &stored.key, &row, reporter))
         })?;
+        let records = prefix(relation.table_id, LARGE_VALUE_INDEX);
+        self.scan(
+            &records,
+            &format!("{object}, large values"),
+            reporter,
+            large_values::check_record,
+        )?;
         for index in &mut indexes {
             let activity = index.object().to_owned();
             self.scan(&index.first_key(), &activity, reporter, |_, entry, reporter| {
@@ -230,13 +241,16 @@ impl Scanner<'_> {
             let target = &environment.target(self.relation.oid)?;
             let codec = &RowCodec::new(&target.relation)?;
             let table = Table { environment, target, codec, name: &self.name };
-            let mut cursor = environment.scan(ReadRequest {
-                start: start.clone(),
-                end: end.clone(),
-                direction: Direction::Ascending,
-                filter: None,
-                limit: None,
-            })?;
+            let mut cursor = environment.scan_stored(
+                ReadRequest {
+                    start: start.clone(),
+                    end: end.clone(),
+                    direction: Direction::Ascending,
+                    filter: None,
+                    limit: None,
+                },
+                false,
+            )?;
             let begun = Instant::now();
             loop {
                 let mut batch = Vec::new();

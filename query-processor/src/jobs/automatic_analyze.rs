@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use catalog::{Catalog, Relation, RelationKind};
 use executor::RowCodec;
+use executor::large_values::LargeValues;
 use protocol::storage::{Direction, ScanCursor, ScanRequest};
 use protocol::{TableId, Timestamp};
 use types::{Oid, SqlError, SqlResult, sqlstate};
@@ -175,7 +176,8 @@ async fn analyze_throttled(
         .storage
         .scan(table_scan(relation.table_id, tau, None))
         .map_err(errors::from_read)?;
-    let mut sampler = Sampler { cursor, sample: Sample::new(RowCodec::new(relation)?) };
+    let values = LargeValues::in_storage(&services.storage, tau);
+    let mut sampler = Sampler { cursor, sample: Sample::new(RowCodec::new(relation)?, values) };
     loop {
         let slice = runtime::spawn_blocking(move || {
             let begun = Instant::now();

@@ -12,6 +12,7 @@
 
 mod ddl;
 mod history;
+mod large_values;
 mod old_rows;
 mod printer;
 mod rewrites;
@@ -245,7 +246,8 @@ impl CommitDescriber {
     /// Scans a commit that a failover lost, looking for catalog changes and for rows of large
     /// transactions. Call this for all lost commits, in order, before the first call of `describe`.
     pub fn survey(&mut self, commit: &DecidedTransaction) -> SqlResult<()> {
-        let Commits { history, moved, spool, .. } = &mut self.commits;
+        let Commits { history, moved, spool, old_rows, .. } = &mut self.commits;
+        old_rows.large_values.survey(commit)?;
         history.survey(commit);
         if let Some(id) = moved_by(commit) {
             if let Some(extents) = moved.get_mut(&id) {

@@ -229,11 +229,11 @@ impl GarbageCollector {
 }
 
 /// Whether `relation` still uses the key prefix `prefix`. That is the case if `prefix` is the
-/// prefix of the whole relation, of its rows, or of one of its current indexes.
+/// prefix of the whole relation, of its rows, of their large values, or of a current index.
 fn has_index(relation: &catalog::Relation, prefix: &[u8]) -> bool {
     let Some(number) = prefix.get(4..PREFIX_BYTES) else { return true };
     let number = u16::from_be_bytes(number.try_into().expect("two bytes"));
-    number == protocol::key::PRIMARY_INDEX
+    matches!(number, protocol::key::PRIMARY_INDEX | protocol::key::LARGE_VALUE_INDEX)
         || relation.indexes.iter().any(|index| index.number == number)
 }
 

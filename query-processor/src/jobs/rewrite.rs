@@ -23,6 +23,7 @@ use catalog::{Catalog, Descriptor, DescriptorChange, Relation};
 use commit::CommitFailure;
 use commit::staged::storage::watched_keys;
 use executor::Environment;
+use executor::large_values::{LargeValues, Wanted};
 use protocol::key::table_of;
 use protocol::storage::{ChangeWatch, SnapshotPin};
 use protocol::threshold::Threshold;
@@ -234,8 +235,12 @@ impl<'a> Rewrite<'a> {
                         let read = |at| storage.get(key, at).map_err(errors::from_read);
                         let (old, new) = (read(before)?, read(now)?);
                         let has_changed = old != new;
-                        let old = old.filter(|_| has_changed && removes_old);
-                        let new = new.filter(|_| has_changed && inserts_new);
+                        let load = |row: Option<Bytes>, at| {
+                            let values = LargeValues::in_storage(&storage, at);
+                            row.map(|row| values.load(key, row, &Wanted::All)).transpose()
+                        };
+                        let old = load(old.filter(|_| has_changed && removes_old), before)?;
+                        let new = load(new.filter(|_| has_changed && inserts_new), now)?;
                         bytes += old.as_ref().map_or(0, Bytes::len);
                         bytes += new.as_ref().map_or(0, Bytes::len);
                         old_rows.extend(old.map(|value| (key.clone(), value)));

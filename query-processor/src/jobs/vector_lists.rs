@@ -14,6 +14,7 @@ use bytes::Bytes;
 use catalog::{IndexKey, IndexState, Relation};
 use commit::CommitFailure;
 use executor::environment::ReadRequest;
+use executor::large_values::Wanted;
 use executor::rows::split_entry;
 use executor::vector_lists::generations::{self, Generation, State, TRAINING_ROWS_MIN};
 use executor::vector_lists::{Lists, entry_range};
@@ -232,7 +233,11 @@ impl<'a> Step<'a> {
         let suffixes: Vec<&[u8]> = suffixes.collect::<SqlResult<_>>()?;
         let keys: Vec<Bytes> =
             suffixes.iter().map(|suffix| self.codec.row_key_from_suffix(suffix)).collect();
-        let rows = self.environment.multi_get(&keys)?;
+        let mut rows = self.environment.multi_get_stored(&keys)?;
+        let values = self.environment.large_values(false);
+        for (key, row) in keys.iter().zip(&mut rows) {
+            *row = row.take().map(|row| values.load(key, row, &Wanted::All)).transpose()?;
+        }
         for (((entry, suffix), key), row) in entries.iter().zip(suffixes).zip(keys).zip(rows) {
             // Writers add their entries to the *pending* list. When an entry is moved out of that
             // list, require at commit that the entry's row is unchanged. Otherwise the move could

@@ -36,6 +36,7 @@ use ::commit::Committer;
 use ::commit::outcome::FinishedIds;
 pub use ::commit::{micros_of, timestamp_of};
 use bytes::Bytes;
+use executor::large_values::{LargeValues, Wanted};
 use protocol::adjudication::Commit;
 use protocol::key::prefix_end;
 use protocol::storage::{Direction, ReadStorage, ScanRequest, StoredRow};
@@ -222,6 +223,15 @@ impl Services {
         let mut rows = Vec::new();
         while cursor.next_batch(&mut rows, 1_000).map_err(errors::from_read)? {}
         Ok(rows)
+    }
+
+    /// Opens a scan of the committed rows of a user table, with their large values.
+    pub fn scan_rows(
+        &self,
+        request: ScanRequest,
+    ) -> SqlResult<Box<dyn protocol::storage::ScanCursor>> {
+        let values = LargeValues::in_storage(&self.storage, request.tau);
+        Ok(values.cursor(self.storage.scan(request).map_err(errors::from_read)?, Wanted::All))
     }
 
     /// Reads one system row.

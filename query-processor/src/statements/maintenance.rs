@@ -195,8 +195,8 @@ fn sample(environment: &Arc<StatementEnvironment>, relation: &Arc<Relation>) -> 
     let (start, end) = rows_of(relation.table_id);
     let direction = Direction::Ascending;
     let request = ReadRequest { start, end, direction, filter: None, limit: None };
-    let mut cursor = environment.scan(request)?;
-    let mut sample = Sample::new(RowCodec::new(relation)?);
+    let mut cursor = environment.scan_stored(request, false)?;
+    let mut sample = Sample::new(RowCodec::new(relation)?, environment.large_values(false));
     while sample.read(&mut *cursor)? {
         environment.check_interrupts_now()?;
     }

@@ -6,7 +6,9 @@ use std::collections::HashMap;
 use bytes::Bytes;
 use catalog::statistics::{ExtendedStatistics, GroupStatistics};
 use catalog::{Catalog, Generated, Relation};
+use encoding::references::{has_references, referenced_bytes};
 use executor::RowCodec;
+use executor::large_values::{LargeValues, Wanted};
 use executor::memory::row_bytes;
 use planner::{ColumnStatistics, Statistics};
 use protocol::TableId;
@@ -86,28 +88,45 @@ impl SampledRows {
 /// A sample of a table's rows. `seen` and `bytes` count all rows, sampled or not.
 pub struct Sample {
     codec: RowCodec,
+    large_values: LargeValues,
     rows: SampledRows,
     seen: u64,
     bytes: u64,
 }
 
 impl Sample {
-    pub fn new(codec: RowCodec) -> Sample {
-        Sample { codec, rows: SampledRows::default(), seen: 0, bytes: 0 }
+    pub fn new(codec: RowCodec, large_values: LargeValues) -> Sample {
+        Sample { codec, large_values, rows: SampledRows::default(), seen: 0, bytes: 0 }
     }
 
-    /// Reads one batch of rows. Returns whether rows remain.
+    /// Reads one batch of stored rows. Returns whether rows remain.
     pub fn read(&mut self, cursor: &mut dyn ScanCursor) -> SqlResult<bool> {
+        // The sampled rows from the first one that has large values.
+        let mut waiting = Vec::new();
         let visited = cursor.visit(1_000, &mut |key, value| {
             if is_sampled(self.seen, self.rows.halvings) {
-                let row = self.codec.decode(value)?;
-                self.rows.add(SampledRow { number: self.seen, bytes: row_bytes(&row), row });
+                match waiting.is_empty() && !has_references(value) {
+                    true => self.add(self.seen, value)?,
+                    false => waiting.push((self.seen, key.to_vec(), Bytes::copy_from_slice(value))),
+                }
             }
             self.seen += 1;
-            self.bytes += (key.len() + value.len()) as u64;
+            self.bytes += (key.len() + value.len() + referenced_bytes(value)) as u64;
             Ok(())
         });
-        Ok(visited.map_err(errors::from_read)?.more)
+        let more = visited.map_err(errors::from_read)?.more;
+        for (number, key, value) in waiting {
+            if is_sampled(number, self.rows.halvings) {
+                self.add(number, &self.large_values.load(&key, value, &Wanted::All)?)?;
+            }
+        }
+        Ok(more)
+    }
+
+    fn add(&mut self, number: u64, value: &[u8]) -> SqlResult<()> {
+        let row = self.codec.decode(value)?;
+        self.rows.add(SampledRow { number, bytes: row_bytes(&row), row });
+        Ok(())
     }
 
     /// Computes the statistics of one expression of a statistics object. Returns `None` for an

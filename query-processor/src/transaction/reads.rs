@@ -3,7 +3,9 @@
 use bytes::Bytes;
 use commit::overlay::{Empty, Overlay};
 use executor::environment::ReadRequest;
+use executor::large_values::{ReadPoint, RecordSource};
 use protocol::Timestamp;
+use protocol::key::FIRST_USER_TABLE;
 use protocol::pushdown::RangeReads;
 use protocol::storage::{ScanCursor, ScanRequest, StoredRow};
 use types::SqlResult;
@@ -136,6 +138,16 @@ impl Transaction {
             }
         }
         drop(inner);
+        self.fill_from_storage(keys, stored, values)
+    }
+
+    /// Reads into `values` the keys that `stored` lists by timestamp and position.
+    fn fill_from_storage(
+        &self,
+        keys: &[Bytes],
+        mut stored: Vec<(Timestamp, usize)>,
+        mut values: Vec<Option<Bytes>>,
+    ) -> SqlResult<Vec<Option<Bytes>>> {
         stored.sort_unstable();
         for at_once in stored.chunk_by(|left, right| left.0 == right.0) {
             let keys: Vec<Bytes> =
@@ -198,6 +210,18 @@ impl Transaction {
         Ok(rows)
     }
 
+    /// The versions of user rows that a read in `view` sees now.
+    pub fn read_point(&self, view: View<'_>, latest: bool) -> ReadPoint {
+        let step =
+            self.inner.lock().visible_below(view.cursor, &FIRST_USER_TABLE.to_be_bytes(), latest);
+        ReadPoint { snapshot: view.snapshot, step }
+    }
+
+    /// As [`Transaction::read_point`], for [`Transaction::get_latest`].
+    pub fn latest_read_point(&self) -> ReadPoint {
+        self.read_point(View::current(self), true)
+    }
+
     pub fn get_latest(&self, key: &[u8]) -> SqlResult<Option<Bytes>> {
         self.read(View::current(self), key, true)
     }
@@ -256,5 +280,29 @@ impl Transaction {
             None => scan(request),
             Some(own) => Ok(Box::new(Overlay::open(request, own, scan)?)),
         }
+    }
+}
+
+impl RecordSource for Transaction {
+    fn records(
+        &self,
+        keys: &[Bytes],
+        ReadPoint { snapshot, step }: ReadPoint,
+    ) -> SqlResult<Vec<Option<Bytes>>> {
+        let (mut values, mut stored, inner) =
+            (vec![None; keys.len()], Vec::new(), self.inner.lock());
+        for (position, key) in keys.iter().enumerate() {
+            match inner.writes.get(key, step)? {
+                Some(value) => values[position] = value,
+                None => stored
+                    .push((inner.fresh.read_at(key, step, snapshot).unwrap_or(snapshot), position)),
+            }
+        }
+        drop(inner);
+        self.fill_from_storage(keys, stored, values)
+    }
+
+    fn is_uncommitted(&self, row_key: &[u8], at: ReadPoint) -> SqlResult<bool> {
+        Ok(self.inner.lock().writes.get(row_key, at.step)?.is_some())
     }
 }

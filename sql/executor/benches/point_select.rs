@@ -43,6 +43,7 @@ fn point_select(criterion: &mut Criterion) {
         limit: None,
         bitmap: None,
         nearest: None,
+        unread: Vec::new(),
     };
     let root = plan(Operator::Scan(Box::new(scan)), 6);
     let statement: Arc<Statement> = statement(root, StatementKind::Select);

@@ -16,6 +16,7 @@ pub use self::plain::{PlainCopier, PlainIndex, PlainTable};
 use crate::context::internal;
 use crate::environment::Environment;
 use crate::evaluate::Scope;
+use crate::large_values::Wanted;
 use crate::modify::errors;
 use crate::modify::foreign_keys::{EventQueue, run_events};
 use crate::modify::partitions::Writers;
@@ -254,6 +255,11 @@ impl<'a> EntryEncoder<'a> {
         Ok(EntryEncoder { env, codec, position, bound, columns, row, plain })
     }
 
+    /// The columns whose large values the rows must have.
+    pub fn wanted(&self) -> Wanted {
+        Wanted::columns(self.columns.iter().copied())
+    }
+
     pub fn encode(&mut self, key: &[u8], stored: &[u8], sink: PairSink<'_>) -> SqlResult<()> {
         let EntryEncoder { env, codec, position, bound, .. } = *self;
         let view = RowView::new(stored)?;
@@ -292,13 +298,26 @@ pub fn duplicate_error(
     };
     let position = codec.indexes().iter().position(has_key);
     let position = position.ok_or_else(|| internal("duplicate row id"))?;
-    let row = match is_row {
-        true => codec.decode(value)?,
+    let (row_key, stored) = match is_row {
+        true => (Bytes::copy_from_slice(key), Some(Bytes::copy_from_slice(value))),
         false => {
-            let stored = env.get_latest(&codec.row_key_from_suffix(split_entry(value)?.0))?;
-            codec.decode(&stored.ok_or_else(|| internal("an index entry has no row"))?)?
+            let row_key = codec.row_key_from_suffix(split_entry(value)?.0);
+            (row_key.clone(), env.get_stored(&row_key, true)?)
         }
     };
+    let stored = stored.ok_or_else(|| internal("an index entry has no row"))?;
+    // A load that ends at a duplicate has not written the records, which sort last. The columns of a
+    // plain unique index never have any.
+    let is_plain = codec.index(position)?.attributes.iter().all(Option::is_some)
+        && relation.indexes[position].predicate.is_none();
+    let wanted = match is_plain {
+        true => Wanted::columns(codec.index(position)?.attributes.iter().flatten().copied()),
+        false => Wanted::All,
+    };
+    let Ok(loaded) = env.large_values(true).load(&row_key, stored, &wanted) else {
+        return errors::duplicate(env, relation, &relation.indexes[position], &[]);
+    };
+    let row = codec.decode(&loaded)?;
     let (index, scope) = (&relation.indexes[position], Scope::detached(env, &[], &[]));
     let bound = target.indexes.iter().find(|bound| bound.index.oid == index.oid);
     let values = index_values(&codec, bound, position, &row, &scope)?.unwrap_or_default();

@@ -62,30 +62,30 @@ impl Context {
             .then(|| Arc::clone(self.reads.borrow_mut().entry(self.running.get()).or_default()))
     }
 
-    /// Like [`crate::Environment::scan`], but counts the rows read under EXPLAIN ANALYZE.
+    /// Like [`crate::Environment::scan_stored`], but counts the rows read under EXPLAIN ANALYZE.
     pub(crate) fn scan(&self, mut request: ReadRequest) -> SqlResult<Box<dyn ScanCursor>> {
         let Some(reads) = self.reads() else {
-            return self.env().scan(request);
+            return self.env().scan_stored(request, false);
         };
         if let Some(inner) = request.filter.take() {
             request.filter = Some(Arc::new(CountedFilter { inner, reads }));
-            return self.env().scan(request);
+            return self.env().scan_stored(request, false);
         }
-        Ok(reads.counting(self.env().scan(request)?))
+        Ok(reads.counting(self.env().scan_stored(request, false)?))
     }
 
-    /// Like [`crate::Environment::get`], but counts the row read under EXPLAIN ANALYZE.
+    /// Like [`crate::Environment::get_stored`], but counts the row read under EXPLAIN ANALYZE.
     pub(crate) fn get(&self, key: &[u8]) -> SqlResult<Option<Bytes>> {
-        let value = self.env().get(key)?;
+        let value = self.env().get_stored(key, false)?;
         if let (Some(reads), Some(value)) = (self.reads(), &value) {
             reads.add(key, value);
         }
         Ok(value)
     }
 
-    /// Like [`crate::Environment::multi_get`], but counts the rows read under EXPLAIN ANALYZE.
+    /// Like [`crate::Environment::multi_get_stored`], but counts the rows read under EXPLAIN ANALYZE.
     pub(crate) fn multi_get(&self, keys: &[Bytes]) -> SqlResult<Vec<Option<Bytes>>> {
-        let values = self.env().multi_get(keys)?;
+        let values = self.env().multi_get_stored(keys)?;
         if let Some(reads) = self.reads() {
             for (key, value) in keys.iter().zip(&values) {
                 if let Some(value) = value {

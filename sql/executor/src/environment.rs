@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use catalog::Relation;
 use catalog::keys::Search;
+use encoding::references::has_references;
 use functions::EvalContext;
 use planner::plan::Target;
 use protocol::key::prefix;
@@ -15,6 +16,7 @@ use protocol::transaction::{Check, Gap, RowDelta, Write};
 use types::{Row, SqlResult};
 
 use crate::context::internal;
+use crate::large_values::{LargeValues, Wanted, is_row_key};
 use crate::locking::Locks;
 use crate::modify::triggers::{Event, Firing};
 use crate::rows::RowCodec;
@@ -63,6 +65,9 @@ impl ReplacedRows {
 /// `latest` variants also see what this statement has written so far, as uniqueness checks must. If
 /// the statement fails, the caller drops the statement's writes and checks; the executor need not
 /// undo anything.
+///
+/// The `stored` variants return rows as they are stored. The others load their
+/// [large values](crate::large_values).
 pub trait Environment: EvalContext {
     /// Returns the base type of a domain, and any other type unchanged.
     fn base_type(&self, type_oid: types::Oid) -> types::Oid;
@@ -70,18 +75,38 @@ pub trait Environment: EvalContext {
     /// A number that changes whenever a setting of the session does. It is read for every row.
     fn settings_version(&self) -> u64;
 
-    fn get(&self, key: &[u8]) -> SqlResult<Option<Bytes>>;
+    fn get_stored(&self, key: &[u8], latest: bool) -> SqlResult<Option<Bytes>>;
 
     /// Reads several keys at once, and returns their values in the order of the keys.
-    fn multi_get(&self, keys: &[Bytes]) -> SqlResult<Vec<Option<Bytes>>>;
+    fn multi_get_stored(&self, keys: &[Bytes]) -> SqlResult<Vec<Option<Bytes>>>;
 
-    fn scan(&self, request: ReadRequest) -> SqlResult<Box<dyn ScanCursor>>;
+    fn scan_stored(&self, request: ReadRequest, latest: bool) -> SqlResult<Box<dyn ScanCursor>>;
+
+    /// The loader for the rows that a read begun now returns.
+    fn large_values(&self, latest: bool) -> LargeValues;
+
+    /// Whether every node can read large values that are stored apart.
+    fn stores_large_values_apart(&self) -> bool;
+
+    fn get(&self, key: &[u8]) -> SqlResult<Option<Bytes>> {
+        get_loaded(self, key, false)
+    }
+
+    /// The request must have no filter.
+    fn scan(&self, request: ReadRequest) -> SqlResult<Box<dyn ScanCursor>> {
+        scan_loaded(self, request, false)
+    }
 
     /// Like [`Environment::get`], but also sees what the current statement has written so far.
-    fn get_latest(&self, key: &[u8]) -> SqlResult<Option<Bytes>>;
+    fn get_latest(&self, key: &[u8]) -> SqlResult<Option<Bytes>> {
+        get_loaded(self, key, true)
+    }
 
-    /// Like [`Environment::scan`], but also sees what the current statement has written so far.
-    fn scan_latest(&self, request: ReadRequest) -> SqlResult<Box<dyn ScanCursor>>;
+    /// Like [`Environment::scan`], but also sees what the current statement has written so far. The
+    /// scanned rows must not be changed while the cursor is open.
+    fn scan_latest(&self, request: ReadRequest) -> SqlResult<Box<dyn ScanCursor>> {
+        scan_loaded(self, request, true)
+    }
 
     /// Whether each storage read needs a request to another process or node.
     fn reads_remotely(&self) -> bool {
@@ -95,7 +120,7 @@ pub trait Environment: EvalContext {
     }
 
     /// Like [`Environment::prefetch`], for keys that probably exist. Stops early if their values are
-    /// large. Without `latest`, the hint is for [`Environment::multi_get`].
+    /// large. Without `latest`, the hint is for [`Environment::multi_get_stored`].
     fn prefetch_rows(&self, _keys: Vec<Bytes>, _latest: bool) -> SqlResult<()> {
         Ok(())
     }
@@ -240,6 +265,30 @@ pub trait Environment: EvalContext {
     /// Whether `session_replication_role` is `replica`, which turns off foreign key checks and
     /// ordinary triggers.
     fn is_replica(&self) -> bool;
+}
+
+fn get_loaded(
+    env: &(impl Environment + ?Sized),
+    key: &[u8],
+    latest: bool,
+) -> SqlResult<Option<Bytes>> {
+    match env.get_stored(key, latest)? {
+        Some(row) if has_references(&row) && is_row_key(key) => {
+            env.large_values(latest).load(key, row, &Wanted::All).map(Some)
+        }
+        other => Ok(other),
+    }
+}
+
+fn scan_loaded(
+    env: &(impl Environment + ?Sized),
+    request: ReadRequest,
+    latest: bool,
+) -> SqlResult<Box<dyn ScanCursor>> {
+    assert!(request.filter.is_none(), "a filter would see rows that are not loaded");
+    let has_rows = is_row_key(&request.start);
+    let cursor = env.scan_stored(request, latest)?;
+    Ok(if has_rows { env.large_values(latest).cursor(cursor, Wanted::All) } else { cursor })
 }
 
 /// A foreign key check, exclusion check or constraint trigger that is deferred to the end of the

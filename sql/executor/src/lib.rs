@@ -25,6 +25,7 @@ pub mod execution;
 pub mod inspect;
 mod integer_columns;
 pub mod keys;
+pub mod large_values;
 pub mod locking;
 pub mod memory;
 pub mod modify;

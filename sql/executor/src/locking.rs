@@ -156,7 +156,7 @@ pub fn find_unique(
 ) -> SqlResult<Option<Bytes>> {
     match for_writes(env) {
         Some(locks) => locks.reserve_unique(key, on_duplicate),
-        None => env.get_latest(key),
+        None => env.get_stored(key, true),
     }
 }
 

@@ -30,7 +30,7 @@ pub fn is_own(env: &dyn Environment, value: &[u8]) -> SqlResult<bool> {
 pub fn xmin(codec: &RowCodec, row: &RowView<'_>) -> Datum {
     let has_counters = codec.relation().live_columns().any(|column| column.merges_deltas());
     let stamp = row.stamp().filter(|_| !has_counters);
-    Datum::Oid(stamp.unwrap_or_else(|| stamp_of(&row.parts().concat())))
+    Datum::Oid(stamp.unwrap_or_else(|| stamp_of(&row.version_bytes())))
 }
 
 /// The system columns of a stored row, in the order of [`planner::logical::SYSTEM_COLUMNS`]; `xmax`

@@ -88,6 +88,7 @@ pub struct RowCodec {
     primary: Option<usize>,
     indexes: Vec<IndexCodec>,
     key_columns: Vec<usize>,
+    unbounded_columns: Vec<usize>,
 }
 
 thread_local! {
@@ -115,7 +116,9 @@ impl RowCodec {
             keys.flat_map(|(_, layout)| &layout.attributes).flatten().copied().collect();
         let integer = |column: usize| IntegerColumn::new(column, types[column], &missing[column]);
         let integers = (0..types.len()).map(integer).collect();
+        let is_unbounded = |column: &usize| encoding::references::may_be_large(types[*column]);
         Ok(RowCodec {
+            unbounded_columns: (0..types.len()).filter(is_unbounded).collect(),
             integers,
             has_missing: missing.iter().any(|value| !value.is_null()),
             primary: relation.indexes.iter().position(|index| index.primary),
@@ -168,6 +171,11 @@ impl RowCodec {
     /// The columns of the unique keys that have no predicate or expressions.
     pub fn key_columns(&self) -> &[usize] {
         &self.key_columns
+    }
+
+    /// The columns whose values may be [stored apart](crate::large_values), in ascending order.
+    pub fn unbounded_columns(&self) -> &[usize] {
+        &self.unbounded_columns
     }
 
     /// Returns the codec of the primary key, or `None` if the table has no primary key.
@@ -255,12 +263,7 @@ impl RowCodec {
         // array.
         let mut bytes = Vec::with_capacity(expected_bytes.min(1 << 10));
         encode_row(row, &self.types, &mut bytes)?;
-        if bytes.len() > MAXIMUM_ROW_BYTES {
-            return Err(SqlError::new(
-                sqlstate::PROGRAM_LIMIT_EXCEEDED,
-                "maximum row size exceeded",
-            ));
-        }
+        check_row_size(bytes.len())?;
         Ok(bytes)
     }
 
@@ -533,6 +536,13 @@ pub(crate) fn check_nesting(value: &Datum) -> SqlResult<()> {
         return Ok(());
     }
     Err(SqlError::from(limits::Exceeded::Depth).detail("The value is nested too deeply to store."))
+}
+
+pub(crate) fn check_row_size(size: usize) -> SqlResult<()> {
+    match size > MAXIMUM_ROW_BYTES {
+        true => Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, "maximum row size exceeded")),
+        false => Ok(()),
+    }
 }
 
 fn check_key_size(size: usize) -> SqlResult<()> {

@@ -7,6 +7,7 @@ use types::{Row, SqlResult};
 use crate::environment::Environment;
 use crate::evaluate::{Scope, evaluate, holds};
 use crate::inspect::walk;
+use crate::large_values::{Wanted, needs_loading};
 use crate::operators::scan::{index_of, reads_rows, stored_row};
 use crate::ranges::{KeyRange, scan_ranges};
 use crate::rows::RowCodec;
@@ -35,9 +36,12 @@ pub(crate) fn point_select(
         let KeyRange::Point(key) = range else {
             continue;
         };
-        let Some(value) = env.get(key)? else {
+        let Some(mut value) = env.get_stored(key, false)? else {
             continue;
         };
+        if needs_loading(&value, &scan.columns) {
+            value = env.large_values(false).load(key, value, &Wanted::of_scan(scan))?;
+        }
         let row = stored_row(scan, &codec, key, &value)?;
         if !holds(scan.filter.as_ref(), &row, &scope)? {
             continue;

@@ -282,6 +282,9 @@ pub struct Scan {
     /// If set, the scan is an approximate nearest-neighbor search that feeds `ORDER BY distance
     /// LIMIT n`. `index` is then the vector index, and `ranges` is empty.
     pub nearest: Option<Box<Nearest>>,
+    /// The positions in the table of the columns that are only passed on to an UPDATE or DELETE, or
+    /// tested for NULL. The scan does not load their large values.
+    pub unread: Vec<usize>,
 }
 
 /// An approximate nearest-neighbor search in a vector index. It yields candidate rows, in no

@@ -40,5 +40,5 @@ SELECT sum(numbers[3]), sum(cardinality(numbers)) FROM records;
 SELECT count(*) FROM records WHERE 0 = ANY (numbers);
 -- delete by key
 DELETE FROM pages WHERE id = $(int4:7);
--- counters beside large values [commits] [benchmark]
+-- counters beside large values [commits]
 UPDATE pages SET hits = hits + 1;

@@ -15,8 +15,9 @@ use catalog::Relation;
 use encoding::RowView;
 use executor::bulk::{EntryEncoder, PlainIndex, duplicate_error};
 use executor::environment::ReadRequest;
+use executor::large_values::Wanted;
 use executor::{Environment, RowCodec};
-use protocol::key::{PRIMARY_INDEX, prefix, prefix_end};
+use protocol::key::{PRIMARY_INDEX, prefix};
 use protocol::run::{Run, RunBuilder};
 use protocol::storage::{Direction, ScanCursor};
 use protocol::threshold::Threshold;
@@ -29,6 +30,7 @@ pub use self::unchanged::UnchangedRows;
 use crate::errors;
 use crate::execution::environment::StatementEnvironment;
 use crate::services::Services;
+use crate::statistics::sample::rows_of;
 use crate::transaction::BULK_BYTES;
 
 /// The size of one bulk-load commit in a multi-node cluster. If the commit spans several shards, it
@@ -72,14 +74,18 @@ pub fn scan_rows(
     environment: &StatementEnvironment,
     relation: &Relation,
 ) -> SqlResult<Box<dyn ScanCursor>> {
-    let start = prefix(relation.table_id, PRIMARY_INDEX).to_vec();
-    environment.scan(ReadRequest {
-        end: prefix_end(&start).expect("the prefix is not all 0xFF").into(),
-        start: start.into(),
-        direction: Direction::Ascending,
-        filter: None,
-        limit: None,
-    })
+    scan_columns(environment, relation, Wanted::All)
+}
+
+fn scan_columns(
+    environment: &StatementEnvironment,
+    relation: &Relation,
+    wanted: Wanted,
+) -> SqlResult<Box<dyn ScanCursor>> {
+    let (start, end) = rows_of(relation.table_id);
+    let request =
+        ReadRequest { start, end, direction: Direction::Ascending, filter: None, limit: None };
+    Ok(environment.large_values(false).cursor(environment.scan_stored(request, false)?, wanted))
 }
 
 /// Builds and sorts the entries of the index at `position` in `relation`, for all rows visible to
@@ -94,7 +100,7 @@ pub fn sort_index(
     let (codec, target) = (RowCodec::new(relation)?, environment.target(relation.oid)?);
     let mut encoder =
         EntryEncoder::new(environment, &codec, position, target.indexes.get(position))?;
-    let mut cursor = scan_rows(environment, relation)?;
+    let mut cursor = scan_columns(environment, relation, encoder.wanted())?;
     let (services, helpers) = (&*environment.services, environment.helpers());
     let (mut sorter, mut rows) = (new_sorter(services), 0);
     let (mut plain, mut refused) = (PlainIndex::new(&codec, position).filter(|_| helpers > 0), 0);

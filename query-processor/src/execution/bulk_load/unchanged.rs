@@ -57,7 +57,10 @@ impl UnchangedRows {
                     return Ok(());
                 };
                 copied += 1;
-                Ok(encoded.pairs().try_for_each(|(key, value)| sorter.push(key, value))?)
+                Ok(encoded
+                    .pairs()
+                    .chain(encoded.records())
+                    .try_for_each(|(key, value)| sorter.push(key, value))?)
             });
             let has_more = visited.map_err(errors::from_read)?.more;
             environment.note_written(&relation, [copied as u64, 0, 0]);

@@ -132,13 +132,16 @@ fn new_oids(environment: &StatementEnvironment, source: &Catalog) -> SqlResult<H
 fn copy_rows(environment: &StatementEnvironment, from: TableId, to: TableId) -> SqlResult<()> {
     environment.transaction.add_fresh_table(to);
     let start = from.0.to_be_bytes();
-    let mut cursor = environment.scan(ReadRequest {
-        start: Bytes::copy_from_slice(&start),
-        end: prefix_end(&start).expect("the prefix is not all 0xFF").into(),
-        direction: Direction::Ascending,
-        filter: None,
-        limit: None,
-    })?;
+    let mut cursor = environment.scan_stored(
+        ReadRequest {
+            start: Bytes::copy_from_slice(&start),
+            end: prefix_end(&start).expect("the prefix is not all 0xFF").into(),
+            direction: Direction::Ascending,
+            filter: None,
+            limit: None,
+        },
+        false,
+    )?;
     let mut more = true;
     while more {
         let mut rows = Vec::new();

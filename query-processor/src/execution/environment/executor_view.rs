@@ -8,6 +8,7 @@ use bytes::Bytes;
 use catalog::Relation;
 use executor::RowCodec;
 use executor::environment::{DeferredCheck, Environment, ReadRequest};
+use executor::large_values::LargeValues;
 use executor::locking::{Locks, Mode};
 use executor::vector_lists::Lists;
 use planner::plan::Target;
@@ -36,28 +37,38 @@ impl Environment for StatementEnvironment {
         self.session.epoch()
     }
 
-    fn get(&self, key: &[u8]) -> SqlResult<Option<Bytes>> {
-        self.transaction.get_in(self.visible(), key)
+    fn get_stored(&self, key: &[u8], latest: bool) -> SqlResult<Option<Bytes>> {
+        match latest {
+            true => self.transaction.get_latest(key),
+            false => self.transaction.get_in(self.visible(), key),
+        }
     }
 
-    fn multi_get(&self, keys: &[Bytes]) -> SqlResult<Vec<Option<Bytes>>> {
+    fn multi_get_stored(&self, keys: &[Bytes]) -> SqlResult<Vec<Option<Bytes>>> {
         self.transaction.multi_get(self.visible(), keys)
     }
 
-    fn scan(&self, request: ReadRequest) -> SqlResult<Box<dyn ScanCursor>> {
-        self.transaction.scan_in(self.visible(), request, false)
-    }
-
-    fn get_latest(&self, key: &[u8]) -> SqlResult<Option<Bytes>> {
-        self.transaction.get_latest(key)
-    }
-
-    fn scan_latest(&self, request: ReadRequest) -> SqlResult<Box<dyn ScanCursor>> {
+    fn scan_stored(&self, request: ReadRequest, latest: bool) -> SqlResult<Box<dyn ScanCursor>> {
+        if !latest {
+            return self.transaction.scan_in(self.visible(), request, false);
+        }
         let cursor = self.transaction.scan(request, true)?;
         Ok(match self.constraint_reads.get() {
             Some(reads) => Arc::clone(reads).counting(cursor),
             None => cursor,
         })
+    }
+
+    fn large_values(&self, latest: bool) -> LargeValues {
+        let at = match latest {
+            true => self.transaction.latest_read_point(),
+            false => self.transaction.read_point(self.visible(), false),
+        };
+        LargeValues { source: self.transaction.clone(), at }
+    }
+
+    fn stores_large_values_apart(&self) -> bool {
+        self.services.has(Feature::LargeValues)
     }
 
     fn reads_remotely(&self) -> bool {

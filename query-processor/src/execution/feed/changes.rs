@@ -23,6 +23,8 @@ use catalog::{Catalog, Descriptor, ReplicaIdentity};
 use commit::export_markers;
 use commit::staged::blocks::{BlockReader, Kind};
 use commit::staged::state::{Phase, State, inserted_by, is_block};
+use encoding::references::referenced_bytes;
+use executor::large_values::{LargeValues, Wanted};
 use parking_lot::Mutex;
 use protocol::key::{
     DESCRIPTOR_TABLE, PREFIX_BYTES, PRIMARY_INDEX, STAGED_TABLE, prefix, prefix_end, table_of,
@@ -508,6 +510,24 @@ impl Reader {
         Ok(changes)
     }
 
+    /// Loads the large values that are sent. Of a row from before the commit, those are the values
+    /// of its replica identity.
+    fn load(
+        &self,
+        table: &Table,
+        key: &[u8],
+        row: Option<Bytes>,
+        tau: Timestamp,
+    ) -> SqlResult<Option<Bytes>> {
+        let Some(row) = row else { return Ok(None) };
+        if referenced_bytes(&row) == 0 {
+            return Ok(Some(row));
+        }
+        let sent = table.columns.iter().filter(|column| column.is_key || tau == self.tau);
+        let wanted = Wanted::columns(sent.map(|column| column.position));
+        LargeValues::in_storage(&self.storage, tau).load(key, row, &wanted).map(Some)
+    }
+
     /// Returns the size of the rows that were read.
     fn compare_group(&self, writes: Vec<Write>, changes: &mut Vec<Change>) -> SqlResult<usize> {
         let keys: Vec<Bytes> = writes.iter().map(|write| write.key.clone()).collect();
@@ -515,8 +535,7 @@ impl Reader {
         let stored = writes.iter().filter(|write| matches!(write.new, NewRow::Stored));
         let stored =
             self.get(&stored.map(|write| write.key.clone()).collect::<Vec<_>>(), self.tau)?;
-        let bytes = old_rows.iter().chain(&stored).flatten().map(Bytes::len).sum();
-        let mut stored = stored.into_iter();
+        let (mut stored, mut bytes) = (stored.into_iter(), 0);
         for (write, old) in writes.into_iter().zip(old_rows) {
             let (is_displaced, table) = (self.is_displaced(&write), write.table);
             let new = match write.new {
@@ -524,6 +543,9 @@ impl Reader {
                 NewRow::Written(row) => Some(row),
                 NewRow::Stored => stored.next().flatten(),
             };
+            let old = self.load(&table, &write.key, old, self.tau.previous())?;
+            let new = self.load(&table, &write.key, new, self.tau)?;
+            bytes += old.iter().chain(&new).map(Bytes::len).sum::<usize>();
             match (old, new) {
                 (old @ Some(_), Some(new)) if !is_displaced => {
                     changes.push(Change::Update { table, old, new });
@@ -543,16 +565,22 @@ impl Reader {
     fn scan(&self, table: &Table, index: u16, tau: Timestamp) -> Chunks<(Bytes, Bytes)> {
         let (storage, (start, end)) = (Arc::clone(&self.storage), index_range(table, index));
         let mut next = Some(start);
-        Box::new(std::iter::from_fn(move || {
-            let (start, end, direction) = (next.take()?, end.clone(), Direction::Ascending);
+        let read = move |start: Bytes, next: &mut Option<Bytes>| {
+            let (end, direction) = (end.clone(), Direction::Ascending);
             let request = ScanRequest { start, end, tau, direction, filter: None, limit: None };
             let page = Page::read(&*storage, request, CHUNK_ROWS.get()).and_then(Page::unpack);
-            Some(page.map_err(errors::from_read).map(|page| {
-                let last = page.rows.back().filter(|_| page.more);
-                next = last.map(|last| [&last.key[..], &[0]].concat().into());
-                page.rows.into_iter().map(|row| (row.key, row.value)).collect()
-            }))
-        }))
+            let page = page.map_err(errors::from_read)?;
+            let (mut rows, mut more) = (Vec::from(page.rows), page.more);
+            if index == PRIMARY_INDEX {
+                let loaded =
+                    LargeValues::in_storage(&storage, tau).load_first(&mut rows, &Wanted::All)?;
+                more |= loaded < rows.len();
+                rows.truncate(loaded);
+            }
+            *next = rows.last().filter(|_| more).map(|last| [&last.key[..], &[0]].concat().into());
+            Ok(rows.into_iter().map(|row| (row.key, row.value)).collect())
+        };
+        Box::new(std::iter::from_fn(move || Some(read(next.take()?, &mut next))))
     }
 
     /// The changes that turn the old copy of a rewritten table into the new one.
@@ -595,6 +623,13 @@ impl Reader {
                 for (((own, row), other), counterpart) in group.iter().zip(&keys).zip(counterparts)
                 {
                     let old_key = if pass == Pass::Deletes { own } else { other };
+                    let values = LargeValues::in_storage(&reader.storage, other_tau);
+                    let counterpart = match counterpart {
+                        Some(row) if pass == Pass::Updates => {
+                            Some(values.load(other, row, &Wanted::All)?)
+                        }
+                        unloaded => unloaded,
+                    };
                     changes
                         .extend(change(row, counterpart.filter(|_| !displaced.contains(old_key))));
                 }

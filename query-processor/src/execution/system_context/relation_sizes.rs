@@ -3,6 +3,8 @@
 
 use catalog::system::Measurement;
 use catalog::{Index, IndexKey, Relation};
+use encoding::references::referenced_bytes;
+use executor::large_values::is_row_key;
 use planner::Statistics;
 use protocol::TableId;
 use protocol::key::{PRIMARY_INDEX, prefix, prefix_end};
@@ -53,7 +55,8 @@ fn read(
         let visited = cursor.visit(step, &mut |key, value| {
             found.count += 1;
             found.key_bytes += key.len() as u64;
-            found.value_bytes += value.len() as u64;
+            let apart = if is_row_key(key) { referenced_bytes(value) } else { 0 };
+            found.value_bytes += (value.len() + apart) as u64;
             Ok(())
         });
         let more = visited.map_err(errors::from_read)?.more;

@@ -13,6 +13,7 @@ use protocol::storage::SnapshotPin;
 use protocol::transaction::Delta;
 use types::SqlResult;
 
+use super::large_values::LostValues;
 use super::spool::{Extent, Spool};
 use crate::services::Services;
 
@@ -46,6 +47,7 @@ pub struct OldRows {
     remembered: HashMap<Box<[u8]>, Extent>,
     has_overflowed: bool,
     spool: Spool,
+    pub large_values: LostValues,
 }
 
 impl OldRows {
@@ -53,7 +55,8 @@ impl OldRows {
         let pin = Some(services.storage.pin_past_snapshot(fork));
         let pin = pin.filter(|_| services.committer.check_snapshot_retained(fork).is_ok());
         let (remembered, spool) = (HashMap::new(), Spool::new(folder)?);
-        Ok(OldRows { services, fork, pin, remembered, has_overflowed: false, spool })
+        let large_values = LostValues::new(Arc::clone(&services), folder)?;
+        Ok(OldRows { services, fork, pin, remembered, has_overflowed: false, spool, large_values })
     }
 
     pub fn storage_has_fork(&self) -> bool {

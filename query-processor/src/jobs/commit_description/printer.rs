@@ -103,10 +103,12 @@ impl Printer {
         Ok(Some(text))
     }
 
-    /// The stored columns of a row.
+    /// The stored columns of a row, without the large values that were skipped.
     pub fn row<'r>(&self, relation: &'r Arc<Relation>, row: &[u8]) -> SqlResult<Fields<'r>> {
-        let values = RowCodec::cached(relation)?.decode(row)?;
-        (relation.columns.iter().zip(values.iter()))
+        let (values, view) =
+            (RowCodec::cached(relation)?.decode(row)?, encoding::RowView::new(row)?);
+        (relation.columns.iter().zip(values.iter()).enumerate())
+            .filter_map(|(position, field)| view.raw(position).is_ok().then_some(field))
             .filter(|(column, _)| !column.dropped && column.generated != Generated::Virtual)
             .map(|(column, value)| Ok((column, self.value(column.type_oid, value)?)))
             .collect()

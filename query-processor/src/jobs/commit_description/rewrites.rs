@@ -33,7 +33,7 @@ pub fn each_row(
         filter: None,
         limit: None,
     };
-    let mut cursor = services.storage.scan(request).map_err(errors::from_read)?;
+    let mut cursor = services.scan_rows(request)?;
     let (mut batch, mut has_more) = (Vec::new(), true);
     while has_more {
         has_more = cursor.next_batch(&mut batch, 256).map_err(errors::from_read)?;

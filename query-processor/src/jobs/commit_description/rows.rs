@@ -36,13 +36,22 @@ pub fn describe(
 ) -> SqlResult<Option<Change>> {
     let has_key = relation.primary_key().is_some();
     let old_row = old_rows.get(key, has_key, tau)?;
+    let mut is_whole = true;
+    let mut fields = |row: &[u8], at: Timestamp, is_needed: bool| {
+        let retained = old_rows.storage_has_fork().then_some(at);
+        let (row, is_found) = old_rows.large_values.load(key, row, retained)?;
+        is_whole &= is_found || !is_needed;
+        printer.row(relation, &row)
+    };
     let new = match change {
-        RowChange::Write(Some(row)) => Some(printer.row(relation, row)?),
+        RowChange::Write(Some(row)) => Some(fields(row, tau, true)?),
         RowChange::Write(None) if matches!(old_row, OldRow::Absent) => return Ok(None),
         RowChange::Write(None) | RowChange::Add(_) => None,
     };
     let old = match &old_row {
-        OldRow::Known(row) if !has_key || new.is_none() => Some(printer.row(relation, row)?),
+        OldRow::Known(row) if !has_key || new.is_none() => {
+            Some(fields(row, tau.minus_nanos(1), !has_key)?)
+        }
         OldRow::Known(_) | OldRow::Absent | OldRow::UnderSameKey | OldRow::Unknown => None,
     };
     let key_fields = printer.key(relation, key, new.as_ref().or(old.as_ref()));
@@ -59,6 +68,11 @@ pub fn describe(
         replay.stop(printer, &format!("the rows of materialized view {table} were written"))?;
     } else if existed && target.is_none() {
         replay.stop(printer, &format!("an old row of {table} cannot be identified"))?;
+    } else if !is_whole {
+        replay.stop(
+            printer,
+            &format!("a large value that an update of {table} kept is no longer known"),
+        )?;
     }
     let target = target.filter(|_| existed);
     let name = RowName {

@@ -230,14 +230,19 @@ impl Loader {
     fn buffer_scattered(&self, run: Run, count: usize) -> SqlResult<Option<Run>> {
         let firsts = (0..self.pairs_per_row).filter_map(|index| run.get(index * count));
         let transaction = &self.environment.transaction;
-        let is_scattered: Vec<_> =
+        let mut is_scattered: Vec<_> =
             firsts.map(|first| transaction.is_scattered(first.key)).collect();
+        is_scattered.push(
+            run.get(self.pairs_per_row * count)
+                .is_some_and(|record| transaction.is_scattered(record.key)),
+        );
         if !is_scattered.contains(&true) {
             return Ok(Some(run));
         }
         self.buffer(&run, count, |index| is_scattered[index])?;
         let mut others = RunBuilder::new();
-        for (_, write) in run.iter().enumerate().filter(|(at, _)| !is_scattered[at / count]) {
+        let goes_ahead = |at: usize| !is_scattered[(at / count).min(self.pairs_per_row)];
+        for (_, write) in run.iter().enumerate().filter(|(at, _)| goes_ahead(*at)) {
             others.push(write.key, write.value, None);
         }
         Ok((!others.is_empty()).then(|| others.finish()))
@@ -245,10 +250,12 @@ impl Loader {
 
     /// Adds the wanted indexes of `run`, which has `count` writes for each index, to the write set.
     fn buffer(&self, run: &Run, count: usize, is_wanted: impl Fn(usize) -> bool) -> SqlResult<()> {
-        let indexes = self.packer.table.unique_pairs().enumerate();
+        // The records of large values count as a last index, of any length.
+        let indexes = self.packer.table.unique_pairs().chain([false]).enumerate();
         for (index, is_unique) in indexes.filter(|(index, _)| is_wanted(*index)) {
             let class = (index == 0 || is_unique).then_some(ConflictClass::Exclusive);
-            for write in run.iter().skip(index * count).take(count) {
+            let length = if index < self.pairs_per_row { count } else { usize::MAX };
+            for write in run.iter().skip(index * count).take(length) {
                 let (key, value) =
                     (run.share(write.key), write.value.map(|value| run.share(value)));
                 self.environment.write(Write { key, value, class })?;
@@ -265,7 +272,8 @@ impl Loader {
     }
 
     /// Returns a run with strictly ascending keys, which has one write for each line in the table
-    /// and in each secondary index. Returns `None` if the lines need the general path.
+    /// and in each secondary index, and then the records of large values. Returns `None` if the lines
+    /// need the general path.
     fn encode(&self, lines: &Arc<Lines>) -> SqlResult<Option<Run>> {
         let services = &self.environment.services;
         let (count, step) = (lines.count(), PIECE_LINES.get());
@@ -281,7 +289,7 @@ impl Loader {
         };
         let bytes = pieces.iter().flatten().map(Run::size_bytes).sum();
         let mut all = RunBuilder::with_capacity(count * self.pairs_per_row, bytes);
-        for index in 0..self.pairs_per_row {
+        for index in 0..=self.pairs_per_row {
             let writes = || pieces.iter().flat_map(move |runs| runs[index].iter());
             if writes().is_sorted_by_key(|write| write.key) {
                 writes().for_each(|write| all.push(write.key, write.value, None));

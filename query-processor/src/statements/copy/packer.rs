@@ -63,12 +63,13 @@ pub struct Packer {
 
 impl Packer {
     /// Encodes the lines at `indexes`. `first_id` is the row id of the line at index 0. Returns one
-    /// run with the rows and one for each secondary index, all in input order. Returns `None` if a
-    /// line is invalid or needs the general path.
+    /// run with the rows, one for each secondary index and one with the large values, all in input
+    /// order. Returns `None` if a line is invalid or needs the general path.
     pub fn pack(&self, lines: &Lines, indexes: Range<usize>, first_id: u128) -> Option<Vec<Run>> {
         let context = InputContext { formats: &self.formats, now: self.transaction_time };
         let (mut table, mut row) = (self.table.clone(), self.defaults.clone());
         let (mut runs, mut buffer, count) = (Vec::new(), Vec::new(), indexes.len());
+        let mut records = RunBuilder::new();
         for index in indexes {
             limits::check();
             row.reset_to(&self.defaults);
@@ -92,7 +93,8 @@ impl Packer {
             for (run, (key, value)) in runs.iter_mut().zip(table.pairs()) {
                 run.push(key, Some(value), None);
             }
+            table.records().for_each(|(key, record)| records.push(key, Some(record), None));
         }
-        Some(runs.into_iter().map(RunBuilder::finish).collect())
+        Some(runs.into_iter().chain([records]).map(RunBuilder::finish).collect())
     }
 }

@@ -13,6 +13,7 @@ use protocol::key::{MAXIMUM_ENCODED_KEY_BYTES, PREFIX_BYTES, prefix};
 use types::SqlResult;
 
 use crate::environment::Environment;
+use crate::large_values::Separated;
 use crate::rows::{MAXIMUM_KEY_BYTES, RowCodec};
 
 /// Larger rows take the general path, which enforces the limits on their size.
@@ -124,8 +125,11 @@ pub struct PlainTable {
     indexes: Vec<PlainIndex>,
     not_null: Vec<usize>,
     stamp: u32,
+    /// Set if large values are stored apart.
+    codec: Option<Arc<RowCodec>>,
     key: Vec<u8>,
     row: Vec<u8>,
+    separated: Separated,
 }
 
 impl PlainTable {
@@ -161,6 +165,8 @@ impl PlainTable {
             stamp: crate::row_versions::stamp(env),
             key: codec.row_prefix().to_vec(),
             row: Vec::new(),
+            separated: Separated::default(),
+            codec: env.stores_large_values_apart().then_some(codec),
         }))
     }
 
@@ -191,6 +197,12 @@ impl PlainTable {
         for index in &mut self.indexes {
             index.encode(&view, &self.key)?;
         }
+        if let Some(codec) = &self.codec {
+            self.separated = Separated::of(codec, &self.key, &self.row).ok()?;
+            if !self.separated.references.is_empty() {
+                self.row = view.with_references(&self.separated.references).ok()?;
+            }
+        }
         (self.key.len() <= MAXIMUM_ENCODED_KEY_BYTES).then_some(())
     }
 
@@ -198,6 +210,11 @@ impl PlainTable {
     pub fn pairs(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
         let entries = self.indexes.iter().map(|index| (&index.key[..], &index.value[..]));
         std::iter::once((&self.key[..], &self.row[..])).chain(entries)
+    }
+
+    /// The keys and values of that row's [large values](crate::large_values).
+    pub fn records(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        self.separated.records.iter().map(|(key, record)| (&key[..], &record[..]))
     }
 }
 
@@ -238,7 +255,10 @@ impl PlainCopier {
     /// Encodes a row of the old table. Returns the encoder that holds the row's new pairs.
     pub fn encode(&mut self, key: &[u8], row: &[u8]) -> Option<&PlainTable> {
         let (view, id) = (RowView::new(row).ok()?, key.get(PREFIX_BYTES..)?);
-        if view.column_count() != self.relation.columns.len() || row.len() > ROW_BYTES_MAX {
+        if view.column_count() != self.relation.columns.len()
+            || row.len() > ROW_BYTES_MAX
+            || !view.is_ordinary()
+        {
             return None;
         }
         if let Some(rebuilt) = &mut self.rebuilt {

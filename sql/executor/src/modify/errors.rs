@@ -169,7 +169,7 @@ pub fn duplicate(
         format!("duplicate key value violates unique constraint \"{}\"", index.name),
     )
     .constraint(index.name.as_str());
-    if is_shown {
+    if is_shown && !values.is_empty() {
         let (names, texts) = (names.join(", "), texts.join(", "));
         error = error.detail(format!("Key ({names})=({texts}) already exists."));
     }

@@ -380,7 +380,13 @@ impl<'a> Writers<'a> {
             return Ok(moved);
         }
         let writer = destination.writer();
-        destination.complete(&mut new, allowed)?;
+        if let Err(error) = destination.complete(&mut new, allowed) {
+            // The error shows the row, so it needs the large values that the scan has skipped.
+            if writer.load_skipped(key, &mut new)? {
+                destination.complete(&mut new, allowed)?;
+            }
+            return Err(error);
+        }
         let key = if is_named && writer.add(key, &own_old, &new, additions)? {
             key.clone()
         } else {

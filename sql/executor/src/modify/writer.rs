@@ -11,6 +11,7 @@
 
 pub(super) mod identical;
 mod index_entries;
+pub(super) mod large_values;
 
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
@@ -22,6 +23,7 @@ use protocol::transaction::{ConflictClass, Delta, RowDelta};
 use types::{Datum, Row, SqlResult};
 
 use self::identical::identical;
+use self::large_values::{Replacement, total_bytes};
 use super::foreign_keys::{EventQueue, ParentChange};
 use super::triggers::{self, Event};
 use super::{errors, partitions};
@@ -207,7 +209,9 @@ impl<'a> TableWriter<'a> {
         let latest =
             self.env.get_latest(key)?.map(|value| self.codec.decode(&value)).transpose()?;
         match latest {
-            Some(row) if self.codec.row_value(&row)? == self.codec.row_value(old)? => Ok(()),
+            Some(row) if Some(self.codec.row_value(&row)?) == self.codec.row_value(old).ok() => {
+                Ok(())
+            }
             _ => Err(triggers::already_modified(verb)),
         }
     }
@@ -336,12 +340,13 @@ impl<'a> TableWriter<'a> {
     pub fn insert_as(&self, row: &Row, id: impl FnOnce() -> [u8; 16]) -> SqlResult<Bytes> {
         self.count(Event::Insert);
         let key = self.codec.row_key(row, id)?;
-        let value = self.codec.stamped_value(row, self.stamp)?;
+        let (value, separated) = self.encode(Some(&key), row, &[])?;
         if self.codec.primary().is_some() {
             self.check_primary_key(&key, row)?;
         }
         self.check_exclusions(None, row, &[], &key)?;
         self.write(key.clone(), Some(value), Some(ConflictClass::Exclusive))?;
+        self.write_records(separated)?;
         for position in self.codec.secondary() {
             let Some((entries, values)) = self.entries(position, row, &key)? else { continue };
             for entry in entries {
@@ -363,7 +368,9 @@ impl<'a> TableWriter<'a> {
     ) -> SqlResult<()> {
         self.count(Event::Insert);
         let key = self.codec.row_key(row, || id)?;
-        sink(&key, &self.codec.stamped_value(row, self.stamp)?)?;
+        let (value, separated) = self.encode(Some(&key), row, &[])?;
+        sink(&key, &value)?;
+        separated.records.iter().try_for_each(|(key, record)| sink(key, record))?;
         for position in self.codec.secondary() {
             for entry in self.entries(position, row, &key)?.into_iter().flat_map(|found| found.0) {
                 crate::rows::check_encoded_key(&entry.key)?;
@@ -386,10 +393,12 @@ impl<'a> TableWriter<'a> {
         let moves = self.codec.primary().is_some_and(|primary| differs(&primary.attributes));
         let new_key = if moves { self.codec.row_key(new, || [0; 16])? } else { key.clone() };
         let checks_all_keys = self.checks_unchanged_keys(key, new_key != *key)?;
-        let value = self.codec.stamped_value(new, self.stamp)?;
+        let keeps = |column: usize| new_key == *key && !changed[column];
+        let Replacement { value, records, replaced_bytes } =
+            self.replacement((key, old), (&new_key, new), keeps)?;
         let columns = old.iter().zip(new).zip(&changed).filter(|(_, changed)| **changed);
         let lost = columns.map(|((old, new), _)| datum_bytes(old).saturating_sub(datum_bytes(new)));
-        self.count_replaced(lost.sum());
+        self.count_replaced(lost.sum::<usize>().max(replaced_bytes));
         self.check_exclusions(Some(old), new, &[key], &new_key)?;
         if new_key == *key {
             let touches_key =
@@ -407,6 +416,7 @@ impl<'a> TableWriter<'a> {
             self.write(new_key.clone(), Some(value), Some(ConflictClass::Exclusive))?;
             locking::note_new_key(self.env, &new_key);
         }
+        records.into_iter().try_for_each(|(key, record)| self.write(key, record, None))?;
         for position in self.codec.secondary() {
             let layout = self.codec.index(position)?;
             let plain = layout.attributes.iter().all(Option::is_some)
@@ -455,7 +465,7 @@ impl<'a> TableWriter<'a> {
             let column = u16::try_from(position).map_err(|_| internal("too many columns"))?;
             deltas.push(Delta { column, amount });
         }
-        let value = self.codec.stamped_value(new, self.stamp)?;
+        let (value, _) = self.encode(None, new, &self.references_of(key, old)?)?;
         self.count(Event::Update);
         self.env.add(RowDelta { key: key.clone(), deltas }, value)?;
         Ok(true)
@@ -514,9 +524,12 @@ impl<'a> TableWriter<'a> {
     fn remove(&self, key: &Bytes, old: &[Datum]) -> SqlResult<()> {
         self.check_unmodified(key, old, "deleted")?;
         self.count(Event::Delete);
-        self.count_replaced(old.iter().map(datum_bytes).sum::<usize>() - size_of_val(old));
+        let references = self.references_of(key, old)?;
+        let decoded_bytes = old.iter().map(datum_bytes).sum::<usize>() - size_of_val(old);
+        self.count_replaced(decoded_bytes.max(total_bytes(&references)));
         locking::lock_key(self.env, key, Mode::KeyWrite)?;
         self.write(key.clone(), None, Some(ConflictClass::Exclusive))?;
+        self.delete_records(key, &references)?;
         for position in self.codec.secondary() {
             for entry in self.entries(position, old, key)?.into_iter().flat_map(|found| found.0) {
                 self.remove_entry(position, entry)?;
@@ -534,7 +547,7 @@ impl<'a> TableWriter<'a> {
         if self.outgoing_keys().iter().all(|key| key.constraint.validated && !moves) {
             return Ok(false);
         }
-        let Some(stored) = self.env.get_latest(key)? else { return Ok(false) };
+        let Some(stored) = self.env.get_stored(key, true)? else { return Ok(false) };
         crate::row_versions::is_own(self.env, &stored)
     }
 

@@ -283,19 +283,17 @@ fn right_rows(
     let mut rights = Batch::with_capacity(found.len(), join.scan.columns.len());
     let mut owners = Vec::with_capacity(found.len());
     if reads_rows(&join.scan, codec)? {
-        for Found { left, row } in found {
-            owners.extend(decoder.push_row(&row.key, &row.value, &mut rights)?.then_some(*left));
-        }
+        let rows = found.iter().map(|found| (&found.row.key, &found.row.value));
+        decoder.push_stored(rows, &mut rights, |at| owners.push(found[at].left))?;
     } else if join.scan.index_only {
         for Found { left, row } in found {
             owners.extend(decoder.push_entry(&row.key, &row.value, &mut rights)?.then_some(*left));
         }
     } else {
         let keys = row_keys(codec, found.iter().map(|found| &found.row))?;
-        for ((key, value), found) in keys.iter().zip(fetch_rows(codec, &keys, context)?).zip(found)
-        {
-            owners.extend(decoder.push_row(key, &value, &mut rights)?.then_some(found.left));
-        }
+        let values = fetch_rows(codec, &keys, context)?;
+        let rows = keys.iter().zip(&values);
+        decoder.push_stored(rows, &mut rights, |at| owners.push(found[at].left))?;
     }
     Ok((owners, rights))
 }

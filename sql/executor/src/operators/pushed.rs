@@ -22,6 +22,7 @@ use crate::evaluate::direct::{self, Test};
 use crate::evaluate::{Caches, InSet, Scope, constant_sets, is_true};
 use crate::inspect::{is_pushable, mark_columns};
 use crate::keys::{FastMap, normalize};
+use crate::large_values::needs_loading;
 use crate::operators::integer_filter::IntegerComparison;
 use crate::operators::parallel_scan::boxed;
 use crate::operators::pushdown::is_summary;
@@ -391,6 +392,8 @@ impl RowFilter for PushedFilter {
             Ok(false) => Ok(Filtered::Drop),
             // Another node has already filtered the rows that a summary stands for.
             Err(_) if is_summary(value) => Ok(Filtered::Keep),
+            // The scan tests the row again, once it has loaded its large values.
+            Err(_) if needs_loading(value, &self.program.columns) => Ok(Filtered::Keep),
             Err(error) => Err(boxed(error)),
         }
     }

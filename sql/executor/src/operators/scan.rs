@@ -15,7 +15,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use planner::plan::Scan;
+use planner::plan::{Scan, ScanColumn};
 use protocol::key::PRIMARY_INDEX;
 use protocol::storage::{RowFilter, ScanCursor};
 use protocol::threshold::Threshold;
@@ -28,6 +28,7 @@ use self::remote::RemoteScan;
 use crate::batch::Batch;
 use crate::context::{Context, internal, read_error};
 use crate::environment::ReadRequest;
+use crate::large_values::{ScanTests, Wanted};
 use crate::memory::Reservation;
 use crate::node::BATCH_ROWS;
 use crate::operators::bitmap::bitmap_ranges;
@@ -505,12 +506,34 @@ impl ScanState {
         };
         let request = ReadRequest { start, end, direction: scan.direction, filter, limit };
         self.looked_at = request.limit.is_none().then_some(0);
-        let cursor = self.cursor.insert(context.scan(request)?);
+        let cursor = self.cursor.insert(match &self.prepared {
+            Some(prepared) if from_rows => open_rows(scan, &prepared.reader, request, context)?,
+            _ => context.scan(request)?,
+        });
         if let (Some(remote), Some(prepared)) = (&mut self.remote, &self.prepared) {
             remote.push_down(&mut **cursor, scan, (prepared, from_rows), context);
         }
         Ok(())
     }
+}
+
+/// Opens a scan of a table's rows that loads the large values of the scan's columns.
+fn open_rows(
+    scan: &Scan,
+    reader: &RowReader,
+    request: ReadRequest,
+    context: &Context,
+) -> SqlResult<Box<dyn ScanCursor>> {
+    let is_read = |column: &usize| scan.columns.contains(&ScanColumn::Attribute(*column));
+    if !reader.codec.unbounded_columns().iter().any(is_read) {
+        return context.scan(request);
+    }
+    let limited = (request.filter.is_some() && request.limit.is_some())
+        .then(|| (Arc::clone(context.shared_env()), request.clone()));
+    let tests = ScanTests { reader: reader.clone(), filter: request.filter.clone(), limited };
+    let wanted = Wanted::Only { columns: Arc::clone(&reader.columns), unread: scan.unread.clone() };
+    let rows = context.scan(request)?;
+    Ok(context.env().large_values(false).tested_cursor(rows, wanted, tests))
 }
 
 /// Returns the position of the index that the scan uses; `None` for a sequential scan.

@@ -30,6 +30,7 @@ fn scan(relation: &Arc<Relation>) -> Scan {
         limit: None,
         bitmap: None,
         nearest: None,
+        unread: Vec::new(),
     }
 }
 

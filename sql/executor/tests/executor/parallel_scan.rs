@@ -53,6 +53,7 @@ fn scan(relation: &Arc<catalog::Relation>, direction: Direction, filter: Option<
         limit: None,
         bitmap: None,
         nearest: None,
+        unread: Vec::new(),
     };
     plan(Operator::Scan(Box::new(scan)), 2)
 }
@@ -244,6 +245,7 @@ fn partial_aggregation_matches_serial_aggregation() {
                     limit: None,
                     bitmap: None,
                     nearest: None,
+                    unread: Vec::new(),
                 };
                 let mut plan = plan(Operator::Scan(Box::new(scan)), 3);
                 plan.estimate.rows = f64::from(ROWS);

@@ -58,6 +58,7 @@ impl Numbers {
             limit: None,
             bitmap: None,
             nearest: None,
+            unread: Vec::new(),
         };
         let mut plan = plan(Operator::Scan(Box::new(scan)), 3);
         plan.estimate.rows = f64::from(ROWS);

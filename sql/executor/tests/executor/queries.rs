@@ -268,6 +268,7 @@ fn index_joins_match_reference_implementation() {
                 limit: None,
                 bitmap: None,
                 nearest: None,
+                unread: Vec::new(),
             };
             let join = IndexJoin { left: values(&left), kind, scan, condition: None };
             let rows = query(plan(Operator::IndexJoin(Box::new(join)), 3), &env).expect("valid");
@@ -344,6 +345,7 @@ fn point_lookup_fast_path_matches_general_path() {
         limit: None,
         bitmap: None,
         nearest: None,
+        unread: Vec::new(),
     };
     let statement = statement(plan(Operator::Scan(Box::new(scan)), 1), StatementKind::Select);
     let shared: Arc<dyn Environment> = env;

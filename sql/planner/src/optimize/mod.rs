@@ -49,5 +49,6 @@ pub mod shaping;
 mod stable_values;
 pub mod sublinks;
 pub mod system_catalogs;
+mod unread;
 mod using_columns;
 mod windows;

@@ -8,6 +8,7 @@ use super::inline_ctes::inline_ctes;
 use super::invariants::write_runs_volatile_code;
 use super::physical::{Need, Physical, Planner};
 use super::row_goal::cursor_goal;
+use super::unread;
 use crate::CatalogView;
 use crate::bind::BoundStatement;
 use crate::expression::Expr;
@@ -124,7 +125,8 @@ fn plan_bound(planner: &mut Planner<'_>, bound: Bound, is_cursor: bool) -> SqlRe
     }
 }
 
-fn plan_update(planner: &mut Planner<'_>, update: BoundUpdate) -> SqlResult<Plan> {
+fn plan_update(planner: &mut Planner<'_>, mut update: BoundUpdate) -> SqlResult<Plan> {
+    planner.unread = unread::of_update(planner, &mut update);
     let count = update.target.relation.columns.len();
     let mut extra: Vec<Expr> =
         update.assignments.iter().map(|assignment| assignment.1.clone()).collect();
@@ -158,7 +160,8 @@ fn plan_update(planner: &mut Planner<'_>, update: BoundUpdate) -> SqlResult<Plan
     Ok(finished(Operator::Update(Box::new(node)), columns, estimate))
 }
 
-fn plan_delete(planner: &mut Planner<'_>, delete: BoundDelete) -> SqlResult<Plan> {
+fn plan_delete(planner: &mut Planner<'_>, mut delete: BoundDelete) -> SqlResult<Plan> {
+    planner.unread = unread::of_delete(planner, &mut delete);
     let count = delete.target.relation.columns.len();
     let extra: Vec<Expr> =
         delete.returning.as_ref().map_or_else(Vec::new, |returning| returning.expressions.clone());

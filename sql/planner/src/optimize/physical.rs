@@ -125,6 +125,7 @@ pub struct Planner<'a> {
     pub(super) evaluations: f64,
     /// Whether code that can change a setting may run between two rows of the statement.
     pub(super) settings_may_change: bool,
+    pub(super) unread: super::unread::Unread,
     /// The estimated rows of each WITH query.
     cte_rows: Vec<f64>,
     /// The estimated rows of the working table of each recursive query.
@@ -143,6 +144,7 @@ impl<'a> Planner<'a> {
             runs: 1.0,
             evaluations: UNKNOWN_EVALUATIONS,
             settings_may_change: true,
+            unread: None,
             cte_rows: Vec::new(),
             working_rows: Vec::new(),
         }
@@ -449,6 +451,11 @@ impl<'a> Planner<'a> {
         for value in ranges.iter_mut().flat_map(IndexRange::values_mut) {
             self.finish(value, left)?;
         }
+        let unread = match &self.unread {
+            Some((first, unread)) if *first == table.first => unread.clone(),
+            _ if access.bitmap.is_some() || self.settings.is_reference => Vec::new(),
+            _ => super::unread::tested_for_null(table, &access.rest, need),
+        };
         let mut rest = access.rest;
         key_lists::hash_lists(self, &mut rest);
         let mut filter = ordered_conjunction(rest);
@@ -472,6 +479,7 @@ impl<'a> Planner<'a> {
             limit: None,
             bitmap,
             nearest: None,
+            unread,
         };
         Ok((scan, layout, access.order, access.estimate))
     }

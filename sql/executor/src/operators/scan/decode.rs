@@ -3,16 +3,20 @@
 //! Each condition of the scan's filter is tested as soon as its columns are decoded. The other
 //! columns are decoded only for the rows that pass.
 
+use bytes::Bytes;
 use encoding::RowView;
 use planner::expression::Expr;
 use planner::plan::{Scan, ScanColumn};
 use planner::walk;
+use protocol::storage::StoredRow;
 use smallvec::SmallVec;
 use types::{Datum, Row, SqlResult};
 
 use crate::batch::Batch;
 use crate::context::{Context, internal};
 use crate::evaluate::is_true;
+use crate::inspect::is_pushable;
+use crate::large_values::{Wanted, needs_loading};
 use crate::rows::{RowCodec, split_entry};
 
 /// Decodes and filters the rows of one batch.
@@ -70,6 +74,51 @@ impl<'a> Decoder<'a> {
 
     pub fn push_row(&mut self, key: &[u8], value: &[u8], batch: &mut Batch) -> SqlResult<bool> {
         self.push_view(key, &RowView::new(value)?, batch)
+    }
+
+    /// As [`Decoder::push_row`], for rows whose large values are not loaded yet. Calls `passed` with
+    /// the position of each row that passes the filter. Returns the size of the rows.
+    pub fn push_stored<'r>(
+        &mut self,
+        rows: impl Iterator<Item = (&'r Bytes, &'r Bytes)>,
+        batch: &mut Batch,
+        mut passed: impl FnMut(usize),
+    ) -> SqlResult<usize> {
+        let (mut waiting, mut positions, mut bytes) = (Vec::new(), Vec::new(), 0);
+        for (position, (key, value)) in rows.enumerate() {
+            let is_incomplete = needs_loading(value, &self.scan.columns);
+            if waiting.is_empty() && !is_incomplete {
+                bytes += value.len();
+                if self.push_row(key, value, batch)? {
+                    passed(position);
+                }
+            } else if !is_incomplete || !self.fails_before_loading(key, value) {
+                waiting.push(StoredRow { key: key.clone(), value: value.clone() });
+                positions.push(position);
+            }
+        }
+        let mut done = 0;
+        while done < waiting.len() {
+            self.context.check_interrupts()?;
+            let values = self.context.env().large_values(false);
+            let count = values.load_first(&mut waiting[done..], &Wanted::of_scan(self.scan))?;
+            for (row, position) in waiting[done..done + count].iter_mut().zip(&positions[done..]) {
+                let value = std::mem::take(&mut row.value);
+                bytes += value.len();
+                if self.push_row(&row.key, &value, batch)? {
+                    passed(*position);
+                }
+            }
+            done += count;
+        }
+        Ok(bytes)
+    }
+
+    /// Whether the filter rejects a row by the columns that are stored in it.
+    fn fails_before_loading(&mut self, key: &[u8], value: &[u8]) -> bool {
+        !self.conditions.is_empty()
+            && self.conditions.iter().all(is_pushable)
+            && matches!(self.push_row(key, value, &mut Batch::new()), Ok(false))
     }
 
     /// As [`Decoder::push_row`], for an entry of an index-only scan.

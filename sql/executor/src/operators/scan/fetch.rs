@@ -54,18 +54,14 @@ pub(crate) fn read_points(
         keys => context.multi_get(keys)?,
     };
     let count = values.iter().flatten().count();
-    let found = keys.into_iter().zip(values);
-    let found = found.filter_map(|(key, value)| Some(StoredRow { key, value: value? }));
     if !from_rows {
+        let found = keys.into_iter().zip(values);
+        let found = found.filter_map(|(key, value)| Some(StoredRow { key, value: value? }));
         return read_entries(scan, codec, &found.collect::<Vec<_>>(), context, batch);
     }
     batch.reserve(count, scan.columns.len());
-    let (mut decoder, mut bytes) = (Decoder::new(scan, codec, scan.filter.as_ref(), context), 0);
-    for row in found {
-        bytes += row.value.len();
-        decoder.push_row(&row.key, &row.value, batch)?;
-    }
-    Ok(bytes)
+    let found = keys.iter().zip(&values).filter_map(|(key, value)| Some((key, value.as_ref()?)));
+    Decoder::new(scan, codec, scan.filter.as_ref(), context).push_stored(found, batch, drop)
 }
 
 /// Converts index entries to output rows, fetching the rows unless the scan is index-only. Returns
@@ -97,12 +93,9 @@ pub(super) fn read_rows(
     batch: &mut Batch,
 ) -> SqlResult<usize> {
     batch.reserve(keys.len(), scan.columns.len());
-    let (mut decoder, mut bytes) = (Decoder::new(scan, codec, scan.filter.as_ref(), context), 0);
-    for (key, value) in keys.iter().zip(fetch_rows(codec, keys, context)?) {
-        bytes += value.len();
-        decoder.push_row(key, &value, batch)?;
-    }
-    Ok(bytes)
+    let values = fetch_rows(codec, keys, context)?;
+    let mut decoder = Decoder::new(scan, codec, scan.filter.as_ref(), context);
+    decoder.push_stored(keys.iter().zip(&values), batch, drop)
 }
 
 /// The keys of the rows that index entries point to.

@@ -12,6 +12,7 @@ use catalog::{
     Column, Generated, Index, IndexColumn, IndexKey, IndexState, Relation, RelationKind,
 };
 use executor::environment::{DeferredCheck, Environment, ReadRequest};
+use executor::large_values::{LargeValues, ReadPoint, RecordSource};
 use executor::{Execution, RowCodec};
 use functions::EvalContext;
 use functions::context::NoSession;
@@ -162,32 +163,39 @@ impl EvalContext for MemoryEnv {
     }
 }
 
+struct NoRecords;
+
+impl RecordSource for NoRecords {
+    fn records(&self, keys: &[Bytes], _at: ReadPoint) -> SqlResult<Vec<Option<Bytes>>> {
+        Ok(vec![None; keys.len()])
+    }
+}
+
 impl Environment for MemoryEnv {
     fn settings_version(&self) -> u64 {
         0
     }
 
-    fn get(&self, key: &[u8]) -> SqlResult<Option<Bytes>> {
-        Ok(self.rows.lock().get(key).cloned())
+    fn get_stored(&self, key: &[u8], latest: bool) -> SqlResult<Option<Bytes>> {
+        let own = latest.then(|| self.statement.lock().get(key).cloned()).flatten();
+        Ok(own.unwrap_or_else(|| self.rows.lock().get(key).cloned()))
     }
 
-    fn multi_get(&self, keys: &[Bytes]) -> SqlResult<Vec<Option<Bytes>>> {
-        keys.iter().map(|key| self.get(key)).collect()
+    fn multi_get_stored(&self, keys: &[Bytes]) -> SqlResult<Vec<Option<Bytes>>> {
+        keys.iter().map(|key| self.get_stored(key, false)).collect()
     }
 
-    fn scan(&self, request: ReadRequest) -> SqlResult<Box<dyn ScanCursor>> {
-        self.open(request, false)
+    fn scan_stored(&self, request: ReadRequest, latest: bool) -> SqlResult<Box<dyn ScanCursor>> {
+        self.open(request, latest)
     }
 
-    fn get_latest(&self, key: &[u8]) -> SqlResult<Option<Bytes>> {
-        match self.statement.lock().get(key) {
-            Some(value) => Ok(value.clone()),
-            None => self.get(key),
-        }
+    fn large_values(&self, _latest: bool) -> LargeValues {
+        let at = ReadPoint { snapshot: protocol::Timestamp::ZERO, step: 0 };
+        LargeValues { source: Arc::new(NoRecords), at }
     }
 
-    fn scan_latest(&self, request: ReadRequest) -> SqlResult<Box<dyn ScanCursor>> {
-        self.open(request, true)
+    fn stores_large_values_apart(&self) -> bool {
+        false
     }
 
     fn written_by_statement(&self, key: &[u8]) -> bool {

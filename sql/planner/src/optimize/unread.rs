@@ -1,0 +1,147 @@
+//! Finds the columns that a scan returns although nothing reads their values, as for the target of
+//! an UPDATE or DELETE. Their large values, which are stored apart from the row, need not be loaded.
+
+use types::oid;
+
+use super::physical::{Need, Planner};
+use crate::expression::Expr;
+use crate::logical::{BoundDelete, BoundUpdate, ColumnId, Logical, Table};
+use crate::plan::Target;
+use crate::{tree, walk};
+
+/// The first column id of the target's scan, and the positions of its unread columns.
+pub(super) type Unread = Option<(ColumnId, Vec<usize>)>;
+
+/// Whether only the statement itself sees the rows that it changes, and they are all in one table.
+fn is_simple(planner: &Planner<'_>, target: &Target) -> bool {
+    let (relation, columns) = (&target.relation, &planner.columns);
+    relation.triggers.is_empty()
+        && !relation.is_partitioned()
+        && relation.inheritance.children().is_empty()
+        && (columns.routines.is_empty() || !columns.effects.is_volatile)
+        && !planner.settings.is_reference
+}
+
+/// For each column of a table, whether it is read.
+struct Reads(Vec<bool>);
+
+impl Reads {
+    /// Marks the column `id` of a row whose columns are numbered from `first`.
+    fn column(&mut self, first: ColumnId, id: ColumnId) {
+        if let Some(is_read) = id.checked_sub(first).and_then(|at| self.0.get_mut(at)) {
+            *is_read = true;
+        }
+    }
+
+    fn expression(&mut self, first: ColumnId, expr: &Expr) {
+        walk::columns(expr, &mut |id| self.column(first, id));
+    }
+
+    fn any_in(&self, expr: &Expr) -> bool {
+        !walk::all_columns(expr, &|id| self.0.get(id) == Some(&false))
+    }
+
+    /// Marks what the input reads, and what foreign keys and index maintenance need. `changed` has
+    /// the columns that an UPDATE may change.
+    fn of_write(
+        &mut self,
+        target: &Target,
+        input: &mut Logical,
+        old: ColumnId,
+        changed: Option<&Reads>,
+    ) {
+        let mut used = Vec::new();
+        tree::used_columns(input, &mut used);
+        used.into_iter().for_each(|id| self.column(old, id));
+        let outgoing = target.outgoing.iter().flat_map(|key| &key.columns);
+        let incoming = target.incoming.iter().flat_map(|key| &key.columns);
+        outgoing.chain(incoming).for_each(|column| self.column(0, *column));
+        for bound in &target.indexes {
+            let is_unchanged = |key: &Expr| {
+                matches!(key, Expr::Column { .. }) && changed.is_some_and(|all| !all.any_in(key))
+            };
+            // Only these indexes accept large values.
+            let is_skipped = (bound.index.is_inverted() || bound.index.is_vector())
+                && bound
+                    .index
+                    .columns
+                    .iter()
+                    .all(|one| matches!(one.key, catalog::IndexKey::Column(_)))
+                && bound.index.include.is_empty()
+                && bound.predicate.is_none()
+                && bound.keys.iter().all(is_unchanged);
+            if !is_skipped {
+                bound.keys.iter().chain(&bound.predicate).for_each(|key| self.expression(0, key));
+                bound.index.include.iter().for_each(|number| self.column(1, *number as usize));
+            }
+        }
+    }
+
+    fn unread(self, old: ColumnId) -> Unread {
+        Some((old, (0..self.0.len()).filter(|column| !self.0[*column]).collect()))
+    }
+}
+
+/// Also drops the generated columns that the update cannot change from its target.
+pub(super) fn of_update(planner: &Planner<'_>, update: &mut BoundUpdate) -> Unread {
+    let BoundUpdate { target, input, old, new, .. } = update;
+    if !is_simple(planner, target) || !update.view_checks.is_empty() {
+        return None;
+    }
+    let mut changed = Reads(vec![false; target.relation.columns.len()]);
+    update.assignments.iter().for_each(|(column, _)| changed.column(0, *column));
+    target.generated.retain(|(column, expr)| changed.0[*column] || changed.any_in(expr));
+    target.generated.iter().for_each(|(column, _)| changed.column(0, *column));
+    let mut keys = target.indexes.iter().filter(|one| one.index.primary).flat_map(|one| &one.keys);
+    if keys.any(|key| changed.any_in(key)) {
+        return None;
+    }
+    // An assigned value is compared with the old one, so that it is written only if it differs.
+    let mut reads = Reads(changed.0.clone());
+    reads.of_write(target, input, *old, Some(&changed));
+    let checks = target.checks.iter().map(|check| &check.condition);
+    let bounds = target.bounds.iter().flat_map(|bound| &bound.key);
+    let generated = target.generated.iter().map(|(_, expr)| expr);
+    checks.chain(bounds).chain(generated).for_each(|expr| reads.expression(0, expr));
+    let values = update.assignments.iter().map(|(_, expr)| expr);
+    let returned = update.returning.iter().flat_map(|returning| &returning.expressions);
+    for expr in values.chain(returned).chain(update.policy_checks.iter().map(|one| &one.condition))
+    {
+        reads.expression(*old, expr);
+        reads.expression(*new, expr);
+    }
+    reads.unread(*old)
+}
+
+pub(super) fn of_delete(planner: &Planner<'_>, delete: &mut BoundDelete) -> Unread {
+    let BoundDelete { target, input, old, returning } = delete;
+    if !is_simple(planner, target) {
+        return None;
+    }
+    let mut reads = Reads(vec![false; target.relation.columns.len()]);
+    reads.of_write(target, input, *old, None);
+    let returned = returning.iter().flat_map(|returning| &returning.expressions);
+    returned.for_each(|expr| reads.expression(*old, expr));
+    reads.unread(*old)
+}
+
+/// The positions of the columns that only one of a scan's `conditions` uses, to test them for NULL.
+pub(super) fn tested_for_null(table: &Table, conditions: &[Expr], need: &Need) -> Vec<usize> {
+    // The test of a composite value looks at its fields.
+    let scalars = [oid::TEXT, oid::VARCHAR, oid::BYTEA, oid::JSON, oid::JSONB, oid::VECTOR];
+    let tested = |condition: &Expr| match condition {
+        Expr::IsNull { operand, .. } => match **operand {
+            Expr::Column { index, ty } if scalars.contains(&ty.oid) => Some(index),
+            _ => None,
+        },
+        _ => None,
+    };
+    let is_unread = |id: &ColumnId| {
+        let ignores =
+            |one: &Expr| tested(one).is_some() || walk::all_columns(one, &|used| used != *id);
+        (table.first..table.row_key()).contains(id)
+            && !need.has(*id)
+            && conditions.iter().all(ignores)
+    };
+    conditions.iter().filter_map(tested).filter(is_unread).map(|id| id - table.first).collect()
+}
