@@ -179,6 +179,7 @@ pub fn catch_up_in_function(environment: &StatementEnvironment) -> SqlResult<()>
     }
     if environment.catalog_pin.is_free()
         && may_cross_ddl(&environment.services, &environment.transaction)
+        && !crate::governor::is_in_session_task()
     {
         // A function cannot replace the transaction's catalog itself, so ask the session to do it.
         return session_requests::send(environment, session_requests::Operation::CatchUp).map(drop);

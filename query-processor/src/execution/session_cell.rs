@@ -66,6 +66,16 @@ struct Inner {
     /// transaction, for example by DDL or COMMIT. The second field holds what the latest
     /// replacement produced, and is cleared when the transaction ends.
     changed: (u64, Option<FunctionChange>),
+    /// See [`SessionCell::epoch`].
+    epoch: u64,
+    /// The highest epoch so far.
+    last_epoch: u64,
+}
+
+/// A copy of the session's settings, with the epoch that they belong to.
+pub struct SavedSettings {
+    settings: Settings,
+    epoch: u64,
 }
 
 /// The session's current role, as resolved in one version of the catalog.
@@ -108,12 +118,6 @@ impl Undo {
 }
 
 impl Inner {
-    /// Computes the value that [`SessionCell::epoch`] returns. The counter in `changed` and the
-    /// settings epoch only grow, so their sum changes whenever one of them does.
-    fn epoch(&self) -> u64 {
-        self.changed.0 + self.settings.epoch()
-    }
-
     /// Applies `assignment`, and returns the assignment that restores the previous value.
     fn assign(&mut self, assignment: Assignment) -> Assignment {
         match assignment {
@@ -183,7 +187,7 @@ impl SessionCell {
         reset.insert("is_superuser".to_owned(), if superuser { "on" } else { "off" }.to_owned());
         let settings = Settings::new(state.settings.clone(), reset);
         let cell = SessionCell {
-            epoch: AtomicU64::new(settings.epoch()),
+            epoch: AtomicU64::new(0),
             database: state.database.clone(),
             mailbox,
             login: state.session_user_oid,
@@ -209,6 +213,8 @@ impl SessionCell {
                 resolved_role: None,
                 cost_settings: None,
                 changed: (0, None),
+                epoch: 0,
+                last_epoch: 0,
             }),
             requester: Mutex::new(None),
             temporary: TemporaryObjects::of(state),
@@ -233,13 +239,36 @@ impl SessionCell {
     /// copy of the epoch, and the count of the session's memory.
     fn change<T>(&self, apply: impl FnOnce(&mut Inner) -> T) -> T {
         let mut inner = self.inner.lock();
+        let before = (inner.settings.epoch(), inner.changed.0);
         let result = apply(&mut inner);
-        self.epoch.store(inner.epoch(), Ordering::Release);
-        let Inner { settings, settings_charge, undo_bytes, undo_charge, .. } = &mut *inner;
+        if before != (inner.settings.epoch(), inner.changed.0) {
+            inner.last_epoch += 1;
+            inner.epoch = inner.last_epoch;
+        }
+        self.publish(&mut inner);
+        result
+    }
+
+    fn publish(&self, inner: &mut Inner) {
+        self.epoch.store(inner.epoch, Ordering::Release);
+        let Inner { settings, settings_charge, undo_bytes, undo_charge, .. } = inner;
         settings_charge.set(coarse(settings.bytes()));
         undo_charge.set(coarse(*undo_bytes));
         self.resources.memory.set_limit(settings.role_limits().memory_bytes);
-        result
+    }
+
+    pub fn save_settings(&self) -> SavedSettings {
+        let inner = self.inner.lock();
+        SavedSettings { settings: inner.settings.clone(), epoch: inner.epoch }
+    }
+
+    /// Exchanges the session's settings and epoch with `other`. Only the settings may have changed
+    /// between the two epochs, and without undo records.
+    pub fn swap_settings(&self, other: &mut SavedSettings) {
+        let mut inner = self.inner.lock();
+        std::mem::swap(&mut inner.settings, &mut other.settings);
+        std::mem::swap(&mut inner.epoch, &mut other.epoch);
+        self.publish(&mut inner);
     }
 
     /// Saves the session state into `state`, so that another query processor can take over the
@@ -357,14 +386,14 @@ impl SessionCell {
 
     /// Changes whenever a setting changes.
     pub fn settings_epoch(&self) -> u64 {
-        self.inner.lock().settings.epoch()
+        self.inner.lock().epoch
     }
 
     /// The current role, cached until a setting, the role or the catalog changes. On a cache miss
     /// the role's name is read from the catalog, because the role may have been renamed.
     pub fn current_role(&self, catalog: &Arc<Catalog>) -> CurrentRole {
         let mut inner = self.inner.lock();
-        let (epoch, oid) = (inner.settings.epoch(), inner.current_user.0);
+        let (epoch, oid) = (inner.epoch, inner.current_user.0);
         if let Some(known) = &inner.resolved_role {
             let same_catalog = std::ptr::eq(known.catalog.as_ptr(), Arc::as_ptr(catalog));
             if known.epoch == epoch && known.role.oid == oid && same_catalog {
@@ -383,7 +412,7 @@ impl SessionCell {
     /// The planner's cost parameters, cached until a setting changes.
     pub fn cost_settings(&self) -> cost::Settings {
         let mut inner = self.inner.lock();
-        let epoch = inner.settings.epoch();
+        let epoch = inner.epoch;
         match inner.cost_settings {
             Some((known, settings)) if known == epoch => settings,
             _ => {
@@ -495,8 +524,8 @@ impl SessionCell {
         self.inner.lock().changed.0
     }
 
-    /// The sum of [`SessionCell::change_epoch`] and [`SessionCell::settings_epoch`], read without a
-    /// lock. It changes whenever one of them does.
+    /// Identifies the state of the settings and of [`SessionCell::change_epoch`], and is read without
+    /// a lock. An epoch recurs only if [`SessionCell::swap_settings`] restores its state.
     #[inline]
     pub fn epoch(&self) -> u64 {
         self.epoch.load(Ordering::Acquire)
@@ -648,7 +677,7 @@ impl SessionCell {
     /// differ from those last sent. `None` if no setting has changed since the last call.
     pub fn take_reports(&self) -> Option<Vec<(&'static str, String)>> {
         let mut inner = self.inner.lock();
-        let epoch = inner.settings.epoch();
+        let epoch = inner.epoch;
         let mut changed = Vec::new();
         if inner.reported_epoch.replace(epoch) == Some(epoch) {
             return None;
@@ -717,6 +746,18 @@ mod tests {
             change();
             assert_eq!(cell.epoch(), cell.settings_epoch());
         }
+    }
+
+    #[test]
+    fn epoch_recurs_only_with_its_settings() {
+        let cell = cell();
+        let (mut other, outer) = (cell.save_settings(), shown(&cell));
+        cell.put_setting("work_mem", Some("1024".to_owned()));
+        let epochs = [other.epoch, cell.epoch()];
+        cell.swap_settings(&mut other);
+        assert_eq!(([cell.epoch(), other.epoch], shown(&cell)), (epochs, outer));
+        cell.put_setting("work_mem", Some("2048".to_owned()));
+        assert!(!epochs.contains(&cell.epoch()));
     }
 
     #[test]

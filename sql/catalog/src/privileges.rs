@@ -206,8 +206,12 @@ pub fn has_relation_privilege(
             }
             _ => false,
         };
-    by_role
-        || holds(catalog, role, relation.owner, &relation_grants(relation), privilege, grant_option)
+    let is_granted =
+        |grants: &[Grant]| holds(catalog, role, relation.owner, grants, privilege, grant_option);
+    match &relation.grants {
+        Some(grants) => by_role || is_granted(grants),
+        None => by_role || is_superuser(catalog, role) || is_granted(&relation_grants(relation)),
+    }
 }
 
 /// Whether the role holds a privilege on one column, through a grant on the column or on the whole

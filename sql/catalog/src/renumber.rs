@@ -27,8 +27,8 @@ pub fn renumbered<T: Serialize + serde::de::DeserializeOwned>(
 /// Returns every OID that occurs in the descriptor: its own, the OIDs of its parts (such as
 /// indexes), and the OIDs of the objects that it refers to.
 pub fn oids_in(descriptor: &Descriptor) -> BTreeSet<Oid> {
-    let new = &HashMap::new();
-    let mut writer = Writer { out: Vec::new(), new, in_non_oid_field: false, seen: Vec::new() };
+    let (new, out, seen) = (&HashMap::new(), Vec::with_capacity(2_048), Vec::with_capacity(128));
+    let mut writer = Writer { out, new, in_non_oid_field: false, seen };
     descriptor.serialize(&mut writer).expect("descriptors always serialize");
     writer.seen.into_iter().collect()
 }

@@ -5,6 +5,7 @@ mod bootstrap;
 mod encoding;
 mod history;
 mod lookups;
+mod relation_parts;
 mod stored;
 mod type_numbers;
 
@@ -12,6 +13,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use bytes::Bytes;
 use functions::{BuiltinTypes, CastDef, TypeCatalog, TypeFacts, TypeKind};
 use protocol::{TableId, Timestamp};
 use rpds::{HashTrieMapSync, RedBlackTreeMapSync, RedBlackTreeSetSync};
@@ -20,7 +22,7 @@ use types::{Oid, oid};
 pub use self::bootstrap::bootstrap_descriptors;
 pub use self::encoding::descriptor_key;
 use crate::collations::Collation;
-use crate::databases::DATABASE_OWNER;
+use crate::databases::{DATABASE_OWNER, key_in};
 use crate::descriptor::{
     Database, Descriptor, Extension, Relation, RelationKind, Role, Routine, Schema, UserType,
     UserTypeKind,
@@ -259,6 +261,23 @@ impl Catalog {
         self.databases.get(&oid).map(|database| Descriptor::Database((**database).clone()))
     }
 
+    /// Whether `oid` has a stored descriptor.
+    pub fn has_descriptor(&self, oid: Oid) -> bool {
+        self.contains(oid) && self.relations.get(&oid).is_none_or(|one| !one.is_virtual())
+    }
+
+    /// The key under which the descriptor of `oid` is stored, if it has one.
+    pub fn key_of(&self, oid: Oid) -> Option<Bytes> {
+        let is_shared = self.roles.contains_key(&oid) || self.databases.contains_key(&oid);
+        let database = if is_shared { BOOTSTRAP_DATABASE } else { self.database };
+        self.has_descriptor(oid).then(|| key_in(database, descriptor_key(oid)))
+    }
+
+    /// Whether `oid` has a descriptor that belongs to one session.
+    pub fn is_temporary(&self, oid: Oid) -> bool {
+        oid == TEMPORARY_SCHEMA || self.temporary.contains(&oid)
+    }
+
     /// Two catalogs with the same stamp differ only in relations and their row security.
     pub fn definitions_stamp(&self) -> u64 {
         self.definitions_stamp
@@ -305,11 +324,7 @@ impl Catalog {
                     Arc::make_mut(parent).inheritance.children.0.remove(&oid);
                 }
             }
-            self.count_constraints(&relation, -1);
-            for index in &relation.indexes {
-                self.index_names.remove_mut(&(relation.schema, index.name.clone()));
-                self.index_owners.remove_mut(&index.oid);
-            }
+            self.unlink_parts(&relation, None);
         }
         self.extensions.remove(&oid);
         take(&mut self.statistics, oid);
@@ -332,9 +347,15 @@ impl Catalog {
         self.databases.remove(&oid);
     }
 
-    fn put(&mut self, descriptor: Descriptor) {
-        self.unlink(descriptor.oid());
-        self.link(descriptor);
+    fn put(&mut self, mut descriptor: Descriptor) {
+        let Some(old) = self.relation_with_same_identity(&descriptor) else {
+            self.unlink(descriptor.oid());
+            return self.link(descriptor);
+        };
+        self.lookups.put(&mut descriptor);
+        if let Descriptor::Relation(new) = descriptor {
+            self.replace_relation(&old, *new);
+        }
     }
 
     /// Adds a descriptor that is new, or whose earlier version has been unlinked.
@@ -402,7 +423,6 @@ impl Catalog {
             }
             Descriptor::Relation(mut relation) => {
                 self.link_inheritance(&mut relation);
-                self.count_constraints(&relation, 1);
                 let name = (relation.schema, relation.name.clone());
                 self.relation_names.insert_mut(name, relation.oid);
                 if relation.type_oid != 0 {
@@ -412,22 +432,8 @@ impl Catalog {
                 if !relation.is_virtual() {
                     self.table_ids.insert_mut(relation.table_id, relation.oid);
                 }
-                for index in &relation.indexes {
-                    let name = (relation.schema, index.name.clone());
-                    self.index_names.insert_mut(name, (relation.oid, index.oid));
-                    self.index_owners.insert_mut(index.oid, relation.oid);
-                }
+                self.link_parts(&relation, None);
                 self.relations.insert_mut(relation.oid, Arc::from(relation));
-            }
-        }
-    }
-
-    fn count_constraints(&mut self, relation: &Relation, change: isize) {
-        for constraint in &relation.constraints {
-            let name = (relation.schema, constraint.name.clone());
-            match self.constraint_names.get(&name).unwrap_or(&0).saturating_add_signed(change) {
-                0 => drop(self.constraint_names.remove_mut(&name)),
-                count => self.constraint_names.insert_mut(name, count),
             }
         }
     }

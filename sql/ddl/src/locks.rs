@@ -262,6 +262,13 @@ pub fn dependencies(catalog: &Catalog, oids: BTreeSet<Oid>) -> BTreeSet<Oid> {
         if !seen.insert(oid) {
             continue;
         }
+        if let Some(relation) = catalog.relation(oid).filter(|relation| !relation.is_virtual()) {
+            if !relation.is_temporary() {
+                found.insert(oid);
+                pending.push(relation.schema);
+            }
+            continue;
+        }
         match catalog.descriptor(oid) {
             Some(object) if object.is_temporary() => {}
             Some(object) => {

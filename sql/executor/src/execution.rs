@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use planner::plan::{Plan, Statement, StatementKind};
+use planner::plan::{Operator, Plan, Statement, StatementKind};
 use types::{Datum, Row, SqlResult};
 
 use crate::batch::{Batch, BatchReader};
@@ -31,7 +31,9 @@ enum Source {
     Live(Box<Node>),
     /// A data-modifying statement that has not been executed yet.
     Unrun,
-    /// The RETURNING rows of a completed modification.
+    /// The operator of a completed modification, and the first batch of its RETURNING rows.
+    Returning(Box<Node>, Option<Batch>),
+    /// The result of a query that has a data-modifying WITH query.
     Rows(Box<RowBuffer>, BufferCursor),
     Done,
 }
@@ -120,6 +122,10 @@ impl Execution {
         }
         let batch = match &mut self.source {
             Source::Live(node) => node.next(&self.statement.root, &self.context)?,
+            Source::Returning(node, first) => match first.take() {
+                None => node.next(&self.statement.root, &self.context)?,
+                first => first,
+            },
             Source::Rows(buffer, cursor) => buffer.read(cursor, BATCH_ROWS.get())?,
             Source::Unrun | Source::Done => None,
         };
@@ -131,9 +137,20 @@ impl Execution {
 
     fn run_modification(&mut self) -> SqlResult<()> {
         self.source = Source::Done;
-        let rows = self.context.collect(&self.statement.root)?;
+        let root = &self.statement.root;
+        // These operators make all their changes, and buffer their rows, before they return one.
+        let source = if matches!(
+            root.operator,
+            Operator::Insert(_) | Operator::Update(_) | Operator::Delete(_) | Operator::Merge(_)
+        ) {
+            let mut node = Node::new(root);
+            let first = node.next(root, &self.context)?;
+            first.map_or(Source::Done, |first| Source::Returning(Box::new(node), Some(first)))
+        } else {
+            Source::Rows(Box::new(self.context.collect(root)?), BufferCursor::default())
+        };
         self.complete()?;
-        self.source = Source::Rows(Box::new(rows), BufferCursor::default());
+        self.source = source;
         Ok(())
     }
 

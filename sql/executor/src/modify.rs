@@ -258,18 +258,18 @@ impl<'a> Modification<'a> {
                     let arbiters = destination.indexes(&on_conflict.arbiters);
                     let updates = matches!(on_conflict.action, ConflictAction::Update { .. });
                     let mut found = writer.find_conflict(&row, &arbiters)?;
-                    while let Some(key) = found.as_ref().filter(|_| updates)
+                    while let Some((key, _)) = found.as_ref().filter(|_| updates)
                         && locking::lock_key(self.context.env(), key, Mode::NoKeyUpdate)?
                     {
                         found = writer.find_conflict(&row, &arbiters)?;
                     }
-                    found.map(|key| (key, on_conflict))
+                    found.map(|found| (found, on_conflict))
                 }
             };
             let is_update = conflicting.is_some();
             let stored = match conflicting {
-                Some((key, on_conflict)) => {
-                    self.conflict((&writers, &destination), insert, on_conflict, key, row)?
+                Some((found, on_conflict)) => {
+                    self.conflict((&writers, &destination), insert, on_conflict, found, row)?
                 }
                 None => {
                     let key = writer.insert(&row)?;
@@ -304,7 +304,7 @@ impl<'a> Modification<'a> {
         (writers, destination): (&Writers<'a>, &Destination<'_, 'a>),
         insert: &Insert,
         on_conflict: &OnConflict,
-        key: Bytes,
+        (key, value): (Bytes, Option<Bytes>),
         proposed: Row,
     ) -> SqlResult<Option<(Row, Bytes)>> {
         let ConflictAction::Update { assignments, condition } = &on_conflict.action else {
@@ -321,12 +321,17 @@ impl<'a> Modification<'a> {
                  duplicate constrained values.",
             ));
         }
-        let value = env.get_latest(&key)?.ok_or_else(|| {
+        let value = match value {
+            None => env.get_latest(&key)?,
+            known => known,
+        };
+        let value = value.ok_or_else(|| {
             SqlError::new(sqlstate::INDEX_CORRUPTED, "the conflicting row was not found")
         })?;
         let writer = destination.writer();
-        let old = destination.to_table_row(writer.codec().decode(&value)?);
-        let mut both = old.clone();
+        let mut new = destination.to_table_row(writer.codec().decode(&value)?);
+        let mut both = Row::with_capacity(2 * new.len());
+        both.extend_from_slice(&new);
         both.extend(destination.to_table_row(proposed));
         let expressions = assignments.iter().map(|assignment| &assignment.1).chain(condition);
         self.add_system_columns(expressions, &mut both, writers, &key)?;
@@ -335,8 +340,8 @@ impl<'a> Modification<'a> {
             return Ok(None);
         }
         let checks = &insert.policy_checks;
-        self.check_policies(checks, CheckedRow::Conflicting, &insert.target, &old)?;
-        let mut new = old.clone();
+        let old = &both[..new.len()];
+        self.check_policies(checks, CheckedRow::Conflicting, &insert.target, old)?;
         for (position, expression) in assignments {
             assign(&mut new, *position, evaluate(expression, &both, &scope)?)?;
         }
@@ -356,7 +361,7 @@ impl<'a> Modification<'a> {
         }
         let allowed =
             |new: &[Datum]| self.check_policies(checks, CheckedRow::Updated, &insert.target, new);
-        let new = writers.update(destination, &key, (&old, new), &[], &allowed)?;
+        let new = writers.update(destination, &key, (old, new), &[], &allowed)?;
         if let Some((new, _)) = &new {
             self.check_view(&insert.view_checks, &insert.target, new)?;
         }
@@ -377,8 +382,8 @@ impl<'a> Modification<'a> {
             if self.context.env().written_by_statement(&key) {
                 return Ok(());
             }
-            let old = row[..width].to_vec();
-            let mut new = old.clone();
+            let old = &row[..width];
+            let mut new = old.to_vec();
             for (position, expression) in &update.assignments {
                 assign(&mut new, *position, evaluate(expression, row, &scope)?)?;
             }
@@ -391,7 +396,7 @@ impl<'a> Modification<'a> {
                 self.check_policies(checks, CheckedRow::Updated, &update.target, new)
             };
             let new =
-                writers.update(&destination, &key, (&old, new), &update.delta_columns, &allowed)?;
+                writers.update(&destination, &key, (old, new), &update.delta_columns, &allowed)?;
             let Some((mut new, key)) = new else { return Ok(()) };
             self.check_view(&update.view_checks, &update.target, &new)?;
             self.affected += 1;
@@ -540,9 +545,9 @@ impl<'a> Modification<'a> {
                 Ok(Some((new, key, "INSERT")))
             }
             (MergeKind::Update(assignments), Some(key)) => {
-                let old = row[..width].to_vec();
-                allowed(CheckedRow::MergeUpdated, &old)?;
-                let mut new = old.clone();
+                let old = &row[..width];
+                allowed(CheckedRow::MergeUpdated, old)?;
+                let mut new = old.to_vec();
                 for (position, expression) in assignments {
                     assign(&mut new, *position, evaluate(expression, row, &scope)?)?;
                 }
@@ -551,7 +556,7 @@ impl<'a> Modification<'a> {
                 }
                 let destination = writers.of_key(key)?;
                 let allowed = |new: &[Datum]| allowed(CheckedRow::Updated, new);
-                let new = writers.update(&destination, key, (&old, new), &[], &allowed)?;
+                let new = writers.update(&destination, key, (old, new), &[], &allowed)?;
                 Ok(new.map(|(new, key)| (new, key, "UPDATE")))
             }
             (MergeKind::Delete, Some(key)) => {

@@ -160,7 +160,7 @@ pub trait Host: Send + Sync {
     /// arguments. Each variable is given as the parts of its possibly qualified name.
     fn call_targets(&self, sql: &str, variables: &[Binding]) -> SqlResult<Vec<Vec<String>>>;
 
-    /// A counter that changes whenever the catalog, the transaction or a setting does.
+    /// A number that changes whenever the catalog, the transaction or a setting does.
     fn epoch(&self) -> u64;
 
     fn setting(&self, name: &str) -> Option<String>;

@@ -24,6 +24,7 @@ mod raise;
 mod results;
 mod scanner;
 mod scopes;
+mod static_sql;
 mod tree;
 mod variables;
 

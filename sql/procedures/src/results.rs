@@ -78,11 +78,23 @@ impl Interpreter {
         let row = match value {
             None => self.output_value(),
             Some(expression) => {
-                let (value, given) = self.evaluate(expression)?;
+                let (value, given) = match self.trigger_row(expression) {
+                    Some(index) => (self.values[index].clone(), self.variables[index].ty),
+                    None => self.evaluate(expression)?,
+                };
                 self.result_value(value, given)?
             }
         };
         self.gather(row)
+    }
+
+    /// The variable of a trigger's `RETURN NEW` or `RETURN OLD`, which needs no plan.
+    fn trigger_row(&self, expression: &Sql) -> Option<usize> {
+        let text = Some(expression.text().trim_ascii());
+        let text = text.filter(|_| self.signature.result.oid == oid::TRIGGER)?;
+        let name = ["new", "old"].into_iter().find(|name| text.eq_ignore_ascii_case(name))?;
+        let index = self.variables.iter().rposition(|variable| variable.name == name)?;
+        (index < self.arguments).then_some(index)
     }
 
     pub(crate) fn require_set(&self, what: &str) -> SqlResult<()> {

@@ -339,10 +339,10 @@ fn each<E>(statements: &[Statement], visit: Visit<'_, E>) -> Result<(), E> {
 }
 
 /// The SQL and the nested statements directly inside one statement.
-struct Children<'a> {
+pub(crate) struct Children<'a> {
     query: Option<&'a str>,
-    expressions: Vec<&'a Sql>,
-    bodies: Vec<&'a [Statement]>,
+    pub expressions: Vec<&'a Sql>,
+    pub bodies: Vec<&'a [Statement]>,
 }
 
 /// Returns the SQL text of a static query. For a dynamic query (EXECUTE), returns `None` instead,
@@ -361,7 +361,7 @@ fn source_text<'a>(source: &'a Source, expressions: &mut Vec<&'a Sql>) -> Option
 
 /// Returns the SQL and the nested statements directly inside a statement. For a nested block it
 /// returns nothing, because [`Block::each_text`] visits that block itself.
-fn children(kind: &Kind) -> Children<'_> {
+pub(crate) fn children(kind: &Kind) -> Children<'_> {
     let mut query = None;
     let mut expressions: Vec<&Sql> = Vec::new();
     let mut bodies: Vec<&[Statement]> = Vec::new();

@@ -84,7 +84,7 @@ impl Interpreter {
     }
 
     /// Creates the variable of a declaration, or reuses the one from its previous execution.
-    fn declared_variable(
+    pub(crate) fn declared_variable(
         &mut self,
         declaration: &Declaration,
         label: Option<&String>,
@@ -141,7 +141,7 @@ impl Interpreter {
         })
     }
 
-    fn declare_alias(
+    pub(crate) fn declare_alias(
         &mut self,
         name: &str,
         original: &str,
@@ -224,10 +224,18 @@ impl Interpreter {
         if names.is_empty() && parts.is_empty() {
             return self.store(index, value, given);
         }
-        let parts: Vec<Part> =
-            names.iter().cloned().map(Part::Field).chain(parts.iter().cloned()).collect();
-        let changed = match parts.as_slice() {
-            [Part::Field(name), rest @ ..] => {
+        let joined: Vec<Part>;
+        let (field, rest) = match (names, parts) {
+            ([], [Part::Field(name), rest @ ..]) | ([name], rest) => (Some(name), rest),
+            ([], _) => (None, parts),
+            ([name, inner @ ..], _) => {
+                joined =
+                    inner.iter().cloned().map(Part::Field).chain(parts.iter().cloned()).collect();
+                (Some(name), &joined[..])
+            }
+        };
+        let changed = match field {
+            Some(name) => {
                 let fields = variable.fields.as_ref().ok_or_else(|| variable.unassigned())?;
                 let position = fields
                     .iter()
@@ -237,7 +245,7 @@ impl Interpreter {
                     self.with_field(&self.values[index], fields, position, rest, (value, given))?;
                 self.host.coerce(row, self.host.base_type(variable.ty).oid, variable.ty)?
             }
-            parts => self.replaced(&self.values[index], variable.ty, parts, (value, given))?,
+            None => self.replaced(&self.values[index], variable.ty, rest, (value, given))?,
         };
         self.values[index] = changed;
         Ok(())

@@ -70,9 +70,7 @@ pub fn record_timestamps(environment: &StatementEnvironment, effects: &DdlEffect
     let Some(mut timestamps) = environment.transaction.timestamps() else { return };
     let is_temporary = |change: &catalog::DescriptorChange| match change {
         catalog::DescriptorChange::Put(descriptor) => descriptor.is_temporary(),
-        catalog::DescriptorChange::Remove(oid) => {
-            environment.catalog.descriptor(*oid).is_some_and(|dropped| dropped.is_temporary())
-        }
+        catalog::DescriptorChange::Remove(oid) => environment.catalog.is_temporary(*oid),
     };
     if !effects.changes.iter().all(is_temporary) {
         timestamps.note_own_ddl();
@@ -92,7 +90,7 @@ pub fn record_timestamps(environment: &StatementEnvironment, effects: &DdlEffect
 /// Makes the commit conflict with a concurrent DROP or redefinition of `objects`.
 pub fn depend_on(environment: &StatementEnvironment, objects: &BTreeSet<Oid>) {
     let (catalog, class) = (&environment.catalog, ConflictClass::KeyShare);
-    for object in objects.iter().filter_map(|oid| catalog.descriptor(*oid)) {
-        environment.transaction.check(Check { key: object.keys_in(catalog.database).0, class });
+    for key in objects.iter().filter_map(|oid| catalog.key_of(*oid)) {
+        environment.transaction.check(Check { key, class });
     }
 }

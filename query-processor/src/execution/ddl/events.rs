@@ -215,19 +215,18 @@ fn name_of(catalog: &Catalog, object: &Descriptor) -> String {
 
 /// The columns, indexes, constraints and triggers that are added or dropped.
 fn relation_changes(old: &Relation, new: &Relation) -> Vec<String> {
-    let parts = |relation: &Relation| -> Vec<String> {
-        let columns = relation.columns.iter().filter(|column| !column.dropped);
-        (columns.map(|column| format!("column {}", column.name)))
-            .chain(relation.indexes.iter().map(|index| format!("index {}", index.name)))
-            .chain(relation.constraints.iter().map(|one| format!("constraint {}", one.name)))
-            .chain(relation.triggers.iter().map(|trigger| format!("trigger {}", trigger.name)))
+    fn parts(relation: &Relation) -> Vec<(&str, &str)> {
+        (relation.live_columns().map(|column| ("column", &*column.name)))
+            .chain(relation.indexes.iter().map(|index| ("index", &*index.name)))
+            .chain(relation.constraints.iter().map(|one| ("constraint", &*one.name)))
+            .chain(relation.triggers.iter().map(|trigger| ("trigger", &*trigger.name)))
             .collect()
-    };
+    }
     let (old, new) = (parts(old), parts(new));
     let dropped = old.iter().filter(|part| !new.contains(part));
     let added = new.iter().filter(|part| !old.contains(part));
-    (dropped.map(|part| format!("dropped {part}")))
-        .chain(added.map(|part| format!("added {part}")))
+    (dropped.map(|(kind, name)| format!("dropped {kind} {name}")))
+        .chain(added.map(|(kind, name)| format!("added {kind} {name}")))
         .collect()
 }
 

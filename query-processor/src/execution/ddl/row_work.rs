@@ -76,8 +76,10 @@ pub fn write_descriptors_as(
         for name in names_after.iter().filter(|name| !names_before.contains(name)) {
             write(name.clone(), Some(Bytes::copy_from_slice(&oid.to_be_bytes())))?;
         }
-        let stored =
-            |one: &Descriptor| one.clone().as_seen_by(database, BOOTSTRAP_DATABASE).encode();
+        let stored = |one: &Descriptor| match one.is_shared() {
+            true => one.clone().as_seen_by(database, BOOTSTRAP_DATABASE).encode(),
+            false => one.encode(),
+        };
         let Some(key) = key_after.or(key_before) else { continue };
         let (value, class) = (after.map(stored), Some(class_of(oid)));
         environment.transaction.write(Write { key, value, class })?;
@@ -505,6 +507,17 @@ fn validate_domain(
     Err(SqlError::new(state, message).column(&column.name))
 }
 
+/// Whether a table is known to have no rows, as is usual in a migration.
+fn is_empty(environment: &StatementEnvironment, table: &Relation) -> SqlResult<bool> {
+    if table.is_partitioned() {
+        return Ok(false);
+    }
+    let mut rows = Vec::new();
+    let more =
+        scan_rows(environment, table)?.next_batch(&mut rows, 1).map_err(errors::from_read)?;
+    Ok(!more && rows.is_empty())
+}
+
 /// Fails if an existing row of `table` violates the foreign key `oid`. If `detached` names a former
 /// partition of the referenced table, only the rows that refer to that partition are violations.
 fn validate_foreign_key(
@@ -518,6 +531,9 @@ fn validate_foreign_key(
     let catalog::ConstraintKind::ForeignKey(key) = &constraint.kind else {
         return Err(missing(oid));
     };
+    if is_empty(environment, &child)? {
+        return Ok(());
+    }
     let parent = relation(environment, key.parent)?;
     let name = |relation: &Relation, number: catalog::AttributeNumber| {
         relation

@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::routines::function_calls::FunctionActivation;
+use crate::execution::routines::set_clauses::RoutineSettings;
 use crate::execution::routines::statements::Call;
 use crate::execution::routines::triggers::TriggerActivation;
 
@@ -33,6 +34,7 @@ pub type Pool<T> = Mutex<Vec<Box<T>>>;
 pub struct IdleActivations {
     pub functions: Pool<FunctionActivation>,
     pub triggers: Pool<TriggerActivation>,
+    pub settings: Pool<RoutineSettings>,
     /// Each environment of a client's statement holds one reference.
     environments: OnceLock<Arc<()>>,
 }
@@ -42,6 +44,17 @@ impl IdleActivations {
     pub fn nested(&self) -> IdleActivations {
         let environments = Arc::clone(self.environments.get_or_init(Arc::default)).into();
         IdleActivations { environments, ..IdleActivations::default() }
+    }
+
+    /// Adds `item` to one of these pools, unless the client's statement has too many environments.
+    pub fn keep<T>(&self, pool: &Pool<T>, item: Box<T>) {
+        if self.environments.get().map_or(0, Arc::strong_count) <= MAXIMUM_ENVIRONMENTS {
+            let mut pool = pool.lock();
+            if pool.len() >= MAXIMUM_IDLE {
+                pool.remove(0);
+            }
+            pool.push(item);
+        }
     }
 }
 
@@ -61,12 +74,7 @@ pub fn resume<T: Activation>(
 /// Ends a call that succeeded, and keeps its activation for the next one if possible.
 pub fn finish<T: Activation>(caller: &StatementEnvironment, activation: Box<T>) {
     let idle = &caller.calls.idle;
-    let environments = idle.environments.get().map_or(0, Arc::strong_count);
-    if activation.call().end(caller) && environments <= MAXIMUM_ENVIRONMENTS {
-        let mut pool = T::pool(idle).lock();
-        if pool.len() >= MAXIMUM_IDLE {
-            pool.remove(0);
-        }
-        pool.push(activation);
+    if activation.call().end(caller) {
+        idle.keep(T::pool(idle), activation);
     }
 }

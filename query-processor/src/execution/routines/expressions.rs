@@ -63,6 +63,10 @@ impl SimpleExpression {
         is_simple.then(|| SimpleExpression { plan, is_element: false, environment, epoch })
     }
 
+    pub fn is_self_contained(&self) -> bool {
+        self.plan.is_self_contained
+    }
+
     fn expression(&self) -> &Expr {
         let whole = only_expression(&self.plan).expect("checked at construction");
         if self.is_element { appended(whole).expect("checked at construction").1 } else { whole }

@@ -113,6 +113,10 @@ impl FunctionActivation {
             && self.columns == called.columns
     }
 
+    pub fn has_set_clauses(&self) -> bool {
+        !self.routine.settings.is_empty()
+    }
+
     pub fn run(
         mut self: Box<Self>,
         caller: &StatementEnvironment,
@@ -131,8 +135,7 @@ impl FunctionActivation {
             values.resize(1, Datum::Null);
         }
         let wants_fields = self.wants_fields;
-        // Undoing a SET clause makes the activation out of date.
-        if is_reusable && self.routine.settings.is_empty() {
+        if is_reusable {
             activations::finish(caller, self);
         }
         let row = |value| match value {

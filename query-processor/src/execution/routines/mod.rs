@@ -13,7 +13,9 @@ mod expressions;
 mod function_calls;
 mod locking;
 pub(crate) mod queries;
+pub(crate) mod self_contained;
 pub(crate) mod session_requests;
+mod set_clauses;
 mod sql_functions;
 pub(crate) mod statements;
 pub(crate) mod triggers;
@@ -33,6 +35,7 @@ use crate::execution::privileges::run_as_owner;
 use crate::execution::privileges::superseded::check_superseded_call;
 use crate::execution::routines::compiled::{Body, Compiled, with_escapes};
 use crate::execution::routines::function_calls::FunctionActivation;
+use crate::execution::routines::set_clauses::SettingOverrides;
 use crate::execution::routines::statements::{Call, refused};
 
 /// The deepest nesting of function calls.
@@ -64,9 +67,8 @@ pub fn run_block(environment: &StatementEnvironment, body: &str) -> SqlResult<()
 /// Runs a user-defined function.
 pub fn call(environment: &StatementEnvironment, called: &RoutineCall<'_>) -> SqlResult<Vec<Row>> {
     // An idle activation has passed the checks below, under the same catalog, role and settings.
-    if let Some(activation) =
-        activations::resume(environment, |idle: &FunctionActivation| idle.serves(called))
-    {
+    let is_ready = |idle: &FunctionActivation| idle.serves(called) && !idle.has_set_clauses();
+    if let Some(activation) = activations::resume(environment, is_ready) {
         return with_stack(environment, || activation.run(environment, called));
     }
     let oid = called.routine;
@@ -87,7 +89,12 @@ pub fn call(environment: &StatementEnvironment, called: &RoutineCall<'_>) -> Sql
     run_as_owner::evaluate(environment, [routine.owner], |environment| {
         with_stack(environment, || {
             let _settings = SettingOverrides::new(environment, routine)?;
-            FunctionActivation::new(environment, routine, called)?.run(environment, called)
+            let fits = |idle: &FunctionActivation| idle.serves(called) && idle.has_set_clauses();
+            let activation = match activations::resume(environment, fits) {
+                Some(idle) => idle,
+                None => FunctionActivation::new(environment, routine, called)?,
+            };
+            activation.run(environment, called)
         })
     })
 }
@@ -109,40 +116,4 @@ pub fn with_stack<T>(
             .hint(format!("Function calls can be nested at most {MAXIMUM_DEPTH} levels deep.")));
     }
     limits::with_stack(run)
-}
-
-/// Applies a function's SET clauses until it is dropped.
-pub struct SettingOverrides<'a> {
-    session: &'a crate::execution::session_cell::SessionCell,
-    before: Vec<(String, Option<String>)>,
-    mark: usize,
-}
-
-impl<'a> SettingOverrides<'a> {
-    pub fn new(
-        environment: &'a StatementEnvironment,
-        routine: &Routine,
-    ) -> SqlResult<SettingOverrides<'a>> {
-        let session = &*environment.session;
-        let mut overrides =
-            SettingOverrides { session, before: Vec::new(), mark: session.setting_mark() };
-        for (name, value) in &routine.settings {
-            let superuser = environment.is_superuser()
-                || routine.security_definer
-                    && catalog::privileges::is_superuser(&environment.catalog, routine.owner);
-            let value = session.with_settings(|settings| settings.completed(name, value));
-            let (name, value) = crate::settings::Settings::check(name, &value, superuser)?;
-            let before = session.put_setting(&name, Some(value));
-            overrides.before.push((name, before));
-        }
-        Ok(overrides)
-    }
-}
-
-impl Drop for SettingOverrides<'_> {
-    fn drop(&mut self) {
-        for (name, before) in std::mem::take(&mut self.before).into_iter().rev() {
-            self.session.restore_setting(&name, before, self.mark);
-        }
-    }
 }

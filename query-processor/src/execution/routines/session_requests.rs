@@ -105,9 +105,9 @@ pub fn send(environment: &StatementEnvironment, operation: Operation) -> SqlResu
         SqlError::new(sqlstate::QUERY_CANCELED, "canceling function because its session has ended")
     };
     // Fail if the function is running on the session's own task, because waiting for the session's
-    // reply would then deadlock. A function runs on that task only if the planner did not see the
-    // call. For example, parsing an array from text can evaluate a domain's CHECK constraint, which
-    // can call a function.
+    // reply would then deadlock. Apart from triggers that send no request, a function runs on that
+    // task only if the planner did not see the call. For example, parsing an array from text can
+    // evaluate a domain's CHECK constraint, which can call a function.
     if crate::governor::is_in_session_task() {
         return Err(SqlError::new(
             sqlstate::FEATURE_NOT_SUPPORTED,

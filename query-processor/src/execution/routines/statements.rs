@@ -75,7 +75,7 @@ struct Usage<'a> {
 /// Runs the SQL statements of a function, for one call at a time.
 pub struct Call {
     /// The environment in which the function's statements run, and the session's epoch at the time
-    /// that environment was built. The epoch is a counter that changes with the session's catalog,
+    /// that environment was built. The epoch is a number that changes with the session's catalog,
     /// transaction or settings. After such a change, the environment is rebuilt.
     environment: Mutex<(Arc<StatementEnvironment>, u64)>,
     /// The epoch at which the first environment was built.
@@ -102,10 +102,12 @@ pub fn refused(what: &str) -> SqlError {
 
 impl Call {
     pub fn new(environment: StatementEnvironment, volatile: bool, compiled: Arc<Compiled>) -> Call {
-        // The *epoch* is a counter that changes with the session's catalog, transaction or
-        // settings. Record the epoch that `environment` was built for. If the session's epoch
-        // already differs, this call's first statement builds a new environment.
-        let epoch = environment.change_epoch() + environment.session.settings_epoch();
+        // If a function has already replaced the catalog or the transaction of `environment`, no
+        // epoch matches, and this call's first statement builds a new environment.
+        let epoch = match environment.change_epoch() == environment.session.change_epoch() {
+            true => environment.session.epoch(),
+            false => u64::MAX,
+        };
         Call {
             environment: Mutex::new((Arc::new(environment), epoch)),
             first_epoch: epoch,
@@ -327,6 +329,14 @@ impl Call {
         let usage = Usage { variables, goal: Goal::FirstRows };
         let Planned::Rows(plan) = self.plan(source, usage, &[])? else { return Ok(None) };
         Ok(SimpleExpression::new(plan, environment, epoch))
+    }
+
+    /// Whether `sql` can be planned, never waits and calls no user-defined function.
+    pub(super) fn is_self_contained(&self, sql: &str, variables: &[Binding]) -> bool {
+        let escaped = with_escapes(&self.environment().session, sql);
+        let statement = parse(&escaped).ok().and_then(|parsed| plannable(parsed).ok());
+        let plan = statement.and_then(|statement| self.plan_parsed(&statement, variables).ok());
+        plan.is_some_and(|plan| plan.is_self_contained)
     }
 
     /// Plans and runs a statement.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use catalog::triggers::{BEFORE, INSTEAD, ROW};
-use catalog::{Relation, RelationKind, Routine, bound};
+use catalog::{Catalog, Relation, RelationKind, Routine, bound};
 use executor::modify::triggers::{Event, Firing};
 use procedures::{Argument, Binding, Expression, Fields, Interpreter, RowLimit, Signature};
 use syntax::ast;
@@ -14,12 +14,15 @@ use crate::execution::plan_cache;
 use crate::execution::routines::activations::{self, Activation, IdleActivations, Pool};
 use crate::execution::routines::compiled::{Body, Compiled, current, parse_body};
 use crate::execution::routines::expressions::SimpleExpression;
+use crate::execution::routines::set_clauses::SettingOverrides;
 use crate::execution::routines::statements::Call;
-use crate::execution::routines::{SettingOverrides, with_stack};
+use crate::execution::routines::with_stack;
 
 /// A trigger's OLD TABLE and NEW TABLE get this OID and the next. These are the two highest OIDs,
 /// which no real relation has.
 const FIRST_TRANSITION: Oid = Oid::MAX - 1;
+/// A function with more statements and expressions than this does not count as self-contained.
+const MAXIMUM_CHECKED_STATEMENTS: usize = 256;
 
 /// A statement's old or new rows, which a trigger function reads under the name given in
 /// REFERENCING.
@@ -115,6 +118,47 @@ struct CompiledFunction {
     fields: Fields,
     /// Whether the body may refer to `OLD.tableoid` or `NEW.tableoid`.
     reads_table_oid: bool,
+    /// The `TG_` variables that the body may refer to. The others are not declared.
+    variables: Vec<&'static (&'static str, Oid, TriggerValue)>,
+}
+
+type TriggerValue = fn(&Firing<'_>, &Catalog) -> Datum;
+
+/// The name, type and value of each `TG_` variable.
+static VARIABLES: [(&str, Oid, TriggerValue); 10] = [
+    ("tg_name", oid::NAME, |firing, _| text(&firing.trigger.name)),
+    ("tg_when", oid::TEXT, |firing, _| text(firing.trigger.timing())),
+    ("tg_level", oid::TEXT, |firing, _| {
+        text(if firing.trigger.kind & ROW != 0 { "ROW" } else { "STATEMENT" })
+    }),
+    ("tg_op", oid::TEXT, |firing, _| text(firing.event.word())),
+    ("tg_relid", oid::OID, |firing, _| Datum::Oid(firing.relation.oid)),
+    ("tg_relname", oid::NAME, |firing, _| text(&firing.relation.name)),
+    ("tg_table_name", oid::NAME, |firing, _| text(&firing.relation.name)),
+    ("tg_table_schema", oid::NAME, |firing, catalog| {
+        text(catalog.schema(firing.relation.schema).map_or("", |schema| &schema.name))
+    }),
+    ("tg_nargs", oid::INT4, |firing, _| {
+        Datum::Int4(i32::try_from(firing.trigger.arguments.len()).unwrap_or(i32::MAX))
+    }),
+    ("tg_argv", oid::TEXT_ARRAY, |firing, _| argument_array(&firing.trigger.arguments)),
+];
+
+fn text(value: &str) -> Datum {
+    Datum::Text(value.into())
+}
+
+/// The value of `TG_ARGV`, whose subscripts start at 0.
+fn argument_array(arguments: &[String]) -> Datum {
+    if arguments.is_empty() {
+        return Datum::Null;
+    }
+    let elements: Vec<Datum> = arguments.iter().map(|value| text(value)).collect();
+    let mut array = Array::from_elements(oid::TEXT, elements);
+    for dimension in &mut array.dimensions {
+        dimension.lower = 0;
+    }
+    Datum::Array(Arc::new(array))
 }
 
 /// Finds what was compiled of a trigger or function for `relation`, or compiles it.
@@ -309,10 +353,14 @@ fn activate_function(
     let mut inner = environment.for_routine(routine.security_definer.then_some(routine.owner));
     let found = compiled_for(&inner, relation, (routine.oid, &[relation.oid]), || {
         let routine = current(&inner, routine);
+        // A name that is written with Unicode escapes can be any.
+        let body = routine.body.to_ascii_lowercase();
+        let may_use = |name: &str| body.contains(name) || body.contains("u&\"");
         Ok(CompiledFunction {
             compiled: Arc::new(Compiled::new(&inner, parse_body(&inner, routine)?)),
             fields: fields_of(relation).into(),
-            reads_table_oid: routine.body.to_ascii_lowercase().contains("tableoid"),
+            reads_table_oid: may_use("tableoid"),
+            variables: VARIABLES.iter().filter(|variable| may_use(variable.0)).collect(),
         })
     })?;
     let compiled = Arc::clone(&found.compiled);
@@ -339,7 +387,14 @@ fn activate_function(
     };
     let scopes = Arc::clone(&compiled.scopes);
     let call = Arc::new(Call::new(inner, routine.volatility == 'v', compiled));
-    let variables = variables(environment, firing, &found.fields);
+    let row = |name| Argument {
+        fields: Some(Arc::clone(&found.fields)),
+        ..argument(name, relation.type_oid, Datum::Null)
+    };
+    let used = found.variables.iter();
+    let used =
+        used.map(|(name, ty, value)| argument(name, *ty, value(firing, &environment.catalog)));
+    let variables = [row("old"), row("new")].into_iter().chain(used).collect();
     let mut interpreter =
         Interpreter::for_trigger(Arc::clone(&call) as Arc<_>, signature, scopes, variables);
     if found.reads_table_oid {
@@ -349,48 +404,26 @@ fn activate_function(
     Ok(Box::new(TriggerActivation { site: site_of(firing), call, runner }))
 }
 
-/// `OLD` and `NEW`, without their values, and the `TG_` variables.
-fn variables(
+/// Whether the trigger's condition and function, for the event of `firing`, never wait and call no
+/// user-defined function. This plans each of their statements, and runs none.
+pub(super) fn is_self_contained(
     environment: &StatementEnvironment,
     firing: &Firing<'_>,
-    fields: &Fields,
-) -> Vec<Argument> {
-    let (relation, trigger) = (firing.relation, firing.trigger);
-    let by_row = trigger.kind & ROW != 0;
-    let schema = environment.catalog.schema(relation.schema);
-    let text = |value: &str| Datum::Text(value.into());
-    let row = |name| Argument {
-        fields: Some(Arc::clone(fields)),
-        ..argument(name, relation.type_oid, Datum::Null)
+) -> SqlResult<bool> {
+    let Some(routine) = environment.catalog.routine(firing.trigger.function) else {
+        return Ok(false);
     };
-    let arguments: Vec<Datum> = trigger.arguments.iter().map(|value| text(value)).collect();
-    let count = i32::try_from(arguments.len()).unwrap_or(i32::MAX);
-    let given = match arguments.is_empty() {
-        true => Datum::Null,
-        false => {
-            let mut array = Array::from_elements(oid::TEXT, arguments);
-            for dimension in &mut array.dimensions {
-                dimension.lower = 0;
-            }
-            Datum::Array(Arc::new(array))
+    if let Some(condition) = &firing.trigger.when {
+        let runner = activate_condition(environment, firing, condition)?.runner;
+        if !matches!(runner, Runner::Condition(_, Some(simple)) if simple.is_self_contained()) {
+            return Ok(false);
         }
+    }
+    let _settings = SettingOverrides::new(environment, routine)?;
+    let TriggerActivation { call, runner, .. } = *activate_function(environment, firing, routine)?;
+    let (Runner::Function(mut interpreter), block) = (runner, call.compiled.block()?) else {
+        return Ok(false);
     };
-    vec![
-        row("old"),
-        row("new"),
-        argument("tg_name", oid::NAME, text(&trigger.name)),
-        argument("tg_when", oid::TEXT, text(trigger.timing())),
-        argument("tg_level", oid::TEXT, text(if by_row { "ROW" } else { "STATEMENT" })),
-        argument("tg_op", oid::TEXT, text(firing.event.word())),
-        argument("tg_relid", oid::OID, Datum::Oid(relation.oid)),
-        argument("tg_relname", oid::NAME, text(&relation.name)),
-        argument("tg_table_name", oid::NAME, text(&relation.name)),
-        argument("tg_table_schema", oid::NAME, text(schema.map_or("", |found| &found.name))),
-        argument("tg_nargs", oid::INT4, Datum::Int4(count)),
-        argument(
-            "tg_argv",
-            functions::type_catalog::array_type(&*environment.catalog, oid::TEXT),
-            given,
-        ),
-    ]
+    Ok(block.sql_count <= MAXIMUM_CHECKED_STATEMENTS
+        && interpreter.runs_only(block, &|sql, variables| call.is_self_contained(sql, variables)))
 }

@@ -33,10 +33,8 @@ const FENCE: u8 = 2;
 
 /// The key of a sequence's counter.
 pub fn key(sequence: Oid) -> Bytes {
-    let mut key = prefix(SEQUENCE_TABLE, PRIMARY_INDEX).to_vec();
-    key.push(1);
-    key.extend_from_slice(&(u64::from(sequence) ^ (1 << 63)).to_be_bytes());
-    Bytes::from(key)
+    let number = (u64::from(sequence) ^ (1 << 63)).to_be_bytes();
+    [&prefix(SEQUENCE_TABLE, PRIMARY_INDEX)[..], &[1], &number].concat().into()
 }
 
 fn suffixed(sequence: Oid, suffix: u8) -> Bytes {

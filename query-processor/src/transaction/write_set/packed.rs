@@ -19,6 +19,8 @@ use crate::transaction::buffered_write::BufferedWrite;
 const LEAF_KEYS: Threshold = Threshold::new(128, 2..=8);
 /// A larger value stays in its own buffer, so that reads need not copy it.
 const PACKED_VALUE_BYTES: u16 = 320;
+/// The room that the first leaf starts with, which is enough for most transactions.
+const FIRST_LEAF_BYTES: usize = 512;
 const HINTS: usize = 8;
 
 enum Stored {
@@ -324,7 +326,8 @@ impl PackedMap {
     fn make_room(&mut self, number: usize, position: usize) -> (usize, usize) {
         let (count, half) = (LEAF_KEYS.get(), LEAF_KEYS.get().div_ceil(2));
         if self.leaves.is_empty() {
-            self.leaves.push(Leaf::default());
+            let (slots, buffer) = (Vec::with_capacity(8), Vec::with_capacity(FIRST_LEAF_BYTES));
+            self.leaves.push(Leaf { slots, buffer, ..Leaf::default() });
         }
         let leaf = &mut self.leaves[number];
         if leaf.slots.len() < count {

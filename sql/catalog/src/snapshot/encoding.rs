@@ -118,8 +118,7 @@ pub(super) fn name_key(kind: u8, parent: Oid, name: &str) -> Bytes {
 /// Returns the storage key of a descriptor. Use it only for objects that all databases share, such
 /// as roles, and for objects of the database `postgres`. See [`crate::databases`].
 pub fn descriptor_key(oid: Oid) -> Bytes {
-    let mut key = prefix(DESCRIPTOR_TABLE, PRIMARY_INDEX).to_vec();
-    key.push(crate::databases::OF_CLUSTER);
-    key.extend_from_slice(&(u64::from(oid) ^ (1 << 63)).to_be_bytes());
-    Bytes::from(key)
+    let number = (u64::from(oid) ^ (1 << 63)).to_be_bytes();
+    let prefix = prefix(DESCRIPTOR_TABLE, PRIMARY_INDEX);
+    [&prefix[..], &[crate::databases::OF_CLUSTER], &number].concat().into()
 }

@@ -237,6 +237,7 @@ impl Catalog {
         {
             return Err(unreadable("alter or drop objects in this database", *cause));
         }
+        let after = after.filter(|_| !self.gaps.names.is_empty());
         let mut names = after.iter().flat_map(|descriptor| descriptor.keys_in(self.database).1);
         names
             .find_map(|name| self.gaps.names.get(&name))

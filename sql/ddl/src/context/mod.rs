@@ -71,7 +71,7 @@ impl<'a> DdlContext<'a> {
     pub fn apply(&mut self, mut changes: Vec<DescriptorChange>) {
         for change in &mut changes {
             if let DescriptorChange::Put(descriptor) = change
-                && self.catalog().descriptor(descriptor.oid()).is_none()
+                && !self.catalog().has_descriptor(descriptor.oid())
             {
                 default_privileges::set_initial_acl(self.catalog(), descriptor);
             }

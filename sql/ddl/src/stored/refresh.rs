@@ -54,8 +54,8 @@ pub(crate) fn refresh_definitions(ddl: &mut DdlContext<'_>, statement: &Statemen
         if !written.contains(&oid) && texts.iter().all(Option::is_none) {
             continue;
         }
-        let Some(old) = ddl.catalog().descriptor(oid) else { continue };
-        let mut new = old.clone();
+        let Some(mut new) = ddl.catalog().descriptor(oid) else { continue };
+        let has_new_text = texts.iter().any(Option::is_some);
         for (place, text) in bound::texts_mut(&mut new).into_iter().zip(texts) {
             *place = text.unwrap_or_else(|| std::mem::take(place));
         }
@@ -64,7 +64,9 @@ pub(crate) fn refresh_definitions(ddl: &mut DdlContext<'_>, statement: &Statemen
         {
             indexes::record_index_builds(ddl.scope(), table);
         }
-        changes.extend((new != old).then_some(DescriptorChange::Put(new)));
+        let has_new_builds = matches!(&new, Descriptor::Relation(table)
+            if ddl.catalog().relation(oid).is_some_and(|old| **old != **table));
+        changes.extend((has_new_text || has_new_builds).then_some(DescriptorChange::Put(new)));
     }
     tables
         .into_iter()

@@ -331,7 +331,7 @@ fn change_children(
                 env.check_domain(column.type_oid, &Datum::Null)?;
             }
         }
-        writers.update(&destination, &row_key, (&old, new), &[], &|_| Ok(()))?;
+        writers.update(&destination, &row_key, (&old[..], new), &[], &|_| Ok(()))?;
     }
     Ok(())
 }

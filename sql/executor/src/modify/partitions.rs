@@ -353,7 +353,7 @@ impl<'a> Writers<'a> {
         &self,
         destination: &Destination<'_, 'a>,
         key: &Bytes,
-        (old, new): (&Row, Row),
+        (old, new): (&[Datum], Row),
         additions: &[usize],
         allowed: Allowed<'_>,
     ) -> SqlResult<Option<(Row, Bytes)>> {
@@ -474,10 +474,12 @@ impl<'a> Destination<'_, 'a> {
 
     /// Translates positions in the parent table's index list to the positions of the corresponding
     /// indexes of the partition or child that stores the row.
-    pub fn indexes(&self, of_table: &[usize]) -> Vec<usize> {
+    pub fn indexes<'i>(&self, of_table: &'i [usize]) -> Cow<'i, [usize]> {
         match self {
-            Destination::Table(_) => of_table.to_vec(),
-            Destination::Partition(leaf) | Destination::Child(leaf, _) => leaf.indexes(of_table),
+            Destination::Table(_) => of_table.into(),
+            Destination::Partition(leaf) | Destination::Child(leaf, _) => {
+                leaf.indexes(of_table).into()
+            }
         }
     }
 }

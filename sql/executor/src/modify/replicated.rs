@@ -76,7 +76,7 @@ pub fn apply(
                 writers.table.set_assigned_columns(numbers.collect());
             }
             assigned.into_iter().for_each(|(position, value)| new[position] = value);
-            writers.update(&destination, &key, (&old, new), &[], &|_| Ok(()))?;
+            writers.update(&destination, &key, (&old[..], new), &[], &|_| Ok(()))?;
         }
         Change::Delete { identity } => {
             let Some((destination, key, old)) = find(env, &writers, identity, start)? else {

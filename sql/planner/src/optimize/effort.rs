@@ -10,7 +10,8 @@ use types::Datum;
 
 use crate::expression::{Aggregate, Expr, SortKey, SubPlanKind};
 use crate::plan::{
-    Check, ConflictAction, EqualTo, IndexRange, Insert, Operator, Plan, PolicyCheck, Scan, Target,
+    Check, ConflictAction, EqualTo, IndexRange, Insert, Operator, Plan, PolicyCheck, Scan,
+    Statement, Target,
 };
 use crate::walk;
 
@@ -39,6 +40,8 @@ pub enum Effort {
     Trivial,
     /// Any amount of work, but the statement never waits and calls no user-defined function.
     SelfContained,
+    /// Self-contained, apart from the triggers of the table that the statement writes.
+    FiresTriggers,
     /// Any other work, including that of plan operators that this module does not classify.
     General,
 }
@@ -125,13 +128,14 @@ fn of_target(target: &Target, may_change: impl Fn(usize) -> bool) -> Effort {
     // A change of a referenced key reads or writes other tables, whose code is not in the plan.
     let mut referenced = target.incoming.iter().flat_map(|key| &key.columns);
     if referenced.any(|column| may_change(*column))
-        || !target.relation.triggers.is_empty()
+        || !target.relation.inheritance.children().is_empty()
         || target.partitions.is_some()
     {
         return Effort::General;
     }
     let indexes = target.indexes.iter().chain(target.exclusions.iter().map(|one| &one.keys));
     highest([
+        if target.relation.triggers.is_empty() { Effort::Trivial } else { Effort::FiresTriggers },
         of_checks(&target.checks, &[]),
         of_all(indexes.flat_map(|index| index.keys.iter().chain(&index.predicate))),
         of_all(target.generated.iter().map(|(_, value)| value)),
@@ -194,6 +198,13 @@ fn of_insert(insert: &Insert) -> Effort {
         of_all(insert.returning.iter().flatten()),
         of_all(assignments.iter().map(|(_, value)| value).chain(condition)),
     ])
+}
+
+impl Statement {
+    /// Whether the statement is self-contained if the triggers of the table that it writes are.
+    pub fn is_self_contained_without_triggers(&self) -> bool {
+        self.ctes.is_empty() && of_plan(&self.root) <= Effort::FiresTriggers
+    }
 }
 
 pub fn of_plan(plan: &Plan) -> Effort {

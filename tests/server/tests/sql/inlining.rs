@@ -198,6 +198,54 @@ const REPEATED_CALLS: &[Case] = &[
     ),
 ];
 
+const SET_CLAUSES: &[Case] = &[
+    (
+        "create schema a; create schema b; create table a.t as select 1 as n;
+         create table b.t as select 2 as n; set search_path = public, a; set app.v = 'outer';
+         create function in_b() returns int language plpgsql set search_path = b
+             as $$ begin return (select n from t); end $$;
+         create function here() returns int language plpgsql
+             as $$ begin return (select n from t); end $$;
+         create function nested() returns text language plpgsql set app.v = 'inner'
+             as $$ begin return current_setting('app.v') || in_b() || here(); end $$",
+        "",
+    ),
+    (
+        "select in_b(), here(), nested(), current_setting('app.v') from generate_series(1, 3)",
+        "2|1|inner21|outer ; 2|1|inner21|outer ; 2|1|inner21|outer",
+    ),
+    (
+        "select set_config('search_path', 'public,' || s, true), nested(), here()
+         from unnest('{a,b,b,a}'::text[]) s",
+        "public,a|inner21|1 ; public,b|inner22|2 ; public,b|inner22|2 ; public,a|inner21|1",
+    ),
+    (
+        "create function sets(n int) returns text language plpgsql set app.v = 'inner' as $$ begin
+             if n = 2 then set local app.v = 'local'; elsif n = 4 then set app.v = 'kept'; end if;
+             return current_setting('app.v') || 5 / (6 - n) * 0; end $$",
+        "",
+    ),
+    (
+        "select sets(n), current_setting('app.v') || n from generate_series(1, 5) n",
+        "inner0|outer1 ; local0|outer2 ; inner0|outer3 ; kept0|kept4 ; inner0|kept5",
+    ),
+    ("select sets(n) from generate_series(5, 6) n", "ERROR 22012"),
+    ("show app.v", "kept"),
+];
+
+/// The trigger `note` needs the session only for the id 0, and only through `{rare}`.
+const RARE_BRANCH: &str = "
+    drop table if exists item, log, other, made; create table item (id int); create table log (id int);
+    create table other (id int);
+    create or replace function makes() returns int language plpgsql
+        as $$ begin create table made (); return 1; end $$;
+    create or replace function nests() returns trigger language plpgsql
+        as $$ begin perform makes(); return new; end $$;
+    create trigger nests before insert on other for each row execute function nests();
+    create or replace function note() returns trigger language plpgsql as $$ declare n int := 0; begin
+        if new.id = 0 then {rare}; end if; insert into log values (new.id); return new; end $$;
+    create trigger note before insert on item for each row execute function note()";
+
 /// Runs `sql`, and returns the number of rows that it read from all tables and indexes.
 async fn rows_read(client: &Client, sql: &str) -> u64 {
     let query = "select (select coalesce(sum(seq_tup_read), 0) from pg_stat_user_tables)
@@ -282,4 +330,35 @@ async fn calls_share_their_compiled_function_but_no_values() {
         }
     }
     assert_eq!(counts(), before);
+}
+
+#[tokio::test]
+async fn set_clauses_apply_to_each_call_and_to_nothing_else() {
+    let server = Server::start(Options::default());
+    check_cases(&connect(&server).await, SET_CLAUSES).await;
+}
+
+#[tokio::test]
+async fn often_fired_trigger_can_run_ddl_in_a_rare_branch_or_after_a_change() {
+    let server = Server::start(Options::default());
+    let client = connect(&server).await;
+    let nests = "create trigger nests after insert on log for each row execute function nests()";
+    for (rare, change) in [
+        ("create table made ()", ""),
+        ("execute 'create table made ()'", ""),
+        ("n := makes()", ""),
+        ("insert into other values (1)", ""),
+        ("begin n := 1 / n; exception when others then perform makes(); end", ""),
+        ("null", nests),
+    ] {
+        client.batch_execute(&RARE_BRANCH.replace("{rare}", rare)).await.expect(rare);
+        let insert = client.prepare("insert into item values ($1)").await.expect("an INSERT");
+        client.batch_execute("begin").await.expect("BEGIN");
+        for id in 1..=70 {
+            client.execute(&insert, &[&id]).await.expect(rare);
+        }
+        client.batch_execute(&format!("commit; {change}")).await.expect(change);
+        client.execute(&insert, &[&0]).await.expect(rare);
+        check_cases(&client, &[("table made; select count(*) from log", "71")]).await;
+    }
 }

@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use planner::plan::{TargetIndex, deferrable_arbiter_error};
 use protocol::transaction::{ConflictClass, Write};
+use smallvec::{SmallVec, smallvec};
 use types::{Datum, Row, SqlResult};
 
 use super::identical::identical;
@@ -14,6 +15,12 @@ use crate::locking::{self, Mode, OnDuplicate, find_unique};
 use crate::modify::exclusion::Search;
 use crate::modify::{errors, exclusion};
 use crate::rows::{IndexEntry, split_entry};
+
+/// The entries of one row in one index, and the row's values for the index's columns.
+type Entries = (SmallVec<[IndexEntry; 1]>, SmallVec<[Datum; 3]>);
+
+/// The key of a conflicting row, and its stored value if the search has read the latest one.
+type Conflict = (Bytes, Option<Bytes>);
 
 impl TableWriter<'_> {
     /// Checks exclusion constraints and deferrable unique keys, or queues the check for the end of
@@ -83,9 +90,9 @@ impl TableWriter<'_> {
         (entry.exclusive || is_watched).then_some(ConflictClass::Exclusive)
     }
 
-    /// Returns the key of a row that conflicts with `row` in one of the `arbiters`, or in any index
+    /// Finds a row that conflicts with `row` in one of the `arbiters`, or in any index
     /// if `arbiters` is empty.
-    pub fn find_conflict(&self, row: &Row, arbiters: &[usize]) -> SqlResult<Option<Bytes>> {
+    pub fn find_conflict(&self, row: &Row, arbiters: &[usize]) -> SqlResult<Option<Conflict>> {
         let is_arbiter = |position: usize| arbiters.is_empty() || arbiters.contains(&position);
         let indexes = self.codec.indexes().iter().enumerate();
         let mut unique =
@@ -98,7 +105,7 @@ impl TableWriter<'_> {
         let has_exclusion = self.target.exclusions.iter().any(|known| is_arbiter(known.index));
         let Some(locks) = locking::for_writes(self.env).filter(|_| has_several && !has_exclusion)
         else {
-            return Ok(self.first_conflict(row, arbiters)?.map(|(_, key)| key));
+            return Ok(self.first_conflict(row, arbiters)?.map(|(_, found)| found));
         };
         // A row that conflicts is not inserted. So if the row passes the first unique index and
         // conflicts in a later one, release the key locks that these checks took.
@@ -107,12 +114,16 @@ impl TableWriter<'_> {
             found = self.first_conflict(row, arbiters)?;
             Ok(found.as_ref().is_some_and(|(position, _)| Some(*position) != first))
         })?;
-        Ok(found.map(|(_, key)| key))
+        Ok(found.map(|(_, found)| found))
     }
 
     /// Like [`Self::find_conflict`], but also returns the position of the index in which the
     /// conflict was found.
-    fn first_conflict(&self, row: &Row, arbiters: &[usize]) -> SqlResult<Option<(usize, Bytes)>> {
+    fn first_conflict(
+        &self,
+        row: &Row,
+        arbiters: &[usize],
+    ) -> SqlResult<Option<(usize, Conflict)>> {
         // Check the indexes in creation order. A deferrable constraint cannot be an ON CONFLICT
         // arbiter, but that error is raised only if no earlier index has a conflict.
         for (position, index) in self.codec.indexes().iter().enumerate() {
@@ -135,25 +146,27 @@ impl TableWriter<'_> {
                         own: &[],
                         scope: &self.scope,
                     };
-                    search.run(None)?.map(|(key, _)| key)
+                    search.run(None)?.map(|(key, _)| (key, None))
                 }
                 None if index.unique => self.find_duplicate(position, row)?,
                 None => None,
             };
-            if let Some(key) = found {
-                return Ok(Some((position, key)));
+            if let Some(found) = found {
+                return Ok(Some((position, found)));
             }
         }
         Ok(None)
     }
 
-    /// Returns the key of the existing row, if any, that has the same values as `row` in the unique
-    /// index at `position`.
-    fn find_duplicate(&self, position: usize, row: &Row) -> SqlResult<Option<Bytes>> {
+    /// Finds the row that has the same values as `row` in the unique index at `position`.
+    fn find_duplicate(&self, position: usize, row: &Row) -> SqlResult<Option<Conflict>> {
         let index = self.codec.index(position)?;
         if index.primary {
             let key = self.codec.row_key(row, || [0; 16])?;
-            return Ok(find_unique(self.env, &key, OnDuplicate::ReadRow)?.map(|_| key));
+            // In locking mode, the row can change until the caller has locked it.
+            let is_final = locking::for_writes(self.env).is_none();
+            let found = find_unique(self.env, &key, OnDuplicate::ReadRow)?;
+            return Ok(found.map(|value| (key, is_final.then_some(value))));
         }
         let values = self.index_values(position, row)?;
         let Some(values) = values.filter(|values| index.is_exclusive(values)) else {
@@ -163,7 +176,7 @@ impl TableWriter<'_> {
         let Some(entry) = find_unique(self.env, &key, OnDuplicate::ReadRow)? else {
             return Ok(None);
         };
-        Ok(Some(self.codec.row_key_from_suffix(split_entry(&entry)?.0)))
+        Ok(Some((self.codec.row_key_from_suffix(split_entry(&entry)?.0), None)))
     }
 
     pub(super) fn write(
@@ -229,12 +242,25 @@ impl TableWriter<'_> {
         position: usize,
         row: &[Datum],
         key: &[u8],
-    ) -> SqlResult<Option<(Vec<IndexEntry>, Row)>> {
-        let Some(values) = self.index_values(position, row)? else {
-            return Ok(None);
+    ) -> SqlResult<Option<Entries>> {
+        let index = self.codec.index(position)?;
+        let columns = index.attributes.iter().map(|attribute| row.get((*attribute)?).cloned());
+        let is_partial = self.target_index(position).is_some_and(|bound| bound.predicate.is_some());
+        let plain: Option<SmallVec<_>> = if is_partial { None } else { columns.collect() };
+        let values = match plain {
+            Some(values) => values,
+            None => match self.index_values(position, row)? {
+                Some(values) => values.into(),
+                None => return Ok(None),
+            },
         };
-        let lists = |position| self.env.vector_lists(&self.codec, position);
-        Ok(Some((self.codec.index_entries(position, &values, row, key, &lists)?, values)))
+        let entries = if index.inverted.is_empty() && index.vector.is_none() {
+            smallvec![self.codec.index_entry(position, &values, row, key)?]
+        } else {
+            let lists = |position| self.env.vector_lists(&self.codec, position);
+            self.codec.index_entries(position, &values, row, key, &lists)?.into()
+        };
+        Ok(Some((entries, values)))
     }
 
     /// Writes a new index entry. Fails if the entry must be unique and its key already exists.
@@ -242,7 +268,7 @@ impl TableWriter<'_> {
         &self,
         position: usize,
         entry: IndexEntry,
-        values: &Row,
+        values: &[Datum],
     ) -> SqlResult<()> {
         if entry.exclusive && find_unique(self.env, &entry.key, OnDuplicate::Fail)?.is_some() {
             let relation = &self.target.relation;
@@ -284,8 +310,8 @@ impl TableWriter<'_> {
     pub(super) fn change_entries(
         &self,
         position: usize,
-        before: Option<(Vec<IndexEntry>, Row)>,
-        after: Option<(Vec<IndexEntry>, Row)>,
+        before: Option<Entries>,
+        after: Option<Entries>,
     ) -> SqlResult<()> {
         let (before, old_values) = before.unwrap_or_default();
         let (after, values) = after.unwrap_or_default();
@@ -329,7 +355,7 @@ impl TableWriter<'_> {
         position: usize,
         before: IndexEntry,
         after: IndexEntry,
-        values: &Row,
+        values: &[Datum],
     ) -> SqlResult<()> {
         match (before, after) {
             (before, after) if before == after => Ok(()),

@@ -1,0 +1,86 @@
+//! Applies a function's SET clauses for the duration of a call.
+//!
+//! The first call of a statement computes the function's settings. It and later calls then exchange
+//! them with the caller's, epoch included. So the function keeps its activation, and the caller its
+//! prepared expressions and memoized subqueries.
+
+use catalog::Routine;
+use types::{Oid, SqlResult};
+
+use crate::execution::environment::StatementEnvironment;
+use crate::execution::session_cell::SavedSettings;
+use crate::settings::Settings;
+
+/// The settings inside and outside one function.
+pub struct RoutineSettings {
+    routine: Oid,
+    /// During a call the caller's settings, and otherwise the function's.
+    other: SavedSettings,
+    outer_epoch: u64,
+    /// `None` until all clauses are applied.
+    inner_epoch: Option<u64>,
+    /// The caller's value of each setting that the function sets.
+    before: Vec<(String, Option<String>)>,
+}
+
+/// Applies a function's SET clauses until it is dropped.
+pub struct SettingOverrides<'a> {
+    caller: &'a StatementEnvironment,
+    settings: Option<Box<RoutineSettings>>,
+    mark: usize,
+}
+
+impl<'a> SettingOverrides<'a> {
+    pub fn new(
+        caller: &'a StatementEnvironment,
+        routine: &Routine,
+    ) -> SqlResult<SettingOverrides<'a>> {
+        if routine.settings.is_empty() {
+            return Ok(SettingOverrides { caller, settings: None, mark: 0 });
+        }
+        let session = &*caller.session;
+        let (outer_epoch, mark) = (session.epoch(), session.setting_mark());
+        let idle = {
+            let mut pool = caller.calls.idle.settings.lock();
+            pool.iter().position(|idle| idle.routine == routine.oid).map(|at| pool.remove(at))
+        };
+        if let Some(mut idle) = idle.filter(|idle| idle.outer_epoch == outer_epoch) {
+            session.swap_settings(&mut idle.other);
+            return Ok(SettingOverrides { caller, settings: Some(idle), mark });
+        }
+        let mut overrides = SettingOverrides { caller, settings: None, mark };
+        let settings = overrides.settings.insert(Box::new(RoutineSettings {
+            routine: routine.oid,
+            other: session.save_settings(),
+            outer_epoch,
+            inner_epoch: None,
+            before: Vec::new(),
+        }));
+        let superuser = caller.is_superuser()
+            || routine.security_definer
+                && catalog::privileges::is_superuser(&caller.catalog, routine.owner);
+        for (name, value) in &routine.settings {
+            let value = session.with_settings(|settings| settings.completed(name, value));
+            let (name, value) = Settings::check(name, &value, superuser)?;
+            let before = session.put_setting(&name, Some(value));
+            settings.before.push((name, before));
+        }
+        settings.inner_epoch = Some(session.epoch());
+        Ok(overrides)
+    }
+}
+
+impl Drop for SettingOverrides<'_> {
+    fn drop(&mut self) {
+        let Some(mut settings) = self.settings.take() else { return };
+        let (session, idle) = (&self.caller.session, &self.caller.calls.idle);
+        if settings.inner_epoch == Some(session.epoch()) {
+            session.swap_settings(&mut settings.other);
+            return idle.keep(&idle.settings, settings);
+        }
+        // The function has changed a setting, the catalog or the transaction.
+        for (name, before) in settings.before.into_iter().rev() {
+            session.restore_setting(&name, before, self.mark);
+        }
+    }
+}
