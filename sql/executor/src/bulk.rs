@@ -306,20 +306,18 @@ pub fn duplicate_error(
         }
     };
     let stored = stored.ok_or_else(|| internal("an index entry has no row"))?;
-    // A load that ends at a duplicate has not written the records, which sort last. The columns of a
-    // plain unique index never have any.
-    let is_plain = codec.index(position)?.attributes.iter().all(Option::is_some)
-        && relation.indexes[position].predicate.is_none();
-    let wanted = match is_plain {
-        true => Wanted::columns(codec.index(position)?.attributes.iter().flatten().copied()),
-        false => Wanted::All,
-    };
-    let Ok(loaded) = env.large_values(true).load(&row_key, stored, &wanted) else {
-        return errors::duplicate(env, relation, &relation.indexes[position], &[]);
-    };
-    let row = codec.decode(&loaded)?;
     let (index, scope) = (&relation.indexes[position], Scope::detached(env, &[], &[]));
     let bound = target.indexes.iter().find(|bound| bound.index.oid == index.oid);
+    let mut columns = Vec::new();
+    for expr in bound.iter().flat_map(|bound| bound.keys.iter().chain(&bound.predicate)) {
+        planner::walk::columns(expr, &mut |column| columns.push(column));
+    }
+    // A load that ends at a duplicate has not written the records, which sort last.
+    let Ok(loaded) = env.large_values(true).load(&row_key, stored, &Wanted::columns(columns))
+    else {
+        return errors::duplicate(env, relation, index, &[]);
+    };
+    let row = codec.decode(&loaded)?;
     let values = index_values(&codec, bound, position, &row, &scope)?.unwrap_or_default();
     errors::duplicate(env, relation, index, &values)
 }

@@ -29,7 +29,7 @@ use crate::context::read_error;
 use crate::rows::RowCodec;
 
 /// A value is stored apart if its stored form is longer.
-pub const INLINE_BYTES_MAX: Threshold = Threshold::new(8 << 10, 8..=128);
+pub const INLINE_BYTES_MAX: Threshold = Threshold::new(8 << 10, 1..=32);
 /// The size of the values that are read with one request, unless a single row has more.
 const REQUEST_BYTES: Threshold = Threshold::new(4 << 20, 16..=1_024);
 const COLUMN_BYTES: usize = size_of::<u16>();

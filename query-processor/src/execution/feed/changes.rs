@@ -511,7 +511,7 @@ impl Reader {
     }
 
     /// Loads the large values that are sent. Of a row from before the commit, those are the values
-    /// of its replica identity.
+    /// of its replica identity, or all if it has none.
     fn load(
         &self,
         table: &Table,
@@ -523,7 +523,8 @@ impl Reader {
         if referenced_bytes(&row) == 0 {
             return Ok(Some(row));
         }
-        let sent = table.columns.iter().filter(|column| column.is_key || tau == self.tau);
+        let sends_all = tau == self.tau || table.identity != IdentityKind::Key;
+        let sent = table.columns.iter().filter(|column| sends_all || column.is_key);
         let wanted = Wanted::columns(sent.map(|column| column.position));
         LargeValues::in_storage(&self.storage, tau).load(key, row, &wanted).map(Some)
     }

@@ -208,10 +208,10 @@ impl<'a> TableWriter<'a> {
         }
         let latest =
             self.env.get_latest(key)?.map(|value| self.codec.decode(&value)).transpose()?;
+        let mut old = old.to_vec();
+        self.load_skipped(key, &mut old)?;
         match latest {
-            Some(row) if Some(self.codec.row_value(&row)?) == self.codec.row_value(old).ok() => {
-                Ok(())
-            }
+            Some(row) if self.codec.row_value(&row)? == self.codec.row_value(&old)? => Ok(()),
             _ => Err(triggers::already_modified(verb)),
         }
     }

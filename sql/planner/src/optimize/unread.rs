@@ -14,11 +14,10 @@ pub(super) type Unread = Option<(ColumnId, Vec<usize>)>;
 
 /// Whether only the statement itself sees the rows that it changes, and they are all in one table.
 fn is_simple(planner: &Planner<'_>, target: &Target) -> bool {
-    let (relation, columns) = (&target.relation, &planner.columns);
+    let relation = &target.relation;
     relation.triggers.is_empty()
         && !relation.is_partitioned()
         && relation.inheritance.children().is_empty()
-        && (columns.routines.is_empty() || !columns.effects.is_volatile)
         && !planner.settings.is_reference
 }
 

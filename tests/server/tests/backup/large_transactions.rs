@@ -14,7 +14,8 @@ async fn restore_to_the_middle_of_a_large_commit_is_atomic() {
     let store = Store::directory();
     let source = Server::start(store.options().with(&["--transaction-memory", "48KiB"]));
     let load = "create table t (id int primary key, round int, pad text);
-                insert into t select g, 0, repeat('x', 4000) from generate_series(1, 1000) g";
+                insert into t select g, 0, repeat('x', case g % 50 when 0 then 9000 else 4000 end)
+                from generate_series(1, 1000) g";
     sql(&source, load).await;
     archived(&source).await;
     let (writer, reader) = (connect(&source).await, connect(&source).await);

@@ -16,12 +16,14 @@ use tests::wait::{poll, poll_async};
 use tests::{Options, Server, copies};
 use tokio_postgres::Client;
 
-/// Each row is in a stripe of its own, so the rows cover all slots. They fill many pages.
+/// Each row is in a stripe of its own, so the rows cover all slots. They fill many pages, and
+/// some of their values are stored apart.
 const CREATE: &str =
     "create table t (id bigint primary key, n int, pad text); create index on t (n);
-    insert into t select i * 4096, i, repeat(md5(i::text), 125) from generate_series(1, 3000) i";
+    insert into t select i * 4096, i, repeat(md5(i::text), case i % 20 when 0 then 300 else 125 end)
+    from generate_series(1, 3000) i";
 const CONTENT: &str =
-    "select count(*), sum(n), count(*) filter (where pad = repeat(md5(n::text), 125))
+    "select count(*), sum(n), count(*) filter (where pad = repeat(md5(n::text), case n % 20 when 0 then 300 else 125 end))
     from t where id > 0";
 const EXPECTED: [&str; 1] = ["3000|4501500|3000"];
 const COPIED: &str = "quorate_slots_copied_bytes_total";

@@ -20,6 +20,7 @@ mod inlining;
 mod inverted;
 mod join_costs;
 mod large_objects;
+mod large_values;
 mod loops;
 mod parallel;
 mod pgcrypto;

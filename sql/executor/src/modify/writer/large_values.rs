@@ -8,8 +8,7 @@ use protocol::threshold::Threshold;
 use types::{Datum, Row, SqlResult};
 
 use super::TableWriter;
-use crate::context::internal;
-use crate::large_values::{INLINE_BYTES_MAX, Separated, Wanted, record_key};
+use crate::large_values::{INLINE_BYTES_MAX, Separated, record_key};
 use crate::memory::datum_bytes;
 use crate::rows::{RowCodec, check_row_size};
 
@@ -50,7 +49,19 @@ impl TableWriter<'_> {
         if !may_have_references(&self.codec, old) {
             return Ok(References::new());
         }
-        Ok(self.env.get_stored(key, true)?.iter().flat_map(|row| references(row)).collect())
+        let found = self.stored_references(key, true)?;
+        // A function can move the snapshot past a commit that has replaced a skipped value.
+        let is_lost = |at: usize| is_skipped(&old[at]) && found.iter().all(|one| one.0 != at);
+        if (0..old.len()).any(is_lost)
+            && self.stored_references(key, false)?.iter().any(|one| is_lost(one.0))
+        {
+            return Err(crate::locking::outdated());
+        }
+        Ok(found)
+    }
+
+    fn stored_references(&self, key: &[u8], latest: bool) -> SqlResult<References> {
+        Ok(self.env.get_stored(key, latest)?.iter().flat_map(|row| references(row)).collect())
     }
 
     /// Encodes a row whose `kept` columns refer to existing records. If `key` is given, its other
@@ -129,17 +140,18 @@ impl TableWriter<'_> {
         of.iter().try_for_each(|(column, _)| self.write(record_key(row_key, *column), None, None))
     }
 
-    /// Replaces the skipped values in `row` by those of the row at `key`. Returns whether it had any.
+    /// Replaces the skipped values in `row` by those of the row at `key`, as the statement's scans
+    /// see it. Returns whether there were any.
     pub(in crate::modify) fn load_skipped(&self, key: &[u8], row: &mut Row) -> SqlResult<bool> {
-        let skipped = self.references_of(key, row)?.into_iter().map(|(column, _)| column);
-        let skipped: Vec<usize> = skipped.filter(|column| is_skipped(&row[*column])).collect();
-        if skipped.is_empty() {
+        let has_skipped = row.iter().any(is_skipped);
+        let Some(stored) = has_skipped.then(|| self.env.get(key)).transpose()?.flatten() else {
             return Ok(false);
-        }
-        let stored = self.env.get_stored(key, true)?.ok_or_else(|| internal("a row is gone"))?;
-        let loaded = self.env.large_values(true).load(key, stored, &Wanted::All)?;
-        for column in skipped {
-            row[column] = self.codec.column(&RowView::new(&loaded)?, column)?;
+        };
+        let view = RowView::new(&stored)?;
+        for &column in self.codec.unbounded_columns() {
+            if is_skipped(&row[column]) {
+                row[column] = self.codec.column(&view, column)?;
+            }
         }
         Ok(true)
     }

@@ -5,6 +5,7 @@
 
 use bytes::Bytes;
 use encoding::RowView;
+use encoding::references::referenced_bytes;
 use planner::expression::Expr;
 use planner::plan::{Scan, ScanColumn};
 use planner::walk;
@@ -95,6 +96,9 @@ impl<'a> Decoder<'a> {
             } else if !is_incomplete || !self.fails_before_loading(key, value) {
                 waiting.push(StoredRow { key: key.clone(), value: value.clone() });
                 positions.push(position);
+            } else {
+                // The size of the next batch must allow for such rows passing the filter.
+                bytes += referenced_bytes(value);
             }
         }
         let mut done = 0;

@@ -94,6 +94,53 @@ async fn each_kind_of_transaction_is_decoded_to_its_net_changes() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn changes_have_the_large_values_of_their_time() {
+    let server = Server::start(Options::default().with(&["--transaction-memory", "48KiB"]));
+    let client = connect(&server).await;
+    create_slot(&client, "s").await;
+    for sql in [
+        "create table t (id int primary key, n int, v text); insert into t values (1, 0, repeat('a', 9000))",
+        "update t set n = 1",
+        "update t set v = repeat('b', 90000)",
+        "alter table t replica identity full",
+        "update t set n = 2",
+        "delete from t",
+    ] {
+        rows(&client, sql).await;
+    }
+    let short =
+        |line: String| line.replace(&"a".repeat(9_000), "A").replace(&"b".repeat(90_000), "B");
+    let lines = rows(&client, &get_changes("s")).await.into_iter().map(short);
+    let row = |n: u32, v: &str| format!("id[integer]:1 n[integer]:{n} v[text]:'{v}'");
+    assert_eq!(
+        Vec::from_iter(
+            lines.filter_map(|line| Some(line.strip_prefix("table public.t: ")?.to_owned()))
+        ),
+        [
+            format!("INSERT: {}", row(0, "A")),
+            format!("UPDATE: {}", row(1, "A")),
+            format!("UPDATE: {}", row(1, "B")),
+            format!("UPDATE: old-key: {} new-tuple: {}", row(1, "B"), row(2, "B")),
+            format!("DELETE: {}", row(2, "B")),
+        ]
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn old_row_without_a_replica_identity_has_its_large_values() {
+    let server = Server::start(Options::default());
+    let (client, writer) = (connect(&server).await, connect(&server).await);
+    rows(&client, "create table t (v text); insert into t values (repeat('a', 9000))").await;
+    rows(&client, "select pg_create_logical_replication_slot('b', 'pgoutput')").await;
+    rows(&writer, "begin; delete from t").await;
+    rows(&client, "create publication p for table t").await;
+    rows(&writer, "commit").await;
+    let sql = "select length(data) > 9000 from pg_logical_slot_get_binary_changes('b', null, null,
+               'proto_version', '1', 'publication_names', 'p') where get_byte(data, 0) = ascii('D')";
+    assert_eq!(rows(&client, sql).await, ["t"]);
+}
+
 /// Each case has a preparation, a transaction, and the types of its pgoutput messages. An update or
 /// a delete is followed by `o` if it has the whole old row, and by `k` if it has the old key.
 const PUBLISHED_CASES: &[(&str, &str, &str)] = &[

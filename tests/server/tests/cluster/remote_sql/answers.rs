@@ -24,12 +24,18 @@ const TABLES: &str = "
     create table big (id int primary key, n numeric);
     insert into big select i * 4096, case when i in (1, 2) then 9e131071 when i > 2 then -9e131071 end
     from generate_series(0, 4) i;
+    create table article (id int primary key, g int, body text);
+    insert into article select i * 4096, i % 3, repeat(i::text, i % 2 * 9000 + 1) from generate_series(1, 24) i;
     create role tenant; grant select on t to tenant;
     alter table t enable row level security;
     create policy own on t using (g = current_setting('app.g')::int);
     analyze";
 
 const QUERIES: &[&str] = &[
+    "select g, count(body), sum(length(body)), md5(max(body)) from article where body not like '3%' group by g order by g",
+    "select id, md5(body) from article where body > '2' order by id limit 5",
+    "select id from article order by body desc limit 3",
+    "with u as (update article set g = g + 1 returning g) select sum(g) from u",
     "select g, count(*), sum(hits), avg(price), min(price), max(price), any_value(id) from t group by g",
     "select price, code, f, count(*), min(code), max(f), sum(later) from t group by 1, 2, 3",
     "select g, m, count(*) filter (where price > 1), bool_and(k > 3) from t group by cube (g, m)",

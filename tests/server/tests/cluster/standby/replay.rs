@@ -41,6 +41,8 @@ const SCHEMA: &str = r#"
     create table ranged (v int constraint low check (v > 0) constraint high check (v < 9), a int unique, b int unique);
     create schema one; create schema two; create table one.t (v int); create table two.t (w text);
     create index blue_a on blue (a); insert into blue (a, b) values (1, 'it''s'), (2, null); insert into green (c) values ('g');
+    create table article (id int primary key, hits int, body text); create table draft (hits int, body text);
+    insert into article select g, 0, repeat(g::text, 9000) from generate_series(1, 3) g; insert into draft values (0, repeat('d', 9000));
     create role ann; create extension citext;
     create function as_ann(anyelement) returns bool immutable language plpgsql as $$ begin
         assert current_user = 'ann' or current_setting('session_replication_role') = 'origin'; return 'good'::mood = 'good'; end $$;
@@ -73,6 +75,11 @@ const LOST: &[&str] = &[
     "insert into tally values ('new')",
     "update tally set hits = hits - 2",
     "update tally set hits = hits + 7",
+    // These commits do not contain the large values that they keep.
+    "update article set hits = 1 where id = 1; update draft set hits = 1",
+    "update article set body = repeat('b', 9000) where id = 2",
+    "update article set hits = 2 where id = 2; update draft set hits = 2",
+    "update article set body = repeat('c', 9000) where id = 2; delete from article where id = 3",
     "update event set day = 11",
     "create table later partition of event for values from (20) to (30); insert into event values (25, 'new')",
     "delete from only base",

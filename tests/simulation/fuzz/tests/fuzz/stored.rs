@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};
 
 use bytes::{Bytes, BytesMut};
+use encoding::references::{Reference, references};
 use encoding::{
     KeyColumn, RowView, decode_key, decode_row, encode_key, encode_row, read_datum, write_datum,
 };
@@ -71,7 +72,13 @@ fn row_decoder_never_panics() {
         if encode_row(&values, &types, &mut bytes).is_err() {
             return;
         }
+        if random.random_bool(0.2) && !values.is_empty() {
+            let (reference, _) = Reference::with_record(b"value").expect("short");
+            let row = RowView::new(&bytes).and_then(|row| row.with_references(&[(0, reference)]));
+            bytes = row.expect("a valid row");
+        }
         mutate(&mut bytes, random);
+        assert!(references(&bytes).count() <= bytes.len());
         // Columns may have been added or dropped since the row was written, so decode it with other
         // types too.
         let mut types = types;

@@ -1,0 +1,190 @@
+//! Tests values that are stored apart from their rows: what an update writes, that every statement
+//! sees them, and that no record is lost or left behind.
+
+use std::io::Cursor;
+use std::time::Duration;
+
+use futures::SinkExt;
+use tests::command::assert_intact;
+use tests::connect::{connect, failure, rows};
+use tests::server::metric;
+use tests::wait::poll;
+use tests::{Options, Server};
+use tokio_postgres::Client;
+
+use crate::cases::check_cases;
+
+/// `long(n)` has 20,000 characters and begins with `n`.
+const LONG: &str = "create function long(n int) returns text immutable language sql
+    as $$ select rpad(n::text, 20000, md5(n::text)) $$";
+const PAGES: &str = "
+    create table page (id int primary key, hits int not null check (hits >= 0), note text, body text);
+    insert into page select n, 0, 'n' || n, case when n % 4 <> 0 then long(n) end from generate_series(1, 40) n";
+
+async fn start(options: &[&str], definitions: &str) -> (Server, Client) {
+    let server = Server::start(Options::default().with(options));
+    let client = connect(&server).await;
+    client.batch_execute(&format!("{LONG}; {definitions}")).await.expect("defined");
+    (server, client)
+}
+
+async fn copy(client: &Client, table: &str, text: String) {
+    let sink = client.copy_in(&format!("copy {table} from stdin")).await.expect("begun");
+    let mut sink = std::pin::pin!(sink);
+    sink.send(Cursor::new(text)).await.expect("sent");
+    sink.finish().await.expect("copied");
+}
+
+#[tokio::test]
+async fn update_does_not_write_an_unchanged_large_value() {
+    let definitions = "
+        create table doc (id uuid primary key, hits bigint not null with (merge = delta), n int, body text, data jsonb,
+                          words tsvector generated always as (to_tsvector('simple', body)) stored);
+        create index on doc using gin (data);
+        insert into doc select md5('a')::uuid, 0, 0, string_agg(md5(n::text), ' '), jsonb_build_object('k', long(1))
+        from generate_series(1, 3000) n;
+        create table touched (id int primary key, at timestamptz, body text) partition by hash (id);
+        create table touched_0 partition of touched for values with (modulus 1, remainder 0);
+        create function touch() returns trigger language plpgsql as $$ begin new.at = now(); return new; end $$;
+        create trigger touch before update on touched for each row execute function touch();
+        insert into touched values (1, null, long(1));
+        create table copied (id int primary key, n int, body bytea); create index on copied (n)";
+    let (server, client) = start(&[], definitions).await;
+    let lines = (0..40).map(|id| format!("{id}\t0\t{}\n", "ab".repeat(id % 2 * 10_000)));
+    copy(&client, "copied", lines.collect()).await;
+    let written = || metric(&server, "quorate_journal_written_bytes_total").expect("counted");
+    for sql in [
+        "update doc set hits = hits + 1",
+        "update doc set n = n + 1",
+        "update doc set n = 5, data = jsonb_build_object('k', long(1))",
+        "insert into doc (id, hits) values (md5('a')::uuid, 0) on conflict (id) do update set n = 6",
+        "merge into doc using (select 7 as m) s on true when matched then update set n = m",
+        "update touched set id = id",
+        "update copied set n = 1 where id = 1",
+    ] {
+        let before = written();
+        rows(&client, sql).await;
+        assert!(written() - before < 8_000.0, "{sql} wrote {} bytes", written() - before);
+    }
+    check_cases(
+        &client,
+        &[
+            (
+                "select hits, n, length(body), words @@ 'new', data ->> 'k' = long(1) from doc",
+                "1|7|98999|f|t",
+            ),
+            ("select at is not null, body = long(1) from touched", "t|t"),
+            ("select sum(n), sum(length(body)) from copied", "1|400000"),
+            ("update doc set body = 'new words' returning words", "'new':1 'words':2"),
+        ],
+    )
+    .await;
+    assert_intact(&server);
+}
+
+#[tokio::test]
+async fn queries_see_large_values_on_every_access_path() {
+    for isolation in ["thread", "process"] {
+        let (_server, client) = start(&["--qp-isolation", isolation], PAGES).await;
+        check_cases(&client, &[
+            ("create index on page (note); create index on page (md5(body)); analyze page", ""),
+            ("select body = long(7) from page where id = 7", "t"),
+            ("select count(*) from page where id in (3, 4, 5) and body = long(id)", "2"),
+            ("select id from page where note = 'n9' and body like '9%'", "9"),
+            ("select id from page where md5(body) = md5(long(11))", "11"),
+            ("select count(*), count(body), sum(length(body)) from page", "40|30|600000"),
+            ("select count(*) from page where body is not null and id > 4", "27"),
+            ("select id from page where body like '3%' order by id limit 3", "3 ; 30 ; 31"),
+            ("select id from page where body like '1%' order by id desc limit 2 offset 1", "18 ; 17"),
+            ("select left(body, 2) from page order by hits, -id limit 2", " ; 39"),
+            ("select count(*) from page a join page b on b.id = a.id + 1 where b.body > a.body", "19"),
+            ("select count(distinct body) from page where 1 / (id - 1) >= 0", "ERROR 22012"),
+            ("select pg_relation_size('page') > 600000", "t"),
+        ])
+        .await;
+    }
+}
+
+#[tokio::test]
+async fn changes_keep_replace_and_delete_records() {
+    let (mut server, client) = start(&["--version-retention", "1s"], PAGES).await;
+    check_cases(&client, &[
+        ("begin; declare old cursor for select body = long(id) from page where id < 4", ""),
+        ("update page set body = long(0) where id = 1; update page set body = 'short' where id = 2", ""),
+        ("savepoint s; delete from page where id in (1, 3); rollback to s", ""),
+        ("fetch all old", "t ; t ; t"),
+        ("update page set id = 101 where id = 1; update page set note = body, body = note where id = 3", ""),
+        ("commit; select body = long(0) from page where id = 101", "t"),
+        ("select note = long(3), body from page where id = 3", "t|n3"),
+        ("update page set hits = 1 where id = 5 returning body = long(5)", "t"),
+        ("delete from page where id = 6 returning body = long(6)", "t"),
+        ("delete from page where id between 7 and 9; insert into page values (7, 0, null, 'again')", ""),
+        ("create function same() returns int language sql as 'update page set note = note where id = 5 returning 2'", ""),
+        ("update page set hits = same() where id = 5 returning hits", "2"),
+        ("create table part (id int, gone text, body text) partition by list (id)", ""),
+        ("create table part_1 partition of part for values in (1); create table rest partition of part default", ""),
+        ("insert into part select n, long(n), long(n) from generate_series(1, 3) n; alter table part drop gone", ""),
+        ("update part set body = 'x' where id = 2; delete from part where id = 3; update part set id = 9 where id = 1", ""),
+        ("select id, length(body) from part order by id", "2|1 ; 9|20000"),
+        ("create table narrow as select id, body, body as gone from page; alter table narrow drop gone", ""),
+        ("update narrow set id = -id where id < 20; delete from narrow where id > 30", ""),
+        ("alter table page alter hits type bigint; alter table page add unique (hits, id)", ""),
+        ("create temp table scratch as table page; update scratch set hits = 2; truncate scratch", ""),
+    ])
+    .await;
+    let error =
+        client.batch_execute("update page set hits = -1 where id = 11").await.expect_err("checked");
+    let detail = error.as_db_error().and_then(|error| error.detail()).unwrap_or_default();
+    assert!(
+        detail.starts_with("Failing row contains (11, -1, n11, 116512bd43d9caa6e02c"),
+        "{detail}"
+    );
+    assert_intact(&server);
+    // The search for garbage after a restart must not take the records for a dropped index.
+    server.kill();
+    server.restart();
+    let client = connect(&server).await;
+    rows(&client, "create table dropped as select long(1)").await;
+    rows(&client, "drop table dropped").await;
+    let reclaimed =
+        || metric(&server, "quorate_reclaimed_ranges_total").filter(|count| *count > 0.0);
+    assert!(poll(Duration::from_secs(60), reclaimed).is_some(), "{}", server.log());
+    check_cases(&client, &[("select count(*) from page where body = long(id)", "24")]).await;
+    assert_intact(&server);
+}
+
+#[tokio::test]
+async fn update_of_a_row_conflicts_with_the_replacement_of_its_large_value() {
+    let (server, first) = start(&[], PAGES).await;
+    let second = connect(&server).await;
+    rows(&first, "begin isolation level repeatable read; update page set hits = 1 where id = 1")
+        .await;
+    rows(&second, "update page set body = long(2) where id = 1").await;
+    assert_eq!(rows(&first, "select body = long(1) from page where id = 1").await, ["t"]);
+    assert_eq!(failure(&first, "commit").await, "40001");
+    // A later snapshot lacks the value that the transaction's own version of the row refers to.
+    rows(&first, "set quorate.concurrency = locking").await;
+    rows(&first, "begin isolation level read committed; update page set hits = 1 where id = 1")
+        .await;
+    rows(&second, "update page set body = long(3) where id = 1").await;
+    assert_eq!(failure(&first, "select body from page where id = 1").await, "40001");
+    assert_eq!(rows(&second, "select hits, body = long(3) from page where id = 1").await, ["0|t"]);
+}
+
+#[tokio::test]
+async fn index_scan_loads_a_bounded_batch_after_rows_that_fail_its_filter() {
+    let definitions = "create table wide (id int primary key, n int, late bool, body text); create index on wide (n)";
+    let (_server, client) =
+        start(&["--max-statement-memory=64MiB", "--query-memory=4MiB"], definitions).await;
+    for from in (0..500).step_by(50) {
+        let sql = format!(
+            "insert into wide select g, g, g >= 200, repeat('x', 400000) from generate_series({from}, {from} + 49) g"
+        );
+        rows(&client, &sql).await;
+    }
+    rows(&client, "set enable_seqscan = off; set enable_bitmapscan = off").await;
+    assert_eq!(
+        rows(&client, "select sum(length(body)) from wide where n >= 0 and late").await,
+        ["120000000"]
+    );
+}
