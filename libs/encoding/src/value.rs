@@ -1,6 +1,7 @@
 //! The encoding of one value of known kind. It is compact and little-endian, and does not preserve
 //! order.
 
+use std::cell::RefCell;
 use std::sync::Arc;
 
 use types::bits::BitString;
@@ -8,17 +9,35 @@ use types::json::Jsonb;
 use types::network::Inet;
 use types::numeric::Numeric;
 use types::range::{Bound, Multirange, Range};
-use types::{Array, ArrayDimension, Datum, Interval};
+use types::{Array, ArrayDimension, Datum, Interval, Oid};
 use uuid::Uuid;
 
-use crate::EncodingError;
 use crate::kind::Kind;
-use crate::reader::{put_varint, take_array, take_byte, take_length, take_varint, text};
+use crate::reader::{put_varint, take, take_array, take_byte, take_length, take_varint, text};
 use crate::spill::{read_nested, write_datum};
+use crate::{EncodingError, RowView};
 
 /// The most elements that an array's decoder reserves room for or decodes between two checks of the
 /// statement's limits.
 const ELEMENTS_AT_ONCE: usize = 4_096;
+
+/// Equal texts of fewer bytes than this share one allocation if a thread decodes them repeatedly.
+/// They are typically statuses, codes and tags.
+const SHORT_TEXT_BYTES: usize = 16;
+
+/// The last short text that a thread has decoded among those with one hash.
+struct RecentText {
+    /// The text's bytes, padded with zeros, and its length plus one in the last byte.
+    key: [u8; SHORT_TEXT_BYTES],
+    /// Set at the second occurrence, so that a text that never repeats costs little.
+    shared: Option<Arc<str>>,
+}
+
+thread_local! {
+    static RECENT_TEXTS: RefCell<[RecentText; 256]> = const {
+        RefCell::new([const { RecentText { key: [0; SHORT_TEXT_BYTES], shared: None } }; 256])
+    };
+}
 
 pub(crate) fn write_value(datum: &Datum, out: &mut Vec<u8>) {
     limits::check();
@@ -111,7 +130,7 @@ pub(crate) fn read_value(
             let number = Numeric::from_stored(bytes);
             return number.map(Datum::Numeric).ok_or(EncodingError::Corrupt("number"));
         }
-        Kind::Text => return Ok(Datum::Text(text(bytes)?.into())),
+        Kind::Text => return read_text(bytes).map(Datum::Text),
         Kind::Ltree => return Ok(Datum::Ltree(text(bytes)?.into())),
         Kind::Hstore => return crate::reader::hstore(bytes),
         Kind::Citext => return Ok(Datum::Citext(text(bytes)?.into())),
@@ -179,6 +198,31 @@ pub(crate) fn read_value(
     if bytes.is_empty() { Ok(datum) } else { Err(EncodingError::Corrupt("length of a value")) }
 }
 
+fn read_text(bytes: &[u8]) -> Result<Arc<str>, EncodingError> {
+    let copy = || text(bytes).map(Arc::<str>::from);
+    if bytes.len() >= SHORT_TEXT_BYTES {
+        return copy();
+    }
+    let mut key = [0; SHORT_TEXT_BYTES];
+    key[..bytes.len()].copy_from_slice(bytes);
+    key[SHORT_TEXT_BYTES - 1] = bytes.len() as u8 + 1;
+    let number = u128::from_le_bytes(key);
+    let mix = |word: u64| word.wrapping_mul(0x9E37_79B9_7F4A_7C15);
+    let hash = mix(mix(number as u64).rotate_left(32) ^ (number >> 64) as u64);
+    let shared = RECENT_TEXTS.try_with(|texts| {
+        let recent = &mut texts.borrow_mut()[usize::from((hash >> 56) as u8)];
+        if recent.key != key {
+            *recent = RecentText { key, shared: None };
+            return None;
+        }
+        if recent.shared.is_none() {
+            recent.shared = copy().ok();
+        }
+        recent.shared.clone()
+    });
+    shared.ok().flatten().map_or_else(copy, Ok)
+}
+
 fn write_range(range: &Range, out: &mut Vec<u8>) {
     out.extend_from_slice(&types::oid::to_stored(range.element).to_le_bytes());
     let flag = |condition: bool, bit: u8| u8::from(condition) << bit;
@@ -214,21 +258,31 @@ fn read_inet(input: &mut &[u8]) -> Result<Inet, EncodingError> {
     Ok(inet)
 }
 
-fn read_array(input: &mut &[u8], depth: usize) -> Result<Datum, EncodingError> {
+/// Decodes what precedes the elements of an array, and passes each dimension to `each`. Returns the
+/// type and the number of the elements.
+fn read_array_header(
+    input: &mut &[u8],
+    mut each: impl FnMut(ArrayDimension),
+) -> Result<(Oid, usize), EncodingError> {
     let element = types::oid::from_stored(u32::from_le_bytes(take_array(input)?));
     let count = take_length(input)?;
-    let mut dimensions = Vec::new();
     let mut product: i64 = i64::from(count > 0);
     for _ in 0..count {
         let length = i32::from_le_bytes(take_array(input)?);
         let lower = i32::from_le_bytes(take_array(input)?);
         product = product.saturating_mul(length.max(0).into());
-        dimensions.push(ArrayDimension { length, lower });
+        each(ArrayDimension { length, lower });
     }
     let count = take_length(input)?;
     if product != count as i64 {
         return Err(EncodingError::Corrupt("dimensions of an array"));
     }
+    Ok((element, count))
+}
+
+fn read_array(input: &mut &[u8], depth: usize) -> Result<Datum, EncodingError> {
+    let mut dimensions = Vec::new();
+    let (element, count) = read_array_header(input, |dimension| dimensions.push(dimension))?;
     let mut elements = Vec::with_capacity(count.min(ELEMENTS_AT_ONCE));
     while elements.len() < count {
         let first = read_nested(input, depth + 1)?;
@@ -265,4 +319,90 @@ impl SameKind<'_, '_> {
             *self.input = rest;
         }
     }
+}
+
+/// Reads an array in place. The column must have a built-in array type whose elements are integers,
+/// UUIDs or text. Each method returns `None` if the column is null.
+impl RowView<'_> {
+    /// The number of elements in all dimensions.
+    pub fn array_length(&self, column: usize) -> Result<Option<usize>, EncodingError> {
+        let Some(mut input) = self.raw(column)? else { return Ok(None) };
+        Ok(Some(read_array_header(&mut input, drop)?.1))
+    }
+
+    /// The element of a one-dimensional array, or NULL if there is none with this subscript.
+    pub fn array_element(
+        &self,
+        column: usize,
+        subscript: i32,
+    ) -> Result<Option<Datum>, EncodingError> {
+        let Some(mut input) = self.raw(column)? else { return Ok(None) };
+        let (mut dimensions, mut lower) = (0, 0);
+        let (_, count) = read_array_header(&mut input, |dimension| {
+            (dimensions, lower) = (dimensions + 1, dimension.lower);
+        })?;
+        let position = usize::try_from(i64::from(subscript) - i64::from(lower)).ok();
+        let Some(position) = position.filter(|position| dimensions == 1 && *position < count)
+        else {
+            return Ok(Some(Datum::Null));
+        };
+        for _ in 0..position {
+            take_element(&mut input)?;
+        }
+        read_nested(&mut input, 1).map(Some)
+    }
+
+    /// Whether an element equals `wanted`. NULL equals nothing.
+    pub fn array_contains(
+        &self,
+        column: usize,
+        wanted: &Datum,
+    ) -> Result<Option<bool>, EncodingError> {
+        let Some(mut input) = self.raw(column)? else { return Ok(None) };
+        let wanted = match wanted {
+            Datum::Null => return Ok(Some(false)),
+            Datum::Int2(value) => Element::Integer((*value).into()),
+            Datum::Int4(value) => Element::Integer((*value).into()),
+            Datum::Int8(value) => Element::Integer(*value),
+            Datum::Uuid(value) => Element::Bytes(value.as_bytes()),
+            Datum::Text(value) => Element::Bytes(value.as_bytes()),
+            _ => return Err(EncodingError::WrongType),
+        };
+        for _ in 0..read_array_header(&mut input, drop)?.1 {
+            if take_element(&mut input)? == wanted {
+                return Ok(Some(true));
+            }
+        }
+        Ok(Some(false))
+    }
+}
+
+/// An array element in its stored form.
+#[derive(PartialEq, Eq)]
+enum Element<'a> {
+    Null,
+    Integer(i64),
+    /// A UUID or text.
+    Bytes(&'a [u8]),
+}
+
+#[inline]
+fn take_element<'a>(input: &mut &'a [u8]) -> Result<Element<'a>, EncodingError> {
+    let kind = take_byte(input)?;
+    Ok(if kind == Kind::Text as u8 {
+        let length = take_length(input)?;
+        Element::Bytes(take(input, length)?)
+    } else if kind == Kind::Int4 as u8 {
+        Element::Integer(i32::from_le_bytes(take_array(input)?).into())
+    } else if kind == Kind::Int8 as u8 {
+        Element::Integer(i64::from_le_bytes(take_array(input)?))
+    } else if kind == Kind::Uuid as u8 {
+        Element::Bytes(take(input, size_of::<Uuid>())?)
+    } else if kind == Kind::Int2 as u8 {
+        Element::Integer(i16::from_le_bytes(take_array(input)?).into())
+    } else if kind == Kind::Null as u8 {
+        Element::Null
+    } else {
+        return Err(EncodingError::WrongType);
+    })
 }

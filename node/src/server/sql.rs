@@ -98,6 +98,7 @@ fn make_services(server: &Server) -> Result<Arc<Services>, Exit> {
         table_lock_lease: transactions.ddl_lease,
         advisory_lock_lease: transactions.advisory_lock_lease,
         query_memory: bytes(options.query_memory),
+        cache_bytes: bytes(options.cache.saturating_add(options.row_cache)),
         kept_memory: kept_memory(options),
         statement_threads: options.statement_threads.map(|threads| threads.get() as usize),
         spill_directory,

@@ -16,6 +16,8 @@ use crate::services::slots::sweep::SlotLimits;
 pub struct ProcessorConfig {
     /// The bytes of memory that a statement may use before it spills to disk.
     pub query_memory: usize,
+    /// The size of storage's caches, which the planner compares with the sizes of tables.
+    pub cache_bytes: usize,
     /// The bytes of memory that roles share by default for what their sessions keep between
     /// statements.
     pub kept_memory: usize,
@@ -43,6 +45,7 @@ impl Default for ProcessorConfig {
     fn default() -> ProcessorConfig {
         ProcessorConfig {
             query_memory: 128 << 20,
+            cache_bytes: 512 << 20,
             kept_memory: usize::MAX,
             statement_threads: None,
             spill_directory: std::env::temp_dir(),

@@ -57,6 +57,11 @@ impl Batch {
         RowSlices { values: &self.values, width: self.width, len: self.len }
     }
 
+    /// The last row, or no values if there is none.
+    pub(crate) fn last(&self) -> &[Datum] {
+        &self.values[self.values.len().saturating_sub(self.width)..]
+    }
+
     /// Estimates the memory that the rows would occupy as vectors, as
     /// [`row_bytes`](crate::memory::row_bytes) does.
     pub fn size_bytes(&self) -> usize {
@@ -213,7 +218,9 @@ impl IntoIterator for Batch {
     type IntoIter = BatchReader;
 
     fn into_iter(self) -> BatchReader {
-        BatchReader { batch: self, read: 0 }
+        let Batch { values, width, len } = self;
+        let is_one_row = len == 1 && values.capacity() == width;
+        BatchReader { values: values.into_iter(), width, len, lent: 0, is_one_row }
     }
 }
 
@@ -247,51 +254,72 @@ impl ExactSizeIterator for RowSlices<'_> {}
 /// methods read rows without allocating for each.
 #[derive(Default)]
 pub struct BatchReader {
-    batch: Batch,
-    /// The number of rows that have been read.
-    read: usize,
+    values: std::vec::IntoIter<Datum>,
+    width: usize,
+    /// The number of unread rows.
+    len: usize,
+    /// The number of the first `values` that belong to the row that was last read in place.
+    lent: usize,
+    /// Whether the buffer holds one row and has no spare room, so that it can become that row.
+    is_one_row: bool,
 }
 
 impl BatchReader {
     pub(crate) fn is_exhausted(&self) -> bool {
-        self.read == self.batch.len
+        self.len == 0
     }
 
     /// The rows that have not been read yet.
     pub(crate) fn unread(&self) -> RowSlices<'_> {
-        let Batch { values, width, len } = &self.batch;
-        RowSlices { values: &values[self.read * width..], width: *width, len: len - self.read }
+        RowSlices { values: &self.values.as_slice()[self.lent..], width: self.width, len: self.len }
+    }
+
+    #[inline]
+    fn drop_lent(&mut self) {
+        if let Some(last) = std::mem::take(&mut self.lent).checked_sub(1) {
+            self.values.nth(last);
+        }
     }
 
     /// Reads the next row in place.
     #[inline]
     pub(crate) fn next_slice(&mut self) -> Option<&mut [Datum]> {
-        if self.is_exhausted() {
-            return None;
-        }
-        let (start, width) = (self.read * self.batch.width, self.batch.width);
-        self.read += 1;
-        Some(&mut self.batch.values[start..start + width])
+        self.len = self.len.checked_sub(1)?;
+        self.drop_lent();
+        self.lent = self.width;
+        Some(&mut self.values.as_mut_slice()[..self.width])
     }
 
-    /// Moves unread rows to `output` until it has `limit` rows. If a whole batch fits into an empty
-    /// `output`, its buffer is passed on.
+    /// Moves the values of the next row to the end of `row`. Returns `false` if no row is left.
+    #[inline]
+    pub(crate) fn append_next(&mut self, row: &mut Row) -> bool {
+        if self.len == 0 {
+            return false;
+        }
+        self.len -= 1;
+        self.drop_lent();
+        row.extend(self.values.by_ref().take(self.width));
+        true
+    }
+
+    /// Moves unread rows to `output` until it has `limit` rows. If all of them fit into an empty
+    /// `output`, the buffer is passed on.
     pub(crate) fn move_into(&mut self, output: &mut Batch, limit: usize) {
-        let count = self.len().min(limit.saturating_sub(output.len));
+        let count = self.len.min(limit.saturating_sub(output.len));
         if count == 0 {
             return;
         }
-        if output.is_empty() && count == self.batch.len {
-            *output = std::mem::take(&mut self.batch);
+        self.drop_lent();
+        if output.is_empty() && count == self.len {
+            let BatchReader { values, width, len, .. } = std::mem::take(self);
+            *output = Batch { values: values.collect(), width, len };
             return;
         }
-        output.reserve(count, self.batch.width);
+        output.reserve(count, self.width);
         for _ in 0..count {
             let start = output.values.len();
-            if let Some(row) = self.next_slice() {
-                output.values.extend(row.iter_mut().map(std::mem::take));
-                output.end_row(start);
-            }
+            self.append_next(&mut output.values);
+            output.end_row(start);
         }
     }
 
@@ -307,16 +335,19 @@ impl Iterator for BatchReader {
     type Item = Row;
 
     fn next(&mut self) -> Option<Row> {
-        let Batch { values, width, len } = &self.batch;
-        if (*len, self.read) == (1, 0) && values.capacity() == *width {
-            return Some(std::mem::take(&mut self.batch).values);
+        if self.len == 0 {
+            return None;
         }
-        Some(self.next_slice()?.iter_mut().map(std::mem::take).collect())
+        if self.is_one_row {
+            return Some(std::mem::take(self).values.collect());
+        }
+        let mut row = Row::with_capacity(self.width);
+        self.append_next(&mut row);
+        Some(row)
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {
-        let len = self.batch.len - self.read;
-        (len, Some(len))
+        (self.len, Some(self.len))
     }
 }
 
@@ -383,5 +414,15 @@ mod tests {
         assert_eq!(numbers(&reader.next_batch(2).expect("has rows")), [[3, 4], [5, 6]]);
         assert_eq!(numbers(&reader.next_batch(9).expect("has rows")), [[7, 8]]);
         assert!(reader.next_batch(9).is_none() && reader.next().is_none());
+    }
+
+    #[test]
+    fn batch_reader_continues_after_a_row_that_was_read_in_place() {
+        let mut reader = batch_of(&[&[1, 2], &[3, 4], &[5, 6], &[7, 8]]).into_iter();
+        assert!(matches!(reader.next_slice(), Some([Datum::Int4(1), _])));
+        assert!(matches!(reader.unread().next(), Some([Datum::Int4(3), _])));
+        assert!(matches!(reader.next().as_deref(), Some([Datum::Int4(3), _])));
+        assert!(matches!(reader.next_slice(), Some([Datum::Int4(5), _])));
+        assert_eq!(numbers(&reader.next_batch(9).expect("has rows")), [[7, 8]]);
     }
 }

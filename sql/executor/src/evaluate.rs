@@ -16,7 +16,7 @@ use std::cell::RefCell;
 use std::cmp::Ordering;
 use std::sync::Arc;
 
-use functions::{EvalContext, FunctionDef, invoke};
+use functions::{CastPath, EvalContext, FunctionDef, invoke};
 use hashbrown::HashTable;
 use planner::expression::{Call, Cast, DomainCheck, ExecParameter, Expr, RowOperator};
 use planner::optimize::fold::invariants::marked;
@@ -224,11 +224,20 @@ pub fn evaluate_borrowed<'a>(
             Some(value) => Ok(Cow::Borrowed(value)),
             None => Err(internal("a parameter was not given")),
         },
+        Expr::Cast(cast) if is_relabeled_column(cast) => {
+            evaluate_borrowed(&cast.operand, row, scope)
+        }
         _ => match marked(expression) {
             Some((number, invariant)) => evaluate_invariant(number, invariant, scope),
             None => evaluate(expression, row, scope).map(Cow::Owned),
         },
     }
+}
+
+/// Whether a cast only gives a column, typically a `varchar`, the type `text`.
+pub(crate) fn is_relabeled_column(cast: &Cast) -> bool {
+    matches!(cast.path, CastPath::Relabel { target: oid::TEXT })
+        && matches!(cast.operand, Expr::Column { .. })
 }
 
 fn evaluate_invariant<'a>(
@@ -390,12 +399,12 @@ fn null_if(
 
 /// Evaluates the row constructor `ROW(…)`.
 fn record(fields: &[Expr], row: &[Datum], scope: &Scope<'_>) -> SqlResult<Datum> {
-    let mut values = Vec::with_capacity(fields.len());
+    let mut values = SmallVec::<[(Oid, Datum); 8]>::with_capacity(fields.len());
     for field in fields {
         let field_type = functions::record_shapes::identifier(expression_type(field));
         values.push((field_type, evaluate(field, row, scope)?));
     }
-    Ok(Datum::record(values))
+    Ok(Datum::record(values.iter_mut().map(std::mem::take).collect::<Arc<[_]>>()))
 }
 
 /// `IS NULL` and `IS NOT NULL` on a composite value test each of its fields.
@@ -441,7 +450,7 @@ fn evaluate_call(call: &Call, row: &[Datum], scope: &Scope<'_>) -> SqlResult<Dat
             scope.session,
         );
     }
-    let mut arguments: SmallVec<[Datum; 4]> = SmallVec::with_capacity(call.arguments.len());
+    let mut arguments: SmallVec<[Datum; 8]> = SmallVec::with_capacity(call.arguments.len());
     for argument in &call.arguments {
         arguments.push(evaluate(argument, row, scope)?);
     }
@@ -464,6 +473,22 @@ pub fn call_test(
         Datum::Bool(value) => Some(value),
         _ => None,
     })
+}
+
+/// As [`call_test`], without copying the values for the most common comparisons.
+#[inline]
+fn test_borrowed(
+    function: &FunctionDef,
+    left: &Datum,
+    right: &Datum,
+    scope: &Scope<'_>,
+) -> SqlResult<Option<bool>> {
+    if let Some(test) = direct::test_of(function.oid)
+        && let Some(order) = direct::order(left, right)
+    {
+        return Ok(Some(test.accepts(order)));
+    }
+    call_test(function, left.clone(), right.clone(), scope)
 }
 
 /// Checks a value against the constraints of a domain. A CHECK that returns NULL passes.
@@ -542,8 +567,8 @@ fn in_list(
     }
     let mut unknown = false;
     for item in list.iter() {
-        let item = evaluate(item, row, scope)?;
-        match call_test(equal, value.clone(), item, scope)? {
+        let item = evaluate_borrowed(item, row, scope)?;
+        match test_borrowed(equal, &value, &item, scope)? {
             Some(true) => return Ok(Some(true)),
             Some(false) => {}
             None => unknown = true,

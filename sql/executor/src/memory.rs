@@ -155,7 +155,17 @@ pub fn row_bytes(row: &Row) -> usize {
     std::mem::size_of::<Row>() + row.iter().map(datum_bytes).sum::<usize>()
 }
 
+#[inline]
 pub fn datum_bytes(datum: &Datum) -> usize {
+    match datum {
+        Datum::Null | Datum::Bool(_) | Datum::Int4(_) | Datum::Int8(_) | Datum::TimestampTz(_) => {
+            size_of::<Datum>()
+        }
+        other => any_datum_bytes(other),
+    }
+}
+
+fn any_datum_bytes(datum: &Datum) -> usize {
     limits::check();
     let outside = match datum {
         Datum::Hstore(map) => map.size_bytes() + 48 * map.pairs().len(),

@@ -451,6 +451,8 @@ impl Node {
             }
             (State::NestedLoop(state), Operator::NestedLoop(node)) => state.rescan(node, changed),
             (State::KeptJoin(state), Operator::HashJoin(node)) => state.rescan(node, changed),
+            (State::IndexJoin(state), Operator::IndexJoin(node)) => state.rescan(node),
+            (State::Aggregate(state), Operator::Aggregate(node)) => state.rescan(node),
             _ => *self = Node::new(plan),
         }
     }
@@ -549,10 +551,11 @@ impl Input {
     #[inline]
     pub fn read_into(&mut self, row: &mut Row, plan: &Plan, context: &Context) -> SqlResult<bool> {
         self.refill(plan, context)?;
-        let Some(values) = self.rows.next_slice() else { return Ok(false) };
+        if self.rows.is_exhausted() {
+            return Ok(false);
+        }
         row.clear();
-        row.extend(values.iter_mut().map(std::mem::take));
-        Ok(true)
+        Ok(self.rows.append_next(row))
     }
 
     pub fn rescan(&mut self, plan: &Plan, changed: bool) {

@@ -7,6 +7,7 @@ use planner::plan::{Bound, EqualTo, IndexRange, Scan};
 use protocol::key::{PREFIX_BYTES, prefix, prefix_end};
 use protocol::storage::Direction;
 use protocol::threshold::Threshold;
+use smallvec::SmallVec;
 use types::{Array, Datum, SqlResult};
 
 use crate::context::{Context, internal, read_error};
@@ -54,6 +55,18 @@ pub fn whole(codec: &RowCodec, number: u16) -> KeyRange {
 /// `prefix` begins with a table prefix.
 fn after(prefix: &[u8]) -> Bytes {
     prefix_end(prefix).map_or_else(|| Bytes::from_static(&[0xFF; 32]), Bytes::from)
+}
+
+/// The range of the keys that start with `prefix`. Both of its ends share the vector's buffer.
+fn starting_with(mut prefix: Vec<u8>) -> KeyRange {
+    let Some(last) = prefix.iter().rposition(|byte| *byte < u8::MAX) else {
+        return KeyRange::Range { end: after(&prefix), start: prefix.into() };
+    };
+    let length = prefix.len();
+    prefix.extend_from_within(..=last);
+    prefix[length + last] += 1;
+    let mut start = Bytes::from(prefix);
+    KeyRange::Range { end: start.split_off(length), start }
 }
 
 /// Returns the disjoint ranges of a scan, in scan order.
@@ -275,10 +288,11 @@ fn index_range(
     scope: &Scope<'_>,
     out: &mut Vec<KeyRange>,
 ) -> SqlResult<()> {
-    let mut start = Vec::with_capacity(PREFIX_BYTES + 16);
+    // There is room for the end of the range too; see `starting_with`.
+    let mut start = Vec::with_capacity(2 * (PREFIX_BYTES + 24));
     start.extend_from_slice(&prefix(codec.relation().table_id, index.number));
     let (mut has_null, mut items) = (false, 0);
-    let mut prefixes = vec![start];
+    let mut prefixes = SmallVec::<[Vec<u8>; 1]>::from_buf([start]);
     for (equal, column) in range.equal.iter().zip(&index.columns) {
         match equal {
             EqualTo::Value(expression) => {
@@ -299,14 +313,10 @@ fn index_range(
             EqualTo::Each => {
                 has_null = true;
                 let Some(longer) = with_each_value(&prefixes, column, scope)? else {
-                    let all = |prefix: Vec<u8>| KeyRange::Range {
-                        end: after(&prefix),
-                        start: prefix.into(),
-                    };
-                    out.extend(prefixes.into_iter().map(all));
+                    out.extend(prefixes.into_iter().map(starting_with));
                     return Ok(());
                 };
-                prefixes = longer;
+                prefixes = longer.into();
             }
             EqualTo::AnyOf(expression) => {
                 let Datum::Array(array) = evaluate(expression, row, scope)? else {
@@ -317,7 +327,7 @@ fn index_range(
                 let most = COMBINATIONS_MAX.get().max(items * COMBINATIONS_PER_ITEM.get());
                 prefixes = match scope.context {
                     Some(context) if prefixes.len().saturating_mul(suffixes.len()) > most => {
-                        with_stored_values(&prefixes, &suffixes, context)?
+                        with_stored_values(&prefixes, &suffixes, context)?.into()
                     }
                     _ => prefixes
                         .iter()
@@ -338,11 +348,7 @@ fn index_range(
         let is_point =
             complete && (index.primary || index.unique && (index.nulls_not_distinct || !has_null));
         out.extend(prefixes.into_iter().checked().map(|prefix| {
-            if is_point {
-                KeyRange::Point(prefix.into())
-            } else {
-                KeyRange::Range { end: after(&prefix), start: prefix.into() }
-            }
+            if is_point { KeyRange::Point(prefix.into()) } else { starting_with(prefix) }
         }));
         return Ok(());
     }

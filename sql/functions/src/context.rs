@@ -1,5 +1,7 @@
 //! The interface through which functions access their session.
 
+use std::sync::Arc;
+
 pub use types::formats::{ByteaFormat, DateFormat, DateOrder, Formats, IntervalFormat};
 use types::{Datum, Oid, Row, SqlError, SqlResult, sqlstate};
 
@@ -162,7 +164,7 @@ pub trait EvalContext: Send + Sync {
     fn range_element(&self, type_oid: Oid) -> Option<Oid>;
 
     /// The names of the fields of a composite type; `None` if it is `record` or not composite.
-    fn field_names(&self, type_oid: Oid) -> Option<Vec<String>>;
+    fn field_names(&self, type_oid: Oid) -> Option<Arc<[String]>>;
 
     /// Whether the current user may read a column, so that error messages may include its value.
     fn may_read(&self, relation: types::Oid, column: i16) -> bool;
@@ -266,7 +268,7 @@ impl EvalContext for NoSession {
         None
     }
 
-    fn field_names(&self, _type_oid: Oid) -> Option<Vec<String>> {
+    fn field_names(&self, _type_oid: Oid) -> Option<Arc<[String]>> {
         None
     }
 
@@ -348,7 +350,7 @@ macro_rules! forward_eval_context {
         fn range_element(&self, type_oid: types::Oid) -> Option<types::Oid> {
             self.$inner.range_element(type_oid)
         }
-        fn field_names(&self, type_oid: types::Oid) -> Option<Vec<String>> {
+        fn field_names(&self, type_oid: types::Oid) -> Option<std::sync::Arc<[String]>> {
             self.$inner.field_names(type_oid)
         }
         fn notice(&self, notice: types::SqlError) {

@@ -19,7 +19,7 @@ use types::{Oid, SqlType};
 const LAST_NUMBER: i32 = (Oid::MAX - FIRST_RECORD_SHAPE) as i32;
 
 /// The *shape* of an anonymous record: its field names and, if they are known, its field types.
-type Shape = Arc<(Vec<String>, Option<Vec<SqlType>>)>;
+type Shape = Arc<(Arc<[String]>, Option<Vec<SqlType>>)>;
 
 /// The table of registered record shapes (the field names and types of anonymous records). It holds
 /// only weak references, so it does not keep a registration alive.
@@ -93,13 +93,13 @@ impl Shapes {
 
 /// The type of rows whose fields have these names.
 pub fn row_type(names: Vec<String>) -> SqlType {
-    intern(Arc::new((names, None)))
+    intern(Arc::new((names.into(), None)))
 }
 
 /// The type of rows whose fields have these names and types.
 pub fn typed_row(fields: impl IntoIterator<Item = (String, SqlType)>) -> SqlType {
     let (names, types): (Vec<String>, Vec<SqlType>) = fields.into_iter().unzip();
-    intern(Arc::new((names, Some(types))))
+    intern(Arc::new((names.into(), Some(types))))
 }
 
 /// The field names and types of an anonymous record type that [`typed_row`] returned.
@@ -133,8 +133,8 @@ pub fn identifier(ty: SqlType) -> Oid {
 }
 
 /// The field names of an anonymous record type, given the OID that [`identifier`] returned for it.
-pub fn names(type_oid: Oid) -> Option<Vec<String>> {
-    shape_of(type_oid).map(|shape| shape.0.clone())
+pub fn names(type_oid: Oid) -> Option<Arc<[String]>> {
+    shape_of(type_oid).map(|shape| Arc::clone(&shape.0))
 }
 
 /// The type that [`identifier`] has encoded.
@@ -157,7 +157,7 @@ mod tests {
         let first = row_type(list());
         assert_eq!(first, row_type(list()));
         assert_ne!(first, row_type(vec!["shape b".to_owned()]));
-        assert_eq!(names(identifier(first)), Some(list()));
+        assert_eq!(names(identifier(first)), Some(list().into()));
         assert_eq!(names(RECORD), None);
     }
 
@@ -168,7 +168,7 @@ mod tests {
         let ty = first.enter(|| row_type(list()));
         assert_eq!(second.enter(|| row_type(list())), ty);
         drop(first);
-        assert_eq!(names(identifier(ty)), Some(list()));
+        assert_eq!(names(identifier(ty)), Some(list().into()));
         drop(second);
         assert_eq!(names(identifier(ty)), None);
         assert!(!read().numbers.contains_key(&Arc::new((list(), None))));
@@ -181,7 +181,7 @@ mod tests {
         let types: Vec<SqlType> =
             owner.enter(|| (0..70_000).map(|number| row_type(list(number))).collect());
         for (number, ty) in types.iter().enumerate() {
-            assert_eq!(names(identifier(*ty)), Some(list(number)));
+            assert_eq!(names(identifier(*ty)), Some(list(number).into()));
         }
         drop(owner);
         assert!(types.iter().all(|ty| names(identifier(*ty)).is_none()));

@@ -118,6 +118,11 @@ pub trait CatalogView {
         Settings::read(&|name| self.planner_setting(name))
     }
 
+    /// The size of storage's cache, in bytes. Lookups in a larger table must load pages.
+    fn cache_bytes(&self) -> f64 {
+        f64::INFINITY
+    }
+
     /// The current database. A name qualified by another database fails with 0A000.
     fn database_name(&self) -> String {
         self.evaluation().current_database()

@@ -1,5 +1,6 @@
 //! Writes a `jsonb` value in its stored form, from front to back.
 
+use std::cell::Cell;
 use std::ops::Range;
 
 use smallvec::SmallVec;
@@ -27,6 +28,12 @@ pub struct Open(usize);
 /// The bytes that an open container reserves for its tag and its count.
 const HEADER_BYTES: usize = 2;
 const INITIAL_BYTES: usize = 256;
+const SPARE_BYTES_MAX: usize = 1_024;
+
+thread_local! {
+    /// The empty buffer of the last small value that this thread has built.
+    static SPARE: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+}
 
 impl Default for Builder {
     fn default() -> Builder {
@@ -36,7 +43,9 @@ impl Default for Builder {
 
 impl Builder {
     pub fn new() -> Builder {
-        Builder { bytes: Vec::with_capacity(INITIAL_BYTES), starts: SmallVec::new() }
+        let mut bytes = SPARE.try_with(Cell::take).unwrap_or_default();
+        bytes.reserve_exact(INITIAL_BYTES);
+        Builder { bytes, starts: SmallVec::new() }
     }
 
     /// The memory that the builder uses, in bytes.
@@ -153,9 +162,17 @@ impl Builder {
 
     /// Returns the value. Fails the statement with 54001 if it nests deeper than
     /// [`MAX_BUILT_DEPTH`].
-    pub fn finish(self) -> Jsonb {
+    pub fn finish(mut self) -> Jsonb {
         debug_assert_eq!(self.starts.len(), 1, "exactly one value");
-        let value = Jsonb::new(self.bytes, None);
+        let value = if self.bytes.capacity() > SPARE_BYTES_MAX {
+            Jsonb::new(self.bytes, None)
+        } else {
+            let value = Jsonb::new(self.bytes.as_slice(), None);
+            self.bytes.clear();
+            // A thread that is ending needs no buffer.
+            let _ = SPARE.try_with(|spare| spare.set(self.bytes));
+            value
+        };
         if !value.nests_within(MAX_BUILT_DEPTH) {
             limits::check_depth(MAX_BUILT_DEPTH + 1, MAX_BUILT_DEPTH);
         }

@@ -37,6 +37,10 @@ pub fn write_string(text: &str, out: &mut String) {
 impl JsonbRef<'_> {
     /// Writes the value as PostgreSQL prints `jsonb`: `{"a": 1, "b": [1, 2]}`.
     pub fn write(self, out: &mut String) {
+        // The text is usually a little longer than the stored form.
+        let expected = self.bytes.len() + self.bytes.len() / 4;
+        limits::reserve(expected);
+        out.reserve(expected);
         write_next(&mut Reader(self.bytes), out);
     }
 }

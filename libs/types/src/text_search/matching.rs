@@ -1,7 +1,7 @@
 //! Decides whether a `tsvector` document matches a `tsquery`.
 
 use super::query::{Operand, Query};
-use super::search::VectorText;
+use super::search::{LexemeText, VectorText};
 
 /// Returns the ascending positions at which a query word occurs in the document, or `None` if it
 /// occurs but its positions are unknown.
@@ -9,21 +9,37 @@ pub type Lookup<'a> = &'a dyn Fn(&Operand) -> Option<Vec<i32>>;
 
 /// The `@@` operator. A lexeme without positions matches regardless of the weights in the query.
 pub fn matches(vector: VectorText<'_>, query: &Query) -> bool {
-    holds(query, &|operand| {
-        let mut at = Vec::new();
-        for lexeme in vector.find_all(&operand.word, operand.prefix) {
-            if !lexeme.has_positions() {
-                return None;
+    limits::check();
+    match query {
+        Query::Empty | Query::Stop => false,
+        Query::Word(operand) => vector
+            .find_all(&operand.word, operand.prefix)
+            .any(|lexeme| !lexeme.has_positions() || weighted(lexeme, operand).next().is_some()),
+        Query::Not(inner) => !matches(vector, inner),
+        Query::And(left, right) => matches(vector, left) && matches(vector, right),
+        Query::Or(left, right) => matches(vector, left) || matches(vector, right),
+        Query::Phrase(..) => holds(query, &|operand| {
+            let mut at = Vec::new();
+            for lexeme in vector.find_all(&operand.word, operand.prefix) {
+                if !lexeme.has_positions() {
+                    return None;
+                }
+                at.extend(weighted(lexeme, operand));
             }
-            let weighted = lexeme.positions().filter(|position| {
-                operand.weights == 0 || operand.weights & (1 << position.weight) != 0
-            });
-            at.extend(weighted.map(|position| i32::from(position.at)));
-        }
-        at.sort_unstable();
-        at.dedup();
-        Some(at)
-    })
+            at.sort_unstable();
+            at.dedup();
+            Some(at)
+        }),
+    }
+}
+
+/// The positions of a lexeme that have one of the weights that `operand` asks for.
+fn weighted(lexeme: LexemeText<'_>, operand: &Operand) -> impl Iterator<Item = i32> {
+    let weights = operand.weights;
+    lexeme
+        .positions()
+        .filter(move |position| weights == 0 || weights & (1 << position.weight) != 0)
+        .map(|position| i32::from(position.at))
 }
 
 /// Whether the document that `lookup` searches matches the query. A phrase does not match if it

@@ -243,4 +243,8 @@ impl CatalogView for StatementEnvironment {
     fn cost_settings(&self) -> planner::optimize::cost::Settings {
         self.session.cost_settings()
     }
+
+    fn cache_bytes(&self) -> f64 {
+        self.services.config.cache_bytes as f64
+    }
 }

@@ -1,6 +1,9 @@
 //! Implements [`EvalContext`], through which built-in functions reach the session and the catalog.
 
-use catalog::row_security;
+use std::cell::RefCell;
+use std::sync::{Arc, Weak};
+
+use catalog::{Catalog, row_security};
 use commit::snapshots::snapshot_name;
 use functions::EvalContext;
 use functions::context::Formats;
@@ -15,6 +18,22 @@ use crate::execution::plan_cache::reads::note;
 use crate::execution::privileges::run_as_owner;
 use crate::execution::transaction_modes::change_transaction_mode;
 use crate::settings;
+
+/// The number of composite types whose field names each thread caches.
+const RECENT_TYPES: usize = 13;
+
+/// The field names of a composite type in one version of the catalog. Converting rows to JSON needs
+/// them for each row.
+struct FieldNames {
+    catalog: Weak<Catalog>,
+    type_oid: Oid,
+    names: Arc<[String]>,
+}
+
+thread_local! {
+    static FIELD_NAMES: RefCell<[Option<FieldNames>; RECENT_TYPES]> =
+        const { RefCell::new([const { None }; RECENT_TYPES]) };
+}
 
 impl EvalContext for StatementEnvironment {
     fn formats(&self) -> &Formats {
@@ -202,13 +221,24 @@ impl EvalContext for StatementEnvironment {
         catalog::user_values::range_element(&self.catalog, type_oid)
     }
 
-    fn field_names(&self, type_oid: Oid) -> Option<Vec<String>> {
+    fn field_names(&self, type_oid: Oid) -> Option<Arc<[String]>> {
         note(|reads| reads.row_type(&self.catalog, type_oid));
         if let Some(names) = functions::record_shapes::names(type_oid) {
             return Some(names);
         }
-        let fields = catalog::user_values::composite_fields(&self.catalog, type_oid)?;
-        Some(fields.into_iter().map(|(name, ..)| name).collect())
+        FIELD_NAMES.with_borrow_mut(|recent| {
+            let slot = &mut recent[type_oid as usize % RECENT_TYPES];
+            let is_current = |known: &FieldNames| {
+                known.type_oid == type_oid && known.catalog.as_ptr() == Arc::as_ptr(&self.catalog)
+            };
+            if !slot.as_ref().is_some_and(is_current) {
+                let fields = catalog::user_values::composite_fields(&self.catalog, type_oid)?;
+                let names = fields.into_iter().map(|(name, ..)| name).collect();
+                *slot =
+                    Some(FieldNames { catalog: Arc::downgrade(&self.catalog), type_oid, names });
+            }
+            slot.as_ref().map(|known| Arc::clone(&known.names))
+        })
     }
 
     fn may_read(&self, relation: Oid, column: i16) -> bool {

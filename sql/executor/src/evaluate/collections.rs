@@ -8,7 +8,7 @@ use planner::expression::{Expr, Subscript, SubscriptBounds};
 use types::json::{Jsonb, Value};
 use types::{Array, ArrayDimension, Datum, Oid, SqlError, SqlResult, sqlstate};
 
-use super::{Scope, call_test, evaluate, evaluate_borrowed};
+use super::{Scope, evaluate, evaluate_borrowed, test_borrowed};
 
 /// Evaluates `operand op ANY (array)`, or `operand op ALL (array)` if `all` is set.
 pub(super) fn any_all(
@@ -38,7 +38,7 @@ pub(super) fn any_all(
         if position % 4096 == 4095 {
             scope.session.check_interrupts()?;
         }
-        match call_test(function, value.clone(), element.clone(), scope)? {
+        match test_borrowed(function, &value, element, scope)? {
             Some(result) if result != all => return Ok(Datum::Bool(!all)),
             Some(_) => {}
             None => unknown = true,

@@ -32,12 +32,12 @@ impl Test {
 }
 
 /// Maps a function OID to the comparison that the function performs. It knows `=`, `<>`, `<`, `<=`,
-/// `>` and `>=` for int4, int8, numeric and date. For text it knows only `=` and `<>`, which do not
-/// depend on the collation.
+/// `>` and `>=` for int4, int8, numeric and date. For boolean and uuid it knows only `=` and `<>`,
+/// and also for text, where these do not depend on the collation.
 pub(crate) fn test_of(function: Oid) -> Option<Test> {
     Some(match function {
-        65 | 467 | 1718 | 1086 | 67 => Test::Equal,
-        144 | 468 | 1719 | 1091 | 157 => Test::NotEqual,
+        65 | 467 | 1718 | 1086 | 67 | 60 | 2956 => Test::Equal,
+        144 | 468 | 1719 | 1091 | 157 | 84 | 2959 => Test::NotEqual,
         66 | 469 | 1722 | 1087 => Test::Less,
         149 | 471 | 1723 | 1088 => Test::LessOrEqual,
         147 | 470 | 1720 | 1089 => Test::Greater,
@@ -53,6 +53,8 @@ pub(crate) fn order(left: &Datum, right: &Datum) -> Option<Ordering> {
             Some(left.cmp(right))
         }
         (Datum::Int8(left), Datum::Int8(right)) => Some(left.cmp(right)),
+        (Datum::Bool(left), Datum::Bool(right)) => Some(left.cmp(right)),
+        (Datum::Uuid(left), Datum::Uuid(right)) => Some(left.cmp(right)),
         (Datum::Text(left), Datum::Text(right)) => Some(left.as_bytes().cmp(right.as_bytes())),
         (Datum::Numeric(_), Datum::Numeric(_)) => Some(types::compare::compare(left, right)),
         _ => None,
@@ -76,6 +78,9 @@ mod tests {
             types::oid::INT4 => [Datum::Int4(1), Datum::Int4(2)],
             types::oid::INT8 => [Datum::Int8(1), Datum::Int8(2)],
             types::oid::DATE => [Datum::Date(1), Datum::Date(2)],
+            types::oid::BOOL => [Datum::Bool(false), Datum::Bool(true)],
+            types::oid::UUID => [1, 2]
+                .map(|byte| types::io::receive(types::oid::UUID, &[byte; 16], -1).expect("a UUID")),
             types::oid::TEXT => [Datum::text("a".to_owned()), Datum::text("b".to_owned())],
             _ => [numeric(1), numeric(2)],
         };
@@ -101,6 +106,6 @@ mod tests {
             }
             checked += 1;
         }
-        assert_eq!(checked, 26);
+        assert_eq!(checked, 30);
     }
 }

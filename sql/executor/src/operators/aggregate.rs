@@ -424,6 +424,26 @@ impl AggregateState {
         }
     }
 
+    pub fn rescan(&mut self, node: &AggregateNode) {
+        let AggregateState {
+            input,
+            is_partial,
+            parts,
+            stops_early,
+            groups,
+            reservation,
+            work,
+            started,
+            open,
+            size,
+            any_row,
+            done,
+        } = self;
+        input.rescan(&node.input, true);
+        (*is_partial, *stops_early, *started, *any_row, *done) = Default::default();
+        (*parts, *groups, *reservation, *work, *open, *size) = Default::default();
+    }
+
     pub fn expect_rows(&mut self, input: &Plan, rows: usize) {
         self.size = BatchSize::expecting(rows);
         self.stops_early = rows < BATCH_ROWS.get();
@@ -447,7 +467,7 @@ impl AggregateState {
             self.parts = Some(parts);
             return batch;
         }
-        if node.sorted && node.sets.len() == 1 && !self.is_partial {
+        if (node.sorted || node.keys.is_empty()) && node.sets.len() == 1 && !self.is_partial {
             self.started = true;
             return self.next_sorted(node, context);
         }

@@ -8,7 +8,9 @@ use std::ops::Range;
 
 use functions::EvalContext;
 use functions::definition::Accumulator;
+use hashbrown::HashTable;
 use planner::expression::{Aggregate, SortKey};
+use smallvec::SmallVec;
 use types::text_search::sort_key;
 use types::{Datum, Row, SqlResult};
 
@@ -16,13 +18,13 @@ use super::sort::{Keyed, RowMerge, append_run, sort};
 use crate::context::Context;
 use crate::evaluate::{Scope, evaluate, evaluate_borrowed, holds};
 use crate::inspect::expression_type;
-use crate::keys::{HashKey, KeySet, SortOrder, normalize};
+use crate::keys::{HashKey, SortOrder, hash_values, normalize, same};
 use crate::memory::row_bytes;
 use crate::spill::{SpillFile, SpillWriter};
 
 pub struct AggregateCall {
     accumulator: Box<dyn Accumulator>,
-    distinct: Option<KeySet>,
+    distinct: Option<HashTable<HashKey>>,
     /// The sort keys and the arguments of each input row so far. Set only if the inputs must be
     /// sorted before they are aggregated.
     collected: Option<Vec<Keyed>>,
@@ -41,7 +43,7 @@ impl AggregateCall {
         AggregateCall {
             size: accumulator.size_bytes(),
             accumulator,
-            distinct: aggregate.distinct.then(KeySet::default),
+            distinct: aggregate.distinct.then(HashTable::new),
             collected: sorts.then(Vec::new),
             runs: Vec::new(),
         }
@@ -101,7 +103,7 @@ impl AggregateCall {
             self.accumulator.add(session, &[])?;
             return Ok(self.grown());
         }
-        let mut arguments: smallvec::SmallVec<[Datum; 2]> = smallvec::SmallVec::new();
+        let mut arguments: SmallVec<[Datum; 2]> = SmallVec::new();
         for argument in &aggregate.arguments {
             arguments.push(evaluate(argument, row, scope)?);
         }
@@ -110,12 +112,17 @@ impl AggregateCall {
         }
         let mut grown = 0;
         if let Some(distinct) = &mut self.distinct {
-            let values: Row = normalized(&arguments, aggregate).collect();
-            let bytes = row_bytes(&values) + 32;
-            if !distinct.insert(HashKey::new(values)) {
+            let values: SmallVec<[Datum; 2]> = normalized(&arguments, aggregate).collect();
+            let hash = hash_values(&values);
+            let is_same = |known: &HashKey| {
+                known.hash == hash && known.values.iter().zip(&values).all(|(a, b)| same(a, b))
+            };
+            if distinct.find(hash, is_same).is_some() {
                 return Ok(0);
             }
-            grown += bytes;
+            let values = values.to_vec();
+            grown += row_bytes(&values) + 32;
+            distinct.insert_unique(hash, HashKey { hash, values }, |known| known.hash);
         }
         let Some(collected) = &mut self.collected else {
             self.accumulator.add(session, &arguments)?;

@@ -30,6 +30,9 @@ const FILTER_BUILD_FROM_ROWS: Threshold = Threshold::new(20_000, 1..=16);
 /// The maximum number of left rows that a hash join buffers in order to filter the right (build)
 /// side by their keys.
 const BUFFERED_MAX: Threshold = Threshold::new(1 << 16, 1..=16);
+/// A left side with fewer estimated rows may be started before the hash table is built. Its scan then
+/// gets no key filter, and cannot be part of a pipeline.
+const SMALL_LEFT_ROWS: f64 = 10_000.0;
 
 pub struct HashJoinState {
     left: Input,
@@ -308,21 +311,18 @@ impl HashJoinState {
     }
 
     pub fn next(&mut self, join: &HashJoin, context: &Context) -> SqlResult<Option<Batch>> {
-        let mut output = Batch::new();
         loop {
-            self.pending.move_into(&mut output, BATCH_ROWS.get());
-            if output.len() >= BATCH_ROWS.get() {
-                return Ok(Some(output));
+            if let Some(batch) = self.pending.next_batch(BATCH_ROWS.get()) {
+                return Ok(Some(batch));
             }
             match self.phase {
                 Phase::Build => self.build(join, context)?,
                 Phase::Probe => self.probe(join, context)?,
                 Phase::Unmatched(from) => self.unmatched(join, from),
                 Phase::NextPartition => self.next_partition(join, context)?,
-                Phase::Done => break,
+                Phase::Done => return Ok(None),
             }
         }
-        Ok(if output.is_empty() { None } else { Some(output) })
     }
 
     /// Reads the next row of the left input into `row`. Returns `false` at the end.
@@ -353,7 +353,8 @@ impl HashJoinState {
         };
         let scope = context.scope();
         let mut reservation = Reservation::new(context.memory());
-        let mut hashes = Vec::new();
+        let hashes = self.buffered.iter().map(|row| left_hash(join, row, &scope));
+        let mut hashes = hashes.collect::<SqlResult<Vec<u64>>>()?;
         while let Some(row) = self.left.next_row(&join.left, context)? {
             reservation.grow(row_bytes(&row));
             hashes.push(left_hash(join, &row, &scope)?);
@@ -368,8 +369,11 @@ impl HashJoinState {
     }
 
     fn build(&mut self, join: &HashJoin, context: &Context) -> SqlResult<()> {
-        // A subquery in a right key must not run, and perhaps fail, if there is nothing to join.
-        if join.right_keys.iter().any(has_subplan)
+        // The right side is not read if there is nothing to join, as long as finding that out is
+        // cheap. A subquery in a right key must not run then, because it may fail.
+        let (left, right) = (join.left.estimate, join.right.estimate);
+        let is_left_cheap = left.total_cost < right.total_cost && left.rows < SMALL_LEFT_ROWS;
+        if (is_left_cheap || join.right_keys.iter().any(has_subplan))
             && !matches!(join.kind, JoinKind::Right | JoinKind::Full)
         {
             let Some(first) = self.left.next_row(&join.left, context)? else {
@@ -402,6 +406,11 @@ impl HashJoinState {
             }
         }
         let Some(rights) = partitions else {
+            // Without right rows, only a join that returns unmatched left rows has a result.
+            if table.rows.is_empty() && drops_unmatched_lefts(join) {
+                self.phase = Phase::Done;
+                return Ok(());
+            }
             if let Some(filter) = key_filter(join, &table) {
                 self.left.node.push_key_filter(&join.left, filter);
             }
@@ -495,14 +504,16 @@ impl HashJoinState {
         };
     }
 
-    /// Probes the table with a batch of left rows, and stores the results in `pending`.
+    /// Probes the table with left rows until they have given a batch, and stores it in `pending`.
     fn probe(&mut self, join: &HashJoin, context: &Context) -> SqlResult<()> {
         let scope = context.scope();
         let (mut output, mut left) = (Batch::new(), Row::new());
         let mut candidate = Candidate::new(join);
-        for _ in 0..BATCH_ROWS.get() {
-            if output.len() >= BATCH_ROWS.get() {
-                break;
+        let mut probed = 0usize;
+        while output.len() < BATCH_ROWS.get() {
+            probed += 1;
+            if probed.is_multiple_of(1024) {
+                context.check_interrupts()?;
             }
             let has_row = match &mut self.probe {
                 Probe::Input => self.read_left(&mut left, join, context)?,
@@ -518,6 +529,14 @@ impl HashJoinState {
             if !has_row {
                 self.after_probe(join);
                 break;
+            }
+            if probed == 1 {
+                let rows = BATCH_ROWS.get().min(1 + self.left.buffered().len());
+                let width = match join.kind {
+                    JoinKind::Semi | JoinKind::Anti | JoinKind::NullAwareAnti => left.len(),
+                    _ => left.len() + join.right.columns.len(),
+                };
+                output.reserve(rows, width);
             }
             let Some(table) = &mut self.table else {
                 break;
@@ -540,7 +559,7 @@ impl HashJoinState {
             };
             match join.kind {
                 JoinKind::Left | JoinKind::Full if !matched => {
-                    left.resize(left.len() + join.right.columns.len(), Datum::Null);
+                    left.resize_with(left.len() + join.right.columns.len(), Datum::default);
                     output.push_drained(&mut left);
                 }
                 JoinKind::Semi if matched => output.push_drained(&mut left),
@@ -592,11 +611,14 @@ fn spill_table(table: &mut Table, depth: u32, context: &Context) -> SqlResult<Pa
     Ok(partitions)
 }
 
+fn drops_unmatched_lefts(join: &HashJoin) -> bool {
+    matches!(join.kind, JoinKind::Inner | JoinKind::Semi | JoinKind::Right)
+}
+
 /// Builds a Bloom filter of the right side's join keys, with which left rows can be rejected early.
 /// This is possible only if the join drops unmatched left rows and the left keys are plain columns.
 fn key_filter(join: &HashJoin, table: &Table) -> Option<KeyFilter> {
-    let drops = matches!(join.kind, JoinKind::Inner | JoinKind::Semi | JoinKind::Right);
-    if !drops || table.rows.len() > KEYS_MAX.get() {
+    if !drops_unmatched_lefts(join) || table.rows.len() > KEYS_MAX.get() {
         return None;
     }
     let columns = plain_columns(&join.left_keys)?;

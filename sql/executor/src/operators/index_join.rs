@@ -86,6 +86,12 @@ impl IndexJoinState {
         }
     }
 
+    pub fn rescan(&mut self, join: &IndexJoin) {
+        self.left.rescan(&join.left, true);
+        (self.ready, self.size) = (BatchReader::default(), BatchSize::default());
+        (self.done, self.unfinished, self.prefetched) = (false, None, 0);
+    }
+
     pub fn expect_rows(&mut self, join: &IndexJoin, rows: usize) {
         self.size = BatchSize::expecting(rows);
         self.left.node.expect_rows(&join.left, rows);
@@ -129,7 +135,7 @@ impl IndexJoinState {
         let (owners, rights) = right_rows(join, &codec, &found, context)?;
         reservation.grow(rights.size_bytes());
         let ends = (first_has_matched, self.unfinished.is_some());
-        let (output, last_has_matched) = combine(join, &lefts, (&owners, &rights), ends, context)?;
+        let (output, last_has_matched) = combine(join, lefts, (&owners, rights), ends, context)?;
         if last_has_matched && needs_one_match(join) {
             self.unfinished = None;
         } else if let Some(probe) = &mut self.unfinished {
@@ -383,37 +389,44 @@ impl Probe {
 /// Returns the joined rows, and whether the last left row has matched.
 fn combine(
     join: &IndexJoin,
-    lefts: &Batch,
-    (owners, rights): (&[usize], &Batch),
+    lefts: Batch,
+    (mut owners, rights): (&[usize], Batch),
     (first_has_matched, last_continues): (bool, bool),
     context: &Context,
 ) -> SqlResult<(Batch, bool)> {
     let scope = context.scope();
     let filter = join.scan.filter.as_ref().filter(|_| !is_filtered_early(join));
-    let (width, is_joined) = (join.scan.columns.len(), !needs_one_match(join));
-    let mut output = match is_joined {
-        true => Batch::with_capacity(rights.len(), lefts.width() + width),
-        false => Batch::new(),
+    let (left_width, is_joined) = (lefts.width(), !needs_one_match(join));
+    let width = left_width + join.scan.columns.len();
+    let mut output = match join.kind {
+        JoinKind::Inner => Batch::with_capacity(rights.len(), width),
+        JoinKind::Left => Batch::with_capacity(rights.len().max(lefts.len()), width),
+        _ => Batch::new(),
     };
-    let mut pair = Row::new();
-    let mut rights = owners.iter().zip(rights).peekable();
     let (count, mut matched) = (lefts.len(), false);
-    for (number, left) in lefts.iter().enumerate() {
+    let (mut lefts, mut rights) = (lefts.into_iter(), rights.into_iter());
+    // Holds the current left row. Its values are copied only if it has several right rows.
+    let mut pair = Row::with_capacity(if count > 0 { width } else { 0 });
+    for number in 0..count {
+        pair.clear();
+        lefts.append_next(&mut pair);
         matched = number == 0 && first_has_matched;
-        while let Some((_, right)) = rights.next_if(|(owner, _)| **owner == number) {
-            if matched && !is_joined || !holds(filter, right, &scope)? {
-                continue;
+        while let [owner, later @ ..] = owners
+            && *owner == number
+        {
+            owners = later;
+            rights.append_next(&mut pair);
+            let is_match = (is_joined || !matched)
+                && holds(filter, &pair[left_width..], &scope)?
+                && holds(join.condition.as_ref(), &pair, &scope)?;
+            matched |= is_match;
+            if is_match && is_joined {
+                match owners.first() == Some(&number) {
+                    true => output.push_slice(&pair),
+                    false => output.push_drained(&mut pair),
+                }
             }
-            pair.clear();
-            pair.extend_from_slice(left);
-            pair.extend_from_slice(right);
-            if !holds(join.condition.as_ref(), &pair, &scope)? {
-                continue;
-            }
-            matched = true;
-            if is_joined {
-                output.push_drained(&mut pair);
-            }
+            pair.truncate(left_width);
         }
         if !matched && last_continues && number + 1 == count {
             break;
@@ -421,14 +434,12 @@ fn combine(
         match join.kind {
             JoinKind::Inner => {}
             JoinKind::Left if !matched => {
-                pair.clear();
-                pair.extend_from_slice(left);
-                pair.resize(left.len() + width, Datum::Null);
+                pair.resize_with(width, Datum::default);
                 output.push_drained(&mut pair);
             }
             JoinKind::Left => {}
-            JoinKind::Semi if matched => output.push_slice(left),
-            JoinKind::Anti if !matched => output.push_slice(left),
+            JoinKind::Semi if matched => output.push_drained(&mut pair),
+            JoinKind::Anti if !matched => output.push_drained(&mut pair),
             JoinKind::Semi | JoinKind::Anti => {}
             JoinKind::Right | JoinKind::Full | JoinKind::NullAwareAnti => {
                 return Err(internal("unsupported join type for an index join"));

@@ -149,6 +149,9 @@ impl NestedLoopState {
         let width = join.right.columns.len();
         let mut output = Batch::new();
         let (mut steps, size) = (0usize, self.size.take());
+        // A match takes the values of the left row, and `moved` is then their number. They are copied
+        // back from the output only if the row is needed again.
+        let (mut moved, mut spare) = (None, Row::new());
         while output.len() < size {
             if self.current.is_none() {
                 // A LATERAL right side may have side effects, so it must not run for the next left
@@ -156,9 +159,11 @@ impl NestedLoopState {
                 if !join.parameters.is_empty() && !output.is_empty() {
                     break;
                 }
-                let Some(row) = self.left.next_row(&join.left, context)? else {
+                let mut row = std::mem::take(&mut spare);
+                row.reserve(join.left.columns.len() + width);
+                if !self.left.read_into(&mut row, &join.left, context)? {
                     break;
-                };
+                }
                 self.right.start(join, &row, context)?;
                 self.current = Some((row, false));
             }
@@ -171,6 +176,9 @@ impl NestedLoopState {
             }
             let finished = match self.right.next(join, context)? {
                 Some(right) => {
+                    if let Some(count) = moved.take() {
+                        left.extend_from_slice(&output.last()[..count]);
+                    }
                     let truth = test_pair(join, left, right, context)?;
                     match join.kind {
                         JoinKind::NullAwareAnti => *matched |= truth != Truth::False,
@@ -178,7 +186,9 @@ impl NestedLoopState {
                     }
                     if truth == Truth::True && matches!(join.kind, JoinKind::Inner | JoinKind::Left)
                     {
-                        output.push_pair(left, right);
+                        moved = Some(left.len());
+                        left.extend_from_slice(right);
+                        output.push_drained(left);
                     }
                     // A semi- or anti-join needs no more right rows for this left row once one has
                     // matched.
@@ -189,15 +199,19 @@ impl NestedLoopState {
             if finished && let Some((mut left, matched)) = self.current.take() {
                 match (join.kind, matched) {
                     (JoinKind::Left, false) => {
-                        left.resize(left.len() + width, Datum::Null);
-                        output.push(left);
+                        left.resize_with(left.len() + width, Datum::default);
+                        output.push_drained(&mut left);
                     }
                     (JoinKind::Semi, true) | (JoinKind::Anti | JoinKind::NullAwareAnti, false) => {
-                        output.push(left)
+                        output.push_drained(&mut left)
                     }
                     _ => {}
                 }
+                (moved, spare) = (None, left);
             }
+        }
+        if let (Some((left, _)), Some(count)) = (&mut self.current, moved) {
+            left.extend_from_slice(&output.last()[..count]);
         }
         Ok(if output.is_empty() { None } else { Some(output) })
     }

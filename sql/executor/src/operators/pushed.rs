@@ -1,7 +1,7 @@
 //! Filters that are pushed down into storage.
 //!
 //! A filter is split into steps, one for each condition of an AND. Most steps compare a column with
-//! constants or with another column. These read the encoded row in place and run first, which is
+//! constants or with another column, or search an array column. These read the encoded row in place and run first, which is
 //! safe because they raise no errors of their own. The other steps are evaluated over a partial
 //! row, whose columns are decoded as needed.
 
@@ -10,7 +10,7 @@ use std::error::Error;
 use std::sync::Arc;
 
 use encoding::RowView;
-use planner::expression::Expr;
+use planner::expression::{Expr, SubscriptBounds};
 use planner::plan::{Scan, ScanColumn};
 use protocol::storage::{ColumnTest, Filtered, RowFilter};
 use smallvec::SmallVec;
@@ -19,7 +19,7 @@ use types::{Datum, Oid, SqlResult, oid};
 use crate::context::Context;
 use crate::environment::Environment;
 use crate::evaluate::direct::{self, Test};
-use crate::evaluate::{Caches, InSet, Scope, constant_sets, is_true};
+use crate::evaluate::{Caches, InSet, Scope, constant_sets, is_relabeled_column, is_true};
 use crate::inspect::{is_pushable, mark_columns};
 use crate::keys::{FastMap, normalize};
 use crate::large_values::needs_loading;
@@ -61,11 +61,51 @@ enum Comparison {
         operand: Operand,
         values: Vec<Datum>,
     },
+    /// `IS NULL` or `IS NOT NULL` for the column at `position`, whose values are not composite.
+    IsNull {
+        position: usize,
+        negated: bool,
+    },
+    /// The test that the array in the column at `position` has the `wanted` values as elements.
+    Elements {
+        position: usize,
+        operand: Operand,
+        wanted: Wanted,
+    },
 }
+
+/// The values that an array is searched for.
+#[derive(Clone, Copy)]
+enum Wanted {
+    /// `= ANY (column)`: the operand itself.
+    Value,
+    /// `@>`: all elements of the operand.
+    All,
+    /// `&&`: any element of the operand.
+    Any,
+}
+
+/// The `pg_proc` OIDs of `&&`, `@>` and `<@` for arrays, and of `cardinality`.
+const OVERLAPS: Oid = 2747;
+const CONTAINS: Oid = 2748;
+const CONTAINED: Oid = 2749;
+const CARDINALITY: Oid = 3179;
 
 /// An operand of a comparison. Comparisons ignore the trailing blanks of a `char(n)` value.
 enum Operand {
-    Attribute { position: usize, type_oid: Oid },
+    Attribute {
+        position: usize,
+        type_oid: Oid,
+    },
+    /// An element of the array in the column at `position`.
+    Element {
+        position: usize,
+        subscript: i32,
+    },
+    /// The number of elements of the array in the column at `position`.
+    Cardinality {
+        position: usize,
+    },
     Value(Datum),
     Parameter(usize),
 }
@@ -89,18 +129,70 @@ fn constant_of(expression: &Expr) -> Option<Datum> {
     }
 }
 
+/// The position in the table's row and the type of `expression`, if it is a column.
+fn attribute_of(
+    expression: &Expr,
+    columns: &[ScanColumn],
+    codec: &RowCodec,
+) -> Option<(usize, Oid)> {
+    let Expr::Column { index, .. } = expression else { return None };
+    let ScanColumn::Attribute(position) = *columns.get(*index)? else { return None };
+    Some((position, *codec.types().get(position)?))
+}
+
+/// The position of `expression` in the table's row, if it is an array column whose elements are equal
+/// only if their stored forms are. A `varchar[]` may be cast to `text[]`.
+fn array_of(expression: &Expr, columns: &[ScanColumn], codec: &RowCodec) -> Option<usize> {
+    use oid::{INT2_ARRAY, INT4_ARRAY, INT8_ARRAY, TEXT_ARRAY, UUID_ARRAY, VARCHAR_ARRAY};
+    let (column, types): (&Expr, &[Oid]) = match expression {
+        Expr::Cast(cast)
+            if cast.ty.oid == TEXT_ARRAY && cast.path.user_defined_function().is_none() =>
+        {
+            (&cast.operand, &[VARCHAR_ARRAY])
+        }
+        other => {
+            (other, &[INT2_ARRAY, INT4_ARRAY, INT8_ARRAY, UUID_ARRAY, TEXT_ARRAY, VARCHAR_ARRAY])
+        }
+    };
+    let (position, type_oid) = attribute_of(column, columns, codec)?;
+    types.contains(&type_oid).then_some(position)
+}
+
 impl Operand {
     fn of(expression: &Expr, columns: &[ScanColumn], codec: &RowCodec) -> Option<Operand> {
         match expression {
-            Expr::Column { index, .. } => {
-                let ScanColumn::Attribute(position) = *columns.get(*index)? else {
-                    return None;
-                };
-                let type_oid = *codec.types().get(position)?;
-                let is_number = [oid::INT4, oid::INT8, oid::DATE, oid::NUMERIC].contains(&type_oid);
-                (is_number || is_text(type_oid))
+            Expr::Column { .. } => {
+                let (position, type_oid) = attribute_of(expression, columns, codec)?;
+                (is_sent(type_oid) || [oid::BOOL, oid::UUID].contains(&type_oid))
                     .then_some(Operand::Attribute { position, type_oid })
             }
+            Expr::Cast(cast) if is_relabeled_column(cast) => {
+                let (position, type_oid) = attribute_of(&cast.operand, columns, codec)?;
+                (type_oid == oid::VARCHAR)
+                    .then_some(Operand::Attribute { position, type_oid: oid::TEXT })
+            }
+            Expr::Subscript(element) => match element.subscripts.as_slice() {
+                [
+                    SubscriptBounds::Index(Expr::Constant {
+                        value: Datum::Int4(subscript), ..
+                    }),
+                ] => {
+                    let position = array_of(&element.operand, columns, codec)?;
+                    Some(Operand::Element { position, subscript: *subscript })
+                }
+                _ => None,
+            },
+            Expr::Call(call) if call.function.oid == CARDINALITY => {
+                let position = array_of(call.arguments.first()?, columns, codec)?;
+                Some(Operand::Cardinality { position })
+            }
+            other => Operand::fixed(other),
+        }
+    }
+
+    /// An operand that is the same for all rows.
+    fn fixed(expression: &Expr) -> Option<Operand> {
+        match expression {
             Expr::Parameter { number, ty } if ty.oid != oid::BPCHAR => {
                 Some(Operand::Parameter(*number))
             }
@@ -109,13 +201,43 @@ impl Operand {
     }
 }
 
+/// Whether remote storage can compare a column of this type with constants.
+fn is_sent(type_oid: Oid) -> bool {
+    [oid::INT4, oid::INT8, oid::DATE, oid::NUMERIC].contains(&type_oid) || is_text(type_oid)
+}
+
 fn is_text(type_oid: Oid) -> bool {
     [oid::TEXT, oid::VARCHAR, oid::BPCHAR].contains(&type_oid)
 }
 
 impl Comparison {
     fn of(condition: &Expr, columns: &[ScanColumn], codec: &RowCodec) -> Option<Comparison> {
+        let elements = |column: &Expr, operand: &Expr, wanted: Wanted| {
+            let position = array_of(column, columns, codec)?;
+            Some(Comparison::Elements { position, operand: Operand::fixed(operand)?, wanted })
+        };
         match condition {
+            Expr::Call(call) if matches!(call.function.oid, OVERLAPS | CONTAINS | CONTAINED) => {
+                let [left, right] = call.arguments.as_slice() else { return None };
+                match call.function.oid {
+                    CONTAINS => elements(left, right, Wanted::All),
+                    CONTAINED => elements(right, left, Wanted::All),
+                    _ => elements(left, right, Wanted::Any)
+                        .or_else(|| elements(right, left, Wanted::Any)),
+                }
+            }
+            Expr::AnyAll { operand, array, function, all: false }
+                if direct::test_of(function.oid) == Some(Test::Equal) =>
+            {
+                elements(array, operand, Wanted::Value)
+            }
+            Expr::IsNull { operand, negated } => {
+                let (position, type_oid) = attribute_of(operand, columns, codec)?;
+                (is_sent(type_oid)
+                    || [oid::BYTEA, oid::JSON, oid::JSONB].contains(&type_oid)
+                    || codec.integer_column(ScanColumn::Attribute(position)).is_some())
+                .then_some(Comparison::IsNull { position, negated: *negated })
+            }
             Expr::Call(call) => {
                 let ([left, right], Some(test)) =
                     (call.arguments.as_slice(), test_of(call.function.oid))
@@ -230,7 +352,9 @@ impl PushedFilter {
         let constant = |operand| match operand {
             &Operand::Parameter(number) => self.parameters.get(number).cloned(),
             Operand::Value(value) => Some(value.clone()),
-            Operand::Attribute { .. } => None,
+            Operand::Attribute { .. } | Operand::Element { .. } | Operand::Cardinality { .. } => {
+                None
+            }
         };
         let orders = [Ordering::Less, Ordering::Equal, Ordering::Greater];
         let (column, accepted, values) = match comparison {
@@ -243,8 +367,12 @@ impl PushedFilter {
             Comparison::InList { operand, values } => {
                 (operand, orders.map(Ordering::is_eq), values.clone())
             }
+            Comparison::IsNull { .. } | Comparison::Elements { .. } => return None,
         };
         let &Operand::Attribute { position, type_oid } = column else { return None };
+        if !is_sent(type_oid) {
+            return None;
+        }
         let encode = |value| {
             let mut bytes = Vec::new();
             encoding::write_datum(value, &mut bytes);
@@ -284,6 +412,33 @@ impl PushedFilter {
                 }
                 Ok(Some(false))
             }
+            Comparison::IsNull { position, .. } | Comparison::Elements { position, .. }
+                if !view.has(*position) =>
+            {
+                Ok(None)
+            }
+            Comparison::IsNull { position, negated } => {
+                Ok(Some(view.is_null(*position) != *negated))
+            }
+            Comparison::Elements { position, .. } if view.is_null(*position) => Ok(Some(false)),
+            Comparison::Elements { position, operand, wanted } => {
+                let Some(OperandValue::Value(operand)) = self.found(operand, view)? else {
+                    return Ok(None);
+                };
+                let values = match (operand, wanted) {
+                    (_, Wanted::Value) => std::slice::from_ref(operand),
+                    (Datum::Array(array), Wanted::All | Wanted::Any) => array.elements.as_slice(),
+                    (_, Wanted::All | Wanted::Any) => return Ok(None),
+                };
+                let needs_all = matches!(wanted, Wanted::All);
+                for value in values {
+                    limits::check();
+                    if (view.array_contains(*position, value)? == Some(true)) != needs_all {
+                        return Ok(Some(!needs_all));
+                    }
+                }
+                Ok(Some(needs_all))
+            }
         }
     }
 
@@ -296,7 +451,20 @@ impl PushedFilter {
         Ok(match operand {
             Operand::Value(value) => Some(OperandValue::Value(value)),
             Operand::Parameter(number) => self.parameters.get(*number).map(OperandValue::Value),
-            Operand::Attribute { position, .. } if !view.has(*position) => None,
+            Operand::Attribute { position, .. }
+            | Operand::Element { position, .. }
+            | Operand::Cardinality { position }
+                if !view.has(*position) =>
+            {
+                None
+            }
+            Operand::Element { position, subscript } => Some(OperandValue::Own(
+                view.array_element(*position, *subscript)?.unwrap_or_default(),
+            )),
+            Operand::Cardinality { position } => match view.array_length(*position)? {
+                Some(length) => i32::try_from(length).ok().map(Datum::Int4).map(OperandValue::Own),
+                None => Some(OperandValue::Own(Datum::Null)),
+            },
             Operand::Attribute { position, type_oid } if is_text(*type_oid) => {
                 let Some(mut text) = view.raw(*position)? else {
                     return Ok(Some(OperandValue::Own(Datum::Null)));

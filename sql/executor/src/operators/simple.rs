@@ -4,6 +4,7 @@ use planner::expression::Expr;
 use planner::partitions::Pruning;
 use planner::plan::Plan;
 use planner::walk::{has_subplan, is_constant};
+use smallvec::SmallVec;
 use types::{Datum, SqlResult};
 
 use crate::batch::Batch;
@@ -126,8 +127,31 @@ pub(crate) fn project(
     }
     let scope = context.scope();
     let mut projected = Batch::with_capacity(batch.len(), expressions.len());
-    for row in &batch {
-        match projected.push_with(|values| project_row(expressions, row, &scope, values)) {
+    // The first use of each input column takes its value, after all else has been computed.
+    let mut is_used = SmallVec::<[bool; 128]>::from_elem(false, batch.width());
+    let source = |expression: &Expr| {
+        let Expr::Column { index, .. } = expression else { return None };
+        (!std::mem::replace(is_used.get_mut(*index)?, true)).then_some(*index)
+    };
+    let sources: SmallVec<[Option<usize>; 32]> = expressions.iter().map(source).collect();
+    let mut batch = batch.into_iter();
+    while let Some(row) = batch.next_slice() {
+        let fill = |values: &mut Vec<Datum>| {
+            let start = values.len();
+            for (expression, source) in expressions.iter().zip(&sources) {
+                values.push(match source {
+                    Some(_) => Datum::Null,
+                    None => evaluate(expression, row, &scope)?,
+                });
+            }
+            for (value, source) in values[start..].iter_mut().zip(&sources) {
+                if let Some(column) = source {
+                    std::mem::swap(value, &mut row[*column]);
+                }
+            }
+            Ok(())
+        };
+        match projected.push_with(fill) {
             Ok(()) => {}
             Err(error) if projected.is_empty() => return Err(error),
             Err(error) => return rows.postpone(error).map(|()| Some(projected)),

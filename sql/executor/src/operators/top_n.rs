@@ -166,10 +166,11 @@ impl TopNState {
             _ => None,
         };
         'input: while let Some(batch) = self.input.next(input, context)? {
-            for row in &batch {
+            let mut batch = batch.into_iter();
+            while let Some(row) = batch.next_slice() {
                 let key = order.keys(keys, row, &scope)?;
                 if presorted > 0 {
-                    let values = if order.is_plain() { row } else { key.as_slice() };
+                    let values = if order.is_plain() { &*row } else { key.as_slice() };
                     let is_later =
                         |last: &Row| order.compare_prefix(last, values, presorted).is_ne();
                     if last_group.as_ref().is_some_and(is_later) {
@@ -181,12 +182,12 @@ impl TopNState {
                     }
                 }
                 if let Some(worst) = &worst {
-                    let relation = order.compare_keyed((&key, row), (&worst.0, &worst.1));
+                    let relation = order.compare_keyed((&key, &*row), (&worst.0, &worst.1));
                     if relation.is_gt() || relation.is_eq() && !with_ties {
                         continue;
                     }
                 }
-                let row = row.to_vec();
+                let row: Row = row.iter_mut().map(std::mem::take).collect();
                 reservation.grow(row_bytes(&key) + row_bytes(&row));
                 rows.push((key, row));
                 let spills = reservation.should_spill();

@@ -212,7 +212,7 @@ enum Collected {
     /// The `json` text between the brackets or braces.
     Text(String),
     /// A `jsonb` array or object that is still open.
-    Binary(Box<Builder>, Open),
+    Binary(Builder, Open),
 }
 
 impl Collected {
@@ -220,7 +220,7 @@ impl Collected {
         if !binary {
             return Collected::Text(String::new());
         }
-        let mut builder = Box::new(Builder::new());
+        let mut builder = Builder::new();
         let open = builder.open();
         Collected::Binary(builder, open)
     }

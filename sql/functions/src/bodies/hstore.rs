@@ -165,7 +165,7 @@ pub(crate) fn from_record(
     let names = context
         .field_names(types[0])
         .unwrap_or_else(|| (1..=fields.len()).map(|number| format!("f{number}")).collect());
-    let pairs = names.into_iter().enumerate().map(|(index, name)| {
+    let pairs = names.iter().cloned().enumerate().map(|(index, name)| {
         let field = fields.get(index).filter(|field| !field.1.is_null());
         Ok((name, field.map(|(type_oid, value)| output(context, *type_oid, value)).transpose()?))
     });

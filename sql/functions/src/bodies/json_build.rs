@@ -103,7 +103,7 @@ fn iso_text(context: &dyn EvalContext, value: &Datum, type_oid: Oid) -> String {
     if formats.date_format != DateFormat::Iso {
         formats.to_mut().date_format = DateFormat::Iso;
     }
-    let mut written = String::new();
+    let mut written = String::with_capacity(40);
     types::io::output(type_oid, value, &formats, &mut written);
     if let (Datum::TimestampTz(_), Some(sign)) = (value, written.rfind(['+', '-']))
         && sign > 10

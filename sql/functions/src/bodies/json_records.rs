@@ -262,7 +262,8 @@ fn fields_of(
                 .field_names(row_type)
                 .unwrap_or_else(|| (1..=values.len()).map(|number| format!("f{number}")).collect());
             Ok(names
-                .into_iter()
+                .iter()
+                .cloned()
                 .zip(values.iter())
                 .map(|(name, value)| (name, value.0, -1))
                 .collect())

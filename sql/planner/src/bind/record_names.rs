@@ -71,7 +71,7 @@ pub fn common_shape(values: &[Expr]) -> i32 {
 /// alone.
 pub fn names_only(shape: i32) -> i32 {
     names(identifier(SqlType::with_modifier(oid::RECORD, shape)))
-        .map_or(-1, |names| row_type(names).modifier)
+        .map_or(-1, |names| row_type(names.to_vec()).modifier)
 }
 
 /// The type of an expression. For an anonymous record, the type also identifies the record's fields

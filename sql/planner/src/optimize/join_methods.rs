@@ -5,11 +5,11 @@
 use protocol::threshold::Threshold;
 use types::{SqlError, SqlResult, sqlstate};
 
-use super::access::{Access, access_paths, index_joinable};
+use super::access::{Access, access_paths, index_joinable, table_size};
 use super::cost::DISABLED;
 use super::failures::ordered_conjunction;
 use super::join_keys::{RESTART_COST, parameterized_by_keys};
-use super::join_order::{self, PAIR_COST, free_columns, lookup_cost, scan_size, size};
+use super::join_order::{self, PAIR_COST, free_columns, lookup_cost, scan_size, search_cost, size};
 use super::kept_joins::{self, Conditions};
 use super::key_lists::hash_lists;
 use super::order::ascending;
@@ -221,15 +221,13 @@ impl Pair {
         residual: &[Expr],
     ) -> Option<(f64, f64)> {
         let (settings, left) = (&planner.settings, self.left.plan.estimate);
-        let holds_row =
-            access.index_only || access.index.is_none_or(|at| table.relation.indexes[at].primary);
         // A semi- or anti-join stops at the first match, so without further conditions it reads
         // only one matching row for each left row.
         let read = match yields_left_only(self.kind) && residual.is_empty() {
             true => access.read / access.estimate.rows.max(1.0),
             false => access.read,
         };
-        let cost_of = |read| lookup_cost(access.unique, holds_row, read);
+        let cost_of = |read| search_cost(planner, table, access, read);
         let by_index = left.total_cost + settings.round_trip + left.rows * cost_of(read);
         let (scan_rows, scan_cost) = scan_size(planner, table, &|id| self.right_need.has(id));
         let starts_sooner = self.left_goal.is_some_and(|goal| {
@@ -360,7 +358,8 @@ impl Pair {
     /// The estimated rows of the join.
     fn rows(&self, planner: &Planner<'_>, right: &Physical) -> f64 {
         let (left_rows, right_rows) = (self.left.plan.estimate.rows, right.plan.estimate.rows);
-        let selectivity = planner.estimator(left_rows.max(right_rows)).all(&self.on);
+        let selectivity =
+            join_order::join_selectivity(planner, &self.on, left_rows.max(right_rows));
         let matches = (left_rows * right_rows * selectivity).max(1.0);
         match self.kind {
             JoinKind::Inner => matches,
@@ -698,6 +697,13 @@ pub(super) fn lookup(
         }
     }
     let mut access = best?;
+    if !access.unique && usable.len() > 1 && join_order::key_correlation(planner, &usable) > 1.0 {
+        let rows = table_size(planner, table).0;
+        let found = |terms: &[Expr]| rows * join_order::join_selectivity(planner, terms, rows);
+        access.read = access.read.max(found(&access.consumed));
+        let kept = found(&usable) * planner.estimator(rows).all(&table.filter);
+        access.estimate.rows = access.estimate.rows.max(kept.min(access.read));
+    }
     // The index range does not enforce every condition. If a remaining condition refers to the left
     // side, move it from the scan to the join.
     let mut residual = residual;

@@ -10,12 +10,17 @@
 //! type family (types that compare without conversion), because other equalities are not
 //! transitive.
 
-use super::access::{access_paths, index_joinable, table_size};
+mod estimates;
+
+pub use self::estimates::{
+    join_selectivity, joined_rows, kept_fraction, kept_of, key_correlation, least_kept,
+    match_fraction, scan_size, size,
+};
+use super::access::{Access, table_size};
+use super::cost::PAGE_BYTES;
 use super::index_shape::{KeyShape, index_shape};
 use super::join_keys::cost_by_keys;
-use super::kept_joins::run_cost;
-use super::limiting::UNKNOWN_LIMIT_ROWS;
-use super::physical::{Need, Planner, function_rows};
+use super::physical::{Need, Planner};
 use super::row_goal::first_rows_cost;
 use super::searched_join::cheapest_search;
 use super::selectivity::{Comparison, as_column, comparison, stripped};
@@ -40,6 +45,8 @@ const LOOKUP_RANGE: f64 = 2.0;
 /// the table, and `READ_ROW` if the index entry has the needed columns.
 const FETCHED_ROW: f64 = 0.6;
 const READ_ROW: f64 = 0.03;
+/// The share of the cache that one table is assumed to have.
+const TABLE_SHARE_OF_CACHE: f64 = 0.5;
 /// The cost of a nested loop for each pair of rows.
 pub const PAIR_COST: f64 = 0.0125;
 
@@ -50,12 +57,33 @@ pub fn lookup_cost(unique: bool, holds_row: bool, found: f64) -> f64 {
     start + found * if holds_row { READ_ROW } else { FETCHED_ROW }
 }
 
+/// The expected cost of loading a page for a read at a random place in `table`. It is zero if the
+/// table fits into its share of the cache.
+fn page_load_cost(planner: &Planner<'_>, table: &Table) -> f64 {
+    let cached_pages = planner.catalog.cache_bytes() * TABLE_SHARE_OF_CACHE / PAGE_BYTES;
+    planner.settings.random_page * (1.0 - cached_pages / table_size(planner, table).1).max(0.0)
+}
+
+/// The cost of one lookup by `access` that reads `found` rows, with the pages that it loads.
+pub fn search_cost(planner: &Planner<'_>, table: &Table, access: &Access, found: f64) -> f64 {
+    let is_primary = access.index.is_none_or(|at| table.relation.indexes[at].primary);
+    let pages = match (is_primary, access.index_only) {
+        (true, _) => 1.0,
+        (false, true) => 0.0,
+        (false, false) => found,
+    };
+    lookup_cost(access.unique, is_primary || access.index_only, found)
+        + pages * page_load_cost(planner, table)
+}
+
 /// An index of one join input, which the join can search with values from a row of the other
 /// inputs.
 struct Lookup {
     /// Whether the index is unique and `columns` lists all of its columns.
     unique: bool,
     primary: bool,
+    /// See [`page_load_cost`].
+    page_load: f64,
     /// The leading index columns that have an equality condition.
     columns: Vec<KeyColumn>,
 }
@@ -72,23 +100,26 @@ struct KeyColumn {
 impl Lookup {
     /// The cost of one lookup in this index after the join inputs in the bit set `set` have been
     /// joined. Returns `None` if those inputs supply no value that the lookup can use.
-    fn cost(&self, set: u64, all_rows: f64) -> Option<f64> {
-        let (mut kept, mut joins, mut known) = (1.0, false, 0);
+    /// `correlation` is the [`key_correlation`] of the join.
+    fn cost(&self, set: u64, all_rows: f64, correlation: f64) -> Option<f64> {
+        let (mut kept, mut joins, mut known) = (1.0, 0, 0);
         for column in &self.columns {
             let term = column.joined.iter().find(|(about, _)| about & !set == 0);
             match (column.own, term) {
                 (Some(own), _) => kept *= own,
                 (None, Some((_, selectivity))) => {
                     kept *= selectivity;
-                    joins = true;
+                    joins += 1;
                 }
                 (None, None) => break,
             }
             known += 1;
         }
         let unique = self.unique && known == self.columns.len();
+        let kept = if joins > 1 { (kept * correlation).min(1.0) } else { kept };
         let found = if unique { 1.0 } else { (all_rows * kept).max(1.0) };
-        joins.then(|| lookup_cost(unique, self.primary, found))
+        let pages = if self.primary { 1.0 } else { found };
+        (joins > 0).then(|| lookup_cost(unique, self.primary, found) + pages * self.page_load)
     }
 }
 
@@ -115,53 +146,6 @@ struct Leaf {
 pub struct Filter {
     pub kind: JoinKind,
     pub on: Vec<Expr>,
-}
-
-/// Estimates the fraction of a join's left rows that have a match. It assumes that the values of
-/// the side with fewer distinct values are a subset of the other side's values. This is
-/// PostgreSQL's `eqjoinsel_semi`, without its use of most common values.
-pub fn match_fraction(
-    planner: &Planner<'_>,
-    on: &[Expr],
-    is_right: &dyn Fn(ColumnId) -> bool,
-    left_rows: f64,
-    right_rows: f64,
-) -> f64 {
-    let mut fraction = 1.0f64;
-    for term in on {
-        let columns = match comparison(term) {
-            Some((a, Comparison::Equal, b)) => as_column(a).zip(as_column(b)),
-            _ => None,
-        };
-        let Some((a, b)) = columns else {
-            fraction *= match comparison(term) {
-                Some((_, Comparison::Equal, _)) | None => 0.5,
-                // For an inequality, assume that every left row matches at least one right row.
-                Some(_) => 1.0,
-            };
-            continue;
-        };
-        let (left, right) = if is_right(a) { (b, a) } else { (a, b) };
-        let of_left = planner.estimator(left_rows).distinct(left);
-        let of_right = planner.estimator(right_rows).distinct(right).min(right_rows);
-        // NULL keys never match.
-        fraction *= (of_right / of_left.max(1.0)).min(1.0)
-            * (1.0 - planner.estimator(left_rows).nulls(left));
-    }
-    fraction
-}
-
-/// The fraction of the left rows that a semi- or anti-join keeps. `is_conditional` says whether a
-/// match depends on the left row.
-pub fn kept_fraction(kind: JoinKind, is_conditional: bool, match_fraction: f64) -> f64 {
-    match kind {
-        JoinKind::Semi => match_fraction.max(1e-6),
-        // It keeps all rows or none. An estimate of one right row also stands for no row.
-        _ if !is_conditional => 0.5,
-        // Assume that an anti-join keeps some rows even if all values seem to match, because nobody
-        // would write the query if it returned nothing.
-        _ => (1.0 - match_fraction).max(0.02),
-    }
 }
 
 /// Equivalence classes: sets of columns that the join conditions make equal to each other.
@@ -353,8 +337,9 @@ pub fn best(
         })
         .collect();
     add_searches(planner, nodes, &terms, &joined, &mut leaves);
-    let mut search =
-        Search { leaves, terms: joined, classes: classes.sets.len(), keeps_order: false };
+    let correlated = correlated_pairs(planner, &terms, &joined);
+    let classes = classes.sets.len();
+    let mut search = Search { leaves, terms: joined, correlated, classes, keeps_order: false };
     let whole = |leaf: &Leaf| (leaf.depends == 0).then_some((leaf.rows, leaf.cost));
     let starts: Vec<Start> = search.leaves.iter().map(whole).collect();
     let Some(mut all_rows) = search.best(&starts) else { return as_written() };
@@ -377,6 +362,20 @@ pub fn best(
         }
     }
     JoinOrder { order: all_rows.order, stops_early: false }
+}
+
+/// The pairs of join inputs that are joined by a composite key, as bit sets, each with its
+/// [`key_correlation`].
+fn correlated_pairs(planner: &Planner<'_>, terms: &[&Expr], joined: &[Term]) -> Vec<(u64, f64)> {
+    let equalities = || terms.iter().zip(joined).filter(|(_, about)| about.is_equal);
+    let mut sets: Vec<u64> = equalities().map(|(_, about)| about.set).collect();
+    sets.sort_unstable();
+    let repeated = sets.chunk_by(|a, b| a == b).filter(|same| same.len() > 1).map(|same| same[0]);
+    let correlation = |set: u64| {
+        let terms = equalities().filter(|(_, about)| about.set == set).map(|(term, _)| *term);
+        (set, key_correlation(planner, terms))
+    };
+    repeated.filter(|set| set.count_ones() == 2).map(correlation).collect()
 }
 
 /// Computes the size and the dependencies of each join input. The last entries of `nodes` are the
@@ -486,6 +485,7 @@ fn lookups(
         return Vec::new();
     }
     let estimator = planner.estimator(table_size(planner, table).0);
+    let page_load = page_load_cost(planner, table);
     // Whether the condition equates the index key with a value that does not come from this join
     // input.
     let equals = |term: &Expr, key: &KeyShape| {
@@ -525,167 +525,10 @@ fn lookups(
             }
             let columns: Vec<KeyColumn> = shape.keys.iter().map_while(key_column).collect();
             let unique = index.unique && columns.len() == index.columns.len();
-            Some(Lookup { unique, primary: index.primary, columns })
+            Some(Lookup { unique, primary: index.primary, page_load, columns })
         })
         .filter(|lookup| lookup.columns.iter().any(|column| !column.joined.is_empty()))
         .collect()
-}
-
-/// The estimated rows and cost of the cheapest way to read the `needed` columns of a table.
-pub(super) fn scan_size(
-    planner: &Planner<'_>,
-    table: &Table,
-    needed: &dyn Fn(ColumnId) -> bool,
-) -> (f64, f64) {
-    let best = access_paths(planner, table, &[], needed)
-        .into_iter()
-        .min_by(|a, b| a.estimate.total_cost.total_cmp(&b.estimate.total_cost));
-    best.map_or((0.0, 0.0), |access| (access.estimate.rows, run_cost(planner, table, &access)))
-}
-
-/// The estimated rows and cost of a logical tree, before it is planned.
-pub fn size(planner: &Planner<'_>, node: &Logical) -> (f64, f64) {
-    limits::check();
-    match node {
-        Logical::Table(table) if !table.relation.is_virtual() => {
-            scan_size(planner, table, &|_| true)
-        }
-        Logical::Table(table) => super::system_catalogs::size(planner, table),
-        Logical::Values { rows, .. } => (rows.len() as f64, 0.1),
-        Logical::Cte { id, .. } => {
-            let rows = planner.cte_rows(*id);
-            (rows, rows * 0.02)
-        }
-        Logical::Filter { input, conditions } => {
-            let (rows, cost) = size(planner, input);
-            let kept = kept_of(planner, input, rows, conditions);
-            ((rows * kept).max(1.0), cost + rows * planner.settings.cpu_operator)
-        }
-        Logical::Barrier { input } => size(planner, input),
-        Logical::Project { input, .. }
-        | Logical::Sort { input, .. }
-        | Logical::Window { input, .. }
-        | Logical::Lock { input, .. } => {
-            let (rows, cost) = size(planner, input);
-            (rows, cost + rows * planner.settings.cpu_operator)
-        }
-        Logical::Aggregate(aggregation) => {
-            let (rows, cost) = size(planner, &aggregation.input);
-            let estimator = planner.estimator(rows);
-            let groups = estimator.groups(aggregation.keys.iter().map(|key| &key.1));
-            (groups, cost + rows * planner.settings.cpu_row)
-        }
-        Logical::Distinct { input, columns } => {
-            let (rows, cost) = size(planner, input);
-            let keys: Vec<Expr> = columns.iter().map(|id| planner.columns.column(*id)).collect();
-            let groups = planner.estimator(rows).groups(keys.iter());
-            (groups, cost + rows * planner.settings.cpu_row)
-        }
-        Logical::DistinctOn { input, keys, .. } => {
-            let (rows, cost) = size(planner, input);
-            let groups = planner.estimator(rows).groups(keys.iter());
-            (groups, cost + rows * planner.settings.cpu_row)
-        }
-        Logical::Limit(limit) => {
-            let (rows, cost) = size(planner, &limit.input);
-            match &limit.limit {
-                Some(Expr::Constant { value: types::Datum::Int8(count), .. }) => {
-                    (rows.min(*count as f64).max(1.0), cost)
-                }
-                None | Some(Expr::Constant { .. }) => (rows, cost),
-                Some(_) => (rows.min(UNKNOWN_LIMIT_ROWS), cost),
-            }
-        }
-        Logical::SetOperation(operation) => operation
-            .inputs
-            .iter()
-            .map(|input| size(planner, &input.0))
-            .fold((0.0, 0.0), |sum, this| (sum.0 + this.0, sum.1 + this.1)),
-        Logical::Join(join) => {
-            let (left, left_cost) = size(planner, &join.left);
-            let (right, right_cost) = size(planner, &join.right);
-            let rows = joined_rows(planner, join.kind, (&join.right, &join.on), (left, right));
-            let by_keys = |outer_rows: f64, outer_cost: f64, inner: &Logical| {
-                Some(outer_cost + outer_rows * cost_by_keys(planner, inner, &join.on)?)
-            };
-            let by_left = index_joinable(join.kind).then(|| by_keys(left, left_cost, &join.right));
-            let by_right = matches!(join.kind, JoinKind::Inner | JoinKind::Right)
-                .then(|| by_keys(right, right_cost, &join.left));
-            let hash = left_cost + right_cost + (left + right) * planner.settings.cpu_row;
-            (rows, by_left.into_iter().chain(by_right).flatten().fold(hash, f64::min))
-        }
-        Logical::Function { calls, .. } => {
-            let rows = function_rows(calls.iter());
-            (rows, rows * planner.settings.cpu_row)
-        }
-        Logical::ProjectSet { input, calls } => {
-            let (rows, cost) = size(planner, input);
-            let rows = rows * function_rows(calls.iter().map(|call| &call.1));
-            (rows, cost + rows * planner.settings.cpu_row)
-        }
-        Logical::WorkingTable { id, .. } => {
-            let rows = planner.working_rows(*id);
-            (rows, rows * 0.02)
-        }
-        Logical::Recursive(_) => (200.0, 100.0),
-    }
-}
-
-/// Estimates the fraction of the input's rows that satisfy the conditions. `rows` is the input's
-/// row count.
-pub fn kept_of(planner: &Planner<'_>, input: &Logical, rows: f64, conditions: &[Expr]) -> f64 {
-    planner.estimator(rows).all(conditions).max(least_kept(planner, input, || rows, conditions))
-}
-
-/// A lower bound on the fraction of the `rows` of `input` that `conditions` keep. The bound is zero,
-/// unless `input` is a left join and a condition tests a column of its right side with `IS NULL`.
-/// Such a test keeps the unmatched rows, like an anti-join, even if the column holds no NULLs in
-/// its table.
-pub fn least_kept(
-    planner: &Planner<'_>,
-    input: &Logical,
-    rows: impl FnOnce() -> f64,
-    conditions: &[Expr],
-) -> f64 {
-    let Logical::Join(join) = input else { return 0.0 };
-    let is_right = |id| join.right.makes(id);
-    let is_unmatched = |term: &Expr| {
-        matches!(term, Expr::IsNull { operand, negated: false }
-            if as_column(operand).is_some_and(is_right))
-    };
-    if join.kind != JoinKind::Left || !conditions.iter().any(is_unmatched) {
-        return 0.0;
-    }
-    let (rows, right_rows) = (rows(), size(planner, &join.right).0);
-    let matched = match_fraction(planner, &join.on, &is_right, rows, right_rows);
-    let others: Vec<Expr> = conditions.iter().filter(|term| !is_unmatched(term)).cloned().collect();
-    kept_fraction(JoinKind::Anti, !join.on.is_empty(), matched)
-        * planner.estimator(rows).all(&others)
-}
-
-/// Estimates the row count of a join whose sides have `left` and `right` rows.
-pub fn joined_rows(
-    planner: &Planner<'_>,
-    kind: JoinKind,
-    (right_side, on): (&Logical, &[Expr]),
-    (left, right): (f64, f64),
-) -> f64 {
-    let all = left * right * planner.estimator(left.max(right)).all(on);
-    let rows = match kind {
-        JoinKind::Inner => all,
-        JoinKind::Left => all.max(left),
-        JoinKind::Right => all.max(right),
-        JoinKind::Full => all.max(left + right),
-        JoinKind::Semi | JoinKind::Anti | JoinKind::NullAwareAnti => {
-            let is_right = |id| right_side.makes(id);
-            left * kept_fraction(
-                kind,
-                !on.is_empty(),
-                match_fraction(planner, on, &is_right, left, right),
-            )
-        }
-    };
-    rows.max(1.0)
 }
 
 /// The estimated row count and cost of a join input if it comes first in the join order, or `None`
@@ -701,6 +544,8 @@ struct Found {
 struct Search {
     leaves: Vec<Leaf>,
     terms: Vec<Term>,
+    /// See [`correlated_pairs`].
+    correlated: Vec<(u64, f64)>,
     classes: usize,
     /// Whether the result must keep the order of the first input. If so, the search does not
     /// consider hash joins.
@@ -721,8 +566,12 @@ impl Search {
             return None;
         }
         let after = set | 1 << place;
-        let (mut selectivity, mut equal) = (1.0, false);
-        let per_row = leaf.lookups.iter().filter_map(|lookup| lookup.cost(set, leaf.all_rows));
+        let is_completed = |pair: u64| pair & !after == 0 && pair & !set != 0;
+        let completed = self.correlated.iter().filter(|(pair, _)| is_completed(*pair));
+        let correlation = completed.map(|(_, factor)| *factor).fold(1.0, f64::max);
+        let (mut selectivity, mut equal) = (correlation, false);
+        let per_row =
+            leaf.lookups.iter().filter_map(|lookup| lookup.cost(set, leaf.all_rows, correlation));
         let keyed = leaf.keyed.iter().filter(|(others, _)| others & !set == 0).map(|one| one.1);
         let look_up = 0.5 + rows * per_row.chain(keyed).fold(f64::INFINITY, f64::min);
         let mut of_class = vec![1.0f64; self.classes];
@@ -817,17 +666,18 @@ mod tests {
         let lookup = |own| Lookup {
             unique: true,
             primary: true,
+            page_load: 0.0,
             columns: vec![column(own, &[(0b01, 0.1)]), column(None, &[(0b10, 0.001)])],
         };
         let point = Some(lookup_cost(true, true, 1.0));
-        assert_eq!(lookup(None).cost(0b11, 1_000_000.0), point);
-        assert_eq!(lookup(Some(0.1)).cost(0b10, 1_000_000.0), point);
+        assert_eq!(lookup(None).cost(0b11, 1_000_000.0, 1.0), point);
+        assert_eq!(lookup(Some(0.1)).cost(0b10, 1_000_000.0, 1.0), point);
         // A lookup by only the first index column reads a tenth of the table's rows.
         let tenth = Some(lookup_cost(false, true, 100_000.0));
-        assert_eq!(lookup(None).cost(0b01, 1_000_000.0), tenth);
+        assert_eq!(lookup(None).cost(0b01, 1_000_000.0, 1.0), tenth);
         // There is no lookup if the index's first column has no value. There is also none if the
         // index can be searched only by a constant, without a value from another join input.
-        assert_eq!(lookup(None).cost(0b10, 1_000_000.0), None);
-        assert_eq!(lookup(Some(0.1)).cost(0b01, 1_000_000.0), None);
+        assert_eq!(lookup(None).cost(0b10, 1_000_000.0, 1.0), None);
+        assert_eq!(lookup(Some(0.1)).cost(0b01, 1_000_000.0, 1.0), None);
     }
 }

@@ -6,7 +6,7 @@ use types::SqlResult;
 use super::access::{Access, access_paths};
 use super::join_keys::cost_by_keys;
 use super::join_methods::{equal_sides, index_join, lookup, plan_pair, side_need};
-use super::join_order::{free_columns, joined_rows, lookup_cost, size};
+use super::join_order::{free_columns, joined_rows, lookup_cost, search_cost, size};
 use super::physical::{Need, Physical, Planner};
 use super::row_goal::first_rows_cost;
 use super::selectivity::{as_column, comparison};
@@ -30,9 +30,7 @@ pub fn plan(planner: &mut Planner<'_>, mut join: Join, need: &Need) -> SqlResult
     let is_allowed = planner.settings.nested_loop && !table.relation.is_virtual();
     let found = is_allowed.then(|| lookup(planner, table, &join.right, &join.on, &table_need));
     let Some((access, residual)) = found.flatten() else { return plan_pair(planner, join, need) };
-    let holds_row =
-        access.index_only || access.index.is_none_or(|at| table.relation.indexes[at].primary);
-    let per_row = lookup_cost(access.unique, holds_row, access.read);
+    let per_row = search_cost(planner, table, &access, access.read);
     let cost_alone = |access: Access| match access.ranges.is_empty() && access.bitmap.is_none() {
         false => access.estimate.total_cost,
         true => access.estimate.total_cost.max(SCAN_COST_MIN),

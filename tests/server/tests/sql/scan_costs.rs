@@ -273,3 +273,53 @@ async fn offset_fetches_no_skipped_row() {
     )
     .await;
 }
+
+const ORDERS: &str = "
+    create table offer (part int, seller int, price int, primary key (part, seller));
+    create table item (id int primary key, part int, seller int, note text);
+    insert into offer select n / 2, n % 100, n from generate_series(0, 999) n;
+    insert into item select n, n % 1000 / 2, n % 100, repeat('x', 1000) from generate_series(1, 4000) n";
+
+#[tokio::test]
+async fn join_on_a_composite_key_is_estimated_with_one_match_for_each_row() {
+    let (_server, client) = start(ORDERS).await;
+    let plan = rows(&client, "explain select * from offer join item using (part, seller)").await;
+    assert!(plan[0].contains(" rows=4000 "), "{plan:#?}");
+}
+
+#[tokio::test]
+async fn lookups_cost_more_in_a_table_that_exceeds_the_cache() {
+    let join = "explain select note from offer join item on id = price where price < 300";
+    for (cache, method) in [("64MiB", "Nested Loop"), ("1MiB", "Hash Join")] {
+        let options = ["--qp-isolation", "thread", "--cache", cache, "--row-cache", "0"];
+        let server = Server::start(Options::default().with(&options));
+        let client = connect(&server).await;
+        client.batch_execute(ORDERS).await.expect("defined");
+        client.batch_execute("analyze").await.expect("analyzed");
+        let plan = rows(&client, join).await;
+        assert!(plan[0].starts_with(method), "{plan:#?}");
+    }
+}
+
+#[tokio::test]
+async fn hash_join_with_an_empty_side_does_not_read_the_other_side() {
+    let (_server, client) = start(ORDERS).await;
+    client.batch_execute("set enable_nestloop = off").await.expect("set");
+    check_rows_read(
+        &client,
+        &[
+            ("select count(*) from offer join item on id = price where price + 0 < 0", "0", 1000),
+            (
+                "select count(note) from offer left join item on id = price where price + 0 < 0",
+                "0",
+                1000,
+            ),
+            (
+                "select count(note) from offer left join item on id = price where price + 0 = 7",
+                "1",
+                5000,
+            ),
+        ],
+    )
+    .await;
+}

@@ -1,6 +1,6 @@
-//! `jsonb`, `tsvector`, `uuid` and `numeric` values are read in their stored form.
+//! Arrays and `jsonb`, `tsvector`, `uuid` and `numeric` values are read in their stored form.
 
-use tests::connect::connect;
+use tests::connect::{connect, rows};
 use tests::server::metric;
 use tests::{Options, Server};
 
@@ -11,7 +11,9 @@ const SETUP: &str = "
         (select jsonb_object_agg('key' || k, jsonb_build_object('v', i + k, 's', 'text'))
          from generate_series(1, 30) k) as j,
         (select string_agg('w' || (i + 7 * k) % 500 || ':' || k, ' ')
-         from generate_series(1, 50) k)::tsvector as v
+         from generate_series(1, 50) k)::tsvector as v,
+        array(select 'a label that is not short ' || i + k from generate_series(1, 20) k) as a,
+        (array['new', 'paid'])[i % 2 + 1]::varchar(9) as s
     from generate_series(1, 1000) i;
     analyze t";
 
@@ -29,6 +31,18 @@ const SCANS: &[(Case, f64)] = &[
         0.0,
     ),
     (("select sum(n * 2 - 1) from t", "1000246.9135780246913578000"), 0.0),
+    (("select count(*) from t where a @> '{a label that is not short 3}'", "2"), 0.0),
+    (("select count(*) from t where a && '{x,a label that is not short 4}'", "3"), 0.0),
+    (("select count(*) from t where 'a label that is not short 2' = any (a)", "1"), 0.0),
+    (("select count(*) from t where a[20] = 'a label that is not short 21'", "1"), 1.0),
+    (("select count(*) from t where cardinality(a) > 20", "0"), 0.0),
+    (
+        (
+            "select max(s), count(distinct s), count(*) filter (where s = 'new') from t",
+            "paid|2|500",
+        ),
+        0.0,
+    ),
 ];
 
 #[tokio::test(flavor = "multi_thread")]
@@ -128,5 +142,41 @@ async fn aggregates_of_stored_rows_equal_those_of_decoded_rows() {
             answers.push(client.query_one(sql, &[]).await.expect(sql).get::<_, String>(0));
         }
         assert_eq!(answers[0], answers[1], "{keys}");
+    }
+}
+
+/// A filter that reads the stored row must keep the rows for which the select list computes true.
+#[tokio::test]
+async fn filters_on_stored_rows_agree_with_decoded_values() {
+    let server = Server::start(Options::default());
+    let client = connect(&server).await;
+    let setup = "
+        create table t (id int, a int[], b bigint[], t text[], v varchar(5)[], u uuid[], s varchar(5), f bool);
+        insert into t (id, a) values (1, null), (2, '{}'), (3, '{1,2,3}'), (4, '{null,2}'),
+            (5, '{{1,2},{3,4}}'), (6, '[0:1]={2,1}'), (7, '[-3:-3]={2}');
+        update t set b = a, t = a, v = a, s = a[1], f = a[1] = 1,
+            u = (select array_agg(md5(e::text)::uuid) from unnest(a) e);
+        alter table t add added int[] default '{2,9}';
+        insert into t (id, added) values (8, null), (9, '{1}')";
+    client.batch_execute(setup).await.expect("setup");
+    let mut conditions =
+        vec!["s = '1'".to_owned(), "s is null".to_owned(), "f <> false".to_owned()];
+    conditions.push("md5('2')::uuid = any (u) and u[1] <> md5('2')::uuid".to_owned());
+    for column in ["a", "b", "t", "v", "added"] {
+        for other in ["'{}'", "'{2}'", "'{2,1}'", "'{9,null}'", "'{{3},{4}}'"] {
+            for operator in ["@>", "&&", "<@"] {
+                conditions.push(format!("{column} {operator} {other}"));
+                conditions.push(format!("{other} {operator} {column}"));
+            }
+        }
+        conditions.extend([-3, 0, 1, 2, 4].map(|at| format!("{column}[{at}] = '2'")));
+        conditions.extend([0, 2, 4].map(|length| format!("cardinality({column}) = {length}")));
+        conditions.extend(["'2'", "'7'", "null"].map(|one| format!("{one} = any ({column})")));
+    }
+    for condition in conditions {
+        let ids = "coalesce(array_agg(id order by id)";
+        let filtered = format!("select {ids}, '{{}}')::text from t where {condition}");
+        let computed = format!("select {ids} filter (where {condition}), '{{}}')::text from t");
+        assert_eq!(rows(&client, &filtered).await, rows(&client, &computed).await, "{condition}");
     }
 }

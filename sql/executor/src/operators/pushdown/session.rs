@@ -3,6 +3,7 @@
 //! It has no settings and no catalog. It notes when a function asks for either, and the page is then
 //! declined. The methods that are not overridden here return errors, so the row goes to the reader.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use functions::EvalContext;
@@ -109,7 +110,7 @@ impl EvalContext for HolderSession {
         self.about(type_oid)
     }
 
-    fn field_names(&self, _type_oid: Oid) -> Option<Vec<String>> {
+    fn field_names(&self, _type_oid: Oid) -> Option<Arc<[String]>> {
         self.unknown()
     }
 

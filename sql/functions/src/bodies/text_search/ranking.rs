@@ -75,10 +75,9 @@ fn positions(lexeme: LexemeText<'_>) -> impl Iterator<Item = Position> {
     lexeme.positions().chain((!lexeme.has_positions()).then_some(Position { at: 0, weight: 0 }))
 }
 
-fn rank_or(weights: &Weights, vector: VectorText<'_>, query: &Query) -> f32 {
-    let operands = operands(query);
+fn rank_or(weights: &Weights, vector: VectorText<'_>, operands: &[&Operand]) -> f32 {
     let mut result: f32 = 0.0;
-    for operand in &operands {
+    for operand in operands {
         for lexeme in vector.find_all(&operand.word, operand.prefix) {
             let (mut sum, mut best, mut best_index) = (0.0_f32, -1.0_f32, 0_usize);
             for (index, place) in positions(lexeme).enumerate() {
@@ -107,7 +106,7 @@ fn word_distance(distance: i32) -> f32 {
 fn rank_and(weights: &Weights, vector: VectorText<'_>, query: &Query) -> f32 {
     let operands = operands(query);
     if operands.len() < 2 {
-        return rank_or(weights, vector, query);
+        return rank_or(weights, vector, &operands);
     }
     let mut result: f32 = -1.0;
     let mut seen: Vec<Option<LexemeText<'_>>> = vec![None; operands.len()];
@@ -148,7 +147,8 @@ pub(super) fn rank(weights: &Weights, vector: VectorText<'_>, query: &Query, met
     }
     let mut result = match query {
         Query::And(..) | Query::Phrase(..) => rank_and(weights, vector, query),
-        _ => rank_or(weights, vector, query),
+        Query::Word(operand) => rank_or(weights, vector, &[operand]),
+        _ => rank_or(weights, vector, &operands(query)),
     };
     if result < 0.0 {
         result = 1e-20;
