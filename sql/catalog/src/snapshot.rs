@@ -95,12 +95,7 @@ pub struct Catalog {
     secured_tables: HashTrieMapSync<Oid, Oid>,
     schema_names: HashTrieMapSync<String, Oid>,
     relation_names: HashTrieMapSync<(Oid, String), Oid>,
-    /// Maps (schema, index name) to (table OID, index OID). Indexes and relations share one
-    /// namespace.
-    index_names: HashTrieMapSync<(Oid, String), (Oid, Oid)>,
-    index_owners: HashTrieMapSync<Oid, Oid>,
-    /// (schema, name) → the number of constraints with that name.
-    constraint_names: HashTrieMapSync<(Oid, String), usize>,
+    parts: relation_parts::RelationParts,
     role_names: HashTrieMapSync<String, Oid>,
     type_names: HashTrieMapSync<(Oid, String), Oid>,
     /// Maps the OID of an array type to the OID of its element type, for arrays of user-defined
@@ -324,7 +319,7 @@ impl Catalog {
                     Arc::make_mut(parent).inheritance.children.0.remove(&oid);
                 }
             }
-            self.unlink_parts(&relation, None);
+            self.parts.unlink(&relation, None);
         }
         self.extensions.remove(&oid);
         take(&mut self.statistics, oid);
@@ -356,6 +351,28 @@ impl Catalog {
         if let Descriptor::Relation(new) = descriptor {
             self.replace_relation(&old, *new);
         }
+    }
+
+    /// The relation that `descriptor` replaces, if both have the same entries in all maps but those
+    /// of their parts.
+    fn relation_with_same_identity(&self, descriptor: &Descriptor) -> Option<Arc<Relation>> {
+        let Descriptor::Relation(new) = descriptor else { return None };
+        let ids = |one: &Relation| {
+            (one.schema, one.type_oid, one.array_type_oid, one.table_id, one.is_virtual())
+        };
+        let old = self.relations.get(&new.oid)?;
+        (ids(old) == ids(new)
+            && old.name == new.name
+            && old.inheritance.parents == new.inheritance.parents)
+            .then(|| Arc::clone(old))
+    }
+
+    /// Replaces a relation with a version that has the same identity.
+    fn replace_relation(&mut self, old: &Relation, mut new: Relation) {
+        new.inheritance.children.0.clone_from(&old.inheritance.children.0);
+        self.parts.unlink(old, Some(&new));
+        self.parts.link(&new, Some(old));
+        self.relations.insert_mut(new.oid, Arc::new(new));
     }
 
     /// Adds a descriptor that is new, or whose earlier version has been unlinked.
@@ -432,7 +449,7 @@ impl Catalog {
                 if !relation.is_virtual() {
                     self.table_ids.insert_mut(relation.table_id, relation.oid);
                 }
-                self.link_parts(&relation, None);
+                self.parts.link(&relation, None);
                 self.relations.insert_mut(relation.oid, Arc::from(relation));
             }
         }
@@ -440,7 +457,7 @@ impl Catalog {
 
     /// Whether any relation in the schema has a constraint with this name.
     pub fn has_constraint_named(&self, schema: Oid, name: &str) -> bool {
-        self.constraint_names.contains_key(&(schema, name.to_owned()))
+        self.parts.constraint_names.contains_key(&(schema, name.to_owned()))
     }
 
     /// Fills in the relation's list of inheritance children, and adds the relation to the list of
@@ -631,19 +648,19 @@ impl Catalog {
 
     /// The table that an index belongs to, and the index's oid.
     pub fn index_by_name(&self, schema: Oid, name: &str) -> Option<(&Arc<Relation>, Oid)> {
-        let (table, index) = self.index_names.get(&(schema, name.to_owned()))?;
+        let (table, index) = self.parts.index_names.get(&(schema, name.to_owned()))?;
         Some((self.relations.get(table)?, *index))
     }
 
     /// The table that owns the index.
     pub fn table_of_index(&self, index: Oid) -> Option<&Arc<Relation>> {
-        self.relations.get(self.index_owners.get(&index)?)
+        self.relations.get(self.parts.index_owners.get(&index)?)
     }
 
     /// Whether a relation or an index of that name exists in the schema.
     pub fn relation_name_taken(&self, schema: Oid, name: &str) -> bool {
         let key = (schema, name.to_owned());
-        self.relation_names.contains_key(&key) || self.index_names.contains_key(&key)
+        self.relation_names.contains_key(&key) || self.parts.index_names.contains_key(&key)
     }
 
     pub fn roles(&self) -> impl Iterator<Item = &Arc<Role>> {

@@ -38,4 +38,5 @@ pub use interpreter::{Argument, Fields, Interpreter, Signature};
 pub use options::VariableConflict;
 pub use parser::{ParseError, compile, parse};
 pub use scopes::Scopes;
+pub use static_sql::runs_only;
 pub use tree::{Block, Direction, Sql, Statement, Text};

@@ -424,6 +424,7 @@ pub(super) fn is_self_contained(
     let (Runner::Function(mut interpreter), block) = (runner, call.compiled.block()?) else {
         return Ok(false);
     };
+    let test = |sql: &str, variables: &[Binding]| call.is_self_contained(sql, variables);
     Ok(block.sql_count <= MAXIMUM_CHECKED_STATEMENTS
-        && interpreter.runs_only(block, &|sql, variables| call.is_self_contained(sql, variables)))
+        && procedures::runs_only(&mut interpreter, block, &test))
 }

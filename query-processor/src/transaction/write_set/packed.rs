@@ -138,8 +138,20 @@ impl<'a> Entry<'a> {
     }
 }
 
+/// The first bytes of a key, padded with zeros. Keys with different heads sort like their heads.
+type Head = [u128; 2];
+
+fn head_of(key: &[u8]) -> Head {
+    let mut bytes = [[0; size_of::<u128>()]; 2];
+    let length = key.len().min(size_of::<Head>());
+    bytes.as_flattened_mut()[..length].copy_from_slice(&key[..length]);
+    bytes.map(u128::from_be_bytes)
+}
+
 #[derive(Default)]
 struct Leaf {
+    /// The head of the first key, so that a search among the leaves need not read their buffers.
+    head: Head,
     /// In key order. Empty only while the map is being changed.
     slots: Vec<Slot>,
     buffer: Vec<u8>,
@@ -167,6 +179,9 @@ impl Leaf {
         let start = offset(self.buffer.len());
         let Version { step, depth, ref write } = version;
         self.newest = self.newest.max(step);
+        if position == 0 {
+            self.head = head_of(key);
+        }
         let is_packed =
             write.deltas.is_empty() && version.value_length() <= PACKED_VALUE_BYTES.into();
         let value = write.value.as_deref().filter(|_| is_packed);
@@ -201,7 +216,8 @@ impl Leaf {
             slot.start = buffer.len() as u32;
             buffer.extend_from_slice(&self.buffer[used]);
         }
-        Leaf { slots, buffer, newest: self.newest }
+        let head = slots.first().map(|first| head_of(&buffer[first.key()])).unwrap_or_default();
+        Leaf { head, slots, buffer, newest: self.newest }
     }
 
     /// Removes the slots for which `keep` returns false, and returns their number.
@@ -248,7 +264,9 @@ impl PackedMap {
         }
         let index: usize = key.iter().take(PREFIX_BYTES).map(|byte| usize::from(*byte)).sum();
         let hint = &self.hints[index % HINTS];
-        let is_reached = |leaf: &Leaf| leaf.key(0) <= key;
+        let head = head_of(key);
+        let is_reached =
+            |leaf: &Leaf| leaf.head.cmp(&head).then_with(|| leaf.key(0).cmp(key)).is_le();
         if !self.leaves.get(hint.get()).is_some_and(is_reached)
             || self.leaves.get(hint.get() + 1).is_some_and(is_reached)
         {
@@ -339,7 +357,7 @@ impl PackedMap {
             let buffer_bytes = leaf.buffer.len();
             if self.leaves.get(number + 1).is_none_or(|next| next.slots.len() >= half) {
                 let (slots, buffer) = (Vec::with_capacity(count), Vec::with_capacity(buffer_bytes));
-                self.leaves.insert(number + 1, Leaf { slots, buffer, newest: 0 });
+                self.leaves.insert(number + 1, Leaf { slots, buffer, ..Leaf::default() });
             }
             return (number + 1, 0);
         }

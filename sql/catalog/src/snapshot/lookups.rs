@@ -153,7 +153,7 @@ impl Catalog {
     /// The descriptors that may hold the object, which is a descriptor itself or a part of one.
     pub fn holding(&self, object: Oid) -> Vec<Oid> {
         let object = self.array_elements.get(&object).copied().unwrap_or(object);
-        let table = || self.index_owners.get(&object).or_else(|| self.row_types.get(&object));
+        let table = || self.parts.index_owners.get(&object).or_else(|| self.row_types.get(&object));
         match self.contains(object).then_some(object).or_else(|| table().copied()) {
             Some(descriptor) => vec![descriptor],
             None => self.lookups.mentioning(object).collect(),

@@ -1,12 +1,22 @@
-//! Maintains the catalog's maps of the indexes and constraints of relations.
+//! The catalog's maps of the indexes and constraints of relations.
 //!
 //! Each change of a persistent map copies a path of it. So a new version of a relation changes only
 //! the entries in which it differs from the old one.
 
-use std::sync::Arc;
+use rpds::HashTrieMapSync;
+use types::Oid;
 
-use super::Catalog;
-use crate::descriptor::{Descriptor, Index, Relation};
+use crate::descriptor::{Index, Relation};
+
+#[derive(Clone, Default)]
+pub(super) struct RelationParts {
+    /// Maps (schema, index name) to (table OID, index OID). Indexes and relations share one
+    /// namespace.
+    pub index_names: HashTrieMapSync<(Oid, String), (Oid, Oid)>,
+    pub index_owners: HashTrieMapSync<Oid, Oid>,
+    /// (schema, name) → the number of constraints with that name.
+    pub constraint_names: HashTrieMapSync<(Oid, String), usize>,
+}
 
 /// The indexes of `relation` that `other`, another version of it, lacks or names differently.
 fn own_indexes<'r>(
@@ -20,34 +30,9 @@ fn own_indexes<'r>(
     relation.indexes.iter().filter(is_own)
 }
 
-impl Catalog {
-    /// The relation that `descriptor` replaces, if both have the same entries in all maps but those
-    /// of their parts.
-    pub(super) fn relation_with_same_identity(
-        &self,
-        descriptor: &Descriptor,
-    ) -> Option<Arc<Relation>> {
-        let Descriptor::Relation(new) = descriptor else { return None };
-        let ids = |one: &Relation| {
-            (one.schema, one.type_oid, one.array_type_oid, one.table_id, one.is_virtual())
-        };
-        let old = self.relations.get(&new.oid)?;
-        (ids(old) == ids(new)
-            && old.name == new.name
-            && old.inheritance.parents == new.inheritance.parents)
-            .then(|| Arc::clone(old))
-    }
-
-    /// Replaces a relation with a version that has the same identity.
-    pub(super) fn replace_relation(&mut self, old: &Relation, mut new: Relation) {
-        new.inheritance.children.0.clone_from(&old.inheritance.children.0);
-        self.unlink_parts(old, Some(&new));
-        self.link_parts(&new, Some(old));
-        self.relations.insert_mut(new.oid, Arc::new(new));
-    }
-
+impl RelationParts {
     /// Adds the parts of `relation` that its `previous` version lacks.
-    pub(super) fn link_parts(&mut self, relation: &Relation, previous: Option<&Relation>) {
+    pub fn link(&mut self, relation: &Relation, previous: Option<&Relation>) {
         self.count_constraints(relation, previous, 1);
         for index in own_indexes(relation, previous) {
             let name = (relation.schema, index.name.clone());
@@ -57,7 +42,7 @@ impl Catalog {
     }
 
     /// Removes the parts of `relation` that its `next` version lacks.
-    pub(super) fn unlink_parts(&mut self, relation: &Relation, next: Option<&Relation>) {
+    pub fn unlink(&mut self, relation: &Relation, next: Option<&Relation>) {
         self.count_constraints(relation, next, -1);
         for index in own_indexes(relation, next) {
             self.index_names.remove_mut(&(relation.schema, index.name.clone()));

@@ -375,7 +375,7 @@ fn run_no_action(env: &dyn Environment, change: &ParentChange) -> SqlResult<()> 
             let at = change.key.columns.iter().position(|column| column == attribute);
             values.extend(at.and_then(|at| change.old.get(at)).cloned());
         }
-        if env.get_latest(&codec.unique_key(place, &values)?)?.is_some() {
+        if env.get_stored(&codec.unique_key(place, &values)?, true)?.is_some() {
             return Ok(());
         }
     }
@@ -557,7 +557,7 @@ fn mark_in(
     let index = codec.index(parent_index)?;
     let entry_key = codec.unique_key(parent_index, values)?;
     locking::lock_relation(env, parent, Mode::RowShare)?;
-    while let Some(value) = env.get_latest(&entry_key)? {
+    while let Some(value) = env.get_stored(&entry_key, true)? {
         let row_key = match index.primary {
             true => entry_key.clone(),
             false => codec.row_key_from_suffix(split_entry(&value)?.0),

@@ -107,7 +107,7 @@ pub fn lock_new_keys<'a, R: AsRef<[Datum]> + ?Sized + 'a>(
     }
     let mut absent = Vec::new();
     for key in keys_of(codec, rows) {
-        if env.get_latest(&key)?.is_some() {
+        if env.get_stored(&key, true)?.is_some() {
             break;
         }
         absent.push(key);

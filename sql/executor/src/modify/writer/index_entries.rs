@@ -2,6 +2,7 @@
 //! them.
 
 use bytes::Bytes;
+use encoding::references::has_references;
 use planner::plan::{TargetIndex, deferrable_arbiter_error};
 use protocol::transaction::{ConflictClass, Write};
 use smallvec::{SmallVec, smallvec};
@@ -19,7 +20,7 @@ use crate::rows::{IndexEntry, split_entry};
 /// The entries of one row in one index, and the row's values for the index's columns.
 type Entries = (SmallVec<[IndexEntry; 1]>, SmallVec<[Datum; 3]>);
 
-/// The key of a conflicting row, and its stored value if the search has read the latest one.
+/// The key of a conflicting row, and its stored value if the search has read all of the latest one.
 type Conflict = (Bytes, Option<Bytes>);
 
 impl TableWriter<'_> {
@@ -165,8 +166,9 @@ impl TableWriter<'_> {
             let key = self.codec.row_key(row, || [0; 16])?;
             // In locking mode, the row can change until the caller has locked it.
             let is_final = locking::for_writes(self.env).is_none();
+            let is_usable = |value: &Bytes| is_final && !has_references(value);
             let found = find_unique(self.env, &key, OnDuplicate::ReadRow)?;
-            return Ok(found.map(|value| (key, is_final.then_some(value))));
+            return Ok(found.map(|value| (key, Some(value).filter(is_usable))));
         }
         let values = self.index_values(position, row)?;
         let Some(values) = values.filter(|values| index.is_exclusive(values)) else {
