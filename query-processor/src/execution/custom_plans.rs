@@ -3,7 +3,8 @@
 //!
 //! Planning takes as long as running a short statement, so a custom plan is made only if the best
 //! plan may depend on the values. The generic plan's [`Sensitivity`] says whether it does. If that
-//! is uncertain, the first executions try custom plans, as in PostgreSQL.
+//! is uncertain, the first executions try custom plans, as in PostgreSQL. [`CustomPlans`]
+//! reuses a custom plan for similar values.
 
 use std::sync::{Arc, OnceLock};
 
@@ -12,9 +13,11 @@ use planner::CatalogView;
 use planner::expression::Expr;
 use planner::parameters::{self, Dependence, Sensitivity};
 use planner::plan::Statement;
-use types::{Datum, SqlResult, sqlstate};
+use types::{Datum, SqlResult};
 
 use crate::execution::environment::StatementEnvironment;
+use crate::execution::plan_cache::custom::CustomPlans;
+use crate::execution::prepared::is_interrupt;
 
 /// The number of custom plans that a statement tries before their cost is compared with the generic
 /// plan's.
@@ -31,6 +34,8 @@ pub struct GenericPlan {
     pub plan: Arc<Statement>,
     dependence: Dependence,
     trials: Mutex<Trials>,
+    /// `None` if each custom plan must be made anew.
+    custom: Option<CustomPlans>,
     parameter_casts: OnceLock<Vec<Expr>>,
 }
 
@@ -39,21 +44,23 @@ pub struct GenericPlan {
 struct Trials {
     count: u64,
     total_cost: f64,
-    /// Whether any custom plan differed from the generic plan in more than its constants.
+    /// Whether one of the first custom plans differed from the generic plan in more than its constants.
     has_differed: bool,
 }
 
 impl GenericPlan {
     pub fn of(plan: Statement, environment: &StatementEnvironment) -> Self {
         let mode = || environment.planner_setting("plan_cache_mode");
-        let dependence = match (!plan.parameters.is_empty()).then(mode).flatten().as_deref() {
-            _ if plan.needs_values => Dependence::forced(Sensitivity::High),
-            Some("force_custom_plan") => Dependence::forced(Sensitivity::High),
+        let mode = (!plan.parameters.is_empty()).then(mode).flatten();
+        let is_forced = plan.needs_values || mode.as_deref() == Some("force_custom_plan");
+        let custom = (!is_forced).then(CustomPlans::default);
+        let dependence = match mode.as_deref() {
+            _ if is_forced => Dependence::forced(Sensitivity::High),
             Some("force_generic_plan") => Dependence::forced(Sensitivity::None),
             _ => parameters::dependence(&plan, environment),
         };
         let (plan, (trials, parameter_casts)) = (Arc::new(plan), Default::default());
-        GenericPlan { plan, dependence, trials, parameter_casts }
+        GenericPlan { plan, dependence, trials, custom, parameter_casts }
     }
 
     /// See [`parameters::casts`].
@@ -66,12 +73,42 @@ impl GenericPlan {
         self.dependence.is_none()
     }
 
-    /// Returns a custom plan, built by `make`, if the parameter `values` justify one. `None` means
-    /// that the generic plan should be used.
+    /// Returns a custom plan if the parameter `values` justify one. `None` means that the generic
+    /// plan should be used. `make` is as for [`CustomPlans::plan`].
+    pub fn plan_for(
+        &self,
+        values: &[Datum],
+        environment: &StatementEnvironment,
+        make: impl Fn(bool) -> SqlResult<Statement>,
+    ) -> SqlResult<Option<Arc<Statement>>> {
+        let make = |is_reusable| {
+            let mut custom = make(is_reusable)?;
+            custom.root.columns = Arc::clone(&self.plan.root.columns);
+            Ok(custom)
+        };
+        self.choose(values, || match &self.custom {
+            Some(plans) => plans.plan(values, environment, make),
+            None => make(false).map(Arc::new),
+        })
+    }
+
+    /// As [`GenericPlan::plan_for`], without reuse.
     pub fn custom_plan(
         &self,
         values: &[Datum],
         make: impl FnOnce() -> SqlResult<Statement>,
+    ) -> SqlResult<Option<Arc<Statement>>> {
+        self.choose(values, || {
+            let mut custom = make()?;
+            custom.root.columns = Arc::clone(&self.plan.root.columns);
+            Ok(Arc::new(custom))
+        })
+    }
+
+    fn choose(
+        &self,
+        values: &[Datum],
+        find: impl FnOnce() -> SqlResult<Arc<Statement>>,
     ) -> SqlResult<Option<Arc<Statement>>> {
         // Return `None`, which selects the generic plan, if the statement never uses custom plans.
         // Do the same if some parameter values are missing, which can happen under EXPLAIN.
@@ -83,22 +120,22 @@ impl GenericPlan {
             Sensitivity::None | Sensitivity::Possible => return Ok(None),
             Sensitivity::High => false,
         };
-        let mut custom = match make() {
+        let custom = match find() {
             Ok(custom) => custom,
-            Err(error) if error.sqlstate() == sqlstate::QUERY_CANCELED => return Err(error),
+            Err(error) if is_interrupt(&error) => return Err(error),
             Err(error) if self.plan.needs_values => return Err(error),
             // If planning with these parameter values fails, use the generic plan. An invalid value
             // then causes an error only if the executor actually evaluates the value.
             Err(_) => return Ok(None),
         };
-        custom.root.columns = Arc::clone(&self.plan.root.columns);
         if is_trial {
             let mut trials = self.trials.lock();
             trials.count += 1;
             trials.total_cost += cost(&custom);
-            trials.has_differed = trials.has_differed || !parameters::is_alike(&custom, &self.plan);
+            trials.has_differed |=
+                trials.count <= TRIALS && !parameters::is_alike(&custom, &self.plan);
         }
-        Ok(Some(Arc::new(custom)))
+        Ok(Some(custom))
     }
 
     fn is_worth_trying(&self) -> bool {

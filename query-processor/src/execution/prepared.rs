@@ -302,8 +302,10 @@ impl Prepared {
         let generic = self.generic_plan(environment)?;
         let mapped = self.arguments.as_ref().map(|arguments| arguments.values(given));
         let values = mapped.as_deref().unwrap_or(given);
-        let make = || self.make_plan(&type_oids(&generic.plan.parameters), values, environment);
-        let custom = generic.custom_plan(values, make)?;
+        let make = |is_reusable| {
+            self.make_plan(&type_oids(&generic.plan.parameters), (values, is_reusable), environment)
+        };
+        let custom = generic.plan_for(values, environment, make)?;
         let is_custom = custom.is_some();
         let plan = custom.unwrap_or_else(|| Arc::clone(&generic.plan));
         Ok(Chosen { plan, values: mapped, is_custom })
@@ -331,7 +333,8 @@ impl Prepared {
         environment: &StatementEnvironment,
     ) -> SqlResult<Arc<GenericPlan>> {
         let described = self.described.as_ref();
-        let make_own = || self.make_plan(described.unwrap_or(&self.given_types), &[], environment);
+        let make_own =
+            || self.make_plan(described.unwrap_or(&self.given_types), (&[], false), environment);
         let Some(parsed) = &self.parsed else {
             return Ok(Arc::new(GenericPlan::of(make_own()?, environment)));
         };
@@ -341,7 +344,7 @@ impl Prepared {
             && literals.is_none_or(|literals| read_alike(literals, &environment.formats))
             && !self.has_diverged.load(Ordering::Relaxed)
         {
-            let make = || self.make_plan(&parsed.types, &[], environment);
+            let make = || self.make_plan(&parsed.types, (&[], false), environment);
             let shared =
                 plan_cache::prepared_plan(environment, parsed.identity, (&mut *own, now), make);
             let Some(described) = described else { return shared };
@@ -370,13 +373,14 @@ impl Prepared {
     fn make_plan(
         &self,
         types: &[Oid],
-        values: &[Datum],
+        (values, is_reusable): (&[Datum], bool),
         environment: &StatementEnvironment,
     ) -> SqlResult<planner::plan::Statement> {
         let statement = self.statement.as_ref().expect("only statements are planned");
         let options = planner::PlanOptions {
             parameter_types: types,
             parameter_values: values,
+            is_reusable,
             without_parameters: self.without_parameters,
             is_cursor: self.is_cursor,
             ..planner::PlanOptions::default()
@@ -393,7 +397,7 @@ pub fn type_oids(types: &[SqlType]) -> Vec<Oid> {
 }
 
 /// Whether planning the statement in another way would not help, or would hide a bug.
-fn is_interrupt(error: &SqlError) -> bool {
+pub fn is_interrupt(error: &SqlError) -> bool {
     [sqlstate::QUERY_CANCELED, sqlstate::INTERNAL_ERROR].contains(&error.sqlstate())
 }
 

@@ -1,5 +1,8 @@
 //! Decodes the fields of a frontend message.
 
+use std::borrow::Cow;
+use std::sync::Arc;
+
 use bytes::{Buf, BytesMut};
 use types::charset::Charset;
 use types::{SqlError, SqlResult, sqlstate};
@@ -30,12 +33,25 @@ impl Body {
             self.bytes.advance(1);
             return Ok(String::new());
         }
+        self.string_as(|text| text.into_owned())
+    }
+
+    /// Reads the client's SQL. Its string literals are rewritten if `standard_conforming_strings` is
+    /// off, which `has_backslash_escapes` says.
+    pub fn sql(&mut self, has_backslash_escapes: bool) -> SqlResult<Arc<str>> {
+        self.string_as(|text| match has_backslash_escapes {
+            true => syntax::legacy_strings::to_escape_strings(&text).into(),
+            false => text.into(),
+        })
+    }
+
+    fn string_as<T>(&mut self, convert: impl FnOnce(Cow<'_, str>) -> T) -> SqlResult<T> {
         let end = self
             .bytes
             .iter()
             .position(|byte| *byte == 0)
             .ok_or_else(|| protocol_violation("invalid string in message"))?;
-        let text = self.charset.decode(&self.bytes[..end])?.into_owned();
+        let text = convert(self.charset.decode(&self.bytes[..end])?);
         self.bytes.advance(end + 1);
         Ok(text)
     }
@@ -79,13 +95,16 @@ impl Body {
 
     /// A counted list of length-prefixed values; `None` is NULL.
     pub fn values(&mut self) -> SqlResult<Vec<Option<BytesMut>>> {
-        (0..self.count()?)
-            .map(|_| match self.i32()? {
-                -1 => Ok(None),
-                ..0 => Err(protocol_violation("invalid message format")),
-                length => self.take(length as usize).map(Some),
-            })
-            .collect()
+        let count = self.count()?;
+        let mut values = Vec::with_capacity(count.min(self.bytes.len()));
+        for _ in 0..count {
+            values.push(match self.i32()? {
+                -1 => None,
+                ..0 => return Err(protocol_violation("invalid message format")),
+                length => Some(self.take(length as usize)?),
+            });
+        }
+        Ok(values)
     }
 
     /// Fails if bytes are left over.

@@ -87,7 +87,7 @@ async fn bind_portal(
         session.extended_query.keep_environment(Some(Arc::clone(&environment)));
         decode_parameters(&session.client, &environment, &prepared, &formats, &values)?
     };
-    if let Some(columns) = &prepared.columns {
+    if let Some(columns) = prepared.columns.as_ref().filter(|_| results != [0]) {
         wire::expand_formats(&results, columns.len(), "result")?;
     }
     let mut portal = Box::new(Portal {
@@ -126,7 +126,13 @@ pub(super) fn decode_parameters(
             error
         })
     };
-    guarded(|| values.iter().enumerate().map(decode).collect())
+    guarded(|| {
+        let mut decoded = Vec::with_capacity(values.len());
+        for value in values.iter().enumerate() {
+            decoded.push(decode(value)?);
+        }
+        Ok(decoded)
+    })
 }
 
 pub async fn describe_message(session: &mut Session, mut body: Body) -> SqlResult<()> {

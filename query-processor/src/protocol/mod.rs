@@ -32,7 +32,6 @@ use crate::protocol::parse::parse_message;
 use crate::protocol::simple_query::query_message;
 use crate::session::Session;
 use crate::session::block_state::BlockState;
-use crate::session::client::Client;
 use crate::session::commit::{finish_implicit, roll_back};
 use crate::session::handover::{is_at_boundary, take_state};
 use crate::session::locking::settle_locks;
@@ -259,9 +258,10 @@ async fn handle_message(session: &mut Session, frame: Frame) -> SqlResult<Next> 
     let mut body = Body::new(frame.body, session.client.charset());
     match frame.kind {
         b'Q' => {
-            let text = body.string().and_then(|text| body.end().map(|()| text));
+            let text = body.sql(session.client.settings().backslash_escapes);
+            let text = text.and_then(|text| body.end().map(|()| text));
             match text {
-                Ok(text) => Box::pin(query_message(session, sql_text(&session.client, text))).await,
+                Ok(text) => Box::pin(query_message(session, text)).await,
                 Err(error) => {
                     session.statement_failed();
                     send_error(session, &error, "");
@@ -314,14 +314,6 @@ async fn handle_message(session: &mut Session, frame: Frame) -> SqlResult<Next> 
             send_error(session, &error, "");
             Ok(Next::End)
         }
-    }
-}
-
-/// Rewrites the string literals in the client's SQL if `standard_conforming_strings` is off.
-fn sql_text(client: &Client, text: String) -> Arc<str> {
-    match client.settings().backslash_escapes {
-        true => syntax::legacy_strings::to_escape_strings(&text).into(),
-        false => text.into(),
     }
 }
 

@@ -15,7 +15,6 @@ use crate::errors::{self, guarded};
 use crate::execution::plan_cache::Parsed;
 use crate::execution::prepared::{Prepared, is_planned};
 use crate::protocol::body::Body;
-use crate::protocol::sql_text;
 use crate::session::Session;
 use crate::session::snapshot::statement_environment;
 use crate::session::stale_reads::choose_age;
@@ -25,9 +24,9 @@ use crate::wire;
 
 pub async fn parse_message(session: &mut Session, mut body: Body) -> SqlResult<()> {
     let name = body.string()?;
-    let text = sql_text(&session.client, body.string()?);
+    let text = body.sql(session.client.settings().backslash_escapes)?;
     let count = body.count()?;
-    let mut types = Vec::new();
+    let mut types = Vec::with_capacity(count);
     for _ in 0..count {
         types.push(types::oid::from_stored(body.i32()? as Oid));
     }

@@ -57,10 +57,9 @@ pub async fn apply(
             DescriptorChange::Remove(oid) => *oid,
         })
         .collect();
-    let defines_temporary = changed.iter().any(|oid| {
-        let known = environment.catalog.descriptor(*oid).or_else(|| catalog.descriptor(*oid));
-        known.is_some_and(|descriptor| descriptor.is_temporary())
-    });
+    let defines_temporary = changed
+        .iter()
+        .any(|oid| environment.catalog.is_temporary(*oid) || catalog.is_temporary(*oid));
     let block = session.block.get_mut().expect("DDL runs in a block");
     if defines_temporary {
         let bytes_in = |catalog: &Catalog| {

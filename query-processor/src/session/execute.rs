@@ -11,6 +11,7 @@ use crate::execution::environment::StatementEnvironment;
 use crate::execution::lock_visibility::stale_schema;
 use crate::execution::prepared::{self, Prepared};
 use crate::execution::privileges::run_as_owner;
+use crate::execution::routines::self_contained::fires_self_contained_triggers;
 use crate::execution::session_cell::SessionCell;
 use crate::execution::transaction_modes::check_read_only;
 use crate::services::Services;
@@ -245,13 +246,16 @@ async fn start_with(
     if plan.relations.is_empty() {
         unpin_catalog(&session.functions, &environment);
     }
-    let may_wait = !plan.is_self_contained || session.services.storage.is_remote();
+    let may_wait = || {
+        session.services.storage.is_remote()
+            || !(plan.is_self_contained || fires_self_contained_triggers(&environment, &plan))
+    };
     // A statement on the connection's thread needs no permit. So if the role has a limit, even a
     // statement that was short last time runs on a worker.
     let is_limited =
         || session.cell.with_settings(|all| all.role_limits().active_statements.is_some());
     let placement = match &prepared.parsed {
-        Some(parsed) if !(plan.is_trivial || may_wait || is_limited()) => {
+        Some(parsed) if !(plan.is_trivial || is_limited() || may_wait()) => {
             Placement::by_history(&parsed.was_short)
         }
         _ => Placement::default(),

@@ -2,10 +2,11 @@
 //! need this choice: they run on the connection's thread.
 //!
 //! Handing a statement to a worker thread and back costs as much as a short range scan or join. So
-//! a statement stays on the connection's thread if it cannot block, calls no user-defined function,
-//! and was short in its previous execution. If it takes longer this time, its next batch of rows
-//! runs on a worker. While a long batch occupies the connection's thread, the
-//! [governor](crate::governor) moves the other connections to another thread.
+//! a statement stays on the connection's thread if it cannot block, calls no user-defined function
+//! other than a trigger that cannot block either, and was short in its previous execution. If it
+//! takes longer this time, its next batch of rows runs on a worker. While a long batch occupies the
+//! connection's thread, the [governor](crate::governor) moves the other connections to another
+//! thread.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

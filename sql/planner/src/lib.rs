@@ -67,6 +67,8 @@ pub struct PlanOptions<'a> {
     /// The values of the parameters `$1`, `$2` and so on, if a custom plan is requested. The plan
     /// is then valid only for these values.
     pub parameter_values: &'a [Datum],
+    /// Makes the custom plan valid for similar values too: see [`plan::Statement::assumptions`].
+    pub is_reusable: bool,
 }
 
 /// Analyzes and plans a statement that reads or writes rows.
@@ -77,10 +79,12 @@ pub fn plan_statement(
 ) -> SqlResult<plan::Statement> {
     limits::catch(|| {
         let mut bound = bind::bind(statement, catalog, options)?;
-        if !options.parameter_values.is_empty() {
+        if !options.parameter_values.is_empty() && !options.is_reusable {
             parameters::substitute(&mut bound.root, &mut bound.columns, options.parameter_values);
         }
-        let mut planned = optimize::modify::plan_statement(bound, catalog, options.is_cursor)?;
+        let reusable_for = options.is_reusable.then_some(options.parameter_values);
+        let mut planned =
+            optimize::modify::plan_statement(bound, catalog, options.is_cursor, reusable_for)?;
         if matches!(statement, syntax::ast::Statement::Call(_)) {
             planned.kind = plan::StatementKind::Call;
             (planned.is_trivial, planned.is_self_contained) = (false, false);

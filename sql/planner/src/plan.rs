@@ -202,9 +202,12 @@ pub struct Statement {
     /// connection, like a statement with `is_trivial`.
     pub is_self_contained: bool,
     /// Whether the statement's meaning depends on its parameter values, because they select the
-    /// partial index of ON CONFLICT. This plan must not run; only a custom plan may.
+    /// partial index of ON CONFLICT. Such a generic plan must not run, and such a custom plan must
+    /// not be reused.
     pub needs_values: bool,
     pub effects: Effects,
+    /// For a reusable custom plan, the parameter values that it serves.
+    pub assumptions: Option<Box<crate::optimize::assumptions::Assumptions>>,
 }
 
 /// What a statement does besides computing its rows. It decides whether rows may be computed before

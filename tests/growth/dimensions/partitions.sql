@@ -11,7 +11,7 @@ INSERT INTO documents SELECT (g + 19) / 20, g % 20, 0 FROM generate_series(1, :s
 ANALYZE readings, days, documents;
 -- row by key
 SELECT hits FROM documents WHERE tenant = $(int4:3) AND id = $(int4:7);
--- two partitions [benchmark]
+-- two partitions
 SELECT count(*) FROM documents WHERE tenant IN ($(int4:2), $(int4:3));
 -- insert
 INSERT INTO documents VALUES ($(int4:3), $(int4:100), 0);

@@ -1,7 +1,7 @@
 //! The cache of syntax trees, plans and compiled functions that all sessions of a process share.
 //!
 //! ```text
-//! text ── templates ──▶ Parsed ── database, role, search path, settings ──▶ plan
+//! text ── templates ──▶ Parsed ── database, role, search path, settings ──▶ plan ── values ──▶ custom plan
 //! ```
 //!
 //! A syntax tree depends only on its text. A plan is stored with everything that planning has read
@@ -10,6 +10,7 @@
 //!
 //! A prepared statement keeps its plan itself if the cache does not take it: see [`prepared_plan`].
 
+pub(crate) mod custom;
 mod dependencies;
 pub(crate) mod reads;
 pub(crate) mod templates;
@@ -45,6 +46,7 @@ enum Tag {
     Plan,
     Routine,
     Target,
+    Custom,
 }
 
 struct Key(SmallVec<[u8; 256]>);
@@ -183,15 +185,27 @@ pub fn routine<T: Any + Send + Sync>(
     variant: &[Oid],
     compile: impl FnOnce() -> SqlResult<T>,
 ) -> SqlResult<Arc<T>> {
-    let mut key = Key::new(Tag::Routine);
-    key.add_oids(&[routine]);
-    key.add_oids(variant);
-    let compile = || {
+    derived(environment, routine, variant, || {
         metrics::counter!("quorate_function_compilations_total").increment(1);
-        reads::note(|reads| reads.whole_catalog = true);
         compile()
+    })
+}
+
+/// A value that is derived from `object`. It may depend on anything in the catalog, but on no session.
+pub fn derived<T: Any + Send + Sync>(
+    environment: &StatementEnvironment,
+    object: Oid,
+    variant: &[Oid],
+    derive: impl FnOnce() -> SqlResult<T>,
+) -> SqlResult<Arc<T>> {
+    let mut key = Key::new(Tag::Routine);
+    key.add_oids(&[object]);
+    key.add_oids(variant);
+    let derive = || {
+        reads::note(|reads| reads.whole_catalog = true);
+        derive()
     };
-    let (found, _) = get_or_make(key, Place::cache(environment), environment, |_| None, compile)?;
+    let (found, _) = get_or_make(key, Place::cache(environment), environment, |_| None, derive)?;
     Ok(Arc::clone(&found.value))
 }
 

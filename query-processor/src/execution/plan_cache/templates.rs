@@ -27,6 +27,9 @@ const CAUSED_BY_PARAMETERS: [&str; 4] = [
     sqlstate::INVALID_COLUMN_REFERENCE,
 ];
 
+/// The types that a widened literal may have, before or after.
+const WIDENED_TYPES: [Oid; 4] = [oid::BOOL, oid::INT4, oid::INT8, oid::NUMERIC];
+
 /// What is known about the constants of one pattern.
 struct History {
     identity: u64,
@@ -114,7 +117,7 @@ impl PlanCache {
             match constant.kind {
                 Kind::Parameter(number) => key.add(&declared(given, number).to_le_bytes()),
                 Kind::Repeated(_) => {}
-                Kind::Int4 | Kind::Int8 | Kind::Numeric | Kind::String => {
+                Kind::Int4 | Kind::Int8 | Kind::Numeric | Kind::String | Kind::Bool => {
                     key.add(if *is_replaced { b"" } else { constant.source.as_bytes() });
                 }
             }
@@ -161,6 +164,7 @@ impl Template {
                 Kind::Int8 => oid::INT8,
                 Kind::Numeric => oid::NUMERIC,
                 Kind::String => 0,
+                Kind::Bool => oid::BOOL,
             };
             replaced[position].then_some((position, ty))
         };
@@ -184,10 +188,16 @@ impl Template {
         generic: &GenericPlan,
         environment: &StatementEnvironment,
     ) -> SqlResult<Option<Arguments>> {
-        let mut values = Vec::with_capacity(self.constants.len());
+        // A user-defined cast may treat a widened literal differently.
+        if pattern.constants.iter().any(|constant| constant.is_widened)
+            && environment.catalog.casts().any(|cast| WIDENED_TYPES.contains(&cast.source))
+        {
+            return Ok(None);
+        }
+        let mut values = SmallVec::<[Datum; 8]>::with_capacity(self.constants.len());
         for (position, ty) in self.constants.iter().zip(&generic.plan.parameters) {
             let constant = &pattern.constants[*position];
-            values.push(match (constant.is_literal(), ty.oid) {
+            values.push(match (constant.is_literal() && !constant.is_null(), ty.oid) {
                 (false, _) => Datum::Null,
                 // A column's modifier decides the unit of an interval such as '1'.
                 (true, oid::INTERVAL | oid::INTERVAL_ARRAY) => {
@@ -225,7 +235,8 @@ impl Arguments {
     /// The types of the client's parameters, of which it has declared `declared`. `types` are those
     /// of the template's. `None` if a parameter is unused, or its copies in a list differ in type.
     pub fn client_types(&self, types: &[SqlType], declared: usize) -> Option<Vec<SqlType>> {
-        let mut found = vec![None; declared];
+        let mut found = SmallVec::<[_; 16]>::from_elem(None, declared);
+        found.reserve(types.len());
         for (source, ty) in self.0.iter().zip(types) {
             if let Source::Parameter(number) = source {
                 found.resize(found.len().max(number + 1), None);
@@ -234,6 +245,8 @@ impl Arguments {
                 }
             }
         }
-        found.into_iter().collect()
+        let mut all = Vec::with_capacity(found.len());
+        all.extend(found.iter().flatten());
+        (all.len() == found.len()).then_some(all)
     }
 }

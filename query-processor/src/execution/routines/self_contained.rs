@@ -60,7 +60,7 @@ fn is_proven(
     events: &[Event],
 ) -> SqlResult<bool> {
     let bits = events.iter().fold(0, |bits, event| bits | event.bit());
-    let proof = plan_cache::routine(environment, table.oid, &[bits.unsigned_abs().into()], || {
+    let proof = plan_cache::derived(environment, table.oid, &[bits.unsigned_abs().into()], || {
         // Reading the setting here makes the cache entry depend on it.
         let setting = environment.planner_setting("quorate.run_as_owner");
         let holds = if setting.as_deref() == Some("on") { false.into() } else { OnceLock::new() };

@@ -182,6 +182,7 @@ fn with_ctes(root: Plan, ctes: Vec<Cte>) -> Arc<Statement> {
         is_trivial: false,
         is_self_contained: false,
         needs_values: false,
+        assumptions: None,
         effects: Default::default(),
     })
 }

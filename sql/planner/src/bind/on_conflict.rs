@@ -112,6 +112,9 @@ fn bind_arbiters(
             }
             let target = bind_write_target(binder, relation)?;
             let values = binder.statement.parameter_values();
+            let is_parameter = |part: &Expr| matches!(part, Expr::Parameter { .. });
+            let has_parameters = terms.iter().any(|term| walk::any(term, &is_parameter));
+            binder.columns.needs_values |= has_parameters && !values.is_empty();
             for term in &mut terms {
                 walk::replace(term, &mut |part| match part {
                     Expr::Parameter { number, ty } => {
@@ -120,10 +123,8 @@ fn bind_arbiters(
                     _ => None,
                 });
             }
-            let is_parameter = |part: &Expr| matches!(part, Expr::Parameter { .. });
-            let has_parameters = terms.iter().any(|term| walk::any(term, &is_parameter));
             infer_arbiters(binder.catalog, &target, &keys, Some(terms)).or_else(|failure| {
-                if !has_parameters {
+                if !has_parameters || !values.is_empty() {
                     return Err(failure);
                 }
                 // This plan only describes the statement. Each execution is planned for its values.

@@ -12,6 +12,7 @@ use super::index_shape::index_shape;
 use super::join_order::lookup_cost;
 use super::physical::Planner;
 use super::selectivity::{Comparison, comparison, stripped};
+use super::shared_filters::correlation;
 use crate::catalog_view::CatalogView;
 use crate::expression::{Expr, SortKey};
 use crate::logical::{ColumnId, Table};
@@ -76,7 +77,8 @@ pub fn access_paths(
 ) -> Vec<Access> {
     let (rows, pages) = table_size(planner, table);
     let estimator = planner.estimator(rows);
-    let kept = cost::whole_rows(rows * estimator.all(&table.filter) * estimator.all(extra));
+    let joined = estimator.all(extra) * correlation(planner, extra);
+    let kept = cost::whole_rows(rows * estimator.all(&table.filter) * joined);
     let width = width_of(planner, table, needed);
     let terms: Vec<&Expr> = table.filter.iter().chain(extra).collect();
     let operators = terms.len() as f64 * planner.settings.cpu_operator;

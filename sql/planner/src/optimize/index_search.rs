@@ -304,6 +304,7 @@ fn lookups(range: &IndexRange) -> f64 {
         EqualTo::AnyOf(Expr::Constant { value: Datum::Array(array), .. }) => {
             array.elements.len().max(1) as f64
         }
+        EqualTo::AnyOf(Expr::Array { elements, .. }) => elements.len().max(1) as f64,
         EqualTo::AnyOf(_) => 10.0,
         EqualTo::Value(_) | EqualTo::IsNull | EqualTo::Each => 1.0,
     };

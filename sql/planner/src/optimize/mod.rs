@@ -3,6 +3,7 @@
 pub mod access;
 mod aggregation;
 mod append;
+pub mod assumptions;
 pub mod bitmap;
 mod booleans;
 pub mod cost;
@@ -46,6 +47,7 @@ mod searched_join;
 pub mod selectivity;
 mod semi_join;
 pub mod shaping;
+mod shared_filters;
 mod stable_values;
 pub mod sublinks;
 pub mod system_catalogs;

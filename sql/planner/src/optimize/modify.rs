@@ -1,7 +1,8 @@
 //! Plans of INSERT, UPDATE, DELETE and MERGE, and of whole statements.
 
-use types::SqlResult;
+use types::{Datum, SqlResult};
 
+use super::assumptions::Assumptions;
 use super::effort::{self, Effort};
 use super::fold;
 use super::inline_ctes::inline_ctes;
@@ -21,15 +22,20 @@ use crate::plan::{
     OnConflict, Operator, OutputColumn, Plan, PolicyCheck, Statement, StatementKind, Update,
 };
 
-/// Plans a bound statement.
+/// Plans a bound statement. With `reusable_for`, the result is a reusable custom plan for these
+/// parameter values.
 pub fn plan_statement(
     statement: BoundStatement,
     catalog: &dyn CatalogView,
     is_cursor: bool,
+    reusable_for: Option<&[Datum]>,
 ) -> SqlResult<Statement> {
     let BoundStatement { root: mut bound, mut columns, parameter_types: parameters } = statement;
+    let assumptions =
+        reusable_for.map(|values| Assumptions::apply(&mut bound, &mut columns, values));
     columns.effects = crate::tree::effects(&mut bound, &mut columns);
     let mut planner = Planner::new(catalog, columns);
+    (planner.parameters, planner.assumptions) = (reusable_for.unwrap_or_default(), assumptions);
     planner.settings_may_change = is_cursor
         || planner.columns.effects.is_volatile
         || write_runs_volatile_code(&bound)
@@ -57,6 +63,8 @@ pub fn plan_statement(
     let mut relations = planner.columns.relations;
     relations.retain(|used| used.access != Access::Select || !used.columns.is_empty());
     let effort = if ctes.is_empty() { effort::of_plan(&root) } else { Effort::General };
+    let (facts, values) = (planner.columns.facts, planner.parameters);
+    let assumptions = planner.assumptions.map(|made| Box::new(made.finish(facts, values, catalog)));
     let mut statement = Statement {
         is_trivial: effort == Effort::Trivial,
         is_self_contained: effort <= Effort::SelfContained,
@@ -69,6 +77,7 @@ pub fn plan_statement(
         routines: planner.columns.routines,
         needs_values: planner.columns.needs_values,
         effects: planner.columns.effects,
+        assumptions,
     };
     if !statement.is_trivial && !planner.settings.is_reference {
         // The planner shares the plans of uncorrelated subqueries, which prevents changes to them.

@@ -11,6 +11,7 @@ use super::join_keys::is_partition_key;
 use super::physical::{Need, Physical, Planner};
 use super::push::renamed;
 use super::row_goal::mapped;
+use super::selectivity::as_column;
 use crate::expression::{Expr, SortKey};
 use crate::logical::{ColumnId, Logical, PartitionedTable, SetOperation};
 use crate::partitions::Pruning;
@@ -63,18 +64,29 @@ pub(super) fn plan_partitioned_table(
         }
         false => None,
     };
-    let reads_one = pruning.is_some()
-        && operation
-            .columns
-            .iter()
-            .any(|id| is_partition_key(&table, *id) && among(&table.conditions, *id).is_some());
-    let share = if reads_one { 1.0 / inputs.len() as f64 } else { 1.0 };
+    let keys = operation.columns.iter().filter(|id| is_partition_key(&table, **id));
+    let read = keys.filter_map(|id| value_count(&table.conditions, *id)).min();
+    let share = match read.filter(|_| pruning.is_some()) {
+        Some(read) => (read as f64 / inputs.len() as f64).min(1.0),
+        None => 1.0,
+    };
     let mut planned = plan_append(planner, inputs, wanted, pruning, need)?;
     let estimate = &mut planned.plan.estimate;
     estimate.startup_cost *= share;
     estimate.total_cost *= share;
     estimate.rows = whole_rows(estimate.rows * share);
     Ok(planned)
+}
+
+/// The number of values that `conditions` allow for a column, if they list them.
+fn value_count(conditions: &[Expr], column: ColumnId) -> Option<usize> {
+    let listed = conditions.iter().filter_map(|condition| match condition {
+        Expr::InList { operand, list, negated: false, .. } => {
+            (as_column(operand) == Some(column)).then_some(list.len())
+        }
+        _ => None,
+    });
+    listed.chain(among(conditions, column).map(|_| 1)).min()
 }
 
 /// Plans the only remaining partition directly, without an Append.

@@ -8,6 +8,7 @@ use types::{Datum, SqlResult};
 
 use super::access::{Access, access_paths};
 use super::aggregation::plan_aggregation;
+use super::assumptions::Assumptions;
 use super::bitmap::{self, BitmapAccess};
 use super::cost::{self, Settings};
 use super::distinct::{plan_distinct, plan_distinct_on};
@@ -21,6 +22,7 @@ use super::order::{Presorted, has_one_value, never_null, provided};
 use super::row_goal::{first_rows_of_access, groups_of, keep_narrowest, sort_in_groups};
 use super::selectivity::{Estimator, as_column};
 use super::shaping::{plan_project_set, plan_projection};
+use super::shared_filters::{self, FilteredTable};
 use super::{
     booleans, disjunctions, fold, joins, kept_joins, key_lists, laterals, postpone, push,
     semi_join, sublinks, system_catalogs, windows,
@@ -115,6 +117,10 @@ pub struct Planner<'a> {
     pub catalog: &'a dyn CatalogView,
     pub columns: Columns,
     pub settings: Settings,
+    /// The parameter values of a reusable custom plan, for estimates. Empty for any other plan.
+    pub(super) parameters: &'a [Datum],
+    pub(super) assumptions: Option<Assumptions>,
+    pub(super) filtered_tables: Vec<FilteredTable>,
     pub(super) outer_references: OuterReferences,
     pub(super) init_plans: InitPlans,
     pub(super) shapes: ShapeCache,
@@ -138,6 +144,9 @@ impl<'a> Planner<'a> {
             catalog,
             columns,
             settings: catalog.cost_settings(),
+            parameters: &[],
+            assumptions: None,
+            filtered_tables: Vec::new(),
             outer_references: OuterReferences::default(),
             init_plans: InitPlans::default(),
             shapes: ShapeCache::default(),
@@ -169,7 +178,12 @@ impl<'a> Planner<'a> {
     }
 
     pub fn estimator(&self, rows: f64) -> Estimator<'_> {
-        Estimator { facts: &self.columns.facts, catalog: self.catalog, rows }
+        Estimator {
+            facts: &self.columns.facts,
+            catalog: self.catalog,
+            parameters: self.parameters,
+            rows,
+        }
     }
 
     /// Applies the logical rewrites, such as predicate pushdown, to a tree, and then builds its
@@ -184,6 +198,11 @@ impl<'a> Planner<'a> {
         laterals::flatten(&mut node);
         sublinks::flatten(&mut node, &mut self.columns);
         let mut node = push::push(node, Vec::new());
+        if let Some(mut assumptions) = self.assumptions.take() {
+            assumptions.add_tree(self, &mut node)?;
+            self.assumptions = Some(assumptions);
+        }
+        shared_filters::collect(&mut node, false, &mut self.filtered_tables);
         postpone::projections(&mut node);
         semi_join::drive_by_subqueries(self, &mut node);
         self.plan(node, need)

@@ -113,6 +113,8 @@ fn comparison_or_negation(expr: &Expr) -> Option<(&Expr, Comparison, &Expr)> {
 pub struct Estimator<'a> {
     pub facts: &'a [ColumnFacts],
     pub catalog: &'a dyn CatalogView,
+    /// The values of the statement's parameters, if they are known.
+    pub parameters: &'a [Datum],
     pub rows: f64,
 }
 
@@ -128,7 +130,7 @@ impl Estimator<'_> {
 
     /// The value of a constant, or the current value of a stable expression such as `now()`.
     pub(super) fn value<'e>(&self, expr: &'e Expr) -> Option<Cow<'e, Datum>> {
-        stable_values::present_value(expr, self.catalog.evaluation())
+        stable_values::present_value(expr, self.parameters, self.catalog.evaluation())
     }
 
     /// Two row counts of the column's table: the rows that ANALYZE counted, and the rows added

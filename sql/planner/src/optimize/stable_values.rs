@@ -26,10 +26,14 @@ const SIDE_EFFECT_FREE: &[&str] = &[
     "session_user",
 ];
 
-pub fn present_value<'e>(expr: &'e Expr, context: &dyn EvalContext) -> Option<Cow<'e, Datum>> {
+pub fn present_value<'e>(
+    expr: &'e Expr,
+    parameters: &[Datum],
+    context: &dyn EvalContext,
+) -> Option<Cow<'e, Datum>> {
     match expr {
         Expr::Constant { value, .. } => Some(Cow::Borrowed(value)),
-        other => evaluate(other, context).map(Cow::Owned),
+        other => evaluate(other, parameters, context).map(Cow::Owned),
     }
 }
 
@@ -42,19 +46,20 @@ pub fn now(context: &dyn EvalContext) -> Option<Datum> {
     }
 }
 
-fn evaluate(expr: &Expr, context: &dyn EvalContext) -> Option<Datum> {
+fn evaluate(expr: &Expr, parameters: &[Datum], context: &dyn EvalContext) -> Option<Datum> {
     limits::check();
     let all = |list: &[Expr]| -> Option<Vec<Datum>> {
-        list.iter().map(|item| evaluate(item, context)).collect()
+        list.iter().map(|item| evaluate(item, parameters, context)).collect()
     };
     match expr {
         Expr::Constant { value, .. } => Some(value.clone()),
+        Expr::Parameter { number, .. } => parameters.get(*number).cloned(),
         Expr::Call(call) => {
             let arguments = all(&call.arguments)?;
             is_side_effect_free(call).then(|| invoke(call, &arguments, context))?
         }
         Expr::Cast(cast) if is_built_in(&cast.path) => {
-            let value = evaluate(&cast.operand, context)?;
+            let value = evaluate(&cast.operand, parameters, context)?;
             apply_cast(context, &cast.path, &value, cast.ty.modifier, cast.explicit).ok()
         }
         Expr::Array { elements, element, nested: false } => {
@@ -62,10 +67,11 @@ fn evaluate(expr: &Expr, context: &dyn EvalContext) -> Option<Datum> {
         }
         Expr::Coalesce { arguments, .. } => arguments
             .iter()
-            .map(|argument| evaluate(argument, context))
+            .map(|argument| evaluate(argument, parameters, context))
             .find(|value| !matches!(value, Some(Datum::Null)))?,
         Expr::NullIf { left, right, .. } => {
-            let (left, right) = (evaluate(left, context)?, evaluate(right, context)?);
+            let (left, right) =
+                (evaluate(left, parameters, context)?, evaluate(right, parameters, context)?);
             Some(if crate::walk::same_datum(&left, &right) { Datum::Null } else { left })
         }
         Expr::Extreme { greatest, arguments, .. } => {

@@ -3,12 +3,14 @@
 //! can share a plan in which parameters replace some of the constants.
 
 mod places;
+mod rows;
 #[cfg(test)]
 mod tests;
 
 use std::borrow::Cow;
 use std::fmt::Write;
 
+use self::rows::Rows;
 use crate::ast::Statement;
 use crate::lexer::{Scanner, TokenKind, is_space, is_word_part};
 
@@ -31,10 +33,24 @@ pub enum Kind {
     Numeric,
     /// A string, whose type is resolved from its context.
     String,
+    Bool,
     /// The first use of the parameter with this 0-based number.
     Parameter(usize),
     /// Another use of a parameter, with the position of its first use among the constants.
     Repeated(usize),
+}
+
+impl Kind {
+    fn letter(self) -> &'static str {
+        match self {
+            Kind::Int4 => "i",
+            Kind::Int8 => "l",
+            Kind::Numeric => "n",
+            Kind::String => "s",
+            Kind::Bool => "b",
+            Kind::Parameter(_) | Kind::Repeated(_) => "p",
+        }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -46,9 +62,16 @@ pub struct Constant<'a> {
     pub value: Cow<'a, str>,
     /// Whether this only repeats the last item of an IN list.
     is_padding: bool,
+    /// Whether this has the kind of another row's literal in its column of an INSERT.
+    pub is_widened: bool,
 }
 
 impl Constant<'_> {
+    /// NULL, TRUE and FALSE are constants only as items of the rows of an INSERT.
+    pub fn is_null(&self) -> bool {
+        self.source.eq_ignore_ascii_case("null")
+    }
+
     pub fn is_literal(&self) -> bool {
         !matches!(self.kind, Kind::Parameter(_) | Kind::Repeated(_))
     }
@@ -172,12 +195,23 @@ fn scan(sql: &str, mode: Constants) -> Option<Pattern<'_>> {
         return None;
     }
     let pattern = Pattern { key: String::with_capacity(sql.len() + 16), constants: Vec::new() };
-    let mut scan =
-        Scan { scanner, pattern, mode, follows_in: false, list: None, first_uses: Vec::new() };
+    let rows = (mode != Constants::Kept && is_first(&"insert")).then(Rows::default);
+    let mut scan = Scan {
+        scanner,
+        pattern,
+        mode,
+        follows_in: false,
+        list: None,
+        rows,
+        first_uses: Vec::new(),
+    };
     while scan.scanner.position < sql.len() {
         scan.step()?;
     }
     let mut pattern = scan.pattern;
+    if let Some(rows) = scan.rows {
+        rows.widen(&mut pattern);
+    }
     pattern.key.truncate(pattern.key.trim_end_matches(' ').len());
     (pattern.constants.len() <= MAXIMUM_CONSTANTS).then_some(pattern)
 }
@@ -213,6 +247,8 @@ struct Scan<'a> {
     mode: Constants,
     follows_in: bool,
     list: Option<List>,
+    /// Set in an INSERT.
+    rows: Option<Rows>,
     /// The position among the constants of each parameter's first use.
     first_uses: Vec<Option<usize>>,
 }
@@ -245,6 +281,16 @@ impl<'a> Scan<'a> {
         };
         let token = &self.scanner.source[at..end];
         self.scanner.position = end;
+        if let Some(rows) = &mut self.rows {
+            rows.advance(token);
+            let words = [("null", Kind::String), ("true", Kind::Bool), ("false", Kind::Bool)];
+            if let Some((_, kind)) = words.iter().find(|word| token.eq_ignore_ascii_case(word.0))
+                && self.is_row_item(end)
+            {
+                self.push(*kind, token, Cow::Borrowed(token));
+                return Some(());
+            }
+        }
         match first {
             b')' => self.pad_list(),
             b',' | b':' => {}
@@ -307,19 +353,33 @@ impl<'a> Scan<'a> {
             self.pattern.key.push_str(source);
             return Some(());
         };
-        let key = &mut self.pattern.key;
+        self.push(kind, source, value);
+        Some(())
+    }
+
+    /// Adds a constant that the scanner has passed.
+    fn push(&mut self, kind: Kind, source: &'a str, value: Cow<'a, str>) {
+        let constant = Constant { kind, source, value, is_padding: false, is_widened: false };
+        let is_item = constant.is_literal() && self.is_row_item(self.scanner.position);
+        let Pattern { key, constants } = &mut self.pattern;
         key.push(MARK);
+        if let Some(rows) = self.rows.as_mut().filter(|_| is_item) {
+            rows.add(constants.len(), key.len());
+        }
         match kind {
-            Kind::Int4 => key.push('i'),
-            Kind::Int8 => key.push('l'),
-            Kind::Numeric => key.push('n'),
-            Kind::String => key.push('s'),
-            Kind::Parameter(_) => key.push('p'),
             Kind::Repeated(first) => drop(write!(key, "{first}")),
+            other => key.push_str(other.letter()),
         }
         key.push(MARK);
-        self.pattern.constants.push(Constant { kind, source, value, is_padding: false });
-        Some(())
+        constants.push(constant);
+    }
+
+    /// Whether the next token, which ends at `end`, is a whole item of a row of an INSERT.
+    fn is_row_item(&self, end: usize) -> bool {
+        let mut rest = self.scanner.bytes[end..].iter();
+        self.rows.as_ref().is_some_and(Rows::is_in_row)
+            && matches!(self.last_symbol(), Some(b'(' | b','))
+            && matches!(rest.find(|byte| !is_space(**byte)), Some(b',' | b')'))
     }
 
     fn parameter(&mut self, number: usize) -> Option<Kind> {

@@ -67,6 +67,16 @@ fn in_lists_of_similar_length_have_one_key() {
 }
 
 #[test]
+fn inserted_rows_have_one_key_whichever_has_a_whole_number_or_null() {
+    let insert = |rows: &str| key(&format!("insert into t (a, b, c) values {rows} returning 1"));
+    let mixed = insert("(0, null, true), (1.5, 'x', null)");
+    assert_eq!(mixed, insert("(2.5, 'y', false), (NULL, null, true)"));
+    assert_ne!(mixed, insert("(0, null, true), (1, 'x', null)"));
+    assert_ne!(insert("(1 / 2), (1.5 / 2)"), insert("(1.5 / 2), (1.5 / 2)"));
+    assert_ne!(insert("(array[1, 2, 3]), (0, 1.5)"), insert("(array[1, 2.5, 3]), (0, 1.5)"));
+}
+
+#[test]
 fn repeated_list_of_parameters_is_not_padded() {
     let list = "a in ( $1 , $2 , $3 , $4 , $5 )";
     let text = format!("select {list} from t group by {list}");

@@ -241,3 +241,109 @@ fn prepared_statement_keeps_a_plan_that_is_too_large_for_the_cache() {
         assert_eq!(values(&wire.run(&format!("execute large ({n})"))), [n.to_string()]);
     });
 }
+
+/// Runs a prepared statement, and returns its answer and the number of rows that it reads.
+fn execute(app: &mut Wire, arguments: &str) -> (String, u64) {
+    let plan = values(&app.run(&format!("explain analyze execute q ({arguments})")));
+    let read = plan.iter().find_map(|line| line.strip_prefix("Total Rows Read: ")?.parse().ok());
+    (values(&app.run(&format!("execute q ({arguments})"))).concat(), read.expect("a count"))
+}
+
+#[test]
+fn custom_plans_are_reused_only_for_values_that_they_suit() {
+    let server = start();
+    let mut app = Wire::start(&server);
+    app.run(
+        "create table job (id int primary key, state text, team int, size numeric, name text);
+        insert into job select n, case n % 200 when 0 then 'open' when 1 then 'lost' else 'done' end,
+            greatest(n - 2000, 0), n, 'job ' || n from generate_series(1, 3000) n;
+        create index on job (size) where state = 'open';
+        create index on job (team);
+        create index on job (name);
+        create table log (day int, n int) partition by range (day);
+        create table log_0 partition of log for values from (0) to (10);
+        create table log_1 partition of log for values from (10) to (20);
+        create table log_2 partition of log for values from (20) to (30);
+        insert into log select n % 30, n from generate_series(1, 9000) n;
+        analyze",
+    );
+    let optional =
+        "(int, bool) as select count(name) from job where ($1 is null or id = $1) and $2";
+    let partial = "(text, int) as select count(name) from job where state = $1 and size > $2";
+    let skewed = "(int) as select count(name) from job where team = $1 or team = 2500";
+    let scaled = "(numeric) as select max(size * $1) from job where $1 is null or id = 3";
+    let pattern = "(text) as select count(team) from job where name like $1";
+    let pruned = "(int, int) as select count(*) from log where day between $1 and $2";
+    // `#` varies while the plan settles. Each later case has its answer and a bound on the rows read.
+    for (statement, usual, later) in [
+        (
+            optional,
+            "#, true",
+            &[("7, true", "1", 1), ("7, false", "0", 0), ("null, true", "3000", 3000)][..],
+        ),
+        (
+            partial,
+            "'lost', #",
+            &[("'open', 5", "15", 30), ("'lost', 5", "14", 3000), ("null, 5", "0", 0)],
+        ),
+        (skewed, "0 * #", &[("0", "2000", 4000), ("9", "1", 10)]),
+        (scaled, "1.0", &[("1.00", "3.00", 1), ("1.0", "3.0", 1)]),
+        (pattern, "'%'", &[("'job 299%'", "11", 30)]),
+        (
+            pruned,
+            "# % 2, 8",
+            &[("11, 18", "2400", 3000), ("2, 9", "2400", 3000), ("5, 12", "2400", 6000)],
+        ),
+    ] {
+        app.run(&format!("deallocate all; prepare q {statement}"));
+        assert_settles(&server, statement, |n| {
+            let answer = app.run(&format!("execute q ({})", usual.replace('#', &n.to_string())));
+            assert_eq!(values(&answer).len(), 1);
+        });
+        for (arguments, expected, most) in later {
+            let (answer, read) = execute(&mut app, arguments);
+            assert!(
+                answer == *expected && read <= *most,
+                "{statement}: {arguments}: {answer}, {read}"
+            );
+        }
+    }
+}
+
+#[test]
+fn inserted_rows_share_a_plan_whichever_has_a_whole_number_or_null() {
+    let server = start();
+    let mut app = Wire::start(&server);
+    app.run("create table mixed (a numeric, b text, c bool, d float8, e interval)");
+    assert_settles(&server, "insert", |n| {
+        let mut rows =
+            [format!("({n}, -0, true, -0, null)"), format!("(0.5, {n}.0, null, 1.5, null)")];
+        let mut expected = [format!("{n},0,t,0"), format!("0.5,{n}.0,1.5")];
+        rows.rotate_left(n as usize % 2);
+        expected.rotate_left(n as usize % 2);
+        let returning = "returning concat_ws(',', a, b, c, d, e)";
+        let answer = app.run(&format!("insert into mixed values {} {returning}", rows.join(", ")));
+        assert_eq!(values(&answer), expected);
+    });
+}
+
+#[test]
+fn join_within_one_tenant_reads_its_first_rows_by_index() {
+    let server = start();
+    let mut app = Wire::start(&server);
+    app.run(
+        "create table account (id int primary key, tenant int, name text);
+        create table payment (id int primary key, tenant int, account int, at int);
+        insert into account select n, n % 40, n from generate_series(1, 400) n;
+        insert into payment select n, n % 40, 1 + (n - 1) % 400, n from generate_series(1, 8000) n;
+        create index on account (tenant);
+        create index on payment (account);
+        create index on payment (tenant, at);
+        analyze;
+        prepare q (int, int) as select a.name || ' ' from payment p join account a on a.id = p.account
+            where p.tenant = $1 and a.tenant = $2 order by p.at desc limit 5",
+    );
+    let (answer, read) = execute(&mut app, "3, 3");
+    assert_eq!(answer, "363 323 283 243 203 ");
+    assert!(read <= 60, "{read}");
+}

@@ -478,6 +478,7 @@ pub fn statement(root: Plan, kind: StatementKind) -> Arc<Statement> {
         is_trivial: false,
         is_self_contained: false,
         needs_values: false,
+        assumptions: None,
         effects: Default::default(),
     })
 }
