@@ -19,13 +19,13 @@ impl Route {
     /// Splits the request among its shards and chooses the deciding shard. Returns `None` for an
     /// empty transaction.
     pub fn new(request: &CommitRequest, map: &ShardMap, nearest: Option<ShardId>) -> Option<Route> {
-        let mut keys: BTreeMap<ShardId, CheckRunBuilder> = BTreeMap::new();
-        for (key, class) in request.checked_keys() {
-            keys.entry(map.shard_of(key)).or_default().push(key, class);
+        let mut parts: BTreeMap<ShardId, Part> = BTreeMap::new();
+        for (shard, keys) in keys_by_shard(request, map) {
+            parts.insert(
+                shard,
+                Part { keys: keys.finish(), ranges: Vec::new(), schema: Vec::new() },
+            );
         }
-        let part = |keys| Part { keys, ranges: Vec::new(), schema: Vec::new() };
-        let mut parts: BTreeMap<ShardId, Part> =
-            keys.into_iter().map(|(shard, keys)| (shard, part(keys.finish()))).collect();
         for range in &request.ranges {
             for shard in map.shards_of_range(&range.start, &range.end) {
                 parts.entry(shard).or_default().ranges.push(range.clone());
@@ -84,6 +84,24 @@ impl Route {
             })
             .collect()
     }
+}
+
+/// The keys that each shard validates. They are measured first, so that no buffer has to grow.
+fn keys_by_shard(request: &CommitRequest, map: &ShardMap) -> BTreeMap<ShardId, CheckRunBuilder> {
+    let mut sizes: BTreeMap<ShardId, (usize, usize)> = BTreeMap::new();
+    for (key, _) in request.checked_keys() {
+        let (count, bytes) = sizes.entry(map.shard_of(key)).or_default();
+        (*count, *bytes) = (*count + 1, *bytes + key.len());
+    }
+    let mut keys = BTreeMap::new();
+    for (key, class) in request.checked_keys() {
+        let builder = keys.entry(map.shard_of(key)).or_insert_with_key(|shard| {
+            let (count, bytes) = sizes[shard];
+            CheckRunBuilder::with_capacity(count, bytes)
+        });
+        builder.push(key, class);
+    }
+    keys
 }
 
 fn choose_deciding_shard(

@@ -17,6 +17,8 @@
 //! may be duplicates (unless NULLS NOT DISTINCT), so their keys end with the suffix too. A row
 //! written before a column was added has that column's `missing` value.
 
+mod buffers;
+
 use std::cell::RefCell;
 use std::sync::Arc;
 
@@ -190,35 +192,29 @@ impl RowCodec {
 
     /// Returns the key of a row. `row_id` is called if there is no primary key.
     pub fn row_key(&self, row: &[Datum], row_id: impl FnOnce() -> [u8; 16]) -> SqlResult<Bytes> {
-        let mut bytes = Vec::with_capacity(32);
-        bytes.extend_from_slice(&self.row_prefix());
-        match self.primary() {
-            None => bytes.extend_from_slice(&row_id()),
-            Some(primary) => {
-                let mut size = 0;
-                for (attribute, column) in primary.attributes.iter().zip(&primary.columns) {
-                    let value = attribute
-                        .and_then(|position| row.get(position))
-                        .ok_or_else(|| internal("a primary key has an expression"))?;
-                    size += value_bytes(value);
-                    key::encode_column(value, column, &mut bytes)?;
-                }
-                check_key_size(size)?;
-                check_encoded_key(&bytes)?;
+        buffers::build(|bytes| {
+            bytes.extend_from_slice(&self.row_prefix());
+            let Some(primary) = self.primary() else {
+                bytes.extend_from_slice(&row_id());
+                return Ok(());
+            };
+            let mut size = 0;
+            for (attribute, column) in primary.attributes.iter().zip(&primary.columns) {
+                let value = attribute
+                    .and_then(|position| row.get(position))
+                    .ok_or_else(|| internal("a primary key has an expression"))?;
+                size += value_bytes(value);
+                key::encode_column(value, column, bytes)?;
             }
-        }
-        Ok(bytes.into())
+            check_key_size(size)?;
+            check_encoded_key(bytes)
+        })
     }
 
     /// Encodes the storage key of the row that has these primary key values.
     pub fn row_key_of(&self, values: &[Datum]) -> SqlResult<Bytes> {
         let primary = self.primary().ok_or_else(|| internal("the table has no primary key"))?;
-        let mut bytes = Vec::with_capacity(32);
-        bytes.extend_from_slice(&self.row_prefix());
-        for (value, column) in values.iter().zip(&primary.columns) {
-            key::encode_column(value, column, &mut bytes)?;
-        }
-        Ok(bytes.into())
+        primary.key(&self.row_prefix(), values, &[])
     }
 
     /// Builds a full row key by putting the table's key prefix before `suffix`. Index entries store
@@ -232,19 +228,21 @@ impl RowCodec {
 
     /// Encodes a row, and fails if it exceeds the size limits.
     pub fn row_value(&self, row: &[Datum]) -> SqlResult<Bytes> {
-        self.encode(row).map(Bytes::from)
+        buffers::build(|bytes| self.encode(row, bytes))
     }
 
     /// Encodes a row like [`RowCodec::row_value`], and appends `stamp`, the value that the system
     /// column `xmin` reports for this row version.
     pub fn stamped_value(&self, row: &[Datum], stamp: u32) -> SqlResult<Bytes> {
-        let mut bytes = self.encode(row)?;
-        bytes.reserve_exact(size_of::<u32>());
-        bytes.extend_from_slice(&stamp.to_le_bytes());
-        Ok(bytes.into())
+        buffers::build(|bytes| {
+            self.encode(row, bytes)?;
+            bytes.reserve_exact(size_of::<u32>());
+            bytes.extend_from_slice(&stamp.to_le_bytes());
+            Ok(())
+        })
     }
 
-    fn encode(&self, row: &[Datum]) -> SqlResult<Vec<u8>> {
+    fn encode(&self, row: &[Datum], out: &mut Vec<u8>) -> SqlResult<()> {
         // Start the size estimate with room for the row header, the column offsets and the `xmin`
         // version stamp.
         let mut expected_bytes = 12 + 3 * row.len();
@@ -261,10 +259,9 @@ impl RowCodec {
         }
         // Cap the initial allocation, because `expected_bytes` can be several times too high for an
         // array.
-        let mut bytes = Vec::with_capacity(expected_bytes.min(1 << 10));
-        encode_row(row, &self.types, &mut bytes)?;
-        check_row_size(bytes.len())?;
-        Ok(bytes)
+        out.reserve(expected_bytes.min(1 << 10));
+        encode_row(row, &self.types, out)?;
+        check_row_size(out.len())
     }
 
     /// The value that `column` has in rows that were written before the column was added.
@@ -345,14 +342,17 @@ impl RowCodec {
         }
         let mut entries = Vec::new();
         for (column, (class, datum)) in index.inverted.iter().zip(values).enumerate() {
-            for entry in class.entries(datum)? {
+            let items = class.entries(datum)?;
+            entries.reserve(items.len());
+            for item in items {
                 limits::check();
-                let entry = entry_bytes(column, &entry)?;
-                entries.push(IndexEntry {
-                    key: [&start[..], &entry, suffix].concat().into(),
-                    value: value.clone(),
-                    exclusive: false,
-                });
+                let key = buffers::build(|key| {
+                    key.extend_from_slice(&start);
+                    append_entry(column, &item, key)?;
+                    key.extend_from_slice(suffix);
+                    Ok(())
+                })?;
+                entries.push(IndexEntry { key, value: value.clone(), exclusive: false });
             }
         }
         entries.sort_unstable_by(|left, right| left.key.cmp(&right.key));
@@ -371,28 +371,24 @@ impl RowCodec {
         let index = self.index(position)?;
         let suffix = suffix_of(row_key)?;
         check_key_size(values.iter().map(value_bytes).sum())?;
-        let mut bytes = Vec::with_capacity(PREFIX_BYTES + 16 * values.len() + suffix.len());
-        bytes.extend_from_slice(&prefix(self.relation.table_id, index.number));
-        for (value, column) in values.iter().zip(&index.columns) {
-            key::encode_column(value, column, &mut bytes)?;
-        }
-        let exclusive = index.is_exclusive(values);
-        if !exclusive {
-            bytes.extend_from_slice(suffix);
-        }
-        let mut value = Vec::with_capacity(2 + suffix.len());
+        let (start, exclusive) =
+            (prefix(self.relation.table_id, index.number), index.is_exclusive(values));
+        let key = index.key(&start, values, if exclusive { &[] } else { suffix })?;
         let length = u16::try_from(suffix.len()).map_err(|_| key_too_large())?;
-        value.extend_from_slice(&length.to_be_bytes());
-        value.extend_from_slice(suffix);
-        if !index.include.is_empty() {
-            let included: Row = index
-                .include
-                .iter()
-                .map(|&column| row.get(column).cloned().unwrap_or_default())
-                .collect();
-            encode_row(&included, &index.include_types, &mut value)?;
-        }
-        Ok(IndexEntry { key: bytes.into(), value: value.into(), exclusive })
+        let value = buffers::build(|value| {
+            value.extend_from_slice(&length.to_be_bytes());
+            value.extend_from_slice(suffix);
+            if !index.include.is_empty() {
+                let included: Row = index
+                    .include
+                    .iter()
+                    .map(|&column| row.get(column).cloned().unwrap_or_default())
+                    .collect();
+                encode_row(&included, &index.include_types, value)?;
+            }
+            Ok(())
+        })?;
+        Ok(IndexEntry { key, value, exclusive })
     }
 
     /// Encodes the storage key of the entry with these values in the unique index at `position`.
@@ -402,12 +398,7 @@ impl RowCodec {
         if index.primary {
             return self.row_key_of(values);
         }
-        let mut bytes = Vec::with_capacity(PREFIX_BYTES + 16 * values.len());
-        bytes.extend_from_slice(&prefix(self.relation.table_id, index.number));
-        for (value, column) in values.iter().zip(&index.columns) {
-            key::encode_column(value, column, &mut bytes)?;
-        }
-        Ok(bytes.into())
+        index.key(&prefix(self.relation.table_id, index.number), values, &[])
     }
 
     /// Decodes a column from an index entry. It must be a key column, an INCLUDE column or part of
@@ -441,6 +432,18 @@ impl RowCodec {
 }
 
 impl IndexCodec {
+    /// Encodes `values` as the index's columns, between `start` and `end`.
+    fn key(&self, start: &[u8], values: &[Datum], end: &[u8]) -> SqlResult<Bytes> {
+        buffers::build(|bytes| {
+            bytes.extend_from_slice(start);
+            for (value, column) in values.iter().zip(&self.columns) {
+                key::encode_column(value, column, bytes)?;
+            }
+            bytes.extend_from_slice(end);
+            Ok(())
+        })
+    }
+
     /// Whether an index entry with these values must be unique. This is so in a unique index,
     /// unless a value is NULL and the index treats NULLs as distinct.
     pub fn is_exclusive(&self, values: &[Datum]) -> bool {
@@ -483,12 +486,14 @@ fn index_codec(relation: &Relation, index: &Index) -> IndexCodec {
 /// Encodes the middle part of a key in an inverted index: the column's position and the indexed
 /// value `entry`. The index prefix goes before this part, and the row's key after it.
 pub fn entry_bytes(column: usize, entry: &[u8]) -> SqlResult<Vec<u8>> {
-    let column = u8::try_from(column).map_err(|_| internal("an index has too many columns"))?;
     let mut bytes = Vec::with_capacity(entry.len() + 4);
-    bytes.push(column);
+    append_entry(column, entry, &mut bytes).map(|()| bytes)
+}
+
+fn append_entry(column: usize, entry: &[u8], bytes: &mut Vec<u8>) -> SqlResult<()> {
+    bytes.push(u8::try_from(column).map_err(|_| internal("an index has too many columns"))?);
     let entry = Datum::Bytea(entry.into());
-    key::encode_column(&entry, &KeyColumn::ascending(oid::BYTEA), &mut bytes)?;
-    Ok(bytes)
+    Ok(key::encode_column(&entry, &KeyColumn::ascending(oid::BYTEA), bytes)?)
 }
 
 /// Encodes the key prefix for a prefix search in an inverted index. The result is the middle part

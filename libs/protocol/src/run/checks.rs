@@ -62,6 +62,11 @@ impl<'a> FromIterator<(&'a [u8], ConflictClass)> for CheckRun {
 pub struct CheckRunBuilder(RunBuilder);
 
 impl CheckRunBuilder {
+    /// Reserves room for `keys` keys that have `bytes` bytes in total.
+    pub fn with_capacity(keys: usize, bytes: usize) -> CheckRunBuilder {
+        CheckRunBuilder(RunBuilder::with_capacity(keys, bytes))
+    }
+
     #[inline]
     pub fn push(&mut self, key: &[u8], class: ConflictClass) {
         self.0.push(key, None, Some(class));

@@ -20,6 +20,7 @@ use bytes::Bytes;
 use catalog::publications::RowChange;
 use planner::plan::{IncomingKey, OutgoingKey, Target, TargetIndex};
 use protocol::transaction::{ConflictClass, Delta, RowDelta};
+use smallvec::SmallVec;
 use types::{Datum, Row, SqlResult};
 
 use self::identical::identical;
@@ -385,7 +386,7 @@ impl<'a> TableWriter<'a> {
     pub fn update(&self, key: &Bytes, old: &[Datum], new: &Row) -> SqlResult<Bytes> {
         self.check_unmodified(key, old, "updated")?;
         self.count(Event::Update);
-        let changed: Vec<bool> =
+        let changed: SmallVec<[bool; 64]> =
             old.iter().zip(new).map(|(old, new)| !identical(old, new)).collect();
         let differs = |attributes: &[Option<usize>]| {
             attributes.iter().flatten().any(|&attribute| changed.get(attribute) == Some(&true))
@@ -431,7 +432,7 @@ impl<'a> TableWriter<'a> {
             self.change_entries(position, before, after)?;
         }
         self.queue_outgoing((!checks_all_keys).then_some(&changed[..]), new, &new_key)?;
-        self.queue_incoming(old, Some((new, &changed)));
+        self.queue_incoming(old, Some((new, &changed[..])));
         self.queue_triggers(Event::Update, Some(old), Some(new))?;
         Ok(new_key)
     }

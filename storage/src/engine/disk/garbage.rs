@@ -4,6 +4,7 @@
 //! stored there. So it finds garbage of any origin, and has no count that a restart could lose.
 
 use std::fs::File;
+use std::ops::Range;
 
 use lsm_tree::table::{Block, BlockHandle, IndexBlock};
 use lsm_tree::{Slice, Table};
@@ -51,33 +52,38 @@ pub(super) fn tombstone_bytes(file: &Table) -> u64 {
 fn key_at(table: &Table, offset: u64) -> lsm_tree::Result<Slice> {
     let file = File::open(&*table.path)?;
     let read = |handle| read_index(&file, table, handle);
-    let mut blocks = read(table.regions.tli)?;
+    let (mut index, mut blocks) = read(table.regions.tli)?;
     if table.regions.index.is_some() {
         // `blocks` are the partitions of the index. Find the last that begins at or before `offset`.
         let mut partitions = &blocks[..];
         while partitions.len() > 1 {
             let (lower, upper) = partitions.split_at(partitions.len() / 2);
-            let is_in_upper = *read(upper[0].0)?[0].0.offset() <= offset;
+            let is_in_upper = *read(upper[0].0)?.1[0].0.offset() <= offset;
             partitions = if is_in_upper { upper } else { lower };
         }
-        blocks = read(partitions[0].0)?;
+        (index, blocks) = read(partitions[0].0)?;
     }
     let after = blocks.partition_point(|(block, _)| *block.offset() <= offset);
-    Ok(blocks.swap_remove(after.saturating_sub(1)).1)
+    Ok(Slice::new(&index.as_slice()[blocks.swap_remove(after.saturating_sub(1)).1]))
 }
 
-/// The blocks that an index block lists, each with its last key. There is at least one.
+/// A block, and the position of its last key in the index block that lists it.
+type Listed = (BlockHandle, Range<usize>);
+
+/// An index block and the blocks that it lists. There is at least one.
 fn read_index(
     file: &File,
     table: &Table,
     handle: BlockHandle,
-) -> lsm_tree::Result<Vec<(BlockHandle, Slice)>> {
+) -> lsm_tree::Result<(IndexBlock, Vec<Listed>)> {
     let block = Block::from_file(file, handle, table.metadata.index_block_compression)?;
     let index = IndexBlock::new(block);
     // The keys of an index have no prefix compression.
-    let blocks = index.iter().map(|item| {
-        let key = Slice::new(&index.as_slice()[item.end_key.0..item.end_key.1]);
-        (BlockHandle::new(item.offset, item.size), key)
-    });
-    Ok(blocks.collect())
+    let mut blocks = Vec::with_capacity(index.len());
+    blocks.extend(
+        index
+            .iter()
+            .map(|item| (BlockHandle::new(item.offset, item.size), item.end_key.0..item.end_key.1)),
+    );
+    Ok((index, blocks))
 }

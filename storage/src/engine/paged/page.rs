@@ -105,6 +105,11 @@ impl Page {
         &self.bytes[self.start(index)..self.ends(index).0 as usize]
     }
 
+    /// As [`Page::key`]. The result shares the page's memory.
+    pub fn shared_key(&self, index: usize) -> Bytes {
+        self.bytes.slice_ref(self.key(index))
+    }
+
     #[inline]
     pub fn entry(&self, index: usize) -> Entry<'_> {
         let (key_end, end) = self.ends(index);

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use protocol::threshold::Threshold;
 
 use super::node::{Child, Deleted, Epoch, Node, Place, Tree};
@@ -22,7 +23,7 @@ const BYTES_PER_WASTED_BYTE: usize = 6;
 
 /// A child of an inner node.
 struct Named {
-    name: Vec<u8>,
+    name: Bytes,
     /// The number of entries in the child's page.
     entries: [u8; 4],
     child: Child,
@@ -313,7 +314,7 @@ impl Updater<'_> {
         if pairs.is_empty() {
             return Ok(None);
         }
-        let (name, entries) = (place.name.to_vec(), 1_u32.to_le_bytes());
+        let (name, entries) = (Bytes::copy_from_slice(place.name), 1_u32.to_le_bytes());
         let mut leaves = vec![Named { name, entries, child: child.clone() }];
         let cuts = self.cuts(&pairs, Place { name: &successor(key), ..place });
         self.add_leaves(&mut leaves, cuts, place, parts).map(|()| Some(leaves))
@@ -424,12 +425,13 @@ impl Updater<'_> {
         if replaced.is_empty() {
             return None;
         }
-        let (mut replaced, mut children) = (replaced.into_iter().peekable(), Vec::new());
+        let mut children = Vec::with_capacity(node.children.len() + replaced.len());
+        let mut replaced = replaced.into_iter().peekable();
         for (index, child) in node.children.iter().enumerate() {
             match replaced.next_if(|(at, _)| *at == index) {
                 Some((_, nodes)) => children.extend(nodes),
                 None => children.push(Named {
-                    name: node.page.key(index).to_vec(),
+                    name: node.page.shared_key(index),
                     entries: entries_of(node, index),
                     child: child.clone(),
                 }),
@@ -505,7 +507,7 @@ fn hides_much(leaf: &Node, writes: &[Entry<'_>], delta: &[Entry<'_>]) -> bool {
 
 fn named((name, node): (Vec<u8>, Node)) -> Named {
     let entries = (node.page.len() as u32).to_le_bytes();
-    Named { name, entries, child: Child::Dirty(Arc::new(node)) }
+    Named { name: name.into(), entries, child: Child::Dirty(Arc::new(node)) }
 }
 
 fn entries_of(parent: &Node, index: usize) -> [u8; 4] {
