@@ -75,40 +75,11 @@ impl GenericPlan {
 
     /// Returns a custom plan if the parameter `values` justify one. `None` means that the generic
     /// plan should be used. `make` is as for [`CustomPlans::plan`].
-    pub fn plan_for(
+    pub fn custom_plan(
         &self,
         values: &[Datum],
         environment: &StatementEnvironment,
         make: impl Fn(bool) -> SqlResult<Statement>,
-    ) -> SqlResult<Option<Arc<Statement>>> {
-        let make = |is_reusable| {
-            let mut custom = make(is_reusable)?;
-            custom.root.columns = Arc::clone(&self.plan.root.columns);
-            Ok(custom)
-        };
-        self.choose(values, || match &self.custom {
-            Some(plans) => plans.plan(values, environment, make),
-            None => make(false).map(Arc::new),
-        })
-    }
-
-    /// As [`GenericPlan::plan_for`], without reuse.
-    pub fn custom_plan(
-        &self,
-        values: &[Datum],
-        make: impl FnOnce() -> SqlResult<Statement>,
-    ) -> SqlResult<Option<Arc<Statement>>> {
-        self.choose(values, || {
-            let mut custom = make()?;
-            custom.root.columns = Arc::clone(&self.plan.root.columns);
-            Ok(Arc::new(custom))
-        })
-    }
-
-    fn choose(
-        &self,
-        values: &[Datum],
-        find: impl FnOnce() -> SqlResult<Arc<Statement>>,
     ) -> SqlResult<Option<Arc<Statement>>> {
         // Return `None`, which selects the generic plan, if the statement never uses custom plans.
         // Do the same if some parameter values are missing, which can happen under EXPLAIN.
@@ -120,7 +91,16 @@ impl GenericPlan {
             Sensitivity::None | Sensitivity::Possible => return Ok(None),
             Sensitivity::High => false,
         };
-        let custom = match find() {
+        let make = |is_reusable| {
+            let mut custom = make(is_reusable)?;
+            custom.root.columns = Arc::clone(&self.plan.root.columns);
+            Ok(custom)
+        };
+        let custom = match &self.custom {
+            Some(plans) => plans.plan(values, environment, make),
+            None => make(false).map(Arc::new),
+        };
+        let custom = match custom {
             Ok(custom) => custom,
             Err(error) if is_interrupt(&error) => return Err(error),
             Err(error) if self.plan.needs_values => return Err(error),

@@ -305,7 +305,7 @@ impl Prepared {
         let make = |is_reusable| {
             self.make_plan(&type_oids(&generic.plan.parameters), (values, is_reusable), environment)
         };
-        let custom = generic.plan_for(values, environment, make)?;
+        let custom = generic.custom_plan(values, environment, make)?;
         let is_custom = custom.is_some();
         let plan = custom.unwrap_or_else(|| Arc::clone(&generic.plan));
         Ok(Chosen { plan, values: mapped, is_custom })

@@ -5,7 +5,7 @@
 //! CockroachDB's read refresh, but under snapshot isolation, and it compares values instead of
 //! timestamps.
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use protocol::Timestamp;
 use protocol::storage::{Direction, ReadError, ReadStorage, ScanRequest, StoredRow};
 use protocol::threshold::Threshold;
@@ -17,6 +17,9 @@ const MAXIMUM_READS: Threshold = Threshold::new(1_024, 1..=16);
 /// have changed. If those ranges hold more rows, the transaction cannot advance to a later
 /// snapshot.
 const MAXIMUM_ROWS: Threshold = Threshold::new(4_096, 1..=16);
+/// The keys after the first `SEPARATE_KEYS` share buffers of `BUFFER_BYTES`.
+const SEPARATE_KEYS: usize = 2;
+const BUFFER_BYTES: usize = 512;
 
 /// The result of comparing the reads at two timestamps.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,6 +36,8 @@ pub enum Comparison {
 pub struct ReadSet {
     keys: Vec<Bytes>,
     ranges: Vec<(Bytes, Bytes)>,
+    /// The memory for the next keys.
+    buffer: BytesMut,
     /// The numbers of keys and of ranges that finished statements have read.
     finished: (usize, usize),
     /// Whether every read of the finished statements was recorded.
@@ -53,6 +58,7 @@ impl ReadSet {
         ReadSet {
             keys: Vec::new(),
             ranges: Vec::new(),
+            buffer: BytesMut::new(),
             finished: (0, 0),
             complete: true,
             tracks,
@@ -86,9 +92,17 @@ impl ReadSet {
     }
 
     pub fn add_key(&mut self, key: &[u8]) {
-        if self.may_remember() {
-            self.keys.push(Bytes::copy_from_slice(key));
+        if !self.may_remember() {
+            return;
         }
+        if self.keys.len() < SEPARATE_KEYS {
+            return self.keys.push(Bytes::copy_from_slice(key));
+        }
+        if self.buffer.capacity() < key.len() {
+            self.buffer = BytesMut::with_capacity(BUFFER_BYTES.max(key.len()));
+        }
+        self.buffer.extend_from_slice(key);
+        self.keys.push(self.buffer.split().freeze());
     }
 
     pub fn add_range(&mut self, start: &Bytes, end: &Bytes) {

@@ -161,7 +161,7 @@ fn with_each_value(
 /// prefixes.
 fn with_stored_values(
     prefixes: &[Vec<u8>],
-    suffixes: &[Vec<u8>],
+    suffixes: &[&[u8]],
     context: &Context,
 ) -> SqlResult<Vec<Vec<u8>>> {
     let (mut found, wanted) = (Vec::new(), ENTRIES_PER_SEEK.get());
@@ -169,7 +169,7 @@ fn with_stored_values(
         let mut unseen = suffixes;
         while let (Some(first), Some(last)) = (unseen.first(), unseen.last()) {
             let (start, end) =
-                ([&prefix[..], first].concat(), after(&[&prefix[..], last].concat()));
+                ([&prefix[..], *first].concat(), after(&[&prefix[..], *last].concat()));
             let (direction, limit) = (Direction::Ascending, Some(wanted as u64));
             let request = ReadRequest { start: start.into(), end, direction, filter: None, limit };
             let (mut cursor, mut read, mut more) = (context.scan(request)?, 0, true);
@@ -200,16 +200,30 @@ fn with_stored_values(
 }
 
 /// The encoded elements of an array, sorted and without NULLs and duplicates.
-fn encoded_elements(array: &Array, column: &KeyColumn) -> SqlResult<Vec<Vec<u8>>> {
-    let mut encoded = Vec::with_capacity(array.elements.len());
+fn encoded_elements<'b>(
+    array: &Array,
+    column: &KeyColumn,
+    buffer: &'b mut Vec<u8>,
+) -> SqlResult<Vec<&'b [u8]>> {
+    let mut places = Vec::with_capacity(array.elements.len());
     for element in array.elements.iter().filter(|element| !element.is_null()) {
-        let mut bytes = Vec::new();
-        key::encode_column(element, column, &mut bytes)?;
-        encoded.push(bytes);
+        let start = buffer.len();
+        key::encode_column(element, column, buffer)?;
+        places.push(start..buffer.len());
     }
+    let buffer: &'b [u8] = buffer;
+    let mut encoded: Vec<&[u8]> = places.into_iter().map(|place| &buffer[place]).collect();
     encoded.sort_unstable();
     encoded.dedup();
     Ok(encoded)
+}
+
+/// A key prefix with room for the end of its range; see [`starting_with`].
+fn extended(prefix: &[u8], suffix: &[u8]) -> Vec<u8> {
+    let mut key = Vec::with_capacity(2 * (prefix.len() + suffix.len()));
+    key.extend_from_slice(prefix);
+    key.extend_from_slice(suffix);
+    key
 }
 
 /// Recognizes a scan that reads a single key, which takes less work to compute than [`scan_ranges`]
@@ -322,7 +336,8 @@ fn index_range(
                 let Datum::Array(array) = evaluate(expression, row, scope)? else {
                     return Ok(());
                 };
-                let suffixes = encoded_elements(&array, column)?;
+                let mut buffer = Vec::new();
+                let suffixes = encoded_elements(&array, column, &mut buffer)?;
                 items += suffixes.len();
                 let most = COMBINATIONS_MAX.get().max(items * COMBINATIONS_PER_ITEM.get());
                 prefixes = match scope.context {
@@ -332,10 +347,7 @@ fn index_range(
                     _ => prefixes
                         .iter()
                         .flat_map(|prefix| {
-                            suffixes
-                                .iter()
-                                .checked()
-                                .map(move |suffix| [&prefix[..], suffix].concat())
+                            suffixes.iter().checked().map(move |suffix| extended(prefix, suffix))
                         })
                         .collect(),
                 };

@@ -193,7 +193,7 @@ impl Call {
             Ok(parsed) => parsed,
             Err(other) => return Ok(other),
         };
-        let make = || self.make_plan(&parsed.syntax, usage, &[]);
+        let make = || self.make_plan(&parsed.syntax, usage, (&[], false));
         let generic = plan_cache::generic_plan(&self.environment(), &parsed, make)?;
         self.choose_plan((&parsed.syntax, &generic), usage, values).map(Planned::Rows)
     }
@@ -269,7 +269,8 @@ impl Call {
         if generic.is_final() || generic.plan.relations.is_empty() {
             return Ok(Arc::clone(&generic.plan));
         }
-        let custom = generic.custom_plan(values, || self.make_plan(syntax, usage, values))?;
+        let make = |is_reusable| self.make_plan(syntax, usage, (values, is_reusable));
+        let custom = generic.custom_plan(values, &self.environment(), make)?;
         Ok(custom.unwrap_or_else(|| Arc::clone(&generic.plan)))
     }
 
@@ -278,7 +279,8 @@ impl Call {
         statement: &Statement,
         variables: &[Binding],
     ) -> SqlResult<Arc<planner::plan::Statement>> {
-        self.make_plan(statement, Usage { variables, goal: Goal::AllRows }, &[]).map(Arc::new)
+        self.make_plan(statement, Usage { variables, goal: Goal::AllRows }, (&[], false))
+            .map(Arc::new)
     }
 
     /// Plans the statement for the parameter `values`, or makes a generic plan if `values` is
@@ -287,7 +289,7 @@ impl Call {
         &self,
         statement: &Statement,
         usage: Usage<'_>,
-        values: &[Datum],
+        (values, is_reusable): (&[Datum], bool),
     ) -> SqlResult<planner::plan::Statement> {
         let Usage { variables, goal } = usage;
         let mut types: Vec<Oid> = vec![0; variables.len()];
@@ -309,6 +311,7 @@ impl Call {
         let options = planner::PlanOptions {
             parameter_types: &types,
             parameter_values: values,
+            is_reusable,
             variables: &names,
             prefers_variables: self.compiled.conflicts == VariableConflict::UseVariable,
             without_parameters: names.is_empty(),
@@ -458,7 +461,7 @@ impl Call {
         let _pinned = environment.catalog_pin.hold();
         let plan = || {
             let usage = Usage { variables, goal: Goal::AllRows };
-            let planned = self.make_plan(&explain.statement, usage, &[])?;
+            let planned = self.make_plan(&explain.statement, usage, (&[], false))?;
             let generic = GenericPlan::of(planned, &environment);
             let plan = self.choose_plan((&explain.statement, &generic), usage, &parameters)?;
             if options.analyze && environment.modes.is_read_only() {

@@ -56,10 +56,10 @@ enum Comparison {
         test: Test,
         right: Operand,
     },
-    /// The test that `operand` equals one of `values`, none of which is NULL.
+    /// The test that `operand` equals one of `values`.
     InList {
         operand: Operand,
-        values: Vec<Datum>,
+        values: Vec<Operand>,
     },
     /// `IS NULL` or `IS NOT NULL` for the column at `position`, whose values are not composite.
     IsNull {
@@ -251,8 +251,8 @@ impl Comparison {
                 if test_of(equal.oid) == Some(Test::Equal) && list.len() <= LIST_MAX =>
             {
                 let operand = Operand::of(operand, columns, codec)?;
-                let values: Option<Vec<Datum>> = list.iter().map(constant_of).collect();
-                let values = values.filter(|values| !values.iter().any(Datum::is_null))?;
+                let values = list.iter().map(|item| Operand::of(item, columns, codec));
+                let values = values.collect::<Option<_>>()?;
                 Some(Comparison::InList { operand, values })
             }
             _ => None,
@@ -365,7 +365,8 @@ impl PushedFilter {
                 (right, orders.map(|order| test.accepts(order.reverse())), vec![constant(left)?])
             }
             Comparison::InList { operand, values } => {
-                (operand, orders.map(Ordering::is_eq), values.clone())
+                let values = values.iter().map(|one| constant(one).filter(|one| !one.is_null()));
+                (operand, orders.map(Ordering::is_eq), values.collect::<Option<_>>()?)
             }
             Comparison::IsNull { .. } | Comparison::Elements { .. } => return None,
         };
@@ -403,10 +404,10 @@ impl PushedFilter {
                     return Ok(None);
                 };
                 for value in values {
-                    match found.order(&OperandValue::Value(value)) {
+                    let Some(value) = self.found(value, view)? else { return Ok(None) };
+                    match found.order(&value) {
                         Order::Known(Ordering::Equal) => return Ok(Some(true)),
-                        Order::Known(_) => {}
-                        Order::Unknown => return Ok(Some(false)),
+                        Order::Known(_) | Order::Unknown => {}
                         Order::Unsupported => return Ok(None),
                     }
                 }

@@ -55,6 +55,8 @@ const GROUPS_MAX: Threshold = Threshold::new(1024, 1..=8);
 
 #[derive(Default)]
 pub struct ScanState {
+    /// The memory of the row keys that index entries point to.
+    row_keys: BytePool,
     prepared: Option<Prepared>,
     ranges: VecDeque<KeyRange>,
     started: bool,
@@ -374,7 +376,7 @@ impl ScanState {
     ) -> SqlResult<bool> {
         let mut decoder =
             scan.index_only.then(|| Decoder::new(scan, codec, scan.filter.as_ref(), context));
-        let (mut keys, mut pool, mut entries) = (Vec::new(), BytePool::default(), 0);
+        let (mut keys, pool, mut entries) = (Vec::new(), &mut self.row_keys, 0);
         let mut add = |key: &[u8], value: &[u8]| -> SqlResult<()> {
             entries += 1;
             match &mut decoder {
