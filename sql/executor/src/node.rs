@@ -135,7 +135,7 @@ impl Node {
             Operator::Append { inputs, order, .. } if !order.is_empty() => {
                 State::MergeAppend(Box::new(MergeAppendState::new(inputs, order)))
             }
-            Operator::Append { inputs, .. } => State::Append(simple::AppendState::new(inputs)),
+            Operator::Append { .. } => State::Append(simple::AppendState::default()),
             Operator::Recursive { start, .. } => {
                 State::Recursive(Box::new(RecursiveState::new(start)))
             }

@@ -14,20 +14,20 @@ use smallvec::SmallVec;
 use types::text_search::sort_key;
 use types::{Datum, Row, SqlResult};
 
-use super::sort::{Keyed, RowMerge, append_run, sort};
+use super::sort::{Keyed, RowMerge, append_run};
 use crate::context::Context;
 use crate::evaluate::{Scope, evaluate, evaluate_borrowed, holds};
 use crate::inspect::expression_type;
 use crate::keys::{HashKey, SortOrder, hash_values, normalize, same};
-use crate::memory::row_bytes;
+use crate::memory::{datum_bytes, row_bytes};
 use crate::spill::{SpillFile, SpillWriter};
 
 pub struct AggregateCall {
     accumulator: Box<dyn Accumulator>,
     distinct: Option<HashTable<HashKey>>,
-    /// The sort keys and the arguments of each input row so far. Set only if the inputs must be
-    /// sorted before they are aggregated.
-    collected: Option<Vec<Keyed>>,
+    /// The sort keys and then the arguments of each input row so far, row after row. Set only if the
+    /// inputs must be sorted before they are aggregated.
+    collected: Option<Vec<Datum>>,
     /// The sorted spill files of this call's inputs, oldest first. Under DISTINCT, the files also
     /// list the values that the accumulator received before the first spill, so that those values
     /// are not added again. Each such value is stored as a row that has sort keys but no arguments.
@@ -128,7 +128,7 @@ impl AggregateCall {
             self.accumulator.add(session, &arguments)?;
             return Ok(grown + self.grown());
         };
-        let mut keys = Vec::with_capacity(aggregate.order_by.len());
+        let mut keys = SmallVec::<[Datum; 2]>::new();
         for key in &aggregate.order_by {
             let value = evaluate(&key.expression, row, scope)?;
             keys.push(normalize(value, expression_type(&key.expression).oid));
@@ -141,8 +141,9 @@ impl AggregateCall {
         {
             return Ok(grown);
         }
-        let arguments: Row =
-            if within_group && arguments.is_empty() { keys.clone() } else { arguments.into_vec() };
+        if within_group && arguments.is_empty() {
+            arguments = keys.clone();
+        }
         for (value, key) in keys.iter_mut().zip(&aggregate.order_by) {
             if let Datum::Text(text) = value
                 && let Some(bytes) = sort_key(expression_type(&key.expression).oid, text)
@@ -150,8 +151,10 @@ impl AggregateCall {
                 *value = Datum::Bytea(bytes.into());
             }
         }
-        grown += row_bytes(&keys) + row_bytes(&arguments);
-        collected.push((keys, arguments));
+        // A spill makes two vectors of each row.
+        grown +=
+            2 * size_of::<Row>() + keys.iter().chain(&arguments).map(datum_bytes).sum::<usize>();
+        collected.extend(keys.into_iter().chain(arguments));
         Ok(grown)
     }
 
@@ -164,8 +167,15 @@ impl AggregateCall {
     ) -> SqlResult<Range<u64>> {
         let start = writer.offset();
         let seen = self.distinct.as_mut().map(std::mem::take);
-        let mut rows = match (self.collected.as_mut(), seen) {
-            (Some(collected), _) => std::mem::take(collected),
+        let mut rows: Vec<Keyed> = match (self.collected.as_mut(), seen) {
+            (Some(collected), _) => {
+                let (keys, width) = (aggregate.order_by.len(), collected_width(aggregate));
+                let moved = |values: &mut [Datum]| -> Row {
+                    values.iter_mut().map(std::mem::take).collect()
+                };
+                let keyed = |row: &mut [Datum]| (moved(&mut row[..keys]), moved(&mut row[keys..]));
+                std::mem::take(collected).chunks_exact_mut(width).map(keyed).collect()
+            }
             (None, Some(seen)) => {
                 self.collected = Some(Vec::new());
                 let mut rows = seen.into_iter().map(|key| (key.values, Row::new())).collect();
@@ -201,27 +211,32 @@ impl AggregateCall {
         group: &[Datum],
         context: &Context,
     ) -> SqlResult<Datum> {
-        let Some(mut collected) = self.collected.take() else {
+        let Some(collected) = self.collected.take() else {
             return self.accumulator.result(context.env());
         };
         let direct = aggregate.direct.iter().map(|value| evaluate(value, group, &context.scope()));
         let direct = direct.collect::<SqlResult<Row>>()?;
         let mut count = 0usize;
-        let mut add = |arguments: Row| {
+        let mut add = |arguments: &[Datum]| {
             count += 1;
             if count.is_multiple_of(1024) {
                 context.check_interrupts()?;
             }
             match direct.is_empty() {
-                true => self.accumulator.add(context.env(), &arguments),
-                false => self.accumulator.add(context.env(), &[&direct[..], &arguments].concat()),
+                true => self.accumulator.add(context.env(), arguments),
+                false => self.accumulator.add(context.env(), &[&direct[..], arguments].concat()),
             }
         };
         if self.runs.is_empty() {
             // The collected rows already hold their evaluated sort keys, so sort by those values
             // without evaluating the ORDER BY expressions again.
-            sort(&mut collected, &SortOrder::over_keys(&aggregate.order_by));
-            collected.into_iter().try_for_each(|(_, arguments)| add(arguments))?;
+            let mut rows: SmallVec<[&[Datum]; 16]> =
+                collected.chunks_exact(collected_width(aggregate)).collect();
+            if rows.len() > 1 {
+                let order = SortOrder::over_keys(&aggregate.order_by);
+                rows.sort_by(|left, right| order.compare(left, right));
+            }
+            rows.iter().try_for_each(|row| add(&row[aggregate.order_by.len()..]))?;
             return self.accumulator.result(context.env());
         }
         assert!(collected.is_empty(), "the last run is spilled before the merge");
@@ -230,12 +245,23 @@ impl AggregateCall {
         while let Some((keys, arguments)) = merge.next(&order)? {
             let is_repeated = last.as_ref().is_some_and(|last| order.compare(last, &keys).is_eq());
             if !(aggregate.distinct && (is_repeated || arguments.is_empty())) {
-                add(arguments)?;
+                add(&arguments)?;
             }
             last = Some(keys);
         }
         self.accumulator.result(context.env())
     }
+}
+
+/// The number of values that are collected for each input row. A call with WITHIN GROUP and without
+/// arguments aggregates its sort keys.
+fn collected_width(aggregate: &Aggregate) -> usize {
+    let keys = aggregate.order_by.len();
+    match aggregate.arguments.len() {
+        0 if aggregate.definition.kind != 'n' => 2 * keys,
+        arguments => keys + arguments,
+    }
+    .max(1)
 }
 
 fn normalized<'a>(arguments: &'a [Datum], aggregate: &'a Aggregate) -> impl Iterator<Item = Datum> {

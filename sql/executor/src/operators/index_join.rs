@@ -153,7 +153,7 @@ impl IndexJoinState {
         round: &mut Round,
         context: &Context,
     ) -> SqlResult<()> {
-        let (scope, mut row, mut key) = (context.scope(), Row::new(), Vec::new());
+        let (scope, mut row, mut key) = (context.scope(), Row::new(), Vec::with_capacity(64));
         while round.lefts.len() < size {
             if !self.left.read_into(&mut row, &join.left, context)? {
                 self.done = true;

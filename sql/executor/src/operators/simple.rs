@@ -180,21 +180,23 @@ pub(super) fn project_row(
     Ok(())
 }
 
+#[derive(Default)]
 pub struct AppendState {
-    nodes: Vec<Node>,
+    /// The state of the input at `current`, once that has been started.
+    node: Option<Box<Node>>,
     current: usize,
+    expected_rows: Option<usize>,
     /// For each input, whether run-time partition pruning kept it. `None` until the pruning has
     /// run.
     kept: Option<Vec<bool>>,
 }
 
 impl AppendState {
-    pub fn new(inputs: &[Plan]) -> AppendState {
-        AppendState { nodes: inputs.iter().map(Node::new).collect(), current: 0, kept: None }
-    }
-
     pub fn expect_rows(&mut self, inputs: &[Plan], rows: usize) {
-        self.nodes.iter_mut().zip(inputs).for_each(|(node, plan)| node.expect_rows(plan, rows));
+        self.expected_rows = Some(rows);
+        if let (Some(node), Some(plan)) = (&mut self.node, inputs.get(self.current)) {
+            node.expect_rows(plan, rows);
+        }
     }
 
     pub fn next(
@@ -207,14 +209,20 @@ impl AppendState {
             let scope = context.scope();
             self.kept = Some(pruning.kept(&|value| evaluate(value, &[], &scope).map(Some))?);
         }
-        while let (Some(node), Some(plan)) =
-            (self.nodes.get_mut(self.current), inputs.get(self.current))
-        {
-            let is_kept = self.kept.as_ref().is_none_or(|kept| kept[self.current]);
-            if is_kept && let Some(batch) = node.next(plan, context)? {
-                return Ok(Some(batch));
+        while let Some(plan) = inputs.get(self.current) {
+            if self.kept.as_ref().is_none_or(|kept| kept[self.current]) {
+                let node = self.node.get_or_insert_with(|| {
+                    let mut node = Box::new(Node::new(plan));
+                    if let Some(rows) = self.expected_rows {
+                        node.expect_rows(plan, rows);
+                    }
+                    node
+                });
+                if let Some(batch) = node.next(plan, context)? {
+                    return Ok(Some(batch));
+                }
             }
-            self.current += 1;
+            (self.node, self.current) = (None, self.current + 1);
         }
         Ok(None)
     }

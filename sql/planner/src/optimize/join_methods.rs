@@ -691,15 +691,21 @@ pub(super) fn lookup(
         if skips || !joins {
             continue;
         }
-        if best.as_ref().is_none_or(|known| access.estimate.total_cost < known.estimate.total_cost)
-        {
+        // Lookups of whole unique keys are made in batches, and open no range.
+        let rank = |one: &Access| {
+            let cost = one.estimate.total_cost;
+            (cost >= DISABLED, !one.unique, cost)
+        };
+        if best.as_ref().is_none_or(|known| rank(&access) < rank(known)) {
             best = Some(access);
         }
     }
     let mut access = best?;
     if !access.unique && usable.len() > 1 && join_order::key_correlation(planner, &usable) > 1.0 {
         let rows = table_size(planner, table).0;
-        let found = |terms: &[Expr]| rows * join_order::join_selectivity(planner, terms, rows);
+        let found = |terms: &[Expr]| {
+            rows * planner.estimator(rows).all(terms) * join_order::key_correlation(planner, terms)
+        };
         access.read = access.read.max(found(&access.consumed));
         let kept = found(&usable) * planner.estimator(rows).all(&table.filter);
         access.estimate.rows = access.estimate.rows.max(kept.min(access.read));

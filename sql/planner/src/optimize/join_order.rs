@@ -12,6 +12,8 @@
 
 mod estimates;
 
+use catalog::IndexKey;
+
 pub use self::estimates::{
     join_selectivity, joined_rows, kept_fraction, kept_of, key_correlation, least_kept,
     match_fraction, scan_size, size,
@@ -24,6 +26,7 @@ use super::physical::{Need, Planner};
 use super::row_goal::first_rows_cost;
 use super::searched_join::cheapest_search;
 use super::selectivity::{Comparison, as_column, comparison, stripped};
+use super::shared_filters;
 use crate::explain::deparse::operator_name;
 use crate::expression::{Call, Expr, SortKey};
 use crate::families::Family;
@@ -57,9 +60,25 @@ pub fn lookup_cost(unique: bool, holds_row: bool, found: f64) -> f64 {
     start + found * if holds_row { READ_ROW } else { FETCHED_ROW }
 }
 
-/// The expected cost of loading a page for a read at a random place in `table`. It is zero if the
-/// table fits into its share of the cache.
-fn page_load_cost(planner: &Planner<'_>, table: &Table) -> f64 {
+/// The expected cost of loading a page for a lookup in `table` by the conditions `on`. It is zero if
+/// the table fits into its share of the cache. It is also zero if the table is joined with itself by
+/// the first column of its primary key, because the other side has just read that page.
+fn page_load_cost<'e>(
+    planner: &Planner<'_>,
+    table: &Table,
+    on: impl IntoIterator<Item = &'e Expr>,
+) -> f64 {
+    let first_key = table.relation.primary_key().and_then(|index| index.columns.first());
+    let is_first_key = |id: ColumnId| {
+        let facts = &planner.columns.facts[id];
+        facts.table == table.relation.oid
+            && first_key.is_some_and(|first| first.key == IndexKey::Column(facts.attribute))
+    };
+    let is_own = |id: ColumnId| (table.first..table.end()).contains(&id);
+    let mut equalities = on.into_iter().filter_map(equal_columns);
+    if equalities.any(|(a, b, _)| is_first_key(a) && is_first_key(b) && is_own(a) != is_own(b)) {
+        return 0.0;
+    }
     let cached_pages = planner.catalog.cache_bytes() * TABLE_SHARE_OF_CACHE / PAGE_BYTES;
     planner.settings.random_page * (1.0 - cached_pages / table_size(planner, table).1).max(0.0)
 }
@@ -73,7 +92,7 @@ pub fn search_cost(planner: &Planner<'_>, table: &Table, access: &Access, found:
         (false, false) => found,
     };
     lookup_cost(access.unique, is_primary || access.index_only, found)
-        + pages * page_load_cost(planner, table)
+        + pages * page_load_cost(planner, table, &access.consumed)
 }
 
 /// An index of one join input, which the join can search with values from a row of the other
@@ -317,7 +336,7 @@ pub fn best(
     let mut leaves = leaves_of(planner, nodes, filters);
     let terms: Vec<&Expr> =
         terms.iter().chain(filters.iter().flat_map(|filter| &filter.on)).collect();
-    let joined: Vec<Term> = terms
+    let mut joined: Vec<Term> = terms
         .iter()
         .map(|term| {
             let term: &Expr = term;
@@ -337,6 +356,10 @@ pub fn best(
         })
         .collect();
     add_searches(planner, nodes, &terms, &joined, &mut leaves);
+    // A shared filter changes the rows of a join, but not those that an index search finds.
+    for (term, about) in terms.iter().zip(&mut joined) {
+        about.selectivity *= shared_filters::correlation(planner, [*term]);
+    }
     let correlated = correlated_pairs(planner, &terms, &joined);
     let classes = classes.sets.len();
     let mut search = Search { leaves, terms: joined, correlated, classes, keeps_order: false };
@@ -485,7 +508,7 @@ fn lookups(
         return Vec::new();
     }
     let estimator = planner.estimator(table_size(planner, table).0);
-    let page_load = page_load_cost(planner, table);
+    let page_load = page_load_cost(planner, table, terms.iter().copied());
     // Whether the condition equates the index key with a value that does not come from this join
     // input.
     let equals = |term: &Expr, key: &KeyShape| {

@@ -11,7 +11,7 @@ use crate::optimize::kept_joins::run_cost;
 use crate::optimize::limiting::UNKNOWN_LIMIT_ROWS;
 use crate::optimize::physical::{Planner, function_rows};
 use crate::optimize::selectivity::{Comparison, as_column, comparison};
-use crate::optimize::system_catalogs;
+use crate::optimize::{shared_filters, system_catalogs};
 use crate::plan::JoinKind;
 
 /// The estimated rows and cost of the cheapest way to read the `needed` columns of a table.
@@ -174,7 +174,8 @@ pub fn joined_rows(
 /// The fraction of the pairs of rows that satisfy the conditions of a join. `rows` is the row count
 /// of the larger side.
 pub fn join_selectivity(planner: &Planner<'_>, on: &[Expr], rows: f64) -> f64 {
-    (planner.estimator(rows).all(on) * key_correlation(planner, on)).min(1.0)
+    let correlation = key_correlation(planner, on).max(shared_filters::correlation(planner, on));
+    (planner.estimator(rows).all(on) * correlation).min(1.0)
 }
 
 /// The factor, at least one, by which the selectivities of `terms` underestimate a join when they are
