@@ -77,9 +77,10 @@ impl Numbers {
         while let Some(batch) = execution.next_batch(1_000).expect("valid") {
             rows.extend(batch);
         }
+        // The left side of a join with an empty hash table may not run.
         let counts = |plan: &Plan| {
-            let actuals = execution.actuals(plan).expect("the node has run");
-            [actuals.rows, actuals.loops, actuals.removed]
+            let actuals = execution.actuals(plan);
+            actuals.map_or([0; 3], |actuals| [actuals.rows, actuals.loops, actuals.removed])
         };
         let nodes = std::iter::successors(Some(&statement.root), |plan| input_of(plan));
         (rows, nodes.map(counts).collect())
