@@ -171,7 +171,7 @@ mod tests {
         assert_eq!(names(identifier(ty)), Some(list().into()));
         drop(second);
         assert_eq!(names(identifier(ty)), None);
-        assert!(!read().numbers.contains_key(&Arc::new((list(), None))));
+        assert!(!read().numbers.contains_key(&Arc::new((list().into(), None))));
     }
 
     #[test]

@@ -193,7 +193,11 @@ impl ScanState {
             self.prepared = Some(Prepared { reader, pushed: pushed.map(Arc::new) });
         }
         if let Some(prepared) = &mut self.prepared {
-            prepared.reader.key_filters = std::mem::take(&mut self.key_filters).into();
+            prepared.reader.key_filters = match std::mem::take(&mut self.key_filters) {
+                // Converting an empty vector would allocate at each rescan.
+                filters if filters.is_empty() => Arc::default(),
+                filters => filters.into(),
+            };
             prepared.reader.partial = self.partial.take().filter(|_| scan.limit.is_none());
             // Use the top-N sort's bound to discard rows only if the scan has no filter, or if
             // storage evaluates the filter. A filter that the executor evaluates may be volatile,
