@@ -12,6 +12,7 @@ use types::{Datum, Row, SqlResult};
 use crate::batch::{Batch, BatchReader};
 use crate::context::{Context, NodeActuals};
 use crate::environment::Environment;
+use crate::evaluate::subplan::discard_kept_rows;
 use crate::modify::foreign_keys::run_events;
 use crate::node::{BATCH_ROWS, Node};
 use crate::spill::{BufferCursor, RowBuffer};
@@ -24,6 +25,8 @@ pub struct Execution {
     pending: BatchReader,
     has_begun: bool,
     finished: bool,
+    /// The version of the settings when the last rows were computed.
+    settings_version: u64,
 }
 
 enum Source {
@@ -70,6 +73,7 @@ impl Execution {
             Source::Live(Box::new(Node::new(&statement.root)))
         };
         Ok(Execution {
+            settings_version: env.settings_version(),
             context: Context::new(env, Arc::clone(&statement), parameters, instrumented),
             statement,
             source,
@@ -120,6 +124,11 @@ impl Execution {
         if matches!(self.source, Source::Unrun) {
             self.run_modification()?;
         }
+        // The planner allows for the settings that the statement changes itself, but not for those
+        // that its caller changes between two fetches.
+        if self.settings_version != self.context.env().settings_version() {
+            discard_kept_rows(&self.context);
+        }
         let batch = match &mut self.source {
             Source::Live(node) => node.next(&self.statement.root, &self.context)?,
             Source::Returning(node, first) => match first.take() {
@@ -129,6 +138,7 @@ impl Execution {
             Source::Rows(buffer, cursor) => buffer.read(cursor, BATCH_ROWS.get())?,
             Source::Unrun | Source::Done => None,
         };
+        self.settings_version = self.context.env().settings_version();
         if batch.is_none() {
             self.source = Source::Done;
         }

@@ -9,6 +9,8 @@ use std::sync::Arc;
 use functions::{AggregateDef, FunctionRef};
 use types::{Datum, Oid, SqlType};
 
+use crate::explain::deparse::operator_name;
+use crate::families::Family;
 use crate::plan::Plan;
 
 /// The number of an *execution parameter*: a slot through which a value of an outer row is passed
@@ -228,6 +230,31 @@ pub struct SubPlan {
     pub is_memoized: bool,
 }
 
+impl SubPlan {
+    /// Whether this is an uncorrelated ANY or ALL, such as `x < ALL (…)`, whose result depends only
+    /// on the subquery's least and greatest value and on whether it has a NULL. The values are in
+    /// the order of `types::compare::compare`.
+    pub fn is_decided_by_extremes(&self) -> bool {
+        let SubPlanKind::Quantified { tests, all, .. } = &self.kind else { return false };
+        let [test] = tests.as_slice() else { return false };
+        self.parameters.is_empty()
+            && !self.is_volatile
+            && Family::of_operator(test).is_some_and(Family::is_plainly_ordered)
+            && match operator_name(test.oid) {
+                Some("<" | "<=" | ">" | ">=") => true,
+                Some("=") => *all,
+                Some("<>") => !*all,
+                _ => false,
+            }
+    }
+
+    /// Whether the subquery receives only values of a query further out, which are the same for all
+    /// rows of the query around it.
+    pub fn is_same_for_rows(&self) -> bool {
+        self.parameters.iter().all(|(_, value)| matches!(value, Expr::ExecParameter { .. }))
+    }
+}
+
 #[derive(Clone)]
 pub enum SubPlanKind {
     Exists,
@@ -241,8 +268,8 @@ pub enum SubPlanKind {
     /// `left op ANY/ALL (SELECT …)`. `tests[i]` is the function that compares `left[i]` with column
     /// `i` of the subquery. With several columns, the rows are compared for equality.
     ///
-    /// `hashable` is set if all tests are equalities that agree with `types::compare::hash` and the
-    /// plan takes no parameters. The executor may then build a hash table once.
+    /// `hashable` is set for `= ANY` and `<> ALL` if the tests agree with `types::compare::hash`.
+    /// The executor may then search a hash table of the subquery's rows.
     Quantified {
         left: Vec<Expr>,
         tests: Vec<FunctionRef>,

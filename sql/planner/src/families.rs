@@ -68,6 +68,23 @@ impl Family {
         Family::of_operator(&call.function)
     }
 
+    /// Whether the family's operators are known to agree with [`compare::compare`].
+    pub fn is_plainly_ordered(self) -> bool {
+        match self {
+            Family::Integer | Family::Float | Family::Text => true,
+            Family::Padded => false,
+            Family::Single(ty) => matches!(
+                ty,
+                oid::BOOL
+                    | oid::NUMERIC
+                    | oid::DATE
+                    | oid::TIMESTAMP
+                    | oid::TIMESTAMPTZ
+                    | oid::UUID
+            ),
+        }
+    }
+
     pub fn compare(self, left: &Datum, right: &Datum) -> Ordering {
         match self {
             Family::Integer | Family::Float | Family::Text => compare::compare(left, right),

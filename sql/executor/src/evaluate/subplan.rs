@@ -1,13 +1,16 @@
 //! Subqueries in expressions.
 //!
-//! An uncorrelated subquery runs once per statement; under `IN`, its rows are hashed if the
-//! comparison allows it. A correlated subquery runs for each outer row, whose values are passed in
+//! An uncorrelated subquery runs once per statement; under `IN`, `ANY` and `ALL`, its rows are hashed
+//! or reduced to their extremes if the comparison allows it. A correlated subquery runs for each outer row, whose values are passed in
 //! execution parameters, unless a [`Memo`] has its value.
 
 use std::sync::{Arc, Mutex};
 
+use encoding::write_datum;
 use planner::expression::{Expr, SubPlan, SubPlanKind};
 use planner::plan::HashJoin;
+use protocol::threshold::Threshold;
+use types::compare::compare;
 use types::{Array, Datum, Row, SqlError, SqlResult, builtin, sqlstate};
 
 use super::{call_test, evaluate as evaluate_expression};
@@ -15,11 +18,14 @@ use crate::context::{Context, internal};
 use crate::inspect::expression_type;
 use crate::keys::{HashKey, normalize};
 use crate::memory::{Reservation, datum_bytes, row_bytes};
-use crate::node::Node;
+use crate::node::{BatchSize, Node};
 use crate::operators::kept_rows::KeptRows;
 use crate::operators::memo::Memo;
 use crate::operators::row_set::{RowSet, RowSetBuilder};
 use crate::spill::{BufferCursor, RowBuffer};
+
+/// A correlated `IN` subquery is hashed after this many runs in a row with the same outer values.
+const HASHED_AFTER_RUNS: Threshold = Threshold::new(8, 1..=2);
 
 /// The state kept between evaluations of one subquery, or between runs of one hash join.
 #[derive(Default)]
@@ -27,6 +33,8 @@ pub(crate) struct SubPlanState {
     node: Option<Node>,
     memo: Option<Memo<Datum>>,
     result: Option<CachedResult>,
+    extremes: Option<Extremes>,
+    repeats: Repeats,
     kept_rows: Option<Arc<Mutex<KeptRows>>>,
 }
 
@@ -36,6 +44,68 @@ pub(crate) fn kept_rows(join: &HashJoin, context: &Context) -> Arc<Mutex<KeptRow
     let mut states = context.subplans.borrow_mut();
     let kept = &mut states.entry(std::ptr::from_ref(join) as usize).or_default().kept_rows;
     Arc::clone(kept.get_or_insert_with(|| Arc::new(Mutex::new(KeptRows::new(join, context)))))
+}
+
+/// Discards the kept hash tables, so that the next run of each join reads its input again.
+pub(crate) fn discard_kept_rows(context: &Context) {
+    context.subplans.borrow_mut().values_mut().for_each(|state| state.kept_rows = None);
+}
+
+/// The outer values and the settings of a subquery's last run, and how many runs in a row had them.
+#[derive(Default)]
+struct Repeats {
+    key: Vec<u8>,
+    runs: usize,
+}
+
+/// The least and the greatest value among the rows that have been read of a subquery, and whether
+/// one was NULL; see [`SubPlan::is_decided_by_extremes`].
+struct Extremes {
+    /// The subquery, until it has been read to its end.
+    rest: Option<Node>,
+    range: Option<[Datum; 2]>,
+    has_null: bool,
+}
+
+impl Extremes {
+    fn new(subplan: &SubPlan) -> Extremes {
+        let mut node = Node::new(&subplan.plan);
+        node.expect_rows(&subplan.plan, 1);
+        Extremes { rest: Some(node), range: None, has_null: false }
+    }
+
+    /// Evaluates ANY or ALL. It reads more rows only while those so far do not decide the result.
+    fn quantify(&mut self, subplan: &SubPlan, left: Row, context: &Context) -> SqlResult<Datum> {
+        let mut quantifier = Quantifier::new(subplan, left)?;
+        let is_null = quantifier.left.iter().any(Datum::is_null);
+        loop {
+            if is_null && (self.has_null || self.range.is_some()) {
+                return Ok(Datum::Null);
+            }
+            for value in self.range.iter().flatten() {
+                if let Some(result) = quantifier.add(std::slice::from_ref(value), context)? {
+                    return Ok(result);
+                }
+            }
+            let Some(node) = &mut self.rest else {
+                return Ok(if self.has_null { Datum::Null } else { quantifier.finish() });
+            };
+            match node.next(&subplan.plan, context)? {
+                Some(batch) => batch.into_iter().for_each(|row| self.add(scalar(row))),
+                None => self.rest = None,
+            }
+        }
+    }
+
+    fn add(&mut self, value: Datum) {
+        match &mut self.range {
+            _ if value.is_null() => self.has_null = true,
+            None => self.range = Some([value.clone(), value]),
+            Some([least, _]) if compare(&value, least).is_lt() => *least = value,
+            Some([_, greatest]) if compare(&value, greatest).is_gt() => *greatest = value,
+            Some(_) => {}
+        }
+    }
 }
 
 #[derive(Clone)]
@@ -65,42 +135,70 @@ pub(super) fn evaluate(subplan: &SubPlan, row: &[Datum], context: &Context) -> S
     for (id, expression) in &subplan.parameters {
         context.set_exec_parameter(*id, evaluate_expression(expression, row, &scope)?);
     }
-    let is_uncorrelated = subplan.parameters.is_empty();
-    if is_uncorrelated {
-        let known = context.subplans.borrow().get(&slot).and_then(|state| state.result.clone());
-        let known = match known {
-            Some(known) => known,
-            None => {
-                let result = compute_cached(subplan, context)?;
-                context.subplans.borrow_mut().entry(slot).or_default().result =
-                    Some(result.clone());
-                result
-            }
-        };
-        return match known {
-            CachedResult::Value(value) => Ok(value),
-            CachedResult::Rows(rows) => quantify_buffer(subplan, &rows, row, context),
-            CachedResult::Set(set) => quantify_set(subplan, &set, row, context),
-        };
+    let known = || context.subplans.borrow().get(&slot).and_then(|state| state.result.clone());
+    if subplan.parameters.is_empty()
+        && let Some(known) = known()
+    {
+        return known.value(subplan, row, context);
     }
     // Take the subquery's execution state out of the map while it runs, so that a recursive
     // evaluation of the same subquery creates its own state.
     let mut state = context.subplans.borrow_mut().remove(&slot).unwrap_or_default();
-    let result = state.run_correlated(subplan, row, context);
+    let result = match subplan.parameters.is_empty() {
+        true => state.run_uncorrelated(subplan, row, context),
+        false => state.run_correlated(subplan, row, context),
+    };
     context.subplans.borrow_mut().insert(slot, state);
     result
 }
 
+impl CachedResult {
+    fn value(&self, subplan: &SubPlan, row: &[Datum], context: &Context) -> SqlResult<Datum> {
+        match self {
+            CachedResult::Value(value) => Ok(value.clone()),
+            CachedResult::Rows(rows) => quantify_buffer(subplan, rows, row, context),
+            CachedResult::Set(set) => {
+                let negates = matches!(subplan.kind, SubPlanKind::Quantified { all: true, .. });
+                Ok(match is_member(subplan, set, row, context)? {
+                    Datum::Bool(found) => Datum::Bool(found != negates),
+                    unknown => unknown,
+                })
+            }
+        }
+    }
+}
+
 impl SubPlanState {
+    fn run_uncorrelated(
+        &mut self,
+        subplan: &SubPlan,
+        row: &[Datum],
+        context: &Context,
+    ) -> SqlResult<Datum> {
+        if self.extremes.is_none() && !subplan.is_decided_by_extremes() {
+            return self
+                .result
+                .insert(compute_cached(subplan, context)?)
+                .value(subplan, row, context);
+        }
+        let left = left_values(subplan, row, context)?;
+        let extremes = self.extremes.get_or_insert_with(|| Extremes::new(subplan));
+        extremes.quantify(subplan, left, context).inspect_err(|_| self.extremes = None)
+    }
+
     fn run_correlated(
         &mut self,
         subplan: &SubPlan,
         row: &[Datum],
         context: &Context,
     ) -> SqlResult<Datum> {
+        if let Some(set) = self.set_for_repeated_values(subplan, context)? {
+            return set.value(subplan, row, context);
+        }
+        let left = left_values(subplan, row, context)?;
         if subplan.is_memoized {
             let memo = self.memo.get_or_insert_with(|| Memo::new(&subplan.plan, context));
-            if let Some(value) = memo.find(&subplan.parameters, context) {
+            if let Some(value) = memo.find_for(&subplan.parameters, &left, context) {
                 return Ok(value);
             }
         }
@@ -108,12 +206,44 @@ impl SubPlanState {
             node.rescan(&subplan.plan, true);
         }
         let node = self.node.get_or_insert_with(|| Node::new(&subplan.plan));
-        let value = run(subplan, node, row, context)?;
+        let value = run(subplan, node, left, context)?;
         if let Some(memo) = self.memo.as_mut().filter(|memo| memo.is_recording()) {
             memo.store(value.clone(), datum_bytes(&value), context);
         }
         Ok(value)
     }
+
+    /// Returns the hashed rows of an `IN` subquery whose outer values have stayed the same for a
+    /// while. Such values come from a query further out.
+    fn set_for_repeated_values(
+        &mut self,
+        subplan: &SubPlan,
+        context: &Context,
+    ) -> SqlResult<Option<&CachedResult>> {
+        let is_hashable = matches!(subplan.kind, SubPlanKind::Quantified { hashable: true, .. });
+        if !is_hashable || !subplan.is_memoized || !subplan.is_same_for_rows() {
+            return Ok(None);
+        }
+        let mut key = context.env().settings_version().to_le_bytes().to_vec();
+        for (slot, _) in &subplan.parameters {
+            write_datum(&context.exec_parameters.borrow()[*slot], &mut key);
+        }
+        if key != self.repeats.key {
+            (self.repeats, self.result) = (Repeats { key, runs: 0 }, None);
+        }
+        self.repeats.runs += 1;
+        if self.result.is_none() && self.repeats.runs > HASHED_AFTER_RUNS.get() {
+            self.result = Some(compute_cached(subplan, context)?);
+        }
+        Ok(self.result.as_ref())
+    }
+}
+
+/// The left operands of ANY or ALL. Other subqueries have none.
+fn left_values(subplan: &SubPlan, row: &[Datum], context: &Context) -> SqlResult<Row> {
+    let SubPlanKind::Quantified { left, .. } = &subplan.kind else { return Ok(Row::new()) };
+    let scope = context.scope();
+    left.iter().map(|expression| evaluate_expression(expression, row, &scope)).collect()
 }
 
 fn kind_number(kind: &SubPlanKind) -> usize {
@@ -126,7 +256,7 @@ fn kind_number(kind: &SubPlanKind) -> usize {
 }
 
 /// Runs the plan once with the current parameters.
-fn run(subplan: &SubPlan, node: &mut Node, row: &[Datum], context: &Context) -> SqlResult<Datum> {
+fn run(subplan: &SubPlan, node: &mut Node, left: Row, context: &Context) -> SqlResult<Datum> {
     let plan = &*subplan.plan;
     match &subplan.kind {
         SubPlanKind::Exists => {
@@ -175,8 +305,14 @@ fn run(subplan: &SubPlan, node: &mut Node, row: &[Datum], context: &Context) -> 
             Ok(Datum::Array(array.into()))
         }
         SubPlanKind::Quantified { .. } => {
-            let mut quantifier = Quantifier::new(subplan, row, context)?;
+            let mut quantifier = Quantifier::new(subplan, left)?;
+            let is_null =
+                matches!(&quantifier.left[..], [Datum::Null]) && quantifier.tests[0].strict;
+            node.expect_rows(plan, 1);
             while let Some(batch) = node.next(plan, context)? {
+                if is_null && !subplan.is_volatile {
+                    return Ok(Datum::Null);
+                }
                 for row in &batch {
                     if let Some(result) = quantifier.add(row, context)? {
                         return Ok(result);
@@ -194,7 +330,7 @@ fn scalar(row: Row) -> Datum {
 
 fn compute_cached(subplan: &SubPlan, context: &Context) -> SqlResult<CachedResult> {
     match &subplan.kind {
-        SubPlanKind::Quantified { left, all: false, hashable: true, .. } => {
+        SubPlanKind::Quantified { left, hashable: true, .. } => {
             let (mut keys, mut with_nulls) =
                 (RowSetBuilder::new(context), RowSetBuilder::new(context));
             let (mut is_empty, mut has_null) = (true, false);
@@ -221,7 +357,7 @@ fn compute_cached(subplan: &SubPlan, context: &Context) -> SqlResult<CachedResul
         }
         _ => {
             let mut node = Node::new(&subplan.plan);
-            Ok(CachedResult::Value(run(subplan, &mut node, &[], context)?))
+            Ok(CachedResult::Value(run(subplan, &mut node, Row::new(), context)?))
         }
     }
 }
@@ -239,9 +375,9 @@ fn quantify_buffer(
     row: &[Datum],
     context: &Context,
 ) -> SqlResult<Datum> {
-    let mut quantifier = Quantifier::new(subplan, row, context)?;
-    let mut cursor = BufferCursor::default();
-    while let Some(batch) = rows.read(&mut cursor, 256)? {
+    let mut quantifier = Quantifier::new(subplan, left_values(subplan, row, context)?)?;
+    let (mut cursor, mut size) = (BufferCursor::default(), BatchSize::expecting(1));
+    while let Some(batch) = rows.read(&mut cursor, size.take())? {
         context.check_interrupts()?;
         for row in &batch {
             if let Some(result) = quantifier.add(row, context)? {
@@ -252,7 +388,8 @@ fn quantify_buffer(
     Ok(quantifier.finish())
 }
 
-fn quantify_set(
+/// The value of `IN` for a hashed subquery. `<> ALL` is its negation, and has one column.
+fn is_member(
     subplan: &SubPlan,
     set: &HashedRows,
     row: &[Datum],
@@ -261,7 +398,7 @@ fn quantify_set(
     if set.is_empty {
         return Ok(Datum::Bool(false));
     }
-    let mut quantifier = Quantifier::new(subplan, row, context)?;
+    let mut quantifier = Quantifier::new(subplan, left_values(subplan, row, context)?)?;
     if !quantifier.left.iter().any(Datum::is_null) {
         let SubPlanKind::Quantified { left, .. } = &subplan.kind else {
             return Err(internal("a hashed subquery is not quantified"));
@@ -292,15 +429,10 @@ struct Quantifier<'a> {
 }
 
 impl<'a> Quantifier<'a> {
-    fn new(subplan: &'a SubPlan, row: &[Datum], context: &Context) -> SqlResult<Quantifier<'a>> {
-        let SubPlanKind::Quantified { left, tests, all, .. } = &subplan.kind else {
+    fn new(subplan: &'a SubPlan, left: Row) -> SqlResult<Quantifier<'a>> {
+        let SubPlanKind::Quantified { tests, all, .. } = &subplan.kind else {
             return Err(internal("a subquery is not quantified"));
         };
-        let scope = context.scope();
-        let left = left
-            .iter()
-            .map(|expression| evaluate_expression(expression, row, &scope))
-            .collect::<SqlResult<Row>>()?;
         Ok(Quantifier { left, tests, all: *all, unknown: false })
     }
 

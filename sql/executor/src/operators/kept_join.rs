@@ -57,7 +57,7 @@ impl KeptJoinState {
 
     pub fn rescan(&mut self, join: &HashJoin, changed: bool) {
         self.left.rescan(&join.left, changed);
-        (self.is_started, self.direct, self.current) = (false, None, None);
+        (self.is_started, self.rows, self.direct, self.current) = (false, None, None, None);
         (self.expected_rows, self.size) = (None, BatchSize::default());
     }
 

@@ -8,6 +8,7 @@ use encoding::write_datum;
 use planner::expression::{ExecParameter, Expr};
 use planner::plan::Plan;
 use protocol::threshold::Threshold;
+use types::Datum;
 
 use crate::context::Context;
 use crate::keys::FastMap;
@@ -57,6 +58,16 @@ impl<T: Clone> Memo<T> {
     /// Begins a run, after its `parameters` have been set. Returns the result of an earlier run
     /// with the same values.
     pub fn find(&mut self, parameters: &[(ExecParameter, Expr)], context: &Context) -> Option<T> {
+        self.find_for(parameters, &[], context)
+    }
+
+    /// As [`Memo::find`], for a result that also depends on the left `operands` of ANY or ALL.
+    pub fn find_for(
+        &mut self,
+        parameters: &[(ExecParameter, Expr)],
+        operands: &[Datum],
+        context: &Context,
+    ) -> Option<T> {
         self.key.clear();
         if self.paused_runs > 0 {
             self.paused_runs -= 1;
@@ -68,8 +79,8 @@ impl<T: Clone> Memo<T> {
             self.reservation.clear();
         }
         let slots = context.exec_parameters.borrow();
-        for (slot, _) in parameters {
-            write_datum(&slots[*slot], &mut self.key);
+        for value in parameters.iter().map(|(slot, _)| &slots[*slot]).chain(operands) {
+            write_datum(value, &mut self.key);
         }
         let found = self.entries.get(self.key.as_slice())?.clone();
         self.hits += 1;

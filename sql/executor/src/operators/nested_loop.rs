@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use planner::plan::{JoinKind, NestedLoop};
+use planner::plan::{JoinKind, NestedLoop, Operator};
 use types::{Datum, Row, SqlResult};
 
 use super::memo::Memo;
@@ -27,6 +27,9 @@ pub struct NestedLoopState {
 struct RightSide {
     input: Input,
     is_fresh: bool,
+    /// Whether the input has a row, once that is known. It is set only for a join that needs a
+    /// match for each left row, and whose right side is the same for all of them.
+    has_rows: Option<bool>,
     memo: Option<Memo<Arc<[Row]>>>,
     /// The rows of the current run, while the memo records it.
     recorded: Vec<Row>,
@@ -59,6 +62,22 @@ impl RightSide {
         Ok(())
     }
 
+    /// Whether the join has no rows because its right side has none. Call it between two runs.
+    fn ends_join(&mut self, join: &NestedLoop, context: &Context) -> SqlResult<bool> {
+        if self.has_rows.is_none()
+            && matches!(join.kind, JoinKind::Inner | JoinKind::Semi)
+            && join.parameters.is_empty()
+            && matches!(join.right.operator, Operator::Materialize { .. })
+            && !context.statement().effects.is_volatile
+            // Before the first left row, only a right side that is the cheaper one is read.
+            && (!self.is_fresh || join.right.estimate.total_cost < join.left.estimate.total_cost)
+        {
+            self.start(join, &Row::new(), context)?;
+            self.has_rows = Some(self.next(join, context)?.is_some());
+        }
+        Ok(self.has_rows == Some(false))
+    }
+
     fn next(&mut self, join: &NestedLoop, context: &Context) -> SqlResult<Option<&[Datum]>> {
         if let Some((rows, read)) = &mut self.replayed {
             *read += 1;
@@ -87,7 +106,7 @@ impl RightSide {
 
     fn rescan(&mut self, join: &NestedLoop, changed: bool) {
         self.input.rescan(&join.right, changed || !join.parameters.is_empty());
-        (self.is_fresh, self.replayed) = (true, None);
+        (self.is_fresh, self.has_rows, self.replayed) = (true, None, None);
         // The right side may also read the parameters of an enclosing plan.
         if changed {
             self.memo = None;
@@ -120,6 +139,7 @@ impl NestedLoopState {
             right: RightSide {
                 input: Input::new(&join.right),
                 is_fresh: true,
+                has_rows: None,
                 memo: None,
                 recorded: Vec::new(),
                 replayed: None,
@@ -156,7 +176,9 @@ impl NestedLoopState {
             if self.current.is_none() {
                 // A LATERAL right side may have side effects, so it must not run for the next left
                 // row until the caller asks for more rows. Return the rows found so far.
-                if !join.parameters.is_empty() && !output.is_empty() {
+                if !join.parameters.is_empty() && !output.is_empty()
+                    || self.right.ends_join(join, context)?
+                {
                     break;
                 }
                 let mut row = std::mem::take(&mut spare);

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use catalog::bound::Owner;
-use catalog::partitions::{Members, Partitioning};
+use catalog::partitions::{Members, Partitioning, StoredBound};
 use catalog::{IndexKey, Relation};
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
@@ -241,9 +241,14 @@ pub(super) fn partition_bounds(
             .relation_by_oid(partition.parent)
             .ok_or_else(|| missing_partition(&below))?;
         if let Some(partitioning) = &parent.partitioning {
+            // Only the bound of a default partition depends on the other partitions.
+            let members = match partition.bound == StoredBound::Default {
+                true => partition_members(binder.catalog, &parent, partitioning)?,
+                false => Arc::new(Members::of(partitioning, [&*below])?),
+            };
             bounds.push(PartitionBound {
                 key: bind_partition_key(binder, &parent, partitioning, table)?,
-                members: partition_members(binder.catalog, &parent, partitioning)?,
+                members,
                 partition: below.oid,
             });
         }

@@ -223,7 +223,8 @@ fn bind_quantified_query(
     let mut lefts = Vec::with_capacity(left.len());
     let mut tests = Vec::with_capacity(left.len());
     let mut casts = Vec::new();
-    let mut hashable = parameters.is_empty() && operator == "=" && !all;
+    let mut hashable =
+        if all { matches!(operator, "<>" | "!=") && left.len() == 1 } else { operator == "=" };
     for (position, left) in left.into_iter().enumerate() {
         let column = binder.columns.column(bound.outputs[position].id);
         let name = QualifiedName::of_operator(schema, operator);
@@ -261,7 +262,8 @@ fn bind_quantified_query(
         }
         hashable = hashable
             && call.function.oid < oid::FIRST_USER_OID
-            && Family::of(type_of(&left).oid) == Family::of(wanted.oid);
+            && Family::of(type_of(&left).oid) == Family::of(wanted.oid)
+            && (!all || Family::of(wanted.oid).is_plainly_ordered());
         lefts.push(left);
         tests.push(call.function);
     }

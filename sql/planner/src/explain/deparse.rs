@@ -119,7 +119,13 @@ pub fn expression(expr: &Expr, columns: &[String]) -> String {
             SubPlanKind::Quantified { left, tests, all, hashable } => {
                 let name = tests.first().and_then(|test| operator_name(test.oid)).unwrap_or("=");
                 let word = if *all { "ALL" } else { "ANY" };
-                let hashed = if *hashable { "hashed " } else { "" };
+                let hashed = if *hashable
+                    && (plan.parameters.is_empty() || plan.is_memoized && plan.is_same_for_rows())
+                {
+                    "hashed "
+                } else {
+                    ""
+                };
                 format!("({} {name} {word} ({hashed}SubPlan))", list(left))
             }
         },

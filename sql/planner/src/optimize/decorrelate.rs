@@ -254,7 +254,7 @@ fn in_one_family(equality: &Call) -> Option<Call> {
 
 /// Whether `column` is the first column of an index on its table. Partial, inverted and vector
 /// indexes do not count.
-fn has_index(node: &Logical, column: ColumnId) -> bool {
+pub(super) fn has_index(node: &Logical, column: ColumnId) -> bool {
     match node {
         Logical::Table(table) => {
             column >= table.first

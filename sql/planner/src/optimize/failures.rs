@@ -4,7 +4,7 @@
 //! An expression counts as fallible unless it is known to succeed for all values.
 
 use functions::{CastPath, FunctionDef, leakproof};
-use types::oid;
+use types::{Datum, oid};
 
 use super::selectivity::Comparison;
 use crate::explain::deparse::operator_name;
@@ -18,13 +18,15 @@ pub fn may_fail_for(expr: &Expr, of: &dyn Fn(ColumnId) -> bool) -> bool {
     walk::any(expr, &|part| !is_total(part) && !walk::all_columns(part, &|id| !of(id)))
 }
 
-/// As [`may_fail_for`], but ignores the overflow of integer `+`, `-` and `*`.
+/// As [`may_fail_for`], but ignores the overflow of `+`, `-`, `*`, `abs` and `round` of exact numbers.
 pub fn may_fail_without_overflow(expr: &Expr, of: &dyn Fn(ColumnId) -> bool) -> bool {
-    let is_integer = |ty: &types::Oid| matches!(*ty, oid::INT2 | oid::INT4 | oid::INT8);
+    let is_exact =
+        |ty: &types::Oid| matches!(*ty, oid::INT2 | oid::INT4 | oid::INT8 | oid::NUMERIC);
     let only_overflows = |part: &Expr| {
-        matches!(part, Expr::Call(call)
-            if matches!(operator_name(call.function.oid), Some("+" | "-" | "*"))
-                && call.function.arguments.iter().all(is_integer))
+        matches!(part, Expr::Call(call) if is_builtin(&call.function)
+            && (matches!(operator_name(call.function.oid), Some("+" | "-" | "*"))
+                || matches!(&*call.function.name, "abs" | "round"))
+            && call.function.arguments.iter().all(is_exact))
     };
     walk::any(expr, &|part| {
         !is_total(part) && !only_overflows(part) && !walk::all_columns(part, &|id| !of(id))
@@ -43,10 +45,19 @@ pub fn never_fails(expr: &Expr) -> bool {
 
 /// Combines the conditions with AND, putting those that cannot raise an error first. The conditions
 /// that can raise an error keep their relative order, because an earlier one may exclude the rows
-/// for which a later one would fail.
+/// for which a later one would fail. Correlated subqueries come last, because they are costly,
+/// unless they may protect another condition from an error other than an overflow.
 pub fn ordered_conjunction(mut terms: Vec<Expr>) -> Option<Expr> {
     if terms.len() > 1 {
-        terms.sort_by_cached_key(|term| !never_fails(term));
+        let may_precede = |term: &Expr| {
+            walk::has_correlated_subplan(term)
+                || !walk::is_volatile(term) && !may_fail_without_overflow(term, &|_| true)
+        };
+        let moves_subqueries =
+            terms.iter().any(walk::has_correlated_subplan) && terms.iter().all(may_precede);
+        terms.sort_by_cached_key(|term| {
+            (!never_fails(term), moves_subqueries && walk::has_correlated_subplan(term))
+        });
     }
     walk::conjunction(terms)
 }
@@ -153,6 +164,10 @@ fn is_total_call(call: &Call) -> bool {
         (Some("->" | "->>" | "#>" | "#>>" | "@>" | "?"), [oid::JSONB, _])
         | (Some("||"), [oid::TEXT, oid::TEXT]) => true,
         (None, [oid::TEXT]) => matches!(&*function.name, "lower" | "upper" | "length" | "btrim"),
+        (None, [oid::TEXT, oid::INT4, oid::INT4]) => {
+            matches!(&*function.name, "substr" | "substring")
+                && matches!(call.arguments[2], Expr::Constant { value: Datum::Int4(0..), .. })
+        }
         _ => false,
     }
 }

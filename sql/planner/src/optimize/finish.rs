@@ -4,6 +4,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use functions::Volatility;
 use types::{SqlResult, SqlType};
 
 use super::invariants::UNKNOWN_EVALUATIONS;
@@ -164,13 +165,18 @@ impl Planner<'_> {
         need.limit = subquery.first_row_only.then_some(1.0);
         let mut input = subquery.input.clone();
         let is_correlated = !plan.parameters.is_empty();
+        let tests = match &plan.kind {
+            SubPlanKind::Quantified { tests, .. } => tests.as_slice(),
+            SubPlanKind::Exists | SubPlanKind::Scalar | SubPlanKind::Array { .. } => &[],
+        };
         let may_memoize = is_correlated
             && !self.settings.is_reference
-            && !matches!(plan.kind, SubPlanKind::Quantified { .. })
+            && tests.iter().all(|test| test.volatility == Volatility::Immutable)
             && self.is_deterministic_tree(&mut input);
         // A subquery that reads only the values of a query further out is the same for all rows.
         let is_outer = |id| !layout.contains(&id);
         let is_same_for_rows = may_memoize
+            && tests.is_empty()
             && !layout.is_empty()
             && plan.parameters.iter().all(|(_, value)| walk::all_columns(value, &is_outer));
         let references = std::mem::take(&mut self.outer_references);

@@ -3,11 +3,13 @@
 
 pub mod invariants;
 
-use functions::{EvalContext, FunctionBody, FunctionKind, Volatility, apply_cast};
+use functions::{EvalContext, FunctionBody, FunctionKind, FunctionRef, Volatility, apply_cast};
 use types::{Datum, SqlType, oid};
 
 use crate::expression::{Call, Cast, ExecParameter, Expr};
-use crate::walk::{children_mut, has_subplan, is_constant, is_volatile, replace, same_datum};
+use crate::walk::{
+    children_mut, has_subplan, is_constant, is_volatile, replace, same_datum, type_of,
+};
 
 fn boolean(value: Option<bool>) -> Expr {
     Expr::Constant { value: value.map_or(Datum::Null, Datum::Bool), ty: SqlType::new(oid::BOOL) }
@@ -34,7 +36,7 @@ pub fn fold(expr: &mut Expr, context: &dyn EvalContext) {
         _ => children_mut(expr, &mut |child| fold(child, context)),
     }
     let folded = match expr {
-            Expr::Call(call) => fold_call(call, context),
+        Expr::Call(call) => fold_call(call, context),
         Expr::Cast(cast) => fold_cast(cast, context),
         Expr::And(terms) => logic(terms, true),
         Expr::Or(terms) => logic(terms, false),
@@ -45,8 +47,8 @@ pub fn fold(expr: &mut Expr, context: &dyn EvalContext) {
         Expr::IsNull { operand, negated } => match &**operand {
             // Do not fold IS NULL on a constant row here, because it tests the row's fields, not
             // the row itself.
-Expr::Constant { value: Datum::Record(_), .. } => None,
-Expr::Constant { value, .. } => Some(boolean(Some(value.is_null() != *negated))),
+            Expr::Constant { value: Datum::Record(_), .. } => None,
+            Expr::Constant { value, .. } => Some(boolean(Some(value.is_null() != *negated))),
             _ => None,
         },
         Expr::BooleanTest { operand, value, negated } => {
@@ -66,29 +68,28 @@ Expr::Constant { value, .. } => Some(boolean(Some(value.is_null() != *negated)))
             }
         }
         Expr::Coalesce { arguments, ty } => {
-            arguments.retain(
-                |argument| !matches!(argument, Expr::Constant { value: Datum::Null, .. }),
-            );
+            arguments
+                .retain(|argument| !matches!(argument, Expr::Constant { value: Datum::Null, .. }));
             match arguments.first() {
                 None => Some(Expr::Constant { value: Datum::Null, ty: *ty }),
                 Some(first) if is_constant(first) || arguments.len() == 1 => Some(first.clone()),
                 _ => None,
             }
         }
-        Expr::InList { operand, list, negated, .. } => match &**operand {
-            Expr::Constant { value, .. } if value.is_null() => Some(boolean(None)),
-            Expr::Constant { value, .. } => list
-                .iter()
-                .any(|item| matches!(item, Expr::Constant { value: other, .. } if same_datum(value, other)))
-                .then(|| boolean(Some(!*negated))),
-            _ => None,
-        },
+        Expr::InList { operand, list, equal, negated } => {
+            fold_in_list(operand, list, equal, context)
+                .map(|found| boolean(found.map(|found| found != *negated)))
+        }
+        Expr::Distinct { left, right, equal, negated } => {
+            fold_distinct(left, right, equal, context)
+                .map(|differs| boolean(Some(differs != *negated)))
+        }
+        Expr::NullIf { left, ty, .. } if is_null(left) => {
+            Some(Expr::Constant { value: Datum::Null, ty: *ty })
+        }
         Expr::Array { elements, element, nested: false } if elements.iter().all(is_constant) => {
-            let ty = crate::walk::type_of(&Expr::Array {
-                elements: Vec::new(),
-                element: *element,
-                nested: false,
-            });
+            let ty =
+                type_of(&Expr::Array { elements: Vec::new(), element: *element, nested: false });
             (ty.oid != 0).then(|| {
                 let values = elements
                     .iter()
@@ -111,6 +112,72 @@ Expr::Constant { value, .. } => Some(boolean(Some(value.is_null() != *negated)))
         }
     }
     compare_as_dates(expr);
+}
+
+fn is_null(expr: &Expr) -> bool {
+    matches!(expr, Expr::Constant { value: Datum::Null, .. })
+}
+
+/// Builds `left = right` with the equality function of an IN list or of IS DISTINCT FROM.
+pub(super) fn equality(equal: &FunctionRef, left: Expr, right: Expr) -> Call {
+    Call {
+        function: equal.clone(),
+        argument_types: vec![type_of(&left).oid, type_of(&right).oid],
+        arguments: vec![left, right],
+        ty: SqlType::new(oid::BOOL),
+        location: 0,
+    }
+}
+
+/// The value of `left = right`, if both are constants.
+fn fold_equality(
+    left: &Expr,
+    right: &Expr,
+    equal: &FunctionRef,
+    context: &dyn EvalContext,
+) -> Option<Option<bool>> {
+    let call = (is_constant(left) && is_constant(right))
+        .then(|| equality(equal, left.clone(), right.clone()))?;
+    truth(&fold_call(&call, context)?)
+}
+
+/// The value of `operand IN (list)`, if its constants decide it.
+fn fold_in_list(
+    operand: &Expr,
+    list: &[Expr],
+    equal: &FunctionRef,
+    context: &dyn EvalContext,
+) -> Option<Option<bool>> {
+    let Expr::Constant { value, .. } = operand else { return None };
+    if value.is_null() {
+        return Some(None);
+    }
+    let (mut result, mut is_known) = (Some(false), true);
+    for item in list {
+        let is_same =
+            matches!(item, Expr::Constant { value: other, .. } if same_datum(value, other));
+        match if is_same { Some(Some(true)) } else { fold_equality(operand, item, equal, context) }
+        {
+            Some(Some(true)) => return Some(Some(true)),
+            Some(Some(false)) => {}
+            Some(None) => result = None,
+            None => is_known = false,
+        }
+    }
+    is_known.then_some(result)
+}
+
+/// The value of `left IS DISTINCT FROM right`, if both are constants.
+fn fold_distinct(
+    left: &Expr,
+    right: &Expr,
+    equal: &FunctionRef,
+    context: &dyn EvalContext,
+) -> Option<bool> {
+    if is_constant(left) && is_constant(right) && (is_null(left) || is_null(right)) {
+        return Some(is_null(left) != is_null(right));
+    }
+    fold_equality(left, right, equal, context)?.map(|is_equal| !is_equal)
 }
 
 fn fold_call(call: &Call, context: &dyn EvalContext) -> Option<Expr> {
@@ -152,7 +219,14 @@ fn fold_cast(cast: &Cast, context: &dyn EvalContext) -> Option<Expr> {
     let Expr::Constant { value, .. } = &cast.operand else { return None };
     let immutable = match cast.path.user_defined_function() {
         Some(function) => function.volatility == Volatility::Immutable,
-        None => !matches!(cast.path, functions::CastPath::InputOutput { .. }),
+        None => match cast.path {
+            // No setting changes the text of an exact number.
+            functions::CastPath::InputOutput { source, .. } => {
+                cast.ty.oid == oid::TEXT
+                    && matches!(source, oid::INT2 | oid::INT4 | oid::INT8 | oid::NUMERIC)
+            }
+            _ => true,
+        },
     };
     let from_literal =
         matches!(cast.path, functions::CastPath::InputOutput { source: oid::UNKNOWN, .. });

@@ -149,14 +149,14 @@ pub(super) fn plan_filter(
     input: Physical,
     terms: Vec<Expr>,
 ) -> SqlResult<Physical> {
-    let Estimate { rows, total_cost, .. } = input.plan.estimate;
+    let rows = input.plan.estimate.rows;
     let is_own = |id| input.layout.contains(&id);
     if terms.iter().all(|term| planner.is_invariant(term, &is_own)) {
         return planner.filter(input, terms);
     }
     let mut conditions = split_keys(planner, terms.clone(), &is_own, &never_fails);
     let is_searched = !conditions.keys.is_empty() && rows >= HASHED_FROM_ROWS.get() as f64;
-    if !is_searched && total_cost < rows * planner.settings.cpu_row * COSTLY_ROW {
+    if !is_searched && !is_costly(planner, &input) {
         return planner.filter(input, terms);
     }
     // The other conditions stay in a filter, which evaluates them only as rows are asked for.
@@ -165,6 +165,31 @@ pub(super) fn plan_filter(
     let found = rows * estimator.all(&terms) / estimator.all(&residual).max(f64::EPSILON);
     let searched = search(planner, input, conditions, found.min(rows), None)?;
     planner.filter(searched, residual)
+}
+
+/// Plans the input of a projection that reads outer values. It is kept if it is invariant and costly
+/// to compute.
+pub(super) fn plan_projected(
+    planner: &mut Planner<'_>,
+    mut input: Logical,
+    items: &[(ColumnId, Expr)],
+    need: &Need,
+) -> SqlResult<Physical> {
+    let may_be_kept = may_keep(planner)
+        && !matches!(input, Logical::Values { .. })
+        && !items.iter().all(|item| planner.is_invariant(&item.1, &|id| input.makes(id)))
+        && planner.is_invariant_tree(&mut input);
+    let input = planner.plan(input, need)?;
+    if !may_be_kept || !is_costly(planner, &input) {
+        return Ok(input);
+    }
+    let rows = input.plan.estimate.rows;
+    search(planner, input, Conditions::default(), rows, None)
+}
+
+fn is_costly(planner: &Planner<'_>, input: &Physical) -> bool {
+    let Estimate { rows, total_cost, .. } = input.plan.estimate;
+    total_cost >= rows * planner.settings.cpu_row * COSTLY_ROW
 }
 
 /// Plans the search of `right` by outer values, which keeps its columns and its order.

@@ -1,58 +1,178 @@
 //! Rewrites a join with a LATERAL subquery as an ordinary join, if only the subquery's filter
-//! conditions refer to the left row. In an inner join, its select list may do so too. The optimizer
-//! can then choose any order and algorithm.
+//! conditions and its select list refer to the left row. The optimizer can then choose any order
+//! and algorithm.
 
+use types::{Datum, SqlType, oid};
+
+use super::failures::{may_fail_without_overflow, never_fails};
 use super::join_keys::key_of;
-use super::postpone;
+use super::join_methods::equal_sides;
+use super::postpone::{self, Items};
+use super::selectivity::as_column;
 use super::sublinks::{extract, may_fail_within, uses_any_of, uses_outer};
-use crate::logical::{Join, Logical};
+use crate::expression::Expr;
+use crate::logical::{ColumnId, Columns, Join, Logical};
 use crate::plan::JoinKind;
 use crate::{tree, walk};
 
-pub fn flatten(node: &mut Logical) {
+/// A LATERAL subquery, divided into the parts that refer to the left row and the rest.
+struct Parts {
+    plain: Logical,
+    /// The conditions of the join, followed by those of the subquery that refer to the left row.
+    on: Vec<Expr>,
+    /// The projections that move above the join, outermost first.
+    lifted: Vec<Items>,
+}
+
+pub fn flatten(node: &mut Logical, columns: &mut Columns) {
     for input in node.inputs_mut() {
-        flatten(input);
+        flatten(input, columns);
     }
     let Logical::Join(join) = node else { return };
-    let Join { kind: kind @ (JoinKind::Inner | JoinKind::Left), left, right, on } = &mut **join
-    else {
-        return;
-    };
-    let is_left = |id| left.makes(id);
-    if !only_filters(right) || !uses_outer(right, &is_left) || tree::is_volatile(right) {
-        return;
-    }
-    let (mut plain, mut correlation) = (right.clone(), Vec::new());
-    extract(&mut plain, &|term| uses_any_of(term, &is_left), &mut correlation);
-    let (is_outer, mut lifted) = (*kind == JoinKind::Left, Vec::new());
-    if !is_outer && uses_outer(&mut plain, &is_left) {
-        while let Logical::Project { input, items } = plain {
-            lifted.push(items);
-            plain = *input;
+    let Some(Parts { mut plain, on, mut lifted }) = divide(join) else { return pass_keys(join) };
+    if join.kind == JoinKind::Left && !lifted.is_empty() {
+        // The subquery's columns must be NULL for a left row without a match.
+        let ty = SqlType::new(oid::BOOL);
+        let marker = columns.add("matched", ty);
+        plain = plain.projected(vec![(marker, Expr::Constant { value: Datum::Bool(true), ty })]);
+        for (id, value) in lifted.iter_mut().flatten() {
+            let branches = vec![(columns.column(marker), value.clone())];
+            *value = Expr::Case { branches, otherwise: None, ty: columns.facts[*id].ty };
         }
     }
-    if uses_outer(&mut plain, &is_left) {
-        return;
-    }
-    if is_outer || may_fail_within(&mut plain) {
-        // Only plain keys can search an index through the projections that may stay in the
-        // subquery. The others are computed above the join, for the matching rows.
-        let mut rest = plain.clone();
-        postpone::remove_postponed(&mut rest, is_outer);
-        if may_fail_within(&mut rest) || correlation.iter().any(|on| key_of(on, &plain).is_none()) {
-            return;
-        }
-    }
-    *right = plain;
-    on.iter_mut().for_each(|term| postpone::inline(term, &lifted));
-    on.extend(correlation);
+    (join.right, join.on) = (plain, on);
     for items in lifted.into_iter().rev() {
         *node = std::mem::replace(node, Logical::one_row()).projected(items);
     }
 }
 
-/// Whether the tree consists only of table scans, inner joins, filters and projections. Such a tree
-/// has no row order that must be kept.
+/// Moves the equalities of a join into a LATERAL subquery that groups a table's rows, so that each
+/// run computes only the matching groups.
+fn pass_keys(join: &mut Join) {
+    let Join { kind: JoinKind::Inner | JoinKind::Left, left, right, on } = join else { return };
+    let is_left = |id| left.makes(id);
+    if only_filters(right) || !uses_outer(right, &is_left) || tree::is_volatile(right) {
+        return;
+    }
+    let is_key = |term: &mut Expr| {
+        never_fails(term)
+            && key_of(term, right).is_some_and(|(column, _)| reaches_table(right, column, &is_left))
+    };
+    let keys: Vec<Expr> = on.extract_if(.., is_key).collect();
+    *right = std::mem::replace(right, Logical::one_row()).filtered(keys);
+}
+
+/// Whether a condition on `column` moves down to a table. It must not pass a grouping that is the
+/// same for all left rows, because that one is computed only once.
+fn reaches_table(node: &mut Logical, column: ColumnId, is_left: &dyn Fn(ColumnId) -> bool) -> bool {
+    limits::check();
+    let source = |items: &[(ColumnId, Expr)]| {
+        items.iter().find(|item| item.0 == column).map_or(Some(column), |item| as_column(&item.1))
+    };
+    match node {
+        Logical::Table(table) => (table.first..table.end()).contains(&column),
+        Logical::Filter { input, .. } => reaches_table(input, column, is_left),
+        Logical::Project { input, items } => {
+            source(items).is_some_and(|column| reaches_table(input, column, is_left))
+        }
+        Logical::Distinct { input, .. } => {
+            uses_outer(input, is_left) && reaches_table(input, column, is_left)
+        }
+        Logical::Aggregate(groups) => {
+            groups.sets.len() == 1
+                && uses_outer(&mut groups.input, is_left)
+                && source(&groups.keys)
+                    .is_some_and(|column| reaches_table(&mut groups.input, column, is_left))
+        }
+        // The condition then stays in the join.
+        _ => false,
+    }
+}
+
+/// Returns `None` if the right side is not LATERAL, or must run for each left row.
+fn divide(join: &mut Join) -> Option<Parts> {
+    let Join { kind: kind @ (JoinKind::Inner | JoinKind::Left), left, right, on } = join else {
+        return None;
+    };
+    let (is_left, is_outer) = (|id| left.makes(id), *kind == JoinKind::Left);
+    if !uses_outer(right, &is_left) || tree::is_volatile(right) || tree::is_ordered(right) {
+        return None;
+    }
+    let (mut plain, mut correlation, mut lifted) = (right.clone(), Vec::new(), Vec::new());
+    extract(&mut plain, &|term| uses_any_of(term, &is_left), &mut correlation);
+    take_left_tests(&mut plain, &is_left, &mut correlation);
+    if uses_outer(&mut plain, &is_left) {
+        while let Logical::Project { input, items } = plain {
+            lifted.push(items);
+            plain = *input;
+        }
+    }
+    let is_left_test = |term: &Expr| walk::all_columns(term, &is_left);
+    // A subquery without FROM gains nothing, and one that groups its rows is better searched by the
+    // values of each left row.
+    if uses_outer(&mut plain, &is_left)
+        || reads_no_table(&plain)
+        || !only_filters(&plain) && !correlation.iter().all(is_left_test)
+    {
+        return None;
+    }
+    let mut on = on.clone();
+    for term in &mut on {
+        let had_subquery = walk::has_correlated_subplan(term);
+        postpone::inline(term, &lifted);
+        if !had_subquery && walk::has_correlated_subplan(term) {
+            return None;
+        }
+    }
+    let has_key = |terms: &[Expr]| terms.iter().any(|on| equal_sides(on, left, &plain).is_some());
+    let (joins_by_key, filters_by_key) = (has_key(&on), has_key(&correlation));
+    if is_outer && !lifted.is_empty() && !joins_by_key && !filters_by_key {
+        return None;
+    }
+    if !correlation.is_empty() && (is_outer || may_fail_within(&mut plain)) {
+        // Only plain keys can search an index through the projections that may stay in the
+        // subquery. The others are computed above the join, for the matching rows.
+        let mut rest = plain.clone();
+        postpone::remove_postponed(&mut rest, is_outer);
+        let is_suitable = |term: &Expr| match is_left_test(term) {
+            true => !is_outer || joins_by_key || filters_by_key,
+            false => key_of(term, &plain).is_some() || joins_by_key && !filters_by_key,
+        };
+        if may_fail_within(&mut rest) || !correlation.iter().all(is_suitable) {
+            return None;
+        }
+    }
+    // The join's own conditions must not fail for a row that the subquery's conditions exclude.
+    let is_right = |id| plain.makes(id);
+    if !correlation.is_empty() && on.iter().any(|term| may_fail_without_overflow(term, &is_right)) {
+        return None;
+    }
+    on.extend(correlation);
+    Some(Parts { plain, on, lifted })
+}
+
+/// Moves the conditions that read only the left row from the filters at the top of the tree to
+/// `taken`. Unlike [`extract`], this includes conditions with subqueries.
+fn take_left_tests(node: &mut Logical, is_left: &dyn Fn(ColumnId) -> bool, taken: &mut Vec<Expr>) {
+    limits::check();
+    if let Logical::Filter { conditions, .. } = node {
+        let is_test =
+            |term: &mut Expr| uses_any_of(term, is_left) && walk::all_columns(term, is_left);
+        taken.extend(conditions.extract_if(.., is_test));
+    }
+    if let Logical::Filter { input, .. } | Logical::Project { input, .. } = node {
+        take_left_tests(input, is_left, taken);
+    }
+}
+
+fn reads_no_table(mut node: &Logical) -> bool {
+    while let Logical::Filter { input, .. } | Logical::Project { input, .. } = node {
+        node = input;
+    }
+    matches!(node, Logical::Values { .. })
+}
+
+/// Whether the tree consists only of table scans, inner joins, filters and projections.
 fn only_filters(node: &Logical) -> bool {
     limits::check();
     match node {
@@ -64,8 +184,7 @@ fn only_filters(node: &Logical) -> bool {
         Logical::Join(join) => {
             join.kind == JoinKind::Inner && only_filters(&join.left) && only_filters(&join.right)
         }
-        // A subquery with any other node is not turned into an ordinary join: it stays LATERAL and
-        // runs once per left row.
+        // Any other node keeps a subquery that is filtered by the left row LATERAL.
         _ => false,
     }
 }

@@ -24,10 +24,11 @@ use super::selectivity::{Estimator, as_column};
 use super::shaping::{plan_project_set, plan_projection};
 use super::shared_filters::{self, FilteredTable};
 use super::{
-    booleans, disjunctions, fold, joins, kept_joins, key_lists, laterals, postpone, push,
-    semi_join, sublinks, system_catalogs, windows,
+    joins, kept_joins, key_lists, laterals, outer_joins, postpone, push, semi_join, simplify,
+    sublinks, system_catalogs, windows,
 };
 use crate::catalog_view::{CatalogView, Statistics};
+use crate::explain::deparse::operator_name;
 use crate::expression::{Expr, SortKey};
 use crate::logical::{ColumnId, Columns, Logical, Recursive, Table};
 use crate::plan::{
@@ -194,9 +195,13 @@ impl<'a> Planner<'a> {
             // where they are written, so no partitions are pruned either.
             return self.plan(node, need);
         }
-        self.fold_tree(&mut node);
-        laterals::flatten(&mut node);
+        let context = self.catalog.evaluation();
+        simplify::fold_tree(&mut node, &mut self.columns.subqueries, context);
+        outer_joins::reduce(&mut node);
+        laterals::flatten(&mut node, &mut self.columns);
+        postpone::past_limits(&mut node);
         sublinks::flatten(&mut node, &mut self.columns);
+        simplify::propagate_constants(&mut node, context);
         let mut node = push::push(node, Vec::new());
         if let Some(mut assumptions) = self.assumptions.take() {
             assumptions.add_tree(self, &mut node)?;
@@ -204,23 +209,9 @@ impl<'a> Planner<'a> {
         }
         shared_filters::collect(&mut node, false, &mut self.filtered_tables);
         postpone::projections(&mut node);
+        outer_joins::lower_semi_joins(&mut node);
         semi_join::drive_by_subqueries(self, &mut node);
         self.plan(node, need)
-    }
-
-    fn fold_tree(&mut self, node: &mut Logical) {
-        let context = self.catalog.evaluation();
-        node.expressions_mut(&mut |expr| fold::fold(expr, context));
-        if let Logical::Filter { conditions, .. } = node {
-            simplify_conjunction(conditions);
-        } else if let Logical::Join(join) = node {
-            simplify_conjunction(&mut join.on);
-        } else if let Logical::Table(table) = node {
-            booleans::normalize_terms(&mut table.filter);
-        }
-        for input in node.inputs_mut() {
-            self.fold_tree(input);
-        }
     }
 
     pub fn plan(&mut self, node: Logical, need: &Need) -> SqlResult<Physical> {
@@ -608,16 +599,6 @@ impl<'a> Planner<'a> {
     }
 }
 
-/// Simplifies the conditions of a filter or join: splits them at AND, normalizes their boolean
-/// structure, and factors common terms out of each OR.
-fn simplify_conjunction(terms: &mut Vec<Expr>) {
-    for term in std::mem::take(terms) {
-        walk::conjuncts(term, terms);
-    }
-    booleans::normalize_terms(terms);
-    disjunctions::factor(terms);
-}
-
 /// The estimated number of rows that several set-returning calls yield when they are evaluated in
 /// lockstep, as in a select list or ROWS FROM.
 pub(super) fn function_rows<'c>(calls: impl Iterator<Item = &'c crate::plan::SetCall>) -> f64 {
@@ -626,25 +607,63 @@ pub(super) fn function_rows<'c>(calls: impl Iterator<Item = &'c crate::plan::Set
             if call.function.kind != functions::FunctionKind::SetReturning {
                 return 1.0;
             }
-            let number = |at: usize| match call.arguments.get(at) {
-                Some(Expr::Constant { value: Datum::Int4(value), .. }) => Some(f64::from(*value)),
-                Some(Expr::Constant { value: Datum::Int8(value), .. }) => Some(*value as f64),
-                _ => None,
-            };
-            match (&*call.function.name, number(0), number(1)) {
-                (name, _, _) if name.starts_with("json") => 100.0,
-                ("generate_series", Some(first), Some(last)) => (last - first + 1.0).max(1.0),
-                ("unnest", _, _) => match call.arguments.first() {
+            match &*call.function.name {
+                name if name.starts_with("json") => 100.0,
+                "generate_series" => series_rows(&call.arguments).unwrap_or(1_000.0),
+                "unnest" => match call.arguments.first() {
                     Some(Expr::Constant { value: Datum::Array(array), .. }) => {
                         array.elements.len() as f64
                     }
                     _ => 10.0,
                 },
-                ("pg_partition_ancestors" | "_pg_expandarray" | "generate_subscripts", _, _) => {
-                    10.0
-                }
+                "pg_partition_ancestors" | "_pg_expandarray" | "generate_subscripts" => 10.0,
                 _ => 1_000.0,
             }
         })
         .fold(1.0, f64::max)
+}
+
+/// The number of rows of `generate_series`, if its step and the distance between its bounds are
+/// constants. That includes bounds such as `now() - interval '1 day'` and `now()`.
+fn series_rows(arguments: &[Expr]) -> Option<f64> {
+    let [(first, from), (last, to)] = [arguments.first()?, arguments.get(1)?].map(base_and_offset);
+    let step = arguments.get(2).map_or(Some(1.0), magnitude)?;
+    let have_one_base = match (first, last) {
+        (Some(first), Some(last)) => walk::same(first, last),
+        (first, last) => first.is_none() && last.is_none(),
+    };
+    (have_one_base && step != 0.0).then(|| (((to - from) / step).floor() + 1.0).max(1.0))
+}
+
+/// Splits a value into an expression, unless all of it is constant, and a constant added to that.
+fn base_and_offset(value: &Expr) -> (Option<&Expr>, f64) {
+    if let Some(constant) = magnitude(value) {
+        return (None, constant);
+    }
+    if let Expr::Call(call) = value
+        && let [base, added] = call.arguments.as_slice()
+        && let Some(added) = magnitude(added)
+        && let Some(sign @ ("+" | "-")) = operator_name(call.function.oid)
+    {
+        let (base, offset) = base_and_offset(base);
+        return (base, if sign == "+" { offset + added } else { offset - added });
+    }
+    (Some(value), 0.0)
+}
+
+/// The value of an integer constant, or the microseconds of a timestamp or an interval.
+fn magnitude(value: &Expr) -> Option<f64> {
+    let Expr::Constant { value, .. } = value else { return None };
+    match value {
+        Datum::Int4(number) => Some(f64::from(*number)),
+        Datum::Int8(number) => Some(*number as f64),
+        Datum::Timestamp(micros) | Datum::TimestampTz(micros) => {
+            (i64::MIN + 1..i64::MAX).contains(micros).then_some(*micros as f64)
+        }
+        Datum::Interval(span) => {
+            let days = f64::from(span.months) * 30.0 + f64::from(span.days);
+            Some(days * 86_400e6 + span.microseconds as f64)
+        }
+        _ => None,
+    }
 }

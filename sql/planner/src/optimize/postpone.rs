@@ -44,6 +44,41 @@ pub fn projections(node: &mut Logical) {
     }
 }
 
+/// Moves the costly items of a select list above its ORDER BY and LIMIT, unless a sort key needs
+/// them. They are then computed only for the rows that are returned.
+pub fn past_limits(node: &mut Logical) {
+    for input in node.inputs_mut() {
+        past_limits(input);
+    }
+    if let Logical::Limit(limit) = node
+        && limit.limit.is_some()
+        && let Logical::Sort { input, keys } = &mut limit.input
+        && let Logical::Project { input: below, items } = &mut **input
+    {
+        let keys = || keys.iter().chain(limit.with_ties.iter().flatten());
+        let is_late = |(id, value): &mut (ColumnId, Expr)| {
+            is_costly(value)
+                && !walk::has_effects(value)
+                && keys().all(|key| walk::all_columns(&key.expression, &|used| used != *id))
+        };
+        let late: Items = items.extract_if(.., is_late).collect();
+        if items.is_empty() {
+            **input = std::mem::replace(&mut **below, Logical::one_row());
+        }
+        *node = std::mem::replace(node, Logical::one_row()).projected(late);
+    }
+}
+
+/// Whether the expression runs a subquery for each row, calls a user-defined function or parses a
+/// document.
+fn is_costly(value: &Expr) -> bool {
+    let is_costly_call = |part: &Expr| {
+        matches!(part, Expr::Call(call) if call.function.oid >= types::oid::FIRST_USER_OID
+            || matches!(&*call.function.name, "ts_headline" | "to_tsvector"))
+    };
+    walk::has_correlated_subplan(value) || walk::any(value, &is_costly_call)
+}
+
 /// Detaches the projections at the top of the tree if one of them may raise an error, so that the
 /// caller can evaluate them later. Returns the items of each detached projection, outermost first.
 pub fn detach(node: &mut Logical) -> Vec<Items> {

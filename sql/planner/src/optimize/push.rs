@@ -1,12 +1,11 @@
-//! Predicate pushdown and outer join simplification.
+//! Predicate pushdown.
 
-use functions::FunctionKind;
-use types::Datum;
-
-use super::failures::{may_fail, may_fail_for};
+use super::failures::{may_fail_for, may_fail_without_overflow};
 use super::index_conditions::is_known;
-use super::selectivity::{as_column, comparison};
-use super::{booleans, disjunctions, equal_values, using_columns};
+use super::join_order::free_columns;
+use super::selectivity::{Comparison, as_column, comparison};
+use super::sublinks::uses_any_of;
+use super::{booleans, disjunctions, equal_values, outer_joins, using_columns};
 use crate::expression::Expr;
 use crate::families::Family;
 use crate::logical::{Aggregation, ColumnId, Join, Logical, SetOperation, Table};
@@ -111,7 +110,7 @@ fn push_into_table(mut table: Box<Table>, conditions: Vec<Expr>) -> Logical {
         let is_outer = |id| !(table.first..table.end()).contains(&id);
         !is_protected
             && !walk::is_volatile(term)
-            && (!all_columns(term, &is_outer) || may_fail(term))
+            && (!all_columns(term, &is_outer) || may_fail_without_overflow(term, &|_| true))
             && (!table.guarded || !walk::leaks(term))
     });
     table.filter.extend(own);
@@ -136,10 +135,20 @@ fn push_through_projection(
 }
 
 fn push_through_aggregation(mut aggregation: Box<Aggregation>, conditions: Vec<Expr>) -> Logical {
-    let keys = &aggregation.keys;
-    let is_plain = aggregation.sets.len() == 1 && !keys.is_empty();
+    // A condition on a LATERAL value moves only into an input that already depends on one. Any other
+    // input is computed once for all runs.
+    let mut lateral = Vec::new();
+    if !conditions.is_empty() {
+        free_columns(&mut aggregation.input, &mut lateral);
+    }
+    let Aggregation { keys, sets, aggregates, mask, failed, .. } = &*aggregation;
+    let is_key = |id| keys.iter().any(|key| key.0 == id);
+    let is_result =
+        |id| aggregates.iter().any(|call| call.0 == id) || [*mask, *failed].contains(&Some(id));
     let (through, above) = split(conditions, |term| {
-        is_plain && uses_any(term) && all_columns(term, &|id| keys.iter().any(|key| key.0 == id))
+        sets.len() == 1
+            && uses_any_of(term, &is_key)
+            && all_columns(term, &|id| is_key(id) || !lateral.is_empty() && !is_result(id))
     });
     let through = through.into_iter().map(|term| substituted(term, keys)).collect();
     aggregation.input = push(aggregation.input, through);
@@ -237,37 +246,8 @@ pub(super) fn renamed(mut term: Expr, from: &[ColumnId], to: &[ColumnId]) -> Exp
     term
 }
 
-/// If a condition above a join rejects the rows in which one side is NULL-extended, the join need
-/// not produce those rows. A LEFT or RIGHT join then becomes an inner join. A FULL join becomes a
-/// LEFT or RIGHT join, or an inner join if this holds for both sides.
-fn reduce_outer_join(join: &mut Join, conditions: &[Expr]) {
-    let Join { kind, left, right, .. } = join;
-    let rejects =
-        |side: &Logical| conditions.iter().any(|term| rejects_nulls(term, &|id| side.makes(id)));
-    if matches!(kind, JoinKind::Left | JoinKind::Full) && rejects(right) {
-        *kind = if *kind == JoinKind::Left { JoinKind::Inner } else { JoinKind::Right };
-    }
-    if matches!(kind, JoinKind::Right | JoinKind::Full) && rejects(left) {
-        *kind = if *kind == JoinKind::Right { JoinKind::Inner } else { JoinKind::Left };
-    }
-}
-
-/// Reduces the outer joins in the input `side` of a join that drops the rows for which its
-/// conditions `on` never hold.
-fn reduce_outer_joins(side: &mut Logical, on: &[Expr]) {
-    limits::check();
-    let Logical::Join(join) = side else { return };
-    reduce_outer_join(join, on);
-    if !matches!(join.kind, JoinKind::Right | JoinKind::Full) {
-        reduce_outer_joins(&mut join.left, on);
-    }
-    if matches!(join.kind, JoinKind::Inner | JoinKind::Right) {
-        reduce_outer_joins(&mut join.right, on);
-    }
-}
-
 fn push_join(mut join: Join, conditions: Vec<Expr>) -> Logical {
-    reduce_outer_join(&mut join, &conditions);
+    outer_joins::reduce_by_filter(&mut join, &conditions);
     let Join { kind, mut left, mut right, on } = join;
     let (mut to_left, mut to_right, mut stay, mut above) =
         (Vec::new(), Vec::new(), Vec::new(), Vec::new());
@@ -295,6 +275,11 @@ fn push_join(mut join: Join, conditions: Vec<Expr>) -> Logical {
             to_right.push(of_right);
         }
     }
+    // A gate above a table would prevent an index join by an equality.
+    let has_equality = on
+        .iter()
+        .any(|term| uses_any(term) && matches!(comparison(term), Some((_, Comparison::Equal, _))));
+    let empties_side = |term: &Expr| is_gate(term) && (walk::is_constant(term) || !has_equality);
     for term in on {
         match kind {
             JoinKind::Inner if only(&term, &left, &right) => to_left.push(term),
@@ -303,9 +288,8 @@ fn push_join(mut join: Join, conditions: Vec<Expr>) -> Logical {
             }
             JoinKind::Right | JoinKind::Semi if only(&term, &left, &right) => to_left.push(term),
             JoinKind::Anti if only(&term, &right, &left) => to_right.push(term),
-            JoinKind::Left | JoinKind::Semi | JoinKind::Anti if never_holds(&term) => {
-                to_right.push(term);
-            }
+            JoinKind::Left | JoinKind::Anti if empties_side(&term) => to_right.push(term),
+            JoinKind::Right if empties_side(&term) => to_left.push(term),
             _ => stay.push(term),
         }
     }
@@ -339,61 +323,53 @@ fn push_join(mut join: Join, conditions: Vec<Expr>) -> Logical {
         }
     }
     if matches!(kind, JoinKind::Inner | JoinKind::Semi) {
-        // Inner joins are reordered, so a condition could then fail for a row that they drop.
-        if !stay.iter().any(may_fail) {
-            reduce_outer_joins(&mut left, &stay);
-            reduce_outer_joins(&mut right, &stay);
-        }
+        above.extend(stay.extract_if(.., |term| is_gate(term)));
+        outer_joins::reduce_by_join(&mut left, &stay);
+        outer_joins::reduce_by_join(&mut right, &stay);
         let known = |id| right.makes(id).then(|| equal_values::among(&to_right, id))?;
         equal_values::transfer(&mut stay, &known, (&left, &mut to_left));
     }
-    let left = push(left, to_left);
+    let mut left = push(left, to_left);
     if matches!(kind, JoinKind::Inner | JoinKind::Left | JoinKind::Semi | JoinKind::Anti) {
         let known = |id| equal_values::within(&left, id);
         equal_values::transfer(&mut stay, &known, (&right, &mut to_right));
     }
-    let right = push(right, to_right);
+    let mut right = push(right, to_right);
+    if !matches!(kind, JoinKind::Right | JoinKind::Full) {
+        take_gates(&mut left, &mut above);
+    }
+    if matches!(kind, JoinKind::Inner | JoinKind::Semi | JoinKind::Right) {
+        take_gates(&mut right, &mut above);
+    }
     Logical::Join(Box::new(Join { kind, left, right, on: stay })).filtered(above)
 }
 
-fn never_holds(term: &Expr) -> bool {
-    matches!(term, Expr::Constant { value: Datum::Bool(false) | Datum::Null, .. })
+/// Whether the condition is a *gate*: it has one value for all rows, and so is tested only once.
+fn is_gate(term: &Expr) -> bool {
+    !uses_any(term) && !walk::has_effects(term)
 }
 
-/// Whether the condition cannot be true for a row in which all the columns selected by `of` are
-/// NULL.
-fn rejects_nulls(term: &Expr, of: &dyn Fn(ColumnId) -> bool) -> bool {
+/// Removes the gates without which the node has no rows. Above a join, they save reading both sides.
+fn take_gates(node: &mut Logical, gates: &mut Vec<Expr>) {
     limits::check();
-    match term {
-        Expr::And(terms) => terms.iter().any(|term| rejects_nulls(term, of)),
-        Expr::Or(terms) => terms.iter().all(|term| rejects_nulls(term, of)),
-        Expr::IsNull { operand, negated: true } => becomes_null(operand, of),
-        Expr::BooleanTest { operand, value: Some(_), negated: false } => becomes_null(operand, of),
-        Expr::AnyAll { operand, function, all: false, .. } => {
-            function.strict && becomes_null(operand, of)
+    match node {
+        Logical::Filter { input, conditions } => {
+            gates.extend(conditions.extract_if(.., |term| is_gate(term)));
+            take_gates(input, gates);
+            if conditions.is_empty() {
+                *node = std::mem::replace(&mut **input, Logical::one_row());
+            }
         }
-        other => becomes_null(other, of),
-    }
-}
-
-/// Whether the expression is NULL whenever all the columns selected by `of` are NULL.
-pub(super) fn becomes_null(expr: &Expr, of: &dyn Fn(ColumnId) -> bool) -> bool {
-    limits::check();
-    match expr {
-        Expr::Column { index, .. } => of(*index),
-        Expr::Call(call) => {
-            call.function.strict
-                && call.function.kind == FunctionKind::Scalar
-                && call.arguments.iter().any(|argument| becomes_null(argument, of))
+        Logical::Project { input, .. }
+        | Logical::Window { input, .. }
+        | Logical::Distinct { input, .. }
+        | Logical::DistinctOn { input, .. }
+        | Logical::Sort { input, .. } => take_gates(input, gates),
+        Logical::Limit(limit) => take_gates(&mut limit.input, gates),
+        Logical::Aggregate(aggregation) if aggregation.sets.iter().all(|set| !set.is_empty()) => {
+            take_gates(&mut aggregation.input, gates);
         }
-        Expr::Cast(cast) => cast.path.is_strict() && becomes_null(&cast.operand, of),
-        Expr::Not(operand) => becomes_null(operand, of),
-        Expr::InList { operand, .. } => becomes_null(operand, of),
-        Expr::And(terms) | Expr::Or(terms) | Expr::Coalesce { arguments: terms, .. } => {
-            terms.iter().all(|term| becomes_null(term, of))
-        }
-        // All other expressions may be non-NULL. This includes `x op ANY (array)`, which is false
-        // for an empty array even if `x` is NULL.
-        _ => false,
+        // Leaving a gate in place is always safe.
+        _ => {}
     }
 }

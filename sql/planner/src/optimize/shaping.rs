@@ -3,7 +3,7 @@
 use types::SqlResult;
 
 use super::physical::{Need, Physical, Planner, function_rows};
-use super::push;
+use super::{kept_joins, push};
 use crate::expression::{Expr, SortKey};
 use crate::logical::{ColumnId, Logical};
 use crate::plan::{Operator, ProjectSetItem};
@@ -32,7 +32,7 @@ pub(super) fn plan_projection(
             && !walk::is_volatile(&key.expression)
             && !walk::has_subplan(&key.expression)
     });
-    let input = planner.plan(input, &inner)?;
+    let input = kept_joins::plan_projected(planner, input, &items, &inner)?;
     if items.is_empty() {
         return Ok(input);
     }

@@ -105,8 +105,22 @@ fn as_join(
     let mut on = Vec::new();
     match &plan.kind {
         SubPlanKind::Exists => {}
-        SubPlanKind::Quantified { left, tests, all: false, .. } if !negated => {
+        SubPlanKind::Quantified { left, tests, all: false, hashable } if !negated => {
             let subquery = columns.subqueries[id].as_ref()?;
+            let is_outer_value = |value: &Expr| {
+                let varies =
+                    |part: &Expr| matches!(part, Expr::Column { .. } | Expr::ExecParameter { .. });
+                walk::any(value, &varies) && !uses_any_of(value, &|id| outer.makes(id))
+            };
+            let is_hashed_once =
+                *hashable && plan.parameters.is_empty() && left.iter().all(is_outer_value);
+            // Without an index, a join would compare every pair of rows, or read the subquery again
+            // for each row of a query further out.
+            if (plan.is_decided_by_extremes() || is_hashed_once)
+                && !decorrelate::has_index(&subquery.input, subquery.columns[0])
+            {
+                return None;
+            }
             for ((left, test), &column) in left.iter().zip(tests).zip(&subquery.columns) {
                 if walk::is_volatile(left) || walk::has_subplan(left) {
                     return None;

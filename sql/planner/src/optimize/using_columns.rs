@@ -10,7 +10,7 @@
 use functions::FunctionDef;
 
 use super::index_conditions::unwidened;
-use super::push::becomes_null;
+use super::outer_joins::becomes_null;
 use super::selectivity::{Comparison, comparison, stripped};
 use crate::explain::deparse::operator_name;
 use crate::expression::Expr;

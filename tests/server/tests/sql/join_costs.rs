@@ -74,6 +74,37 @@ const QUERIES: &[(&str, &str, Option<u64>)] = &[
     ("select count(*) from (select -2 from c, o order by 1 limit 4) s", "4", None),
     ("select distinct 1 from item", "1", Some(100)),
     ("select count(*) from (select distinct 1 from item where id < 0) s", "0", None),
+    // LATERAL with outer values in its select list.
+    ("select count(*), count(v), sum(v) from c left join lateral (select cust + 1 k, coalesce(qty, 0) + c.id v from o) s on k = c.id", "348|296|38616", Some(800)),
+    ("select count(*), count(v) from c left join lateral (select cust k, c.region v from o where c.region > 2) s on k = c.id", "260|120", Some(800)),
+    ("select sum(v) from c join lateral (select cust k, n + c.id v from (select cust, count(*) n from o group by cust) g) s on k = c.id", "19063", Some(800)),
+    ("select sum(v) from c, lateral (select distinct n + c.id v from (select qty, count(*) n from o group by qty) g) s", "66800", Some(800)),
+    ("select count(*), sum(v) from c, lateral (select c.id v from o order by 1 limit 2) s", "400|40200", None),
+    ("select count(distinct v) from (select v from c, lateral (select c.id v from o limit 1) s order by v desc limit 3) t where v > 197", "3", None),
+    ("select count(*), sum(m) from c left join lateral (select cust, count(*) m from o where qty > c.region group by 1) s on cust = c.id", "200|198", Some(7_000)),
+    // ANY and ALL.
+    ("select count(*) filter (where old_id < all (select cust from o where cust > 0)), count(*) filter (where (old_id < all (select cust from o)) is null), count(*) filter (where old_id >= any (select cust from o)) from c", "49|50|150", Some(2_000)),
+    ("select count(*) filter (where old_id > all (select cust from o where qty < 0)), count(*) filter (where n = all (select n from c)), count(*) filter (where txt <> any (select txt from o where txt = 'x')) from c", "200|200|134", Some(1_600)),
+    ("select count(*) filter (where old_id <> all (select cust from o where cust > 0)), count(*) filter (where (old_id <> all (select cust from o)) is null) from c", "50|51", Some(1_400)),
+    ("select count(*) from c where old_id > any (select cust from o)", "149", Some(800)),
+    ("select count(*) from c where region + 2 < all (select qty from o where qty > c.region + region % 2 * 2)", "80", Some(4_000)),
+    ("select sum((select count(*) from o where qty = 1 or cust in (select at from item where at + 0 < c.id * 40))) from c where id < 4", "371", Some(25_000)),
+    ("select count(*) from c where 3 in (select qty from o where c.old_id in (select cust from item))", "148", None),
+    ("select count(*) from c where id <> all (select case when false then c.region else qty end from o)", "192", Some(800)),
+    // Constants of a subquery, and conditions that have one value.
+    ("select count(*) from (select 5 k from item where at = 1) s join c on c.id = s.k", "1", Some(10)),
+    ("select count(*) from o, c, (select 'y' t from item) s where s.t is null", "0", Some(0)),
+    ("select count(*), count(o.id) from o right join c on c.id = o.cust and 1 in (2, 3)", "200|0", Some(200)),
+    ("select count(*), count(k) from c left join (select 5 k from o) s on s.k = c.id", "799|600", Some(800)),
+    ("select count(*), count(k) from c full join (select 5 k from o) s on s.k = c.id where k is null", "199|0", Some(800)),
+    ("select count(*) from (select id from o where not exists (select from c)) s left join item i on i.o = s.id", "0", Some(300)),
+    ("select distinct on (1) true from o, item", "t", None),
+    ("select at from (select 0 z, at from item order by 1, 2 limit 1) s", "1", Some(100)),
+    ("select count(*) from (select k from (select 1 k from c) s group by rollup (k)) g where k is null", "1", None),
+    ("select count(*) from o, (select from c where region + 0 < 0) s", "0", Some(500)),
+    // A semi-join below a left join, and a subquery above a LIMIT.
+    ("select count(*) from c left join item i on i.at = c.id where c.id in (select at from item where at < 3)", "2", Some(30)),
+    ("select sum(v) from (select (select sum(at) from item where at <= c.id) v from c order by region, txt, id limit 2 offset 1) s", "11155", Some(600)),
     // Joins that hash their left side.
     ("select count(*), count(g) from c left join generate_series(1, 5000) g on g % 150 = c.old_id and g % 9 > c.region", "3338|3286", None),
     ("select count(*), sum(id) from c where exists (select from generate_series(1, 5000) g where g % 150 = c.old_id)", "148|11168", None),
@@ -123,6 +154,8 @@ async fn subqueries_and_joins_read_their_tables_a_bounded_number_of_times() {
         let plan = plan(&client, query).await;
         assert!(plan.contains(node), "{query}\n{plan}");
     }
+    let series = "select from generate_series(now() - interval '4 min', now(), '1 min')";
+    assert!(plan(&client, series).await.contains("rows=5 width"));
     let plan_of_constant = plan(&client, "select -2 from c, o order by 1 limit 4").await;
     assert!(!plan_of_constant.contains("Sort"), "{plan_of_constant}");
 
@@ -167,6 +200,9 @@ async fn subqueries_see_settings_that_change_between_rows() {
         // The body of a loop changes it. The loop may read some rows ahead.
         ("create function last_seen() returns int language plpgsql as $$ declare n int; begin for n in select (select current_setting('app.n')::int + 0 * count(*) from t where t.v <> w.g) from w loop perform set_config('app.n', (current_setting('app.n')::int + 1)::text, true); end loop; return n; end $$", ""),
         ("select last_seen() >= 50", "t"),
+        ("set app.n = '0'", ""),
+        ("create function last_hashed() returns int language plpgsql as $$ declare seen int; begin for seen in select (select max(n) from (select v, current_setting('app.n')::int n from t offset 0) s where s.v = w.id % 11) from w loop perform set_config('app.n', (current_setting('app.n')::int + 1)::text, true); end loop; return seen; end $$", ""),
+        ("select last_hashed() >= 50", "t"),
     ];
     check_cases(&client, CASES).await;
 }

@@ -1,0 +1,217 @@
+//! Turns an outer join into an inner join if a condition above it rejects the rows in which one
+//! side is NULL-extended, and moves semi-joins below the outer joins that remain.
+
+use functions::FunctionKind;
+
+use super::failures::may_fail_without_overflow;
+use super::sublinks::{uses_any_of, uses_outer};
+use crate::expression::{Expr, SubPlanKind};
+use crate::logical::{ColumnId, Join, Logical};
+use crate::plan::JoinKind;
+use crate::{tree, walk};
+
+/// Reduces the outer joins of a tree, before the rewrites that depend on the kind of a join.
+/// Predicate pushdown reduces more of them, by the conditions that it moves.
+pub fn reduce(node: &mut Logical) {
+    if has_outer_join(node) {
+        reduce_below(node, Vec::new());
+    }
+}
+
+fn has_outer_join(node: &mut Logical) -> bool {
+    matches!(node, Logical::Join(join) if join.kind != JoinKind::Inner)
+        || node.inputs_mut().into_iter().any(has_outer_join)
+}
+
+/// The parents of `node` drop each of its rows that has NULL in one of the columns `required`.
+fn reduce_below(node: &mut Logical, mut required: Vec<ColumnId>) {
+    limits::check();
+    if let Logical::Filter { input, conditions } = node {
+        required.extend(required_by(conditions));
+        reduce_below(input, required);
+    } else if let Logical::Project { input, items } = node {
+        for (id, value) in &*items {
+            if required.contains(id) && !may_reveal_errors(std::slice::from_ref(value)) {
+                required.extend(columns_for_which(value, becomes_null));
+            }
+        }
+        reduce_below(input, required);
+    } else if let Logical::Join(join) = node {
+        reduce_join(join, &|side| required.iter().any(|id| side.makes(*id)));
+        let own = required_by(&join.on);
+        let (left, right) = match join.kind {
+            JoinKind::Inner => ([&required[..], &own].concat(), [required, own].concat()),
+            JoinKind::Left => (required, own),
+            JoinKind::Right => (own, required),
+            JoinKind::Full | JoinKind::Semi | JoinKind::Anti | JoinKind::NullAwareAnti => {
+                (Vec::new(), Vec::new())
+            }
+        };
+        reduce_below(&mut join.left, left);
+        reduce_below(&mut join.right, right);
+    } else {
+        node.inputs_mut().into_iter().for_each(|input| reduce_below(input, Vec::new()));
+    }
+}
+
+/// Inner joins are reordered, so a condition could then fail for a row that an outer join omits.
+fn may_reveal_errors(terms: &[Expr]) -> bool {
+    terms.iter().any(|term| may_fail_without_overflow(term, &|_| true))
+}
+
+/// The columns that must not be NULL for the conditions to hold.
+fn required_by(terms: &[Expr]) -> Vec<ColumnId> {
+    if may_reveal_errors(terms) {
+        return Vec::new();
+    }
+    terms.iter().flat_map(|term| columns_for_which(term, rejects_nulls)).collect()
+}
+
+fn columns_for_which(
+    expr: &Expr,
+    test: fn(&Expr, &dyn Fn(ColumnId) -> bool) -> bool,
+) -> Vec<ColumnId> {
+    let mut used = Vec::new();
+    walk::columns(expr, &mut |id| used.push(id));
+    used.sort_unstable();
+    used.dedup();
+    used.retain(|column| test(expr, &|id| id == *column));
+    used
+}
+
+/// `rejects` tells whether the rows in which a side is NULL-extended are dropped above the join. A
+/// LEFT or RIGHT join then becomes an inner join. A FULL join becomes a LEFT or RIGHT join, or an
+/// inner join if this holds for both sides.
+fn reduce_join(join: &mut Join, rejects: &dyn Fn(&Logical) -> bool) {
+    let Join { kind, left, right, .. } = join;
+    if matches!(kind, JoinKind::Left | JoinKind::Full) && rejects(right) {
+        *kind = if *kind == JoinKind::Left { JoinKind::Inner } else { JoinKind::Right };
+    }
+    if matches!(kind, JoinKind::Right | JoinKind::Full) && rejects(left) {
+        *kind = if *kind == JoinKind::Right { JoinKind::Inner } else { JoinKind::Left };
+    }
+}
+
+/// Reduces a join by the `conditions` directly above it.
+pub(super) fn reduce_by_filter(join: &mut Join, conditions: &[Expr]) {
+    reduce_join(join, &|side| {
+        conditions.iter().any(|term| rejects_nulls(term, &|id| side.makes(id)))
+    });
+}
+
+/// Reduces the outer joins in the input `side` of a join that drops the rows for which its
+/// conditions `on` never hold.
+pub(super) fn reduce_by_join(side: &mut Logical, on: &[Expr]) {
+    limits::check();
+    if let Logical::Filter { input, .. } | Logical::Project { input, .. } = side {
+        return reduce_by_join(input, on);
+    }
+    let Logical::Join(join) = side else { return };
+    if may_reveal_errors(on) {
+        return;
+    }
+    reduce_by_filter(join, on);
+    if !matches!(join.kind, JoinKind::Right | JoinKind::Full) {
+        reduce_by_join(&mut join.left, on);
+    }
+    if matches!(join.kind, JoinKind::Inner | JoinKind::Right) {
+        reduce_by_join(&mut join.right, on);
+    }
+}
+
+/// Moves each semi- or anti-join below the outer joins whose nullable side it does not read, so
+/// that they join fewer rows.
+pub fn lower_semi_joins(node: &mut Logical) {
+    for input in node.inputs_mut() {
+        lower_semi_joins(input);
+    }
+    let mut node = node;
+    while exchange_with_outer_join(node)
+        && let Logical::Join(outer) = node
+    {
+        node = if outer.kind == JoinKind::Left { &mut outer.left } else { &mut outer.right };
+    }
+}
+
+fn exchange_with_outer_join(node: &mut Logical) -> bool {
+    let Logical::Join(filter) = node else { return false };
+    let Join { kind: JoinKind::Semi | JoinKind::Anti, left, right, on } = &mut **filter else {
+        return false;
+    };
+    let Logical::Join(outer) = left else { return false };
+    let Join { kind, left: first, right: second, on: outer_on } = &mut **outer;
+    let (preserved, nullable) = match kind {
+        JoinKind::Left => (first, second),
+        JoinKind::Right => (second, first),
+        _ => return false,
+    };
+    let is_nullable = |id| nullable.makes(id);
+    if on.iter().any(|term| uses_any_of(term, &is_nullable))
+        || uses_outer(right, &is_nullable)
+        || on.iter().chain(&*outer_on).any(walk::has_effects)
+        || tree::is_volatile(right)
+        || tree::is_volatile(nullable)
+    {
+        return false;
+    }
+    let is_left_join = *kind == JoinKind::Left;
+    let filtered = std::mem::replace(preserved, Logical::one_row());
+    let mut outer = std::mem::replace(left, filtered);
+    if let Logical::Join(join) = &mut outer {
+        std::mem::swap(if is_left_join { &mut join.left } else { &mut join.right }, node);
+    }
+    *node = outer;
+    true
+}
+
+/// Whether the condition cannot be true for a row in which all the columns selected by `of` are
+/// NULL.
+pub(super) fn rejects_nulls(term: &Expr, of: &dyn Fn(ColumnId) -> bool) -> bool {
+    limits::check();
+    match term {
+        Expr::And(terms) => terms.iter().any(|term| rejects_nulls(term, of)),
+        Expr::Or(terms) => terms.iter().all(|term| rejects_nulls(term, of)),
+        Expr::IsNull { operand, negated: true } => becomes_null(operand, of),
+        Expr::BooleanTest { operand, value: Some(_), negated: false } => becomes_null(operand, of),
+        Expr::AnyAll { operand, function, all: false, .. } => {
+            function.strict && becomes_null(operand, of)
+        }
+        Expr::InList { operand, list, negated, .. } => {
+            let is_null = |item: &Expr| becomes_null(item, of);
+            is_null(operand)
+                || if *negated { list.iter().any(is_null) } else { list.iter().all(is_null) }
+        }
+        Expr::SubPlan(plan) => {
+            matches!(&plan.kind, SubPlanKind::Quantified { left, tests, all: false, .. }
+                if left.iter().zip(tests).any(|(value, test)| test.strict && becomes_null(value, of)))
+        }
+        other => becomes_null(other, of),
+    }
+}
+
+/// Whether the expression is NULL whenever all the columns selected by `of` are NULL.
+pub(super) fn becomes_null(expr: &Expr, of: &dyn Fn(ColumnId) -> bool) -> bool {
+    limits::check();
+    match expr {
+        Expr::Column { index, .. } => of(*index),
+        Expr::Call(call) => {
+            call.function.strict
+                && call.function.kind == FunctionKind::Scalar
+                && call.arguments.iter().any(|argument| becomes_null(argument, of))
+        }
+        Expr::Cast(cast) => cast.path.is_strict() && becomes_null(&cast.operand, of),
+        Expr::Not(operand) => becomes_null(operand, of),
+        Expr::InList { operand, .. } | Expr::NullIf { left: operand, .. } => {
+            becomes_null(operand, of)
+        }
+        Expr::Case { branches, otherwise: None, .. } => {
+            branches.iter().all(|(condition, _)| rejects_nulls(condition, of))
+        }
+        Expr::And(terms) | Expr::Or(terms) | Expr::Coalesce { arguments: terms, .. } => {
+            terms.iter().all(|term| becomes_null(term, of))
+        }
+        // All other expressions may be non-NULL. This includes `x op ANY (array)`, which is false
+        // for an empty array even if `x` is NULL.
+        _ => false,
+    }
+}

@@ -1,0 +1,274 @@
+//! Folds the constants of a logical tree, and passes those of a subquery's select list up to the
+//! conditions and sort keys that use them.
+
+use functions::EvalContext;
+use types::{Datum, SqlType, oid};
+
+use super::failures::is_recoverable;
+use super::fold::{equality, fold, truth};
+use super::sublinks::uses_outer;
+use super::{booleans, disjunctions};
+use crate::expression::{ExecParameter, Expr, SubPlan};
+use crate::logical::{ColumnId, Join, Limit, Logical, Subquery};
+use crate::plan::{JoinKind, Operator};
+use crate::{tree, walk};
+
+/// The longest NOT IN list that is split into one condition for each item.
+const SPLIT_ITEMS_MAX: usize = 8;
+
+/// Folds the expressions of a tree and of its subqueries.
+pub fn fold_tree(
+    node: &mut Logical,
+    subqueries: &mut [Option<Subquery>],
+    context: &dyn EvalContext,
+) {
+    node.expressions_mut(&mut |expr| {
+        fold(expr, context);
+        if !subqueries.is_empty() && walk::has_subplan(expr) {
+            fold_subqueries(expr, subqueries, context);
+        }
+    });
+    if let Logical::Filter { conditions, .. } = node {
+        simplify_conjunction(conditions, context);
+    } else if let Logical::Join(join) = node {
+        simplify_conjunction(&mut join.on, context);
+    } else if let Logical::Table(table) = node {
+        booleans::normalize_terms(&mut table.filter);
+    }
+    for input in node.inputs_mut() {
+        fold_tree(input, subqueries, context);
+    }
+}
+
+fn fold_subqueries(
+    expr: &mut Expr,
+    subqueries: &mut [Option<Subquery>],
+    context: &dyn EvalContext,
+) {
+    if let Expr::SubPlan(plan) = expr
+        && let Operator::CteScan { id } = plan.plan.operator
+        && let Some(mut subquery) = subqueries[id].take()
+    {
+        fold_tree(&mut subquery.input, subqueries, context);
+        drop_unread_parameters(plan, &mut subquery.input);
+        subqueries[id] = Some(subquery);
+    }
+    walk::children_mut(expr, &mut |child| fold_subqueries(child, subqueries, context));
+}
+
+/// Drops the outer values that a folded subquery does not read, which may leave it uncorrelated.
+fn drop_unread_parameters(plan: &mut SubPlan, input: &mut Logical) {
+    fn reads(node: &mut Logical, slot: ExecParameter) -> bool {
+        let is_slot = |part: &Expr| matches!(part, Expr::ExecParameter { id, .. } if *id == slot);
+        let mut found = false;
+        node.expressions_mut(&mut |expr| found = found || walk::any(expr, &is_slot));
+        found || node.inputs_mut().into_iter().any(|input| reads(input, slot))
+    }
+    if !plan.is_volatile {
+        plan.parameters.retain(|(slot, value)| {
+            !matches!(value, Expr::Column { .. } | Expr::ExecParameter { .. })
+                || reads(input, *slot)
+        });
+    }
+}
+
+/// Simplifies the conditions of a filter or join: splits them at AND, normalizes their boolean
+/// structure, and factors common terms out of each OR.
+fn simplify_conjunction(terms: &mut Vec<Expr>, context: &dyn EvalContext) {
+    for term in std::mem::take(terms) {
+        walk::conjuncts(term, terms);
+    }
+    booleans::normalize_terms(terms);
+    for mut term in std::mem::take(terms) {
+        if replace_nulls(&mut term) | split_not_in(&mut term) {
+            fold(&mut term, context);
+        }
+        walk::conjuncts(term, terms);
+    }
+    if let Some(never) = terms.iter().position(|term| truth(term) == Some(Some(false))) {
+        *terms = vec![terms.swap_remove(never)];
+    }
+    disjunctions::factor(terms);
+}
+
+/// Replaces NULL with FALSE among the ANDs and ORs of a condition, which rejects a row for either.
+/// Returns whether there was one.
+fn replace_nulls(term: &mut Expr) -> bool {
+    limits::check();
+    if let Expr::And(parts) | Expr::Or(parts) = term {
+        return parts.iter_mut().fold(false, |found, part| replace_nulls(part) | found);
+    }
+    let is_null = truth(term) == Some(None);
+    if is_null {
+        *term = Expr::Constant { value: Datum::Bool(false), ty: SqlType::new(oid::BOOL) };
+    }
+    is_null
+}
+
+/// Turns `x NOT IN (a, b)` into `NOT x = a AND NOT x = b` if an item is a column, so that each
+/// part is tested as soon as its columns are known. Returns whether it did.
+fn split_not_in(term: &mut Expr) -> bool {
+    let Expr::InList { operand, list, equal, negated: true } = &*term else { return false };
+    let splits = list.len() <= SPLIT_ITEMS_MAX
+        && list.iter().any(|item| !walk::all_columns(item, &|_| false))
+        && is_recoverable(term)
+        && !walk::is_volatile(term);
+    if splits {
+        let differs = |item: &Expr| {
+            let call = equality(equal, (**operand).clone(), item.clone());
+            Expr::Not(Box::new(Expr::Call(Box::new(call))))
+        };
+        *term = Expr::And(list.iter().map(differs).collect());
+    }
+    splits
+}
+
+/// The output columns of a node that have the same value in all rows of one run, each with that value if
+/// it is a constant.
+type Fixed = Vec<(ColumnId, Option<Datum>)>;
+
+/// Replaces the columns that are constants with their values, and removes the sorting and grouping
+/// by columns that have one value. Returns the node's columns that have one value.
+pub fn propagate_constants(node: &mut Logical, context: &dyn EvalContext) -> Fixed {
+    if let Logical::Join(join) = node {
+        return propagate_through_join(join, context);
+    }
+    let inputs = node.inputs_mut().into_iter();
+    let mut fixed: Fixed = inputs.flat_map(|input| propagate_constants(input, context)).collect();
+    match node {
+        Logical::Filter { conditions, .. } => {
+            if conditions.iter_mut().fold(false, |any, term| fill(term, &fixed, context) | any) {
+                simplify_conjunction(conditions, context);
+            }
+        }
+        Logical::Project { input, items } => {
+            for (id, value) in items {
+                fill(value, &fixed, context);
+                fixed.extend(value_of(value, &fixed, input).map(|value| (*id, value)));
+            }
+        }
+        Logical::Aggregate(aggregation) => {
+            let keys = aggregation.keys.iter().enumerate();
+            let in_all_sets =
+                keys.filter(|(at, _)| aggregation.sets.iter().all(|set| set.contains(at)));
+            return in_all_sets
+                .filter_map(|(_, (id, key))| {
+                    Some((*id, value_of(key, &fixed, &aggregation.input)?))
+                })
+                .collect();
+        }
+        Logical::Sort { input, keys } => {
+            keys.retain(|key| value_of(&key.expression, &fixed, input).is_none());
+            if keys.is_empty() {
+                *node = std::mem::replace(&mut **input, Logical::one_row());
+            }
+        }
+        Logical::Distinct { input, columns } => {
+            fixed.retain(|column| columns.contains(&column.0));
+            let is_fixed = |id: &ColumnId| fixed.iter().any(|column| column.0 == *id);
+            if columns.iter().all(is_fixed) && !tree::is_volatile(input) {
+                *node = first_row(input);
+            }
+        }
+        Logical::DistinctOn { input, keys, .. } => {
+            if keys.iter().all(|key| value_of(key, &fixed, input).is_some())
+                && !tree::is_volatile(input)
+            {
+                *node = first_row(input);
+            }
+        }
+        Logical::Barrier { .. }
+        | Logical::ProjectSet { .. }
+        | Logical::Window { .. }
+        | Logical::Limit(_)
+        | Logical::Lock { .. } => {}
+        Logical::Values { .. }
+        | Logical::Table(_)
+        | Logical::Function { .. }
+        | Logical::Cte { .. }
+        | Logical::WorkingTable { .. }
+        | Logical::Join(_)
+        | Logical::SetOperation(_)
+        | Logical::Recursive(_) => fixed.clear(),
+    }
+    fixed
+}
+
+fn propagate_through_join(join: &mut Join, context: &dyn EvalContext) -> Fixed {
+    let Join { kind, left, right, on } = join;
+    let [of_left, mut of_right] =
+        [&mut *left, &mut *right].map(|side| propagate_constants(side, context));
+    // A LATERAL side runs for each left row, and only its constants are the same in all runs.
+    if of_right.iter().any(|column| column.1.is_none()) && uses_outer(right, &|id| left.makes(id)) {
+        of_right.retain(|column| column.1.is_some());
+    }
+    let (preserved, mut kept, other) = match kind {
+        JoinKind::Right => (&*right, of_right, of_left),
+        JoinKind::Inner | JoinKind::Left | JoinKind::Semi | JoinKind::Anti => {
+            (&*left, of_left, of_right)
+        }
+        // These joins need their equalities as they are.
+        JoinKind::Full | JoinKind::NullAwareAnti => return Vec::new(),
+    };
+    let mut has_changed = false;
+    for term in on.iter_mut() {
+        has_changed |= fill(term, &kept, context);
+        // A condition on the preserved side alone would be tested for every pair of rows.
+        if matches!(kind, JoinKind::Inner | JoinKind::Semi)
+            || walk::all_columns(term, &|id| !preserved.makes(id))
+        {
+            has_changed |= fill(term, &other, context);
+        }
+    }
+    if has_changed {
+        simplify_conjunction(on, context);
+    }
+    if *kind == JoinKind::Inner {
+        kept.extend(other);
+    }
+    kept
+}
+
+/// Replaces the constant columns in `expr` with their values. Returns whether there was one.
+fn fill(expr: &mut Expr, fixed: &Fixed, context: &dyn EvalContext) -> bool {
+    let mut has_changed = false;
+    if !fixed.is_empty() {
+        walk::replace(expr, &mut |part| {
+            let Expr::Column { index, ty } = part else { return None };
+            let value = fixed.iter().find(|column| column.0 == *index)?.1.clone()?;
+            has_changed = true;
+            Some(Expr::Constant { value, ty: *ty })
+        });
+    }
+    if has_changed {
+        fold(expr, context);
+    }
+    has_changed
+}
+
+/// Returns `Some` if the expression has the same value for all rows of `input`, with that value if
+/// it is a constant.
+fn value_of(expr: &Expr, fixed: &Fixed, input: &Logical) -> Option<Option<Datum>> {
+    let find = |id: ColumnId| fixed.iter().find(|column| column.0 == id);
+    if let Expr::Constant { value, .. } = expr {
+        return Some(Some(value.clone()));
+    }
+    if let Expr::Column { index, .. } = expr
+        && let Some((_, value)) = find(*index)
+    {
+        return Some(value.clone());
+    }
+    // A stable function may return another value after a setting has changed.
+    let reads_setting = |part: &Expr| matches!(part, Expr::Call(call) if call.function.volatility != functions::Volatility::Immutable);
+    let is_fixed = walk::all_columns(expr, &|id| find(id).is_some() || !input.makes(id))
+        && !walk::has_effects(expr)
+        && !walk::has_subplan(expr)
+        && !walk::any(expr, &reads_setting);
+    is_fixed.then_some(None)
+}
+
+fn first_row(input: &mut Logical) -> Logical {
+    let input = std::mem::replace(input, Logical::one_row());
+    let limit = Some(Expr::Constant { value: Datum::Int8(1), ty: SqlType::new(oid::INT8) });
+    Logical::Limit(Box::new(Limit { input, limit, offset: None, with_ties: None }))
+}
