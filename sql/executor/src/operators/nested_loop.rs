@@ -72,8 +72,17 @@ impl RightSide {
             // Before the first left row, only a right side that is the cheaper one is read.
             && (!self.is_fresh || join.right.estimate.total_cost < join.left.estimate.total_cost)
         {
+            let is_early = self.is_fresh;
             self.start(join, &Row::new(), context)?;
-            self.has_rows = Some(self.next(join, context)?.is_some());
+            self.has_rows = Some(match self.next(join, context).map(|row| row.is_some()) {
+                // Bad data on the right side is an error only if the left side has a row.
+                Err(error) if is_early && matches!(&error.sqlstate()[..2], "21" | "22" | "P0") => {
+                    self.input = Input::new(&join.right);
+                    self.is_fresh = true;
+                    true
+                }
+                found => found?,
+            });
         }
         Ok(self.has_rows == Some(false))
     }

@@ -206,3 +206,16 @@ async fn subqueries_see_settings_that_change_between_rows() {
     ];
     check_cases(&client, CASES).await;
 }
+
+#[tokio::test]
+async fn bad_data_on_one_side_of_a_join_is_no_error_if_the_other_side_is_empty() {
+    let server = Server::start(Options::default());
+    #[rustfmt::skip]
+    const CASES: &[(&str, &str)] = &[
+        ("create table g as select i id, i % 11 v from generate_series(1, 300) i", ""),
+        ("create table b (id int primary key, s text); insert into b values (1, '1'), (2, 'x'); analyze", ""),
+        ("select count(*) from g, b where g.v = 99 and b.s::int > 0", "0"),
+        ("select count(*) from g, b where g.v = 9 and b.s::int > 0", "ERROR 22P02"),
+    ];
+    check_cases(&connect(&server).await, CASES).await;
+}
