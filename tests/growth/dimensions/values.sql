@@ -7,7 +7,9 @@ INSERT INTO records
 SELECT g, jsonb_object_agg('key' || i, jsonb_build_object('n', i, 'hash', md5(g || ' ' || i))),
     string_agg('word' || i || ':' || i % 1000 + 1, ' ')::tsvector, array_agg(i)
 FROM generate_series(1, 20) g, generate_series(1, :size / 64) i GROUP BY g;
-ANALYZE pages, records;
+CREATE TABLE articles (id int PRIMARY KEY, hits int NOT NULL, body text NOT NULL);
+INSERT INTO articles SELECT id, hits, repeat(body, 4) || repeat('x', 8192) FROM pages;
+ANALYZE pages, records, articles;
 -- small columns by key
 SELECT title, hits FROM pages WHERE id = $(int4:7);
 -- small columns of all rows
@@ -40,5 +42,7 @@ SELECT sum(numbers[3]), sum(cardinality(numbers)) FROM records;
 SELECT count(*) FROM records WHERE 0 = ANY (numbers);
 -- delete by key
 DELETE FROM pages WHERE id = $(int4:7);
--- counters beside large values [commits]
+-- counters beside values that are stored apart [commits]
+UPDATE articles SET hits = hits + 1;
+-- counters beside large values [commits] [benchmark]
 UPDATE pages SET hits = hits + 1;
