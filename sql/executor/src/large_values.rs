@@ -28,8 +28,9 @@ pub(crate) use self::cursor::ScanTests;
 use crate::context::read_error;
 use crate::rows::RowCodec;
 
-/// A value is stored apart if its stored form is longer.
-pub const INLINE_BYTES_MAX: Threshold = Threshold::new(8 << 10, 1..=32);
+/// A value is stored apart if its stored form is longer. All nodes must agree on this, because an
+/// update looks for records only beside large values.
+pub const INLINE_BYTES_MAX: usize = 8 << 10;
 /// The size of the values that are read with one request, unless a single row has more.
 const REQUEST_BYTES: Threshold = Threshold::new(4 << 20, 16..=1_024);
 const COLUMN_BYTES: usize = size_of::<u16>();
@@ -69,7 +70,7 @@ pub(crate) struct Separated {
 impl Separated {
     /// Finds the values of an ordinary encoded row that belong in records.
     pub fn of(codec: &RowCodec, row_key: &[u8], row: &[u8]) -> SqlResult<Separated> {
-        let (mut found, most) = (Separated::default(), INLINE_BYTES_MAX.get());
+        let (mut found, most) = (Separated::default(), INLINE_BYTES_MAX);
         if row.len() <= most || row_key.len() + COLUMN_BYTES > MAXIMUM_ENCODED_KEY_BYTES {
             return Ok(found);
         }

@@ -50,6 +50,11 @@ pub(super) fn is_row(key: &[u8]) -> bool {
     table_of(key).is_some_and(|table| key.starts_with(&prefix(table, PRIMARY_INDEX)))
 }
 
+/// Whether `key` is that of a value which is stored apart from its row.
+pub(super) fn is_large_value(key: &[u8]) -> bool {
+    key.get(4..PREFIX_BYTES) == Some(&protocol::key::LARGE_VALUE_INDEX.to_be_bytes())
+}
+
 /// Divides a transaction's writes and locks into chunks for undo blocks and for redo blocks.
 pub(super) struct Classifier<'a, I: Iterator> {
     storage: &'a dyn ReadStorage,

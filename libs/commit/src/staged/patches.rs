@@ -19,7 +19,7 @@ use protocol::storage::{ReadError, ReadStorage};
 use protocol::transaction::ConflictClass::{Exclusive, NonKeyUpdate};
 
 use crate::claim::Claim;
-use crate::staged::inserts::{LOOKUP_KEYS, is_row};
+use crate::staged::inserts::{LOOKUP_KEYS, is_large_value, is_row};
 
 const WHOLE_ROW: u8 = 0;
 /// A shorter row is staged whole, and its old version is not read.
@@ -53,7 +53,8 @@ pub fn encode_all(
     reads_all: bool,
 ) -> Result<OldRows, ReadError> {
     let is_read = |claim: &Claim| {
-        patchable_row(claim).is_some() || reads_all && claim.write.is_some() && is_row(&claim.key)
+        let may_be_large = is_row(&claim.key) || is_large_value(&claim.key);
+        patchable_row(claim).is_some() || reads_all && claim.write.is_some() && may_be_large
     };
     let (mut encoded, mut ranges, mut sizes) = (Vec::new(), Vec::new(), Vec::new());
     let (mut rest, mut count, mut largest) = (&*claims, 1, 1);
