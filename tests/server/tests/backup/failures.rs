@@ -94,7 +94,7 @@ async fn fill_the_store() {
     sql(&node, "create table t as select 0 as n, '' as v").await;
     let before = archived(&node).await;
     let filler = disk.fill(0);
-    let write = "update t set n = n + 1, v = repeat(md5('x'), 1 << 15)";
+    let write = "update t set n = n + 1, v = repeat(md5(n::text), 1 << 15)";
     for _ in 0..10 {
         sql(&node, write).await;
     }

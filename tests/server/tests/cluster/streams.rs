@@ -135,7 +135,7 @@ async fn gateway_invalidates_a_slot_whose_entries_the_voters_have_trimmed() {
     retry(gateway, "create table if not exists wide as select '' pad").await;
     retry(gateway, "select pg_create_logical_replication_slot('s', 'test_decoding')").await;
     let is_lost = || async {
-        retry(gateway, "update wide set pad = repeat('x', 1 << 20)").await;
+        retry(gateway, "update wide set pad = repeat('x', 1 << 20) || random()").await;
         (retry(gateway, "select wal_status from pg_replication_slots").await == ["lost"])
             .then_some(())
     };
@@ -170,7 +170,8 @@ async fn former_voter_removes_its_log_resyncs_behind_the_trimmed_one_and_votes_a
     let others = || servers.iter().enumerate().filter(|(index, _)| *index != former);
     let segments: Vec<PathBuf> = others().map(|(_, server)| oldest_segment(server)).collect();
     let is_trimmed = || async {
-        retry(&servers[2], "update t set n = -1; update wide set pad = repeat('x', 4 << 20)").await;
+        let write = "update t set n = -1; update wide set pad = repeat('x', 4 << 20) || random()";
+        retry(&servers[2], write).await;
         segments.iter().all(|segment| !segment.exists()).then_some(())
     };
     assert!(poll_async(PLACED_LIMIT, is_trimmed).await.is_some(), "{segments:?}");

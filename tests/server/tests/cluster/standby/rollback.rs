@@ -66,7 +66,7 @@ async fn diverged_standby_keeps_its_rows_after_journal_trimming() {
     global::wait_status(&standby, has_diverged);
     standby.kill();
 
-    let rewrite = "insert into churn values (1, repeat('c', 1000000)) on conflict (id) do update set v = excluded.v";
+    let rewrite = "insert into churn values (1, repeat('c', 1000000) || random()) on conflict (id) do update set v = excluded.v";
     // Restart the primary halfway through the writes. Each start begins a new, small WAL segment,
     // so the test can exceed the journal's retention limit without filling a large segment.
     for round in 0..20 {

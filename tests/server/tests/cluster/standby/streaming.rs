@@ -136,7 +136,7 @@ async fn standby_reseeds_if_the_entries_it_needs_were_trimmed() {
     .await;
     let mut standby = global::standby(&primary, small());
     standby.kill();
-    let rewrite = "insert into churn values (1, repeat('c', 1000000)) on conflict (id) do update set v = excluded.v";
+    let rewrite = "insert into churn values (1, repeat('c', 1000000) || random()) on conflict (id) do update set v = excluded.v";
     // Restart the primary halfway. Each start begins a new, small WAL segment, so the test can
     // exceed the retention limit without filling a large segment.
     for round in 0..20 {
