@@ -34,6 +34,14 @@ groups:
           summary: A journal has no leader, and commits to its shard fail.
           runbook_url: docs/operating/troubleshooting.md#lost-quorum
 
+      - alert: QuorateRowsUnreachable
+        expr: quorate_cluster_unreachable_slots > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: Some rows have no reachable copy, and scans fail.
+          runbook_url: docs/operating/troubleshooting.md#missing-rows
+
       - alert: QuorateDiskLow
         expr: quorate_disk_free_bytes / quorate_disk_size_bytes < 0.15 or quorate_disk_free_bytes < 2 * quorate_disk_reserve_bytes
         for: 10m

@@ -130,6 +130,19 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'quorate_cluster_unreachable_slots{instance="good"}', values: 0+0x19 51}
+      - {series: 'quorate_cluster_unreachable_slots{instance="bad"}', values: 51+0x30}
+    alert_rule_test:
+      - alertname: QuorateRowsUnreachable
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: critical}
+            exp_annotations:
+              summary: Some rows have no reachable copy, and scans fail.
+              runbook_url: docs/operating/troubleshooting.md#missing-rows
+
+  - interval: 1m
+    input_series:
       - {series: 'quorate_storage_corrupt{instance="good"}', values: 0+0x30}
       - {series: 'quorate_storage_corrupt{instance="bad"}', values: 0+0x19 1}
     alert_rule_test:

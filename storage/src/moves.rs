@@ -9,6 +9,7 @@
 //! 3. The page, the cursor and the watermark are written in one batch.
 //! 4. A page has the old versions of its rows too, back to the donor's horizon. After the last page,
 //!    the slots can be read from `since` on: the latest timestamp at which a page's history begins.
+//!    A row with too many versions ends its page, and the rest are copied first, as a [`RowHistory`].
 //! 5. A dropped slot is refused at once and deleted in steps. It cannot be gained until that is done.
 //!
 //! # A worked example, with a crash
@@ -23,6 +24,7 @@
 
 pub(crate) mod deletion;
 pub(crate) mod donor;
+mod history;
 #[cfg(test)]
 mod model;
 pub(crate) mod receiver;
@@ -34,6 +36,7 @@ use protocol::Timestamp;
 use protocol::slots::SlotSet;
 use serde::{Deserialize, Serialize};
 
+pub use self::history::RowHistory;
 use crate::engine::EngineError;
 
 /// Asks a donor for the next rows of `slots`.
@@ -58,6 +61,10 @@ pub struct SlotPage {
     next: Option<Bytes>,
     /// The page has every version that a read at this timestamp or later needs.
     since: Timestamp,
+    /// Set if the last row lacks some of its old versions: what `since` would be with them. It is sent
+    /// after the page.
+    #[serde(skip)]
+    pub uncut_since: Option<Timestamp>,
 }
 
 /// Why a page was not stored.

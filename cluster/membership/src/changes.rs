@@ -15,8 +15,8 @@ use crate::disk::forwarding;
 use crate::member::Context;
 use crate::view::{self, MembershipSnapshot};
 use crate::{
-    ChangeError, ClusterSettings, Command, NodeRecord, NodeState, PlacementMode, commands, placer,
-    recovery, replacement,
+    ChangeError, ClusterSettings, Command, Divide, NodeRecord, NodeState, PlacementMode, commands,
+    placer, recovery, replacement,
 };
 
 /// How long a change is retried across conflicts and elections.
@@ -120,6 +120,12 @@ impl MembershipChanges {
             let reason = "automatic placement needs cluster version 3; finish the upgrade first";
             return Err(ChangeError::Refused(reason.to_owned()));
         }
+        if matches!(command, Command::Set { divide, copies, .. } if divide.is_some() || copies.is_some())
+            && !membership.version().has(Feature::WholeCopies)
+        {
+            let reason = "--divide and --copies need cluster version 4; finish the upgrade first";
+            return Err(ChangeError::Refused(reason.to_owned()));
+        }
         if let Command::Recover { lost } = command {
             // Declaring nodes lost cannot be undone, so validate the command first.
             commands::decide(&membership.snapshot(), command, is_reachable)?;
@@ -165,8 +171,12 @@ impl MembershipChanges {
     /// state is kept.
     ///
     /// When this completes a join, it also decommissions the earlier nodes that had this node's
-    /// address, and returns their ids.
-    pub(crate) async fn register(&self, own: &NodeRecord) -> Result<Vec<u32>, ChangeError> {
+    /// address, and returns their ids. A new cluster gets the setting `divide`.
+    pub(crate) async fn register(
+        &self,
+        own: &NodeRecord,
+        divide: Divide,
+    ) -> Result<Vec<u32>, ChangeError> {
         let answers = |node: u32| self.context.heartbeats.last_response(node).is_some();
         self.transact(|snapshot| {
             let known = snapshot.nodes.iter().find(|record| record.node == own.node);
@@ -196,7 +206,11 @@ impl MembershipChanges {
             let version = self.context.membership.version();
             if snapshot.nodes.is_empty() && version.has(Feature::AutomaticPlacement) {
                 let placement = PlacementMode::Auto;
-                writes.push(ClusterSettings { placement, ..snapshot.settings.clone() }.write());
+                let mut settings = ClusterSettings { placement, ..snapshot.settings.clone() };
+                if version.has(Feature::WholeCopies) {
+                    settings.division.mode = divide;
+                }
+                writes.push(settings.write());
             } else if !replaced.is_empty() || !is_current && wanted.held != listed {
                 writes.push(snapshot.settings.write());
             }

@@ -15,8 +15,9 @@ use protocol::transaction::Write;
 use serde::{Deserialize, Serialize};
 
 use crate::fault_tolerance::minimum_replicas;
-use crate::view::MembershipSnapshot;
-use crate::{ChangeError, NodeRecord, NodeState, PlacementMode};
+use crate::placer::Reasons;
+use crate::view::{MembershipSnapshot, NODES_MAX};
+use crate::{ChangeError, Divide, NodeRecord, NodeState, PlacementMode};
 
 /// The allowed numbers of voters per journal. Six is the only even number, and is meant for two
 /// voters in each of three zones.
@@ -45,6 +46,9 @@ pub enum Command {
         journal_replicas: Option<u32>,
         leader_regions: Option<Vec<String>>,
         placement: Option<PlacementMode>,
+        divide: Option<Divide>,
+        /// Zero stands for the number of voters.
+        copies: Option<u32>,
     },
 }
 
@@ -77,7 +81,7 @@ pub(crate) fn decide(
             decommission(snapshot, nodes, *force, is_reachable)?
         }
         Command::Recover { lost } => decommission(snapshot, lost, true, is_reachable)?,
-        Command::Set { journal_replicas, leader_regions, placement } => {
+        Command::Set { journal_replicas, leader_regions, placement, divide, copies } => {
             let is_leaving = |one: &&NodeRecord| one.is_placed() && one.state == NodeState::Leaving;
             if let Some(NodeRecord { node, .. }) = snapshot.present().find(is_leaving)
                 && settings.is_automatic()
@@ -88,6 +92,17 @@ pub(crate) fn decide(
                 )));
             }
             settings.placement = placement.unwrap_or(settings.placement);
+            if let Some(mode) = *divide {
+                (settings.division.mode, settings.division.reasons) = (mode, Reasons::default());
+            }
+            if let Some(copies) = *copies {
+                if copies == 1 || copies as usize > NODES_MAX {
+                    return Err(refused(format!(
+                        "rows have 2 to {NODES_MAX} copies, not {copies}"
+                    )));
+                }
+                settings.division.copies = Some(copies).filter(|copies| *copies > 0);
+            }
             if let Some(replicas) = journal_replicas {
                 if !REPLICAS.contains(replicas) {
                     return Err(refused(format!("journals have 3, 5 or 6 voters, not {replicas}")));
@@ -110,6 +125,7 @@ pub(crate) fn decide(
             if !settings.is_automatic() {
                 // Copies that have begun are finished, but no further slot is dropped.
                 settings.voters.clear();
+                settings.division.reasons = Reasons::default();
                 let placed = snapshot.present().filter(|record| record.assigned.is_some());
                 writes
                     .extend(placed.map(|one| NodeRecord { assigned: None, ..one.clone() }.write()));
@@ -285,7 +301,13 @@ mod tests {
         six.nodes[3..5].iter_mut().for_each(|record| record.wanted = Some(SlotSet::NONE));
         assert!(after(&six, &leave, 6).is_err(), "the only copy of some rows is unreachable");
         let placement = Some(PlacementMode::Manual);
-        let manual = Command::Set { journal_replicas: None, leader_regions: None, placement };
+        let manual = Command::Set {
+            journal_replicas: None,
+            leader_regions: None,
+            placement,
+            divide: None,
+            copies: None,
+        };
         assert!(after(&six, &manual, 0).is_ok());
         six.nodes[3].state = NodeState::Leaving;
         assert!(after(&six, &manual, 0).is_err_and(|reason| reason.contains("node 4 is leaving")));
@@ -308,6 +330,8 @@ mod tests {
             journal_replicas: replicas,
             leader_regions: regions.map(|region| vec![region.to_owned()]),
             placement: None,
+            divide: None,
+            copies: None,
         };
         let mut snapshot = snapshot(&[NodeState::Member]);
         snapshot.nodes[0].locality.region = "eu".to_owned();
@@ -315,6 +339,15 @@ mod tests {
         let (writes, _) = decide(&snapshot, &set(Some(6), None), reachable).expect("set");
         let row = writes[0].value.as_deref().and_then(ClusterSettings::decode).expect("settings");
         assert_eq!((row.journal_replicas, row.leader_regions.len()), (6, 0));
+        assert_eq!(row.copies(), 6);
+        let copies = |copies| {
+            let (journal_replicas, leader_regions, placement, divide) = Default::default();
+            let set = Command::Set { journal_replicas, leader_regions, placement, divide, copies };
+            let (writes, _) = decide(&snapshot, &set, reachable).ok()?;
+            let row = ClusterSettings::decode(writes.first()?.value.as_deref()?)?;
+            Some((row.journal_replicas, row.copies()))
+        };
+        assert_eq!([1, 4, 65].map(Some).map(copies), [None, Some((3, 4)), None]);
         assert!(decide(&snapshot, &set(Some(4), None), reachable).is_err());
         assert!(decide(&snapshot, &set(None, Some("mars")), reachable).is_err());
         assert!(decide(&snapshot, &set(None, Some("eu")), reachable).is_ok());

@@ -24,6 +24,11 @@ pub fn minimum_wanted_replicas(nodes: &[NodeRecord]) -> usize {
     fewest_copies(joined.map(NodeRecord::wanted_slots))
 }
 
+/// The slots that none of `nodes` can serve.
+pub fn slots_missing_from<'a>(nodes: impl IntoIterator<Item = &'a NodeRecord>) -> SlotSet {
+    nodes.into_iter().fold(SlotSet::ALL, |rest, one| rest - one.held_slots())
+}
+
 fn fewest_copies(sets: impl Iterator<Item = SlotSet>) -> usize {
     let sets: Vec<SlotSet> = sets.collect();
     let copies = |slot| sets.iter().filter(|one| one.contains(slot)).count();

@@ -11,8 +11,9 @@
 //! | its watermark | avoiding lagging replicas |
 //! | its view of the polling node's membership state | telling the polling node that it is being drained, even if its disk cannot apply that change |
 //! | the size of its storage, and how many slots its disk can hold | [placing slots](crate::placer) |
+//! | its write load | deciding whether to divide the rows |
 //!
-//! The last four items follow the [`Heartbeat`] as trailing bytes, which older releases neither
+//! The last five items follow the [`Heartbeat`] as trailing bytes, which older releases neither
 //! send nor read.
 
 use std::collections::BTreeMap;
@@ -36,7 +37,7 @@ use crate::clocks::ClockSync;
 use crate::disk::DiskHealth;
 use crate::disk::detector::DiskReport;
 use crate::placement::write_locality::WriteLocality;
-use crate::placer::Space;
+use crate::placer::{Load, LoadMeter, Space};
 use crate::{Membership, NodeRecord, NodeState, wire};
 
 /// The interval between heartbeat rounds, and the timeout of a heartbeat request.
@@ -62,14 +63,19 @@ pub(crate) struct Progress {
     pub caller_state: Option<NodeState>,
 }
 
+type Decoded = (Heartbeat, Option<Progress>, Option<Space>, Option<Load>);
+
 /// Decodes a heartbeat response. Undecodable trailing fields are ignored, because the response
 /// still proves that the node is alive.
-fn decode(body: &[u8]) -> Option<(Heartbeat, Option<Progress>, Option<Space>)> {
+fn decode(body: &[u8]) -> Option<Decoded> {
     let (heartbeat, mut trailing) = wire::decode_prefix(body).ok()?;
     let Ok(progress) = wire::take_optional(&mut trailing) else {
-        return Some((heartbeat, None, None));
+        return Some((heartbeat, None, None, None));
     };
-    Some((heartbeat, progress, wire::take_optional(&mut trailing).unwrap_or_default()))
+    let Ok(space) = wire::take_optional(&mut trailing) else {
+        return Some((heartbeat, progress, None, None));
+    };
+    Some((heartbeat, progress, space, wire::take_optional(&mut trailing).unwrap_or_default()))
 }
 
 /// A heartbeat with its measured round trip.
@@ -85,6 +91,7 @@ pub struct HeartbeatResponse {
     /// them.
     pub(crate) progress: Option<Progress>,
     pub(crate) space: Option<Space>,
+    pub(crate) load: Option<Load>,
 }
 
 /// Sends and answers heartbeats.
@@ -95,6 +102,7 @@ pub struct Heartbeats {
     storage: Arc<Storage>,
     disk: Mutex<DiskReport>,
     space: Mutex<Option<Space>>,
+    pub(crate) meter: Arc<LoadMeter>,
     /// Whether this node is fully running. False while it starts or stops.
     is_in_service: AtomicBool,
     rounds: AtomicU64,
@@ -124,6 +132,7 @@ impl Heartbeats {
             storage,
             disk: Mutex::default(),
             space: Mutex::default(),
+            meter: Arc::default(),
             is_in_service: AtomicBool::new(false),
             rounds: AtomicU64::new(0),
             changed_at: AtomicU64::new(0),
@@ -151,6 +160,7 @@ impl Heartbeats {
                 is_lagging: false,
                 progress,
                 space: *self.space.lock(),
+                load: self.meter.load(),
             });
         }
         self.responses.lock().get(&node).copied()
@@ -224,14 +234,14 @@ impl Heartbeats {
         self.membership.connect(Route { class: Class::Journal, ..route });
         let begun = Instant::now();
         let body = self.network.request(route, wire::encode(&()), INTERVAL).await.ok()?;
-        let (heartbeat, progress, space) = decode(&body)?;
+        let (heartbeat, progress, space, load) = decode(&body)?;
         let round_trip = begun.elapsed();
         let is_lagging = progress.is_some_and(|progress| {
             progress.watermark < applied || progress.disk.health == DiskHealth::Stalled
         });
         Some((
             u32::try_from(node).ok()?,
-            HeartbeatResponse { heartbeat, round_trip, is_lagging, progress, space },
+            HeartbeatResponse { heartbeat, round_trip, is_lagging, progress, space, load },
         ))
     }
 
@@ -298,8 +308,8 @@ impl Heartbeats {
 
 impl Service for Heartbeats {
     fn request(&self, caller: Caller, _body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
-        let space = *self.space.lock();
-        let body = wire::encode(&(self.own(), Some(self.progress(caller.node)), space));
+        let (space, load) = (*self.space.lock(), self.meter.load());
+        let body = wire::encode(&(self.own(), Some(self.progress(caller.node)), space, load));
         Box::pin(std::future::ready(Ok(body)))
     }
 }
@@ -320,7 +330,7 @@ mod tests {
         let progress = Progress { disk, watermark: Timestamp(9), caller_state: None };
         let (old, new) = (wire::encode(&heartbeat), wire::encode(&(heartbeat, Some(progress))));
         assert_eq!(new[old.len()..], [1, 3, 1, 2, 0, 9, 0], "the encoding must not change");
-        let read = |body: &[u8]| decode(body).map(|(one, progress, _)| (one.commits, progress));
+        let read = |body: &[u8]| decode(body).map(|(one, progress, ..)| (one.commits, progress));
         assert_eq!(read(&old), Some((7, None)));
         assert_eq!(read(&new), Some((7, Some(progress))));
         assert_eq!(read(&new[..new.len() - 1]), Some((7, None)));
@@ -328,6 +338,11 @@ mod tests {
         let space = Some(Space { stored_bytes: 5, capacity: Some(3) });
         let newest = wire::encode(&(heartbeat, Some(progress), space));
         assert_eq!(newest[new.len()..], [1, 5, 1, 3], "the encoding must not change");
-        assert_eq!(decode(&newest).and_then(|(.., space)| space), space);
+        let trailing = |body: &[u8]| decode(body).map(|(.., space, load)| (space, load));
+        assert_eq!(trailing(&newest), Some((space, None)));
+        let load = Some(Load { apply_percent: 4, bytes_per_second: 6 });
+        let with_load = wire::encode(&(heartbeat, Some(progress), space, load));
+        assert_eq!(with_load[newest.len()..], [1, 4, 6], "the encoding must not change");
+        assert_eq!(trailing(&with_load), Some((space, load)));
     }
 }

@@ -89,6 +89,11 @@ pub trait Hooks: Send + Sync {
         normal
     }
 
+    /// Whether a gain copies the old versions that do not fit into a page, as from cluster version 4 on.
+    fn pages_history(&self) -> bool {
+        true
+    }
+
     fn mutation(&self) -> Option<Mutation> {
         None
     }

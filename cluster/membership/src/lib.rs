@@ -77,6 +77,7 @@ pub use error::{ChangeError, FailureSignal, NodeError};
 pub use identity::Identity;
 pub use member::Member;
 pub use placement::wanted_voters;
+pub use placer::Divide;
 pub use platform::Platform;
 pub use record::{ClusterSettings, Locality, NodeRecord, NodeState, PlacementMode, Role};
 pub use view::Membership;

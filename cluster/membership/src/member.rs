@@ -45,7 +45,8 @@ use crate::quorum::QuorumMonitor;
 use crate::remote_reads::RemoteReplicas;
 use crate::resync::Resync;
 use crate::{
-    ChangeError, FailureSignal, Identity, Locality, Membership, NodeError, NodeState, Platform,
+    ChangeError, Divide, FailureSignal, Identity, Locality, Membership, NodeError, NodeState,
+    Platform,
 };
 
 /// How long the node of a single-node cluster may take to replay its journals at startup.
@@ -92,6 +93,8 @@ pub struct MemberConfig {
     pub repair_after: Duration,
     /// How long a node may be unresponsive before its slots are copied to other nodes.
     pub copy_after: Duration,
+    /// The setting for a cluster that this node creates.
+    pub divide: Divide,
     pub is_ephemeral: bool,
     pub finalize_after: Option<Duration>,
     pub max_journal_retention: Option<u64>,
@@ -109,6 +112,7 @@ pub enum Opened {
 /// The handles that this crate's services share.
 pub(crate) struct Context {
     pub shards: ShardMap,
+    pub home_regions: Vec<String>,
     pub storage: Arc<Storage>,
     pub journals: Arc<Journals>,
     pub membership: Arc<Membership>,
@@ -154,6 +158,7 @@ pub struct Member {
     disk: Arc<DiskMonitor>,
     clock_sync: Option<Arc<ClockSync>>,
     is_ephemeral: bool,
+    divide: Divide,
     network: Network,
     failure: FailureSignal,
     mover_started: Once,
@@ -289,7 +294,7 @@ impl Member {
             own.locality = known.locality;
         }
         let replaced = loop {
-            let error = match self.changes.register(&own).await {
+            let error = match self.changes.register(&own, self.divide).await {
                 Ok(replaced) => break replaced,
                 Err(error) => error,
             };

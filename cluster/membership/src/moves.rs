@@ -21,12 +21,13 @@ mod service;
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use protocol::paging::RemoteReadError;
 use protocol::slots::{HeldSlots, SlotSet};
 use protocol::storage::{ReadError, ReadStorage};
 use protocol::threshold::Threshold;
 use protocol::{Feature, ServiceId, Timestamp};
-use storage::moves::{PageError, PageRequest, SlotPage};
+use storage::moves::{PageError, PageRequest, RowHistory, SlotPage};
 use storage::{Slots, Storage};
 use tokio::time::{Instant, sleep, timeout};
 use transport::{Class, Route};
@@ -131,12 +132,14 @@ pub(crate) struct Mover {
     context: Arc<Context>,
     changes: Arc<MembershipChanges>,
     replicas: RemoteReplicas,
+    /// The last long history that was copied. Its page may have gone out of date meanwhile.
+    copied_history: Mutex<Option<RowHistory>>,
 }
 
 impl Mover {
     pub fn new(context: Arc<Context>, changes: Arc<MembershipChanges>) -> Mover {
         let replicas = RemoteReplicas::new(context.membership.clone(), context.heartbeats.clone());
-        Mover { context, changes, replicas }
+        Mover { context, changes, replicas, copied_history: Mutex::default() }
     }
 
     /// Runs until the process ends. Start it once, after the node has registered.
@@ -255,7 +258,7 @@ impl Mover {
 
     /// Copies slots from one donor, until they are complete or the turn is over.
     async fn copy(&self) -> Result<(), String> {
-        let Context { storage, platform, .. } = &*self.context;
+        let storage = &self.context.storage;
         let groups: Vec<SlotSet> = storage.slots().gains().collect();
         if groups.is_empty() {
             return Ok(());
@@ -266,9 +269,7 @@ impl Mover {
         self.pass_filtered_commits().await?;
         let turn = Instant::now();
         while turn.elapsed() < TURN && storage.slots().gaining().includes(slots) {
-            if matches!(platform.free_space(), FreeSpace::BelowReserve) {
-                return Err("the disk is full".to_owned());
-            }
+            self.check_space()?;
             let pause = match storage.is_congested() {
                 true => RETRY_INTERVAL,
                 false => self.copy_page(donor, slots).await?,
@@ -279,6 +280,13 @@ impl Mover {
             tracing::info!(donor, slots = slots.len(), "copied slots");
         }
         Ok(())
+    }
+
+    fn check_space(&self) -> Result<(), String> {
+        match self.context.platform.free_space() {
+            FreeSpace::BelowReserve => Err("the disk is full".to_owned()),
+            _ => Ok(()),
+        }
     }
 
     /// Waits until all later commits arrive with the rows of the slots that are being gained.
@@ -302,7 +310,16 @@ impl Mover {
         let request = self.on_disk(request).await?;
         self.context.hooks.observe(Event::PageRequested { slots, tau: request.tau });
         let avoid = |_: &String| self.replicas.avoid(donor, FAILURE_PENALTY);
-        let page = self.fetch(donor, &request).await.inspect_err(avoid)?;
+        let answer = self.fetch(donor, &request).await.inspect_err(avoid)?;
+        let mut page =
+            answer.map_err(|error| format!("node {donor}: {error}")).inspect_err(avoid)?;
+        if let Some(history) = RowHistory::missing_from(&page)
+            && self.context.hooks.pages_history()
+        {
+            let history = self.copy_history(donor, &request, history).await.inspect_err(avoid)?;
+            history.complete(&mut page);
+            *self.copied_history.lock() = Some(history);
+        }
         let hooks = self.context.hooks.clone();
         let store = move |storage: &Storage| {
             storage.store_page(&request, page).inspect_err(|error| {
@@ -315,8 +332,44 @@ impl Mover {
         Ok(pause_after(begun.elapsed().saturating_sub(round_trip), stored.inspect_err(avoid)?))
     }
 
-    /// Gives up as soon as the donor stops answering heartbeats.
-    async fn fetch(&self, donor: u32, request: &PageRequest) -> Result<SlotPage, String> {
+    /// Stores the old versions that the answer to `page` lacks, as far as the donor still has them.
+    async fn copy_history(
+        &self,
+        donor: u32,
+        page: &PageRequest,
+        mut history: RowHistory,
+    ) -> Result<RowHistory, String> {
+        let earlier = self.copied_history.lock().clone();
+        while let Some(request) = history.next_request(page, earlier.as_ref()) {
+            self.check_space()?;
+            if self.own_row().is_none_or(|own| (own.wanted_slots() & page.slots).is_empty()) {
+                return Err("the slots were assigned to another node".to_owned());
+            }
+            if self.context.storage.is_congested() {
+                sleep(RETRY_INTERVAL).await;
+                continue;
+            }
+            let answer = match self.fetch(donor, &request).await? {
+                Err(ReadError::TooOld { .. }) => break,
+                answer => answer.map_err(|error| format!("node {donor}: {error}"))?,
+            };
+            let begun = Instant::now();
+            let store = move |storage: &Storage| {
+                storage.store_history(&mut history, &answer).map(|bytes| (history, bytes))
+            };
+            let (after, bytes) = self.on_disk(store).await?;
+            history = after;
+            sleep(pause_after(begun.elapsed(), bytes)).await;
+        }
+        Ok(history)
+    }
+
+    /// Returns the donor's answer. Gives up as soon as the donor stops answering heartbeats.
+    async fn fetch(
+        &self,
+        donor: u32,
+        request: &PageRequest,
+    ) -> Result<Result<SlotPage, ReadError>, String> {
         let Context { membership, heartbeats, .. } = &*self.context;
         let route =
             Route { node: donor.into(), class: Class::Bulk, service: ServiceId::SlotTransfer };
@@ -326,12 +379,23 @@ impl Mover {
                 sleep(RETRY_INTERVAL).await;
             }
         };
-        let answer: Result<SlotPage, RemoteReadError> = tokio::select! {
+        let call = async {
+            match membership.version().has(Feature::PagedHistory) {
+                true => membership.call(route, request, PAGE_TIMEOUT).await,
+                false => {
+                    membership.call(route, request, PAGE_TIMEOUT).await.map(|page| (page, None))
+                }
+            }
+        };
+        let (page, uncut_since): (Result<SlotPage, RemoteReadError>, Option<Timestamp>) = tokio::select! {
             biased;
-            answer = membership.call(route, request, PAGE_TIMEOUT) => answer?,
+            answer = call => answer?,
             () = silence => return Err(format!("node {donor} has stopped answering")),
         };
-        answer.map_err(|error| format!("node {donor}: {}", ReadError::from(error)))
+        Ok(page.map_err(ReadError::from).map(|mut page| {
+            page.uncut_since = uncut_since;
+            page
+        }))
     }
 }
 

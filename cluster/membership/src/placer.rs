@@ -8,7 +8,9 @@
 //! | held | the node | what it has stored durably |
 //!
 //! A move assigns a slot to another node, which then wants it. The old node stops wanting it only
-//! when the configured number of live nodes hold it, with every row version that may still be read.
+//! when the configured number of live nodes hold it, with every row version that may still be read,
+//! and its region has its new copy. While there is no reason to [divide](Division) the rows, every node
+//! is assigned every slot.
 //!
 //! Example with a crash: slot 7 is assigned to node 4 instead of node 1, and node 4 dies while it
 //! copies. Node 1 still wants the slot. Once node 4 counts as dead, the slot is assigned to node 1
@@ -17,19 +19,25 @@
 //! Upholds: P2, P4, P5
 
 mod assignment;
+mod division;
 mod driver;
+mod load;
 mod progress;
 mod space;
 #[cfg(test)]
 mod tests;
 mod voters;
 
+use std::collections::BTreeSet;
+
 use protocol::Timestamp;
 use protocol::slots::SlotSet;
 use protocol::transaction::Write;
 
+pub use self::division::{Divide, Division, Reasons};
 pub use self::driver::Placer;
 pub(crate) use self::driver::may_remove;
+pub(crate) use self::load::{Load, LoadMeter, MeteredSink};
 pub(crate) use self::space::Space;
 use crate::hooks::Mutation;
 use crate::view::MembershipSnapshot;
@@ -71,11 +79,24 @@ impl Node {
         self.health == Health::Live
     }
 
+    /// Whether the node would take another slot that no repair needs.
+    fn is_roomy(&self) -> bool {
+        self.has_room && assignment::is_roomy(self.record.assigned_slots().len() + 1, self.capacity)
+    }
+
+    fn region(&self) -> &str {
+        &self.record.locality.region
+    }
+
     /// The slots whose copy on this node can stand in for the copy of another node.
     fn reliable_slots(&self) -> SlotSet {
         let is_reliable = self.stays() && self.is_live() && self.has_history;
         if is_reliable { self.record.kept_slots() } else { SlotSet::NONE }
     }
+}
+
+fn union(sets: impl Iterator<Item = SlotSet>) -> SlotSet {
+    sets.fold(SlotSet::NONE, |all, one| all | one)
 }
 
 /// The slots that are in at least `count` of `sets`.
@@ -90,13 +111,27 @@ fn has_history(record: &NodeRecord, oldest_read: Timestamp) -> bool {
     record.held.is_none_or(|held| held.since <= oldest_read)
 }
 
+/// The regions that keep a copy of every slot: the home regions, and those that serve SQL.
+fn whole_regions<'a>(
+    nodes: impl Iterator<Item = &'a NodeRecord>,
+    homes: &[String],
+) -> BTreeSet<String> {
+    let serving = nodes.filter(|one| one.role.serves_sql() && one.state.is_established());
+    serving.map(|one| &one.locality.region).chain(homes).cloned().collect()
+}
+
 /// The inputs of a placement decision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Cluster {
     /// The nodes that have not been removed, ordered by id.
     nodes: Vec<Node>,
+    /// The least number of copies of each slot.
     copies: usize,
+    /// The regions that keep a copy of every slot, as far as their nodes have room.
+    whole_regions: BTreeSet<String>,
+    division: Division,
     journals: usize,
+    voters_per_journal: usize,
     voters: Vec<Vec<u32>>,
     /// Whether more nodes are likely to join soon. Only repairs are made meanwhile.
     is_growing: bool,
@@ -108,11 +143,12 @@ struct Cluster {
 struct Plan {
     records: Vec<NodeRecord>,
     voters: Option<Vec<Vec<u32>>>,
+    reasons: Option<Reasons>,
 }
 
 impl Plan {
     fn is_empty(&self) -> bool {
-        self.records.is_empty() && self.voters.is_none()
+        self.records.is_empty() && self.voters.is_none() && self.reasons.is_none()
     }
 
     /// The plan's writes. They include the settings row, so that they conflict with every command
@@ -123,6 +159,7 @@ impl Plan {
         }
         let mut settings = snapshot.settings.clone();
         settings.voters = self.voters.unwrap_or(settings.voters);
+        settings.division.reasons = self.reasons.unwrap_or(settings.division.reasons);
         self.records.iter().map(NodeRecord::write).chain([settings.write()]).collect()
     }
 }
@@ -130,6 +167,19 @@ impl Plan {
 impl Cluster {
     fn staying(&self) -> impl Iterator<Item = &Node> {
         self.nodes.iter().filter(|node| node.stays())
+    }
+
+    /// The staying nodes of `region`, if it keeps a copy of every slot.
+    fn keeping_for(&self, region: &str) -> impl Iterator<Item = &Node> {
+        let is_whole = self.whole_regions.contains(region);
+        self.staying().filter(move |node| is_whole && node.region() == region)
+    }
+
+    /// Whether a division would take slots from any node.
+    fn can_divide(&self) -> bool {
+        let has_nodes = |region: &&String| self.keeping_for(region).next().is_some();
+        self.staying().count()
+            > self.copies.max(self.whole_regions.iter().filter(has_nodes).count())
     }
 
     /// Whether every slot has as many live copies as the live nodes allow.
@@ -141,17 +191,23 @@ impl Cluster {
 
     fn plan(&self) -> Plan {
         let staying: Vec<&Node> = self.staying().collect();
-        let may_optimize = !self.is_growing && self.is_repaired();
-        let assignment = assignment::assign(&staying, self.copies, !self.is_growing, may_optimize);
-        let finished =
-            staying.iter().zip(&assignment).map(|(node, &assigned)| match self.mutation {
-                Some(Mutation::DropBeforeCopy) => assigned,
-                _ => assigned & node.reliable_slots(),
-            });
-        let redundant = slots_in(self.copies, finished);
-        let changed = staying.iter().zip(&assignment).filter_map(|(node, &assigned)| {
+        let assignment = assignment::assign(self);
+        let placed = || staying.iter().copied().zip(assignment.iter().copied());
+        let finished = |(node, assigned): (&Node, SlotSet)| match self.mutation {
+            Some(Mutation::DropBeforeCopy) => assigned,
+            _ => assigned & node.reliable_slots(),
+        };
+        let redundant = slots_in(self.copies, placed().map(finished));
+        let moving_within = |region: &str| {
+            let is_whole = self.whole_regions.contains(region);
+            let nodes = || placed().filter(|(node, _)| is_whole && node.region() == region);
+            let expected = nodes().filter(|(node, _)| node.health != Health::Dead);
+            union(expected.map(|(_, assigned)| assigned)) - union(nodes().map(finished))
+        };
+        let changed = placed().filter_map(|(node, assigned)| {
             let record = &node.record;
-            let wanted = assigned | (record.kept_slots() - redundant);
+            let spare = redundant - moving_within(node.region());
+            let wanted = assigned | (record.kept_slots() - spare);
             let is_changed = (assigned, wanted) != (record.assigned_slots(), record.wanted_slots());
             is_changed.then(|| NodeRecord {
                 wanted: Some(wanted),
@@ -160,14 +216,15 @@ impl Cluster {
             })
         });
         let voters = (!self.is_growing).then(|| voters::prefer(self));
-        Plan { records: changed.collect(), voters: voters.filter(|voters| *voters != self.voters) }
+        let voters = voters.filter(|voters| *voters != self.voters);
+        Plan { records: changed.collect(), voters, reasons: None }
     }
 
     /// Whether the cluster can do without the rows of the leaving node `leaving`.
     ///
     /// Each of its slots needs the configured number of copies on nodes that stay, or a copy on
     /// each of them if they are fewer. One copy must be reachable. While `leaving` is reachable, only
-    /// reliable copies count.
+    /// reliable copies count, and its region must have the slots that it has room for.
     fn may_remove(&self, leaving: &Node) -> bool {
         let kept = |node: &Node| node.record.kept_slots();
         let counted =
@@ -176,7 +233,12 @@ impl Cluster {
         let everywhere = self.staying().map(counted).fold(SlotSet::ALL, |all, one| all & one);
         let serves = |node: &&Node| node.record.state.is_established() && node.is_reachable;
         let reachable = slots_in(1, self.nodes.iter().filter(serves).map(kept));
-        (replicated | everywhere).includes(kept(leaving))
+        let neighbours = || self.keeping_for(leaving.region()).filter(|_| leaving.is_reachable);
+        let expected =
+            |node: &Node| if node.is_roomy() { SlotSet::ALL } else { node.record.assigned_slots() };
+        let awaited = union(neighbours().filter(|node| node.is_live()).map(expected))
+            - union(neighbours().map(Node::reliable_slots));
+        ((replicated | everywhere) - awaited).includes(kept(leaving))
             && reachable.includes(leaving.record.held_slots())
             || self.mutation == Some(Mutation::LeaveBeforeCopy)
     }
@@ -194,5 +256,5 @@ pub(crate) fn slots_at_join(snapshot: &MembershipSnapshot, new: &NodeRecord) -> 
         snapshot.present().filter(stays).partition(|one| one.node_addr == new.node_addr);
     // A node that replaces another at the same address takes over its slots.
     let inherited = replaced.iter().fold(SlotSet::NONE, |all, one| all | one.assigned_slots());
-    (others.len() >= snapshot.settings.journal_replicas as usize).then_some(inherited)
+    (others.len() >= snapshot.settings.copies()).then_some(inherited)
 }

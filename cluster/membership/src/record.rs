@@ -2,11 +2,12 @@
 //!
 //! ```text
 //! node       version │ id, addresses, locality, binary version │ from version 2: role, state │ tags │ storage shard │ ephemeral │ slots
-//! settings   version │ voters per journal, leader regions │ placement mode, preferred voters
+//! settings   version │ voters per journal, leader regions │ placement mode, preferred voters │ division
 //! ```
 //!
 //! A full member without tags is written in version 1, which older binaries also read. The
-//! slots, the placement mode and the preferred voters are written only from cluster version 3 on.
+//! slots, the placement mode and the preferred voters are written only from cluster version 3 on, and
+//! the division from version 4 on.
 
 use bytes::Bytes;
 use protocol::key::{NODE_TABLE, PRIMARY_INDEX, SystemIndex, prefix};
@@ -15,6 +16,7 @@ use protocol::storage_shard::StorageShard;
 use protocol::transaction::{ConflictClass, Write};
 use serde::{Deserialize, Serialize};
 
+use crate::placer::Division;
 use crate::wire::take_optional;
 
 const PLAIN_VERSION: u8 = 1;
@@ -327,17 +329,18 @@ impl std::str::FromStr for PlacementMode {
 /// Cluster-wide settings.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterSettings {
-    /// The target number of voters per journal. With automatic placement, it is also the number of
-    /// copies of each slot.
+    /// The target number of voters per journal.
     pub journal_replicas: u32,
     /// Preferred regions for leaders, best first; empty for no preference.
     pub leader_regions: Vec<String>,
-    /// Serde skips this field and the next; [`ClusterSettings::write`] appends them.
+    /// Serde skips this field and the following ones; [`ClusterSettings::write`] appends them.
     #[serde(skip)]
     pub placement: PlacementMode,
     /// For each journal, the nodes that the placer prefers as its voters. Empty for no preference.
     #[serde(skip)]
     pub voters: Vec<Vec<u32>>,
+    #[serde(skip)]
+    pub division: Division,
 }
 
 impl Default for ClusterSettings {
@@ -347,6 +350,7 @@ impl Default for ClusterSettings {
             leader_regions: Vec::new(),
             placement: PlacementMode::Manual,
             voters: Vec::new(),
+            division: Division::default(),
         }
     }
 }
@@ -356,15 +360,24 @@ impl ClusterSettings {
         self.placement == PlacementMode::Auto
     }
 
+    /// The least number of copies that automatic placement keeps of each slot.
+    pub fn copies(&self) -> usize {
+        self.division.copies.unwrap_or(self.journal_replicas) as usize
+    }
+
     pub fn is_key(key: &[u8]) -> bool {
         key.starts_with(&SystemIndex::ClusterSettings.prefix())
     }
 
     pub fn write(&self) -> Write {
         let mut value = postcard::to_extend(self, vec![SETTINGS_VERSION]).expect("plain data");
-        if self.is_automatic() || !self.voters.is_empty() {
+        let has_division = self.division != Division::default();
+        if self.is_automatic() || !self.voters.is_empty() || has_division {
             value =
                 postcard::to_extend(&(self.placement, &self.voters), value).expect("plain data");
+        }
+        if has_division {
+            value = postcard::to_extend(&self.division, value).expect("plain data");
         }
         let class = Some(ConflictClass::Exclusive);
         let key = Bytes::copy_from_slice(&SystemIndex::ClusterSettings.prefix());
@@ -375,7 +388,8 @@ impl ClusterSettings {
         let rest = value.strip_prefix(&[SETTINGS_VERSION])?;
         let (settings, mut more) = postcard::take_from_bytes(rest).ok()?;
         let (placement, voters) = take_optional(&mut more).ok()?;
-        Some(ClusterSettings { placement, voters, ..settings })
+        let division = take_optional(&mut more).ok()?;
+        Some(ClusterSettings { placement, voters, division, ..settings })
     }
 }
 
@@ -448,7 +462,14 @@ mod tests {
             ..settings.clone()
         };
         let value = automatic.write().value.expect("a value");
+        assert_eq!(value[6..], [1, 1, 3, 1, 2, 3], "as in version 3");
         assert_eq!(ClusterSettings::decode(&value), Some(automatic));
+        let division =
+            Division { mode: crate::Divide::Auto, copies: Some(4), ..Division::default() };
+        let divided = ClusterSettings { division, ..settings.clone() };
+        let value = divided.write().value.expect("a value");
+        assert_eq!(value[6..], [0, 0, 1, 1, 4, 0, 0, 0], "the encoding must not change");
+        assert_eq!(ClusterSettings::decode(&value), Some(divided));
         assert!(ClusterSettings::is_key(&written.key));
         assert!(!ClusterSettings::is_key(&NodeRecord::key(1)));
         assert_eq!(ClusterSettings::decode(&written.value.expect("a value")), Some(settings));

@@ -10,7 +10,7 @@ use std::time::Duration;
 use clap::Args;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use exit::{Code, Exit};
-use membership::{Locality, Role};
+use membership::{Divide, Locality, Role};
 use units::{parse_duration, parse_size, time_between};
 
 use super::address::{self, ListenAddress};
@@ -122,6 +122,16 @@ pub struct StartOptions {
     /// TIME; at least 3s, or "never".
     #[arg(long, env = "QUORATE_COPY_AFTER", default_value = "5min", value_parser = repair_delay, value_name = "TIME", help_heading = "Cluster")]
     pub copy_after: Duration,
+    /// When a new cluster divides its rows and votes among its nodes: "auto" only when disk space or
+    /// write load calls for it, or "always".
+    #[arg(
+        long,
+        env = "QUORATE_DIVIDE",
+        default_value = "auto",
+        value_name = "MODE",
+        help_heading = "Cluster"
+    )]
+    pub divide: Divide,
     /// Finalize an upgrade, which ends the option to roll back, once all nodes have run this binary
     /// for TIME; or "never" [default: 1min; 1h for a lone node].
     #[arg(long, env = "QUORATE_FINALIZE_AFTER", value_parser = parse_delay, value_name = "TIME", help_heading = "Cluster")]

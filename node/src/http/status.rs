@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 
 use admin::api::STATUS_PATH;
 use admin::api::status::{
-    CORRUPT, DiskStatus, JournalEntry, NodeEntry, Redundancy, StatusDocument, StorageStatus,
+    CORRUPT, DiskStatus, JournalEntry, MISSING_ROWS, NodeEntry, Redundancy, StatusDocument,
+    StorageStatus,
 };
 use archive::service::{BackupService, Health};
 use axum::Router;
@@ -20,7 +21,7 @@ use axum::routing::get;
 use data_directory::disk_space::SpaceGuard;
 use exit::Exit;
 use membership::disk::DiskHealth;
-use membership::fault_tolerance::{FaultTolerance, minimum_replicas};
+use membership::fault_tolerance::{FaultTolerance, slots_missing_from};
 use membership::{Member, NodeRecord, NodeState};
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use protocol::storage::ReadStorage;
@@ -169,8 +170,31 @@ impl NodeStatus {
         // disk is then reported as a disk problem, not as lost redundancy.
         let working = if nodes.len() > 1 { &working } else { &nodes };
         let voters: Vec<&[u64]> = journals.iter().map(|one| &one.voters[..]).collect();
-        let replicas = self.member.membership().settings().journal_replicas;
-        Redundancy::of(&nodes, working, &voters, replicas as usize)
+        Redundancy::of(&nodes, working, &voters, &self.member.membership().settings())
+    }
+
+    /// The number of slots that no reachable node holds, and a message that names their holders.
+    fn unreachable_slots(&self) -> (usize, Option<String>) {
+        let (membership, heartbeats) = (self.member.membership(), self.member.heartbeats());
+        let (running, down): (Vec<NodeRecord>, Vec<_>) =
+            membership.nodes().into_iter().partition(|one| {
+                membership.is_reachable(one.node) || heartbeats.last_response(one.node).is_some()
+            });
+        let missing = slots_missing_from(&running) - self.member.storage().slots().held();
+        if missing.is_empty() || running.is_empty() {
+            return (0, None);
+        }
+        let holders = down.iter().filter(|one| !(one.held_slots() & missing).is_empty());
+        let holders: Vec<String> = holders.map(|one| one.node.to_string()).collect();
+        let remedy = match holders.is_empty() {
+            true => String::new(),
+            false => format!("start their holders ({}), or else ", holders.join(", ")),
+        };
+        let count = missing.len();
+        let message = format!(
+            "The rows of {count} slots have no reachable replica, and scans fail: {remedy}restore a backup."
+        );
+        (count, Some(message))
     }
 
     /// The warnings that `/readyz` includes in a successful response.
@@ -180,6 +204,7 @@ impl NodeStatus {
         self.disk_status()
             .warning()
             .into_iter()
+            .chain(self.unreachable_slots().1)
             .chain(redundancy.warning())
             .chain(threads)
             .collect()
@@ -313,9 +338,8 @@ impl NodeStatus {
         let mut running = self.member.membership().nodes();
         running.retain(|one| self.member.membership().is_reachable(one.node));
         let voters: Vec<&[u64]> = journals.iter().map(|one| &one.voters[..]).collect();
-        if minimum_replicas(&running) == 0 && !running.is_empty() {
-            messages.push("Some rows have no reachable replica.".to_owned());
-        }
+        let (unreachable_slots, message) = self.unreachable_slots();
+        messages.extend(message);
         messages.extend(self.access.certificate_warnings());
         messages
             .extend(running.iter().filter_map(|one| self.member.clock_status(one.node)?.warning));
@@ -327,16 +351,8 @@ impl NodeStatus {
             disk.health = DiskHealth::Full;
         }
         messages.extend(disk.warning());
-        messages.extend(nodes.iter().filter(|one| one.node_id != self.node_id).filter_map(|one| {
-            let (node, health) = (one.node_id, one.disk?);
-            match health {
-                DiskHealth::Healthy => None,
-                DiskHealth::LowSpace => Some(format!("Disk space is low on node {node}.")),
-                DiskHealth::Full | DiskHealth::Stalled | DiskHealth::Slow => {
-                    Some(format!("The disk of node {node} is {}.", health.name()))
-                }
-            }
-        }));
+        let peers = nodes.iter().filter(|one| one.node_id != self.node_id);
+        messages.extend(peers.filter_map(peer_disk_warning));
         let redundancy = self.redundancy(&journals);
         messages.extend(redundancy.warning());
         let backup = self.backup.status();
@@ -349,8 +365,11 @@ impl NodeStatus {
         messages.extend(self.client_messages());
         let placement_waits = self.member.placer().waits();
         messages.extend_from_slice(&placement_waits);
+        // `/readyz` ignores missing rows: no other node could serve them, and the other rows are readable.
+        let serving = if unreachable_slots > 0 { MISSING_ROWS } else { "ready" };
+        let settings = self.member.membership().settings();
         StatusDocument {
-            state: self.not_ready().unwrap_or_else(|| "ready".to_owned()),
+            state: self.not_ready().unwrap_or_else(|| serving.to_owned()),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             cluster_version: self.member.versions().status(),
             cluster_id: self.cluster_id.clone(),
@@ -375,14 +394,29 @@ impl NodeStatus {
             replication,
             redundancy,
             fault_tolerance: FaultTolerance::of(&running, &voters),
-            settings: self.member.membership().settings(),
-            placement: self.member.membership().settings().placement,
+            placement: settings.placement,
+            divide: settings.division.mode,
+            division_reasons: settings.division.reasons.describe(),
+            copies: settings.copies(),
+            settings,
+            unreachable_slots,
             sole_slots: self.sole_slots(&running),
             is_rebalancing: was_rebalancing || self.member.placer().is_rebalancing(),
             placement_waits,
             nodes,
             journals,
             messages,
+        }
+    }
+}
+
+fn peer_disk_warning(peer: &NodeEntry) -> Option<String> {
+    let (node, health) = (peer.node_id, peer.disk?);
+    match health {
+        DiskHealth::Healthy => None,
+        DiskHealth::LowSpace => Some(format!("Disk space is low on node {node}.")),
+        DiskHealth::Full | DiskHealth::Stalled | DiskHealth::Slow => {
+            Some(format!("The disk of node {node} is {}.", health.name()))
         }
     }
 }

@@ -184,6 +184,7 @@ fn member_config(
         min_election_timeout: options.min_election_timeout,
         repair_after: options.repair_after,
         copy_after: options.copy_after,
+        divide: options.divide,
         is_ephemeral: options.ephemeral,
         finalize_after: options.finalize_after,
         max_journal_retention: options.max_journal_retention,

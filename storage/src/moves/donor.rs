@@ -19,7 +19,7 @@ const PAGE_BYTES_MAX: usize = 1 << 20;
 /// A page also ends after scanning this many times its size, because slots are interleaved.
 const SCANNED_PER_PAGE: usize = 8;
 /// The older versions of one row take at most this many times the page size. Those beyond it are left
-/// out, which raises the page's `since`.
+/// out, which ends the page and raises its `since`.
 const HISTORY_PER_PAGE: usize = 8;
 
 /// A snapshot of a replica that holds the requested slots.
@@ -36,7 +36,7 @@ fn size_of(value: Option<&[u8]>) -> usize {
 }
 
 impl Donor<'_> {
-    pub fn page(mut self, request: &PageRequest) -> Result<SlotPage, EngineError> {
+    pub fn page(self, request: &PageRequest) -> Result<SlotPage, EngineError> {
         let limit = (request.bytes as usize).clamp(1, PAGE_BYTES_MAX);
         let tau = match Mutation::ReadsAtDonorTime.is_active() {
             true => Timestamp::MAX,
@@ -47,34 +47,38 @@ impl Donor<'_> {
         let mut pairs =
             self.view.range(Space::Latest, start, Bound::Unbounded, Direction::Ascending);
         let (mut rows, mut bytes, mut scanned) = (Vec::new(), 0, 0);
+        let (mut next, mut cut_at) = (None, None);
         while let Some((key, stored)) = pairs.next()? {
-            if bytes >= limit || scanned >= limit * SCANNED_PER_PAGE {
-                let next = Some(Bytes::copy_from_slice(key));
-                return Ok(SlotPage { rows, next, since: self.since });
+            if cut_at.is_some() || bytes >= limit || scanned >= limit * SCANNED_PER_PAGE {
+                next = Some(Bytes::copy_from_slice(key));
+                break;
             }
             scanned += key.len() + stored.len();
             if !slot_of(key).is_some_and(|slot| request.slots.contains(slot)) {
                 continue;
             }
-            let versions = self.versions(key, stored, tau, limit * HISTORY_PER_PAGE)?;
+            let (versions, is_cut) = self.versions(key, stored, tau, limit * HISTORY_PER_PAGE)?;
+            cut_at = versions.first().filter(|_| is_cut).map(|(oldest, _)| *oldest);
             if !versions.is_empty() {
                 let values = versions.iter().map(|(_, value)| size_of(value.as_deref()));
                 bytes += key.len() + values.sum::<usize>();
                 rows.push((Bytes::copy_from_slice(key), versions));
             }
         }
-        Ok(SlotPage { rows, next: None, since: self.since })
+        let uncut_since = cut_at.map(|_| self.since);
+        Ok(SlotPage { rows, next, since: cut_at.unwrap_or(self.since), uncut_since })
     }
 
     /// The versions of `key` that reads from `self.since` to `tau` see. A range tombstone becomes a
     /// deletion of the row, because the receiver may already have purged its own copy of that tombstone.
+    /// Also returns whether the oldest versions were left out.
     fn versions(
-        &mut self,
+        &self,
         key: &[u8],
         stored: &[u8],
         tau: Timestamp,
         history_bytes: usize,
-    ) -> Result<Versions, EngineError> {
+    ) -> Result<(Versions, bool), EngineError> {
         let (written_at, value) = split_latest(stored)?;
         let deleting = self.deletions.and_then(|set| set.deleting(key, written_at, tau));
         let deleted = deleting
@@ -83,10 +87,9 @@ impl Donor<'_> {
         let newest = (written_at <= tau).then_some((written_at, value));
         let (mut versions, mut bytes, view) = (Versions::new(), 0, self.view);
         let mut add = |at: Timestamp, value: Option<&[u8]>| {
-            if let Some((oldest, _)) = versions.last() {
+            if !versions.is_empty() {
                 bytes += size_of(value);
                 if bytes > history_bytes {
-                    self.since = *oldest;
                     return ControlFlow::Break(());
                 }
             }
@@ -96,8 +99,9 @@ impl Donor<'_> {
         if deleted.into_iter().chain(newest).all(|(at, value)| add(at, value).is_continue()) {
             visit_superseded(view, key, written_at, Timestamp::ZERO..=tau, add)?;
         }
-        while versions.pop_if(|(_, value)| value.is_none()).is_some() {}
+        let is_cut = bytes > history_bytes;
+        while !is_cut && versions.pop_if(|(_, value)| value.is_none()).is_some() {}
         versions.reverse();
-        Ok(versions)
+        Ok((versions, is_cut))
     }
 }

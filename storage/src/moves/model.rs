@@ -26,7 +26,7 @@ use rand::{Rng, SeedableRng};
 
 use self::history::History;
 use self::replica::{RETENTION, Replica};
-use super::{Mutation, PageError};
+use super::{Mutation, PageError, PageRequest, RowHistory, SlotPage};
 use crate::Storage;
 use crate::scattered::{ReplicaRequest, ReplicaResponse, Replicas, Scattered};
 
@@ -91,6 +91,7 @@ struct Coverage {
     gains: usize,
     drops: usize,
     replayed_pages: usize,
+    long_histories: usize,
     crashes_in_gains: usize,
     reads_of_copied_history: usize,
     scans: usize,
@@ -107,6 +108,22 @@ struct World<'a> {
 fn whole_range(tau: Timestamp, direction: Direction) -> ScanRequest {
     let (start, end) = (Bytes::new(), Bytes::from_static(&[255]));
     ScanRequest { start, end, tau, direction, filter: None, limit: None }
+}
+
+/// Copies the versions that `page` lacks, as far as `donor` has them. Returns whether it copied any.
+fn copy_history(
+    (donor, receiver): (&Storage, &Storage),
+    request: &PageRequest,
+    page: &mut SlotPage,
+) -> bool {
+    let Some(mut history) = RowHistory::missing_from(page) else { return false };
+    let mut bytes = 0;
+    while let Some(older) = history.next_request(request, None) {
+        let Ok(answer) = donor.read_page(&older) else { break };
+        bytes += receiver.store_history(&mut history, &answer).expect("stored");
+    }
+    history.complete(page);
+    bytes > 0
 }
 
 impl World<'_> {
@@ -183,7 +200,13 @@ impl World<'_> {
             Some((request, None)) => {
                 history.catch_up(&donor, request.tau);
                 match donor.read_page(&request) {
-                    Ok(page) => replica.page = Some((request, Some(page))),
+                    Ok(mut page) => {
+                        // Below cluster version 4, a page is stored without its missing versions.
+                        let is_paged =
+                            node != 0 && copy_history((&donor, &storage), &request, &mut page);
+                        self.coverage.long_histories += usize::from(is_paged);
+                        replica.page = Some((request, Some(page)));
+                    }
                     Err(ReadError::NotHeld) if random.random_ratio(3, 4) => {
                         replica.page = Some((request, None));
                     }
@@ -342,9 +365,15 @@ fn moving_slots_matches_the_model() {
         run(seed, &mut coverage);
     }
     eprintln!("{coverage:?}");
-    let Coverage { gains, drops, replayed_pages, crashes_in_gains, reads_of_copied_history, scans } =
-        coverage;
-    let counts = [gains, drops, replayed_pages, crashes_in_gains, reads_of_copied_history, scans];
+    let counts = [
+        coverage.gains,
+        coverage.drops,
+        coverage.replayed_pages,
+        coverage.long_histories,
+        coverage.crashes_in_gains,
+        coverage.reads_of_copied_history,
+        coverage.scans,
+    ];
     assert!(seeds < SEEDS || counts.iter().all(|count| *count as u64 >= seeds), "{counts:?}");
 }
 

@@ -49,7 +49,7 @@ impl PendingPage {
 
     /// Checks the donor's answer, and replays the kept commits onto it.
     pub fn complete(self, page: SlotPage) -> Result<CurrentPage, PageError> {
-        let (request, SlotPage { rows, next, since }) = (&self.request, page);
+        let (request, SlotPage { rows, next, since, .. }) = (&self.request, page);
         let is_inside = |key: &[u8]| {
             *key >= request.from[..]
                 && next.as_ref().is_none_or(|next| *key < next[..])

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use parking_lot::MutexGuard;
 use protocol::Timestamp;
-use protocol::key::{PRIMARY_INDEX, SLOT_TABLE, prefix};
+use protocol::key::{PREFIX_BYTES, PRIMARY_INDEX, SLOT_TABLE, prefix};
 use protocol::storage::{Direction, ReadStorage};
 use runtime::fault_injection::{Mark, reached};
 
@@ -61,15 +61,26 @@ impl Storage {
         Ok(removed)
     }
 
+    /// The oldest timestamp that can be read.
+    pub fn horizon(&self) -> Timestamp {
+        self.horizon.get()
+    }
+
     /// The oldest timestamp at which a replication slot may read; [`Timestamp::MAX`] without one.
     pub fn needed_by_replication_slots(&self) -> Result<Timestamp, EngineError> {
-        let (mut oldest, tau) = (Timestamp::MAX, ReadStorage::watermark(self));
+        Ok(self.oldest_replication_slot()?.0)
+    }
+
+    /// [`Storage::needed_by_replication_slots`], and the name of that slot.
+    pub fn oldest_replication_slot(&self) -> Result<(Timestamp, String), EngineError> {
+        let (mut oldest, tau) = ((Timestamp::MAX, String::new()), ReadStorage::watermark(self));
         let [start, end] =
             [PRIMARY_INDEX, PRIMARY_INDEX + 1].map(|index| prefix(SLOT_TABLE, index));
         let mut slots = self.engine.view().live_range(&start, &end, Direction::Ascending, tau);
-        while let Some((_, stored)) = slots.next()? {
+        while let Some((key, stored)) = slots.next()? {
             if let Some(needed) = split_latest(stored)?.1.and_then(<[u8]>::first_chunk) {
-                oldest = oldest.min(Timestamp(u64::from_be_bytes(*needed)));
+                let name = String::from_utf8_lossy(&key[PREFIX_BYTES..]).into_owned();
+                oldest = oldest.min((Timestamp(u64::from_be_bytes(*needed)), name));
             }
         }
         Ok(oldest)

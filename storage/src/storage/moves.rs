@@ -14,7 +14,7 @@ use crate::layout::{APPLIED_KEY, SLOTS_KEY};
 use crate::moves::deletion::{Deletion, Removals};
 use crate::moves::donor::Donor;
 use crate::moves::receiver::PendingPage;
-use crate::moves::{Mutation, PageError, PageRequest, SlotPage};
+use crate::moves::{Mutation, PageError, PageRequest, RowHistory, SlotPage};
 use crate::slots::Slots;
 
 impl Writer {
@@ -124,6 +124,25 @@ impl Storage {
             self.write_slots(&mut writer, batch, slots)?;
             self.metrics.copied_bytes.increment(bytes as u64);
             Ok(bytes)
+        })
+    }
+
+    /// Stores the answer to [`RowHistory::next_request`], and returns the bytes written.
+    pub fn store_history(
+        &self,
+        history: &mut RowHistory,
+        answer: &SlotPage,
+    ) -> Result<usize, PageError> {
+        self.fail_on_panic(|| {
+            let _writer = self.writer.lock();
+            let (batch, after) = history.batch(answer, self.engine.as_ref())?;
+            if batch.size_bytes() > 0 {
+                self.engine.write(&batch).inspect_err(|error| self.note(error))?;
+                self.metrics.copied_bytes.increment(batch.size_bytes() as u64);
+                self.mark_dirty();
+            }
+            *history = after;
+            Ok(batch.size_bytes())
         })
     }
 

@@ -46,7 +46,8 @@ impl Addresses {
 /// The command `quorate start --data-dir DIR`, to which the caller adds options.
 ///
 /// It inherits no `QUORATE_*` variable but `QUORATE_LOG`. The others could change the results, or
-/// name a real archive or cluster.
+/// name a real archive or cluster. A new cluster always divides its rows, unless the caller passes
+/// `--divide`, so that tests with few rows cover moves and remote reads.
 pub fn command(program: &Path, data_directory: &Path) -> Command {
     let mut command = Command::new(program);
     command.arg("start").arg("--data-dir").arg(data_directory);
@@ -56,6 +57,7 @@ pub fn command(program: &Path, data_directory: &Path) -> Command {
             command.env_remove(&name);
         }
     }
+    command.env("QUORATE_DIVIDE", "always");
     command
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use data_directory::Running;
 use exit::{Code, Exit};
-use membership::{Command, PlacementMode};
+use membership::{Command, Divide, PlacementMode};
 use serde::Serialize;
 use tokio::time::Instant;
 use units::parse_duration;
@@ -98,9 +98,16 @@ pub enum ClusterChange {
         /// Preferred regions for journal leaders, best first; "" for no preference.
         #[arg(long, value_name = "NAME,...")]
         leader_region: Option<String>,
-        /// "auto" divides the rows and votes among the nodes; "manual" leaves them where they are.
+        /// "auto" chooses the nodes for the rows and votes; "manual" leaves them where they are.
         #[arg(long, value_name = "MODE")]
         placement: Option<PlacementMode>,
+        /// "auto" divides the rows and votes only when disk space or write load calls for it; "always"
+        /// whenever there are enough nodes.
+        #[arg(long, value_name = "MODE")]
+        divide: Option<Divide>,
+        /// Least number of copies of divided rows, 2 to 64; or "auto" for as many as voters.
+        #[arg(long, value_parser = parse_copies, value_name = "N")]
+        copies: Option<u32>,
         /// Back up continuously to a directory or s3://BUCKET/PREFIX; "off" stops.
         #[arg(long, value_name = "URL")]
         archive: Option<String>,
@@ -121,8 +128,8 @@ pub enum ClusterChange {
     /// Activate this binary's cluster version. All nodes must run it, and none can roll back
     /// afterwards.
     Finalize(Target),
-    /// Restore quorum after the permanent loss of half of the voters or more. With exactly half,
-    /// such as three of six, no acknowledged commit is lost. Otherwise the command shows what may
+    /// Restore quorum after the permanent loss of half of a journal's voters or more. If no journal
+    /// has lost more than half, no acknowledged commit is lost. Otherwise the command shows what may
     /// be lost, and asks before it acts.
     ///
     /// All surviving nodes must be running. Never run this while the lost nodes are only cut off:
@@ -133,6 +140,15 @@ pub enum ClusterChange {
     Detach(DetachOptions),
     #[command(flatten)]
     Replication(ReplicationCommand),
+}
+
+fn parse_copies(text: &str) -> Result<u32, &'static str> {
+    match text {
+        "auto" => Ok(0),
+        number => {
+            number.parse().ok().filter(|copies| *copies > 0).ok_or("expected 2 to 64, or auto")
+        }
+    }
 }
 
 impl ClusterChange {
@@ -151,6 +167,8 @@ impl ClusterChange {
                 journal_replicas,
                 leader_region,
                 placement,
+                divide,
+                copies,
                 archive,
                 archive_retention,
                 archive_key_file,
@@ -170,6 +188,8 @@ impl ClusterChange {
                     && journal_replicas.is_none()
                     && leader_region.is_none()
                     && placement.is_none()
+                    && divide.is_none()
+                    && copies.is_none()
                 {
                     return Ok(());
                 }
@@ -177,7 +197,10 @@ impl ClusterChange {
                     let names = regions.split(',').map(str::trim).filter(|name| !name.is_empty());
                     names.map(str::to_owned).collect()
                 });
-                (Command::Set { journal_replicas, leader_regions, placement }, target)
+                (
+                    Command::Set { journal_replicas, leader_regions, placement, divide, copies },
+                    target,
+                )
             }
         };
         run(&target.data_dir, &command, target.wait, &print).await
@@ -251,6 +274,10 @@ fn pending_work(command: &Command, document: &StatusDocument) -> Vec<String> {
         Command::Set { placement: Some(PlacementMode::Auto), .. } => {
             let is_pending = document.is_rebalancing || !is_automatic;
             is_pending.then(|| format!("rebalancing; {}", copying(document))).into_iter().collect()
+        }
+        Command::Set { divide, copies, .. } if divide.is_some() || copies.is_some() => {
+            let rebalancing = || format!("rebalancing; {}", copying(document));
+            document.is_rebalancing.then(rebalancing).into_iter().collect()
         }
         Command::Undrain { .. } | Command::Set { .. } => Vec::new(),
     }

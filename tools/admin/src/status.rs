@@ -4,7 +4,7 @@ use std::io::IsTerminal;
 use std::time::Duration;
 
 use exit::{Code, Exit};
-use membership::record::NodeState;
+use membership::record::{NodeState, PlacementMode};
 
 use crate::api::STATUS_PATH;
 use crate::api::status::{CORRUPT, StatusDocument};
@@ -114,7 +114,7 @@ fn show_nodes(document: &StatusDocument) {
     }
     let spare = document.fault_tolerance.max_node_failures_without_losing_availability;
     println!("node failures tolerated: {spare}");
-    document.messages.iter().for_each(|message| println!("{message}"));
+    document.division_reasons.iter().chain(&document.messages).for_each(|line| println!("{line}"));
 }
 
 #[expect(clippy::print_stdout, reason = "the list is this command's output")]
@@ -202,6 +202,10 @@ fn show(document: &StatusDocument, json: bool) {
     }
     let moving = if document.is_rebalancing { ", rebalancing" } else { "" };
     println!("placement      {}{moving}", document.placement.name());
+    if document.placement == PlacementMode::Auto {
+        println!("divide         {}", document.divide.name());
+    }
+    document.division_reasons.iter().for_each(|reason| println!("               {reason}"));
     println!("backup         {}", document.backup);
     println!("data           {}", document.data_dir);
     println!("cluster        {}", document.cluster_id);

@@ -229,8 +229,8 @@ impl Nodes {
         found.ok_or_else(|| Exit::failure(format!("there is no node {number}")))
     }
 
-    /// Waits until all started nodes are ready, and every journal has a leader and its full number
-    /// of voters.
+    /// Waits until all started nodes are ready and have their rows, and every journal has a leader
+    /// and its full number of voters.
     pub async fn become_ready(&mut self) -> Result<(), Exit> {
         let voters = self.all.iter().filter(|node| !node.is_standby).count().min(3);
         let begun = Instant::now();
@@ -253,7 +253,9 @@ impl Nodes {
                         .journals
                         .iter()
                         .all(|journal| journal.leader.is_some() && journal.voters.len() >= voters);
-                    document.state == "ready" && !document.journals.is_empty() && led
+                    let has_rows = document.nodes.iter().all(|one| one.share == "all");
+                    let is_placed = has_rows || !document.is_rebalancing;
+                    document.state == "ready" && !document.journals.is_empty() && led && is_placed
                 });
                 if !is_ready {
                     waiting = Some(node.number);

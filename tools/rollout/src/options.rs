@@ -54,6 +54,7 @@ pub const CLASSES: &[(&str, Class)] = &[
     ("cert-hosts", Class::Tuning),
     ("ddl-lease", Class::Tuning),
     ("disk-reserve", Class::Tuning),
+    ("divide", Class::Tuning),
     ("large-commit-lease", Class::Tuning),
     ("lock-lease", Class::Tuning),
     ("log-level", Class::Tuning),

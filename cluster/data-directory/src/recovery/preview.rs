@@ -8,8 +8,9 @@ use archive::WallTime;
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
 use journal::Remainder;
-use membership::Member;
+use membership::fault_tolerance::slots_missing_from;
 use membership::recovery::plan::{LogsBehind, Plan, Replica, Survey};
+use membership::{Member, NodeRecord};
 use protocol::journal::Position;
 use protocol::slots::SlotSet;
 use protocol::storage_shard::{SLOTS, StorageShard};
@@ -162,6 +163,33 @@ fn has_quorum() -> String {
         .to_owned()
 }
 
+fn lacks_rows(missing: usize) -> String {
+    format!(
+        "no survivor has the rows of {missing} of the {SLOTS} storage slots; restore a backup instead"
+    )
+}
+
+/// Checks by the membership table that running survivors hold every slot.
+fn check_slots(member: &Member, lost: &BTreeSet<u32>) -> Result<(), String> {
+    let mut survivors = member.membership().nodes();
+    survivors.retain(|one| !lost.contains(&one.node));
+    let missing = slots_missing_from(&survivors);
+    if !missing.is_empty() {
+        return Err(lacks_rows(missing.len()));
+    }
+    let (running, down): (Vec<&NodeRecord>, Vec<_>) =
+        survivors.iter().partition(|one| member.membership().is_reachable(one.node));
+    let missing = slots_missing_from(running);
+    match down.iter().find(|one| !(one.held_slots() & missing).is_empty()) {
+        Some(holder) => Err(format!(
+            "no running node has the rows of {} of the {SLOTS} storage slots; start node {}",
+            missing.len(),
+            holder.node
+        )),
+        None => Ok(()),
+    }
+}
+
 /// Computes what a recovery without the `lost` nodes would do, without changing anything. Fails
 /// with the reason if the recovery is not possible.
 pub async fn preview(member: &Arc<Member>, lost: &BTreeSet<u32>) -> Result<Preview, String> {
@@ -175,6 +203,7 @@ pub async fn preview(member: &Arc<Member>, lost: &BTreeSet<u32>) -> Result<Previ
     } else if let Some(node) = lost.iter().find(|node| membership.get(**node).is_none()) {
         return Err(unknown_node(*node));
     } else {
+        check_slots(member, lost)?;
         None
     };
     Ok(Preview { lost: lost.clone(), survivors, data_loss })
@@ -250,9 +279,7 @@ fn check(
     let replicas: Vec<Replica> = all.values().map(replica).collect();
     match plan.missing_slots(&surveys, &replicas) {
         0 => Ok(plan),
-        missing => Err(format!(
-            "no survivor has the rows of {missing} of the {SLOTS} storage slots; restore a backup instead"
-        )),
+        missing => Err(lacks_rows(missing)),
     }
 }
 

@@ -39,7 +39,7 @@ use crate::heartbeat::Heartbeats;
 use crate::join::JoinService;
 use crate::moves::TransferService;
 use crate::placement::reconciler::Reconciler;
-use crate::placer::Placer;
+use crate::placer::{MeteredSink, Placer};
 use crate::platform::{Folder, open_storage};
 use crate::quorum::QuorumMonitor;
 use crate::recovery::RecoveryService;
@@ -183,7 +183,9 @@ impl Startup {
     fn start_crossbar(&self) -> Result<Arc<Crossbar>, NodeError> {
         let (config, storage) = (&self.config, self.storage.clone());
         let rows: Arc<dyn DeliverySink> = match config.identity.role {
-            Role::Full | Role::Storage | Role::Gateway | Role::Reader => storage,
+            Role::Full | Role::Storage | Role::Gateway | Role::Reader => {
+                Arc::new(MeteredSink { sink: storage, meter: self.heartbeats.meter.clone() })
+            }
             Role::Witness => Arc::new(WitnessSink { storage, mutation: config.hooks.mutation() }),
         };
         let subscribers: Vec<Arc<dyn DeliverySink>> =
@@ -233,6 +235,7 @@ impl Startup {
         let Startup { config, clock, membership, .. } = self;
         let context = Arc::new(Context {
             shards: config.identity.shards(),
+            home_regions: config.identity.home_regions.clone(),
             storage: self.storage.clone(),
             journals: journals.clone(),
             membership: membership.clone(),
@@ -276,6 +279,7 @@ impl Startup {
             disk: DiskMonitor::new(context.clone(), config.min_election_timeout),
             clock_sync: self.clock_sync.clone(),
             is_ephemeral: config.is_ephemeral,
+            divide: config.divide,
             network: config.network.clone(),
             failure: self.failure.clone(),
             mover_started: Once::new(),

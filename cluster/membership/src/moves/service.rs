@@ -22,8 +22,11 @@ impl Service for TransferService {
             let (request, storage): (PageRequest, _) =
                 (wire::decode(&body)?, context.storage.clone());
             storage.wait_for(request.tau).await.map_err(|error| error.to_string())?;
-            let read =
-                move || wire::encode(&storage.read_page(&request).map_err(RemoteReadError::from));
+            let read = move || {
+                let page = storage.read_page(&request).map_err(RemoteReadError::from);
+                let uncut_since = page.as_ref().ok().and_then(|page| page.uncut_since);
+                wire::encode(&(page, uncut_since))
+            };
             blocking(&*context.platform, read).await
         })
     }

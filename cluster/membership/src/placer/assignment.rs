@@ -3,9 +3,10 @@
 //! | order | goal | change |
 //! | --- | --- | --- |
 //! | 1 | repair | a slot with too few copies gets more, and a dead node's copies go to live nodes |
-//! | 2 | relieve | a copy leaves a disk that is nearly full, if the spread is no worse or the disk is full |
-//! | 3 | spread | a copy goes to a region, or else a zone, that has fewer copies of the slot |
-//! | 4 | balance | a copy goes to a node with at least two slots fewer, if the spread is no worse |
+//! | 2 | cover | a region that keeps a whole copy gets the slots that it lacks; so does each node, unless the rows are divided |
+//! | 3 | relieve | a copy leaves a disk that is nearly full, if the spread is no worse or the disk is full |
+//! | 4 | spread | a copy goes to a region, or else a zone, that has fewer copies of the slot |
+//! | 5 | balance | a copy goes to a node with at least two slots fewer, if the spread is no worse |
 //!
 //! Each change improves one goal and harms no earlier one, so the process ends. Only a repair may fill
 //! a disk. The other goals fill it to `FILL_PERCENT`, well below the level at which it is relieved, so
@@ -16,16 +17,31 @@ use std::cmp::Reverse;
 use protocol::slots::SlotSet;
 use protocol::storage_shard::SLOTS;
 
-use super::{Health, Node};
+use super::{Cluster, Health, Node};
 
 /// The parts of a node's capacity up to which it gets slots, and above which it gives some away.
 const FILL_PERCENT: usize = 70;
 const RELIEVE_PERCENT: usize = 85;
 
+/// Whether `slots` leave a disk of this `capacity` comfortably empty.
+pub(super) fn is_roomy(slots: usize, capacity: usize) -> bool {
+    slots * 100 <= capacity * FILL_PERCENT
+}
+
+/// How little a copy on some node adds to the other copies of its slot. Lower is better.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Crowding {
+    in_region: usize,
+    /// False for the only copy in a region that keeps a whole copy.
+    is_optional: bool,
+    in_zone: usize,
+}
+
 struct Candidate {
     /// The indexes of the first nodes in the same region and in the same zone.
     region: usize,
     zone: usize,
+    is_in_whole_region: bool,
     is_dead: bool,
     held: SlotSet,
     /// The slots that may be assigned to the node.
@@ -36,9 +52,9 @@ struct Candidate {
 }
 
 impl Candidate {
-    /// Whether one more slot leaves the node's disk comfortably empty.
+    /// Whether the node has room for one more slot.
     fn is_roomy(&self) -> bool {
-        (self.load + 1) * 100 <= self.capacity * FILL_PERCENT
+        is_roomy(self.load + 1, self.capacity)
     }
 }
 
@@ -46,6 +62,7 @@ struct Assignment {
     nodes: Vec<Candidate>,
     /// For each slot, the indexes of the nodes that it is assigned to.
     holders: Vec<Vec<usize>>,
+    copies: usize,
 }
 
 /// Whether `node` is one of several nodes with slots in a zone that has failed as a whole. Such a
@@ -56,22 +73,25 @@ pub(super) fn is_in_failed_zone(node: &Node, nodes: &[&Node]) -> bool {
         && zone().filter(|other| !other.record.assigned_slots().is_empty()).count() > 1
 }
 
-/// Returns the slots of each of `nodes`. Relieves full disks if `may_relieve` is set, which can make
-/// room for a repair. Spreads and balances only if `may_optimize` is set.
-pub(super) fn assign(
-    nodes: &[&Node],
-    copies: usize,
-    may_relieve: bool,
-    may_optimize: bool,
-) -> Vec<SlotSet> {
-    let mut assignment = Assignment::current(nodes);
+/// Returns the slots of each staying node. While nodes join, it only repairs. Relieving a disk can make
+/// room for a repair, but spreading and balancing wait until the repairs are done.
+pub(super) fn assign(cluster: &Cluster) -> Vec<SlotSet> {
+    let nodes: Vec<&Node> = cluster.staying().collect();
+    let (is_divided, is_growing) = (cluster.division.divides_rows(), cluster.is_growing);
+    let mut assignment = Assignment::current(cluster, &nodes);
     for slot in SlotSet::ALL.iter() {
-        assignment.repair(slot, copies);
+        assignment.repair(slot);
+        if !is_growing {
+            assignment.cover(slot, is_divided);
+        }
+        if is_divided {
+            assignment.trim(slot);
+        }
     }
-    for node in (0..nodes.len()).filter(|node| may_relieve && nodes[*node].is_live()) {
+    for node in (0..nodes.len()).filter(|node| !is_growing && nodes[*node].is_live()) {
         while assignment.relieve(node) {}
     }
-    if may_optimize {
+    if is_divided && !is_growing && cluster.is_repaired() {
         SlotSet::ALL.iter().for_each(|slot| while assignment.spread(slot) {});
         while assignment.balance() {}
     }
@@ -79,9 +99,9 @@ pub(super) fn assign(
 }
 
 impl Assignment {
-    fn current(nodes: &[&Node]) -> Assignment {
+    fn current(cluster: &Cluster, nodes: &[&Node]) -> Assignment {
         let holders = vec![Vec::new(); SLOTS.into()];
-        let mut assignment = Assignment { nodes: Vec::new(), holders };
+        let mut assignment = Assignment { nodes: Vec::new(), holders, copies: cluster.copies };
         for (index, node) in nodes.iter().enumerate() {
             let (locality, held) = (&node.record.locality, node.record.kept_slots());
             let localities = || nodes.iter().map(|other| &other.record.locality);
@@ -89,6 +109,7 @@ impl Assignment {
             assignment.nodes.push(Candidate {
                 region: localities().position(|one| one.region == locality.region).unwrap_or(index),
                 zone: localities().position(|one| one == locality).unwrap_or(index),
+                is_in_whole_region: cluster.whole_regions.contains(node.region()),
                 is_dead: node.health == Health::Dead && !is_in_failed_zone(node, nodes),
                 held,
                 accepts: if node.is_live() { fits } else { SlotSet::NONE },
@@ -124,28 +145,33 @@ impl Assignment {
         &self.holders[usize::from(slot)]
     }
 
+    fn live_copies(&self, slot: u8) -> usize {
+        self.holders(slot).iter().filter(|holder| !self.nodes[**holder].is_dead).count()
+    }
+
     /// How many copies of `slot` are in the region and in the zone of `node`, not counting the copy
     /// on `except` or those on dead nodes.
-    fn neighbours(&self, slot: u8, node: usize, except: usize) -> (usize, usize) {
+    fn neighbours(&self, slot: u8, node: usize, except: usize) -> Crowding {
         let node = &self.nodes[node];
         let others = self.holders(slot).iter().filter(|holder| **holder != except);
         let others = others.map(|holder| &self.nodes[*holder]).filter(|other| !other.is_dead);
-        others.fold((0, 0), |(in_region, in_zone), other| {
+        let (in_region, in_zone) = others.fold((0, 0), |(in_region, in_zone), other| {
             (
                 in_region + usize::from(other.region == node.region),
                 in_zone + usize::from(other.zone == node.zone),
             )
-        })
+        });
+        Crowding { in_region, is_optional: in_region > 0 || !node.is_in_whole_region, in_zone }
     }
 
-    /// The best node for another copy of `slot`, if it replaces the copy on `replaced`. Without
-    /// that, the copy is a repair.
-    fn receiver(&self, slot: u8, replaced: Option<usize>) -> Option<usize> {
+    /// The best node for another copy of `slot`, which may replace the copy on `replaced`. Only a
+    /// repair may fill its disk.
+    fn receiver(&self, slot: u8, replaced: Option<usize>, is_repair: bool) -> Option<usize> {
         let can = |(_, node): &(usize, &Candidate)| {
-            let fits = match replaced {
-                Some(_) => node.is_roomy(),
+            let fits = match is_repair {
+                false => node.is_roomy(),
                 // Slots that the node is handing over still take their space.
-                None => {
+                true => {
                     (node.assigned | node.held).len() < node.capacity || node.held.contains(slot)
                 }
             };
@@ -158,45 +184,68 @@ impl Assignment {
         best.map(|(index, _)| index)
     }
 
-    /// The holder of `slot` whose copy is worth least.
+    /// The holder of `slot` whose copy is worth least. A dead node keeps the only copy of its region,
+    /// so that it has nothing to copy when it returns.
     fn worst_holder(&self, slot: u8) -> Option<usize> {
-        self.holders(slot).iter().copied().max_by_key(|index| {
+        let is_spare = |index: &usize| {
+            self.neighbours(slot, *index, *index).is_optional
+                && (self.nodes[*index].is_dead || self.live_copies(slot) > self.copies)
+        };
+        self.holders(slot).iter().copied().filter(is_spare).max_by_key(|index| {
             let node = &self.nodes[*index];
             let neighbours = self.neighbours(slot, *index, *index);
             (node.is_dead, neighbours, !node.held.contains(slot), node.load, *index)
         })
     }
 
-    fn repair(&mut self, slot: u8, copies: usize) {
-        let alive = |all: &Assignment| {
-            all.holders(slot).iter().filter(|holder| !all.nodes[**holder].is_dead).count()
-        };
-        while alive(self) < copies
-            && let Some(receiver) = self.receiver(slot, None)
+    fn repair(&mut self, slot: u8) {
+        while self.live_copies(slot) < self.copies
+            && let Some(receiver) = self.receiver(slot, None, true)
         {
             self.add(slot, receiver);
         }
-        while self.holders(slot).len() > copies
+    }
+
+    fn cover(&mut self, slot: u8, is_divided: bool) {
+        while let Some(receiver) = self.receiver(slot, None, false)
+            && !(is_divided && self.neighbours(slot, receiver, receiver).is_optional)
+        {
+            self.add(slot, receiver);
+        }
+    }
+
+    /// Removes the copies of `slot` that neither their number nor a region needs.
+    fn trim(&mut self, slot: u8) {
+        while self.holders(slot).len() > self.copies
             && let Some(worst) = self.worst_holder(slot)
         {
             self.remove(slot, worst);
         }
     }
 
-    /// Moves one copy away from `from` if its disk is nearly full. Returns whether it did.
+    /// Takes one copy from `from` if its disk is nearly full. Returns whether it did.
     fn relieve(&mut self, from: usize) -> bool {
         let donor = &self.nodes[from];
         if donor.load * 100 <= donor.capacity * RELIEVE_PERCENT {
             return false;
         }
         let offer = |slot: u8| {
-            let to = self.receiver(slot, Some(from))?;
+            let to = self.receiver(slot, Some(from), false)?;
             let harms = self.neighbours(slot, to, from) > self.neighbours(slot, from, from);
             let receiver = &self.nodes[to];
             let cost = (!receiver.held.contains(slot), donor.held.contains(slot), receiver.load);
             (!harms || donor.load > donor.capacity).then_some((harms, cost, slot, to))
         };
         let best = donor.assigned.iter().filter_map(offer).min();
+        if donor.load > donor.capacity
+            && best.is_none_or(|(harms, ..)| harms)
+            && let Some(slot) = (donor.assigned.iter())
+                .filter(|slot| self.live_copies(*slot) > self.copies)
+                .min_by_key(|slot| donor.held.contains(*slot))
+        {
+            self.remove(slot, from);
+            return true;
+        }
         best.map(|(.., slot, to)| self.transfer(slot, from, to)).is_some()
     }
 
@@ -204,10 +253,10 @@ impl Assignment {
     fn spread(&mut self, slot: u8) -> bool {
         let improvement = |from: &usize| {
             let now = self.neighbours(slot, *from, *from);
-            if now == (0, 0) {
+            if now == Crowding::default() {
                 return None;
             }
-            let to = self.receiver(slot, Some(*from))?;
+            let to = self.receiver(slot, Some(*from), false)?;
             (self.neighbours(slot, to, *from) < now).then_some((now, *from, to))
         };
         let best =

@@ -2,17 +2,19 @@
 //!
 //! Every node observes, so a new leader already knows how long a node has been silent.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use protocol::storage::ReadStorage;
-use protocol::{JournalId, Timestamp};
+use protocol::{Feature, JournalId};
 use tokio::time::Instant;
 
+use super::division::{Report, Trends};
+use super::progress::OldestRead;
 use super::space::{self, AMPLE};
-use super::{Cluster, Health, Node, Plan, has_history};
+use super::{Cluster, Divide, Health, Node, Plan, has_history, whole_regions};
 use crate::changes::MembershipChanges;
 use crate::disk::DiskHealth;
 use crate::member::Context;
@@ -64,19 +66,42 @@ struct History {
     short_of_space_at: BTreeMap<u32, Instant>,
     /// The capacity that each node has last reported.
     capacities: BTreeMap<u32, u16>,
+    trends: Trends,
 }
 
-/// The oldest timestamp at which any node may still read.
-fn oldest_read(context: &Context) -> Timestamp {
-    let retention = context.storage.options().retention_nanos;
-    let retained = context.clock.now().earliest.minus_nanos(retention);
-    let feed = context.storage.needed_by_replication_slots().unwrap_or(Timestamp::ZERO);
-    context.storage.oldest_snapshot().into_iter().fold(retained.min(feed), Timestamp::min)
+fn oldest_read(context: &Context) -> OldestRead {
+    let storage = &context.storage;
+    let retained = context.clock.now().earliest.minus_nanos(storage.options().retention_nanos);
+    let (feed, slot) = storage.oldest_replication_slot().unwrap_or_default();
+    let tau = storage.oldest_snapshot().into_iter().fold(retained.min(feed), Ord::min);
+    let reader = if tau == retained {
+        "a historical read within --version-retention".to_owned()
+    } else if tau == feed {
+        format!("replication slot {slot}")
+    } else {
+        let has_it = |one: &NodeRecord| {
+            let response = context.heartbeats.last_response(one.node);
+            response.is_some_and(|response| response.heartbeat.oldest_snapshot == Some(tau))
+        };
+        let node = context.membership.nodes().into_iter().find(has_it);
+        let place = node.map(|one| format!(" on node {}", one.node)).unwrap_or_default();
+        format!("an open transaction{place}")
+    };
+    // A restored or cloned cluster has no versions from before its start, whatever the retention.
+    OldestRead { tau: tau.max(storage.horizon()), reader }
+}
+
+fn is_short_of_space(context: &Context, node: u32) -> bool {
+    matches!(context.heartbeats.disk_health(node), Some(DiskHealth::LowSpace | DiskHealth::Full))
+}
+
+fn reported_capacity(context: &Context, node: u32) -> Option<u16> {
+    context.heartbeats.last_response(node)?.space?.capacity
 }
 
 /// The cluster according to the last heartbeats alone, in which no node counts as dead.
 fn observe(context: &Context, snapshot: &MembershipSnapshot) -> Cluster {
-    let oldest_read = oldest_read(context);
+    let oldest_read = oldest_read(context).tau;
     // A node that is starting may list slots that it has lost in a resync. A slow disk also keeps
     // a node from leading, but does not put its slots in doubt.
     let is_in_service = |node| {
@@ -91,14 +116,20 @@ fn observe(context: &Context, snapshot: &MembershipSnapshot) -> Cluster {
         },
         is_reachable: context.membership.is_reachable(record.node),
         answers: context.heartbeats.last_response(record.node).is_some(),
-        has_room: true,
-        capacity: AMPLE.into(),
+        has_room: !is_short_of_space(context, record.node),
+        capacity: reported_capacity(context, record.node).unwrap_or(AMPLE).into(),
         has_history: has_history(record, oldest_read) && is_in_service(record.node),
     };
     Cluster {
         nodes: snapshot.present().map(node).collect(),
-        copies: snapshot.settings.journal_replicas as usize,
+        copies: snapshot.settings.copies(),
+        whole_regions: match context.membership.version().has(Feature::WholeCopies) {
+            true => whole_regions(snapshot.present(), &context.home_regions),
+            false => BTreeSet::new(),
+        },
+        division: snapshot.settings.division,
         journals: context.journal_ids().count(),
+        voters_per_journal: snapshot.settings.journal_replicas as usize,
         voters: snapshot.settings.voters.clone(),
         is_growing: false,
         mutation: context.hooks.mutation(),
@@ -132,6 +163,7 @@ impl Placer {
             joins: BTreeMap::new(),
             short_of_space_at: BTreeMap::new(),
             capacities: BTreeMap::new(),
+            trends: Trends::default(),
         });
         let space_backoff = copy_after.min(SPACE_BACKOFF);
         let (last_plan, last_eventual_plan) = Default::default();
@@ -159,8 +191,9 @@ impl Placer {
         let mut waits = cluster.missing_donors();
         if snapshot.settings.is_automatic() {
             waits.extend(cluster.lack_of_room());
+            waits.extend(cluster.incomplete_regions());
             if self.has_work(&cluster) {
-                waits.extend(cluster.awaited_nodes());
+                waits.extend(cluster.awaited_nodes(&oldest_read(&self.context)));
             }
         }
         waits
@@ -191,11 +224,35 @@ impl Placer {
         cluster
     }
 
+    /// The leader's next change. A change of the reasons is one of its own, because it depends on how
+    /// long this node has observed the others.
     fn plan_for(&self, snapshot: &MembershipSnapshot) -> Plan {
-        match snapshot.settings.is_automatic() {
-            true => self.last_plan.of(self.cluster(snapshot)),
-            false => Plan::default(),
+        if !snapshot.settings.is_automatic() {
+            return Plan::default();
         }
+        let (cluster, stored) = (self.cluster(snapshot), snapshot.settings.division.reasons);
+        let can_divide = cluster.division.mode == Divide::Auto && cluster.can_divide();
+        let reasons = self.history.lock().trends.reasons(stored, can_divide, Instant::now());
+        match reasons == stored {
+            true => self.last_plan.of(cluster),
+            false => Plan { reasons: Some(reasons), ..Plan::default() },
+        }
+    }
+
+    /// The figures of the nodes that take slots and are not dead.
+    fn reports(&self, history: &History) -> Vec<Report> {
+        let Context { membership, heartbeats, .. } = &*self.context;
+        let report = |record: &NodeRecord| {
+            let node = record.node;
+            let stays = record.is_placed() && record.state.is_established();
+            let response = heartbeats.last_response(node);
+            (stays && (response.is_some() || !history.detector.is_dead(node))).then(|| Report {
+                capacity: history.capacities.get(&node).copied().unwrap_or(AMPLE).into(),
+                held: record.held_slots().len(),
+                load: response.filter(|_| heartbeats.may_lead(node)).and_then(|one| one.load),
+            })
+        };
+        membership.nodes().iter().filter_map(report).collect()
     }
 
     fn record_history(&self, elapsed: Duration) {
@@ -208,12 +265,17 @@ impl Placer {
             let is_joining = state == NodeState::Joining;
             let known = before.get(&node).filter(|(was_joining, _)| *was_joining == is_joining);
             history.joins.insert(node, known.copied().unwrap_or((is_joining, now)));
-            let space = self.context.heartbeats.last_response(node).and_then(|one| one.space);
-            history.capacities.extend(space.and_then(|space| Some((node, space.capacity?))));
-            let disk = self.context.heartbeats.disk_health(node);
-            if matches!(disk, Some(DiskHealth::LowSpace | DiskHealth::Full)) {
+            history
+                .capacities
+                .extend(reported_capacity(&self.context, node).map(|one| (node, one)));
+            if is_short_of_space(&self.context, node) {
                 history.short_of_space_at.insert(node, now);
             }
+        }
+        if self.context.membership.version().has(Feature::WholeCopies) {
+            self.context.heartbeats.meter.sample(elapsed);
+            let reports = self.reports(history);
+            history.trends.observe(&reports, now);
         }
     }
 
@@ -222,10 +284,14 @@ impl Placer {
             let plan = self.plan_for(table);
             let count = |one: &NodeRecord| (one.node, one.assigned_slots().len());
             let assigned: Vec<_> = plan.records.iter().map(count).collect();
-            Ok((plan.writes(table), assigned))
+            let reasons = plan.reasons;
+            Ok((plan.writes(table), (assigned, reasons)))
         });
         match committed.await {
-            Ok(assigned) => tracing::info!(?assigned, "changed the placement"),
+            Ok((_, Some(reasons))) => {
+                tracing::warn!(?reasons, "changed the reasons to divide rows")
+            }
+            Ok((assigned, None)) => tracing::info!(?assigned, "changed the placement"),
             Err(reason) => tracing::info!(%reason, "could not change the placement; retrying"),
         }
     }

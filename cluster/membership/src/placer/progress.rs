@@ -1,10 +1,18 @@
 //! Tells whether slots have yet to move, and what they wait for.
 
+use protocol::Timestamp;
 use protocol::slots::SlotSet;
 
 use super::assignment::is_in_failed_zone;
-use super::{Cluster, Health, Node, slots_in};
+use super::{Cluster, Health, Node, has_history, slots_in, union};
 use crate::NodeState;
+
+/// The oldest timestamp at which any node may still read, and what reads there.
+#[derive(Default)]
+pub(super) struct OldestRead {
+    pub tau: Timestamp,
+    pub reader: String,
+}
 
 /// "node 2", or "nodes 2, 5".
 fn named(nodes: &[&Node]) -> String {
@@ -90,16 +98,34 @@ impl Cluster {
         })
     }
 
+    /// Describes each region that should keep a whole copy, and has no room for it.
+    pub(super) fn incomplete_regions(&self) -> Vec<String> {
+        let describe = |region: &String| {
+            let nodes: Vec<&Node> = self.keeping_for(region).collect();
+            let missing = SlotSet::ALL - union(nodes.iter().map(|one| one.record.assigned_slots()));
+            let is_full = !nodes.is_empty() && nodes.iter().all(|one| !one.is_roomy());
+            (is_full && !missing.is_empty()).then(|| {
+                format!(
+                    "Region {region} has no room for {} slots, and reads them from other regions: add \
+                     a node or free disk space.",
+                    missing.len()
+                )
+            })
+        };
+        self.whole_regions.iter().filter_map(describe).collect()
+    }
+
     /// Describes the nodes without which the remaining moves cannot finish.
-    pub(super) fn awaited_nodes(&self) -> Vec<String> {
+    pub(super) fn awaited_nodes(&self, oldest: &OldestRead) -> Vec<String> {
+        let lacks_versions =
+            format!("lacks old row versions that {} may still read", oldest.reader);
         let is_short = self.staying().filter(|node| node.is_live()).count() < self.copies;
         let describe = |node: &Node| {
             let cause = match node.health {
                 Health::Live if node.has_history || node.record.kept_slots().is_empty() => None,
                 Health::Live if !node.has_room => Some("is low on disk space"),
-                Health::Live => Some(
-                    "is starting, or lacks old row versions that open transactions may still read",
-                ),
+                Health::Live if !has_history(&node.record, oldest.tau) => Some(&*lacks_versions),
+                Health::Live => Some("is starting or stopping, or has just had a disk problem"),
                 _ if !is_short && !self.expects(node) => None,
                 _ if node.answers => Some("cannot write, or has only just returned"),
                 Health::Late | Health::Dead => {
@@ -108,6 +134,12 @@ impl Cluster {
             };
             Some(format!("Slots wait for node {}, which {}.", node.record.node, cause?))
         };
-        self.staying().filter_map(describe).collect()
+        let is_joining = |node: &&Node| {
+            self.is_growing && node.record.is_placed() && node.record.state == NodeState::Joining
+        };
+        let joining = self.nodes.iter().filter(is_joining);
+        let joining = joining
+            .map(|node| format!("Slots wait for node {}, which is joining.", node.record.node));
+        self.staying().filter_map(describe).chain(joining).collect()
     }
 }

@@ -15,7 +15,10 @@ impl Cluster {
         let mut cluster = Cluster {
             nodes: Vec::new(),
             copies,
+            whole_regions: BTreeSet::new(),
+            division: Division::default(),
             journals: 4,
+            voters_per_journal: copies,
             voters: Vec::new(),
             is_growing: false,
             mutation: None,
@@ -39,6 +42,24 @@ impl Cluster {
             capacity: space::AMPLE.into(),
             has_history: true,
         });
+        self.find_whole_regions(&[]);
+    }
+
+    fn find_whole_regions(&mut self, homes: &[String]) {
+        self.whole_regions = whole_regions(self.nodes.iter().map(|node| &node.record), homes);
+    }
+
+    /// Three nodes with all rows, in the regions r, s and t, and a new one for each letter of `more`.
+    fn in_regions(more: &str) -> Cluster {
+        let mut cluster = Cluster::of("", 3);
+        for (index, region) in "rst".chars().chain(more.chars()).enumerate() {
+            cluster.join(&region.to_string(), 'a', (index >= 3).then_some(SlotSet::NONE));
+        }
+        cluster
+    }
+
+    fn awaited(&self) -> Vec<String> {
+        self.awaited_nodes(&progress::OldestRead::default())
     }
 
     fn grown(mut self, zones: &str) -> Cluster {
@@ -216,7 +237,7 @@ fn cluster_is_rebalancing_while_the_placer_pauses_for_a_late_node() {
         cluster.settle();
         assert!(cluster.is_rebalancing(), "node {late} is late");
         let awaited = format!("node {}, which is down", late + 1);
-        assert!(matches!(&cluster.awaited_nodes()[..], [one] if one.contains(&awaited)));
+        assert!(matches!(&cluster.awaited()[..], [one] if one.contains(&awaited)));
         cluster.nodes[late].health = Health::Live;
         cluster.settle();
         assert_eq!((cluster.is_rebalancing(), cluster.loads()), (false, vec![128, 256, 256, 128]));
@@ -254,7 +275,7 @@ fn waits_name_the_nodes_that_hold_up_a_decommission() {
     (0..3).for_each(|index| cluster.stop(index, Health::Late));
     let donors = cluster.missing_donors().concat();
     assert!(donors.starts_with("Node 4 cannot copy 56 slots") && donors.contains("1, 2, 3"));
-    assert_eq!(cluster.awaited_nodes().len(), 2);
+    assert_eq!(cluster.awaited().len(), 2);
 }
 
 #[test]
@@ -320,6 +341,90 @@ fn joining_node_copies_all_rows_only_while_copies_are_missing() {
     assert_eq!(slots_at_join(&table, &successor), Some(SlotSet::single(7)));
 }
 
+#[test]
+fn wait_for_old_versions_names_their_reader() {
+    let mut cluster = Cluster::of("abca", 3);
+    cluster.nodes[3].has_history = false;
+    assert!(cluster.awaited().concat().contains("node 4, which is starting"));
+    cluster.nodes[3].record.held = Some(HeldSlots { slots: SlotSet::ALL, since: Timestamp(9) });
+    let oldest =
+        progress::OldestRead { tau: Timestamp(8), reader: "replication slot s".to_owned() };
+    let wait = cluster.awaited_nodes(&oldest).concat();
+    assert!(wait.ends_with("old row versions that replication slot s may still read."), "{wait}");
+}
+
+#[test]
+fn every_region_that_serves_sql_or_is_a_home_keeps_a_whole_copy() {
+    let mut cluster = Cluster::in_regions("uvv");
+    assert_eq!((cluster.settle(), cluster.loads()), (512, vec![256, 256, 256, 256, 128, 128]));
+    cluster.nodes[3].record.role = Role::Storage;
+    cluster.find_whole_regions(&["u".to_owned()]);
+    assert!(cluster.plan().is_empty());
+    cluster.find_whole_regions(&[]);
+    assert_eq!((cluster.settle(), cluster.loads()), (0, vec![256, 256, 256, 0, 128, 128]));
+    cluster.whole_regions.clear();
+    cluster.settle();
+    assert_eq!(cluster.loads().iter().sum::<usize>(), 3 * 256, "below cluster version 4");
+}
+
+#[test]
+fn region_keeps_its_copy_while_slots_move_within_it_or_its_only_node_is_dead() {
+    let mut cluster = Cluster::in_regions("u");
+    cluster.settle();
+    assert!(!cluster.can_divide());
+    cluster.stop(3, Health::Dead);
+    assert!(cluster.plan().records.is_empty());
+    cluster.nodes[3].health = Health::Live;
+    cluster.join("r", 'a', Some(SlotSet::NONE));
+    while cluster.step() {}
+    assert_eq!(cluster.loads(), [256, 256, 256, 256, 128], "node 5 has copied nothing yet");
+    cluster.nodes[0].record.state = NodeState::Leaving;
+    cluster.converge(4);
+    assert!(!cluster.may_remove(&cluster.nodes[0]));
+    assert_eq!(cluster.settle(), 128);
+    assert!(cluster.may_remove(&cluster.nodes[0]));
+}
+
+#[test]
+fn region_without_room_keeps_what_fits_and_says_so() {
+    let mut cluster = Cluster::in_regions("u");
+    let mut with_capacity = |capacity| {
+        cluster.nodes[3].capacity = capacity;
+        cluster.settle();
+        (cluster.loads()[3], cluster.incomplete_regions().concat())
+    };
+    let (slots, message) = with_capacity(100);
+    assert!(slots == 70 && message.starts_with("Region u has no room for 186 slots"), "{message}");
+    assert_eq!(with_capacity(1_000), (256, String::new()));
+    assert_eq!(with_capacity(200).0, 200);
+    assert_eq!(with_capacity(220).0, 200);
+}
+
+#[test]
+fn nodes_keep_whole_copies_and_one_set_of_voters_until_there_is_a_reason() {
+    let mut cluster = Cluster::of("abc", 3).grown("abc");
+    cluster.division.mode = Divide::Auto;
+    let mut with = |reasons| {
+        cluster.division.reasons = reasons;
+        let copied = cluster.settle();
+        (copied, cluster.loads(), BTreeSet::from_iter(&cluster.voters).len().max(1))
+    };
+    assert_eq!(with(Reasons::default()), (768, vec![256; 6], 1));
+    assert_eq!(with(Reasons { space: true, ..Reasons::default() }), (0, vec![128; 6], 1));
+    assert_eq!(with(Reasons { wal: true, ..Reasons::default() }), (0, vec![128; 6], 2));
+    assert_eq!(with(Reasons::default()), (768, vec![256; 6], 1));
+    cluster.stop(5, Health::Dead);
+    assert!(cluster.plan().records.is_empty(), "five whole copies need no repair");
+}
+
+#[test]
+fn copies_and_voters_are_counted_separately() {
+    let mut cluster = Cluster { copies: 4, ..Cluster::of("abc", 3).grown("abcab") };
+    cluster.settle();
+    assert_eq!(cluster.loads().iter().sum::<usize>(), 4 * 256);
+    assert!(cluster.voters.len() == 4 && cluster.voters.iter().all(|voters| voters.len() == 3));
+}
+
 fn join_anywhere(cluster: &mut Cluster, regions: &[&str], random: &mut StdRng) {
     let region = regions[random.random_range(0..regions.len())];
     cluster.join(region, random.random_range('a'..='c'), Some(SlotSet::NONE));
@@ -329,7 +434,7 @@ fn disturb(cluster: &mut Cluster, regions: &[&str], random: &mut StdRng) {
     let index = random.random_range(0..cluster.nodes.len());
     let can_lose = cluster.staying().count() > cluster.copies;
     let node = &mut cluster.nodes[index];
-    match random.random_range(0..13) {
+    match random.random_range(0..14) {
         0 => (node.health, node.is_reachable) = (Health::Late, random.random()),
         1 => (node.health, node.is_reachable) = (Health::Dead, false),
         2 => (node.health, node.is_reachable) = (Health::Live, true),
@@ -339,6 +444,7 @@ fn disturb(cluster: &mut Cluster, regions: &[&str], random: &mut StdRng) {
         6 => join_anywhere(cluster, regions, random),
         7 => cluster.is_growing ^= true,
         8 => node.capacity = random.random_range(0..400),
+        9 => cluster.division.reasons.space ^= cluster.division.mode == Divide::Auto,
         _ => (0..=index).for_each(|index| _ = cluster.converge(index)),
     }
 }
@@ -358,7 +464,8 @@ fn holds(seed: u64, mutation: Option<Mutation>) -> bool {
     let mut random = StdRng::seed_from_u64(seed);
     let copies = [3, 3, 5, 6][random.random_range(0..4)];
     let mut cluster = Cluster { mutation, ..Cluster::of(&"abcabc"[..copies], copies) };
-    let regions = &["r", "s", "t"][..random.random_range(1..=3)];
+    cluster.division.mode = if seed % 3 == 2 { Divide::Auto } else { Divide::Always };
+    let regions = &["r", "s", "t", "u", "v"][..random.random_range(1..=5)];
     for _ in copies..if seed % 50 == 49 { 64 } else { random.random_range(4..16) } {
         join_anywhere(&mut cluster, regions, &mut random);
     }
@@ -367,6 +474,7 @@ fn holds(seed: u64, mutation: Option<Mutation>) -> bool {
             cluster.step();
             disturb(&mut cluster, regions, &mut random);
             remove_leaving(&mut cluster);
+            cluster.find_whole_regions(&[]);
         }
         cluster.is_growing = false;
         for node in &mut cluster.nodes {
@@ -399,10 +507,10 @@ fn placement_model_detects_copies_that_are_given_up_too_early() {
 }
 
 /// Checks that no node outside `chosen` would improve the spread over regions, or else over zones.
-fn check_spread(cluster: &Cluster, is_chosen: impl Fn(&NodeRecord) -> bool) {
+fn check_spread(cluster: &Cluster, count: usize, is_chosen: impl Fn(&NodeRecord) -> bool) {
     let records = cluster.staying().map(|node| &node.record);
     let (chosen, spare): (Vec<&NodeRecord>, Vec<_>) = records.partition(|one| is_chosen(one));
-    assert_eq!(chosen.len(), cluster.copies);
+    assert_eq!(chosen.len(), count);
     for one in &chosen {
         let crowding = |at: &Locality| {
             let others = || chosen.iter().filter(|other| other.node != one.node);
@@ -419,11 +527,15 @@ fn check_spread(cluster: &Cluster, is_chosen: impl Fn(&NodeRecord) -> bool) {
 }
 
 fn check_fixed_point(cluster: &Cluster) {
+    let copies = match cluster.division.divides_rows() {
+        true => cluster.copies.max(cluster.whole_regions.len()),
+        false => cluster.staying().count(),
+    };
     for slot in SlotSet::ALL.iter() {
-        check_spread(cluster, |record| record.held_slots().contains(slot));
+        check_spread(cluster, copies, |record| record.held_slots().contains(slot));
     }
     for voters in &cluster.voters {
-        check_spread(cluster, |record| voters.contains(&record.node));
+        check_spread(cluster, cluster.voters_per_journal, |record| voters.contains(&record.node));
     }
     for one in cluster.staying().map(|node| &node.record) {
         for other in cluster.staying().filter(|other| other.record.locality == one.locality) {

@@ -153,6 +153,54 @@ async fn only_node_of_a_zone_keeps_all_rows_and_reports_when_it_has_the_last_cop
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn new_node_takes_a_whole_copy_until_rows_are_divided_and_lost_rows_are_reported() {
+    let auto = |_| in_zone('a').with(&["--divide=auto"]);
+    let mut servers = start("aaa", auto).await;
+    forming::wait_formed(&servers[0], 3);
+    let client = connect(&servers[0]).await;
+    rows(&client, "select pg_create_logical_replication_slot('paused', 'test_decoding')").await;
+    client
+        .batch_execute("create table hot (id int primary key, text text)")
+        .await
+        .expect("created");
+    client.batch_execute("insert into hot values (1, '')").await.expect("inserted");
+    let old_snapshot = connect(&servers[0]).await;
+    assert_eq!(rows(&old_snapshot, "begin; select length(text) from hot").await, ["0"]);
+    // The versions of this row do not fit into one page of a move.
+    for number in 0..8 {
+        let text = format!(
+            "select string_agg(md5(i || '.{number}'), '') from generate_series(1, 20000) i"
+        );
+        client.batch_execute(&format!("update hot set text = ({text})")).await.expect("updated");
+    }
+    let fourth = forming::join(&servers[0], vec![auto('a')]);
+    servers.extend(fourth);
+    forming::assert_placed(&servers[0], [256; 4]);
+    let round_trips = || metric(&servers[3], "quorate_replica_round_trips_total");
+    let before = round_trips();
+    assert_has_rows(&servers[3]).await;
+    assert_eq!(round_trips(), before);
+
+    // No copy is dropped unless the fourth node has every version that the replication slot needs.
+    run(&servers[0], &["cluster", "set", "--divide=always", "--copies=2"]);
+    forming::assert_placed(&servers[0], [128; 4]);
+    assert_eq!(rows(&old_snapshot, "select length(text) from hot; commit").await, ["0"]);
+
+    servers[1..].iter_mut().for_each(Server::kill);
+    let missing = || (forming::status(&servers[0])["unreachable_slots"] == 128).then_some(());
+    assert!(poll(PLACED_LIMIT, missing).is_some(), "{}", forming::status(&servers[0]));
+    assert_eq!(metric(&servers[0], "quorate_cluster_unreachable_slots"), Some(128.0));
+    let directory = servers[0].data_directory();
+    assert_eq!(command::run(&directory, &["status"]).code, Some(4));
+    let names_holder = || {
+        let plan = command::run(&directory, &["cluster", "recover", "--lost=4", "--dry-run"]);
+        assert_ne!(plan.code, Some(0), "{plan:?}");
+        plan.stderr.contains("no running node has the rows of 128").then_some(())
+    };
+    assert!(poll(PLACED_LIMIT, names_holder).is_some(), "{}", forming::status(&servers[0]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn decommission_names_the_node_that_it_waits_for_and_finishes_when_that_returns() {
     let mut servers = start("a", in_zone).await;
     for zone in ['b', 'c', 'a'] {

@@ -53,6 +53,10 @@ impl Hooks for Setup {
         self.plan.slot_page_bytes
     }
 
+    fn pages_history(&self) -> bool {
+        self.plan.pages_history
+    }
+
     fn mutation(&self) -> Option<Mutation> {
         match self.plan.mutant {
             Some(Mutant::Membership(mutation)) => Some(mutation),

@@ -13,7 +13,7 @@ use journal::DiskLatency;
 use membership::identity::{FORMAT, JoinProgress};
 use membership::join::{self, Admission, JoinRequest};
 use membership::member::{ClockSource, MemberConfig, Opened};
-use membership::{Locality, Member, NodeError, NodeState, Platform, Role};
+use membership::{Divide, Locality, Member, NodeError, NodeState, Platform, Role};
 use parking_lot::Mutex;
 use protocol::ClusterVersion;
 use protocol::storage::ReadStorage;
@@ -198,6 +198,7 @@ async fn open(setup: &Arc<Setup>, services: Services) -> Result<Opened, Exit> {
         min_election_timeout: Duration::ZERO,
         repair_after: Duration::from_nanos(setup.plan.repair_after),
         copy_after: Duration::from_nanos(setup.plan.repair_after * 4 / 3),
+        divide: Divide::Always,
         is_ephemeral: false,
         finalize_after: None,
         max_journal_retention: setup.plan.journal_retention_bytes,

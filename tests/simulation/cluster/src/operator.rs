@@ -326,7 +326,13 @@ impl Progress {
                 let journal_replicas = Some(world.plan.voters);
                 self.submit(
                     world,
-                    Command::Set { journal_replicas, leader_regions: None, placement: None },
+                    Command::Set {
+                        journal_replicas,
+                        leader_regions: None,
+                        placement: None,
+                        divide: None,
+                        copies: None,
+                    },
                 )
             }
             Step::Drain(index) => {

@@ -80,6 +80,8 @@ pub struct Mix {
     pub retention_seconds: Vec<u64>,
     /// The default is a few rows, so that a move has several pages.
     pub slot_page_bytes: usize,
+    /// Whether a gain also copies the old versions that do not fit into a page.
+    pub pages_history: bool,
     /// How far simulated time advances in each tick while faults are injected: 1, 2, 5 or 10 ms.
     /// Longer ticks make the simulation faster.
     pub tick_ms: u64,
@@ -140,6 +142,7 @@ impl Default for Mix {
             journal_retention_bytes: None,
             retention_seconds: vec![2, 330],
             slot_page_bytes: 256,
+            pages_history: true,
             tick_ms: 1,
             longest_fault_ms: 10_000,
             shards: [1, 3],
@@ -208,6 +211,8 @@ pub struct Plan {
     pub script: Vec<Operation>,
     pub journal_retention_bytes: Option<u64>,
     pub slot_page_bytes: usize,
+    /// Whether a gain also copies the old versions that do not fit into a page.
+    pub pages_history: bool,
     pub tick: u64,
     pub longest_fault_ms: u64,
     pub shards: u32,
@@ -351,6 +356,7 @@ impl Plan {
             script: mix.script.clone(),
             journal_retention_bytes: mix.journal_retention_bytes,
             slot_page_bytes: mix.slot_page_bytes,
+            pages_history: mix.pages_history,
             tick: mix.tick_ms * MILLI,
             longest_fault_ms: mix.longest_fault_ms,
             shards,

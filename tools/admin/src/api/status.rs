@@ -7,7 +7,7 @@ use archive::service as backup;
 use membership::cluster_version::VersionStatus;
 use membership::disk::DiskHealth;
 use membership::fault_tolerance::FaultTolerance;
-use membership::{ClusterSettings, NodeState, PlacementMode, Role};
+use membership::{ClusterSettings, Divide, NodeState, PlacementMode, Role};
 use serde::{Deserialize, Serialize};
 
 pub use self::disk::DiskStatus;
@@ -16,6 +16,9 @@ pub use self::redundancy::Redundancy;
 /// The string with which the status document reports that storage has read a corrupt block. It
 /// appears both as the node's state and as the condition of its storage.
 pub const CORRUPT: &str = "corrupt";
+
+/// The state of a node that is in service while some slots have no reachable copy.
+pub const MISSING_ROWS: &str = "missing rows";
 
 /// The response of `/api/v1/status`. Fields may be added, but never changed or removed.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -53,6 +56,18 @@ pub struct StatusDocument {
     /// Who decides which node stores which rows.
     #[serde(default)]
     pub placement: PlacementMode,
+    /// When automatic placement divides the rows and votes.
+    #[serde(default)]
+    pub divide: Divide,
+    /// Why `auto` has divided them, in one sentence for each reason.
+    #[serde(default)]
+    pub division_reasons: Vec<String>,
+    /// The least number of copies that automatic placement keeps of each slot.
+    #[serde(default)]
+    pub copies: usize,
+    /// The number of slots that no reachable node holds.
+    #[serde(default)]
+    pub unreachable_slots: usize,
     /// Whether slots have yet to move between nodes.
     #[serde(default)]
     pub is_rebalancing: bool,

@@ -1,7 +1,7 @@
 //! Compares the available voters and row replicas with the numbers that the cluster should have.
 
-use membership::NodeRecord;
 use membership::fault_tolerance::{minimum_replicas, minimum_wanted_replicas};
+use membership::{ClusterSettings, NodeRecord};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -16,14 +16,14 @@ pub struct Redundancy {
 
 impl Redundancy {
     /// Computes the cluster's redundancy. `working` is the subset of `nodes` that answer and can
-    /// write to their disks. `replicas` is the configured number of voters per journal.
+    /// write to their disks.
     pub fn of(
         nodes: &[NodeRecord],
         working: &[NodeRecord],
         voters_of_journals: &[&[u64]],
-        replicas: usize,
+        settings: &ClusterSettings,
     ) -> Redundancy {
-        let voters_wanted = membership::wanted_voters(nodes, replicas);
+        let voters_wanted = membership::wanted_voters(nodes, settings.journal_replicas as usize);
         let available = voters_of_journals
             .iter()
             .map(|voters| working.iter().filter(|one| voters.contains(&one.node.into())).count());
@@ -31,7 +31,7 @@ impl Redundancy {
             voters_available: available.min().unwrap_or(voters_wanted),
             voters_wanted,
             copies_available: minimum_replicas(working),
-            copies_wanted: minimum_wanted_replicas(nodes).min(replicas),
+            copies_wanted: minimum_wanted_replicas(nodes).min(settings.copies()),
         }
     }
 
@@ -63,7 +63,12 @@ mod tests {
         let five: Vec<_> =
             (1..=5).map(|node| NodeRecord { node, ..NodeRecord::default() }).collect();
         let missing = |nodes: usize, working: usize, voters: &[u64]| {
-            let found = Redundancy::of(&five[..nodes], &five[..working], &[voters], 3);
+            let found = Redundancy::of(
+                &five[..nodes],
+                &five[..working],
+                &[voters],
+                &ClusterSettings::default(),
+            );
             assert_eq!(
                 found.warning().is_some(),
                 found.missing_voters() + found.missing_copies() > 0
