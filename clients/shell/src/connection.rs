@@ -3,13 +3,15 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use tokio_postgres::config::SslMode;
 use tokio_postgres::error::DbError;
-use tokio_postgres::{AsyncMessage, CancelToken, Client, NoTls};
+use tokio_postgres::{AsyncMessage, CancelToken, Client, NoTls, SimpleQueryMessage};
 
 use crate::target::Target;
-use crate::transport::{self, Server};
+use crate::transport::{self, Server, Transport};
+use crate::wanted::{KIND_QUERY, ServerKind, Wanted};
 
 /// PostgreSQL's default port.
 pub const DEFAULT_PORT: u16 = 5432;
@@ -162,24 +164,33 @@ impl Canceller {
     }
 }
 
-/// Opens a session on the first reachable host. The search starts at index `first` of the host list
-/// (modulo its length), so that many clients can be spread over the servers. `notice` receives the
-/// server's notices.
+/// Opens a session on the first reachable host that suits `target_session_attrs`. The search starts at
+/// index `first` of the host list (modulo its length), so that many clients can be spread over the
+/// servers. `notice` receives the server's notices.
 pub async fn open(
     options: &ConnectOptions,
     first: usize,
     notice: impl Fn(DbError) + Send + Sync + 'static,
 ) -> Result<Session, ConnectError> {
-    let (server, (client, mut connection)) =
-        transport::connect_to_any(options, first, |server, transport| async move {
-            // `transport` has already negotiated TLS, so the driver must not negotiate it again.
-            let mut config = server.target.config.clone();
-            let login =
-                config.ssl_mode(SslMode::Disable).connect_raw(transport.stream, NoTls).await;
-            login.map_err(|error| ConnectError::from_driver(server.address(), &error))
-        })
-        .await?;
+    let notice: Notice = Arc::new(notice);
+    let attempt = |server, transport| log_in(server, transport, Arc::clone(&notice));
+    Ok(transport::connect_to_any(options, first, attempt).await?.1)
+}
+
+type Notice = Arc<dyn Fn(DbError) + Send + Sync>;
+
+async fn log_in(
+    server: Server,
+    transport: Transport,
+    notice: Notice,
+) -> Result<Session, ConnectError> {
+    let failed = |error| ConnectError::from_driver(server.address(), &error);
+    // `transport` has already negotiated TLS, so the driver must not negotiate it again.
+    let mut config = server.target.config.clone();
+    let login = config.ssl_mode(SslMode::Disable).connect_raw(transport.stream, NoTls).await;
+    let (client, mut connection) = login.map_err(failed)?;
     let server_version = connection.parameter("server_version").unwrap_or("unknown").to_owned();
+    let mut kind = ServerKind::reported(|name| connection.parameter(name));
     tokio::spawn(async move {
         // A connection error also fails the statement in flight, so it is not reported here.
         while let Some(Ok(message)) = std::future::poll_fn(|cx| connection.poll_message(cx)).await {
@@ -188,5 +199,14 @@ pub async fn open(
             }
         }
     });
+    if kind.is_none() && server.wanted != Wanted::Any {
+        for message in client.simple_query(KIND_QUERY).await.map_err(failed)? {
+            if let SimpleQueryMessage::Row(row) = message {
+                let value = |index: usize| row.try_get(index).ok().flatten();
+                kind = Some(ServerKind::queried(value(0), value(1)));
+            }
+        }
+    }
+    kind.map_or(Ok(()), |kind| server.require(kind))?;
     Ok(Session { client, address: server.address(), server_version, server })
 }

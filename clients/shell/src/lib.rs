@@ -31,6 +31,7 @@ mod session;
 pub mod splitter;
 mod target;
 mod transport;
+mod wanted;
 
 use std::io::IsTerminal;
 use std::path::PathBuf;

@@ -1,5 +1,7 @@
 //! The shell's connection to the server, built on the `pg-client` crate.
 
+use std::io;
+
 use pg_client::{Connection, Diagnostic, Error, Login, Message, TransactionStatus, frontend};
 use tokio_postgres::config::{ChannelBinding, Config};
 
@@ -7,6 +9,7 @@ use crate::connection::{
     ConnectError, ConnectOptions, DEFAULT_DATABASE, DEFAULT_USER, rejection_text,
 };
 use crate::transport::{self, Server, Stream, Transport};
+use crate::wanted::{KIND_QUERY, ServerKind, Wanted};
 
 pub(crate) struct ShellSession {
     connection: Connection<Box<dyn Stream>>,
@@ -50,7 +53,7 @@ impl ShellSession {
             Ok((connection, notices)) => {
                 let session =
                     ShellSession { connection, server, tls: transport.tls, is_lost: false };
-                return Ok((session, notices));
+                return Ok((session.if_wanted().await?, notices));
             }
             Err(Error::PasswordRequired) => return Err(ConnectError::PasswordRequired { address }),
             Err(Error::Fatal(error)) => {
@@ -60,6 +63,39 @@ impl ShellSession {
             Err(error @ (Error::Io(_) | Error::Protocol(_))) => (error.to_string(), None),
         };
         Err(ConnectError::Rejected { address, reason, sqlstate })
+    }
+
+    /// Closes the session unless its server is of the wanted kind.
+    async fn if_wanted(mut self) -> Result<ShellSession, ConnectError> {
+        if self.server.wanted == Wanted::Any {
+            return Ok(self);
+        }
+        let kind = self.kind().await.map_err(|error| self.server.unreachable(error));
+        match kind.and_then(|kind| self.server.require(kind)) {
+            Ok(()) => Ok(self),
+            Err(error) => {
+                self.close().await;
+                Err(error)
+            }
+        }
+    }
+
+    async fn kind(&mut self) -> io::Result<ServerKind> {
+        if let Some(kind) = ServerKind::reported(|name| self.connection.state().parameter(name)) {
+            return Ok(kind);
+        }
+        self.send(&frontend::query(KIND_QUERY)?).await;
+        let mut values = Vec::new();
+        loop {
+            match self.receive().await.map_err(io::Error::other)? {
+                Message::DataRow(row) => values = row.to_strings(),
+                Message::Error(error) => return Err(io::Error::other(error.message)),
+                Message::ReadyForQuery(_) => break,
+                _ => {}
+            }
+        }
+        let value = |index: usize| values.get(index).and_then(Option::as_deref);
+        Ok(ServerKind::queried(value(0), value(1)))
     }
 
     pub(crate) fn user(&self) -> &str {

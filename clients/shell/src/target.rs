@@ -1,7 +1,7 @@
 //! Turns the options and the URL into a validated configuration and a TLS policy.
 //!
-//! tokio-postgres parses the URL. It rejects libpq's `sslmode=verify-full`, `sslmode=verify-ca` and
-//! `sslrootcert`, so those are extracted first.
+//! tokio-postgres parses the URL. It rejects libpq's `sslmode=verify-full`, `sslmode=verify-ca`,
+//! `sslrootcert` and most values of `target_session_attrs`, so those are extracted first.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -13,6 +13,7 @@ use tokio_postgres::config::{Config, Host};
 use crate::connection::{
     ConnectError, ConnectOptions, DEFAULT_DATABASE, DEFAULT_PORT, DEFAULT_USER, with_causes,
 };
+use crate::wanted::Wanted;
 
 /// The requested `sslmode`. The `transport` module lists the effect of each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,12 +32,13 @@ pub(crate) struct Target {
     pub(crate) config: Config,
     pub(crate) mode: TlsMode,
     pub(crate) ca_file: Option<PathBuf>,
+    pub(crate) wanted: Wanted,
     is_database_named: bool,
 }
 
 impl Target {
     pub(crate) fn from_options(options: &ConnectOptions) -> Result<Self, ConnectError> {
-        let (mut config, mut mode, mut ca_file) = match &options.url {
+        let (mut config, mut mode, mut ca_file, wanted) = match &options.url {
             Some(url) => {
                 if options.host.is_some() || options.port.is_some() {
                     return Err(ConnectError::Options(
@@ -45,7 +47,7 @@ impl Target {
                 }
                 parse_url(url)?
             }
-            None => (Config::new(), TlsMode::Unstated, None),
+            None => (Config::new(), TlsMode::Unstated, None, Wanted::Any),
         };
         if config.get_hosts().is_empty() {
             config.host(options.host.as_deref().unwrap_or("localhost"));
@@ -101,7 +103,7 @@ impl Target {
                 mode = TlsMode::Insecure;
             }
         }
-        Ok(Self { config, mode, ca_file, is_database_named })
+        Ok(Self { config, mode, ca_file, wanted, is_database_named })
     }
 
     pub(crate) fn libpq_parameters(&self) -> Result<BTreeMap<&'static str, String>, ConnectError> {
@@ -128,6 +130,10 @@ impl Target {
             ("dbname", config.get_dbname().filter(|_| self.is_database_named).map(str::to_owned)),
             ("sslmode", Some(sslmode.to_owned())),
             ("sslrootcert", ca_file.map(|path| path.display().to_string())),
+            (
+                "target_session_attrs",
+                (self.wanted != Wanted::Any).then(|| self.wanted.name().to_owned()),
+            ),
         ];
         Ok(parameters.into_iter().filter_map(|(name, value)| Some((name, value?))).collect())
     }
@@ -174,9 +180,10 @@ impl Target {
     }
 }
 
-fn parse_url(url: &str) -> Result<(Config, TlsMode, Option<PathBuf>), ConnectError> {
+fn parse_url(url: &str) -> Result<(Config, TlsMode, Option<PathBuf>, Wanted), ConnectError> {
     let mut mode = TlsMode::Unstated;
     let mut ca_file = None;
+    let mut wanted = Wanted::Any;
     let mut take = |name: &str, value: &str| -> Result<bool, ConnectError> {
         match name {
             "sslmode" => {
@@ -196,6 +203,10 @@ fn parse_url(url: &str) -> Result<(Config, TlsMode, Option<PathBuf>), ConnectErr
             }
             "sslrootcert" => {
                 ca_file = Some(PathBuf::from(value));
+                Ok(true)
+            }
+            "target_session_attrs" => {
+                wanted = Wanted::parse(value)?;
                 Ok(true)
             }
             _ => Ok(false),
@@ -227,7 +238,7 @@ fn parse_url(url: &str) -> Result<(Config, TlsMode, Option<PathBuf>), ConnectErr
     let config = Config::from_str(&rest).map_err(|error| {
         ConnectError::Options(format!("connection URL: {}", with_causes(&error)))
     })?;
-    Ok((config, mode, ca_file))
+    Ok((config, mode, ca_file, wanted))
 }
 
 fn decode_percent(text: &str) -> String {

@@ -24,6 +24,7 @@ use tokio::net::TcpStream;
 
 use crate::connection::{ConnectError, ConnectOptions};
 use crate::target::{Target, TlsMode};
+use crate::wanted::{ServerKind, Wanted};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) const CANCEL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -42,11 +43,14 @@ pub(crate) struct Transport {
 #[derive(Clone)]
 pub(crate) struct Server {
     pub(crate) target: Arc<Target>,
+    /// What this attempt accepts.
+    pub(crate) wanted: Wanted,
     host: String,
     port: u16,
 }
 
-/// Tries the hosts in order from index `first`, and runs `log_in` on the first reachable one.
+/// Tries the hosts in order from index `first`, and runs `log_in` on each reachable one until it
+/// finds the kind of server that is wanted.
 pub(crate) async fn connect_to_any<T, F: Future<Output = Result<T, ConnectError>>>(
     options: &ConnectOptions,
     first: usize,
@@ -56,22 +60,30 @@ pub(crate) async fn connect_to_any<T, F: Future<Output = Result<T, ConnectError>
     let timeout = target.config.get_connect_timeout().copied().unwrap_or(CONNECT_TIMEOUT);
     let hosts = target.hosts()?;
     let mut failure = ConnectError::Options("no host to connect to".to_owned());
-    for index in 0..hosts.len() {
-        let (host, port) = hosts[(first + index) % hosts.len()].clone();
-        let server = Server { target: target.clone(), host, port };
+    let count = hosts.len();
+    for (wanted, index) in
+        target.wanted.passes().flat_map(|pass| (0..count).map(move |index| (pass, index)))
+    {
+        let (host, port) = hosts[(first + index) % count].clone();
+        let server = Server { target: target.clone(), wanted, host, port };
         let attempt = async {
             let transport = server.open().await?;
             log_in(server.clone(), transport).await
         };
         match server.within(timeout, attempt).await {
             Ok(session) => return Ok((server, session)),
-            // Try the next host only if this one is unreachable. All nodes have the same roles and
-            // databases, so any other error would recur.
+            // Try the next host only if this one is unreachable, unwanted or not ready. All nodes
+            // have the same roles and databases, so any other error would recur.
             Err(error @ ConnectError::Unreachable { .. }) => failure = error,
+            Err(error) if is_not_ready(&error) => failure = error,
             Err(error) => return Err(error),
         }
     }
     Err(failure)
+}
+
+fn is_not_ready(error: &ConnectError) -> bool {
+    matches!(error, ConnectError::Rejected { sqlstate: Some(code), .. } if code == "57P03")
 }
 
 impl Server {
@@ -81,6 +93,12 @@ impl Server {
 
     pub(crate) fn unreachable(&self, source: io::Error) -> ConnectError {
         ConnectError::Unreachable { address: self.address(), source }
+    }
+
+    /// Reports the server as unreachable unless it is of the wanted kind.
+    pub(crate) fn require(&self, kind: ServerKind) -> Result<(), ConnectError> {
+        let objection = self.wanted.objection(kind);
+        objection.map_or(Ok(()), |reason| Err(self.unreachable(io::Error::other(reason))))
     }
 
     /// Reports the server as unreachable if `attempt` exceeds the timeout.

@@ -7,17 +7,17 @@
 //! So it is locked until the stream is drained and both snapshots are taken, and read afterwards.
 
 use std::convert::Infallible;
-use std::pin::pin;
 use std::time::Duration;
 
-use futures::TryStreamExt;
 use serde::{Serialize, Serializer};
 use sql_text::quote_literal;
-use xxhash_rust::xxh3::{Xxh3, xxh3_128};
+use xxhash_rust::xxh3::xxh3_128;
 
 use crate::database::{LOCK_TIMEOUT, Session, Side, with_backoff};
 use crate::error::Error;
 use crate::inventory::{self, Table, Tables};
+use crate::report::Severity;
+use crate::rows::{self, Layout, RowDifference};
 use crate::stream::Stream;
 use crate::{Import, fence};
 
@@ -46,37 +46,18 @@ pub struct Comparison {
     equal: bool,
     source: Checksum,
     target: Checksum,
+    differences: Vec<RowDifference>,
 }
 
-/// Sums the lines of a text that arrives in arbitrary pieces.
-#[derive(Default)]
-struct Summer {
-    total: Checksum,
-    /// The hash of the line that the last piece did not end.
-    partial: Option<Box<Xxh3>>,
-}
-
-impl Summer {
-    fn add(&mut self, piece: &[u8]) {
-        for part in piece.split_inclusive(|byte| *byte == b'\n') {
-            if !part.ends_with(b"\n") {
-                self.partial.get_or_insert_default().update(part);
-                continue;
-            }
-            let hash = match self.partial.take() {
-                None => xxh3_128(part),
-                Some(mut hasher) => {
-                    hasher.update(part);
-                    hasher.digest128()
-                }
-            };
-            self.total.rows += 1;
-            self.total.checksum = self.total.checksum.wrapping_add(hash);
-        }
+impl Checksum {
+    fn add(&mut self, line: &[u8]) {
+        self.rows += 1;
+        self.checksum = self.checksum.wrapping_add(xxh3_128(line));
     }
 }
 
-/// Compares all tables, and fails if one differs. Without a stream, neither database may be written.
+/// Compares all tables, and fails if one differs, unless that is accepted. Without a stream, neither
+/// database may be written.
 pub async fn verify(
     import: &Import<'_>,
     tables: &Tables,
@@ -85,10 +66,10 @@ pub async fn verify(
     let is_large = format!("c.relkind = 'r' AND pg_table_size(c.oid) > {SMALL_TABLE_BYTES}");
     let large = inventory::names(&import.source, &is_large).await?;
     let unsafe_to_query = inventory::unsafe_to_query(&import.source).await?;
-    let (mut count, mut rows, mut different) = (0, 0, 0);
+    let (mut count, mut rows, mut different, mut accepted) = (0, 0, 0, 0);
     for name in inventory::replicated(tables) {
         import.report.progress(&format!("comparing {name}"));
-        let copies = copy_statements(name, &tables[name], unsafe_to_query.contains(name));
+        let layout = layout(name, &tables[name], unsafe_to_query.contains(name));
         let mut attempts = match stream.map(|stream| stream.publisher.side) {
             None => Vec::new(),
             Some(Side::Source) => vec![stream],
@@ -97,59 +78,76 @@ pub async fn verify(
         if attempts.is_empty() || !large.contains(name) {
             attempts.insert(0, None);
         }
-        let (mut source, mut target) = Default::default();
-        for locking in attempts {
-            let attempt = async || read_both(import, name, &copies, locking).await;
-            (source, target) = import.target.retry(attempt).await?;
-            if source == target {
+        let mut found = None;
+        for (done, locking) in attempts.iter().enumerate() {
+            let is_last = done + 1 == attempts.len();
+            let attempt = async || read_both(import, name, &layout, *locking, is_last).await;
+            if found.insert(import.target.retry(attempt).await?).equal {
                 break;
             }
         }
-        let equal = source == target;
+        let comparison = found.expect("there is an attempt");
+        let Comparison { equal, source, target, differences, .. } = &comparison;
         if !equal {
             import.report.line(&format!(
                 "table {name} differs: {} rows on the source, {} on the target",
                 source.rows, target.rows
             ));
+            differences.iter().for_each(|row| import.report.line(&format!("  {row}")));
+            let object = format!("rows of {name}");
+            if import.options.accepts(&object) {
+                import.report.finding(Severity::Warning, &object, "accepted: they differ");
+                accepted += 1;
+            } else {
+                different += 1;
+            }
         }
-        (count, rows, different) = (count + 1, rows + source.rows, different + u64::from(!equal));
-        let comparison = Comparison { name: name.clone(), equal, source, target };
+        (count, rows) = (count + 1, rows + source.rows);
         import.report.record(|document| document.tables.push(comparison));
     }
     if different > 0 {
         return Err(Error::Failed(format!(
-            "the checksums differ in {different} of {count} tables"
+            "the checksums differ in {different} of {count} tables; correct the rows, or use --recopy \
+             TABLE or --accept 'rows of TABLE'"
         )));
     }
-    import.report.line(&format!("checksums are equal: {count} tables, {rows} rows"));
+    import.report.line(&match accepted {
+        0 => format!("checksums are equal: {count} tables, {rows} rows"),
+        _ => format!("checksums differ as accepted in {accepted} of {count} tables"),
+    });
     Ok(())
 }
 
-/// The statements that read a table on the source and on the target. The source's is a query only if
-/// it has to be, and if that is [safe](inventory::unsafe_to_query); otherwise generated columns are
-/// left out.
-fn copy_statements(name: &str, table: &Table, is_unsafe_to_query: bool) -> [String; 2] {
+/// How a table is read. The source's statement is a query only if it has to be, and if that is
+/// [safe](inventory::unsafe_to_query); otherwise generated columns are left out.
+fn layout(name: &str, table: &Table, is_unsafe_to_query: bool) -> Layout {
     let compared =
         table.columns.iter().filter(|one| !is_unsafe_to_query || !table.generated.contains(*one));
-    let columns = compared.map(String::as_str).collect::<Vec<_>>().join(", ");
+    let columns: Vec<String> = compared.cloned().collect();
+    let list = columns.join(", ");
     let query = |list: &str| format!("COPY (SELECT {list} FROM ONLY {name}) TO STDOUT");
-    match columns.is_empty() {
+    let copies = match columns.is_empty() {
         true => [format!("COPY {name} TO STDOUT"), query("''")],
         false if is_unsafe_to_query || table.generated.is_empty() => {
-            [format!("COPY {name} ({columns}) TO STDOUT"), query(&columns)]
+            [format!("COPY {name} ({list}) TO STDOUT"), query(&list)]
         }
-        false => [query(&columns), query(&columns)],
-    }
+        false => [query(&list), query(&list)],
+    };
+    let has_key = !table.key.is_empty() && table.key.iter().all(|one| columns.contains(one));
+    let key =
+        (0..columns.len()).filter(|position| !has_key || table.key.contains(&columns[*position]));
+    Layout { copies, key: key.collect(), columns }
 }
 
 /// The checksums on the source and on the target. With `locking`, they are of the same point of
-/// that stream.
+/// that stream. With `explains`, a difference is searched for in the same snapshots.
 async fn read_both(
     import: &Import<'_>,
     table: &str,
-    [source_copy, target_copy]: &[String; 2],
+    layout: &Layout,
     locking: Option<&Stream<'_>>,
-) -> Result<(Checksum, Checksum), Error> {
+    explains: bool,
+) -> Result<Comparison, Error> {
     if let Some(stream) = locking {
         stream.catch_up().await?;
         if stream.publisher.side == Side::Source {
@@ -176,13 +174,28 @@ async fn read_both(
         None => take_snapshots.await?,
     }
     let show = |rows| import.report.progress(&format!("comparing {table}: {rows} rows"));
-    let sums =
+    let [source_copy, target_copy] = &layout.copies;
+    let (one, other) =
         tokio::try_join!(sum(&source, source_copy, |_| {}), sum(&target, target_copy, show))?;
+    let (name, equal) = (table.to_owned(), one == other);
+    let mut comparison =
+        Comparison { name, equal, source: one, target: other, differences: Vec::new() };
+    if explains && !equal {
+        import.report.progress(&format!("finding the rows of {table} that differ"));
+        match Box::pin(layout.differences(&source, &target)).await {
+            Ok(differences) => comparison.differences = differences,
+            Err(error) => {
+                let message = format!("its different rows could not be listed: {error}");
+                import.report.finding(Severity::Warning, &format!("table {table}"), &message);
+                return Ok(comparison);
+            }
+        }
+    }
     for session in [source, target] {
         session.execute("ROLLBACK").await?;
         session.release();
     }
-    Ok(sums)
+    Ok(comparison)
 }
 
 /// Runs `work` while the table's writers wait, for at most `--max-pause`.
@@ -224,19 +237,14 @@ async fn keep_alive(session: &Session<'_>) -> Result<Infallible, Error> {
 }
 
 async fn sum(session: &Session<'_>, copy: &str, show: impl Fn(u64)) -> Result<Checksum, Error> {
-    let reading = async {
-        let mut pieces = pin!(session.client().copy_out(copy).await?);
-        let (mut summer, mut shown) = (Summer::default(), 0);
-        while let Some(piece) = pieces.try_next().await? {
-            summer.add(&piece);
-            if summer.total.rows >= shown + ROWS_PER_PROGRESS {
-                shown = summer.total.rows;
-                show(shown);
-            }
+    let mut total = Checksum::default();
+    let add = |line: &[u8]| {
+        total.add(line);
+        if total.rows.is_multiple_of(ROWS_PER_PROGRESS) {
+            show(total.rows);
         }
-        Ok(summer.total)
     };
-    session.watch(reading).await
+    rows::read(session, copy, add).await.map(|()| total)
 }
 
 #[cfg(test)]
@@ -244,9 +252,11 @@ mod tests {
     use super::*;
 
     fn checksum(text: &str, piece_bytes: usize) -> Checksum {
-        let mut summer = Summer::default();
-        text.as_bytes().chunks(piece_bytes).for_each(|piece| summer.add(piece));
-        summer.total
+        let (mut lines, mut total) = (rows::Lines::default(), Checksum::default());
+        for piece in text.as_bytes().chunks(piece_bytes) {
+            lines.add(piece, &mut |line| total.add(line));
+        }
+        total
     }
 
     #[test]
@@ -257,6 +267,14 @@ mod tests {
         for piece_bytes in [1, 3, 256, 4_096] {
             assert_eq!(checksum(&format!("\n2\t{long}\n1\ta\n"), piece_bytes), expected);
         }
+    }
+
+    #[test]
+    fn checksum_keeps_a_byte_order_mark_however_it_is_written() {
+        let expected = checksum("\u{feff}a\n", 64);
+        assert_eq!(checksum("\\\u{feff}a\n", 1), expected);
+        assert_ne!(checksum("a\n", 64), expected);
+        assert_ne!(checksum("\\\\\u{feff}a\n", 64), expected);
     }
 
     #[test]

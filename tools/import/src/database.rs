@@ -160,6 +160,11 @@ impl<'a> Database<'a> {
                 return Ok(Session { database: self, inner });
             }
         }
+        self.new_session().await
+    }
+
+    /// A session that has not been used before.
+    pub async fn new_session(&self) -> Result<Session<'_>, Error> {
         let warning = Arc::clone(&self.warning);
         let notice = move |notice: DbError| {
             if *notice.code() == SqlState::WARNING {

@@ -10,6 +10,14 @@ use crate::Import;
 use crate::error::Error;
 use crate::inventory::{RELATIONS, qualified};
 
+/// The kind, name and schema of the members of extensions, as the dump writes them.
+const MEMBERS: &str = "
+    SELECT kind, quote_ident(name), (SELECT nspname FROM pg_namespace n WHERE n.oid = schema) FROM pg_depend JOIN (
+      SELECT tableoid, oid, 'FUNCTION', proname, pronamespace FROM pg_proc
+      UNION ALL SELECT tableoid, oid, 'TABLE', relname, relnamespace FROM pg_class
+      UNION ALL SELECT tableoid, oid, 'TYPE', typname, typnamespace FROM pg_type)
+    o (catalog, oid, kind, name, schema) ON classid = catalog AND objid = o.oid WHERE deptype = 'e'";
+
 const ARGUMENTS: &[&str] = &[
     "--no-password",
     "--encoding=UTF8",
@@ -36,6 +44,21 @@ pub struct Schema {
     /// Other indexes and constraints, then triggers, foreign keys, policies and the contents of
     /// materialized views.
     pub after_rows: Vec<Statement>,
+    /// The objects that are the privileges on a member of an extension, without its arguments.
+    member_privileges: HashSet<String>,
+}
+
+impl Schema {
+    /// Whether the statement only grants privileges on a member of an extension. The target's
+    /// extensions are built in, and have other members.
+    pub fn is_dispensable(&self, statement: &Statement) -> bool {
+        let Statement { object, sql } = statement;
+        let name = match (object.split_once('('), object.rsplit_once(") in ")) {
+            (Some((name, _)), Some((_, schema))) => format!("{name} in {schema}"),
+            _ => object.clone(),
+        };
+        sql.starts_with("GRANT ") && self.member_privileges.contains(&name)
+    }
 }
 
 pub async fn read(import: &Import<'_>) -> Result<Schema, Error> {
@@ -43,24 +66,42 @@ pub async fn read(import: &Import<'_>) -> Result<Schema, Error> {
     check_version(import).await?;
     let mut before_rows = split(&section(import, "pre-data").await?)?;
     let later = split(&section(import, "post-data").await?)?;
+    // A partition's index can be attached only if its parent exists by then.
     let query = format!(
-        "SELECT n.nspname, c.relname, x.relname FROM {RELATIONS} JOIN pg_index i ON i.indrelid = c.oid
+        "SELECT n.nspname, c.relname, x.relname, EXISTS (SELECT FROM pg_inherits JOIN pg_index p
+           ON p.indexrelid = inhparent WHERE inhrelid = x.oid AND (p.indisprimary OR p.indisreplident))
+         FROM {RELATIONS} JOIN pg_index i ON i.indrelid = c.oid
          JOIN pg_class x ON x.oid = i.indexrelid WHERE i.indisprimary OR i.indisreplident"
     );
     let mut keys = HashSet::new();
-    for [schema, table, index] in import.source.rows(&query).await? {
+    for [schema, table, index, is_parent_key] in import.source.rows(&query).await? {
         keys.insert(label("CONSTRAINT", &schema, &format!("{table} {index}")));
-        keys.extend(["INDEX", "INDEX ATTACH"].map(|kind| label(kind, &schema, &index)));
+        keys.insert(label("INDEX", &schema, &index));
+        keys.extend((is_parent_key == "t").then(|| label("INDEX ATTACH", &schema, &index)));
     }
     let (keys, mut after_rows): (Vec<_>, Vec<_>) =
         later.into_iter().partition(|statement| keys.contains(&statement.object));
     before_rows.extend(keys);
     after_rows.retain(|statement| !statement.sql.ends_with("quorate_import_fence.refuse_writes()"));
-    Ok(Schema { before_rows, after_rows })
+    let members = import.source.rows(MEMBERS).await?.into_iter();
+    let member_privileges = members
+        .map(|[kind, name, schema]| label("ACL", &schema, &format!("{kind} {name}")))
+        .collect();
+    Ok(Schema { before_rows, after_rows, member_privileges })
+}
+
+/// Removes MAINTAIN, which PostgreSQL 17 has added, from a list of several privileges.
+fn without_maintain(object: &str, sql: String) -> String {
+    if !object.starts_with("acl ") && !object.starts_with("default acl ") {
+        return sql;
+    }
+    let Some(end) = sql.find(" ON TABLE") else { return sql };
+    let (head, tail) = sql.split_at(end);
+    head.replace(",MAINTAIN", "").replace(" MAINTAIN,", " ") + tail
 }
 
 /// The [`Statement::object`] of an entry of the dump. pg_dump writes line breaks in names as spaces.
-fn label(kind: &str, schema: &str, name: &str) -> String {
+pub fn label(kind: &str, schema: &str, name: &str) -> String {
     let name = match kind {
         _ if schema == "-" => name.to_owned(),
         "TABLE" => qualified(schema, name),
@@ -128,7 +169,7 @@ fn split(dump: &str) -> Result<Vec<Statement>, Error> {
             return Err(Error::Failed(format!("the definition of {object} is too long")));
         }
         while let Some(statement) = splitter.next_statement() {
-            let sql = statement.text;
+            let sql = without_maintain(&object, statement.text);
             // A GRANT by another role than the owner stays together with the changes of the role.
             if is_other_role && let Some(last) = statements.last_mut() {
                 is_other_role = sql != "RESET SESSION AUTHORIZATION";
@@ -191,6 +232,15 @@ mod tests {
         let found = pairs(&format!("{};\nGRANT ALL ON t TO di;\n", grant.replace("; ", ";\n")));
         let found: Vec<&str> = found.iter().map(|(_, sql)| sql.as_str()).collect();
         assert_eq!(found, [grant, "GRANT ALL ON t TO di"]);
+    }
+
+    #[test]
+    fn maintain_is_removed_from_lists_of_privileges() {
+        let header = "-- Name: TABLE t; Type: ACL; Schema: public; Owner: ann";
+        for list in ["SELECT,MAINTAIN,UPDATE", "MAINTAIN,SELECT,UPDATE"] {
+            let found = pairs(&format!("{header}\nGRANT {list} ON TABLE \"a,MAINTAIN\" TO bo;\n"));
+            assert_eq!(found[0].1, "GRANT SELECT,UPDATE ON TABLE \"a,MAINTAIN\" TO bo");
+        }
     }
 
     #[test]

@@ -28,6 +28,8 @@ pub struct Table {
     pub columns: BTreeSet<String>,
     /// Those of them that are generated.
     pub generated: BTreeSet<String>,
+    /// Those that are in its primary key.
+    pub key: BTreeSet<String>,
 }
 
 pub fn qualified(schema: &str, name: &str) -> String {
@@ -46,17 +48,20 @@ pub fn replicated(tables: &Tables) -> impl Iterator<Item = &String> {
 
 pub async fn tables_in(session: &Session<'_>) -> Result<Tables, Error> {
     let query = format!(
-        "SELECT n.nspname, c.relname, c.relkind = 'r' AND c.relpersistence = 'p', a.attname, a.attgenerated <> ''
+        "SELECT n.nspname, c.relname, c.relkind = 'r' AND c.relpersistence = 'p', a.attname, a.attgenerated <> '',
+           a.attnum = ANY (k.conkey)
          FROM {RELATIONS}
          LEFT JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped
+         LEFT JOIN pg_constraint k ON k.conrelid = c.oid AND k.contype = 'p'
          WHERE c.relkind IN ('r', 'p')"
     );
     let mut tables = Tables::new();
-    for [schema, name, is_replicated, column, is_generated] in session.rows(&query).await? {
+    for [schema, name, is_replicated, column, is_generated, is_key] in session.rows(&query).await? {
         let table = tables.entry(qualified(&schema, &name)).or_default();
         table.is_replicated = is_replicated == "t";
         table.columns.extend((!column.is_empty()).then(|| quote_always(&column)));
         table.generated.extend((is_generated == "t").then(|| quote_always(&column)));
+        table.key.extend((is_key == "t").then(|| quote_always(&column)));
     }
     Ok(tables)
 }
@@ -112,6 +117,17 @@ pub async fn without_identity(database: &Database<'_>) -> Result<BTreeSet<String
     let condition = "c.relkind = 'r' AND c.relpersistence = 'p' AND c.relreplident <> 'f'
         AND NOT EXISTS (SELECT FROM pg_index i WHERE i.indrelid = c.oid AND i.indimmediate AND i.indisvalid
           AND (c.relreplident = 'd' AND i.indisprimary OR c.relreplident = 'i' AND i.indisreplident))";
+    names(database, condition).await
+}
+
+/// The tables whose updates or deletes are published, which need a replica identity.
+pub async fn with_published_changes(database: &Database<'_>) -> Result<BTreeSet<String>, Error> {
+    let condition = "c.oid IN (WITH RECURSIVE published (oid) AS (
+        SELECT t.oid FROM pg_publication_tables JOIN pg_publication USING (pubname)
+        JOIN pg_namespace s ON s.nspname = schemaname JOIN pg_class t ON t.relnamespace = s.oid AND t.relname = tablename
+        WHERE pubupdate OR pubdelete
+        UNION SELECT part.oid FROM published JOIN pg_inherits ON inhparent = published.oid
+        JOIN pg_class part ON part.oid = inhrelid AND part.relispartition) TABLE published)";
     names(database, condition).await
 }
 

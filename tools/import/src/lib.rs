@@ -9,10 +9,13 @@
 //! | --- | --- |
 //! | [`steps`] | what each option of the command does |
 //! | [`switch`] | cut-over and retreat |
-//! | [`preflight`] | what in the source cannot be imported |
+//! | [`preflight`], [`hazards`] | what in the source cannot be imported |
 //! | [`schema`] | tries, stores and runs the statements that create the schema |
-//! | [`roles`], [`dump`] | read those statements from the source |
-//! | [`checksum`], [`sequences`] | compare the rows; copy the sequences' values |
+//! | [`roles`], [`settings`], [`dump`] | read those statements from the source |
+//! | [`compare`], [`describe`] | compare the schemas, roles and settings |
+//! | [`checksum`], [`rows`] | compare the rows; find those that differ |
+//! | [`recopy`], [`sequences`] | copy a table again; copy the sequences' values |
+//! | [`loans`] | privileges that the source's owners need for the stream back |
 //! | [`stream`] | a publication, its slot and its subscription, in either direction |
 //! | [`fence`] | triggers that make a database refuse writes |
 //! | [`state`], [`inventory`] | the stored state; the tables of a database |
@@ -20,17 +23,24 @@
 //! | [`options`], [`report`], [`error`] | the command line, the output and the exit codes |
 
 mod checksum;
+mod compare;
 mod database;
+mod describe;
 mod dump;
 mod error;
 mod fence;
+mod hazards;
 mod inventory;
+mod loans;
 mod options;
 mod preflight;
+mod recopy;
 mod report;
 mod roles;
+mod rows;
 mod schema;
 mod sequences;
+mod settings;
 mod state;
 mod steps;
 mod stream;
@@ -46,7 +56,7 @@ use tokio::sync::Notify;
 use crate::database::{Database, Side};
 use crate::error::Error;
 pub use crate::options::ImportOptions;
-use crate::report::Report;
+use crate::report::{Report, Severity};
 
 /// What all steps share.
 struct Import<'a> {
@@ -93,6 +103,16 @@ impl<'a> Import<'a> {
         match side {
             Side::Source => &self.source,
             Side::Target => &self.target,
+        }
+    }
+
+    /// Reports an error, or only a warning if `--accept` names the object.
+    fn refuse_unless_accepted(&self, object: &str, message: &str) {
+        match self.options.accepts(object) {
+            true => self.report.finding(Severity::Warning, object, &format!("accepted: {message}")),
+            false => {
+                self.report.finding(Severity::Error, object, &format!("{message}, or use --accept"))
+            }
         }
     }
 

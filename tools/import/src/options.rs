@@ -7,6 +7,8 @@ use std::time::Duration;
 use clap::{ArgGroup, Args};
 use units::parse_duration;
 
+use crate::report::printable;
+
 // This is not a doc comment, because clap would use one as the command's help text.
 #[derive(Args)]
 #[command(group = ArgGroup::new("step"), group = ArgGroup::new("switch").args(["cut_over", "retreat"]))]
@@ -17,6 +19,9 @@ pub struct ImportOptions {
     /// Leave out the objects that are reported as unsupported.
     #[arg(long)]
     pub(crate) skip_unsupported: bool,
+    /// Accept the difference or risk that is reported for this object, such as 'index public.by_day'.
+    #[arg(long, value_name = "OBJECT")]
+    accept: Vec<String>,
     /// Set REPLICA IDENTITY FULL on the source's tables without a key, until the import ends.
     #[arg(long)]
     pub(crate) replica_identity_full: bool,
@@ -53,9 +58,12 @@ pub struct ImportOptions {
     /// Show the state of the import.
     #[arg(long, group = "step", help_heading = "Other steps")]
     pub(crate) status: bool,
-    /// Compare the checksums of all tables.
+    /// Compare the schemas, roles and settings, and the checksums of all tables.
     #[arg(long, group = "step", help_heading = "Other steps")]
     pub(crate) verify: bool,
+    /// Empty this table on the target, and copy its rows again.
+    #[arg(long, group = "step", help_heading = "Other steps", value_name = "TABLE")]
+    pub(crate) recopy: Vec<String>,
     /// Stop writes on the source, and allow them on the target.
     #[arg(long, group = "step", help_heading = "Other steps")]
     pub(crate) cut_over: bool,
@@ -68,6 +76,13 @@ pub struct ImportOptions {
     /// End the import and stay on the source.
     #[arg(long, group = "step", help_heading = "Other steps")]
     pub(crate) abort: bool,
+}
+
+impl ImportOptions {
+    /// Whether `--accept` names the object, as it is or as it is printed.
+    pub(crate) fn accepts(&self, object: &str) -> bool {
+        self.accept.iter().any(|name| printable(name) == printable(object))
+    }
 }
 
 /// Shows no field, because several can hold a password.

@@ -5,10 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use sql_text::quote_always;
 
 use crate::Import;
-use crate::database::{Database, Side};
+use crate::database::Database;
 use crate::error::Error;
 use crate::inventory::{self, RELATIONS, Tables, qualified};
 use crate::report::Severity;
+
+const SORTS_BY_LANGUAGE: &str =
+    "EXISTS (SELECT FROM pg_database d WHERE datname = current_database()
+    AND CASE to_jsonb(d) ->> 'datlocprovider' WHEN 'i' THEN true WHEN 'b' THEN false
+      ELSE datcollate !~* '^(c|posix|c\\.utf-?8)$' END)";
 
 /// The checks of the source as a whole. Each has a condition under which it is reported.
 const SERVER_CHECKS: &[(Severity, &str, &str, &str)] = &[
@@ -65,9 +70,9 @@ const SERVER_CHECKS: &[(Severity, &str, &str, &str)] = &[
     (
         Severity::Warning,
         "collation",
-        "EXISTS (SELECT FROM pg_database d WHERE datname = current_database()
-           AND (datcollate !~* '^(c|posix|c\\.utf-?8)$' OR to_jsonb(d) ->> 'datlocprovider' = 'i'))",
-        "the source sorts text by language; the target sorts by bytes unless a column or query has COLLATE",
+        SORTS_BY_LANGUAGE,
+        "the source sorts text by language; the target sorts by bytes unless a column or query has COLLATE, \
+         so the cut-over needs --accept collation",
     ),
     (
         Severity::Warning,
@@ -130,15 +135,19 @@ const RELATION_CHECKS: &[(Severity, &str, &str, &str)] = &[
     ),
 ];
 
-/// The types that are geometric or contain a geometric type. Quorate stores only NULL in them.
-const GEOMETRIC_TYPES: &str = "
+/// The types that are or contain a geometric type or `aclitem`. Quorate stores only NULL in them.
+const UNSTORED_TYPES: &str = "
     WITH RECURSIVE part (whole, part) AS (
       SELECT oid, typbasetype FROM pg_type WHERE typtype = 'd'
       UNION ALL SELECT typarray, oid FROM pg_type WHERE typarray <> 0
       UNION ALL SELECT t.oid, a.atttypid FROM pg_type t JOIN pg_attribute a ON a.attrelid = t.typrelid),
-    geometric (type) AS (
-      SELECT oid FROM pg_type WHERE typcategory = 'G'
-      UNION SELECT whole FROM part JOIN geometric ON type = part)";
+    unstored (type) AS (
+      SELECT oid FROM pg_type WHERE typcategory = 'G' OR oid = 'aclitem'::regtype
+      UNION SELECT whole FROM part JOIN unstored ON type = part)";
+
+pub async fn sorts_by_language(source: &Database<'_>) -> Result<bool, Error> {
+    source.any(&format!("SELECT WHERE {SORTS_BY_LANGUAGE}")).await
+}
 
 /// Fails unless the source is a PostgreSQL that can be imported.
 pub async fn require_postgresql(source: &Database<'_>) -> Result<(), Error> {
@@ -157,6 +166,15 @@ pub async fn check_source(import: &Import<'_>) -> Result<(), Error> {
         if import.source.any(&format!("SELECT WHERE {condition}")).await? {
             import.report.finding(*severity, object, message);
         }
+    }
+    if import
+        .source
+        .any("SELECT WHERE current_setting('synchronous_standby_names') ~ '[*]'")
+        .await?
+    {
+        let message = "has *, so the source's commits may wait for the target instead of a standby; \
+                       name the standbys";
+        import.refuse_unless_accepted("synchronous_standby_names", message);
     }
     for (severity, kind, condition, message) in RELATION_CHECKS {
         for name in inventory::names(&import.source, condition).await? {
@@ -188,6 +206,10 @@ pub async fn require_empty_target(database: &Database<'_>) -> Result<(), Error> 
     if !database.any("SELECT WHERE version() LIKE '%(Quorate %'").await? {
         return Err(Error::Usage("the target is not a Quorate cluster".to_owned()));
     }
+    if database.any("SELECT WHERE pg_is_in_recovery()").await? {
+        let message = "the target is a standby; add target_session_attrs=read-write to its URL, or name the primary";
+        return Err(Error::Usage(message.to_owned()));
+    }
     match inventory::names(database, "true").await?.first() {
         None => Ok(()),
         Some(relation) => Err(Error::Usage(format!(
@@ -203,16 +225,18 @@ pub async fn tables_with_unsupported_values(
     import: &Import<'_>,
 ) -> Result<BTreeSet<String>, Error> {
     let query = format!(
-        "{GEOMETRIC_TYPES} SELECT n.nspname, c.relname, a.attname, format_type(a.atttypid, NULL)
+        "{UNSTORED_TYPES} SELECT n.nspname, c.relname, a.attname, format_type(a.atttypid, NULL)
          FROM {RELATIONS} JOIN pg_attribute a ON a.attrelid = c.oid
-         WHERE c.relkind = 'r' AND a.atttypid IN (SELECT type FROM geometric) ORDER BY 1, 2, 3"
+         WHERE c.relkind = 'r' AND a.atttypid IN (SELECT type FROM unstored) ORDER BY 1, 2, 3"
     );
     let mut tables = BTreeSet::new();
     for [schema, table, column, type_name] in import.source.rows(&query).await? {
         let (table, quoted) = (qualified(&schema, &table), quote_always(&column));
         let has_value = format!("num_nulls({quoted}) = 0");
         if inventory::may_have_row(&import.source, &table, &has_value).await? {
-            let message = format!("column {column} has values of the geometric type {type_name}");
+            let message = format!(
+                "column {column} has values of the type {type_name}, which the target cannot store"
+            );
             import.report.finding(Severity::Unsupported, &format!("table {table}"), &message);
             tables.insert(table);
         }
@@ -253,17 +277,13 @@ pub async fn require_comparable_rows(import: &Import<'_>, tables: &Tables) -> Re
     Ok(())
 }
 
-/// Fails if a stream back to `side` would run the code of the tables' owners as this command's role,
+/// Fails if a stream back to the source would run the code of the tables' owners as this command's role,
 /// unless the user accepts that. Returns whether the subscription needs `run_as_owner`.
 ///
 /// From version 16 on, changes are applied as each table's owner, but the stream stops if row
 /// security binds that role. `run_as_owner` avoids this, and can only be set for all tables.
-pub async fn check_applying_role(
-    import: &Import<'_>,
-    side: Side,
-    tables: &Tables,
-) -> Result<bool, Error> {
-    let (subscriber, is_trusted) = (import.database(side), import.options.trust_table_owners);
+pub async fn check_applying_role(import: &Import<'_>, tables: &Tables) -> Result<bool, Error> {
+    let (subscriber, is_trusted) = (&import.source, import.options.trust_table_owners);
     let first = async |condition: &str| -> Result<Option<String>, Error> {
         let names = inventory::names(subscriber, condition).await?;
         Ok(names.into_iter().find(|name| tables.contains_key(name)))
@@ -279,7 +299,7 @@ pub async fn check_applying_role(
     };
     if let Some(table) = first("NOT pg_has_role(c.relowner, current_user, 'MEMBER')").await? {
         let message = format!(
-            "{reason}, so the {side} would apply all changes as this command's role; the owners of \
+            "{reason}, so the source would apply all changes as this command's role; the owners of \
              tables such as {table} could gain its privileges through a check, an index or a trigger"
         );
         let severity = if is_trusted { Severity::Warning } else { Severity::Error };

@@ -20,7 +20,7 @@ const LOG_INTERVAL: Duration = Duration::from_secs(2);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Severity {
-    /// The import cannot start.
+    /// The import cannot start, or the step cannot go on.
     Error,
     /// The import starts only with `--skip-unsupported`, and then leaves the object out.
     Unsupported,
@@ -115,6 +115,6 @@ impl Report {
 }
 
 /// Replaces the control characters that an object's name may contain.
-fn printable(text: &str) -> String {
+pub fn printable(text: &str) -> String {
     text.replace(char::is_control, " ")
 }

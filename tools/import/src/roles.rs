@@ -1,15 +1,17 @@
 //! The statements that copy roles, and the owner, privileges and settings of the database. A role
 //! that the target has already keeps its attributes and its password.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use sql_text::{quote_always, quote_literal};
 
 use crate::Import;
-use crate::database::Database;
+use crate::database::{Database, Side};
 use crate::dump::Statement;
 use crate::error::Error;
 use crate::report::Severity;
+use crate::settings::{self, Values};
+use crate::state::State;
 
 const ROLES: &str = r"
     SELECT rolname, rolcanlogin, shobj_description(oid, 'pg_authid'), concat_ws(' ',
@@ -41,48 +43,106 @@ const SHARED_ROLES: &str = "
     UNION SELECT pg_get_userbyid(refobjid) FROM pg_shdepend WHERE deptype = 'o'
       AND dbid = (SELECT oid FROM pg_database WHERE datname = current_database())";
 
-const SETTINGS: &str = "
-    SELECT r.rolname, s.setdatabase <> 0, unnest(s.setconfig)
-    FROM pg_db_role_setting s LEFT JOIN pg_roles r ON r.oid = s.setrole
-    WHERE s.setdatabase IN (0, (SELECT oid FROM pg_database WHERE datname = current_database()))
-    ORDER BY 1, 2";
-
 const DATABASE_GRANTS: &str = "
     SELECT r.rolname, a.privilege_type, a.is_grantable
     FROM pg_database d CROSS JOIN aclexplode(d.datacl) a LEFT JOIN pg_roles r ON r.oid = a.grantee
     WHERE d.datname = current_database() ORDER BY 1, 2";
 
-/// The settings whose value is a list of names, each of which must be quoted separately.
-const LIST_SETTINGS: &[&str] =
-    &["search_path", "temp_tablespaces", "session_preload_libraries", "local_preload_libraries"];
+/// A dump assumes the defaults of pg_dump's own version for this schema.
+const PUBLIC_GRANTS: &str = "
+    SELECT r.rolname, a.privilege_type, a.is_grantable
+    FROM pg_namespace n CROSS JOIN aclexplode(n.nspacl) a LEFT JOIN pg_roles r ON r.oid = a.grantee
+    WHERE n.nspname = 'public' ORDER BY 1, 2";
 
 pub struct Roles {
     /// The statements contain password verifiers, and so must be neither stored nor shown.
     pub statements: Vec<Statement>,
     pub created: BTreeSet<String>,
+    /// The source's roles that the cluster has already.
+    pub kept: BTreeSet<String>,
+}
+
+pub async fn names(database: &Database<'_>) -> Result<BTreeSet<String>, Error> {
+    let rows =
+        database.rows(r"SELECT rolname FROM pg_roles WHERE rolname NOT LIKE 'pg\_%'").await?;
+    Ok(rows.into_iter().map(|[name]| name).collect())
+}
+
+/// The attributes and memberships that are [compared](crate::compare), and the roles that they are
+/// of. The cluster's other roles may belong to other databases, and are left out.
+pub async fn describe(
+    import: &Import<'_>,
+    state: &State,
+    side: Side,
+) -> Result<(BTreeMap<String, String>, BTreeSet<String>), Error> {
+    let (database, mut roles) = (import.database(side), names(&import.source).await?);
+    roles.extend(state.created_roles.iter().cloned());
+    let mut described = BTreeMap::new();
+    for [name, _, _, attributes] in database.rows(ROLES).await? {
+        if roles.contains(&name) && !state.kept_roles.contains(&name) {
+            described.insert(format!("role {name}"), attributes);
+        }
+    }
+    // Before version 16, a membership has no options but ADMIN.
+    let is_old = import
+        .source
+        .any("SELECT WHERE current_setting('server_version_num')::int < 160000")
+        .await?;
+    for [role, member, options] in database.rows(MEMBERSHIPS).await? {
+        let both = [&role, &member];
+        if both.iter().all(|name| roles.contains(*name) || name.starts_with("pg_"))
+            && both.iter().any(|name| described.contains_key(&format!("role {name}")))
+        {
+            let options = options.split(", ").take(if is_old { 1 } else { 3 });
+            described.insert(
+                format!("membership of {member} in {role}"),
+                options.collect::<Vec<_>>().join(", "),
+            );
+        }
+    }
+    Ok((described, roles))
+}
+
+/// The password verifier of each role; none if this role may not read them.
+async fn verifiers(database: &Database<'_>) -> Result<HashMap<String, String>, Error> {
+    if !database.any("SELECT WHERE has_table_privilege('pg_authid', 'SELECT')").await? {
+        return Ok(HashMap::new());
+    }
+    let rows = database.rows("SELECT rolname, rolpassword FROM pg_authid").await?;
+    Ok(rows.into_iter().map(|[name, verifier]| (name, verifier)).collect())
+}
+
+/// Warns of the passwords that were set after they were copied. Verifiers have a random salt, so they
+/// do not tell whether the passwords are equal.
+pub async fn warn_of_passwords(import: &Import<'_>, state: &State) -> Result<(), Error> {
+    let (source, target) = tokio::try_join!(verifiers(&import.source), verifiers(&import.target))?;
+    for name in &state.created_roles {
+        if source
+            .get(name)
+            .is_some_and(|own| own.starts_with("SCRAM-") && target.get(name) != Some(own))
+        {
+            let message =
+                "its password has changed; make sure that it is the same on both databases";
+            import.report.finding(Severity::Warning, &format!("role {name}"), message);
+        }
+    }
+    Ok(())
 }
 
 /// The roles that `cluster` lacks, and their memberships.
 pub async fn missing(import: &Import<'_>, cluster: &Database<'_>) -> Result<Roles, Error> {
     let Import { source, report, .. } = import;
-    let existing: BTreeSet<String> = cluster
-        .rows("SELECT rolname FROM pg_roles")
-        .await?
-        .into_iter()
-        .map(|[name]| name)
-        .collect();
-    let mut verifiers = HashMap::new();
-    if source.any("SELECT WHERE has_table_privilege('pg_authid', 'SELECT')").await? {
-        let rows = source.rows("SELECT rolname, rolpassword FROM pg_authid").await?;
-        verifiers.extend(rows.into_iter().map(|[name, verifier]| (name, verifier)));
-    }
+    let existing = names(cluster).await?;
+    let verifiers = verifiers(source).await?;
     report_gained_powers(import, cluster).await?;
-    let mut roles = Roles { statements: Vec::new(), created: BTreeSet::new() };
+    let mut roles =
+        Roles { statements: Vec::new(), created: BTreeSet::new(), kept: BTreeSet::new() };
     for [name, can_login, comment, attributes] in source.rows(ROLES).await? {
         let (object, role) = (format!("role {name}"), quote_always(&name));
         let warn = |message| report.finding(Severity::Warning, &object, message);
         if existing.contains(&name) {
             warn("exists in the cluster, and keeps its attributes and password");
+            roles.kept.insert(name);
             continue;
         }
         let mut sql = format!("CREATE ROLE {role} {attributes}");
@@ -138,11 +198,12 @@ async fn report_gained_powers(import: &Import<'_>, cluster: &Database<'_>) -> Re
     Ok(())
 }
 
-/// The statements that give the database `name` the properties of the source's, and the created
-/// roles their settings.
+/// The statements that give the database `name` the properties of the source's, and the roles
+/// their settings. `defaults` are those of the source's server that the database needs.
 pub async fn properties(
     source: &Database<'_>,
     roles: &Roles,
+    defaults: &Values,
     name: &str,
 ) -> Result<Vec<Statement>, Error> {
     let database = format!("DATABASE {}", quote_always(name));
@@ -160,63 +221,40 @@ pub async fn properties(
     if has_grants == "t" {
         changes.push(format!("REVOKE ALL ON {database} FROM PUBLIC"));
     }
-    for [role, privilege, is_grantable] in source.rows(DATABASE_GRANTS).await? {
-        let role = if role.is_empty() { "PUBLIC".to_owned() } else { quote_always(&role) };
-        let option = if is_grantable == "t" { " WITH GRANT OPTION" } else { "" };
-        changes.push(format!("GRANT {privilege} ON {database} TO {role}{option}"));
+    changes.extend(grants(source, DATABASE_GRANTS, &database).await?);
+    let query = "SELECT pg_get_userbyid(nspowner) FROM pg_namespace WHERE nspname = 'public'";
+    for [owner] in source.rows(query).await? {
+        changes.push(format!("ALTER SCHEMA public OWNER TO {}", quote_always(&owner)));
+        changes.push("REVOKE ALL ON SCHEMA public FROM PUBLIC".to_owned());
     }
+    changes.extend(grants(source, PUBLIC_GRANTS, "SCHEMA public").await?);
     let object = format!("database {}", source.name());
     let mut statements: Vec<_> =
         changes.into_iter().map(|sql| Statement { object: object.clone(), sql }).collect();
-    for [role, is_in_database, setting] in source.rows(SETTINGS).await? {
+    for [role, is_in_database, setting] in source.rows(settings::STORED).await? {
+        let (name, value) = setting.split_once('=').unwrap_or((&setting, ""));
         let subject = match (role.as_str(), is_in_database == "t") {
             // A setting of all roles in all databases must not reach the cluster's other databases.
             ("", _) => database.clone(),
-            (_, true) => format!("ROLE {} IN {database}", quote_always(&role)),
             (_, false) if roles.created.contains(&role) => format!("ROLE {}", quote_always(&role)),
-            (_, false) => continue,
+            (_, false) if !settings::changes_results(name) => continue,
+            (_, _) => format!("ROLE {} IN {database}", quote_always(&role)),
         };
-        let (name, value) = setting.split_once('=').unwrap_or((&setting, ""));
-        let sql =
-            format!("ALTER {subject} SET {} TO {}", quote_always(name), literals(name, value));
         let holder = if role.is_empty() { object.clone() } else { format!("role {role}") };
-        statements.push(Statement { object: format!("setting {name} of {holder}"), sql });
+        statements.push(settings::statement(&subject, &holder, name, value));
     }
+    statements.extend(
+        defaults.iter().map(|(name, value)| settings::statement(&database, &object, name, value)),
+    );
     Ok(statements)
 }
 
-/// The value of a setting as the arguments of SET.
-fn literals(name: &str, value: &str) -> String {
-    if !LIST_SETTINGS.contains(&name) {
-        return quote_literal(value);
-    }
-    let (mut items, mut item, mut is_quoted) = (Vec::new(), String::new(), false);
-    let mut characters = value.chars().peekable();
-    while let Some(character) = characters.next() {
-        match character {
-            '"' if is_quoted && characters.next_if_eq(&'"').is_some() => item.push('"'),
-            '"' => is_quoted = !is_quoted,
-            _ if is_quoted => item.push(character),
-            ',' => items.push(quote_literal(&std::mem::take(&mut item))),
-            _ if character.is_ascii_whitespace() => {}
-            _ => item.push(character.to_ascii_lowercase()),
-        }
-    }
-    items.push(quote_literal(&item));
-    items.join(", ")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn list_settings_are_split_and_others_are_one_literal() {
-        assert_eq!(
-            literals("search_path", r#""$user", Public,"a, ""b"" 'c""#),
-            r#"'$user', 'public', 'a, "b" ''c'"#
-        );
-        assert_eq!(literals("search_path", r#""""#), "''");
-        assert_eq!(literals("DateStyle", "ISO, DMY"), "'ISO, DMY'");
-    }
+/// The statements that grant on `object` what `query` lists.
+async fn grants(source: &Database<'_>, query: &str, object: &str) -> Result<Vec<String>, Error> {
+    let grant = |[role, privilege, is_grantable]: [String; 3]| {
+        let role = if role.is_empty() { "PUBLIC".to_owned() } else { quote_always(&role) };
+        let option = if is_grantable == "t" { " WITH GRANT OPTION" } else { "" };
+        format!("GRANT {privilege} ON {object} TO {role}{option}")
+    };
+    Ok(source.rows(query).await?.into_iter().map(grant).collect())
 }

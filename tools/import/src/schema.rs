@@ -4,22 +4,27 @@
 //! the roles, the tables and the import's state, and stores the statements that must wait for the
 //! rows. Each of those commits together with the mark that it is done.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use sql_text::{quote_always, quote_literal};
 
 use crate::database::{Database, Session, Side};
-use crate::dump::{self, Statement};
+use crate::describe::{self, Objects};
+use crate::dump::{self, Schema, Statement};
 use crate::error::Error;
 use crate::report::Severity;
+use crate::settings::{self, Settings};
 use crate::state::{self, Stage, State};
-use crate::{Import, inventory, preflight, roles, stream};
+use crate::{Import, hazards, inventory, preflight, roles};
 
-const CREATE_STATEMENTS: &str = "CREATE TABLE quorate_import.statements
+const CREATE_STATEMENTS: &str = "CREATE UNLOGGED TABLE quorate_import.statements
     (position int PRIMARY KEY, object text NOT NULL, sql text NOT NULL, is_pending bool NOT NULL)";
 /// Fails if the cluster's version has no subscriptions.
 const TRY_SUBSCRIPTION: &str = "CREATE SUBSCRIPTION quorate_import CONNECTION 'dbname=none'
     PUBLICATION quorate_import WITH (connect = false)";
+/// Has a row if only ASCII letters have a case in the database.
+const IS_ASCII: &str =
+    "SELECT FROM pg_database WHERE datname = current_database() AND datctype IN ('C', 'POSIX')";
 const ROWS_PER_INSERT: usize = 100;
 
 /// What the trial found that the target accepts.
@@ -37,6 +42,11 @@ pub async fn plan(import: &Import<'_>, target_exists: bool) -> Result<Plan, Erro
     let scratch = target.sibling(if target_exists { target.name() } else { "template1" })?;
     preflight::require_empty_target(&scratch).await?;
     preflight::check_source(import).await?;
+    if target_exists && source.any(IS_ASCII).await? != target.any(IS_ASCII).await? {
+        let message = "only one database has the locale C, so letters outside ASCII change case \
+                       differently; a database that the import creates gets the source's";
+        report.finding(Severity::Warning, "locale", message);
+    }
     let unreadable = "c.relkind IN ('r', 'p') AND NOT has_table_privilege(c.oid, 'SELECT')";
     if !inventory::names(source, unreadable).await?.is_empty() {
         // pg_dump would fail with a less useful message.
@@ -45,18 +55,20 @@ pub async fn plan(import: &Import<'_>, target_exists: bool) -> Result<Plan, Erro
     let unsupported = preflight::tables_with_unsupported_values(import).await?;
     let schema = dump::read(import).await?;
     let roles = roles::missing(import, &scratch).await?;
-    let omitted: HashSet<String> = unsupported.iter().map(|name| format!("table {name}")).collect();
+    let defaults = defaults_to_set(import, &scratch).await?;
+    let mut omitted = hazards::check(import, &unsupported).await?;
+    omitted.extend(unsupported.iter().map(|name| format!("table {name}")));
     let kept = |all: &[Statement]| -> Vec<Statement> {
         all.iter().filter(|one| !omitted.contains(&one.object)).cloned().collect()
     };
     let (before, after) = (kept(&schema.before_rows), kept(&schema.after_rows));
     let before_rows_in = async |name: &str| -> Result<Vec<Statement>, Error> {
-        let properties = roles::properties(source, &roles, name).await?;
+        let properties = roles::properties(source, &roles, &defaults, name).await?;
         Ok([&roles.statements[..], &properties, &before].concat())
     };
     let all = [before_rows_in(scratch.name()).await?, after.clone()].concat();
     let trial = scratch.retry(async || try_all(import, &scratch, &all).await).await?;
-    report_refusals(import, &all, &trial);
+    report_refusals(import, &schema, &all, &trial);
     let source_tables = inventory::tables(source).await?.into_keys();
     let skipped_tables = source_tables.filter(|name| !trial.tables.contains(name)).collect();
     let changed_identities = preflight::identities_to_change(import, &skipped_tables).await?;
@@ -72,10 +84,13 @@ pub async fn plan(import: &Import<'_>, target_exists: bool) -> Result<Plan, Erro
         object: format!("table {table}"),
         sql: format!("ALTER TABLE ONLY {table} REPLICA IDENTITY FULL"),
     }));
+    let own = all.iter().zip(&trial.refusals).take(all.len() - before.len() - after.len());
+    omitted.extend(own.filter(|(_, refusal)| refusal.is_some()).map(|(one, _)| one.object.clone()));
     let done = schema.before_rows.into_iter().map(|statement| (statement, false));
     let dumped = done.chain(after.into_iter().zip(accepted)).collect();
     let [id] = scratch.row("SELECT gen_random_uuid()").await?;
     let state = State {
+        version: state::VERSION,
         run: id.clone(),
         id,
         source: state::source_identity(import).await?,
@@ -85,10 +100,38 @@ pub async fn plan(import: &Import<'_>, target_exists: bool) -> Result<Plan, Erro
         skipped_tables,
         skipped_data: preflight::unstreamed(source).await?,
         changed_identities,
+        omitted,
+        created_roles: roles.created.clone(),
+        kept_roles: roles.kept,
+        accepted: BTreeMap::new(),
+        recopied: BTreeSet::new(),
+        loans: Vec::new(),
     };
     let (tables, roles) = (trial.tables.len(), roles.created.len());
     report.line(&format!("to import: {tables} tables and {roles} new roles"));
     Ok(Plan { state, before_rows, dumped })
+}
+
+/// The defaults of the source's sessions that `target` must be given. Reports those that it cannot have.
+pub async fn defaults_to_set(
+    import: &Import<'_>,
+    target: &Database<'_>,
+) -> Result<settings::Values, Error> {
+    let (source, target) =
+        tokio::try_join!(Settings::read(&import.source), Settings::read(target))?;
+    for (name, value) in &source.defaults {
+        let message = if value == settings::HIDDEN {
+            format!("is {value}; set it on the target with ALTER DATABASE")
+        } else if name.starts_with("lc_") && settings::normal(name, value) != "c" {
+            format!("the target cannot format values for {value}")
+        } else {
+            continue;
+        };
+        let object = settings::label(name, &format!("database {}", import.source.name()));
+        let message = format!("{message}; the cut-over needs --accept for it");
+        import.report.finding(Severity::Warning, &object, &message);
+    }
+    Ok(source.missing_in(&target))
 }
 
 fn require_no_findings(import: &Import<'_>) -> Result<(), Error> {
@@ -116,6 +159,20 @@ async fn try_all(
     database: &Database<'_>,
     statements: &[Statement],
 ) -> Result<Trial, Error> {
+    let (session, refusals) = begin_trial(import, database, statements).await?;
+    let subscription_refusal = try_one(&session, TRY_SUBSCRIPTION).await?;
+    let tables = inventory::tables_in(&session).await?.into_keys().collect();
+    session.execute("ROLLBACK").await?;
+    session.release();
+    Ok(Trial { refusals, subscription_refusal, tables })
+}
+
+/// Runs the statements in a transaction that stays open. Returns the error of each that is refused.
+async fn begin_trial<'a>(
+    import: &Import<'_>,
+    database: &'a Database<'_>,
+    statements: &[Statement],
+) -> Result<(Session<'a>, Vec<Option<String>>), Error> {
     let session = database.session().await?;
     session.execute("BEGIN; SAVEPOINT trial").await?;
     let mut refusals = Vec::new();
@@ -123,11 +180,41 @@ async fn try_all(
         import.report.progress(&format!("trying the schema: {done} of {}", statements.len()));
         refusals.push(try_one(&session, &statement.sql).await?);
     }
-    let subscription_refusal = try_one(&session, TRY_SUBSCRIPTION).await?;
-    let tables = inventory::tables_in(&session).await?.into_keys().collect();
-    session.execute("ROLLBACK").await?;
-    session.release();
-    Ok(Trial { refusals, subscription_refusal, tables })
+    Ok((session, refusals))
+}
+
+/// Tries the source's current schema in the cluster's template. Returns the objects that result, and
+/// the reasons for refusing those that the import's first trial has not seen.
+pub async fn try_again(
+    import: &Import<'_>,
+    state: &State,
+) -> Result<(Objects, BTreeMap<String, String>), Error> {
+    let schema = dump::read(import).await?;
+    let is_wanted = |Statement { object, .. }: &&Statement| {
+        let is_skipped =
+            object.strip_prefix("table ").is_some_and(|name| state.skipped_tables.contains(name));
+        !is_skipped && !state.omitted.contains(object) && !object.starts_with("comment ")
+    };
+    let all: Vec<Statement> =
+        schema.before_rows.iter().chain(&schema.after_rows).filter(is_wanted).cloned().collect();
+    let template = import.target.sibling("template1")?;
+    let attempt = async || {
+        let (session, refusals) = begin_trial(import, &template, &all).await?;
+        let objects = describe::objects_in(&session).await?;
+        session.execute("ROLLBACK").await.map(|()| (objects, refusals))
+    };
+    let (objects, refusals) = template.retry(attempt).await?;
+    let known = import.target.rows("SELECT object, sql FROM quorate_import.statements").await?;
+    let known: HashSet<[String; 2]> = known.into_iter().collect();
+    let mut new = BTreeMap::new();
+    for (statement, refusal) in all.into_iter().zip(refusals) {
+        if let Some(reason) = refusal.filter(|_| !schema.is_dispensable(&statement))
+            && !known.contains(&[statement.object.clone(), statement.sql])
+        {
+            new.entry(statement.object).or_insert(reason);
+        }
+    }
+    Ok((objects, new))
 }
 
 async fn try_one(session: &Session<'_>, sql: &str) -> Result<Option<String>, Error> {
@@ -141,10 +228,11 @@ async fn try_one(session: &Session<'_>, sql: &str) -> Result<Option<String>, Err
 }
 
 /// Reports the first refusal of each object; the others usually follow from it.
-fn report_refusals(import: &Import<'_>, statements: &[Statement], trial: &Trial) {
+fn report_refusals(import: &Import<'_>, schema: &Schema, statements: &[Statement], trial: &Trial) {
     let mut reported = HashSet::new();
     for (statement, refusal) in statements.iter().zip(&trial.refusals) {
         if let Some(message) = refusal
+            && !schema.is_dispensable(statement)
             && reported.insert(&statement.object)
         {
             import.report.finding(Severity::Unsupported, &statement.object, message);
@@ -157,9 +245,7 @@ fn report_refusals(import: &Import<'_>, statements: &[Statement], trial: &Trial)
 
 /// Creates the target's database unless it exists.
 pub async fn create_database(import: &Import<'_>) -> Result<(), Error> {
-    let is_ascii =
-        "SELECT FROM pg_database WHERE datname = current_database() AND datctype IN ('C', 'POSIX')";
-    let locale = if import.source.any(is_ascii).await? { " LOCALE 'C'" } else { "" };
+    let locale = if import.source.any(IS_ASCII).await? { " LOCALE 'C'" } else { "" };
     let (template, name) = (import.target.sibling("template1")?, import.target.name());
     let exists = format!("SELECT FROM pg_database WHERE datname = {}", quote_literal(name));
     let create = format!("CREATE DATABASE {}{locale}", quote_always(name));
@@ -171,9 +257,9 @@ pub async fn create_database(import: &Import<'_>) -> Result<(), Error> {
 }
 
 /// Creates the roles, the tables and the state in one transaction.
-pub async fn create(import: &Import<'_>, plan: Plan) -> Result<State, Error> {
+pub async fn create(import: &Import<'_>, plan: Plan) -> Result<(), Error> {
     let Plan { state, before_rows, dumped } = plan;
-    let own = [state::CREATE_TABLE, stream::CREATE_MARKER, CREATE_STATEMENTS].join("; ");
+    let own = [state::CREATE_TABLE, CREATE_STATEMENTS].join("; ");
     let stored: Vec<String> = (dumped.iter().enumerate())
         .map(|(position, (Statement { object, sql }, is_pending))| {
             format!("({position}, {}, {}, {is_pending})", quote_literal(object), quote_literal(sql))
@@ -209,7 +295,7 @@ pub async fn create(import: &Import<'_>, plan: Plan) -> Result<State, Error> {
     import
         .report
         .line(&format!("created the roles and tables in database {}", import.target.name()));
-    Ok(state)
+    Ok(())
 }
 
 fn about(object: &str, error: Error) -> Error {
@@ -221,8 +307,9 @@ fn about(object: &str, error: Error) -> Error {
     }
 }
 
-/// Runs the statements that had to wait for the rows.
-pub async fn complete(import: &Import<'_>) -> Result<(), Error> {
+/// Runs the statements that had to wait for the rows. One that the rows do not allow is left out only
+/// if the user names its object.
+pub async fn complete(import: &Import<'_>, state: &mut State) -> Result<(), Error> {
     let Import { target, report, .. } = import;
     let query =
         "SELECT position, object, sql FROM quorate_import.statements WHERE is_pending ORDER BY 1";
@@ -235,43 +322,41 @@ pub async fn complete(import: &Import<'_>) -> Result<(), Error> {
         let mark = format!(
             "UPDATE quorate_import.statements SET is_pending = false WHERE position = {position}"
         );
-        let attempt = async || match target.any(&is_pending).await? {
-            true => target.session().await?.transaction(&format!("{sql}\n; {mark}")).await,
-            false => Ok(()),
-        };
-        match target.retry(attempt).await {
-            // An earlier attempt has committed after all.
-            Err(Error::Sql { .. }) if !target.any(&is_pending).await? => {}
-            Err(Error::Sql { message, .. }) if import.options.skip_unsupported => {
-                report.finding(Severity::Unsupported, object, &message);
-                target.transaction(&mark).await?;
+        let run = async |sql: &str| {
+            let attempt = async || match target.any(&is_pending).await? {
+                true => target.session().await?.transaction(&format!("{sql}\n; {mark}")).await,
+                false => Ok(()),
+            };
+            match target.retry(attempt).await {
+                // An earlier attempt has committed after all.
+                Err(Error::Sql { .. }) if !target.any(&is_pending).await? => Ok(None),
+                Err(Error::Sql { message, .. }) => Ok(Some(message)),
+                outcome => outcome.map(|()| None),
             }
-            outcome => outcome.map_err(|error| about(object, error))?,
+        };
+        let Some(reason) = run(sql).await? else { continue };
+        // Replication and disabled triggers can leave orphans. The key still checks new rows.
+        if object.starts_with("fk constraint ")
+            && reason.contains("(23503)")
+            && run(&format!("{sql} NOT VALID")).await?.is_none()
+        {
+            report.finding(
+                Severity::Warning,
+                object,
+                &format!("is NOT VALID on the target: {reason}"),
+            );
+        } else if import.options.accepts(object) {
+            report.finding(Severity::Unsupported, object, &reason);
+            state.omitted.insert(object.clone());
+            state.enter(import, state.stage).await?;
+            target.transaction(&mark).await?;
+        } else {
+            let message = format!(
+                "{object}: {reason}; correct the source's rows, or leave it out with --accept"
+            );
+            return Err(Error::Sql { side: Side::Target, message });
         }
     }
     report.line("created the indexes, constraints and triggers");
-    Ok(())
-}
-
-/// Warns about the objects that were changed on the source after its schema was copied.
-pub async fn warn_of_changes(import: &Import<'_>) -> Result<(), Error> {
-    let current = match dump::read(import).await {
-        Ok(schema) => [schema.before_rows, schema.after_rows].concat(),
-        Err(error) => {
-            let message = format!("could not be checked for changes: {error}");
-            import.report.finding(Severity::Warning, "schema", &message);
-            return Ok(());
-        }
-    };
-    let copied = import.target.rows("SELECT object, sql FROM quorate_import.statements").await?;
-    let copied: BTreeSet<[String; 2]> = copied.into_iter().collect();
-    let current = current.into_iter().map(|one| [one.object, one.sql]).collect();
-    let differences = copied.symmetric_difference(&current);
-    let changed = differences.filter(|[_, sql]| !sql.contains(" REPLICA IDENTITY "));
-    for object in changed.map(|[object, _]| object).collect::<BTreeSet<_>>() {
-        let message = "has changed on the source since the schema was copied; the import does not \
-                       repeat the change on the target";
-        import.report.finding(Severity::Warning, object, message);
-    }
     Ok(())
 }

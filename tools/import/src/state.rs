@@ -5,22 +5,32 @@
 //! the state. A transaction that changes the state or a fence checks the claim in its own database.
 //! A later run must close the old writer's fence before it changes the writer, which needs its own
 //! claim there. So an earlier run cannot open that fence again, even if it cannot read the state.
+//!
+//! A publication FOR ALL TABLES would send an ordinary table of the import to subscribers that lack it.
+//! So the target's tables are UNLOGGED, which in Quorate only keeps them out of publications, and the
+//! source has no table: its claim is the definition of a view.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use sql_text::quote_literal;
+use sql_text::{quote_always, quote_literal};
 
-use crate::Import;
 use crate::database::{Database, Side, create_schema};
 use crate::error::Error;
+use crate::loans::Loan;
+use crate::{Import, roles, schema, settings};
 
-pub const CREATE_TABLE: &str = "CREATE TABLE quorate_import.state
+pub const CREATE_TABLE: &str = "CREATE UNLOGGED TABLE quorate_import.state
     (writer text NOT NULL, document text NOT NULL, run text NOT NULL)";
 
-/// The source's copy of the column `run`.
-const CREATE_CLAIM: &str =
-    "CREATE TABLE IF NOT EXISTS quorate_import.claim (id int PRIMARY KEY, run text NOT NULL)";
+/// The [`State::version`] of a new import.
+pub const VERSION: u32 = 1;
+
+/// Creates the sequence of [`Stream::drain`](crate::stream::Stream::drain), and drops the table that
+/// has the claim of an import of version 0.
+const PREPARE_SOURCE: &str = "CREATE SEQUENCE IF NOT EXISTS quorate_import.flush;
+    DO $$BEGIN IF (SELECT relkind = 'r' FROM pg_class WHERE oid = to_regclass('quorate_import.claim'))
+    THEN DROP TABLE quorate_import.claim; END IF; END$$";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -41,6 +51,9 @@ pub enum Stage {
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct State {
+    /// 0 if an earlier release has begun the import, until it is [upgraded](State::upgrade).
+    #[serde(default)]
+    pub version: u32,
     /// A random id, which the source has too.
     pub id: String,
     /// The result of [`source_identity`].
@@ -56,6 +69,23 @@ pub struct State {
     pub skipped_data: BTreeSet<String>,
     /// The tables that get REPLICA IDENTITY FULL, each with the keyword of its own identity.
     pub changed_identities: BTreeMap<String, String>,
+    /// The objects that are left out with the user's consent, apart from those of the dump that the
+    /// target refuses.
+    #[serde(default)]
+    pub omitted: BTreeSet<String>,
+    #[serde(default)]
+    pub created_roles: BTreeSet<String>,
+    /// The source's roles that the cluster had already, and that keep their attributes.
+    #[serde(default)]
+    pub kept_roles: BTreeSet<String>,
+    /// The differences that the user has accepted, each with its fingerprint.
+    #[serde(default)]
+    pub accepted: BTreeMap<String, u64>,
+    /// The tables that are yet to be emptied for [another copy](crate::recopy).
+    #[serde(default)]
+    pub recopied: BTreeSet<String>,
+    #[serde(default)]
+    pub loans: Vec<Loan>,
     /// A random id of this run of the command. Only the run that started last can store the state.
     #[serde(skip)]
     pub run: String,
@@ -86,11 +116,17 @@ impl State {
         if claim {
             let [run] = target.row("SELECT gen_random_uuid()").await?;
             let schema = create_schema("quorate_import");
+            let id = quote_literal(&state.id);
             let store = format!(
-                "{schema}; {CREATE_CLAIM}; INSERT INTO quorate_import.claim VALUES (1, '{run}')
-                 ON CONFLICT (id) DO UPDATE SET run = excluded.run"
+                "{schema}; {PREPARE_SOURCE};
+                 CREATE OR REPLACE VIEW quorate_import.claim AS SELECT {id}::text AS id, '{run}'::text AS run"
             );
             source.transaction(&store).await?;
+            if state.version == 0 {
+                let tables = ["state", "statements"]
+                    .map(|name| format!("ALTER TABLE quorate_import.{name} SET UNLOGGED"));
+                target.transaction(&tables.join("; ")).await?;
+            }
             target.transaction(&format!("UPDATE quorate_import.state SET run = '{run}'")).await?;
             state = State { run, ..State::read(import).await? };
         }
@@ -108,13 +144,41 @@ impl State {
         if state.source != source_identity(import).await? {
             return Err(Error::Usage(format!("database {name} is the target of another source")));
         }
-        if source.any("SELECT WHERE to_regclass('quorate_import.marker') IS NOT NULL").await?
-            && source.row("SELECT id FROM quorate_import.marker").await? != [state.id.as_str()]
-        {
-            let message = format!("the source is being imported into another database than {name}");
-            return Err(Error::Usage(message));
+        // An import of version 0 has its id in the table `marker`.
+        let holders =
+            "SELECT oid::regclass FROM pg_class WHERE oid = to_regclass('quorate_import.marker')
+            OR oid = to_regclass('quorate_import.claim') AND relkind = 'v'";
+        for [holder] in source.rows(holders).await? {
+            if source.row(&format!("SELECT id FROM {holder}")).await? != [state.id.as_str()] {
+                let message =
+                    format!("the source is being imported into another database than {name}");
+                return Err(Error::Usage(message));
+            }
         }
         Ok(state)
+    }
+
+    /// Completes the state of an import of version 0, which has neither noted its roles nor copied the
+    /// settings of the source's server. A target that is in use keeps its settings.
+    pub async fn upgrade(&mut self, import: &Import<'_>) -> Result<(), Error> {
+        let Import { source, target, .. } = import;
+        if self.version >= VERSION {
+            return Ok(());
+        }
+        self.kept_roles = &roles::names(source).await? & &roles::names(target).await?;
+        if self.writer == Side::Source {
+            let database = format!("DATABASE {}", quote_always(target.name()));
+            for (name, value) in schema::defaults_to_set(import, target).await? {
+                let sql = settings::statement(&database, "", &name, &value).sql;
+                match self.transaction(target, &sql).await {
+                    // The comparison reports what the target refuses.
+                    Ok(()) | Err(Error::Sql { .. }) => {}
+                    Err(error) => return Err(error),
+                }
+            }
+        }
+        self.version = VERSION;
+        self.enter(import, self.stage).await
     }
 
     fn values(&self) -> String {
@@ -140,16 +204,26 @@ impl State {
     }
 
     /// Like [`Database::transaction`], but fails with [`Error::Superseded`] if a later run has claimed
-    /// `database`. The check writes the claim, so that a concurrent claim waits or conflicts.
+    /// `database`. The check locks or writes the claim, so that a concurrent claim waits or conflicts.
     pub async fn transaction(&self, database: &Database<'_>, sql: &str) -> Result<(), Error> {
-        let table = match database.side {
-            Side::Source => "quorate_import.claim",
-            Side::Target => "quorate_import.state",
+        let run = &self.run;
+        let (table, check) = match database.side {
+            Side::Source => (
+                "quorate_import.claim",
+                format!(
+                    "BEGIN; LOCK TABLE quorate_import.claim IN EXCLUSIVE MODE;
+                     SELECT 1 FROM quorate_import.claim WHERE run = '{run}'"
+                ),
+            ),
+            Side::Target => (
+                "quorate_import.state",
+                format!(
+                    "BEGIN; UPDATE quorate_import.state SET run = run WHERE run = '{run}' RETURNING 1"
+                ),
+            ),
         };
         // The table is missing if the later run has ended the import.
         let is_missing = format!("SELECT 1 WHERE to_regclass('{table}') IS NULL");
-        let check =
-            format!("BEGIN; UPDATE {table} SET run = run WHERE run = '{}' RETURNING 1", self.run);
         let attempt = async || {
             let session = database.session().await?;
             if !session.rows::<1>(&is_missing).await?.is_empty()

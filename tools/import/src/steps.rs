@@ -3,13 +3,16 @@
 use std::time::Duration;
 
 use indicatif::HumanBytes;
-use sql_text::quote_literal;
 
-use crate::database::{Session, Side, create_schema};
+use crate::database::{Session, Side};
 use crate::error::Error;
+use crate::inventory::Tables;
+use crate::report::Severity;
 use crate::state::{Stage, State};
-use crate::stream::{self, Stream};
-use crate::{Import, checksum, fence, inventory, preflight, schema, switch};
+use crate::stream::Stream;
+use crate::{
+    Import, checksum, compare, fence, inventory, loans, preflight, recopy, schema, switch,
+};
 
 /// The key of the advisory lock on the source that keeps two commands apart: "quorate" in ASCII.
 const LOCK_KEY: i64 = 0x0071_756f_7261_7465;
@@ -31,7 +34,14 @@ pub async fn run(import: &Import<'_>) -> Result<(), Error> {
     if options.finish || options.abort {
         return end(import, &mut state).await;
     }
+    state.upgrade(import).await?;
     switch::settle(import, &mut state).await?;
+    if !options.recopy.is_empty() {
+        recopy::request(import, &mut state).await?;
+    }
+    if state.stage != Stage::Ending {
+        recopy::prepare(import, &mut state).await?;
+    }
     let wanted = match (options.cut_over, options.retreat) {
         (true, _) => Some(Side::Target),
         (_, true) => Some(Side::Source),
@@ -49,7 +59,8 @@ pub async fn run(import: &Import<'_>) -> Result<(), Error> {
         ),
         (_, Some(_)) => Box::pin(switch::run(import, &mut state)).await,
         (Stage::Detached, None) if options.verify => {
-            checksum::verify(import, &inventory::imported(import, &state).await?, None).await
+            let tables = inventory::imported(import, &state).await?;
+            verify(import, &mut state, &tables, None).await
         }
         (Stage::Detached, None) => status(import, &state).await,
         (_, None) => Box::pin(follow(import, &mut state)).await,
@@ -76,7 +87,12 @@ async fn without_state(import: &Import<'_>, target_exists: bool) -> Result<(), E
     if options.finish || options.abort {
         return clean_source(import).await;
     }
-    if options.status || options.verify || options.cut_over || options.retreat {
+    if options.status
+        || options.verify
+        || options.cut_over
+        || options.retreat
+        || !options.recopy.is_empty()
+    {
         return Err(Error::Usage(format!(
             "no import into database {} is in progress",
             target.name()
@@ -90,23 +106,20 @@ async fn without_state(import: &Import<'_>, target_exists: bool) -> Result<(), E
     if !target_exists {
         schema::create_database(import).await?;
     }
-    let mut state = schema::create(import, plan).await?;
-    Box::pin(follow(import, &mut state)).await
+    schema::create(import, plan).await?;
+    match State::load(import, true).await? {
+        Some(mut state) if state.stage == Stage::Copying => {
+            Box::pin(follow(import, &mut state)).await
+        }
+        _ => Err(Error::Superseded),
+    }
 }
 
-/// Copies what is not copied yet, waits until the follower has caught up, and compares the rows.
+/// Copies what is not copied yet, waits until the follower has caught up, and compares both.
 async fn follow(import: &Import<'_>, state: &mut State) -> Result<(), Error> {
     let Import { options, report, source, target, .. } = import;
     let is_copying = state.stage == Stage::Copying;
     if is_copying {
-        let id = quote_literal(&state.id);
-        let marker = format!(
-            "{}; {};
-             INSERT INTO quorate_import.marker VALUES ({id}, 0) ON CONFLICT DO NOTHING",
-            create_schema("quorate_import"),
-            stream::CREATE_MARKER
-        );
-        source.transaction(&marker).await?;
         let lacking = inventory::without_identity(source).await?;
         for table in state.changed_identities.keys().filter(|table| lacking.contains(*table)) {
             source.alter(&format!("ALTER TABLE ONLY {table} REPLICA IDENTITY FULL")).await?;
@@ -122,7 +135,7 @@ async fn follow(import: &Import<'_>, state: &mut State) -> Result<(), Error> {
     stream.wait_for_copy().await?;
     if is_copying {
         report.line("copied the rows");
-        schema::complete(import).await?;
+        schema::complete(import, state).await?;
         fence::close(target, state, &tables).await?;
         state.enter(import, Stage::Streaming).await?;
     } else if state.writer == Side::Source {
@@ -135,12 +148,28 @@ async fn follow(import: &Import<'_>, state: &mut State) -> Result<(), Error> {
     let (writer, follower) = (state.writer, state.writer.other());
     report.line(&format!("the {follower} follows the {writer}, {lag:.2} s behind"));
     if !options.no_verify {
-        checksum::verify(import, &tables, Some(&stream)).await?;
+        verify(import, state, &tables, Some(&stream)).await?;
     }
     if !options.verify {
         report.line(next_steps(state));
     }
     Ok(())
+}
+
+/// Compares the databases. Only `--verify` fails on a different schema, because a change that is made
+/// on both passes through that state.
+async fn verify(
+    import: &Import<'_>,
+    state: &mut State,
+    tables: &Tables,
+    stream: Option<&Stream<'_>>,
+) -> Result<(), Error> {
+    let schemas = match import.options.verify {
+        true => compare::require_equal(import, state).await.map(drop),
+        false => Box::pin(compare::report(import, state, Severity::Warning)).await.map(drop),
+    };
+    state.enter(import, state.stage).await?;
+    checksum::verify(import, tables, stream).await.and(schemas)
 }
 
 fn next_steps(state: &State) -> &'static str {
@@ -197,12 +226,22 @@ async fn end(import: &Import<'_>, state: &mut State) -> Result<(), Error> {
     for side in [Side::Source, Side::Target] {
         Stream::out_of(import, side).await?.remove(state).await?;
     }
+    loans::revoke(import, state).await?;
     if options.abort {
         fence::remove(source).await?;
     }
     fence::remove(target).await?;
     for database in [source, target] {
+        let published = inventory::with_published_changes(database).await?;
         for (table, identity) in &state.changed_identities {
+            if published.contains(table) {
+                let message = format!(
+                    "keeps REPLICA IDENTITY FULL on the {}, because a publication needs it",
+                    database.side
+                );
+                report.finding(Severity::Warning, &format!("table {table}"), &message);
+                continue;
+            }
             database
                 .alter(&format!("ALTER TABLE IF EXISTS ONLY {table} REPLICA IDENTITY {identity}"))
                 .await?;

@@ -1,9 +1,8 @@
 //! A stream of changes from one database to the other: a publication, a replication slot and a
 //! subscription, which all have the same name.
 //!
-//! To learn that the subscriber has applied everything up to now, the import increments a *marker*
-//! row on the publisher and waits until it can read the new value on the subscriber. This works
-//! alike in both directions, and proves that a snapshot on the subscriber includes the changes.
+//! The subscriber has applied everything up to now once its position has passed the publisher's
+//! current one. The import writes no row to learn this, because other publications would send it too.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -19,14 +18,10 @@ use crate::inventory::{self, Tables, qualified};
 use crate::report::Severity;
 use crate::state::State;
 
-pub const CREATE_MARKER: &str =
-    "CREATE TABLE IF NOT EXISTS quorate_import.marker (id text PRIMARY KEY, value bigint NOT NULL)";
-const MARKER: &str = "quorate_import.marker";
-
-const MARKER_POLL_INTERVAL: Duration = Duration::from_millis(10);
+const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(10);
 const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// A lag that is not worth reducing further.
-const SMALL_LAG: Duration = Duration::from_secs(1);
+/// A lag that is not worth reducing further. An idle cluster announces its position once a second.
+const SMALL_LAG: Duration = Duration::from_millis(1_250);
 /// How long a subscription may report a failure without making progress. It retries by itself, so a
 /// shorter failure can be the loss of a node.
 const FAILURE_LIMIT: Duration = Duration::from_secs(30);
@@ -78,18 +73,32 @@ impl<'a> Stream<'a> {
         let exists = format!("SELECT FROM pg_publication WHERE pubname = '{name}'");
         let attempt = async || {
             let members = self.published().await?;
-            let wanted = inventory::replicated(tables).map(String::as_str).chain([MARKER]);
-            let missing = wanted.filter(|table| !members.contains(*table));
+            let missing = inventory::replicated(tables).filter(|table| !members.contains(*table));
             let missing =
                 missing.map(|table| format!("ONLY {table}")).collect::<Vec<_>>().join(", ");
             let sql = match publisher.any(&exists).await? {
                 true if missing.is_empty() => return Ok(()),
                 true => format!("ALTER PUBLICATION {name} ADD TABLE {missing}"),
+                false if missing.is_empty() => format!("CREATE PUBLICATION {name}"),
                 false => format!("CREATE PUBLICATION {name} FOR TABLE {missing}"),
             };
             publisher.session().await?.transaction(&sql).await
         };
         publisher.retry(attempt).await
+    }
+
+    /// Stops streaming these tables.
+    pub async fn withdraw(&self, tables: &BTreeSet<String>) -> Result<(), Error> {
+        let Stream { publisher, name, .. } = self;
+        let attempt = async || {
+            for table in self.published().await?.intersection(tables) {
+                let drop = format!("ALTER PUBLICATION {name} DROP TABLE ONLY {table}");
+                publisher.session().await?.transaction(&drop).await?;
+            }
+            Ok(())
+        };
+        publisher.retry(attempt).await?;
+        if self.is_subscribed().await? { self.refresh().await } else { Ok(()) }
     }
 
     /// A FROM clause with the subscription `s`.
@@ -112,7 +121,16 @@ impl<'a> Stream<'a> {
             Side::Target => &self.import.options.target_conninfo,
         };
         let (own, overrides) = (self.publisher.secret_conninfo(), overrides.as_deref());
-        quote_literal(format!("{own} connect_timeout=10 {}", overrides.unwrap_or_default()).trim())
+        // Before version 15, a subscriber does not ask for formats that it reads back exactly.
+        let formats = match self.publisher.side {
+            Side::Source => "",
+            Side::Target => {
+                "options='-c DateStyle=ISO -c IntervalStyle=postgres -c extra_float_digits=3'"
+            }
+        };
+        quote_literal(
+            format!("{own} connect_timeout=10 {formats} {}", overrides.unwrap_or_default()).trim(),
+        )
     }
 
     /// Creates the subscription unless it exists. `options` are those of CREATE SUBSCRIPTION.
@@ -148,7 +166,7 @@ impl<'a> Stream<'a> {
         if self.is_subscribed().await? {
             return Ok(());
         }
-        for table in inventory::replicated(tables).map(String::as_str).chain([MARKER]) {
+        for table in inventory::replicated(tables) {
             if self.subscriber.any(&format!("SELECT FROM ONLY {table}")).await? {
                 return Err(self.missing());
             }
@@ -412,28 +430,46 @@ impl<'a> Stream<'a> {
     pub async fn wait_for_copy(&self) -> Result<(), Error> {
         self.monitor(|status| {
             let StreamStatus { tables, tables_copied, tables_ready, bytes_copied, .. } = *status;
-            // The marker's table is not counted.
-            let (copied, all) = (tables_copied.saturating_sub(1), tables.saturating_sub(1));
-            let mut text =
-                format!("copying: {copied} of {all} tables, {}", HumanBytes(bytes_copied));
+            let mut text = format!(
+                "copying: {tables_copied} of {tables} tables, {}",
+                HumanBytes(bytes_copied)
+            );
             text.extend(status.last_error.iter().map(|error| format!("; last error: {error}")));
             self.import.report.progress(&text);
-            tables > 0 && tables_ready == tables
+            status.state != "missing" && tables_ready == tables
         })
         .await
     }
 
     /// Waits until the subscriber has applied all that the publisher has committed so far.
     pub async fn drain(&self) -> Result<(), Error> {
-        let increment = format!("UPDATE {MARKER} SET value = value + 1 RETURNING value");
-        let [value] = self.publisher.row(&increment).await?;
-        if value.is_empty() {
-            return Err(Error::Failed(format!("{}: {MARKER} is empty", self.publisher.side)));
-        }
-        let (has_arrived, begun) =
-            (format!("SELECT FROM {MARKER} WHERE value >= {value}"), Instant::now());
+        let has_arrived = match self.publisher.side {
+            Side::Source => {
+                // `setval` makes the commit write a record after the position, and flush it together
+                // with all asynchronous commits. Only flushed WAL is sent.
+                let query = "SELECT pg_current_wal_insert_lsn(), setval('quorate_import.flush', 1)";
+                let [position] = self.publisher.row(query).await?;
+                format!(
+                    "SELECT FROM sys.subscriptions WHERE name = '{}' AND tables_ready = tables
+                     AND applied_lsn >= '{position}'",
+                    self.name
+                )
+            }
+            Side::Target => {
+                // The worker sets `latest_end_lsn` when it reads a keepalive, and has by then committed
+                // the transactions before it. Their order is that of their commit LSNs.
+                let [position] = self.publisher.row("SELECT pg_current_wal_lsn()").await?;
+                format!(
+                    "SELECT FROM {} JOIN pg_stat_subscription w ON w.subid = s.oid AND w.relid IS NULL
+                     WHERE w.latest_end_lsn > '{position}' AND NOT EXISTS
+                       (SELECT FROM pg_subscription_rel WHERE srsubid = s.oid AND srsubstate <> 'r')",
+                    self.subscription()
+                )
+            }
+        };
+        let begun = Instant::now();
         while !self.subscriber.any(&has_arrived).await? {
-            let interval = (begun.elapsed() / 10).clamp(MARKER_POLL_INTERVAL, STATUS_POLL_INTERVAL);
+            let interval = (begun.elapsed() / 10).clamp(DRAIN_POLL_INTERVAL, STATUS_POLL_INTERVAL);
             tokio::time::sleep(interval).await;
         }
         Ok(())

@@ -2,9 +2,9 @@
 //!
 //! | step | stored stage |
 //! | --- | --- |
-//! | 1. compare the checksums | `Streaming` |
+//! | 1. compare the schemas and the checksums | `Streaming` |
 //! | 2. prepare the fence and the stream in the other direction | `Switching` |
-//! | 3. close the old writer's fence, drain the stream, check the tables, set the sequences, create the new slot | `Switching` |
+//! | 3. close the old writer's fence, drain the stream, check the tables and the source's schema, set the sequences, create the new slot | `Switching` |
 //! | 4. store the new writer; this is the commit point | `Switched` |
 //! | 5. open the new writer's fence, remove the old stream, and then enable the new one | `Switched` |
 //!
@@ -19,13 +19,14 @@
 
 use std::time::Instant;
 
+use crate::compare::{self, Compared};
 use crate::database::Side;
 use crate::error::Error;
 use crate::inventory::{self, Tables};
 use crate::sequences::Sequences;
 use crate::state::{Stage, State};
 use crate::stream::Stream;
-use crate::{Import, checksum, fence, preflight, schema};
+use crate::{Import, checksum, fence, loans, preflight};
 
 /// Undoes or completes a switch that was interrupted.
 pub async fn settle(import: &Import<'_>, state: &mut State) -> Result<(), Error> {
@@ -49,24 +50,24 @@ pub async fn run(import: &Import<'_>, state: &mut State) -> Result<(), Error> {
         state.skipped_data.extend(preflight::unstreamed(stream.publisher).await?);
     }
     require_nothing_left_behind(state, &stream).await?;
+    let compared = compare::require_equal(import, state).await?;
     stream.publish(&tables).await?;
     stream.refresh().await?;
     stream.wait_for_copy().await?;
-    if old == Side::Source {
-        schema::warn_of_changes(import).await?;
-        if options.stream_back {
-            preflight::require_comparable_rows(import, &tables).await?;
-        }
+    let mut runs_as_own_role = false;
+    if old == Side::Source && options.stream_back {
+        preflight::require_comparable_rows(import, &tables).await?;
+        runs_as_own_role = preflight::check_applying_role(import, &tables).await?;
     }
-    let runs_as_own_role =
-        options.stream_back && preflight::check_applying_role(import, old, &tables).await?;
     stream.catch_up().await?;
     if !options.no_verify {
         checksum::verify(import, &tables, Some(&stream)).await?;
     }
     state.enter(import, Stage::Switching).await?;
     let paused =
-        match Box::pin(stop_writes(import, state, &stream, &tables, runs_as_own_role)).await {
+        match Box::pin(stop_writes(import, state, &stream, &tables, &compared, runs_as_own_role))
+            .await
+        {
             Ok(paused) => paused,
             Err(error) => {
                 return Err(match undo(import, state).await {
@@ -108,6 +109,7 @@ async fn stop_writes(
     state: &State,
     stream: &Stream<'_>,
     tables: &Tables,
+    compared: &Compared,
     runs_as_own_role: bool,
 ) -> Result<Instant, Error> {
     let Import { options, report, source, .. } = import;
@@ -123,6 +125,8 @@ async fn stop_writes(
     }
     let mut sequences = Sequences::new(old);
     sequences.copy(import, state).await?;
+    // The cluster takes too long to describe many tables for this to be part of the pause.
+    compared.require_unchanged(import, state, Side::Target).await?;
     stream.catch_up().await?;
 
     import.is_pausing.set(true);
@@ -134,12 +138,15 @@ async fn stop_writes(
         if old == Side::Source {
             fence::wait_for_source_writers(source, fence::FENCED, report).await?;
         }
-        awaited = "the last changes";
-        stream.drain().await?;
-        awaited = "the list of tables";
+        awaited = "the last changes and the schema";
+        let checks = async {
+            require_all_streamed(import, state, stream).await?;
+            compared.require_unchanged(import, state, Side::Source).await
+        };
         tokio::try_join!(
-            require_all_streamed(import, state, stream),
-            require_nothing_left_behind(state, stream),
+            stream.drain(),
+            Box::pin(checks),
+            require_nothing_left_behind(state, stream)
         )?;
         awaited = "the sequences";
         sequences.copy(import, state).await?;
@@ -201,6 +208,11 @@ async fn undo(import: &Import<'_>, state: &mut State) -> Result<(), Error> {
 async fn complete(import: &Import<'_>, state: &mut State) -> Result<(), Error> {
     let (new, old) = (state.writer, state.writer.other());
     Stream::out_of(import, old).await?.remove(state).await?;
+    match new {
+        Side::Source => loans::revoke(import, state).await?,
+        Side::Target if state.streams_back => loans::grant(import, state).await?,
+        Side::Target => {}
+    }
     if !state.streams_back {
         return state.enter(import, Stage::Detached).await;
     }

@@ -1,4 +1,5 @@
-//! Imports from PostgreSQL 16: what is reported first, and a move in both directions under load.
+//! Imports from PostgreSQL 16: what is reported first, and the comparison of both sides, and a move in
+//! both directions under load.
 
 use std::os::unix::fs::PermissionsExt;
 use std::process::{Child, Command, Stdio};
@@ -311,14 +312,16 @@ async fn import_refuses_to_lose_tables_to_gain_privileges_or_to_have_two_writers
     // A table appears during the pause. A first switch installs the triggers, which needs locks.
     let cut_over = ["--cut-over", "--no-verify"];
     let open = connect(&source.server).await;
-    rows(&postgres, "ALTER TABLE owned ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY").await;
+    for client in [&postgres, &quorate] {
+        rows(client, "ALTER TABLE owned ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY").await;
+    }
     let back = ["--cut-over", "--stream-back", "--skip-unsupported", "--trust-table-owners"];
     assert!(obstacles(&import.run(&back[..3], 1)).contains(&"error --stream-back".to_owned()));
     import.run(&back, 0);
     import.run(&["--retreat", "--stream-back", "--no-verify"], 0);
     rows(&quorate, &create("late")).await;
     rows(&open, &format!("BEGIN; INSERT INTO t VALUES (1); {}", create("late"))).await;
-    let switch = import.spawn(&cut_over);
+    let switch = import.spawn(&["--cut-over", "--no-verify", "--accept", "table public.late"]);
     wait_for_row(&postgres, IS_CLOSED).await;
     rows(&open, "INSERT INTO late VALUES (1); COMMIT").await;
     assert!(import.wait(switch, 1)["error"].to_string().contains("public.late"));
@@ -374,6 +377,91 @@ async fn switch_refuses_to_leave_new_large_objects_and_unlogged_rows_behind() {
     assert!(refusal(&["--retreat"]).contains("large objects of the target"));
     import.run(&["--retreat", "--skip-unsupported"], 0);
     assert_eq!(rows(&postgres, "SELECT count(*) FROM documents").await, ["2"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cut_over_refuses_differences_until_they_are_corrected_or_accepted() {
+    let source = Postgres::start(&["wal_level=logical", "timezone=Asia/Tokyo"]);
+    let nodes = [Server::start(Options::default())];
+    let (postgres, quorate) = (connect(&source.server).await, connect(&nodes[0]).await);
+    let import = Importer::new(&source, &nodes);
+    postgres.batch_execute(include_str!("differences.sql")).await.expect("a valid script");
+
+    // Only what the report lists is skipped, and a function that the copy could not call is an error.
+    let listed = [
+        "error function public.outer_check(integer)",
+        "unsupported constraint public.pages pages_url_key",
+    ];
+    assert_eq!(obstacles(&import.run(&["--dry-run"], 1)), listed);
+    rows(&postgres, "ALTER FUNCTION outer_check SET search_path = public").await;
+    let failed = import.run(&["--skip-unsupported", "--no-verify"], 1);
+    assert!(failed["error"].to_string().contains("pages_tags_key"), "{failed:#}");
+    import.run(&["--no-verify", "--accept", "constraint public.pages pages_tags_key"], 0);
+    assert_eq!(
+        rows(&quorate, "SELECT convalidated FROM pg_constraint WHERE contype = 'f'").await,
+        ["f"]
+    );
+
+    let both = "CREATE VIEW named AS SELECT id FROM notes WHERE body IN ('a', 'b')";
+    rows(&quorate, both).await;
+    let changes = "DROP TABLE events_1; ALTER SEQUENCE ids RENAME TO numbers; GRANT SELECT ON notes TO PUBLIC;
+        CREATE UNIQUE INDEX by_body ON notes (body); ALTER ROLE app SET DateStyle = dmy; INSERT INTO notes VALUES (3, 'c')";
+    rows(&postgres, &format!("{both}; {changes}")).await;
+    let expected = [
+        "error index public.by_body",
+        "error sequence public.ids",
+        "error sequence public.numbers",
+        "error setting datestyle of role app",
+        "error table public.events_1",
+        "error table public.notes",
+    ];
+    assert_eq!(obstacles(&import.run(&["--cut-over"], 1)), expected);
+    let repairs = "DROP TABLE events_1; ALTER SEQUENCE ids RENAME TO numbers; GRANT SELECT ON notes TO PUBLIC;
+        ALTER ROLE app SET DateStyle = dmy; SET session_replication_role = replica;
+        UPDATE notes SET body = 'other' WHERE id = 2; DELETE FROM notes WHERE id = 1";
+    rows(&quorate, repairs).await;
+    let report = import.run(&["--verify", "--accept", "index public.by_body"], 1);
+    let tables = report["tables"].as_array().expect("a list").iter();
+    let different: Vec<_> =
+        tables.filter(|table| table["equal"] == false).map(|table| &table["differences"]).collect();
+    let expected = serde_json::json!([
+        {"key": "(\"id\") = (1)", "extra_on": "source", "columns": []},
+        {"key": "(\"id\") = (2)", "extra_on": null, "columns": ["\"body\""]},
+    ]);
+    assert_eq!(different, [&expected]);
+    import.run(&["--recopy", "notes", "--no-verify"], 0);
+    import.run(&["--cut-over"], 0);
+    assert_eq!(rows(&quorate, "SELECT body FROM notes ORDER BY id").await, ["a", "b", "c"]);
+    assert_eq!(rows(&connect(&nodes[0]).await, "SHOW TimeZone").await, ["Asia/Tokyo"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn import_adds_nothing_to_other_publications_and_streams_for_restricted_owners() {
+    let source = Postgres::start(&["wal_level=logical", "wal_retrieve_retry_interval=100ms"]);
+    let nodes = [Server::start(Options::default())];
+    let (postgres, quorate) = (connect(&source.server).await, connect(&nodes[0]).await);
+    let import = Importer::new(&source, &nodes);
+    let schema =
+        "CREATE ROLE app; CREATE SCHEMA closed; CREATE TABLE closed.audit (id int PRIMARY KEY);
+        ALTER TABLE closed.audit OWNER TO app; REVOKE INSERT, DELETE ON closed.audit FROM app;
+        INSERT INTO closed.audit VALUES (1), (2); CREATE PUBLICATION others FOR ALL TABLES";
+    rows(&postgres, schema).await;
+    import.run(&["--no-verify"], 0);
+    rows(&postgres, "DELETE FROM closed.audit WHERE id = 1").await;
+    import.run(&["--cut-over", "--stream-back"], 0);
+    rows(&quorate, "CREATE PUBLICATION others FOR ALL TABLES").await;
+    rows(&quorate, "DELETE FROM closed.audit WHERE id = 2; INSERT INTO closed.audit VALUES (3)")
+        .await;
+    import.run(&["--retreat", "--no-verify"], 0);
+    for client in [&postgres, &quorate] {
+        let published = "SELECT tablename FROM pg_publication_tables WHERE pubname = 'others'";
+        assert_eq!(rows(client, published).await, ["audit"]);
+        assert_eq!(rows(client, "TABLE closed.audit").await, ["3"]);
+        assert_eq!(
+            rows(client, "SELECT has_table_privilege('app', 'closed.audit', 'DELETE')").await,
+            ["f"]
+        );
+    }
 }
 
 fn signal(child: &Child, signal: Signal) {

@@ -1,0 +1,31 @@
+-- A source whose rows and definitions the target does not take as they are.
+CREATE ROLE app;
+CREATE SEQUENCE ids;
+CREATE TABLE notes (id int PRIMARY KEY, body varchar(10));
+INSERT INTO notes VALUES (1, 'a'), (2, 'b');
+ALTER TABLE notes OWNER TO app, ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
+
+-- PostgreSQL compresses these keys. The dry run measures the text, but not the array.
+CREATE TABLE pages (id int PRIMARY KEY, url text UNIQUE, tags text[] UNIQUE);
+INSERT INTO pages VALUES (1, repeat('a', 4000), ARRAY[repeat('a', 4000)]);
+
+-- The row has no note, and its first column begins with a byte order mark.
+CREATE TABLE orphans (id text PRIMARY KEY, note int REFERENCES notes);
+SET session_replication_role = replica;
+INSERT INTO orphans VALUES (U&'\FEFFa', 99);
+RESET session_replication_role;
+
+CREATE FUNCTION inner_check(int) RETURNS bool IMMUTABLE LANGUAGE sql AS 'SELECT $1 > 0';
+CREATE FUNCTION outer_check(int) RETURNS bool IMMUTABLE LANGUAGE sql AS 'SELECT inner_check($1)';
+CREATE TABLE checked (id int PRIMARY KEY CHECK (outer_check(id)));
+INSERT INTO checked VALUES (1);
+
+CREATE TABLE events (id int NOT NULL) PARTITION BY LIST (id);
+CREATE UNIQUE INDEX ON events (id);
+CREATE TABLE events_1 PARTITION OF events FOR VALUES IN (1);
+ALTER TABLE events_1 REPLICA IDENTITY USING INDEX events_1_id_idx;
+INSERT INTO events VALUES (1);
+
+-- The target's citext has other functions.
+CREATE EXTENSION citext;
+GRANT EXECUTE ON FUNCTION citext_eq TO app;
