@@ -1,10 +1,15 @@
 //! The messages of the `pgoutput` plugin, protocol version 1.
 
+use std::borrow::Cow;
+
 use crate::reader::{Decoded, Reader};
 use crate::{DecodeError, Lsn};
 
 const TRUNCATE_CASCADE: u8 = 1;
 const TRUNCATE_RESTART_IDENTITY: u8 = 2;
+
+/// Converts a name to the receiver's encoding.
+type Names<'f> = &'f dyn Fn(&str) -> Cow<'_, [u8]>;
 
 /// A column's value in a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -115,6 +120,11 @@ pub enum Message<'a> {
 impl<'a> Message<'a> {
     /// Appends the message to `out`. Names must not contain a zero byte.
     pub fn encode(&self, out: &mut Vec<u8>) {
+        self.encode_with(out, &|name| name.as_bytes().into());
+    }
+
+    /// Like [`Message::encode`], for a receiver whose encoding need not be UTF-8.
+    pub fn encode_with(&self, out: &mut Vec<u8>, names: Names<'_>) {
         match self {
             Message::Begin { commit_lsn, committed_at, xid } => {
                 out.push(b'B');
@@ -131,13 +141,13 @@ impl<'a> Message<'a> {
             Message::Origin { commit_lsn, name } => {
                 out.push(b'O');
                 out.extend(commit_lsn.0.to_be_bytes());
-                put_name(out, name);
+                put_name(out, &names(name));
             }
-            Message::Relation(relation) => relation.encode(out),
+            Message::Relation(relation) => relation.encode_with(out, names),
             Message::Type { oid, schema, name } => {
                 put_head(out, b'Y', *oid);
-                put_name(out, schema);
-                put_name(out, name);
+                put_name(out, &names(schema));
+                put_name(out, &names(name));
             }
             Message::Insert { relation, new } => {
                 put_head(out, b'I', *relation);
@@ -165,7 +175,7 @@ impl<'a> Message<'a> {
             Message::Logical { is_transactional, lsn, prefix, content } => {
                 out.extend([b'M', u8::from(*is_transactional)]);
                 out.extend(lsn.0.to_be_bytes());
-                put_name(out, prefix);
+                put_name(out, &names(prefix));
                 put_counted(out, content);
             }
         }
@@ -244,14 +254,18 @@ impl<'a> OldRow<'a> {
 impl Relation {
     /// Appends the message [`Message::Relation`] to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
+        self.encode_with(out, &|name| name.as_bytes().into());
+    }
+
+    fn encode_with(&self, out: &mut Vec<u8>, names: Names<'_>) {
         put_head(out, b'R', self.oid);
-        put_name(out, &self.schema);
-        put_name(out, &self.name);
+        put_name(out, &names(&self.schema));
+        put_name(out, &names(&self.name));
         out.push(self.identity as u8);
         out.extend((self.columns.len() as u16).to_be_bytes());
         for column in &self.columns {
             out.push(column.is_key.into());
-            put_name(out, &column.name);
+            put_name(out, &names(&column.name));
             out.extend(column.type_oid.to_be_bytes());
             out.extend(column.type_modifier.to_be_bytes());
         }
@@ -305,8 +319,8 @@ fn put_head(out: &mut Vec<u8>, tag: u8, number: u32) {
     out.extend(number.to_be_bytes());
 }
 
-fn put_name(out: &mut Vec<u8>, name: &str) {
-    out.extend_from_slice(name.as_bytes());
+fn put_name(out: &mut Vec<u8>, name: &[u8]) {
+    out.extend_from_slice(name);
     out.push(0);
 }
 

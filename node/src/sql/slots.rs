@@ -238,9 +238,10 @@ impl SlotKeeper {
         if self.slots.lock().is_empty() {
             return None;
         }
-        let most = if self.is_any_disk_low() { LOW_SPACE_AGE } else { Duration::MAX };
+        let is_space_low = self.is_any_disk_low();
+        let most = if is_space_low { LOW_SPACE_AGE } else { Duration::MAX };
         let (history, max_age) = (self.history(), self.config.max_age.min(most));
-        Some(SlotLimits { history, oldest: self.given_up.lock().clone(), max_age })
+        Some(SlotLimits { history, oldest: self.given_up.lock().clone(), max_age, is_space_low })
     }
 
     pub fn position(&self) -> CommitPosition {

@@ -82,6 +82,7 @@ fn describe(catalog: &Catalog, stored: Stored<'_>) -> Option<String> {
             part("policy", &policies.iter().find(|one| one.oid == oid)?.name)
         }
         Site::PartitionKey => Some(format!("partition key of {}", owner()?)),
+        Site::RowFilter => Some(format!("row filter of {}", owner()?)),
         Site::View => Some(format!("view {}", owner()?)),
         Site::Statistics => Some(format!("statistics on {}", owner()?)),
         Site::DomainDefault | Site::DomainCheck(_) => {

@@ -10,11 +10,10 @@ use catalog::{IndexState, Relation};
 use parking_lot::Mutex;
 use protocol::threshold::Threshold;
 use protocol::transaction::{Check, ConflictClass};
-use syntax::ast::ObjectName;
 use types::{Oid, SqlResult};
 
 use super::apply::next_step;
-use super::mapping::{applying_role, check_privilege, local_column};
+use super::mapping::{check_privilege, checked_role, local_column};
 use super::term::{Term, superseded};
 use super::worker::{Cause, record_failure};
 use crate::errors;
@@ -27,7 +26,6 @@ use crate::session::Session;
 use crate::session::commit::commit;
 use crate::session::execute::run_blocking;
 use crate::statements::copy::importer::Importer;
-use crate::statements::copy::options::CopyOptions;
 
 /// The number of tables that are copied at a time: `max_sync_workers_per_subscription`.
 const COPIERS: usize = 2;
@@ -124,7 +122,7 @@ async fn load(
     let environment = next_step(session).await?;
     let catalog = Arc::clone(&environment.catalog);
     let table = Arc::clone(catalog.relation(oid).ok_or_else(superseded)?);
-    let role = applying_role(&catalog, &term.subscription, &table)?;
+    let role = checked_role(&catalog, &term.subscription, &table)?;
     check_privilege(&catalog, role, &table, 'a')?;
     let schema = catalog.schema(table.schema).map(|schema| schema.name.clone());
     let name = TableName { schema: schema.unwrap_or_default(), name: table.name.clone() };
@@ -137,9 +135,9 @@ async fn load(
 
     let switches_role = !term.subscription.run_as_owner;
     let loader = Loader { environment: next_step(session).await?, table, switches_role };
-    let name = ObjectName { parts: vec![name.schema, name.name], location: 0 };
     let open = move |environment: &Arc<StatementEnvironment>| {
-        Importer::new(Arc::clone(environment), &name, &columns, CopyOptions::read(&[], true)?, None)
+        let table = Arc::clone(environment.catalog.relation(oid).ok_or_else(superseded)?);
+        Importer::for_subscription(Arc::clone(environment), table, &columns)
     };
     let mut importer = loader.run(session, open).await?;
     let (mut progress, mut chunk, mut is_last) = (CopyProgress::default(), Vec::new(), false);

@@ -45,13 +45,14 @@ pub struct Mapping {
     may_delete: SqlResult<()>,
 }
 
-/// The role that writes to `table` for the subscription.
-pub fn applying_role(
+/// The role whose privileges and row security limit the subscription's writes to `table`. A
+/// superuser's subscription has no such limits, even if the changes run as the table's owner.
+pub fn checked_role(
     catalog: &Catalog,
     subscription: &Subscription,
     table: &Relation,
 ) -> SqlResult<Oid> {
-    if subscription.run_as_owner {
+    if subscription.run_as_owner || catalog::privileges::is_superuser(catalog, subscription.owner) {
         return Ok(subscription.owner);
     }
     if can_set_role(catalog, subscription.owner, table.owner) {
@@ -159,7 +160,7 @@ impl Mapping {
         table: &Arc<Relation>,
     ) -> SqlResult<Mapping> {
         let catalog = &environment.catalog;
-        let role = applying_role(catalog, subscription, table)?;
+        let role = checked_role(catalog, subscription, table)?;
         let mut columns = Vec::new();
         for column in &remote.columns {
             let local = local_column(catalog, table, &column.name)?;

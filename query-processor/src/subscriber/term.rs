@@ -19,6 +19,8 @@ use crate::execution::subscription_state;
 use crate::services::Services;
 use crate::services::subscription_rows as rows;
 use crate::session::Session;
+use crate::settings::Settings;
+use crate::settings::role_limits::stored_defaults;
 use crate::statements::function_requests::serve_function_request;
 use crate::transaction::Transaction;
 
@@ -27,6 +29,18 @@ const PROCESS_IDS: std::ops::Range<i32> = i32::MAX - 400_000..i32::MAX - 1_000;
 
 /// The settings under which changes are applied.
 const SETTINGS: [(&str, &str); 2] = [("session_replication_role", "replica"), ("search_path", "")];
+
+/// Whether a default of the node, the database or the role applies to a worker. Those that control
+/// a client's transactions, identity or input do not.
+fn is_inherited(name: &str) -> bool {
+    const OF_CLIENTS: [&str; 4] = ["role", "client_encoding", "array_nulls", "xmloption"];
+    let is_custom = name.contains('.') && !name.starts_with("quorate.");
+    is_custom
+        || !(name.starts_with("quorate.")
+            || name.contains("transaction_")
+            || name.ends_with("_timeout")
+            || OF_CLIENTS.contains(&name))
+}
 
 pub struct Term {
     pub services: Arc<Services>,
@@ -173,6 +187,14 @@ impl Term {
         let role = catalog::scope::role_name(catalog, owner);
         let mut state = SessionState::new(process_id, database.unwrap_or_default(), role, owner);
         state.database_oid = catalog.database;
+        let stored = stored_defaults(
+            catalog.own_database().map(Arc::as_ref),
+            catalog.role(owner).map(Arc::as_ref),
+        );
+        let defaults = self.services.config.settings.iter().chain(stored);
+        let valid =
+            defaults.filter_map(|(name, value)| Settings::check_initial(name, value, true).ok());
+        state.reset_settings.extend(valid.filter(|(name, _)| is_inherited(name)));
         state.reset_settings.extend(SETTINGS.map(|(name, value)| (name.into(), value.into())));
         let role = (owner, Arc::from(state.session_user.as_str()));
         let (stream, peer) = tokio::io::duplex(1);

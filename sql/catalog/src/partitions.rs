@@ -21,8 +21,20 @@ use crate::descriptor::{IndexColumn, Relation};
 pub struct Partitioning {
     pub strategy: Strategy,
     /// The columns or expressions of the partition key, with their collations and operator classes.
-    /// None of them is marked as descending.
+    /// A key has no direction, so `descending` holds the mark of [`Partitioning::ignore_padding`].
     pub keys: Vec<IndexColumn>,
+}
+
+impl Partitioning {
+    /// Marks a `char(n)` key of a new table to be hashed without its padding, as in PostgreSQL. A
+    /// table from before cluster version 4 has no mark, since its rows were placed with the padding.
+    pub fn ignore_padding(key: &mut IndexColumn) {
+        key.descending = true;
+    }
+
+    fn unpadded_keys(&self) -> Vec<usize> {
+        (0..self.keys.len()).filter(|position| self.keys[*position].descending).collect()
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -173,6 +185,17 @@ impl Bound {
     }
 }
 
+/// A `char(n)` value, or an array of them, without trailing blanks.
+fn without_padding(value: &Datum) -> Datum {
+    if let Datum::Text(text) = value {
+        return Datum::text(text.trim_end_matches(' '));
+    }
+    let Datum::Array(array) = value else { return value.clone() };
+    let mut array = types::Array::clone(array);
+    array.elements = array.elements.iter().map(without_padding).collect();
+    Datum::Array(array.into())
+}
+
 fn same(left: &Datum, right: &Datum) -> bool {
     match (left.is_null(), right.is_null()) {
         (true, true) => true,
@@ -252,6 +275,8 @@ pub struct Members {
     pub strategy: Strategy,
     /// The number of key columns.
     width: usize,
+    /// The positions of the key columns that are hashed without their padding.
+    unpadded: Vec<usize>,
     members: Vec<(Oid, Bound)>,
 }
 
@@ -268,8 +293,8 @@ impl Members {
             }
         }
         members.sort_by(|(_, left), (_, right)| order_of_bounds(left, right));
-        let width = partitioning.keys.len();
-        Ok(Members { strategy: partitioning.strategy, width, members })
+        let (width, unpadded) = (partitioning.keys.len(), partitioning.unpadded_keys());
+        Ok(Members { strategy: partitioning.strategy, width, unpadded, members })
     }
 
     pub fn iter(&self) -> impl Iterator<Item = &(Oid, Bound)> {
@@ -283,8 +308,16 @@ impl Members {
 
     fn hash(&self, key: &[Datum]) -> SqlResult<Option<u64>> {
         match self.strategy {
-            Strategy::Hash => functions::partition_hash(key).map(Some),
-            _ => Ok(None),
+            Strategy::Hash if self.unpadded.is_empty() => functions::partition_hash(key).map(Some),
+            Strategy::Hash => {
+                let hashed = |(position, value)| match self.unpadded.contains(&position) {
+                    true => without_padding(value),
+                    false => Datum::clone(value),
+                };
+                let key: Vec<Datum> = key.iter().enumerate().map(hashed).collect();
+                functions::partition_hash(&key).map(Some)
+            }
+            Strategy::List | Strategy::Range => Ok(None),
         }
     }
 

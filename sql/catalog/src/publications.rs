@@ -62,6 +62,16 @@ pub struct Member {
     pub is_schema: bool,
     /// A table's column list, in ascending order. Empty if it has none.
     pub columns: Vec<AttributeNumber>,
+    pub filter: Option<RowFilter>,
+}
+
+/// The WHERE clause of a table in a publication.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RowFilter {
+    /// In the stored format of [`crate::bound`].
+    pub condition: String,
+    /// The columns that the condition reads.
+    pub columns: Vec<AttributeNumber>,
 }
 
 /// The publications of one catalog snapshot, and their members.
@@ -161,6 +171,25 @@ fn column_list<'c>(
     (!columns.is_empty()).then_some(columns.as_slice())
 }
 
+fn row_filter<'c>(
+    catalog: &'c Catalog,
+    publication: &Publication,
+    table: &Relation,
+) -> Option<&'c RowFilter> {
+    member(catalog, publication.oid, table.oid)?.filter.as_ref()
+}
+
+/// The condition on the rows of `table` that `publication` sends. A publication that also has the
+/// table's schema sends all rows.
+pub(crate) fn row_condition<'c>(
+    catalog: &'c Catalog,
+    publication: &Publication,
+    table: &Relation,
+) -> Option<&'c str> {
+    let has_schema = member(catalog, publication.oid, table.schema).is_some();
+    row_filter(catalog, publication, table).filter(|_| !has_schema).map(|one| &*one.condition)
+}
+
 /// The columns of `table` that `publication` sends, in ascending order.
 pub(crate) fn sent_columns(
     catalog: &Catalog,
@@ -175,6 +204,15 @@ pub(crate) fn sent_columns(
     }
 }
 
+/// For each kind of change, the stored conditions of which a row must satisfy one. If there are
+/// none, all rows are sent.
+#[derive(Clone, Debug, Default)]
+pub struct Conditions {
+    pub insert: Vec<String>,
+    pub update: Vec<String>,
+    pub delete: Vec<String>,
+}
+
 /// How the changes of one table are sent.
 #[derive(Clone, Debug)]
 pub struct Published {
@@ -183,6 +221,7 @@ pub struct Published {
     pub relation: Arc<Relation>,
     /// The columns of `relation` that are sent, in ascending order.
     pub columns: Vec<AttributeNumber>,
+    pub conditions: Conditions,
 }
 
 impl Published {
@@ -196,7 +235,8 @@ impl Published {
 }
 
 /// How a subscriber of `publications` receives the changes of `table`; `None` if it does not. The
-/// publications that send the table under its highest ancestor decide the columns, and must agree.
+/// publications that send the table under its highest ancestor decide the rows and the columns, and
+/// must agree on the columns.
 pub fn published(
     catalog: &Catalog,
     publications: &[Arc<Publication>],
@@ -216,6 +256,16 @@ pub fn published(
         return Ok(None);
     };
     let columns = sent_columns(catalog, deciding, relation);
+    let conditions = |sends: fn(Operations) -> bool| -> Vec<String> {
+        let own = covering.iter().filter(|(one, (at, _))| *at == level && sends(one.operations));
+        let found = own.map(|(one, _)| row_condition(catalog, one, relation).map(str::to_owned));
+        found.collect::<Option<_>>().unwrap_or_default()
+    };
+    let conditions = Conditions {
+        insert: conditions(|sent| sent.insert),
+        update: conditions(|sent| sent.update),
+        delete: conditions(|sent| sent.delete),
+    };
     let mut operations = Operations::default();
     for (publication, (own_level, _)) in covering {
         operations = operations.union(publication.operations);
@@ -229,7 +279,7 @@ pub fn published(
             return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
         }
     }
-    Ok(Some(Published { operations, relation: Arc::clone(relation), columns }))
+    Ok(Some(Published { operations, relation: Arc::clone(relation), columns, conditions }))
 }
 
 /// The columns by which a subscriber finds the row that was updated or deleted.
@@ -286,7 +336,8 @@ pub enum RowChange {
     Delete,
 }
 
-/// Fails if a publication sends this change of `table` without a replica identity.
+/// Fails if a publication sends this change of `table` without a replica identity, or filters it
+/// by a column outside the identity.
 pub fn check_identity(
     catalog: &Catalog,
     table: &Arc<Relation>,
@@ -306,6 +357,25 @@ pub fn check_identity(
     let (identity, name) = (identity(table), &table.name);
     for publication in catalog.publications().filter(sends) {
         let Some((_, relation)) = sent_as(catalog, publication, table) else { continue };
+        let invalid = |detail: &str| {
+            let message = format!("cannot {verb} table \"{name}\"");
+            SqlError::new(sqlstate::INVALID_COLUMN_REFERENCE, message).detail(detail.to_owned())
+        };
+        let is_identifying = |number: &AttributeNumber| {
+            let own = relation.column_by_number(*number).and_then(|one| table.column(&one.name));
+            match &identity {
+                Identity::Key(key) => own.is_some_and(|own| key.contains(&own.number)),
+                Identity::Full => true,
+                Identity::Nothing => false,
+            }
+        };
+        let filter = row_filter(catalog, publication, relation);
+        if filter.is_some_and(|filter| !filter.columns.iter().all(is_identifying)) {
+            return Err(invalid(
+                "Column used in the publication WHERE expression is not part of the replica \
+                 identity.",
+            ));
+        }
         let listed = column_list(catalog, publication, relation);
         let is_listed = |number: &AttributeNumber| {
             let Some(listed) = listed else { return true };
@@ -328,8 +398,7 @@ pub fn check_identity(
             }
         };
         if !is_covered {
-            let message = format!("cannot {verb} table \"{name}\"");
-            return Err(SqlError::new(sqlstate::INVALID_COLUMN_REFERENCE, message).detail(
+            return Err(invalid(
                 "Column list used by the publication does not cover the replica identity.",
             ));
         }

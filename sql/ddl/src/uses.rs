@@ -40,6 +40,7 @@ fn owning_object(stored: &Stored<'_>) -> Object {
         Site::DomainCheck(position) => Object::DomainCheck(oid, position),
         Site::Statistics => Object::Statistics(stored.descriptor),
         Site::Routine => Object::Routine(oid),
+        Site::RowFilter => Object::PublicationMember(stored.descriptor),
     }
 }
 

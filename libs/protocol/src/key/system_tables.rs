@@ -102,6 +102,8 @@ pub enum SystemIndex {
     /// Marks the tables that a transaction both rewrites and writes to. Logical decoding finds those
     /// writes by comparing the table's two copies.
     WrittenMarkers = index_of(REPLICATION_TABLE, 0x23),
+    /// The messages of `pg_logical_emit_message`, which only the journals keep.
+    MessageMarkers = index_of(REPLICATION_TABLE, 0x24),
     /// The state of the cluster's nodes and journals at the time when the event log was last
     /// updated.
     ClusterEventState = index_of(CLUSTER_EVENT_TABLE, 2),
@@ -182,6 +184,7 @@ mod tests {
             (SystemIndex::TruncatedMarkers, [0, 0, 0, 11, 0, 33]),
             (SystemIndex::LoadedSinceMarkers, [0, 0, 0, 11, 0, 34]),
             (SystemIndex::WrittenMarkers, [0, 0, 0, 11, 0, 35]),
+            (SystemIndex::MessageMarkers, [0, 0, 0, 11, 0, 36]),
             (SystemIndex::ClusterEventState, [0, 0, 0, 13, 0, 2]),
             (SystemIndex::StagedBlocks, [0, 0, 0, 20, 1, 1]),
             (SystemIndex::StagedDecisions, [0, 0, 0, 20, 2, 1]),

@@ -11,7 +11,7 @@ use super::plugin::{Options, Record, invalid};
 use crate::errors;
 use crate::execution::environment::StatementEnvironment;
 use crate::services::interruptible::block_on;
-use crate::services::slots::record::{Plugin, Slot};
+use crate::services::slots::record::{Plugin, Progress, Slot};
 use crate::services::slots::{self, Consumer, HeldSlot, lsn};
 
 /// Calls a function that returns one value; `None` if `name` is not one of this module.
@@ -31,6 +31,7 @@ pub fn call(
         }
         // A standby applies the primary's commits under timestamps of its own.
         "pg_last_wal_receive_lsn" | "pg_last_wal_replay_lsn" => Ok(Datum::Null),
+        "pg_logical_emit_message" => super::messages::emit(environment, arguments),
         "pg_create_logical_replication_slot" => create(environment, arguments),
         "pg_drop_replication_slot" => remove(environment, arguments),
         "pg_replication_slot_advance" => advance(environment, arguments),
@@ -120,7 +121,7 @@ fn open(
 /// Confirms the commits up to `tau`, and frees the slot.
 fn close(environment: &StatementEnvironment, mut cursor: Cursor, tau: Timestamp) -> SqlResult<()> {
     let position = cursor.position_at(tau);
-    block_on(&environment.services, cursor.held.release(&position))
+    block_on(&environment.services, cursor.held.release(&position, Progress::at(tau)))
 }
 
 fn advance(environment: &StatementEnvironment, arguments: &[Datum]) -> SqlResult<Datum> {
@@ -128,7 +129,7 @@ fn advance(environment: &StatementEnvironment, arguments: &[Datum]) -> SqlResult
         return Err(invalid("invalid target WAL LSN"));
     };
     let (mut cursor, slot, until) = open(environment, arguments)?;
-    let (target, minimum) = (Lsn(*target), lsn::end(slot.position.watermark));
+    let (target, minimum) = (Lsn(*target), lsn::end(slot.progress.confirmed));
     if target < minimum {
         close(environment, cursor, Timestamp::ZERO)?;
         let message = format!("cannot advance replication slot to {target}, minimum is {minimum}");
@@ -137,7 +138,7 @@ fn advance(environment: &StatementEnvironment, arguments: &[Datum]) -> SqlResult
     while cursor.watermark() < until && cursor.read()?.is_some() {
         environment.check_interrupts_now()?;
     }
-    let reached = until.min(cursor.watermark()).max(slot.position.watermark);
+    let reached = until.min(cursor.watermark()).max(slot.progress.confirmed);
     close(environment, cursor, reached).map(|()| slot_and_lsn(&slot.name, reached))
 }
 

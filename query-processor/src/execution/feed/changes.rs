@@ -11,11 +11,12 @@
 //! | writes to a table that the same transaction rewrites | a comparison of the old and new copy |
 //!
 //! Truncations come first, then deletes, updates and inserts, so that a unique value is free before
-//! it is reused; see also [`Displaced`].
+//! it is reused; see also [`Displaced`]. Increments come last, for the sake of their [LSNs](lsn).
 //! Each kind is one pass over the rows, with one chunk in memory.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use catalog::publications::{Operations, identity};
@@ -58,6 +59,8 @@ pub enum Change {
         table: Arc<Table>,
         old: Option<Bytes>,
         new: Bytes,
+        /// Set for an increment of a counter; see [`lsn::counter_lead`].
+        lead: Option<u64>,
     },
     Insert {
         table: Arc<Table>,
@@ -71,6 +74,7 @@ enum Pass {
     Deletes,
     Updates,
     Inserts,
+    Increments,
 }
 
 impl Change {
@@ -78,7 +82,8 @@ impl Change {
         match self {
             Change::Truncate(_) => Pass::Truncates,
             Change::Delete { .. } => Pass::Deletes,
-            Change::Update { .. } => Pass::Updates,
+            Change::Update { lead: None, .. } => Pass::Updates,
+            Change::Update { lead: Some(_), .. } => Pass::Increments,
             Change::Insert { .. } => Pass::Inserts,
         }
     }
@@ -100,8 +105,10 @@ pub type Chunks<T> = Box<dyn Iterator<Item = SqlResult<Vec<T>>> + Send>;
 enum NewRow {
     Deleted,
     Written(Bytes),
-    /// Changed by a delta, or inserted in place by a large transaction. The row is in storage.
+    /// Inserted in place by a large transaction. The row is in storage.
     Stored,
+    /// Changed by a delta. The row is in storage.
+    Incremented,
 }
 
 #[derive(Clone)]
@@ -109,6 +116,12 @@ struct Write {
     table: Arc<Table>,
     key: Bytes,
     new: NewRow,
+}
+
+impl Write {
+    fn is_increment(&self) -> bool {
+        matches!(self.new, NewRow::Incremented)
+    }
 }
 
 #[derive(Clone)]
@@ -126,12 +139,21 @@ pub struct Reader {
     tau: Timestamp,
     /// Filled before the first row is compared.
     displaced: Arc<Mutex<Displaced>>,
+    /// An upper bound on the number of changes. Also complete before the first row is compared.
+    most: Arc<AtomicU64>,
 }
 
 pub struct Changes {
     pub chunks: Chunks<Change>,
-    /// An upper bound on the number of changes.
-    pub most: u64,
+    most: Arc<AtomicU64>,
+    has_counters: bool,
+}
+
+impl Changes {
+    /// The lead of the first change. It is known once a chunk has had a change.
+    pub fn first_lead(&self) -> u64 {
+        lsn::first_lead(self.most.load(Ordering::Relaxed), self.has_counters)
+    }
 }
 
 fn index_range(table: &Table, index: u16) -> (Bytes, Bytes) {
@@ -285,7 +307,9 @@ fn direct_writes(
             incremented.extend(sent(&delta.key)?.map(|table| (delta.key.clone(), table)));
         }
     }
-    let write = |(key, table)| Write { table, key, new: NewRow::Stored };
+    let mut incremented = Vec::from_iter(incremented);
+    incremented.sort_by_cached_key(|(key, _)| std::cmp::Reverse(lsn::counter_lead(key)));
+    let write = |(key, table)| Write { table, key, new: NewRow::Incremented };
     rows.extend(incremented.into_iter().map(write));
     Ok((rows, entries))
 }
@@ -311,7 +335,12 @@ fn chunked(writes: impl Iterator<Item = SqlResult<Write>> + Send + 'static) -> C
 
 impl Reader {
     pub fn new(storage: &Arc<dyn ReadStorage>, tau: Timestamp) -> Reader {
-        Reader { storage: Arc::clone(storage), tau, displaced: Arc::default() }
+        Reader {
+            storage: Arc::clone(storage),
+            tau,
+            displaced: Arc::default(),
+            most: Arc::default(),
+        }
     }
 
     /// The changes of `commits`. `before` is given if they change the catalog.
@@ -336,22 +365,22 @@ impl Reader {
             }
         }
         let (writes, mut entries) = direct_writes(commits, table_of_id)?;
-        let mut most = 2 * writes.len() as u64;
-        if sources.is_empty() && writes.len() <= CHUNK_ROWS.get() {
+        let most = Arc::clone(&self.most);
+        let has_counters = writes.last().is_some_and(Write::is_increment);
+        let is_small = sources.is_empty() && writes.len() <= CHUNK_ROWS.get();
+        if is_small {
             self.find_displaced(std::mem::take(&mut entries))?;
+            self.survey_writes(&writes)?;
             let mut left = VecDeque::from(writes.clone());
             let mut changes = self.compare(&mut left)?;
             if left.is_empty() {
                 changes.retain(Change::is_published);
                 changes.sort_by_key(Change::pass);
-                return Ok(Changes { chunks: Box::new(std::iter::once(Ok(changes))), most });
+                let chunks = Box::new(std::iter::once(Ok(changes)));
+                return Ok(Changes { chunks, most, has_counters });
             }
         }
-        if !sources.is_empty() {
-            // The rows are not counted yet, but writing each took more than a nanosecond.
-            let began = commits.iter().map(export_markers::began).fold(self.tau, Timestamp::min);
-            most += self.tau.nanos_since(began);
-        }
+        most.fetch_add(u64::from(!truncated.is_empty()), Ordering::Relaxed);
         let mut entries = vec![chunked(entries.into_iter().map(Ok))];
         for source in &sources {
             match source {
@@ -369,17 +398,76 @@ impl Reader {
         let reader = self.clone();
         let search = (entries.into_iter().flatten())
             .map(move |entries| reader.find_displaced(entries?).map(|()| Vec::new()));
-        sources.push(Source::Writes(writes.into()));
+        let writes = Source::Writes(writes.into());
+        sources.push(writes.clone());
+        let surveys = sources.iter().filter(|_| !is_small).map(|source| self.survey(source));
+        let survey = Vec::from_iter(surveys).into_iter().flatten();
+        let increments = self.pass(writes, Pass::Increments);
         let first = std::iter::once(Ok(vec![truncation(&after.catalog, truncated)]));
         let passes = [Pass::Deletes, Pass::Updates, Pass::Inserts].into_iter();
         let rows = passes.flat_map(move |pass| {
             let reader = self.clone();
             sources.clone().into_iter().flat_map(move |source| reader.pass(source, pass))
         });
-        let chunks = search.chain(first).chain(rows).map(|chunk| {
+        let chunks = search.chain(survey).chain(first).chain(rows).chain(increments).map(|chunk| {
             chunk.map(|changes| changes.into_iter().filter(Change::is_published).collect())
         });
-        Ok(Changes { chunks: Box::new(chunks), most })
+        Ok(Changes { chunks: Box::new(chunks), most, has_counters })
+    }
+
+    /// Counts the rows of `source`, and finds those that an exclusion constraint displaces. All
+    /// chunks are empty.
+    fn survey(&self, source: &Source) -> Chunks<Change> {
+        let reader = self.clone();
+        let scans = match source {
+            Source::Writes(_) | Source::Staged(..) => {
+                let survey = move |chunk: SqlResult<Vec<Write>>| reader.survey_writes(&chunk?);
+                return Box::new(
+                    self.writes(source).map(survey).map(|done| done.map(|()| Vec::new())),
+                );
+            }
+            Source::Loaded(table) if !table.operations.insert => Vec::new(),
+            Source::Loaded(table) => vec![self.scan(table, PRIMARY_INDEX, self.tau)],
+            Source::Rewritten { old, new, .. } => {
+                if !new.excluding_columns.is_empty() {
+                    self.displaced.lock().add_table(old);
+                }
+                let before = self.scan(old, PRIMARY_INDEX, self.tau.previous());
+                vec![before, self.scan(new, PRIMARY_INDEX, self.tau)]
+            }
+        };
+        Box::new(scans.into_iter().flatten().map(move |rows| {
+            reader.most.fetch_add(rows?.len() as u64, Ordering::Relaxed);
+            Ok(Vec::new())
+        }))
+    }
+
+    fn survey_writes(&self, writes: &[Write]) -> SqlResult<()> {
+        self.most.fetch_add(2 * writes.len() as u64, Ordering::Relaxed);
+        let constrained = writes.iter().filter(|write| !write.table.excluding_columns.is_empty());
+        let written = Vec::from_iter(constrained.filter_map(|write| match &write.new {
+            NewRow::Written(row) => Some((write, row)),
+            NewRow::Deleted | NewRow::Stored | NewRow::Incremented => None,
+        }));
+        for group in written.chunks(self.group_size()) {
+            let keys = Vec::from_iter(group.iter().map(|(write, _)| write.key.clone()));
+            for ((write, new), old) in group.iter().zip(self.get(&keys, self.tau.previous())?) {
+                let Some(old) = old else { continue };
+                self.displaced.lock().note_update(&write.table, write.key.clone(), &old, new)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The writes of `source`. A table that is read from storage has none.
+    fn writes(&self, source: &Source) -> Chunks<Write> {
+        match source.clone() {
+            Source::Writes(writes) => {
+                chunked((0..writes.len()).map(move |index| Ok(writes[index].clone())))
+            }
+            Source::Staged(table, state) => self.staged(table, &state, PRIMARY_INDEX),
+            Source::Loaded(_) | Source::Rewritten { .. } => Box::new(std::iter::empty()),
+        }
     }
 
     /// The large transactions whose commit point is among `commits`.
@@ -440,21 +528,20 @@ impl Reader {
     fn find_displaced(&self, entries: Vec<Write>) -> SqlResult<()> {
         let written = entries.into_iter().filter_map(|Write { table, key, new }| match new {
             NewRow::Written(value) => Some((table, key, value)),
-            NewRow::Deleted | NewRow::Stored => None,
+            NewRow::Deleted | NewRow::Stored | NewRow::Incremented => None,
         });
         self.displaced.lock().note(written.collect(), |keys| self.get(keys, self.tau.previous()))
     }
 
     fn is_displaced(&self, write: &Write) -> bool {
-        !write.table.unique_indexes.is_empty() && self.displaced.lock().contains(&write.key)
+        let Table { unique_indexes, excluding_columns, .. } = &*write.table;
+        let is_constrained = !unique_indexes.is_empty() || !excluding_columns.is_empty();
+        is_constrained && !write.is_increment() && self.displaced.lock().contains(&write.key)
     }
 
     fn pass(&self, source: Source, pass: Pass) -> Chunks<Change> {
         let mut writes = match source {
-            Source::Writes(writes) => {
-                chunked((0..writes.len()).map(move |index| Ok(writes[index].clone())))
-            }
-            Source::Staged(table, state) => self.staged(table, &state, PRIMARY_INDEX),
+            Source::Writes(_) | Source::Staged(..) => self.writes(&source),
             Source::Loaded(table) if pass == Pass::Inserts && table.operations.insert => {
                 let inserts = move |rows: Vec<(Bytes, Bytes)>, table: &Arc<Table>| {
                     let insert = |(_, new)| Change::Insert { table: Arc::clone(table), new };
@@ -475,6 +562,7 @@ impl Reader {
                     Ok(chunk) => VecDeque::from(chunk),
                     Err(error) => return Some(Err(error)),
                 };
+                left.retain(|write| write.is_increment() == (pass == Pass::Increments));
                 left.retain(|write| {
                     matches!(write.new, NewRow::Deleted) == (pass == Pass::Deletes)
                         || reader.is_displaced(write)
@@ -511,7 +599,7 @@ impl Reader {
     }
 
     /// Loads the large values that are sent. Of a row from before the commit, those are the values
-    /// of its replica identity, or all if it has none.
+    /// of its replica identity, or all if it has none. A row filter may read any value.
     fn load(
         &self,
         table: &Table,
@@ -524,8 +612,10 @@ impl Reader {
             return Ok(Some(row));
         }
         let sends_all = tau == self.tau || table.identity != IdentityKind::Key;
+        let is_filtered = !table.filter.is_empty();
         let sent = table.columns.iter().filter(|column| sends_all || column.is_key);
-        let wanted = Wanted::columns(sent.map(|column| column.position));
+        let sent = sent.map(|column| column.position);
+        let wanted = if is_filtered { Wanted::All } else { Wanted::columns(sent) };
         LargeValues::in_storage(&self.storage, tau).load(key, row, &wanted).map(Some)
     }
 
@@ -533,23 +623,25 @@ impl Reader {
     fn compare_group(&self, writes: Vec<Write>, changes: &mut Vec<Change>) -> SqlResult<usize> {
         let keys: Vec<Bytes> = writes.iter().map(|write| write.key.clone()).collect();
         let old_rows = self.get(&keys, self.tau.previous())?;
-        let stored = writes.iter().filter(|write| matches!(write.new, NewRow::Stored));
+        let stored =
+            writes.iter().filter(|write| matches!(write.new, NewRow::Stored | NewRow::Incremented));
         let stored =
             self.get(&stored.map(|write| write.key.clone()).collect::<Vec<_>>(), self.tau)?;
         let (mut stored, mut bytes) = (stored.into_iter(), 0);
         for (write, old) in writes.into_iter().zip(old_rows) {
+            let lead = write.is_increment().then(|| lsn::counter_lead(&write.key));
             let (is_displaced, table) = (self.is_displaced(&write), write.table);
             let new = match write.new {
                 NewRow::Deleted => None,
                 NewRow::Written(row) => Some(row),
-                NewRow::Stored => stored.next().flatten(),
+                NewRow::Stored | NewRow::Incremented => stored.next().flatten(),
             };
             let old = self.load(&table, &write.key, old, self.tau.previous())?;
             let new = self.load(&table, &write.key, new, self.tau)?;
             bytes += old.iter().chain(&new).map(Bytes::len).sum::<usize>();
             match (old, new) {
                 (old @ Some(_), Some(new)) if !is_displaced => {
-                    changes.push(Change::Update { table, old, new });
+                    changes.push(Change::Update { table, old, new, lead });
                 }
                 (old, new) => {
                     let delete = |old| Change::Delete { table: Arc::clone(&table), old };
@@ -604,10 +696,16 @@ impl Reader {
             (Pass::Inserts, None) => {
                 Some(Change::Insert { table: Arc::clone(&new), new: row.clone() })
             }
-            (Pass::Updates, Some(earlier)) if earlier != *row => {
-                Some(Change::Update { table: Arc::clone(&new), old: None, new: row.clone() })
-            }
-            (Pass::Truncates | Pass::Deletes | Pass::Updates | Pass::Inserts, _) => None,
+            (Pass::Updates, Some(earlier)) if earlier != *row => Some(Change::Update {
+                table: Arc::clone(&new),
+                old: None,
+                new: row.clone(),
+                lead: None,
+            }),
+            (
+                Pass::Truncates | Pass::Deletes | Pass::Updates | Pass::Inserts | Pass::Increments,
+                _,
+            ) => None,
         };
         Box::new(rows.map(move |rows| {
             let key = |(key, _): &(Bytes, Bytes)| -> Bytes {

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use catalog::Catalog;
 use commit::outcome::{Xid, records};
+use pgoutput::Lsn;
 use protocol::Timestamp;
 use protocol::key::{SUBSCRIPTION_TABLE, table_of};
 use protocol::transaction::DecidedTransaction;
@@ -13,7 +14,9 @@ use session::SessionHandle;
 use types::{SqlResult, sqlstate};
 
 use super::changes::{Change, Changes, Reader, moves_staged_rows, written_descriptors};
+use super::messages::{self, LogicalMessage};
 use super::plugin::{self, Header, Options, Output, Record};
+use super::row_filter;
 use super::tables::Tables;
 use crate::errors::warning;
 use crate::execution::environment::{StatementEnvironment, StatementScope};
@@ -109,8 +112,13 @@ impl Cursor {
 struct OpenTransaction {
     header: Header,
     changes: Changes,
-    /// The number of changes that were sent.
+    /// The number of changes that were sent, apart from increments.
     sent: u64,
+    has_begun: bool,
+    /// The transactional messages that are still to be sent, before the first change.
+    messages: Vec<LogicalMessage>,
+    /// The other messages of this timestamp, which follow the commit.
+    lone_messages: Vec<LogicalMessage>,
 }
 
 pub struct Decoder {
@@ -122,6 +130,7 @@ pub struct Decoder {
     waiting: VecDeque<DecidedTransaction>,
     open: Option<OpenTransaction>,
     decoded: Timestamp,
+    last_sent: [Timestamp; 2],
     /// The publications whose absence was reported.
     reported: BTreeSet<String>,
     /// The context in which values are formatted. It pins a snapshot, so it lasts for one batch.
@@ -167,6 +176,7 @@ impl Decoder {
             waiting,
             open: None,
             decoded,
+            last_sent: [Timestamp::ZERO; 2],
             reported: BTreeSet::new(),
             environment: None,
         })
@@ -175,6 +185,11 @@ impl Decoder {
     /// The timestamp up to which all transactions have been decoded.
     pub fn decoded(&self) -> Timestamp {
         self.decoded
+    }
+
+    /// The timestamps of the last two transactions that had output, in order; zero if there are fewer.
+    pub fn last_sent(&self) -> [Timestamp; 2] {
+        self.last_sent
     }
 
     pub fn is_in_transaction(&self) -> bool {
@@ -224,7 +239,13 @@ impl Decoder {
         let reader = Reader::new(&services.storage, tau);
         let changes = reader.changes(&commits, before.as_mut(), &mut self.tables)?;
         self.report_missing_publications();
-        Ok(OpenTransaction { header: Header { tau, xid: xid_of(&commits, tau) }, changes, sent: 0 })
+        let emitted = match self.output.sends_messages() {
+            true => messages::read(&commits, self.tables.catalog.database)?,
+            false => Vec::new(),
+        };
+        let (messages, lone_messages) = emitted.into_iter().partition(|one| one.is_transactional);
+        let header = Header { tau, xid: xid_of(&commits, tau) };
+        Ok(OpenTransaction { header, changes, sent: 0, has_begun: false, messages, lone_messages })
     }
 
     fn report_missing_publications(&mut self) {
@@ -244,37 +265,70 @@ impl Decoder {
         records: &mut Vec<Record>,
     ) -> SqlResult<Option<OpenTransaction>> {
         if let Some(chunk) = open.changes.chunks.next() {
-            chunk?.iter().try_for_each(|change| self.send(&mut open, change, records))?;
+            chunk?.into_iter().try_for_each(|change| self.send(&mut open, change, records))?;
             return Ok(Some(open));
         }
+        self.send_messages(&mut open, records);
         let Header { tau, xid } = open.header;
-        if open.sent > 0 {
+        if open.has_begun || !open.lone_messages.is_empty() {
             let environment = self.environment(&Arc::clone(&self.tables.catalog));
-            let data = self.output.commit(open.header, &environment)?;
-            records.push(Record { lsn: lsn::end(tau), xid, is_definition: false, data });
+            let lsn = lsn::end(tau);
+            if open.has_begun {
+                let data = self.output.commit(open.header, &environment)?;
+                records.push(Record { lsn, xid, is_definition: false, data });
+            }
+            for message in &open.lone_messages {
+                let data = self.output.message(message, lsn, &environment);
+                records.push(Record { lsn, xid: 0, is_definition: false, data });
+            }
+            self.last_sent = [self.last_sent[1], tau];
         }
         self.decoded = tau;
         Ok(None)
     }
 
+    /// Sends BEGIN, with the LSN of the first change or message, unless it was sent.
+    fn begin_output(&self, open: &mut OpenTransaction, lsn: Lsn, records: &mut Vec<Record>) {
+        if !std::mem::replace(&mut open.has_begun, true) {
+            let data = self.output.begin(open.header);
+            records.push(Record { lsn, xid: open.header.xid, is_definition: false, data });
+        }
+    }
+
+    /// The messages are dated before all changes, whose LSNs are the same with and without them.
+    fn send_messages(&mut self, open: &mut OpenTransaction, records: &mut Vec<Record>) {
+        let messages = std::mem::take(&mut open.messages);
+        for (message, left) in messages.iter().zip((1..=messages.len() as u64).rev()) {
+            let environment = self.environment(&Arc::clone(&self.tables.catalog));
+            let lsn = lsn::change(open.header.tau, open.changes.first_lead() + left);
+            self.begin_output(open, lsn, records);
+            let data = self.output.message(message, lsn, &environment);
+            records.push(Record { lsn, xid: open.header.xid, is_definition: false, data });
+        }
+    }
+
     fn send(
         &mut self,
         open: &mut OpenTransaction,
-        change: &Change,
+        change: Change,
         records: &mut Vec<Record>,
     ) -> SqlResult<()> {
-        let Some(table) = plugin::table_of(change) else { return Ok(()) };
+        let Some(table) = plugin::table_of(&change) else { return Ok(()) };
         let environment = self.environment(&table.catalog);
-        let encoded = self.output.change(change, &environment)?;
-        let (lsn, xid) =
-            (lsn::change(open.header.tau, open.changes.most, open.sent), open.header.xid);
+        let own_lead = match &change {
+            Change::Update { lead, .. } => *lead,
+            Change::Truncate(_) | Change::Delete { .. } | Change::Insert { .. } => None,
+        };
+        let Some(change) = row_filter::apply(change, &environment)? else { return Ok(()) };
+        let encoded = self.output.change(&change, &environment)?;
+        self.send_messages(open, records);
+        let lead = own_lead.unwrap_or(open.changes.first_lead().saturating_sub(open.sent));
+        let (lsn, xid) = (lsn::change(open.header.tau, lead), open.header.xid);
+        self.begin_output(open, lsn, records);
         let record = |is_definition, data| Record { lsn, xid, is_definition, data };
-        if open.sent == 0 {
-            records.push(record(false, self.output.begin(open.header)));
-        }
         records.extend(encoded.definitions.into_iter().map(|data| record(true, data)));
         records.push(record(false, encoded.change));
-        open.sent += 1;
+        open.sent += u64::from(own_lead.is_none());
         Ok(())
     }
 

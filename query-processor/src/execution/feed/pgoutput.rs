@@ -7,11 +7,12 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use catalog::ReplicaIdentity;
-use pgoutput::{Message, OldRow, Tuple, Value};
+use pgoutput::{Lsn, Message, OldRow, Tuple, Value};
 use types::charset::Charset;
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
 use super::changes::Change;
+use super::messages::LogicalMessage;
 use super::plugin::{Encoded, Header, Options, Output, boolean, check_distinct, invalid};
 use super::tables::{IdentityKind, Selection, Table};
 use crate::errors;
@@ -28,6 +29,7 @@ pub struct PgOutput {
     publications: Vec<String>,
     format: Format,
     is_local_only: bool,
+    sends_messages: bool,
     /// The definition that was last sent for each relation, and the table that it was made from.
     described: HashMap<Oid, (Arc<Table>, pgoutput::Relation)>,
 }
@@ -35,6 +37,13 @@ pub struct PgOutput {
 fn encoded(message: &Message<'_>) -> Vec<u8> {
     let mut bytes = Vec::new();
     message.encode(&mut bytes);
+    bytes
+}
+
+/// Encodes a message that has names. A character that the consumer's encoding lacks becomes `?`.
+fn encoded_in(message: &Message<'_>, charset: Charset) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    message.encode_with(&mut bytes, &|name| charset.encode_lossy(name));
     bytes
 }
 
@@ -65,7 +74,7 @@ impl PgOutput {
     pub fn new(options: &Options) -> SqlResult<PgOutput> {
         check_distinct(options)?;
         let (mut version, mut publications) = (0, Vec::new());
-        let (mut is_binary, mut is_local_only) = (false, false);
+        let (mut is_binary, mut is_local_only, mut sends_messages) = (false, false, false);
         for (name, value) in options {
             let (value, text) = (value.as_deref(), value.as_deref().unwrap_or_default());
             match name.as_str() {
@@ -79,8 +88,9 @@ impl PgOutput {
                 }
                 "binary" => is_binary = boolean(name, value)?,
                 "streaming" if text.eq_ignore_ascii_case("parallel") => {}
-                // These options permit messages, but do not require any.
-                "streaming" | "messages" => drop(boolean(name, value)?),
+                // This permits sending a transaction before its commit, but does not require it.
+                "streaming" => drop(boolean(name, value)?),
+                "messages" => sends_messages = boolean(name, value)?,
                 "two_phase" if boolean(name, value)? => {
                     return Err(errors::unsupported("two-phase decoding"));
                 }
@@ -102,22 +112,39 @@ impl PgOutput {
             return Err(invalid("publication_names parameter missing"));
         }
         let format = if is_binary { Format::Binary } else { Format::Text };
-        Ok(PgOutput { publications, format, is_local_only, described: HashMap::new() })
+        Ok(PgOutput {
+            publications,
+            format,
+            is_local_only,
+            sends_messages,
+            described: HashMap::new(),
+        })
     }
 
     /// Adds the Type and Relation messages of `table`, unless the consumer has them.
-    fn describe(&mut self, table: &Arc<Table>, definitions: &mut Vec<Vec<u8>>) {
+    fn describe(
+        &mut self,
+        table: &Arc<Table>,
+        charset: Charset,
+        definitions: &mut Vec<Vec<u8>>,
+    ) -> SqlResult<()> {
         let known = self.described.get(&table.sent_as.oid);
         if known.is_some_and(|(known, _)| Arc::ptr_eq(known, table)) {
-            return;
+            return Ok(());
         }
         let relation = relation_message(table);
         if known.is_none_or(|(_, known)| *known != relation) {
+            // A consumer finds tables and columns by name, so these must be converted exactly.
+            let columns = relation.columns.iter().map(|column| &column.name);
+            for name in columns.chain([&relation.schema, &relation.name]) {
+                charset.encode(name)?;
+            }
             let types = relation.columns.iter().map(|column| column.type_oid);
-            definitions.extend(types.filter_map(|type_oid| type_message(table, type_oid)));
-            definitions.push(encoded(&Message::Relation(relation.clone())));
+            definitions.extend(types.filter_map(|type_oid| type_message(table, type_oid, charset)));
+            definitions.push(encoded_in(&Message::Relation(relation.clone()), charset));
         }
         self.described.insert(relation.oid, (Arc::clone(table), relation));
+        Ok(())
     }
 }
 
@@ -144,7 +171,7 @@ fn relation_message(table: &Table) -> pgoutput::Relation {
 }
 
 /// A domain is described by its base type, as in PostgreSQL.
-fn type_message(table: &Table, type_oid: Oid) -> Option<Vec<u8>> {
+fn type_message(table: &Table, type_oid: Oid, charset: Charset) -> Option<Vec<u8>> {
     if type_oid < FIRST_DESCRIBED_TYPE {
         return None;
     }
@@ -163,23 +190,11 @@ fn type_message(table: &Table, type_oid: Oid) -> Option<Vec<u8>> {
         }
         None => ("", types::builtin::type_info(base).map_or("unknown", |one| one.name).to_owned()),
     };
-    Some(encoded(&Message::Type { oid: type_oid, schema, name: &name }))
+    Some(encoded_in(&Message::Type { oid: type_oid, schema, name: &name }, charset))
 }
 
 fn charset_of(environment: &StatementEnvironment) -> Charset {
     environment.session.with_settings(|settings| settings.connection().charset)
-}
-
-/// Names are sent in UTF-8, which a client with another encoding would misread.
-fn check_names(table: &Table, charset: Charset) -> SqlResult<()> {
-    let columns = table.columns.iter().map(|column| column.definition.name.as_str());
-    let mut names = columns.chain([table.schema_name(table.sent_as.schema), &table.sent_as.name]);
-    match names.find(|name| !charset.is_identity() && !name.is_ascii()) {
-        Some(name) => Err(errors::unsupported(&format!(
-            "sending the name \"{name}\" to a consumer whose encoding is not UTF8"
-        ))),
-        None => Ok(()),
-    }
 }
 
 /// The values of one row in their wire format.
@@ -254,6 +269,22 @@ impl Output for PgOutput {
         self.is_local_only
     }
 
+    fn sends_messages(&self) -> bool {
+        self.sends_messages
+    }
+
+    fn message(
+        &self,
+        message: &LogicalMessage,
+        lsn: Lsn,
+        environment: &StatementEnvironment,
+    ) -> Vec<u8> {
+        let (prefix, content) = (message.prefix.as_str(), message.content.as_slice());
+        let is_transactional = message.is_transactional;
+        let message = Message::Logical { is_transactional, lsn, prefix, content };
+        encoded_in(&message, charset_of(environment))
+    }
+
     fn begin(&self, Header { tau, xid }: Header) -> Vec<u8> {
         encoded(&Message::Begin { commit_lsn: lsn::commit(tau), committed_at: micros_of(tau), xid })
     }
@@ -282,7 +313,7 @@ impl Output for PgOutput {
                 let message = Message::Delete { relation, old: old.as_old(table) };
                 (&identified[..], encoded(&message))
             }
-            Change::Update { table, old, new } => {
+            Change::Update { table, old, new, .. } => {
                 identified = [table.identified()];
                 let table = &identified[0];
                 let old = match old {
@@ -301,10 +332,8 @@ impl Output for PgOutput {
             }
         };
         let mut definitions = Vec::new();
-        tables.iter().for_each(|table| self.describe(table, &mut definitions));
-        if !definitions.is_empty() {
-            tables.iter().try_for_each(|table| check_names(table, charset_of(environment)))?;
-        }
+        let charset = charset_of(environment);
+        tables.iter().try_for_each(|table| self.describe(table, charset, &mut definitions))?;
         Ok(Encoded { definitions, change: data })
     }
 

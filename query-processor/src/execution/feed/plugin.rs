@@ -7,6 +7,7 @@ use protocol::Timestamp;
 use types::{SqlError, SqlResult, sqlstate};
 
 use super::changes::Change;
+use super::messages::LogicalMessage;
 use super::pgoutput::PgOutput;
 use super::tables::{Selection, Table};
 use super::test_decoding::TestDecoding;
@@ -43,6 +44,16 @@ pub(super) trait Output: Send {
 
     /// Whether to leave out the transactions that a subscription applied.
     fn is_local_only(&self) -> bool;
+
+    /// Whether the consumer wants the messages of `pg_logical_emit_message`.
+    fn sends_messages(&self) -> bool;
+
+    fn message(
+        &self,
+        message: &LogicalMessage,
+        lsn: Lsn,
+        environment: &StatementEnvironment,
+    ) -> Vec<u8>;
 
     fn begin(&self, header: Header) -> Vec<u8>;
 

@@ -3,12 +3,14 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, OnceLock};
 
-use catalog::publications::{self, Identity, Operations, Publication, Published};
-use catalog::{Catalog, Column, Generated, Relation};
+use catalog::bound::{Reference, Tree};
+use catalog::publications::{self, Conditions, Identity, Operations, Publication, Published};
+use catalog::{Catalog, Column, ConstraintKind, Generated, IndexKey, Relation};
 use executor::RowCodec;
 use protocol::TableId;
 use types::{Oid, SqlResult};
 
+use super::row_filter::RowFilter;
 use crate::services::Services;
 
 /// The tables that a consumer asks for.
@@ -47,7 +49,33 @@ pub struct Table {
     /// The numbers of the secondary unique indexes. Empty unless an update can be sent as a delete
     /// and an insert.
     pub unique_indexes: Vec<u16>,
+    /// The positions of the columns that exclusion constraints read. Empty under the same condition.
+    pub excluding_columns: Vec<usize>,
+    pub filter: RowFilter,
     full: OnceLock<Arc<Table>>,
+}
+
+fn excluding_columns(table: &Relation) -> Vec<usize> {
+    let reads = |text: &str, column: &Column| {
+        Tree::decode(text).is_none_or(|tree| {
+            tree.references.contains(&Reference::WholeRow)
+                || tree.own_columns().any(|name| name == column.name)
+        })
+    };
+    let mut positions = Vec::new();
+    for constraint in &table.constraints {
+        let ConstraintKind::Exclude(exclusion) = &constraint.kind else { continue };
+        let Some(index) = table.index_by_oid(exclusion.index) else { continue };
+        let is_read = |column: &&Column| {
+            index.predicate.iter().any(|text| reads(text, column))
+                || index.columns.iter().any(|part| match &part.key {
+                    IndexKey::Column(number) => *number == column.number,
+                    IndexKey::Expression { sql, .. } => reads(sql, column),
+                })
+        };
+        positions.extend(table.live_columns().filter(is_read).map(|one| one.number as usize - 1));
+    }
+    positions
 }
 
 impl Table {
@@ -74,6 +102,7 @@ impl Table {
         let unique = codec.indexes().iter().filter(|one| may_split && one.unique && !one.primary);
         Ok(Table {
             unique_indexes: unique.map(|index| index.number).collect(),
+            excluding_columns: if may_split { excluding_columns(stored) } else { Vec::new() },
             catalog: Arc::clone(catalog),
             codec,
             columns: sent.columns.iter().filter_map(column).collect(),
@@ -84,6 +113,7 @@ impl Table {
                 Identity::Full => IdentityKind::Full,
             },
             sent_as: sent.relation,
+            filter: RowFilter::new(sent.conditions),
             full: OnceLock::new(),
         })
     }
@@ -100,6 +130,8 @@ impl Table {
                 columns: self.columns.iter().map(as_key).collect(),
                 identity: IdentityKind::Full,
                 unique_indexes: self.unique_indexes.clone(),
+                excluding_columns: self.excluding_columns.clone(),
+                filter: self.filter.clone(),
                 full: OnceLock::new(),
             })
         }))
@@ -209,5 +241,6 @@ impl Tables {
 fn whole(table: &Arc<Relation>) -> Published {
     let stored = table.live_columns().filter(|column| column.generated != Generated::Virtual);
     let columns = stored.map(|column| column.number).collect();
-    Published { operations: Operations::ALL, relation: Arc::clone(table), columns }
+    let conditions = Conditions::default();
+    Published { operations: Operations::ALL, relation: Arc::clone(table), columns, conditions }
 }

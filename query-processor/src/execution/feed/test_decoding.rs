@@ -4,9 +4,11 @@
 use std::fmt::Write;
 
 use catalog::{qualified, quote_identifier};
+use pgoutput::Lsn;
 use types::{Datum, SqlResult, oid};
 
 use super::changes::Change;
+use super::messages::LogicalMessage;
 use super::pgoutput::sends_old_row;
 use super::plugin::{Encoded, Header, Options, Output, boolean, invalid};
 use super::tables::{IdentityKind, Selection, Table};
@@ -91,6 +93,19 @@ impl Output for TestDecoding {
         self.is_local_only
     }
 
+    fn sends_messages(&self) -> bool {
+        true
+    }
+
+    fn message(&self, message: &LogicalMessage, _: Lsn, _: &StatementEnvironment) -> Vec<u8> {
+        let (kind, size) = (u8::from(message.is_transactional), message.content.len());
+        let head = format!(
+            "message: transactional: {kind} prefix: {}, sz: {size} content:",
+            message.prefix
+        );
+        [head.as_bytes(), &message.content].concat()
+    }
+
     fn begin(&self, header: Header) -> Vec<u8> {
         self.with_xid("BEGIN", header).into_bytes()
     }
@@ -112,7 +127,7 @@ impl Output for TestDecoding {
             Change::Delete { table, old } => {
                 format!("table {}: DELETE:{}", name_of(table), row(table, old, true)?)
             }
-            Change::Update { table, old, new } => {
+            Change::Update { table, old, new, .. } => {
                 let old = match old {
                     Some(old) if sends_old_row(table, old, new)? => {
                         format!(" old-key:{} new-tuple:", row(table, old, true)?)

@@ -24,7 +24,7 @@ pub fn slots(environment: &StatementEnvironment) -> SqlResult<Vec<Row>> {
 
 fn slot_row(catalog: &Catalog, slot: &Slot) -> Row {
     let database = catalog.databases().find(|database| database.oid == slot.database);
-    let confirmed = Datum::Unsigned(lsn::end(slot.position.watermark).0);
+    let shown = |tau| Datum::Unsigned(lsn::end(tau).0);
     let is_valid = slot.invalidation.is_none();
     vec![
         Datum::text(slot.name.as_str()),
@@ -38,8 +38,8 @@ fn slot_row(catalog: &Catalog, slot: &Slot) -> Row {
         // xmin and catalog_xmin: a slot retains versions by timestamp, not by transaction id.
         Datum::Null,
         Datum::Null,
-        if is_valid { confirmed.clone() } else { Datum::Null },
-        confirmed,
+        if is_valid { shown(slot.progress.restart) } else { Datum::Null },
+        shown(slot.progress.confirmed),
         Datum::text(if is_valid { "reserved" } else { "lost" }),
         Datum::Null,
         Datum::Bool(false),

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use bytes::BufMut;
 use pgoutput::{Lsn, ReceiverMessage, SenderMessage};
-use protocol::Timestamp;
+use protocol::{Feature, Timestamp};
 use session::StopReason;
 use session::connection::{Exchanged, FLUSH_BYTES};
 use tokio::time::timeout;
@@ -19,7 +19,7 @@ use crate::errors::{self, guarded, panicked};
 use crate::execution::feed::decoder::{Cursor, Decoder};
 use crate::execution::feed::plugin::{Options, Record};
 use crate::protocol::body::protocol_violation;
-use crate::services::slots::record::SenderProgress;
+use crate::services::slots::record::{CommitPosition, Progress, SenderProgress};
 use crate::services::slots::{self, HeldSlot, lsn};
 use crate::services::{Services, interruptible};
 use crate::session::Session;
@@ -45,6 +45,11 @@ struct Stream {
     decoder: Option<Decoder>,
     /// All transactions up to this timestamp are in the output.
     sent: Timestamp,
+    /// The timestamp of the client's starting point, if that is after the slot's position. Asking
+    /// for it confirms nothing.
+    skipped: Timestamp,
+    /// Whether the slot may advance without a confirmation.
+    advances_itself: bool,
     progress: SenderProgress,
     stored: (SenderProgress, Instant),
     heard_at: Instant,
@@ -74,14 +79,13 @@ pub async fn run(
         let acquire =
             HeldSlot::acquire(&services, consumer, &name, Some(SenderProgress::default()));
         let (held, slot) = interruptible::block_on(&services, acquire)?;
-        Decoder::new(
-            Cursor::new(&services, held, &slot, lsn::before(from)),
-            &slot,
-            &options,
-            context,
-        )
+        let start = lsn::before(from);
+        let cursor = Cursor::new(&services, held, &slot, start);
+        let skipped = if start > slot.position.watermark { start } else { Timestamp::ZERO };
+        Ok((Decoder::new(cursor, &slot, &options, context)?, skipped))
     };
-    let mut stream = Stream::new(run_blocking(session, open).await?);
+    let (decoder, skipped) = run_blocking(session, open).await?;
+    let mut stream = Stream::new(decoder, skipped);
     // CopyBothResponse, with no columns.
     session.client.output().put_slice(b"W\0\0\0\x07\0\0\0");
     let result = stream.serve(session).await;
@@ -134,10 +138,12 @@ fn disconnected(session: &mut Session, message: &str) -> SqlError {
 }
 
 impl Stream {
-    fn new(decoder: Decoder) -> Stream {
+    fn new(decoder: Decoder, skipped: Timestamp) -> Stream {
         let now = Instant::now();
         Stream {
             sent: decoder.decoded(),
+            skipped,
+            advances_itself: false,
             decoder: Some(decoder),
             progress: SenderProgress::default(),
             stored: (SenderProgress::default(), now),
@@ -172,6 +178,7 @@ impl Stream {
             }
             // The client is not read during this work, so that time is not its silence.
             let began = Instant::now();
+            self.advances_itself = session.services.has(Feature::LargeValues);
             self.store().await;
             if !session.client.is_output_full() {
                 let is_tick = self.keepalive_at.elapsed() >= KEEPALIVE_INTERVAL;
@@ -251,7 +258,7 @@ impl Stream {
 
     fn send_keepalive(&mut self, session: &mut Session, is_silent: bool) -> SqlResult<()> {
         // Some clients confirm a keepalive's position only when asked. They are asked once per
-        // interval, and their answer keeps the slot of an idle database from falling behind.
+        // interval.
         let is_tick = self.keepalive_at.elapsed() >= KEEPALIVE_INTERVAL;
         if is_tick {
             self.keepalive_at = Instant::now();
@@ -281,24 +288,45 @@ impl Stream {
         }
     }
 
+    /// What to store in the slot. If the client has confirmed all that was sent, the position moves
+    /// on to the last decoded commit.
+    fn reached(&mut self) -> Option<(CommitPosition, Progress)> {
+        let (decoder, confirmed) =
+            (self.decoder.as_mut()?, lsn::before(Lsn(self.progress.flushed)));
+        let (mut progress, mut needless) = (Progress::at(confirmed), confirmed);
+        let [before_last, last] = decoder.last_sent();
+        if self.advances_itself && before_last <= confirmed && !decoder.is_in_transaction() {
+            progress.caught_up = self.sent;
+        }
+        if self.advances_itself && last.max(self.skipped) <= confirmed {
+            needless = self.sent;
+        }
+        Some((decoder.cursor.position_at(needless), progress))
+    }
+
     /// Stores the client's progress if it has changed. A failure does not end the stream: it is
     /// retried, and the next step notices if the slot is lost.
     async fn store(&mut self) {
         let (progress, (stored, stored_at)) = (self.progress, self.stored);
         let is_urgent = progress.flushed != stored.flushed;
         let interval = if is_urgent { STORE_INTERVAL } else { KEEPALIVE_INTERVAL };
-        let is_due = progress != stored && stored_at.elapsed() >= interval;
-        let Some(Decoder { cursor, .. }) = self.decoder.as_mut().filter(|_| is_due) else { return };
-        let position = cursor.position_at(lsn::before(Lsn(progress.flushed)));
-        let result = timeout(CLEANUP_TIMEOUT, cursor.held.confirm(&position, progress)).await;
+        if progress == stored || stored_at.elapsed() < interval {
+            return;
+        }
+        let Some(((position, reached), decoder)) = self.reached().zip(self.decoder.as_mut()) else {
+            return;
+        };
+        let confirmation = decoder.cursor.held.confirm((&position, reached), progress);
+        let result = timeout(CLEANUP_TIMEOUT, confirmation).await;
         self.stored =
             (if matches!(result, Ok(Ok(()))) { progress } else { stored }, Instant::now());
     }
 
-    async fn release(self) {
-        let Some(Decoder { mut cursor, .. }) = self.decoder else { return };
-        let position = cursor.position_at(lsn::before(Lsn(self.progress.flushed)));
-        if !matches!(timeout(CLEANUP_TIMEOUT, cursor.held.release(&position)).await, Ok(Ok(()))) {
+    async fn release(mut self) {
+        let Some((position, progress)) = self.reached() else { return };
+        let Some(Decoder { cursor, .. }) = self.decoder else { return };
+        let release = cursor.held.release(&position, progress);
+        if !matches!(timeout(CLEANUP_TIMEOUT, release).await, Ok(Ok(()))) {
             tracing::debug!("a replication slot is freed in the background");
         }
     }

@@ -2,11 +2,24 @@
 //!
 //! A transaction that committed at τ has the commit LSN 2τ + 1 and ends at 2τ + 2. So its LSNs are
 //! the same on every node and in every slot, which subscribers rely on when they compare the slot
-//! of an initial copy with their main slot. Its changes have ascending odd LSNs below the commit
-//! LSN, and so never equal the end of another transaction.
+//! of an initial copy with their main slot.
+//!
+//! A change is dated some nanoseconds before its commit: its *lead*. Its LSN is odd, and so never
+//! equals the end of another transaction. The leads descend within a transaction. A later change
+//! of a row gets a higher LSN, for one of two reasons:
+//!
+//! - A transaction that writes a row has seen the row's previous commit, and has then spent more
+//!   time than the lead, which is a few nanoseconds for each change.
+//! - Increments of a counter do not wait for each other, and can commit one nanosecond apart. They
+//!   are sent last, with a lead that depends on the row alone.
 
 use pgoutput::Lsn;
 use protocol::Timestamp;
+
+/// No change is dated further before its commit, in nanoseconds. Half of it is for messages.
+pub const MAXIMUM_LEAD: u64 = 500_000_000;
+/// The number of different leads of increments, and the least of them.
+const COUNTER_LEADS: u64 = 4_096;
 
 pub fn commit(tau: Timestamp) -> Lsn {
     Lsn(tau.0.saturating_mul(2).saturating_add(1))
@@ -22,9 +35,23 @@ pub fn before(lsn: Lsn) -> Timestamp {
     Timestamp((lsn.0 / 2).saturating_sub(1))
 }
 
-/// The LSN of the change at `index` in a transaction with at most `most` changes.
-pub fn change(tau: Timestamp, most: u64, index: u64) -> Lsn {
-    commit(tau.minus_nanos(most.saturating_sub(index)))
+/// The LSN of a change with this lead.
+pub fn change(tau: Timestamp, lead: u64) -> Lsn {
+    commit(tau.minus_nanos(lead))
+}
+
+/// The lead of a transaction's first change, if there are at most `most`.
+pub fn first_lead(most: u64, has_counters: bool) -> u64 {
+    // Earlier releases gave these changes the leads up to `most`. An offset that a consumer stored
+    // then must not name a later change, so the two ranges do not overlap.
+    let lead = if has_counters { 2 * COUNTER_LEADS + 2 * most } else { most };
+    lead.min(MAXIMUM_LEAD / 2)
+}
+
+/// The lead of every increment of the row with this key. The hash is FNV-1a, and must not change.
+pub fn counter_lead(key: &[u8]) -> u64 {
+    let add = |hash: u32, byte: &u8| (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193);
+    COUNTER_LEADS + u64::from(key.iter().fold(0x811c_9dc5, add)) % COUNTER_LEADS
 }
 
 #[cfg(test)]
@@ -43,9 +70,17 @@ mod tests {
 
     #[test]
     fn change_lsns_ascend_to_the_commit_and_are_never_an_end() {
-        let changes = [0, 1, 2].map(|index| change(TAU, 3, index));
+        let changes = [3, 2, 1].map(|lead| change(TAU, lead));
         assert!(changes.is_sorted_by(|one, next| one < next) && changes[2] < commit(TAU));
         assert!(changes.iter().all(|lsn| *lsn != end(before(*lsn))));
-        assert_eq!(change(TAU, 3, 9), commit(TAU));
+    }
+
+    #[test]
+    fn increments_follow_the_other_changes_and_rarely_share_a_lead() {
+        let leads = (0..256_u64).map(|id| counter_lead(&id.to_be_bytes()));
+        let leads = std::collections::BTreeSet::from_iter(leads);
+        assert_eq!(leads.len(), 256);
+        assert!(leads.iter().all(|lead| (1..first_lead(600, true) - 600).contains(lead)));
+        assert!(first_lead(u64::from(u32::MAX), true) < MAXIMUM_LEAD);
     }
 }

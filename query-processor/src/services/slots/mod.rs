@@ -6,7 +6,8 @@
 //!    slot. So any node can serve it.
 //! 2. A slot has at most one owner. The owner checks that it still is one after reading each batch
 //!    of commits, so it sends no commit that is later than the loss of the slot.
-//! 3. The position advances only to what the consumer has confirmed, and only by its owner.
+//! 3. Only the owner advances the position, and never past a transaction that has something for the
+//!    consumer and is not confirmed. The LSNs that a slot shows follow the confirmations alone.
 //! 4. A new slot is stored first, and takes its starting position afterwards. A node that has not
 //!    seen the slot yet has therefore not discarded anything that the slot needs.
 //!
@@ -29,7 +30,7 @@ use protocol::{Feature, Timestamp};
 use serde::{Deserialize, Serialize};
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
-use self::record::{CommitPosition, Owner, Plugin, SenderProgress, Slot};
+use self::record::{CommitPosition, Owner, Plugin, Progress, SenderProgress, Slot};
 use self::sweep::lease_end;
 use crate::errors;
 use crate::services::Services;
@@ -140,14 +141,16 @@ pub(crate) async fn create(
             .hint("Drop a slot that is no longer needed."));
     }
     let mut held = HeldSlot::new(services, name, true);
+    let first = services.node.commit_position()?;
     let unfinished = Slot {
         name: name.to_owned(),
         plugin,
         database: consumer.database,
         is_temporary: true,
-        position: services.node.commit_position()?,
+        position: first.clone(),
         owner: Some(held.owner(consumer, None)),
         invalidation: None,
+        progress: Progress::at(first.watermark),
     };
     let insert = |existing: Option<Slot>| match existing {
         None => Ok(Some(unfinished.clone())),
@@ -162,7 +165,8 @@ pub(crate) async fn create(
     let finish = |slot| {
         let slot = held.check(slot)?;
         let owner = slot.owner.clone().filter(|_| is_temporary);
-        Ok(Some(Slot { position: position.clone(), is_temporary, owner, ..slot }))
+        let progress = Progress::at(position.watermark);
+        Ok(Some(Slot { position: position.clone(), progress, is_temporary, owner, ..slot }))
     };
     update(services, name, finish).await?;
     held.is_released = true;
@@ -259,11 +263,11 @@ impl HeldSlot {
     /// Stores what the consumer has confirmed.
     pub async fn confirm(
         &self,
-        position: &CommitPosition,
+        (position, progress): (&CommitPosition, Progress),
         sender: SenderProgress,
     ) -> SqlResult<()> {
         let change = |slot| {
-            let mut slot = advanced(self.check(slot)?, position);
+            let mut slot = advanced(self.check(slot)?, position, progress);
             slot.owner.iter_mut().for_each(|owner| owner.sender = Some(sender));
             Ok(Some(slot))
         };
@@ -271,8 +275,8 @@ impl HeldSlot {
     }
 
     /// Stores what the consumer has confirmed, and frees the slot.
-    pub async fn release(mut self, position: &CommitPosition) -> SqlResult<()> {
-        let change = |slot| Ok(Some(released(advanced(self.check(slot)?, position))));
+    pub async fn release(mut self, position: &CommitPosition, progress: Progress) -> SqlResult<()> {
+        let change = |slot| Ok(Some(released(advanced(self.check(slot)?, position, progress))));
         update(&self.services, &self.name, change).await?;
         self.is_released = true;
         Ok(())
@@ -283,7 +287,8 @@ fn is_held(slot: &Slot, token: u64) -> bool {
     slot.owner.as_ref().is_some_and(|owner| owner.token == token)
 }
 
-fn advanced(mut slot: Slot, position: &CommitPosition) -> Slot {
+fn advanced(mut slot: Slot, position: &CommitPosition, progress: Progress) -> Slot {
+    slot.progress.advance(progress);
     if position.watermark > slot.position.watermark {
         slot.position = position.clone();
     }

@@ -1,8 +1,11 @@
 //! The stored form of a replication slot.
 //!
 //! ```text
-//!  table ‖ 1 ‖ name    the timestamp that storage must keep readable (8), a format byte, the slot
+//!  table ‖ 1 ‖ name    the timestamp that storage must keep readable (8), a format byte, the slot,
+//!                      its progress
 //! ```
+//!
+//! Releases before cluster version 4 ignore the progress, and drop it when they write the row.
 
 use std::collections::BTreeMap;
 
@@ -16,9 +19,12 @@ use serde::{Deserialize, Serialize};
 use types::{Oid, SqlError, SqlResult, sqlstate};
 use uuid::Uuid;
 
+use super::lsn::MAXIMUM_LEAD;
 use crate::errors;
 
 const FORMAT: u8 = 1;
+/// Releases that store no [`Progress`] dated a change as far back as its transaction's start.
+const EARLIER_RELEASES_LEAD: u64 = 24 * 3_600 * 1_000_000_000;
 
 /// Identifies the commits of one cluster during one term as the primary.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -111,16 +117,45 @@ impl Invalidation {
     }
 }
 
+/// How far the consumer of a slot has come.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Progress {
+    /// The consumer has confirmed the commits up to this timestamp: `confirmed_flush_lsn`.
+    pub confirmed: Timestamp,
+    /// No unconfirmed change is dated before this timestamp: `restart_lsn`.
+    pub restart: Timestamp,
+    /// When a stream last had confirmed all transactions but the last one. Some consumers confirm a
+    /// transaction only when the next one arrives.
+    pub caught_up: Timestamp,
+}
+
+impl Progress {
+    pub fn at(confirmed: Timestamp) -> Progress {
+        Progress { confirmed, restart: confirmed.minus_nanos(MAXIMUM_LEAD), caught_up: confirmed }
+    }
+
+    /// Takes over what is later in `other`.
+    pub fn advance(&mut self, other: Progress) {
+        if other.confirmed > self.confirmed {
+            (self.confirmed, self.restart) = (other.confirmed, other.restart);
+        }
+        self.caught_up = self.caught_up.max(other.caught_up);
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Slot {
     pub name: String,
     pub plugin: Plugin,
     pub database: Oid,
     pub is_temporary: bool,
-    /// The consumer has confirmed all commits before this position.
+    /// The commits before this position are confirmed, or have nothing for the consumer.
     pub position: CommitPosition,
     pub owner: Option<Owner>,
     pub invalidation: Option<Invalidation>,
+    /// Stored after the other fields.
+    #[serde(skip)]
+    pub progress: Progress,
 }
 
 fn key(name: &str) -> Bytes {
@@ -129,7 +164,17 @@ fn key(name: &str) -> Bytes {
 
 fn decode(row: &[u8]) -> SqlResult<Slot> {
     let body = row.get(size_of::<Timestamp>()..).and_then(|rest| rest.strip_prefix(&[FORMAT]));
-    body.and_then(|body| postcard::from_bytes(body).ok()).ok_or_else(|| {
+    let read = |body| {
+        let (slot, rest): (Slot, _) = postcard::take_from_bytes(body).ok()?;
+        let confirmed = slot.position.watermark;
+        let restart = confirmed.minus_nanos(EARLIER_RELEASES_LEAD);
+        let progress = match rest.is_empty() {
+            true => Progress { restart, ..Progress::at(confirmed) },
+            false => postcard::from_bytes(rest).ok()?,
+        };
+        Some(Slot { progress, ..slot })
+    };
+    body.and_then(read).ok_or_else(|| {
         SqlError::new(sqlstate::DATA_CORRUPTED, "could not decode a replication slot")
     })
 }
@@ -154,7 +199,7 @@ impl Slot {
         let value = slot.map(|slot| {
             let kept = slot.invalidation.map_or(slot.position.watermark, |_| Timestamp::MAX);
             let head = [&kept.0.to_be_bytes()[..], &[FORMAT]].concat();
-            postcard::to_extend(slot, head).expect("plain data").into()
+            postcard::to_extend(&(slot, slot.progress), head).expect("plain data").into()
         });
         Write { key: key(name), value, class: Some(ConflictClass::Exclusive) }
     }

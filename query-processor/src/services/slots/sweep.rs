@@ -18,6 +18,8 @@ pub struct SlotLimits {
     /// For some journals, the oldest position that the node can afford to keep.
     pub oldest: BTreeMap<JournalId, Position>,
     pub max_age: Duration,
+    /// The age then also counts while the consumer lacks only the last confirmation.
+    pub is_space_low: bool,
 }
 
 pub struct Sweep<'a> {
@@ -50,7 +52,8 @@ impl Sweep<'_> {
     }
 
     fn invalidation(&self, slot: &Slot) -> Option<Invalidation> {
-        let (position, SlotLimits { history, oldest, max_age }) = (&slot.position, &self.limits);
+        let (position, SlotLimits { history, oldest, max_age, is_space_low }) =
+            (&slot.position, &self.limits);
         let is_trimmed = |(journal, at)| oldest.get(journal).is_some_and(|oldest| oldest > at);
         // A node that has just started may not know the newest epoch yet.
         if position.history.cluster != history.cluster || position.history.epoch < history.epoch {
@@ -58,7 +61,8 @@ impl Sweep<'_> {
         } else if position.journals.iter().any(is_trimmed) {
             Some(Invalidation::Size)
         } else {
-            let age = Duration::from_nanos(self.now.nanos_since(position.watermark));
+            let caught_up = if *is_space_low { Timestamp::ZERO } else { slot.progress.caught_up };
+            let age = Duration::from_nanos(self.now.nanos_since(position.watermark.max(caught_up)));
             (age > *max_age).then_some(Invalidation::Age)
         }
     }
@@ -67,7 +71,7 @@ impl Sweep<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::services::slots::record::{CommitPosition, Owner, Plugin};
+    use crate::services::slots::record::{CommitPosition, Owner, Plugin, Progress};
 
     const NOW: Timestamp = Timestamp(1_800_000_000_000_000_000);
     const LEASE: Duration = Duration::from_secs(10);
@@ -85,6 +89,7 @@ mod tests {
                 Owner { node, process_id, token: 1, lease_until, sender: None }
             }),
             invalidation: None,
+            progress: Progress::at(NOW),
         }
     }
 
@@ -106,6 +111,16 @@ mod tests {
             let temporary = Slot { is_temporary: true, ..slot(Some(before)) };
             assert_eq!(sweep().apply(temporary).is_some(), after.is_some(), "{before:?}");
         }
+    }
+
+    #[test]
+    fn slot_of_a_consumer_that_has_caught_up_ages_only_while_space_is_low() {
+        let (mut sweep, mut slot) = (sweep(), slot(None));
+        sweep.now = NOW.plus_nanos(61_000_000_000);
+        slot.progress.caught_up = sweep.now;
+        assert_eq!(sweep.invalidation(&slot), None);
+        sweep.limits.is_space_low = true;
+        assert_eq!(sweep.invalidation(&slot), Some(Invalidation::Age));
     }
 
     #[test]

@@ -25,6 +25,11 @@ impl InputDecoder {
         InputDecoder { charset, pending: Vec::new(), is_started: false }
     }
 
+    /// For rows from another server, in which a leading U+FEFF is data.
+    pub fn exact() -> InputDecoder {
+        InputDecoder { is_started: true, ..InputDecoder::new(Charset::UTF8) }
+    }
+
     pub fn pending_bytes(&self) -> usize {
         self.pending.len()
     }

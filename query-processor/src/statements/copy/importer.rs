@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use catalog::Relation;
 use executor::inspect::calls_volatile_routine;
 use executor::{Environment, InsertPipeline};
 use planner::CatalogView;
@@ -79,8 +80,7 @@ impl Importer {
     ) -> SqlResult<Importer> {
         let relation = find_relation(&environment, name)?;
         check_destination(&environment, &relation)?;
-        let columns = copied(&relation, wanted)?;
-        let numbers: Vec<_> = columns.iter().map(|column| column.number).collect();
+        let numbers = Vec::from_iter(copied(&relation, wanted)?.iter().map(|column| column.number));
         catalog::privileges::check_relation(
             &environment.catalog,
             environment.role.oid(),
@@ -95,6 +95,30 @@ impl Importer {
             )
             .hint("Use INSERT statements instead."));
         }
+        Importer::open(environment, relation, wanted, options, filter)
+    }
+
+    /// Reads the text format as a publisher sends it. The caller has checked the privileges.
+    pub fn for_subscription(
+        environment: Arc<StatementEnvironment>,
+        table: Arc<Relation>,
+        wanted: &[String],
+    ) -> SqlResult<Importer> {
+        check_destination(&environment, &table)?;
+        let importer =
+            Importer::open(environment, table, wanted, CopyOptions::read(&[], true)?, None)?;
+        Ok(Importer { decoder: InputDecoder::exact(), ..importer })
+    }
+
+    fn open(
+        environment: Arc<StatementEnvironment>,
+        relation: Arc<Relation>,
+        wanted: &[String],
+        options: CopyOptions,
+        filter: Option<&ast::Expr>,
+    ) -> SqlResult<Importer> {
+        let columns = copied(&relation, wanted)?;
+        let numbers: Vec<_> = columns.iter().map(|column| column.number).collect();
         let uses_defaults = options.default.is_some();
         let mut defaults = Vec::new();
         for column in relation.live_columns() {

@@ -6,7 +6,8 @@
 use types::{Oid, SqlType};
 
 use crate::{
-    AttributeNumber, Catalog, ConstraintKind, Descriptor, IndexKey, Relation, Routine, UserTypeKind,
+    AttributeNumber, Catalog, ConstraintKind, Descriptor, IndexKey, Relation, Routine,
+    UserTypeKind, publications,
 };
 
 /// Where in a catalog object a stored expression or query is kept, for example in a column's
@@ -26,6 +27,8 @@ pub enum Site {
     DomainCheck(usize),
     Statistics,
     Routine,
+    /// The WHERE clause of a table in a publication.
+    RowFilter,
 }
 
 /// What a stored expression or query is used for, such as a column default. The usage decides which
@@ -84,6 +87,7 @@ pub fn all_stored(catalog: &Catalog) -> impl Iterator<Item = Stored<'_>> {
         .chain(catalog.extended_statistics().map(|one| one.oid))
         .chain(catalog.user_types().map(|one| one.oid))
         .chain(catalog.routines().map(|one| one.oid))
+        .chain(publications::all_members(catalog).map(|one| one.oid))
         .flat_map(|descriptor| stored_in(catalog, descriptor))
 }
 
@@ -129,6 +133,11 @@ pub fn stored_in<'a>(catalog: &'a Catalog, descriptor: Oid) -> Vec<Stored<'a>> {
                 add(Site::Policy(policy.oid), Usage::Policy, Owner::Relation(table), text.as_ref());
             }
         }
+    } else if let Some(member) = publications::member_by_oid(catalog, descriptor)
+        && let Some(table) = catalog.relation(member.object)
+    {
+        let condition = member.filter.as_ref().map(|filter| &filter.condition);
+        add(Site::RowFilter, Usage::Check, Owner::Relation(table), condition);
     }
     found
 }
@@ -189,6 +198,8 @@ pub fn texts_mut(descriptor: &mut Descriptor) -> Vec<&mut String> {
         for policy in &mut security.policies {
             texts.extend(policy.using.iter_mut().chain(&mut policy.check));
         }
+    } else if let Descriptor::PublicationMember(member) = descriptor {
+        texts.extend(member.filter.as_mut().map(|filter| &mut filter.condition));
     }
     texts
 }

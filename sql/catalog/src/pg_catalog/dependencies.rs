@@ -62,6 +62,7 @@ fn of_definition(scope: &Scope<'_>, stored: &Stored<'_>) -> Vec<(Object, Object,
         Site::DomainCheck(position) => (CONSTRAINT_CATALOG, part_oid(owner, position as u32), 0),
         Site::Statistics => (STATISTICS_CATALOG, owner, 0),
         Site::Routine => (PROC_CATALOG, owner, 0),
+        Site::RowFilter => (super::publications::PUBLICATION_REL_CATALOG, owner, 0),
     };
     let references = crate::definitions::dependencies(scope, stored);
     let reads_columns = |table| {

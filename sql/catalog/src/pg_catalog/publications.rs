@@ -9,8 +9,10 @@ use super::constraints::{CLASS_CATALOG, NAMESPACE_CATALOG};
 use super::dependencies::dependency;
 use crate::descriptor::Relation;
 use crate::facts::text;
-use crate::publications::{self, Member, Publication, is_publishable, lineage, sent_columns};
-use crate::scope::{Scope, int2_vector, text_array};
+use crate::publications::{
+    self, Member, Publication, is_publishable, lineage, row_condition, sent_columns,
+};
+use crate::scope::{Scope, int2_vector, opt_text, text_array};
 use crate::snapshot::Catalog;
 
 pub const PUBLICATION_CATALOG: Oid = 6_104;
@@ -46,7 +48,8 @@ pub fn pg_publication_rel(catalog: &Catalog) -> Vec<Row> {
     let tables = publications::all_members(catalog).filter(|member| !member.is_schema);
     let rows = tables.map(|member| {
         let mut row = member_row(member);
-        row.extend([Datum::Null, column_vector(&member.columns)]);
+        let condition = opt_text(member.filter.as_ref().map(|filter| &*filter.condition));
+        row.extend([condition, column_vector(&member.columns)]);
         row
     });
     rows.collect()
@@ -105,7 +108,8 @@ pub fn pg_get_publication_tables(catalog: &Catalog, names: &[Datum]) -> SqlResul
     let wanted = wanted.collect::<SqlResult<Vec<_>>>()?;
     let rows = subscribed(catalog, &wanted).into_iter().map(|(publication, table)| {
         let columns = column_vector(&sent_columns(catalog, publication, table));
-        vec![Datum::Oid(publication.oid), Datum::Oid(table.oid), columns, Datum::Null]
+        let condition = opt_text(row_condition(catalog, publication, table));
+        vec![Datum::Oid(publication.oid), Datum::Oid(table.oid), columns, condition]
     });
     Ok(rows.collect())
 }
@@ -122,7 +126,10 @@ pub fn pg_publication_tables(scope: &Scope<'_>) -> Vec<Row> {
                 false => text_array(oid::NAME, columns.map(|column| &column.name)),
             };
             let schema = text(&scope.schema_name(table.schema));
-            rows.push(vec![text(&one.name), schema, text(&table.name), names, Datum::Null]);
+            let condition = row_condition(catalog, one, table).map_or(Datum::Null, |stored| {
+                text(&crate::definitions::expression(scope, Some(table), stored, false))
+            });
+            rows.push(vec![text(&one.name), schema, text(&table.name), names, condition]);
         }
     }
     rows

@@ -10,6 +10,7 @@ use functions::type_catalog::{base_type, element_type};
 use functions::{TypeCatalog, TypeKind};
 use planner::bind::scope::Clause as BoundClause;
 use planner::expression::Expr as BoundExpr;
+use protocol::Feature;
 use syntax::ast::{self, Expr, PartitionBound, PartitionBy, PartitionValues};
 use types::{Datum, Oid, SqlResult, SqlType, sqlstate};
 
@@ -105,7 +106,15 @@ fn resolve_key(
         ));
     }
     let operator_class = element.operator_class.as_ref().map(dotted_name);
-    Ok(IndexColumn { key, descending: false, nulls_first: false, collation, operator_class })
+    let mut key =
+        IndexColumn { key, descending: false, nulls_first: false, collation, operator_class };
+    if strategy == Strategy::Hash
+        && scalar_type(scope.catalog(), ty) == types::oid::BPCHAR
+        && scope.environment().require_version(Feature::LargeValues, "this key").is_ok()
+    {
+        Partitioning::ignore_padding(&mut key);
+    }
+    Ok(key)
 }
 
 fn require_partition_type(scope: &Scope<'_>, type_oid: Oid, strategy: Strategy) -> SqlResult<()> {
@@ -125,15 +134,20 @@ fn require_partition_type(scope: &Scope<'_>, type_oid: Oid, strategy: Strategy) 
     })
 }
 
+/// The base type of a type or, for an array, of its elements.
+fn scalar_type(catalog: &Catalog, type_oid: Oid) -> Oid {
+    let base = base_type(catalog, type_oid);
+    match element_type(catalog, base) {
+        0 => base,
+        element => base_type(catalog, element),
+    }
+}
+
 /// Whether [`functions::partition_hash`] can hash values of this type.
 fn has_partition_hash(catalog: &Catalog, type_oid: Oid) -> bool {
     use types::oid::{BIT, MACADDR, MACADDR8, MONEY, PG_LSN, VARBIT, VECTOR, XID8};
     const WITHOUT_HASH: [Oid; 8] = [BIT, MACADDR, MACADDR8, MONEY, PG_LSN, VARBIT, VECTOR, XID8];
-    let base = base_type(catalog, type_oid);
-    let scalar = match element_type(catalog, base) {
-        0 => base,
-        element => base_type(catalog, element),
-    };
+    let scalar = scalar_type(catalog, type_oid);
     !WITHOUT_HASH.contains(&scalar)
         && catalog.facts(scalar).is_none_or(|facts| facts.kind == TypeKind::Base)
 }

@@ -15,10 +15,10 @@ use catalog::{
 use syntax::ast::{PublicationObject, PublicationTable};
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
-use super::require_superuser;
+use super::{require_superuser, row_filter};
 use crate::context::{DdlContext, Scope};
 use crate::dependents::Object;
-use crate::errors::{error, undefined_column, undefined_relation, unsupported, without_position};
+use crate::errors::{error, undefined_column, undefined_relation, without_position};
 use crate::lookup::{self, RelationOrIndex};
 use crate::table::columns::SYSTEM_COLUMNS;
 use crate::{display, privileges};
@@ -61,7 +61,7 @@ fn resolve_schema(scope: &Scope<'_>, name: Option<&str>) -> SqlResult<Oid> {
 
 fn resolve<'s>(scope: &Scope<'_>, objects: &'s [PublicationObject]) -> SqlResult<Objects<'s>> {
     let mut resolved = Objects::default();
-    let mut has_list = BTreeMap::new();
+    let mut clauses = BTreeMap::new();
     for object in objects {
         limits::check();
         let table = match object {
@@ -77,19 +77,19 @@ fn resolve<'s>(scope: &Scope<'_>, objects: &'s [PublicationObject]) -> SqlResult
             false => scope.catalog().with_descendants(named.oid),
         };
         for oid in oids {
-            let lists = !table.columns.is_empty() || table.filter.is_some();
-            match has_list.insert(oid, lists) {
+            let clause = (table.filter.as_ref().map(|_| "WHERE clauses"))
+                .or((!table.columns.is_empty()).then_some("column lists"));
+            match clauses.insert(oid, clause).map(|earlier| earlier.into_iter().chain(clause).min())
+            {
                 None => {
                     resolved.tables.push((lookup::relation_by_oid(scope.catalog(), oid)?, table));
                 }
-                Some(earlier) if earlier || lists => {
-                    let what =
-                        if table.filter.is_some() { "WHERE clauses" } else { "column lists" };
+                Some(Some(what)) => {
                     let message =
                         format!("conflicting or redundant {what} for table \"{}\"", named.name);
                     return Err(error(sqlstate::DUPLICATE_OBJECT, message));
                 }
-                Some(_) => {}
+                Some(None) => {}
             }
         }
     }
@@ -153,19 +153,18 @@ fn new_members(
     objects: &Objects<'_>,
     keeps_schemas: bool,
 ) -> SqlResult<Vec<Member>> {
-    let member = |object, is_schema, columns| Member {
+    let member = |object, is_schema, columns, filter| Member {
         oid: 0,
         publication: publication.oid,
         object,
         is_schema,
         columns,
+        filter,
     };
     let mut members = Vec::new();
     for (table, written) in &objects.tables {
-        if written.filter.is_some() {
-            return Err(unsupported("row filters in publications are not supported")
-                .hint("Publish the whole table, or a partition that holds the rows."));
-        }
+        let bind = |condition| row_filter::bind(scope, table, publication.via_root, condition);
+        let filter = written.filter.as_deref().map(bind).transpose()?;
         let conflict = if keeps_schemas || !objects.schemas.is_empty() {
             Some("in publications containing FOR TABLES IN SCHEMA elements")
         } else {
@@ -182,7 +181,7 @@ fn new_members(
             return Err(invalid(message, format!("Column lists cannot be specified {conflict}.")));
         }
         require_publishable(scope, table)?;
-        members.push(member(table.oid, false, column_numbers(table, &written.columns)?));
+        members.push(member(table.oid, false, column_numbers(table, &written.columns)?, filter));
     }
     for &schema in &objects.schemas {
         if schema == TEMPORARY_SCHEMA || lookup::is_system_schema(schema) {
@@ -193,7 +192,7 @@ fn new_members(
             };
             return Err(invalid(format!("cannot add schema \"{name}\" to publication"), detail));
         }
-        members.push(member(schema, true, Vec::new()));
+        members.push(member(schema, true, Vec::new(), None));
     }
     Ok(members)
 }
@@ -268,7 +267,8 @@ pub(super) fn set(
         .collect();
     let mut changes = vec![DescriptorChange::Put(Descriptor::Publication(publication.clone()))];
     for old in publications::members(scope.catalog(), publication.oid) {
-        if wanted.get(&old.object).is_some_and(|new| new.columns == old.columns) {
+        let is_same = |new: &Member| new.columns == old.columns && new.filter == old.filter;
+        if wanted.get(&old.object).is_some_and(is_same) {
             wanted.remove(&old.object);
         } else {
             changes.push(DescriptorChange::Remove(old.oid));
@@ -315,20 +315,24 @@ pub(super) fn remove(
     Ok(())
 }
 
-/// Fails if a partitioned table has a column list, but its changes are not sent under it.
+/// Fails if a partitioned table has a column list or a row filter, but its changes are not sent under
+/// it.
 pub(super) fn check_via_root(catalog: &Catalog, publication: &Publication) -> SqlResult<()> {
     let partitioned = publications::members(catalog, publication.oid)
-        .filter(|member| !publication.via_root && !member.columns.is_empty())
-        .filter_map(|member| catalog.relation(member.object))
-        .find(|table| table.is_partitioned());
-    let Some(table) = partitioned else { return Ok(()) };
+        .filter(|member| {
+            !publication.via_root && (!member.columns.is_empty() || member.filter.is_some())
+        })
+        .filter_map(|member| Some((member, catalog.relation(member.object)?)))
+        .find(|(_, table)| table.is_partitioned());
+    let Some((member, table)) = partitioned else { return Ok(()) };
+    let clause = if member.filter.is_some() { "WHERE clause" } else { "column list" };
     Err(invalid(
         format!(
             "cannot set parameter \"publish_via_partition_root\" to false for publication \"{}\"",
             publication.name
         ),
         format!(
-            "The publication contains a column list for partitioned table \"{}\", which is not \
+            "The publication contains a {clause} for partitioned table \"{}\", which is not \
              allowed when \"publish_via_partition_root\" is false.",
             table.name
         ),

@@ -1,6 +1,7 @@
 //! CREATE, ALTER, COMMENT ON and DROP PUBLICATION.
 
 mod members;
+mod row_filter;
 
 use catalog::publications::{self, Operations, Publication};
 use catalog::{Catalog, Descriptor};

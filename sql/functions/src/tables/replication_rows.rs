@@ -1,4 +1,4 @@
-//! Rows of `pg_proc`: replication slots and log positions.
+//! Rows of `pg_proc`: replication slots, logical messages and log positions.
 
 use types::Oid;
 use types::oid::*;
@@ -30,6 +30,8 @@ pub(super) static ROWS: &[FunctionRow] = &[
     row(2849, "pg_current_wal_lsn", &[], PG_LSN, STRICT, V, Catalog),
     row(2852, "pg_current_wal_insert_lsn", &[], PG_LSN, STRICT, V, Catalog),
     row(3330, "pg_current_wal_flush_lsn", &[], PG_LSN, STRICT, V, Catalog),
+    row(3577, "pg_logical_emit_message", &[BOOL, TEXT, TEXT], PG_LSN, STRICT, V, Catalog),
+    row(3578, "pg_logical_emit_message", &[BOOL, TEXT, BYTEA], PG_LSN, STRICT, V, Catalog),
     row(3780, "pg_drop_replication_slot", &[NAME], VOID, STRICT, V, Catalog),
     changes(3782, "pg_logical_slot_get_changes", TEXT_CHANGES),
     changes(3783, "pg_logical_slot_get_binary_changes", BINARY_CHANGES),

@@ -80,6 +80,18 @@ const CASES: &[(&str, &[&str])] = &[
         &["p1: INSERT: id:1"],
     ),
     ("update p set id = 11", &["p1: DELETE: id:1", "p2: INSERT: id:11"]),
+    // The short form of a range lacks its opening bracket.
+    (
+        "create table x (id int primary key, r int4range, v int, exclude using gist (r with &&));
+         insert into x values (1, '[1,2)'), (2, '[2,3)')",
+        &["x: INSERT: id:1 r:'1,2)' v:null", "x: INSERT: id:2 r:'2,3)' v:null"],
+    ),
+    ("update x set v = 0", &["x: UPDATE: id:1 r:'1,2)' v:0", "x: UPDATE: id:2 r:'2,3)' v:0"]),
+    // The first row takes the place of the second under an exclusion constraint.
+    (
+        "update x set r = '[3,4)' where id = 2; update x set r = '[1,3)' where id = 1",
+        &["x: DELETE: id:2", "x: UPDATE: id:1 r:'1,3)' v:0", "x: INSERT: id:2 r:'3,4)' v:0"],
+    ),
 ];
 
 #[tokio::test(flavor = "multi_thread")]
@@ -178,7 +190,7 @@ const PUBLISHED_CASES: &[(&str, &str, &str)] = &[
     ),
 ];
 
-async fn message_types(client: &Client, publication: &str) -> String {
+pub async fn message_types(client: &Client, publication: &str) -> String {
     let sql = format!(
         "select chr(get_byte(data, 0)) || case when get_byte(data, 0) in (68, 85) and get_byte(data, 5) <> 78
              then lower(chr(get_byte(data, 5))) else '' end

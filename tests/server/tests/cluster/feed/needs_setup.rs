@@ -15,7 +15,7 @@ use tests::wait::poll_async;
 use tests::{Options, Server, forming, setup};
 use tokio_postgres::{Client, Config, NoTls};
 
-use super::{LIMIT, wait_for};
+use super::{LIMIT, check_lsns, create_slot, wait_for};
 
 /// `DELTA` marks the column that is a counter in Quorate.
 const SCHEMA: &str = "
@@ -158,6 +158,7 @@ async fn postgres_subscriber_ends_with_equal_rows_after_ddl_large_transactions_a
     let postgres = Postgres::start(&["wal_retrieve_retry_interval=200ms"]);
     let schema = SCHEMA.replace("DELTA", "with (merge = delta)");
     retry(&nodes[2], async |client| client.batch_execute(&format!("{schema}; {ROWS}")).await).await;
+    create_slot(&connect(&nodes[2]).await, "audit").await;
     let (transfers, stop) = (Arc::<AtomicU64>::default(), Arc::<AtomicBool>::default());
     let writer =
         |(node, seed)| tokio::spawn(transfer(config(node), seed, transfers.clone(), stop.clone()));
@@ -192,6 +193,9 @@ async fn postgres_subscriber_ends_with_equal_rows_after_ddl_large_transactions_a
     futures::future::try_join_all(writers).await.expect("no writer panics");
     run.assert_equal(&["accounts", "history", "counter", "items", "loaded", "parts"]).await;
     assert!(!run.postgres.log().contains("duplicate key"), "{}", run.postgres.log());
+    let client = connect(&run.nodes[2]).await;
+    assert!(check_lsns(&client, "audit").await > 1_000);
+    rows(&client, "select pg_drop_replication_slot('audit')").await;
     run.on_subscriber("drop subscription s").await;
     wait_for(&run.nodes[2], "select count(*) from pg_replication_slots", "0").await;
 }

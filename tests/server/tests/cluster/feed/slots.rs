@@ -24,7 +24,7 @@ async fn assert_invalidated(server: &Server, reason: &str) {
 }
 
 /// Writes until the row versions at `time` are garbage collected.
-async fn wait_collected(server: &Server, time: &str) {
+pub async fn wait_collected(server: &Server, time: &str) {
     let client = connect(server).await;
     let past = format!("select n from noise as of system time '{time}'");
     let is_collected = || async {

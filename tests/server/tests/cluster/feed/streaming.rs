@@ -94,8 +94,9 @@ async fn debeziums_statements_take_a_snapshot_and_stream_the_later_changes() {
     let found = sql.exchange(&[frontend::extended(find, &parameters), frontend::sync()]);
     assert_eq!(values(&found), ["s"]);
     let state =
-        "select active, confirmed_flush_lsn, restart_lsn, catalog_xmin from pg_replication_slots";
-    assert_eq!(row(&mut sql, state), ["f", point, point, ""]);
+        "select active, confirmed_flush_lsn, confirmed_flush_lsn - restart_lsn, catalog_xmin
+                 from pg_replication_slots";
+    assert_eq!(row(&mut sql, state), ["f", point, "1000000000", ""]);
     let current = "select (case pg_is_in_recovery() when 't' then pg_last_wal_receive_lsn() \
                    else pg_current_wal_lsn() end) AS pg_current_wal_lsn";
     let current: Lsn = row(&mut sql, current)[0].parse().expect("an LSN");
@@ -138,15 +139,48 @@ async fn replication_connection_needs_the_attribute_and_survives_bad_commands() 
     }
     sql.run("create table early as select 1");
     sql.run(SCHEMA);
-    sql.run("insert into t values (1, 'é')");
+    sql.run("alter table t rename v to é; insert into t values (1, 'é')");
     feed.run("SET wal_sender_timeout = '2s'");
     start(&mut feed, Lsn::INVALID);
     let warning = feed.until('N').pop().expect("a notice").fields();
     assert_eq!(warning[&'M'], "skipped changes from before publication \"p\" was created");
-    assert_eq!(transaction(&mut feed).0, [0xE9]);
+    let mut has = |part: &[u8]| {
+        let mut frames = std::iter::from_fn(|| feed.receive());
+        frames.any(|frame| frame.body.windows(part.len()).any(|window| window == part))
+    };
+    // The name of the column, and its value.
+    assert!(has(b"\0\xE9\0\0\0\0\x19") && has(b"t\0\0\0\x01\xE9"));
     // The consumer stays silent, and so loses the connection.
     assert!(feed.until_ready().iter().all(|message| message.kind == 'd'));
     wait_for(&server, ACTIVE, "f").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slot_of_a_connected_consumer_outlasts_a_quiet_period() {
+    let server = Server::start(Options::default().with(&["--version-retention=1s"]));
+    let (mut sql, mut feed) = (Wire::start(&server), open(&server));
+    sql.run(SCHEMA);
+    sql.run("create table noise as select 0 n");
+    feed.run(CREATE);
+    sql.run("insert into t values (1, 'a')");
+    start(&mut feed, Lsn::INVALID);
+    let (_, end) = transaction(&mut feed);
+    confirm(&mut feed, end);
+    // The slot lets go of later row versions, and still shows what was confirmed.
+    let time = row(&mut sql, "select now()").remove(0);
+    super::slots::wait_collected(&server, &time).await;
+    let confirmed = "select confirmed_flush_lsn from pg_replication_slots";
+    assert_eq!(row(&mut sql, confirmed), [end.to_string()]);
+
+    // An unconfirmed transaction is kept.
+    sql.run("insert into t values (2, 'b')");
+    let unconfirmed = transaction(&mut feed);
+    feed.close();
+    wait_for(&server, ACTIVE, "f").await;
+    let mut feed = open(&server);
+    feed.run(&format!("select pg_replication_slot_advance('s', '{end}')"));
+    start(&mut feed, end);
+    assert_eq!(transaction(&mut feed), unconfirmed);
 }
 
 #[tokio::test(flavor = "multi_thread")]

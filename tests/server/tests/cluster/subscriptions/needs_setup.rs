@@ -132,6 +132,27 @@ async fn subscription_applies_toasted_keyless_partitioned_and_large_changes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn worker_copies_exact_values_with_the_settings_of_its_database() {
+    let (postgres, source) = publisher().await;
+    let node = Server::start(Options::default());
+    let target = connect(&node).await;
+    let published = r"CREATE TABLE t (k text PRIMARY KEY); INSERT INTO t VALUES (U&'\FEFFa');
+        CREATE PUBLICATION p FOR TABLE t";
+    rows(&source, published).await;
+    let local =
+        "CREATE TABLE t (k text PRIMARY KEY, zone text DEFAULT current_setting('TimeZone'));
+        ALTER DATABASE postgres SET timezone = 'Asia/Tokyo'; CREATE ROLE ann;
+        ALTER TABLE t OWNER TO ann, ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY";
+    rows(&target, local).await;
+    subscribe(&node, &postgres, "p").await;
+    catch_up(&node, &postgres).await;
+    rows(&source, "INSERT INTO t VALUES ('b')").await;
+    catch_up(&node, &postgres).await;
+    let expected = ["b|Asia/Tokyo", "\u{feff}a|Asia/Tokyo"];
+    assert_eq!(rows(&target, "TABLE t ORDER BY k").await, expected);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn subscription_follows_filters_defaults_triggers_and_refreshes() {
     let (postgres, source) = publisher().await;
     let node = Server::start(Options::default());

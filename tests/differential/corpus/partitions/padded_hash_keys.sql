@@ -1,0 +1,26 @@
+-- A char(n) key is hashed without its padding.
+create domain code as char(6);
+create table fixed (k char(6), n int) partition by hash (k);
+create table fixed0 partition of fixed for values with (modulus 2, remainder 0);
+create table fixed1 partition of fixed for values with (modulus 2, remainder 1);
+insert into fixed select 'a' || g || '  ', g from generate_series(1, 12) g;
+select tableoid::regclass::text, n from fixed order by n;
+select n from fixed where k = 'a3' or k in ('a4 ', 'a5') order by n;
+create table coded (k code, n int) partition by hash (k);
+create table coded0 partition of coded for values with (modulus 2, remainder 0);
+create table coded1 partition of coded for values with (modulus 2, remainder 1);
+insert into coded select 'a' || g || '  ', g from generate_series(1, 12) g;
+select tableoid::regclass::text, n from coded order by n;
+select n from coded where k = 'a3' or k in ('a4 ', 'a5') order by n;
+create table loose (k bpchar, n int) partition by hash (k);
+create table loose0 partition of loose for values with (modulus 2, remainder 0);
+create table loose1 partition of loose for values with (modulus 2, remainder 1);
+insert into loose select 'a' || g || '  ', g from generate_series(1, 12) g;
+select tableoid::regclass::text, n from loose order by n;
+select n from loose where k = 'a3' or k in ('a4 ', 'a5') order by n;
+create table pairs (n int, k char(4), v text, a char(3)[]) partition by hash (n, k, v, a);
+create table pairs0 partition of pairs for values with (modulus 2, remainder 0);
+create table pairs1 partition of pairs for values with (modulus 2, remainder 1);
+insert into pairs select g, 'k', 'v ', array['a', null] from generate_series(1, 12) g;
+select tableoid::regclass::text, n from pairs order by n;
+select pg_get_partkeydef('pairs'::regclass);
