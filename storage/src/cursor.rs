@@ -225,6 +225,10 @@ impl ScanCursor for Cursor {
         result.map(|more| Visited { more, looked_at: progress.looked_at })
     }
 
+    fn last_examined(&self) -> Option<&[u8]> {
+        self.at.as_deref().filter(|_| self.remote.is_none())
+    }
+
     fn split(mut self: Box<Self>, parts: usize) -> Result<Vec<Box<dyn ScanCursor>>, ReadError> {
         if self.pin.is_none() || self.remote.is_some() || self.rest.limit.is_some() || parts < 2 {
             return Ok(vec![self]);
@@ -294,6 +298,7 @@ impl Cursor {
                         Direction::Ascending => rest.start = range.end.clone(),
                         Direction::Descending => rest.end = range.start.clone(),
                     }
+                    key.clone_into(self.at.get_or_insert_default());
                     open.pairs = None;
                     return Ok(true);
                 }

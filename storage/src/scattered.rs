@@ -16,6 +16,9 @@
 //! The same happens if replica 5 has dropped a slot. It answers with the slots that it does hold, so an
 //! outdated map costs a retry and loses no rows.
 //!
+//! Without a quorum, watermarks stop at different timestamps. So if the local replica has applied no
+//! commit after `c ≤ τ`, a remote one waits only for `c`. The rows are the same from `c` to τ.
+//!
 //! Upholds: I2
 
 mod candidates;
@@ -24,6 +27,7 @@ mod pushdown;
 mod ranges;
 mod serve;
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -86,9 +90,39 @@ pub enum ReplicaRequest {
     /// Requests the rows that some slots have in short ranges. This request exists since cluster
     /// version 3.
     Ranges(RangeReads, SlotSet),
+    /// Says that nothing has committed after `since` and up to the timestamp of `request`. This
+    /// request exists since cluster version 4.
+    Unchanged {
+        since: Timestamp,
+        request: Box<ReplicaRequest>,
+    },
 }
 
 impl ReplicaRequest {
+    /// The watermark that a replica needs to answer this request for the timestamp `tau`.
+    pub fn needed_watermark(&self, tau: Timestamp) -> Timestamp {
+        if let ReplicaRequest::Unchanged { since, .. } = self { tau.min(*since) } else { tau }
+    }
+
+    /// The keys whose values are requested.
+    pub fn keys(&self) -> Option<&[Bytes]> {
+        match self {
+            ReplicaRequest::Keys(keys) => Some(keys),
+            ReplicaRequest::Unchanged { request, .. } => request.keys(),
+            _ => None,
+        }
+    }
+
+    /// A request for no rows that needs the same watermark.
+    pub fn probe(&self) -> ReplicaRequest {
+        match self {
+            ReplicaRequest::Unchanged { since, request } => {
+                ReplicaRequest::Unchanged { since: *since, request: Box::new(request.probe()) }
+            }
+            _ => ReplicaRequest::Keys(Vec::new()),
+        }
+    }
+
     /// The slots that a replica must hold to answer this request.
     pub fn slots(&self) -> SlotSet {
         match self {
@@ -99,6 +133,7 @@ impl ReplicaRequest {
             ReplicaRequest::Filtered { range, .. } => range.share.into(),
             ReplicaRequest::Scan(scan) | ReplicaRequest::Evaluate(scan, _) => scan.slots,
             ReplicaRequest::Ranges(_, slots) => *slots,
+            ReplicaRequest::Unchanged { request, .. } => request.slots(),
         }
     }
 }
@@ -156,6 +191,11 @@ pub trait Replicas: Send + Sync {
     /// to hold. `seed` decides the order of equally good ones.
     fn holders(&self, seed: u64) -> Vec<(u32, SlotSet)>;
 
+    /// The watermark that `node` has reported last; `None` if it does not answer.
+    fn watermark_of(&self, _node: u32) -> Option<Timestamp> {
+        None
+    }
+
     /// The cluster version, which says which requests all replicas understand.
     fn version(&self) -> ClusterVersion;
 
@@ -168,11 +208,13 @@ pub trait Replicas: Send + Sync {
     ) -> Vec<Result<ReplicaResponse, ReadError>>;
 
     /// Like [`Replicas::ask`], and runs `work` once, if possible while the requests are under way.
+    /// A long wait calls `check` regularly, which unwinds if the statement is interrupted.
     fn ask_during(
         &self,
         tau: Timestamp,
         requests: Vec<(u32, ReplicaRequest)>,
         work: &mut dyn FnMut(),
+        _check: &dyn Fn(),
     ) -> Vec<Result<ReplicaResponse, ReadError>> {
         work();
         self.ask(tau, requests)
@@ -192,6 +234,18 @@ impl Scattered {
         Box::new(PagedCursor::new(MergedScan::new(self), request))
     }
 
+    /// Lets a replica answer `request` as soon as it has the last commit at or before `tau`.
+    fn with_last_commit(&self, tau: Timestamp, request: ReplicaRequest) -> ReplicaRequest {
+        // `changed_at` covers the commits up to a watermark that was read before it.
+        let (watermark, since) = (self.here.watermark(), self.here.changed_at());
+        let is_possible = self.replicas.version().has(Feature::LastCommitReads)
+            && !matches!(request, ReplicaRequest::Changes { .. });
+        match is_possible && since < tau && tau <= watermark {
+            true => ReplicaRequest::Unchanged { since, request: Box::new(request) },
+            false => request,
+        }
+    }
+
     /// Like [`Replicas::ask`], but serves the requests for [`HERE`] locally. Their errors fail the read.
     fn ask(
         &self,
@@ -202,7 +256,7 @@ impl Scattered {
         for (place, (node, request)) in requests.into_iter().enumerate() {
             match node {
                 HERE => local.push((place, request)),
-                node => remote.push((node, request)),
+                node => remote.push((node, self.with_last_commit(tau, request))),
             }
         }
         let mut answers: Vec<(usize, Result<ReplicaResponse, ReadError>)> = Vec::new();
@@ -214,7 +268,7 @@ impl Scattered {
             answer();
             Vec::new()
         } else {
-            self.replicas.ask_during(tau, remote, &mut answer)
+            self.replicas.ask_during(tau, remote, &mut answer, &limits::check)
         };
         for (place, answer) in answers {
             responses.insert(place, Ok(answer?));
@@ -272,6 +326,30 @@ impl Scattered {
 impl ReadStorage for Scattered {
     fn watermark(&self) -> Timestamp {
         self.here.watermark()
+    }
+
+    fn watermark_of_holders(&self) -> Timestamp {
+        let (watermark, changed_at) = (self.here.watermark(), self.here.changed_at());
+        if !self.is_remote() {
+            return watermark;
+        }
+        let needed = match self.replicas.version().has(Feature::LastCommitReads) {
+            true => changed_at.min(watermark),
+            false => watermark,
+        };
+        let reported = |(node, slots)| Some((self.replicas.watermark_of(node)?, slots));
+        let mut holders: Vec<(Timestamp, SlotSet)> =
+            self.replicas.holders(0).into_iter().filter_map(reported).collect();
+        holders.sort_by_key(|(reached, _)| Reverse(*reached));
+        let mut covered = self.here.slots().held();
+        let complete = holders.into_iter().find(|(_, slots)| {
+            covered |= *slots;
+            covered == SlotSet::ALL
+        });
+        complete
+            .map(|(reached, _)| reached)
+            .filter(|reached| *reached < needed)
+            .unwrap_or(watermark)
     }
 
     fn wait_for(&self, tau: Timestamp) -> BoxFuture<Result<(), ReadError>> {

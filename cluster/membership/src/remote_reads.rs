@@ -11,6 +11,7 @@ mod hedging;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,7 +26,7 @@ use protocol::{ClusterVersion, ServiceId, Timestamp};
 use storage::Storage;
 use storage::scattered::{ReplicaRequest, ReplicaResponse, Replicas};
 use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep, timeout};
 use transport::{Caller, Class, Route, Service};
 
 use self::hedging::{Alternative, Budget};
@@ -36,6 +37,11 @@ use crate::{Membership, NodeRecord, NodeState, Platform, wire};
 /// The timeout of a remote read. It is longer than a Raft election, which the replica may have to
 /// wait for.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
+/// The timeout of a read that no other replica could take over, while its replica is healthy. A very
+/// large value or a first pass over many deleted rows may need it.
+const EXTENDED_TIMEOUT: Duration = Duration::from_secs(30);
+/// How often a waiting statement checks whether it is cancelled.
+const INTERRUPT_INTERVAL: Duration = Duration::from_millis(100);
 /// For this long after a read from a replica has failed, that replica is tried only after all
 /// others.
 const FAILURE_PENALTY: Duration = Duration::from_secs(10);
@@ -115,13 +121,37 @@ impl RemoteReplicas {
     ) -> Result<ReplicaResponse, ReadError> {
         let route =
             Route { node: node.into(), class: Class::Reads, service: ServiceId::RemoteRead };
-        let answer: Result<Result<ReplicaResponse, RemoteReadError>, _> =
-            self.membership.call(route, &(tau, wanted), REQUEST_TIMEOUT).await;
+        let request = (tau, wanted);
+        let answer: Result<Result<ReplicaResponse, RemoteReadError>, _> = tokio::select! {
+            biased;
+            answer = self.membership.call(route, &request, EXTENDED_TIMEOUT) => answer,
+            () = self.timed_out(node, tau, wanted) => {
+                Err(format!("node {node}: the request timed out"))
+            }
+        };
         if answer.is_err() {
             metrics::counter!("quorate_replica_failures_total").increment(1);
             self.avoid(node, FAILURE_PENALTY);
         }
         Ok(answer.map_err(ReadError::Unreachable)??)
+    }
+
+    /// Resolves once a request to `node` is not worth waiting for.
+    async fn timed_out(&self, node: u32, tau: Timestamp, wanted: &ReplicaRequest) {
+        let has_substitute = || {
+            let ranked = self.ranked();
+            let others = ranked.iter().filter(|one| one.node != node && !one.rank.is_avoided);
+            let slots = others.fold(SlotSet::NONE, |all, one| all | one.slots);
+            slots.includes(wanted.slots())
+        };
+        let is_working = || {
+            self.heartbeats.last_response(node).is_some_and(|response| !response.is_lagging)
+                && self.watermark_of(node) >= Some(wanted.needed_watermark(tau))
+        };
+        sleep(REQUEST_TIMEOUT).await;
+        while is_working() && !has_substitute() {
+            sleep(RANKING_LIFETIME).await;
+        }
     }
 
     /// Chooses a node from which to copy a part of one of `groups`, and returns it with that part. Each
@@ -221,7 +251,7 @@ impl hedging::Read for RemoteRead<'_> {
     type Answer = ReplicaResponse;
 
     fn is_short(&self) -> bool {
-        matches!(&self.wanted, ReplicaRequest::Keys(keys) if keys.len() <= SHORT_READ_KEYS)
+        self.wanted.keys().is_some_and(|keys| keys.len() <= SHORT_READ_KEYS)
     }
 
     fn send(&self, node: u32) -> BoxFuture<'_, Result<ReplicaResponse, ReadError>> {
@@ -235,7 +265,7 @@ impl hedging::Read for RemoteRead<'_> {
     }
 
     fn probe(&self, node: u32) -> BoxFuture<'_, bool> {
-        let empty = ReplicaRequest::Keys(Vec::new());
+        let empty = self.wanted.probe();
         Box::pin(async move { self.replicas.send(node, self.tau, &empty).await.is_ok() })
     }
 
@@ -261,6 +291,10 @@ impl Replicas for RemoteReplicas {
         holders.iter().map(|one| (one.node, one.slots)).collect()
     }
 
+    fn watermark_of(&self, node: u32) -> Option<Timestamp> {
+        Some(self.heartbeats.last_response(node)?.progress?.watermark)
+    }
+
     fn version(&self) -> ClusterVersion {
         self.membership.version().get()
     }
@@ -270,7 +304,7 @@ impl Replicas for RemoteReplicas {
         tau: Timestamp,
         requests: Vec<(u32, ReplicaRequest)>,
     ) -> Vec<Result<ReplicaResponse, ReadError>> {
-        self.ask_during(tau, requests, &mut || {})
+        self.ask_during(tau, requests, &mut || {}, &|| {})
     }
 
     fn ask_during(
@@ -278,12 +312,19 @@ impl Replicas for RemoteReplicas {
         tau: Timestamp,
         requests: Vec<(u32, ReplicaRequest)>,
         work: &mut dyn FnMut(),
+        check: &dyn Fn(),
     ) -> Vec<Result<ReplicaResponse, ReadError>> {
         metrics::counter!("quorate_replica_round_trips_total").increment(1);
         let asked = requests.into_iter().map(|(node, wanted)| self.read(node, tau, wanted));
         // The first poll of the requests sends them.
-        let both = join(join_all(asked), async { work() });
-        tokio::task::block_in_place(|| self.runtime.block_on(both)).0
+        let mut both = pin!(join(join_all(asked), async { work() }));
+        loop {
+            let waited = async { timeout(INTERRUPT_INTERVAL, both.as_mut()).await };
+            match tokio::task::block_in_place(|| self.runtime.block_on(waited)) {
+                Ok((responses, ())) => return responses,
+                Err(_) => check(),
+            }
+        }
     }
 }
 
@@ -300,9 +341,12 @@ impl Service for ReadService {
         let (storage, platform) = (self.storage.clone(), self.platform.clone());
         Box::pin(async move {
             let (tau, wanted): (Timestamp, ReplicaRequest) = wire::decode(&body)?;
-            let is_probe = matches!(&wanted, ReplicaRequest::Keys(keys) if keys.is_empty());
+            let is_probe = wanted.keys().is_some_and(<[Bytes]>::is_empty);
             metrics::counter!("quorate_replica_reads_total").increment(u64::from(!is_probe));
-            storage.wait_for(tau).await.map_err(|error| error.to_string())?;
+            storage
+                .wait_for(wanted.needed_watermark(tau))
+                .await
+                .map_err(|error| error.to_string())?;
             let find =
                 move || wire::encode(&storage.find(tau, wanted).map_err(RemoteReadError::from));
             let response = blocking(&*platform, find).await?;

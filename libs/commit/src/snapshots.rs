@@ -18,6 +18,10 @@ pub const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
 /// refreshes the clock calibration at this interval.
 const CLOCK_RECHECK: Duration = Duration::from_millis(50);
 
+/// A watermark of this age may have stopped, so a stale snapshot does not count on other nodes to
+/// reach it. Their heartbeats have reported their own by then.
+const STOPPED_WATERMARK_NANOS: u64 = 2_000_000_000;
+
 /// How recent a transaction's snapshot must be: current, at most a given time old, or at a fixed
 /// timestamp.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -78,7 +82,11 @@ impl Committer {
                 if self.readable_up_to() < oldest {
                     self.wait_for_storage(oldest).await?;
                 }
-                Ok(self.readable_up_to().max(oldest))
+                let mut snapshot = self.readable_up_to();
+                if self.clock.now().latest.nanos_since(snapshot) >= STOPPED_WATERMARK_NANOS {
+                    snapshot = snapshot.min(self.storage.watermark_of_holders());
+                }
+                Ok(snapshot.max(oldest))
             }
         }
     }

@@ -95,6 +95,13 @@ features! {
         BuiltInFunctionChanges: "Privileges and ALTER FUNCTION on built-in functions.",
         CountingAggregates: "User-defined aggregates over `int8inc`, `int8dec` and their `_any` forms.",
         LargeValues: "Values above 8 KiB are stored apart from their rows.",
+        PagedHistory: "A moved row keeps all its old versions, however many they are.",
+        WholeCopies: "Each region keeps a whole copy, and rows are divided only for a reason.",
+        LastCommitReads: "A remote read waits only for the last commit in its snapshot.",
+        RowFilters: "Row filters in publications.",
+        LogicalMessages: "`pg_logical_emit_message`.",
+        QuietSlots: "A replication slot can advance past what its consumer has confirmed, if nothing is pending.",
+        UnpaddedHashKeys: "New hash-partitioned tables ignore the padding of `char(n)` keys.",
     }
 }
 

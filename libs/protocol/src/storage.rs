@@ -135,6 +135,12 @@ pub trait ScanCursor: Send {
         Ok(Visited { more, looked_at: rows.len() })
     }
 
+    /// The last key examined by a [`ScanCursor::visit`] that has left more rows, even if the snapshot
+    /// has no row there. `None` if the cursor does not know it.
+    fn last_examined(&self) -> Option<&[u8]> {
+        None
+    }
+
     /// Offers a program to the nodes that hold the rows, before the first row is read. Returns
     /// `false` if the scan will return all rows as they are stored.
     fn push_down(&mut self, _pushdown: Pushdown) -> bool {
@@ -188,6 +194,12 @@ pub fn compare_values<S: ReadStorage + ?Sized>(
 pub trait ReadStorage: Send + Sync {
     /// All commits up to this timestamp are applied, and no new commit will be at or below it.
     fn watermark(&self) -> Timestamp;
+
+    /// The latest timestamp at which all rows can be read if no watermark advances. It is below
+    /// [`ReadStorage::watermark`] if the reachable holders of some rows lack a commit.
+    fn watermark_of_holders(&self) -> Timestamp {
+        self.watermark()
+    }
 
     /// Resolves when the watermark has reached `tau`, requesting closed timestamps if necessary.
     fn wait_for(&self, tau: Timestamp) -> BoxFuture<Result<(), ReadError>>;

@@ -13,12 +13,12 @@ use std::time::{Duration, Instant};
 use catalog::{Catalog, Relation, RelationKind};
 use executor::RowCodec;
 use executor::large_values::LargeValues;
-use protocol::storage::{Direction, ScanCursor, ScanRequest};
+use protocol::storage::{Direction, ScanRequest};
 use protocol::{TableId, Timestamp};
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
 use crate::services::{Services, statistics_cache};
-use crate::statistics::sample::{self, Sample};
+use crate::statistics::sample::{self, Sampler};
 use crate::{errors, settings};
 
 /// Sampling works for this long, then sleeps `REST_FACTOR` times as long as it worked.
@@ -172,16 +172,15 @@ async fn analyze_throttled(
     let changes = services.shared.monitor.changed_rows(relation.table_id);
     let tau = services.storage.watermark();
     let _pin = services.storage.pin_snapshot(tau);
-    let cursor = services
-        .storage
-        .scan(table_scan(relation.table_id, tau, None))
-        .map_err(errors::from_read)?;
+    let (storage, table) = (Arc::clone(&services.storage), relation.table_id);
+    let open =
+        Box::new(move || storage.scan(table_scan(table, tau, None)).map_err(errors::from_read));
     let values = LargeValues::in_storage(&services.storage, tau);
-    let mut sampler = Sampler { cursor, sample: Sample::new(RowCodec::new(relation)?, values) };
+    let mut sampler = Sampler::new(RowCodec::new(relation)?, values, open)?;
     loop {
         let slice = runtime::spawn_blocking(move || {
             let begun = Instant::now();
-            let more = sampler.read_time_slice()?;
+            let more = read_time_slice(&mut sampler)?;
             Ok((sampler, more, begun.elapsed()))
         });
         let read: SqlResult<_> = slice.await.map_err(|error| {
@@ -204,21 +203,13 @@ async fn analyze_throttled(
     Ok(())
 }
 
-/// Samples a table's rows for ANALYZE, working for a short time in each call.
-struct Sampler {
-    cursor: Box<dyn ScanCursor>,
-    sample: Sample,
-}
-
-impl Sampler {
-    /// Reads for one time slice. Returns whether rows remain.
-    fn read_time_slice(&mut self) -> SqlResult<bool> {
-        let begun = Instant::now();
-        while self.sample.read(&mut *self.cursor)? {
-            if begun.elapsed() >= TIME_SLICE {
-                return Ok(true);
-            }
+/// Reads for one time slice. Returns whether rows remain.
+fn read_time_slice(sampler: &mut Sampler) -> SqlResult<bool> {
+    let begun = Instant::now();
+    while sampler.read()? {
+        if begun.elapsed() >= TIME_SLICE {
+            return Ok(true);
         }
-        Ok(false)
     }
+    Ok(false)
 }

@@ -292,6 +292,8 @@ pub enum Request {
     CloseScan { number: u64 },
     /// Reads short ranges. Response: `Result<Vec<Option<Page>>, RemoteReadError>`.
     Ranges { reads: RangeReads, tau: Timestamp },
+    /// Response: `Timestamp`.
+    WatermarkOfHolders,
     /// Finds keys that cut the range into parts of about the same size. Response:
     /// `Result<Vec<Bytes>, RemoteReadError>`, in ascending order.
     Split { start: Bytes, end: Bytes, tau: Timestamp, parts: u32 },
@@ -374,6 +376,21 @@ pub enum Request {
 }
 
 impl Request {
+    /// Whether the request reads stored rows, which may be on other nodes.
+    pub fn reads_rows(&self) -> bool {
+        use Request::{ChangedKeys, Get, MultiGet, NextPage, OpenScan, Ranges, Scan};
+        matches!(
+            self,
+            Get { .. }
+                | MultiGet { .. }
+                | ChangedKeys { .. }
+                | Scan { .. }
+                | OpenScan { .. }
+                | NextPage { .. }
+                | Ranges { .. }
+        )
+    }
+
     /// Whether the request has no effects, so that it can be retried after a lost connection.
     pub fn only_reads(&self) -> bool {
         use Request::{
@@ -388,6 +405,7 @@ impl Request {
                 | Scan { .. }
                 | Split { .. }
                 | Request::Ranges { .. }
+                | Request::WatermarkOfHolders
                 | SystemRows { .. }
                 | Sessions
                 | Locks

@@ -26,9 +26,10 @@ pub struct PushedPage {
     pub removed: u64,
 }
 
-/// The open scans of one process, by the numbers that it chose.
+/// The open scans of one process, by the numbers that it chose. A scan is `None` while it is being
+/// read; an interrupted statement may close it meanwhile.
 #[derive(Default)]
-pub struct PushedScans(Mutex<std::collections::HashMap<u64, OpenScan>>);
+pub struct PushedScans(Mutex<std::collections::HashMap<u64, Option<OpenScan>>>);
 
 struct OpenScan {
     cursor: Box<dyn ScanCursor>,
@@ -39,12 +40,12 @@ impl PushedScans {
     pub fn open(&self, number: u64, mut cursor: Box<dyn ScanCursor>, pushdown: Pushdown) {
         let removed = Arc::clone(&pushdown.removed);
         cursor.push_down(pushdown);
-        self.0.lock().insert(number, OpenScan { cursor, removed });
+        self.0.lock().insert(number, Some(OpenScan { cursor, removed }));
     }
 
-    /// Reads at most `rows` rows. The scan is closed at its end and after an error.
+    /// Reads at most `rows` rows. The scan is closed at its end.
     pub fn next(&self, number: u64, rows: u32) -> Result<PushedPage, ReadError> {
-        let scan = self.0.lock().remove(&number);
+        let scan = self.0.lock().get_mut(&number).and_then(Option::take);
         let mut scan = scan.ok_or_else(|| ReadError::Engine("the scan is not open".to_owned()))?;
         let (mut bytes, mut left) = (BytesMut::new(), (rows as usize).max(1));
         let more = loop {
@@ -60,8 +61,10 @@ impl PushedScans {
             }
         };
         let removed = scan.removed.swap(0, Ordering::Relaxed);
-        if more {
-            self.0.lock().insert(number, scan);
+        if !more {
+            self.close(number);
+        } else if let Some(place) = self.0.lock().get_mut(&number) {
+            *place = Some(scan);
         }
         Ok(PushedPage { rows: bytes.freeze(), more, removed })
     }

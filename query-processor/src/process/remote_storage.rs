@@ -25,6 +25,11 @@ impl ReadStorage for RemoteStorage {
         self.rpc.known.watermark()
     }
 
+    fn watermark_of_holders(&self) -> Timestamp {
+        let asked = self.is_scattered().then(|| self.rpc.call(&Request::WatermarkOfHolders).ok());
+        asked.flatten().unwrap_or_else(|| self.watermark())
+    }
+
     fn wait_for(&self, tau: Timestamp) -> BoxFuture<Result<(), ReadError>> {
         if self.watermark() >= tau {
             return Box::pin(std::future::ready(Ok(())));

@@ -28,6 +28,7 @@ use crate::process::control_socket::ControlSocket;
 use crate::process::messages::{
     AsyncRequest, MAXIMUM_MESSAGE_BYTES, NodeFlags, NodeProgress, PROGRESS_BYTES, Report, Request,
 };
+use crate::services::interruptible::POLL_INTERVAL;
 
 /// The most idle sockets in each of the two pools.
 const IDLE_SOCKETS_MAX: usize = 128;
@@ -74,29 +75,53 @@ impl RpcSocket {
     /// Receives the next message, including the `head` bytes that were passed to `send`. Returns
     /// `None` at end of file.
     pub fn receive(&mut self) -> io::Result<Option<Vec<u8>>> {
-        let mut filled = 0;
-        while filled < 4 {
-            match self.stream.read(&mut self.buffer[filled..]) {
-                Ok(0) if filled == 0 => return Ok(None),
-                Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
-                Ok(count) => filled += count,
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(error),
+        receive_from(&mut &self.stream, &mut self.buffer)
+    }
+}
+
+/// Reads again whenever the socket's read timeout passes.
+struct Retrying<'a> {
+    stream: &'a UnixStream,
+    is_interruptible: bool,
+}
+
+impl Read for Retrying<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        loop {
+            match self.stream.read(buffer) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                read => return read,
+            }
+            if self.is_interruptible {
+                limits::check();
             }
         }
-        let length = length(&self.buffer[..4])?;
-        let first = &self.buffer[4..filled];
-        if first.len() > length {
-            return Err(io::Error::other("unexpected data after an RPC message"));
-        }
-        let mut message = Vec::with_capacity(length);
-        message.extend_from_slice(first);
-        let left = (length - message.len()) as u64;
-        if left > 0 && (&self.stream).take(left).read_to_end(&mut message)? as u64 != left {
-            return Err(io::ErrorKind::UnexpectedEof.into());
-        }
-        Ok(Some(message))
     }
+}
+
+fn receive_from(stream: &mut impl Read, buffer: &mut [u8]) -> io::Result<Option<Vec<u8>>> {
+    let mut filled = 0;
+    while filled < 4 {
+        match stream.read(&mut buffer[filled..]) {
+            Ok(0) if filled == 0 => return Ok(None),
+            Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
+            Ok(count) => filled += count,
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+    let length = length(&buffer[..4])?;
+    let first = &buffer[4..filled];
+    if first.len() > length {
+        return Err(io::Error::other("unexpected data after an RPC message"));
+    }
+    let mut message = Vec::with_capacity(length);
+    message.extend_from_slice(first);
+    let left = (length - message.len()) as u64;
+    if left > 0 && Read::take(stream, left).read_to_end(&mut message)? as u64 != left {
+        return Err(io::ErrorKind::UnexpectedEof.into());
+    }
+    Ok(Some(message))
 }
 
 fn length(bytes: &[u8]) -> io::Result<usize> {
@@ -289,7 +314,11 @@ impl RpcClient {
         let free = self.blocking_sockets.lock().pop();
         let mut socket = match free {
             Some(socket) => socket,
-            None => self.socket()?,
+            None => {
+                let socket = self.socket()?;
+                socket.stream.set_read_timeout(Some(POLL_INTERVAL))?;
+                socket
+            }
         };
         let answer = self.call_on(&mut socket, request)?;
         let mut free = self.blocking_sockets.lock();
@@ -310,7 +339,11 @@ impl RpcClient {
         request: &Request,
     ) -> io::Result<T> {
         socket.send(&[], request)?;
-        let answer = socket.receive()?.ok_or(io::ErrorKind::UnexpectedEof)?;
+        // A read of rows may wait for other nodes. An interrupt unwinds, and closes the socket.
+        let is_interruptible = request.reads_rows() && self.known.is_scattered();
+        let mut stream = Retrying { stream: &socket.stream, is_interruptible };
+        let answer = receive_from(&mut stream, &mut socket.buffer)?;
+        let answer = answer.ok_or(io::ErrorKind::UnexpectedEof)?;
         self.read(&answer)
     }
 

@@ -93,6 +93,7 @@ fn answer(child: &Arc<Child>, socket: &RpcSocket, request: Request) -> io::Resul
             respond(services, &to_wire(child.scans.next(number, rows)))
         }
         Request::CloseScan { number } => respond(services, &child.scans.close(number)),
+        Request::WatermarkOfHolders => respond(services, &storage.watermark_of_holders()),
         Request::Ranges { reads, tau } => {
             respond(services, &to_wire(storage.read_ranges(&reads, tau).map(pushed_scans::pages)))
         }

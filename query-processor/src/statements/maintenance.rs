@@ -22,7 +22,7 @@ use crate::session::execute::run_blocking;
 use crate::session::snapshot::statement_environment;
 use crate::statements::{UtilityResult, find_relation, tag};
 use crate::statistics::analyzed::Analyzed;
-use crate::statistics::sample::{Sample, rows_of};
+use crate::statistics::sample::{Sample, Sampler, rows_of};
 
 /// Runs VACUUM or ANALYZE, and returns the command tag.
 pub async fn run(session: &mut Session, vacuum: &ast::Vacuum) -> SqlResult<String> {
@@ -195,10 +195,12 @@ fn sample(environment: &Arc<StatementEnvironment>, relation: &Arc<Relation>) -> 
     let (start, end) = rows_of(relation.table_id);
     let direction = Direction::Ascending;
     let request = ReadRequest { start, end, direction, filter: None, limit: None };
-    let mut cursor = environment.scan_stored(request, false)?;
-    let mut sample = Sample::new(RowCodec::new(relation)?, environment.large_values(false));
-    while sample.read(&mut *cursor)? {
+    let reader = Arc::clone(environment);
+    let open = Box::new(move || reader.scan_stored(request.clone(), false));
+    let mut sampler =
+        Sampler::new(RowCodec::new(relation)?, environment.large_values(false), open)?;
+    while sampler.read()? {
         environment.check_interrupts_now()?;
     }
-    Ok(sample)
+    Ok(sampler.sample)
 }

@@ -6,14 +6,15 @@ use std::collections::HashMap;
 use bytes::Bytes;
 use catalog::statistics::{ExtendedStatistics, GroupStatistics};
 use catalog::{Catalog, Generated, Relation};
-use encoding::references::{has_references, referenced_bytes};
+use encoding::references::has_references;
 use executor::RowCodec;
 use executor::large_values::{LargeValues, Wanted};
 use executor::memory::row_bytes;
+use executor::operators::pushdown::survey::{Survey, Totals};
 use planner::{ColumnStatistics, Statistics};
 use protocol::TableId;
 use protocol::key::{PRIMARY_INDEX, prefix, prefix_end};
-use protocol::storage::ScanCursor;
+use protocol::storage::{ScanCursor, StoredRow};
 use types::{Datum, Oid, Row, SqlResult, oid};
 
 use crate::errors;
@@ -24,6 +25,8 @@ use crate::statistics::extended;
 const SAMPLE_ROWS: usize = 30_000;
 /// A sample is halved when its decoded rows, without the largest one, take this much memory.
 const SAMPLE_BYTES: usize = 64 << 20;
+/// However wide rows are on average, holders return this many: a few huge ones may make the average.
+const WIDE_ROWS_MIN: u64 = 2_000;
 /// On a small node, that size is this fraction of the node's memory limit.
 const NODE_FRACTION: usize = 16;
 /// The size of the histogram bounds in a column of long strings.
@@ -85,44 +88,100 @@ impl SampledRows {
     }
 }
 
-/// A sample of a table's rows. `seen` and `bytes` count all rows, sampled or not.
-pub struct Sample {
-    codec: RowCodec,
+/// Opens a scan of all rows of a table, each time at the same snapshot.
+pub type OpenScan = Box<dyn Fn() -> SqlResult<Box<dyn ScanCursor>> + Send>;
+
+/// Reads a [`Sample`]. If rows are on other nodes, their holders first count them, and then return
+/// only as many as the sample needs.
+pub struct Sampler {
+    open: OpenScan,
+    cursor: Box<dyn ScanCursor>,
+    /// The rows that have been counted, until the count is complete.
+    counted: Option<Totals>,
+    survey: Survey,
+    /// The number of rows that `survey` has sampled.
+    offered: u64,
     large_values: LargeValues,
-    rows: SampledRows,
-    seen: u64,
-    bytes: u64,
+    pub sample: Sample,
 }
 
-impl Sample {
-    pub fn new(codec: RowCodec, large_values: LargeValues) -> Sample {
-        Sample { codec, large_values, rows: SampledRows::default(), seen: 0, bytes: 0 }
+/// The survey that leaves enough of these rows for a sample.
+fn survey_of(table: Totals) -> Survey {
+    let is_enough = |halvings: &u32| {
+        let (rows, bytes) = (table.count >> halvings, table.bytes() >> halvings);
+        rows >= SAMPLE_ROWS as u64 || rows >= WIDE_ROWS_MIN && bytes >= SAMPLE_BYTES as u64
+    };
+    Survey { halvings: (1..u64::BITS).take_while(is_enough).last().unwrap_or(0) }
+}
+
+impl Sampler {
+    pub fn new(codec: RowCodec, large_values: LargeValues, open: OpenScan) -> SqlResult<Sampler> {
+        let mut cursor = open()?;
+        let counted = Survey::COUNT.push_down(&mut *cursor).then(Totals::default);
+        let sample = Sample { codec, rows: SampledRows::default(), seen: Totals::default() };
+        let survey = Survey { halvings: 0 };
+        Ok(Sampler { open, cursor, counted, survey, offered: 0, large_values, sample })
     }
 
     /// Reads one batch of stored rows. Returns whether rows remain.
-    pub fn read(&mut self, cursor: &mut dyn ScanCursor) -> SqlResult<bool> {
-        // The sampled rows from the first one that has large values.
-        let mut waiting = Vec::new();
-        let visited = cursor.visit(1_000, &mut |key, value| {
-            if is_sampled(self.seen, self.rows.halvings) {
-                match waiting.is_empty() && !has_references(value) {
-                    true => self.add(self.seen, value)?,
-                    false => waiting.push((self.seen, key.to_vec(), Bytes::copy_from_slice(value))),
-                }
+    pub fn read(&mut self) -> SqlResult<bool> {
+        let Some(counted) = &mut self.counted else { return self.read_rows() };
+        // Each entry stands for a whole page of a holder.
+        let visited =
+            self.cursor.visit(1, &mut |key, value| Ok(counted.add(key, value).map(drop)?));
+        if !visited.map_err(errors::from_read)?.more {
+            (self.survey, self.cursor) = (survey_of(*counted), (self.open)()?);
+            self.survey.push_down(&mut *self.cursor);
+            self.counted = None;
+        }
+        Ok(true)
+    }
+
+    fn read_rows(&mut self) -> SqlResult<bool> {
+        // The sampled rows from the first one that has large values, and their numbers.
+        let (mut waiting, mut numbers, sample) = (Vec::new(), Vec::new(), &mut self.sample);
+        let visited = self.cursor.visit(1_000, &mut |key, value| {
+            if !sample.seen.add(key, value)? || !self.survey.samples(key) {
+                return Ok(());
             }
-            self.seen += 1;
-            self.bytes += (key.len() + value.len() + referenced_bytes(value)) as u64;
+            let number = self.offered;
+            self.offered += 1;
+            if !is_sampled(number, sample.rows.halvings) {
+                return Ok(());
+            }
+            if waiting.is_empty() && !has_references(value) {
+                return Ok(sample.add(number, value)?);
+            }
+            let (key, value) = (Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
+            waiting.push(StoredRow { key, value });
+            numbers.push(number);
             Ok(())
         });
         let more = visited.map_err(errors::from_read)?.more;
-        for (number, key, value) in waiting {
-            if is_sampled(number, self.rows.halvings) {
-                self.add(number, &self.large_values.load(&key, value, &Wanted::All)?)?;
+        while !waiting.is_empty() {
+            let loaded = self.large_values.load_first(&mut waiting, &Wanted::All)?;
+            for (row, number) in waiting.drain(..loaded).zip(numbers.drain(..loaded)) {
+                if is_sampled(number, sample.rows.halvings) {
+                    sample.add(number, &row.value)?;
+                }
             }
+            let is_kept = |number: &u64| is_sampled(*number, sample.rows.halvings);
+            (numbers, waiting) =
+                numbers.into_iter().zip(waiting).filter(|(number, _)| is_kept(number)).unzip();
         }
         Ok(more)
     }
+}
 
+/// A sample of a table's rows.
+pub struct Sample {
+    codec: RowCodec,
+    rows: SampledRows,
+    /// All rows, sampled or not.
+    seen: Totals,
+}
+
+impl Sample {
     fn add(&mut self, number: u64, value: &[u8]) -> SqlResult<()> {
         let row = self.codec.decode(value)?;
         self.rows.add(SampledRow { number, bytes: row_bytes(&row), row });
@@ -141,7 +200,7 @@ impl Sample {
         let values = values.collect::<SqlResult<Vec<Row>>>()?;
         let rows: Vec<&Row> = values.iter().collect();
         Ok((!rows.is_empty())
-            .then(|| extended::gather_expression(object, position, &rows, self.seen)))
+            .then(|| extended::gather_expression(object, position, &rows, self.seen.count)))
     }
 
     /// Computes the column statistics and the extended statistics. An extended statistics object
@@ -170,7 +229,8 @@ impl Sample {
             .extended_statistics()
             .filter(|statistics| statistics.table == relation.oid)
             .filter_map(|object| {
-                extended::gather(object, relation, &rows, self.seen).or_else(|| kept(object.oid))
+                extended::gather(object, relation, &rows, self.seen.count)
+                    .or_else(|| kept(object.oid))
             })
             .chain(of_expressions.cloned())
             .collect();
@@ -181,10 +241,10 @@ impl Sample {
                 let position = column.number as usize - 1;
                 let values: Vec<&Datum> =
                     rows.iter().map(|row| row.get(position).unwrap_or(&Datum::Null)).collect();
-                column_statistics((column.number, column.type_oid), &values, self.seen)
+                column_statistics((column.number, column.type_oid), &values, self.seen.count)
             })
             .collect();
-        let (rows, size_bytes) = (self.seen as f64, self.bytes as f64);
+        let (rows, size_bytes) = (self.seen.count as f64, self.seen.bytes() as f64);
         Statistics { rows, size_bytes, columns, groups }
     }
 }
@@ -324,6 +384,14 @@ mod tests {
             "{late} of {}",
             rows.len()
         );
+    }
+
+    #[test]
+    fn holders_return_about_as_many_rows_as_the_sample_keeps() {
+        let of =
+            |count, value_bytes| survey_of(Totals { count, key_bytes: 0, value_bytes }).halvings;
+        assert_eq!([0, 59_999, 60_000, 1_000_000].map(|rows| of(rows, rows * 100)), [0, 0, 1, 5]);
+        assert_eq!((of(50_000, 1 << 30), of(3_000, 1 << 30)), (4, 0));
     }
 
     #[test]

@@ -141,7 +141,6 @@ impl Inner {
         self.size.finish_statement();
         self.bulk_bytes = 0;
         self.reads.finish_statement();
-        self.prefetched.clear();
         for check in std::mem::take(&mut self.statement_deferred) {
             self.deferred.push(check);
             self.undo.push(Undo::Deferred);
@@ -542,6 +541,9 @@ impl Transaction {
     pub fn finish_statement(&self) {
         let mut inner = self.inner.lock();
         inner.flush_statement();
+        if inner.frames.depth() == 0 {
+            inner.prefetched.clear();
+        }
         let step = inner.step;
         inner.frames.end_statement(step);
         drop(inner);

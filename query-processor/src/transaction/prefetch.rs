@@ -3,42 +3,65 @@
 //! These are answers of storage at a timestamp, which never change. A read that uses one is still
 //! recorded, and still sees the transaction's own writes.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet, VecDeque};
+use std::sync::Arc;
 
 use bytes::Bytes;
-use commit::overlay::{Empty, Overlay};
 use protocol::Timestamp;
-use protocol::pushdown::{RangeReads, RangeRows};
-use protocol::storage::{Direction, ReadStorage, ScanCursor, ScanRequest, StoredRow};
+use protocol::paging::{PageSource, PagedCursor, Rows};
+use protocol::pushdown::{Pushdown, RangeReads, RangeRows};
+use protocol::storage::{Direction, ReadError, ReadStorage, ScanCursor, ScanRequest, StoredRow};
 use protocol::threshold::Threshold;
 use types::SqlResult;
 
 use crate::errors;
 
-/// Prefetched rows are forgotten when a batch arrives and they have this many bytes. A batch's values
-/// are kept up to the same size.
+/// A batch's values are kept up to this size.
 pub(super) const PREFETCHED_BYTES: Threshold = Threshold::new(4 << 20, 64..=4_096);
 /// The number of rows from which their size is estimated.
 pub(super) const FIRST_ROWS: usize = 16;
 /// The estimated memory for a prefetched key or range, apart from its bytes.
 const ENTRY_BYTES: usize = 128;
+/// The most rows that are read at once after the prefetched start of a range.
+const CONTINUED_ROWS: usize = 256;
 
 type Values = Vec<(StoredRow, Timestamp)>;
 
 /// Rows that were read ahead from another process or node.
 #[derive(Default)]
-pub(super) struct Prefetched {
-    values: HashMap<Bytes, (Timestamp, Bytes)>,
+pub(super) struct Prefetched(Option<Box<Generations>>);
+
+/// When a batch arrives and `newer` has half of [`PREFETCHED_BYTES`], it replaces `older`. So the rows
+/// that index entries point to do not displace those entries.
+#[derive(Default)]
+struct Generations {
+    newer: Generation,
+    older: Generation,
+    expected_locks: ExpectedLocks,
+}
+
+#[derive(Default)]
+struct Generation {
+    values: HashMap<Bytes, (Timestamp, Option<Bytes>)>,
     ranges: HashMap<(Bytes, Bytes), Scanned>,
     bytes: usize,
 }
 
-/// The complete result of a scan without a filter.
-struct Scanned {
+/// The first rows of a scan without a filter.
+pub(super) struct Scanned {
     tau: Timestamp,
     direction: Direction,
-    limit: Option<u64>,
-    rows: Vec<StoredRow>,
+    /// Whether the range may have more rows.
+    pub more: bool,
+    pub rows: Vec<StoredRow>,
+}
+
+/// Rows that will be locked one at a time, and whose changes are looked up together.
+#[derive(Default)]
+pub(super) struct ExpectedLocks {
+    pub keys: Vec<Bytes>,
+    /// An interval `(before, after]`, and those of `keys` that have not changed in it.
+    pub unchanged: Option<((Timestamp, Timestamp), HashSet<Bytes>)>,
 }
 
 fn size_bytes(row: &StoredRow) -> usize {
@@ -47,62 +70,130 @@ fn size_bytes(row: &StoredRow) -> usize {
 
 impl Prefetched {
     pub(super) fn clear(&mut self) {
-        if self.bytes > 0 {
-            *self = Prefetched::default();
-        }
+        self.0 = None;
     }
 
-    fn make_room(&mut self) {
-        if self.bytes >= PREFETCHED_BYTES.get() {
-            self.clear();
+    fn make_room(&mut self) -> &mut Generation {
+        let all = self.0.get_or_insert_default();
+        if all.newer.bytes >= PREFETCHED_BYTES.get() / 2 {
+            all.older = std::mem::take(&mut all.newer);
         }
+        &mut all.newer
     }
 
-    pub(super) fn add_values(&mut self, values: Values) {
-        self.make_room();
-        for (row, tau) in values {
-            self.bytes += size_bytes(&row);
-            self.values.insert(row.key, (tau, row.value));
+    fn generations(&self) -> impl Iterator<Item = &Generation> {
+        self.0.iter().flat_map(|all| [&all.newer, &all.older])
+    }
+
+    pub(super) fn add_values(&mut self, present: Values, absent: AbsentKeys) {
+        if present.is_empty() && absent.keys.is_empty() {
+            return;
+        }
+        let known = self.make_room();
+        for (row, tau) in present {
+            known.bytes += size_bytes(&row);
+            known.values.insert(row.key, (tau, Some(row.value)));
+        }
+        for (key, tau) in absent.keys {
+            known.bytes += key.len() + ENTRY_BYTES;
+            known.values.insert(key, (tau, None));
         }
     }
 
     pub(super) fn add_ranges(&mut self, reads: RangeReads, tau: Timestamp, found: RangeRows) {
-        self.make_room();
+        let known = self.make_room();
         let RangeReads { ranges, direction, limit } = reads;
         for (range, rows) in ranges.into_iter().zip(found) {
             let Some(rows) = rows else { continue };
-            self.bytes += range.0.len() + range.1.len() + ENTRY_BYTES;
-            self.bytes += rows.iter().map(size_bytes).sum::<usize>();
-            self.ranges.insert(range, Scanned { tau, direction, limit, rows });
+            known.bytes += range.0.len() + range.1.len() + ENTRY_BYTES;
+            known.bytes += rows.iter().map(size_bytes).sum::<usize>();
+            let more = limit.is_some_and(|limit| rows.len() as u64 >= limit);
+            known.ranges.insert(range, Scanned { tau, direction, more, rows });
         }
+    }
+
+    pub(super) fn expected_locks(&mut self) -> &mut ExpectedLocks {
+        &mut self.0.get_or_insert_default().expected_locks
     }
 
     pub(super) fn has_values(&self) -> bool {
-        !self.values.is_empty()
+        self.generations().any(|known| !known.values.is_empty())
     }
 
-    pub(super) fn value(&self, key: &[u8], tau: Timestamp) -> Option<Bytes> {
-        self.values.get(key).filter(|(at, _)| *at == tau).map(|(_, value)| value.clone())
+    /// The value of `key` at `tau`, which may be that it has none, if it is known.
+    pub(super) fn value(&self, key: &[u8], tau: Timestamp) -> Option<Option<Bytes>> {
+        let mut known = self.generations().filter_map(|known| known.values.get(key));
+        known.find(|(at, _)| *at == tau).map(|(_, value)| value.clone())
     }
 
-    /// The stored rows for `request`, before its filter. `is_unchanged` says that the transaction has
-    /// not written in the range; otherwise the first rows may not be enough.
-    pub(super) fn rows(&self, request: &ScanRequest, is_unchanged: bool) -> Option<Vec<StoredRow>> {
-        if self.ranges.is_empty() {
-            return None;
-        }
-        let known = self.ranges.get(&(request.start.clone(), request.end.clone()))?;
-        let is_enough = known.limit.is_none()
-            || known.limit == request.limit && request.filter.is_none() && is_unchanged;
-        let is_same = known.tau == request.tau && known.direction == request.direction;
-        (is_same && is_enough).then(|| known.rows.clone())
+    /// The value of `key` at some timestamp.
+    pub(super) fn any_value(&self, key: &[u8]) -> Option<Bytes> {
+        self.generations().find_map(|known| known.values.get(key))?.1.clone()
+    }
+
+    pub(super) fn range(
+        &self,
+        (start, end): (&Bytes, &Bytes),
+        tau: Timestamp,
+        direction: Direction,
+    ) -> Option<&Scanned> {
+        let with_ranges = self.generations().filter(|known| !known.ranges.is_empty());
+        let mut known = with_ranges.filter_map(|one| one.ranges.get(&(start.clone(), end.clone())));
+        known.find(|known| known.tau == tau && known.direction == direction)
+    }
+
+    /// The first stored rows for `request`, before its filter.
+    pub(super) fn rows(&self, request: &ScanRequest) -> Option<Rows> {
+        let known = self.range((&request.start, &request.end), request.tau, request.direction)?;
+        Some(Rows { more: known.more, rows: known.rows.iter().cloned().collect() })
     }
 }
 
-/// A scan of prefetched rows, with the filter and the limit of `request`.
-pub(super) fn cursor(rows: Vec<StoredRow>, request: ScanRequest) -> Box<dyn ScanCursor> {
-    let rows = rows.into_iter().map(|row| Ok((row.key, Some(row.value))));
-    Box::new(Overlay::new(Box::new(Empty), Box::new(rows), request))
+/// Returns prefetched rows, and reads storage only if the scan goes on after them.
+struct Continued {
+    first: Option<Rows>,
+    storage: Arc<dyn ReadStorage>,
+    rest: Option<Box<dyn ScanCursor>>,
+}
+
+impl PageSource for Continued {
+    fn next(&mut self, rest: &ScanRequest, rows: u32) -> Result<Rows, ReadError> {
+        if let Some(first) = self.first.take() {
+            return Ok(first);
+        }
+        let cursor = match &mut self.rest {
+            Some(cursor) => cursor,
+            closed => {
+                let unfiltered = ScanRequest { filter: None, limit: None, ..rest.clone() };
+                closed.insert(self.storage.scan(unfiltered)?)
+            }
+        };
+        let mut found = Vec::new();
+        let more = cursor.next_batch(&mut found, CONTINUED_ROWS.min(rows as usize))?;
+        Ok(Rows { more, rows: VecDeque::from(found) })
+    }
+
+    fn push_down(&mut self, _: Pushdown) -> bool {
+        false
+    }
+
+    fn cut(&self, _: &ScanRequest, _: u32) -> Result<Vec<Bytes>, ReadError> {
+        Ok(Vec::new())
+    }
+
+    fn duplicate(&self) -> Continued {
+        Continued { first: None, storage: Arc::clone(&self.storage), rest: None }
+    }
+}
+
+/// A scan that begins with prefetched rows, with the filter and the limit of `request`.
+pub(super) fn cursor(
+    storage: &Arc<dyn ReadStorage>,
+    first: Rows,
+    request: ScanRequest,
+) -> Box<dyn ScanCursor> {
+    let source = Continued { first: Some(first), storage: Arc::clone(storage), rest: None };
+    Box::new(PagedCursor::new(source, request))
 }
 
 #[derive(Default)]

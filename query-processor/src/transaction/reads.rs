@@ -1,5 +1,7 @@
 //! A transaction's reads: its snapshot, overlaid with its own writes.
 
+use std::collections::HashSet;
+
 use bytes::Bytes;
 use commit::overlay::{Empty, Overlay};
 use executor::environment::ReadRequest;
@@ -11,7 +13,7 @@ use protocol::storage::{ScanCursor, ScanRequest, StoredRow};
 use types::SqlResult;
 
 use crate::errors;
-use crate::transaction::prefetch::{self, AbsentKeys, FIRST_ROWS, PREFETCHED_BYTES};
+use crate::transaction::prefetch::{self, AbsentKeys, ExpectedLocks, FIRST_ROWS, PREFETCHED_BYTES};
 use crate::transaction::read_view::{ReadView, View};
 use crate::transaction::write_set::{Step, is_system_key};
 use crate::transaction::{Inner, Transaction, checked_reads};
@@ -78,7 +80,7 @@ impl Transaction {
                     return Ok(None);
                 }
                 if let Some(value) = inner.prefetched.value(key, tau) {
-                    return Ok(Some(value));
+                    return Ok(value);
                 }
                 drop(inner);
                 self.storage.get(key, tau).map_err(errors::from_read)
@@ -133,7 +135,7 @@ impl Transaction {
                 Source::Written(value) => values[position] = value,
                 Source::Storage(tau) => match inner.prefetched.value(key, tau) {
                     None => stored.push((tau, position)),
-                    known => values[position] = known,
+                    Some(known) => values[position] = known,
                 },
             }
         }
@@ -162,52 +164,123 @@ impl Transaction {
     /// absent, replacing the result of the previous call. If storage is remote, it also remembers the
     /// values of the others. The lookup is not recorded in the read set.
     pub fn prefetch(&self, keys: &[Bytes]) -> SqlResult<()> {
-        self.prefetch_in(None, keys).map(drop)
+        if keys.len() < 2 {
+            return Ok(());
+        }
+        let timestamps = self.timestamps_of(None, keys);
+        let (absent, present, _) = AbsentKeys::look_up(&*self.storage, keys, &timestamps)?;
+        let mut inner = self.inner.lock();
+        inner.absent = absent;
+        inner.prefetched.add_values(present, AbsentKeys::default());
+        Ok(())
     }
 
     /// Like [`Transaction::prefetch`], for keys that probably exist, and for reads in `view` if one is
     /// given. Reads a few keys first, and then as many as their size allows.
-    pub fn prefetch_rows(&self, view: Option<View<'_>>, mut keys: &[Bytes]) -> SqlResult<()> {
-        let (mut count, mut room) = (FIRST_ROWS, PREFETCHED_BYTES.get());
-        while let Some(batch) = keys.split_off(..count.min(keys.len())).filter(|one| one.len() > 1)
-        {
-            let bytes = self.prefetch_in(view, batch)?;
+    pub fn prefetch_rows(&self, view: Option<View<'_>>, keys: Vec<Bytes>) -> SqlResult<()> {
+        let timestamps = self.timestamps_of(view, &keys);
+        let inner = self.inner.lock();
+        let is_new = |(key, tau): &(Bytes, Timestamp)| inner.prefetched.value(key, *tau).is_none();
+        let (keys, timestamps): (Vec<_>, Vec<_>) =
+            keys.into_iter().zip(timestamps).filter(is_new).unzip();
+        drop(inner);
+        let (mut done, mut count, mut room) = (0, FIRST_ROWS, PREFETCHED_BYTES.get());
+        while count.min(keys.len() - done) > 1 {
+            let batch = done..keys.len().min(done + count);
+            let (absent, present, bytes) = AbsentKeys::look_up(
+                &*self.storage,
+                &keys[batch.clone()],
+                &timestamps[batch.clone()],
+            )?;
+            self.inner.lock().prefetched.add_values(present, absent);
             room = room.saturating_sub(bytes);
-            count = room / (bytes / batch.len() + 1);
+            (done, count) = (batch.end, room / (bytes / batch.len() + 1));
         }
         Ok(())
     }
 
-    /// Returns the size of the values that were read.
-    fn prefetch_in(&self, view: Option<View<'_>>, keys: &[Bytes]) -> SqlResult<usize> {
-        if keys.len() < 2 {
-            return Ok(0);
-        }
+    /// The timestamps at which a read in `view`, or else [`Transaction::get_latest`], reads `keys`.
+    fn timestamps_of(&self, view: Option<View<'_>>, keys: &[Bytes]) -> Vec<Timestamp> {
         let (latest, view) = (view.is_none(), view.unwrap_or(View::current(self)));
-        let timestamps: Vec<_> = {
-            let inner = self.inner.lock();
-            let below = |key: &[u8]| inner.visible_below(view.cursor, key, latest);
-            keys.iter().map(|key| self.read_at(&inner, key, below(key), view).0).collect()
-        };
-        let (absent, present, bytes) = AbsentKeys::look_up(&*self.storage, keys, &timestamps)?;
-        let mut inner = self.inner.lock();
-        inner.absent = absent;
-        inner.prefetched.add_values(present);
-        Ok(bytes)
+        let inner = self.inner.lock();
+        let below = |key: &[u8]| inner.visible_below(view.cursor, key, latest);
+        keys.iter().map(|key| self.read_at(&inner, key, below(key), view).0).collect()
     }
 
-    /// Reads short ranges of one index in one batch, for the scans that follow, and returns their
-    /// stored rows. The ranges are not recorded in the read set.
-    pub fn prefetch_ranges(&self, view: View<'_>, reads: RangeReads) -> SqlResult<Vec<StoredRow>> {
-        let Some((start, _)) = reads.ranges.first() else { return Ok(Vec::new()) };
-        let inner = self.inner.lock();
+    /// See [`executor::Environment::prefetched`].
+    pub fn prefetched(&self, key: &[u8]) -> Option<Bytes> {
+        self.inner.lock().prefetched.any_value(key)
+    }
+
+    /// Reads short ranges in one batch, for the scans that follow, and returns the stored rows of
+    /// each. The ranges are not recorded in the read set.
+    pub fn prefetch_ranges(
+        &self,
+        view: View<'_>,
+        reads: RangeReads,
+    ) -> SqlResult<Vec<Vec<StoredRow>>> {
+        let RangeReads { ranges, direction, limit } = reads;
+        let Some((start, _)) = ranges.first() else { return Ok(Vec::new()) };
+        let mut inner = self.inner.lock();
         let below = inner.visible_below(view.cursor, start, false);
         let (tau, _) = self.read_at(&inner, start, below, view);
+        let is_new = |(start, end): &&(Bytes, Bytes)| {
+            inner.prefetched.range((start, end), tau, direction).is_none_or(|known| {
+                known.more && limit.is_none_or(|limit| (known.rows.len() as u64) < limit)
+            })
+        };
+        let mut new: Vec<(Bytes, Bytes)> = ranges.iter().filter(is_new).cloned().collect();
+        if !new.is_empty() {
+            drop(inner);
+            new.dedup();
+            let reads = RangeReads { ranges: new, direction, limit };
+            let found = self.storage.read_ranges(&reads, tau).map_err(errors::from_read)?;
+            inner = self.inner.lock();
+            inner.prefetched.add_ranges(reads, tau, found);
+        }
+        let rows_of = |(start, end): &(Bytes, Bytes)| {
+            let known = inner.prefetched.range((start, end), tau, direction);
+            known.map(|known| known.rows.clone()).unwrap_or_default()
+        };
+        Ok(ranges.iter().map(rows_of).collect())
+    }
+
+    /// Notes that the statement will probably lock these rows, one at a time.
+    pub fn expect_locks(&self, keys: Vec<Bytes>) {
+        *self.inner.lock().prefetched.expected_locks() = ExpectedLocks { keys, unchanged: None };
+    }
+
+    /// Whether `key` was expected, and is known not to have changed in `(before, least]`. If that
+    /// takes a request, it covers all expected keys and the time up to `latest`.
+    pub fn is_expected_and_unchanged(
+        &self,
+        key: &Bytes,
+        before: Timestamp,
+        (least, latest): (Timestamp, Timestamp),
+    ) -> SqlResult<bool> {
+        let mut inner = self.inner.lock();
+        let expected = inner.prefetched.expected_locks();
+        if let Some(((from, to), unchanged)) = &expected.unchanged
+            && *from <= before
+            && least <= *to
+        {
+            return Ok(unchanged.contains(key));
+        }
+        let Some(position) = expected.keys.iter().position(|one| one == key) else {
+            return Ok(false);
+        };
+        let keys = expected.keys[position..].to_vec();
         drop(inner);
-        let found = self.storage.read_ranges(&reads, tau).map_err(errors::from_read)?;
-        let rows = found.iter().flatten().flatten().cloned().collect();
-        self.inner.lock().prefetched.add_ranges(reads, tau, found);
-        Ok(rows)
+        let changed =
+            self.storage.changed_keys(&keys, before, latest).map_err(errors::from_read)?;
+        let mut unchanged: HashSet<Bytes> = keys.iter().cloned().collect();
+        for one in changed {
+            unchanged.remove(&keys[one.position]);
+        }
+        let is_unchanged = unchanged.contains(key);
+        self.inner.lock().prefetched.expected_locks().unchanged =
+            Some(((before, latest), unchanged));
+        Ok(is_unchanged)
     }
 
     /// The versions of user rows that a read in `view` sees now.
@@ -268,10 +341,10 @@ impl Transaction {
             }
         }
         let own = inner.writes.changes((&request.start, &request.end), direction, below);
-        let known = horizon.is_none().then(|| inner.prefetched.rows(&request, own.is_none()));
+        let known = horizon.is_none().then(|| inner.prefetched.rows(&request));
         drop(inner);
         let scan = |request| match known.flatten() {
-            Some(rows) => Ok(prefetch::cursor(rows, request)),
+            Some(rows) => Ok(prefetch::cursor(&self.storage, rows, request)),
             None => {
                 checked_reads::scan(&*self.storage, request, horizon).map_err(errors::from_read)
             }
@@ -294,8 +367,13 @@ impl RecordSource for Transaction {
         for (position, key) in keys.iter().enumerate() {
             match inner.writes.get(key, step)? {
                 Some(value) => values[position] = value,
-                None => stored
-                    .push((inner.fresh.read_at(key, step, snapshot).unwrap_or(snapshot), position)),
+                None => {
+                    let tau = inner.fresh.read_at(key, step, snapshot).unwrap_or(snapshot);
+                    match inner.prefetched.value(key, tau) {
+                        Some(known) => values[position] = known,
+                        None => stored.push((tau, position)),
+                    }
+                }
             }
         }
         drop(inner);

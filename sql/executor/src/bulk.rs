@@ -44,8 +44,7 @@ impl InsertPipeline {
     /// In locking mode it also locks those keys.
     pub fn prefetch<'a>(&self, rows: impl Iterator<Item = &'a Row> + Clone) -> SqlResult<()> {
         let codec = RowCodec::cached(&self.target.relation)?;
-        prefetch::unique_keys(&*self.env, &codec, rows.clone())?;
-        prefetch::lock_new_keys(&*self.env, &codec, rows)
+        prefetch::new_rows(&*self.env, (&self.target, &codec), rows, true).map(drop)
     }
 
     /// Inserts the rows. Each must have its values in the order of `relation.columns`, with
@@ -142,7 +141,8 @@ impl RowCopier {
     /// `relation.columns`, with NULL for dropped columns.
     pub fn insert(&self, rows: Vec<CopiedRow>) -> SqlResult<()> {
         let codec = RowCodec::cached(&self.target.relation)?;
-        prefetch::unique_keys(&*self.env, &codec, rows.iter().map(|(_, row)| row))?;
+        let new = rows.iter().map(|(_, row)| row);
+        prefetch::new_rows(&*self.env, (&self.target, &codec), new, false)?;
         self.each(rows, |writer, id, mut row| {
             writer.complete(&mut row)?;
             writer.insert_as(&row, || id).map(drop)

@@ -125,14 +125,20 @@ pub trait Environment: EvalContext {
         Ok(())
     }
 
+    /// The stored value that was read ahead for `key`. The transaction may not see it, so it serves only
+    /// to find further keys to prefetch.
+    fn prefetched(&self, _key: &[u8]) -> Option<Bytes> {
+        None
+    }
+
     /// Whether rows are on other nodes, which can run programs and read several ranges at once.
     fn reads_other_nodes(&self) -> bool {
         false
     }
 
-    /// Hints that these ranges of one index will soon be scanned. Returns the stored rows that were
-    /// read ahead, which the transaction may not see.
-    fn prefetch_ranges(&self, _reads: RangeReads) -> SqlResult<Vec<StoredRow>> {
+    /// Hints that these ranges will soon be scanned. Returns for each the stored rows that were read
+    /// ahead, which the transaction may not see.
+    fn prefetch_ranges(&self, _reads: RangeReads) -> SqlResult<Vec<Vec<StoredRow>>> {
         Ok(Vec::new())
     }
 

@@ -118,6 +118,12 @@ pub fn is_pushable(expression: &Expr) -> bool {
     !planner::walk::is_volatile(expression) && !planner::walk::any(expression, &needs_session)
 }
 
+/// Whether an expression may be evaluated an additional time, with its errors ignored, to find out
+/// what to prefetch.
+pub fn is_pure(expression: &Expr) -> bool {
+    is_pushable(expression) && !calls_routine(expression, |_| true)
+}
+
 /// Whether an expression can be evaluated in storage or on a helper thread (see `is_pushable`), and
 /// also raises no error for any row.
 pub fn is_infallible(expression: &Expr) -> bool {

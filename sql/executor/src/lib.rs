@@ -27,6 +27,7 @@ mod integer_columns;
 pub mod keys;
 pub mod large_values;
 pub mod locking;
+mod lookahead;
 pub mod memory;
 pub mod modify;
 pub mod node;

@@ -60,6 +60,9 @@ pub trait Locks {
     /// snapshot.
     fn lock_rows(&self, keys: &[Bytes], mode: Mode, wait: LockWait) -> SqlResult<Locked>;
 
+    /// Hints that [`Locks::lock_rows`] will be called for each of these rows on other nodes.
+    fn expect_rows(&self, keys: Vec<Bytes>);
+
     /// Locks keys, in order. Returns `true` if the caller must repeat its earlier `get_latest` or
     /// `scan_latest` reads of these keys.
     fn lock_keys(&self, keys: &[Bytes], mode: Mode) -> SqlResult<bool>;

@@ -201,6 +201,23 @@ impl<'a> Modification<'a> {
         self.context.events.borrow_mut().triggers.move_behind_ctes(first, own);
     }
 
+    fn check_inserted_constants(&self, insert: &Insert) -> SqlResult<()> {
+        let mut source = &insert.input;
+        while let Operator::Project { input, expressions } = &source.operator {
+            self.check_constants(expressions)?;
+            source = input;
+        }
+        if let Operator::Values { rows } = &source.operator {
+            self.check_constants(rows.iter().flatten())?;
+        }
+        if let Some(OnConflict { action: ConflictAction::Update { assignments, .. }, .. }) =
+            &insert.on_conflict
+        {
+            self.check_constants(assignments.iter().map(|assignment| &assignment.1))?;
+        }
+        Ok(())
+    }
+
     fn insert(&mut self, insert: &'a Insert) -> SqlResult<()> {
         let writers = self.writers(&insert.target)?;
         let writer = &writers.table;
@@ -221,27 +238,17 @@ impl<'a> Modification<'a> {
             writer.begin_statement(Event::Update, &updated)?;
         }
         let own = self.group_count() - first;
-        let mut source = &insert.input;
-        while let Operator::Project { input, expressions } = &source.operator {
-            self.check_constants(expressions)?;
-            source = input;
-        }
-        if let Operator::Values { rows } = &source.operator {
-            self.check_constants(rows.iter().flatten())?;
-        }
-        if let Some(OnConflict { action: ConflictAction::Update { assignments, .. }, .. }) =
-            &insert.on_conflict
-        {
-            self.check_constants(assignments.iter().map(|assignment| &assignment.1))?;
-        }
+        self.check_inserted_constants(insert)?;
         let (mut input, mut begins_batch) = (Input::new(&insert.input), true);
+        if self.context.env().reads_other_nodes() {
+            let generators = &mut prefetch::Generators::of_insert(insert, self.context);
+            let allows = &mut |values: &[Expr]| generators.allow(values, self.context);
+            input.node.project_whole_batches(&insert.input, allows);
+        }
         while let Some(row) = input.next_row(&insert.input, self.context)? {
             if std::mem::replace(&mut begins_batch, input.buffered().len() == 0) {
                 let batch = std::iter::once(row.as_slice()).chain(input.buffered());
-                prefetch::unique_keys(self.context.env(), writer.codec(), batch.clone())?;
-                if insert.on_conflict.is_none() {
-                    prefetch::lock_new_keys(self.context.env(), writer.codec(), batch)?;
-                }
+                prefetch::inserted_rows(insert, writer.codec(), batch, self.context.env())?;
             }
             let destination = writers.for_row(&row)?;
             let writer = destination.writer();
@@ -460,7 +467,18 @@ impl<'a> Modification<'a> {
             }
         }
         let (mut input, mut is_outdated) = (Input::new(&merge.input), false);
+        let (mut begins_batch, mut computed) = (true, Vec::new().into_iter());
         while let Some(row) = input.next_row(&merge.input, self.context)? {
+            let is_last = input.buffered().len() == 0;
+            if std::mem::replace(&mut begins_batch, is_last)
+                && !is_last
+                && !is_outdated
+                && self.context.env().reads_other_nodes()
+            {
+                let batch = std::iter::once(row.as_slice()).chain(input.buffered());
+                computed = prefetch::merged_rows(merge, batch, self.context)?.into_iter();
+            }
+            let new = computed.next().flatten();
             let key = key_at(&row, width)?;
             let matched =
                 if key.is_some() { MergeMatch::Matched } else { MergeMatch::NotMatchedByTarget };
@@ -472,7 +490,8 @@ impl<'a> Modification<'a> {
                 if is_outdated {
                     break;
                 }
-                let done = self.merge_row(&writers, merge, &action.action, key.as_ref(), &row)?;
+                let done =
+                    self.merge_row(&writers, merge, &action.action, key.as_ref(), (&row, new))?;
                 if let Some((mut stored, key, word)) = done {
                     self.affected += 1;
                     if let Some(returning) = &merge.returning {
@@ -504,13 +523,14 @@ impl<'a> Modification<'a> {
         }
     }
 
+    /// `computed` is the row to insert, if it has been computed ahead.
     fn merge_row(
         &self,
         writers: &Writers<'a>,
         merge: &Merge,
         action: &MergeKind,
         key: Option<&Bytes>,
-        row: &Row,
+        (row, computed): (&Row, Option<Row>),
     ) -> SqlResult<Option<(Row, Bytes, &'static str)>> {
         let scope = self.context.scope();
         let width = merge.target.relation.columns.len();
@@ -529,8 +549,8 @@ impl<'a> Modification<'a> {
         match (action, key) {
             (MergeKind::Nothing, _) => Ok(None),
             (MergeKind::Insert(expressions), _) => {
-                let mut new = Vec::with_capacity(width);
-                for expression in expressions {
+                let mut new = computed.unwrap_or_else(|| Vec::with_capacity(width));
+                for expression in &expressions[new.len()..] {
                     new.push(evaluate(expression, row, &scope)?);
                 }
                 let destination = writers.for_row(&new)?;

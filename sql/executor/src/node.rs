@@ -11,6 +11,7 @@ use types::{Datum, Row, SqlError, SqlResult};
 use crate::batch::{Batch, BatchReader, RowSlices};
 use crate::context::{Context, internal};
 use crate::inspect::calls_routine;
+use crate::lookahead;
 use crate::memory::Reservation;
 use crate::operators::aggregate::AggregateState;
 use crate::operators::distinct::{DistinctOnState, DistinctState};
@@ -316,6 +317,23 @@ impl Node {
         }
     }
 
+    /// Lets the projections at the top of this plan evaluate volatile functions for a whole batch,
+    /// down to the first one that `allows` refuses.
+    pub(crate) fn project_whole_batches(
+        &mut self,
+        plan: &Plan,
+        allows: &mut dyn FnMut(&[Expr]) -> bool,
+    ) {
+        limits::check();
+        if let (State::Project(rows), Operator::Project { input, expressions }) =
+            (&mut self.state, &plan.operator)
+            && allows(expressions)
+        {
+            rows.is_eager = true;
+            rows.node.project_whole_batches(input, allows);
+        }
+    }
+
     /// Pushes a hash join's Bloom filter of keys down towards a scan, before the first batch. This
     /// plan node may then omit rows that fail the filter.
     pub(crate) fn push_key_filter(&mut self, plan: &Plan, filter: KeyFilter) {
@@ -458,19 +476,27 @@ impl Node {
     }
 }
 
+/// Whether an error comes from the values of a row, and has had no other effect.
+pub(crate) fn is_data_error(error: &SqlError) -> bool {
+    error.sqlstate().starts_with('2') && error.fields().context.is_none()
+}
+
 /// Wraps a node so that its batches can be read one row at a time.
 pub(crate) struct Input {
     pub node: Node,
     rows: BatchReader,
     /// Whether the consumer may stop before the last row.
     may_stop: bool,
+    /// Whether any expression may be evaluated for a whole batch.
+    is_eager: bool,
     /// The error of a row whose predecessors were returned first.
     error: Option<SqlError>,
 }
 
 impl Input {
     pub fn new(plan: &Plan) -> Input {
-        Input { node: Node::new(plan), rows: BatchReader::default(), may_stop: false, error: None }
+        let (node, rows) = (Node::new(plan), BatchReader::default());
+        Input { node, rows, may_stop: false, is_eager: false, error: None }
     }
 
     pub fn expect_rows(&mut self, plan: &Plan, rows: usize) {
@@ -498,6 +524,10 @@ impl Input {
             };
             match self.node.next(plan, context)? {
                 Some(batch) if batch.len() > 1 && expressions.iter().any(is_lazy) => {
+                    lookahead::subqueries(expressions.iter(), batch.iter(), context)?;
+                    if self.is_eager {
+                        return Ok(Some(batch));
+                    }
                     self.rows = batch.into_iter()
                 }
                 batch => return Ok(batch),
@@ -510,11 +540,17 @@ impl Input {
     /// stops before that row never sees it. An error of a nested statement, of the transaction or
     /// of the node is returned at once.
     pub fn postpone(&mut self, error: SqlError) -> SqlResult<()> {
-        if !error.sqlstate().starts_with('2') || error.fields().context.is_some() {
+        if !is_data_error(&error) {
             return Err(error);
         }
         self.error = Some(error);
         Ok(())
+    }
+
+    /// Whether the next row is the first of a batch.
+    #[inline]
+    pub fn is_between_batches(&self) -> bool {
+        self.rows.is_exhausted()
     }
 
     /// The rows of the current batch that [`Input::next_row`] has yet to return.
@@ -532,6 +568,17 @@ impl Input {
             self.rows = batch.into_iter();
         }
         Ok(())
+    }
+
+    /// Pulls the next batch, and prefetches for the subqueries that `expressions` will run on its rows.
+    pub fn look_ahead<'e>(
+        &mut self,
+        expressions: impl Iterator<Item = &'e Expr> + Clone,
+        plan: &Plan,
+        context: &Context,
+    ) -> SqlResult<()> {
+        self.refill(plan, context)?;
+        lookahead::subqueries(expressions, self.buffered(), context)
     }
 
     /// Returns the next row in a new vector, for a caller that keeps it.

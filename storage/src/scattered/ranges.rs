@@ -12,6 +12,7 @@ use protocol::storage::{Direction, ReadError, StoredRow};
 use protocol::threshold::Threshold;
 
 use super::candidates::Candidates;
+use super::serve::ScannedPage;
 use super::{ReplicaRequest, ReplicaResponse, Scattered, SlotScan};
 use crate::storage::Storage;
 
@@ -20,8 +21,10 @@ const ROWS_MAX: Threshold = Threshold::new(256, 2..=8);
 const EXAMINED_MAX: Threshold = Threshold::new(1_024, 2..=16);
 /// The most ranges that a holder reads for one request.
 const RANGES_MAX: usize = 256;
-/// A response is full once the rows read for it have this many bytes.
+/// A response is full once the rows read for it have this many bytes, or it has examined
+/// `RESPONSE_EXAMINED` rows.
 const RESPONSE_BYTES: Threshold = Threshold::new(1 << 20, 32..=2_048);
+const RESPONSE_EXAMINED: usize = 1 << 18;
 
 impl Storage {
     pub(super) fn ranges(
@@ -32,15 +35,16 @@ impl Storage {
     ) -> Result<ReplicaResponse, ReadError> {
         let RangeReads { ranges, direction, limit } = reads;
         let rows = limit.unwrap_or(u64::MAX).min(ROWS_MAX.get() as u64);
-        let (mut pages, mut bytes) = (Vec::new(), 0);
+        let (mut pages, mut bytes, mut examined) = (Vec::new(), 0, 0);
         for (start, end) in ranges.into_iter().take(RANGES_MAX) {
             let scan =
                 SlotScan { start, end, direction, slots, rows: rows as u32, tests: Vec::new() };
-            let (page, last) = self.scan_page(tau, scan, EXAMINED_MAX.get())?;
-            bytes += page.len();
+            let ScannedPage { rows: page, last, looked_at } =
+                self.scan_page(tau, scan, EXAMINED_MAX.get())?;
+            (bytes, examined) = (bytes + page.len(), examined + looked_at);
             let is_complete = last.is_none() || limit == Some(unpack(page.clone())?.len() as u64);
             pages.push(is_complete.then_some(page));
-            if bytes >= RESPONSE_BYTES.get() {
+            if bytes >= RESPONSE_BYTES.get() || examined >= RESPONSE_EXAMINED {
                 break;
             }
         }

@@ -23,6 +23,13 @@ const EVALUATED_MAX: Threshold = Threshold::new(1 << 20, 1..=32);
 /// How many rows are read between two checks of the response's size.
 const STEP: usize = 64;
 
+pub(super) struct ScannedPage {
+    pub rows: Bytes,
+    /// The last key examined; `None` if the range has ended.
+    pub last: Option<Bytes>,
+    pub looked_at: usize,
+}
+
 impl SlotScan {
     fn examined_max(&self) -> usize {
         (self.rows as usize * EXAMINED_PER_ROW.get()).max(EXAMINED_MIN.get())
@@ -35,7 +42,8 @@ impl Storage {
         self.evaluator.get_or_init(|| evaluator);
     }
 
-    /// Serves another node's request. The watermark must have reached `tau`.
+    /// Serves another node's request. The watermark must have reached
+    /// [`ReplicaRequest::needed_watermark`].
     pub fn find(
         &self,
         tau: Timestamp,
@@ -72,6 +80,11 @@ impl Storage {
             ReplicaRequest::Scan(scan) => self.scanned(tau, scan),
             ReplicaRequest::Evaluate(scan, pushdown) => self.evaluated(tau, scan, &pushdown),
             ReplicaRequest::Ranges(reads, slots) => self.ranges(tau, reads, slots),
+            ReplicaRequest::Unchanged { since, request } => {
+                // The reader's pin does not protect a timestamp below `tau`.
+                let _pin = self.pin_for_scan(tau.min(self.watermark()));
+                return self.answer(tau.min(self.watermark().max(since)), *request);
+            }
             ReplicaRequest::Changes { keys, before } => {
                 oldest = before;
                 self.changed_keys(&keys, before, tau).map(ReplicaResponse::Changes)
@@ -106,13 +119,13 @@ impl Storage {
     ) -> Result<ReplicaResponse, ReadError> {
         let Range { start, end, direction, share, rows } = range;
         let scan = SlotScan { start, end, direction, slots: share.into(), rows, tests };
-        let (rows, last) = self.scan_page(tau, scan, usize::MAX)?;
+        let ScannedPage { rows, last, .. } = self.scan_page(tau, scan, usize::MAX)?;
         Ok(ReplicaResponse::Page(Page { more: last.is_some(), rows }))
     }
 
     fn scanned(&self, tau: Timestamp, scan: SlotScan) -> Result<ReplicaResponse, ReadError> {
         let examined_max = scan.examined_max();
-        let (rows, last) = self.scan_page(tau, scan, examined_max)?;
+        let ScannedPage { rows, last, .. } = self.scan_page(tau, scan, examined_max)?;
         Ok(ReplicaResponse::Scanned { rows, last })
     }
 
@@ -138,20 +151,20 @@ impl Storage {
         }
     }
 
-    /// Returns the encoded rows, and the last key examined unless the range has ended.
+    /// The rows that are newer than `tau` count towards `examined_max` too.
     pub(super) fn scan_page(
         &self,
         tau: Timestamp,
         scan: SlotScan,
         examined_max: usize,
-    ) -> Result<(Bytes, Option<Bytes>), ReadError> {
+    ) -> Result<ScannedPage, ReadError> {
         let SlotScan { start, end, direction, slots, rows, tests } = scan;
         let request = ScanRequest { start, end, tau, direction, filter: None, limit: None };
         let mut cursor = self.open_scan(request, slots)?;
         let mut filter = ReplicaFilter::new(slots, tests)?;
         let (mut bytes, mut last) = (BytesMut::new(), None);
         let (mut left, mut examined) = ((rows as usize).max(1), 0);
-        let mut more = true;
+        let (mut more, mut looked_at) = (true, 0);
         while more && last.is_none() {
             let visited = cursor.visit(STEP, &mut |key, value| {
                 if last.is_none() {
@@ -166,8 +179,11 @@ impl Storage {
                 }
                 Ok(())
             })?;
-            more = visited.more;
+            (more, looked_at) = (visited.more, looked_at + visited.looked_at);
+            if more && last.is_none() && looked_at >= examined_max {
+                last = cursor.last_examined().map(Bytes::copy_from_slice);
+            }
         }
-        Ok((bytes.freeze(), last))
+        Ok(ScannedPage { rows: bytes.freeze(), last, looked_at })
     }
 }

@@ -216,3 +216,97 @@ fn slow_replica_is_retried_when_the_others_are_down() {
     assert!(read_with_late(1) == Some(read(&*whole, everything()).expect("readable")));
     assert!(read_with_late(u32::MAX).is_none());
 }
+
+fn deliver(storage: &Storage, transactions: Option<(u64, Vec<DecidedWrite>)>, watermark: u64) {
+    let transaction = |(tau, writes): (u64, Vec<DecidedWrite>)| {
+        let entry = JournalEntry::Transactions(vec![DecidedTransaction {
+            id: TransactionId(uuid::Uuid::from_u128(tau.into())),
+            tau_start: Timestamp(tau - 1),
+            tau_commit: Timestamp(tau),
+            writes: writes.into_iter().collect(),
+            row_deltas: Vec::new(),
+        }]);
+        DeliveredTransaction::new(JournalId(0), Arc::new(entry), 0)
+    };
+    let transactions = transactions.into_iter().flat_map(transaction).collect();
+    let delivery =
+        Delivery { transactions, watermark: Timestamp(watermark), positions: Vec::new() };
+    storage.apply(&delivery).expect("applied");
+}
+
+/// A replica with all rows, and the number of its requests.
+struct Counted(Arc<Storage>, Mutex<usize>);
+
+impl Replicas for Counted {
+    fn holders(&self, _seed: u64) -> Vec<(u32, SlotSet)> {
+        vec![(0, SlotSet::ALL)]
+    }
+
+    fn watermark_of(&self, _node: u32) -> Option<Timestamp> {
+        Some(self.0.watermark())
+    }
+
+    fn version(&self) -> ClusterVersion {
+        ClusterVersion::LATEST
+    }
+
+    fn ask(
+        &self,
+        tau: Timestamp,
+        questions: Vec<(u32, ReplicaRequest)>,
+    ) -> Vec<Result<ReplicaResponse, ReadError>> {
+        *self.1.lock() += questions.len();
+        questions.into_iter().map(|(_, wanted)| self.0.find(tau, wanted)).collect()
+    }
+}
+
+/// A holder, and a node without rows that reads from it.
+fn holder_and_reader() -> (Arc<Counted>, Scattered) {
+    let open = |share| {
+        let options = StorageOptions { share, ..StorageOptions::default() };
+        Storage::open(Arc::new(MemoryEngine::default()), options).expect("opens")
+    };
+    let holder = Arc::new(Counted(open(StorageOptions::default().share), Mutex::new(0)));
+    (holder.clone(), Scattered { here: open(StorageShard::NONE), replicas: holder })
+}
+
+fn inserts(numbers: impl IntoIterator<Item = u64>) -> Vec<DecidedWrite> {
+    let key = |number: u64| [&prefix(TableId(2_000), 1)[..], &number.to_be_bytes()].concat().into();
+    let write = |number| DecidedWrite { key: key(number), value: Some(Bytes::from_static(b"row")) };
+    numbers.into_iter().map(write).collect()
+}
+
+#[test]
+fn holder_answers_above_its_watermark_only_if_it_lacks_no_commit() {
+    let (holder, reader) = holder_and_reader();
+    let count = |tau| {
+        let found = read(&reader, ScanRequest { tau: Timestamp(tau), ..everything() });
+        found.ok().map(|rows| rows.len())
+    };
+    deliver(&holder.0, Some((5, inserts([1]))), 6);
+    deliver(&reader.here, Some((5, inserts([1]))), 10);
+    assert_eq!((count(4), count(10)), (Some(0), Some(1)));
+    assert_eq!(reader.watermark_of_holders(), Timestamp(10));
+
+    deliver(&reader.here, Some((12, inserts([2]))), 20);
+    assert_eq!((count(12), count(20)), (None, None));
+    assert_eq!(reader.watermark_of_holders(), Timestamp(6));
+
+    deliver(&holder.0, Some((12, inserts([2]))), 12);
+    assert_eq!(count(20), Some(2));
+    deliver(&holder.0, Some((25, inserts([3]))), 30);
+    assert_eq!(count(20), Some(2), "a holder that is ahead reads at the snapshot");
+}
+
+#[test]
+fn page_ends_among_rows_that_are_newer_than_the_snapshot() {
+    let (holder, reader) = holder_and_reader();
+    deliver(&holder.0, Some((5, inserts([0, 20_000, 40_000]))), 5);
+    deliver(&holder.0, Some((6, inserts(1..40_000))), 6);
+    deliver(&reader.here, Some((5, inserts([0]))), 5);
+    for direction in [Direction::Ascending, Direction::Descending] {
+        let found = read(&reader, ScanRequest { tau: Timestamp(5), direction, ..everything() });
+        assert_eq!(found.expect("readable").len(), 3);
+        assert!(std::mem::take(&mut *holder.1.lock()) > 1);
+    }
+}

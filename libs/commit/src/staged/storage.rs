@@ -212,6 +212,10 @@ impl ReadStorage for StagedStorage {
         self.tables.watermark()
     }
 
+    fn watermark_of_holders(&self) -> Timestamp {
+        self.tables.watermark_of_holders()
+    }
+
     fn wait_for(&self, tau: Timestamp) -> BoxFuture<Result<(), ReadError>> {
         self.tables.wait_for(tau)
     }

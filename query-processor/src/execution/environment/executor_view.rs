@@ -79,12 +79,16 @@ impl Environment for StatementEnvironment {
         self.services.storage.is_scattered()
     }
 
-    fn prefetch_ranges(&self, reads: RangeReads) -> SqlResult<Vec<StoredRow>> {
+    fn prefetch_ranges(&self, reads: RangeReads) -> SqlResult<Vec<Vec<StoredRow>>> {
         self.transaction.prefetch_ranges(self.visible(), reads)
     }
 
     fn prefetch_rows(&self, keys: Vec<Bytes>, latest: bool) -> SqlResult<()> {
-        self.transaction.prefetch_rows((!latest).then(|| self.visible()), &keys)
+        self.transaction.prefetch_rows((!latest).then(|| self.visible()), keys)
+    }
+
+    fn prefetched(&self, key: &[u8]) -> Option<Bytes> {
+        self.transaction.prefetched(key)
     }
 
     fn prefetch(&self, keys: Vec<Bytes>) -> SqlResult<()> {

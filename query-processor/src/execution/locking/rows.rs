@@ -100,6 +100,16 @@ fn changed_keys(
     if keys.is_empty() || latest <= environment.snapshot() {
         return Ok(Vec::new());
     }
+    if let [key] = keys
+        && environment.services.storage.is_scattered()
+    {
+        // For an optimistic transaction, COMMIT finds the changes after the earlier lock holders'.
+        let least = if transaction.is_locking() { latest } else { transaction.locks.horizon() };
+        let ahead = latest.max(environment.services.committer.readable_up_to());
+        if transaction.is_expected_and_unchanged(key, environment.snapshot(), (least, ahead))? {
+            return Ok(Vec::new());
+        }
+    }
     let changed = environment.services.storage.changed_keys(keys, environment.snapshot(), latest);
     let mut changed = changed.map_err(errors::from_read)?;
     changed.retain(|one| one.is_deleted || !mode.is_weak() || transaction.is_read_committed());
@@ -163,6 +173,10 @@ impl Locks for StatementEnvironment {
             true => Ok(Locked::Outdated),
             false => Err(not_repeatable()),
         }
+    }
+
+    fn expect_rows(&self, keys: Vec<Bytes>) {
+        self.transaction.expect_locks(keys);
     }
 
     fn lock_keys(&self, keys: &[Bytes], mode: Mode) -> SqlResult<bool> {

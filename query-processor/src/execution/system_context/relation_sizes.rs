@@ -3,8 +3,7 @@
 
 use catalog::system::Measurement;
 use catalog::{Index, IndexKey, Relation};
-use encoding::references::referenced_bytes;
-use executor::large_values::is_row_key;
+use executor::operators::pushdown::survey::{Survey, Totals};
 use planner::Statistics;
 use protocol::TableId;
 use protocol::key::{PRIMARY_INDEX, prefix, prefix_end};
@@ -47,23 +46,26 @@ fn read(
         limit: only_first.then_some(FIRST_ENTRIES),
     };
     let mut cursor = environment.services.storage.scan(request).map_err(errors::from_read)?;
-    let step = if only_first { STEP_ENTRIES } else { BATCH_ROWS.get() };
-    let mut found = Measurement::default();
+    let step = match only_first {
+        true => STEP_ENTRIES,
+        // Each entry stands for a whole page of a holder.
+        false if Survey::COUNT.push_down(&mut *cursor) => 1,
+        false => BATCH_ROWS.get(),
+    };
+    let mut found = Totals::default();
     loop {
         limits::check();
         environment.check_interrupts_now()?;
         let visited = cursor.visit(step, &mut |key, value| {
-            found.count += 1;
-            found.key_bytes += key.len() as u64;
-            let apart = if is_row_key(key) { referenced_bytes(value) } else { 0 };
-            found.value_bytes += (value.len() + apart) as u64;
+            found.add(key, value)?;
             Ok(())
         });
         let more = visited.map_err(errors::from_read)?.more;
         let is_enough = only_first
             && (found.count >= FIRST_ENTRIES || more && found.value_bytes >= FIRST_BYTES);
         if is_enough || !more {
-            return Ok((found, is_enough));
+            let Totals { count, key_bytes, value_bytes } = found;
+            return Ok((Measurement { count, key_bytes, value_bytes }, is_enough));
         }
     }
 }

@@ -27,6 +27,9 @@ use crate::spill::{BufferCursor, RowBuffer};
 /// A correlated `IN` subquery is hashed after this many runs in a row with the same outer values.
 const HASHED_AFTER_RUNS: Threshold = Threshold::new(8, 1..=2);
 
+/// A subquery that runs for fewer outer rows than one in this many is not prefetched for.
+const ROWS_PER_RUN_MAX: usize = 16;
+
 /// The state kept between evaluations of one subquery, or between runs of one hash join.
 #[derive(Default)]
 pub(crate) struct SubPlanState {
@@ -35,6 +38,9 @@ pub(crate) struct SubPlanState {
     result: Option<CachedResult>,
     extremes: Option<Extremes>,
     repeats: Repeats,
+    /// The outer rows of the last batch, and the runs of the subquery since it arrived.
+    batch_rows: usize,
+    runs: usize,
     kept_rows: Option<Arc<Mutex<KeptRows>>>,
 }
 
@@ -126,12 +132,23 @@ struct HashedRows {
     with_nulls: RowSet,
 }
 
+/// The key of a subquery's state. One plan can appear in subquery expressions of different kinds, so
+/// it combines the plan's address with the kind.
+fn slot_of(subplan: &SubPlan) -> usize {
+    Arc::as_ptr(&subplan.plan) as usize ^ kind_number(&subplan.kind)
+}
+
+/// Notes that a batch of outer `rows` has arrived. Returns whether the subquery will probably run
+/// for many of them, judging by the last batch.
+pub(crate) fn begin_batch(subplan: &SubPlan, rows: usize, context: &Context) -> bool {
+    let mut states = context.subplans.borrow_mut();
+    let state = states.entry(slot_of(subplan)).or_default();
+    std::mem::take(&mut state.runs) * ROWS_PER_RUN_MAX
+        >= std::mem::replace(&mut state.batch_rows, rows)
+}
+
 pub(super) fn evaluate(subplan: &SubPlan, row: &[Datum], context: &Context) -> SqlResult<Datum> {
-    let address = Arc::as_ptr(&subplan.plan) as usize;
-    // One plan can appear in subquery expressions of different kinds, so the cache key combines the
-    // plan's address with the kind.
-    let slot = address ^ kind_number(&subplan.kind);
-    let scope = context.scope();
+    let (slot, scope) = (slot_of(subplan), context.scope());
     for (id, expression) in &subplan.parameters {
         context.set_exec_parameter(*id, evaluate_expression(expression, row, &scope)?);
     }
@@ -202,6 +219,7 @@ impl SubPlanState {
                 return Ok(value);
             }
         }
+        self.runs += 1;
         if let Some(node) = &mut self.node {
             node.rescan(&subplan.plan, true);
         }

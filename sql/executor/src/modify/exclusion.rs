@@ -59,6 +59,9 @@ fn search_range(
     exclusion: &Exclusion,
     values: &[Datum],
 ) -> SqlResult<Option<SearchRange>> {
+    if !exclusion.keys.index.nulls_not_distinct && values.iter().any(Datum::is_null) {
+        return Ok(None);
+    }
     let index = codec.index(exclusion.index)?;
     let mut start = prefix(codec.relation().table_id, index.number).to_vec();
     for (value, column) in values.iter().zip(&index.columns).take(exclusion.equal) {
@@ -105,6 +108,16 @@ fn search_range(
     Ok(Some(SearchRange { lock, start, end, last_decides: true }))
 }
 
+/// The range that the check of a deferrable key with these `values` scans, in descending order.
+pub(super) fn key_range(
+    codec: &RowCodec,
+    exclusion: &Exclusion,
+    values: &[Datum],
+) -> Option<(Bytes, Bytes)> {
+    let range = search_range(codec, exclusion, values).ok()??;
+    Some((range.start, range.end))
+}
+
 /// The longest announcement. Larger values lock their group instead.
 const MAXIMUM_ANNOUNCED_BYTES: usize = 2_048;
 
@@ -125,9 +138,6 @@ type Conflict = Option<(Bytes, Row)>;
 
 impl Search<'_> {
     fn range(&self) -> SqlResult<Option<SearchRange>> {
-        if !self.exclusion.keys.index.nulls_not_distinct && self.values.iter().any(Datum::is_null) {
-            return Ok(None);
-        }
         search_range(self.codec, self.exclusion, self.values)
     }
 

@@ -491,10 +491,10 @@ fn mark_parent(
     values: &[Datum],
 ) -> SqlResult<bool> {
     let Some(values) = &parent_values(env, child, key, values) else { return Ok(false) };
-    if key.parent.is_partitioned() {
-        return mark_in_partition(env, key, values);
+    match holder_of_key(env, key, values)? {
+        Some((parent, index)) => mark_in(env, &parent, index, values),
+        None => Ok(false),
     }
-    mark_in(env, &key.parent, key.parent_index, values)
 }
 
 /// Converts the `values` of a child row to the types of the referenced columns. Returns `None` if no
@@ -518,31 +518,32 @@ fn parent_values(
     converted.collect()
 }
 
-/// Like [`mark_parent`], finds the referenced row and protects it from concurrent removal, but for
-/// a partitioned parent table. A unique key includes the partition key, so `values` determine the
-/// partition.
-fn mark_in_partition(
+/// The table or partition that would store the referenced row, and the position of its unique index.
+/// A unique key includes the partition key, so `values` determine the partition.
+fn holder_of_key(
     env: &dyn Environment,
     key: &OutgoingKey,
     values: &[Datum],
-) -> SqlResult<bool> {
+) -> SqlResult<Option<(Arc<Relation>, usize)>> {
+    if !key.parent.is_partitioned() {
+        return Ok(Some((Arc::clone(&key.parent), key.parent_index)));
+    }
     let target = env.target(key.parent.oid)?;
-    let Some(below) = &target.partitions else { return Ok(false) };
+    let Some(below) = &target.partitions else { return Ok(None) };
     let index = &key.parent.indexes[key.parent_index];
     let mut row = vec![Datum::Null; key.parent.columns.len()];
     for (column, value) in index.columns.iter().zip(values) {
-        let catalog::IndexKey::Column(number) = column.key else { return Ok(false) };
+        let catalog::IndexKey::Column(number) = column.key else { return Ok(None) };
         row[number as usize - 1] = value.clone();
     }
     let scope = Scope::detached(env, &[], &[]);
     let partition = match partitions::route(env, &scope, &target, below, &row) {
         Ok(partition) => env.target(partition)?,
-        Err(error) if error.sqlstate() == sqlstate::CHECK_VIOLATION => return Ok(false),
+        Err(error) if error.sqlstate() == sqlstate::CHECK_VIOLATION => return Ok(None),
         Err(error) => return Err(error),
     };
-    let own = partitions::part_of(env, &key.parent, index.oid, &partition.relation)?;
-    match own {
-        Some(own) => mark_in(env, &partition.relation, own, values),
+    match partitions::part_of(env, &key.parent, index.oid, &partition.relation)? {
+        Some(own) => Ok(Some((Arc::clone(&partition.relation), own))),
         None => Err(internal("a partition lacks the unique index of its table")),
     }
 }

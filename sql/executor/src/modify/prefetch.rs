@@ -1,19 +1,28 @@
 //! Reads or locks with one request what a batch of rows will need: their unique keys, or short
 //! ranges of an index.
 
+mod generators;
+mod probes;
+
 use bytes::Bytes;
+use encoding::references::references;
 use planner::expression::Expr;
-use planner::plan::Update;
+use planner::plan::{ConflictAction, Insert, Merge, MergeKind, MergeMatch, Target, Update};
+use protocol::key::{PRIMARY_INDEX, prefix, table_of};
 use protocol::pushdown::RangeReads;
 use protocol::threshold::Threshold;
-use types::{Datum, SqlResult};
+use types::{Datum, Row, SqlResult};
 
+pub(crate) use self::generators::Generators;
+use self::probes::Probes;
 use crate::batch::Batch;
 use crate::context::Context;
 use crate::environment::Environment;
-use crate::evaluate::evaluate;
-use crate::inspect::is_pushable;
+use crate::evaluate::{evaluate, holds};
+use crate::inspect::is_pure;
+use crate::large_values::{is_row_key, record_key};
 use crate::locking::{self, Mode};
+use crate::lookahead;
 use crate::rows::{RowCodec, split_entry};
 
 /// The minimum number of new rows for which keys are prefetched from local storage. From this
@@ -28,74 +37,174 @@ pub const KEYS: Threshold = Threshold::new(1_024, 2..=8);
 /// keys of the first rows that those point to.
 pub fn ranges(
     env: &dyn Environment,
-    mut reads: RangeReads,
+    reads: RangeReads,
     entries_of: Option<&RowCodec>,
 ) -> SqlResult<Vec<Bytes>> {
     if reads.ranges.len() < 2 {
         return Ok(Vec::new());
     }
-    reads.ranges.dedup();
     let entries = env.prefetch_ranges(reads)?;
     let Some(codec) = entries_of else { return Ok(Vec::new()) };
-    let suffixes = entries.iter().take(KEYS.get()).map(|entry| split_entry(&entry.value));
+    let suffixes = entries.iter().flatten().take(KEYS.get()).map(|entry| split_entry(&entry.value));
     suffixes.map(|suffix| Ok(codec.row_key_from_suffix(suffix?.0))).collect()
 }
 
-/// Prefetches from remote storage the unique keys that `update` will give to its input `rows`.
-pub fn updated_keys(update: &Update, rows: &Batch, context: &Context) -> SqlResult<()> {
-    let relation = &update.target.relation;
-    if rows.len() < 2 || !context.env().reads_remotely() || relation.is_partitioned() {
-        return Ok(());
+/// Prefetches rows with their large values, for [`Environment::get_latest`].
+pub fn whole_rows(env: &dyn Environment, keys: Vec<Bytes>) -> SqlResult<()> {
+    env.prefetch_rows(keys.clone(), true)?;
+    let mut records = Vec::new();
+    for (key, row) in keys.iter().filter_map(|key| Some((key, env.prefetched(key)?))) {
+        records.extend(references(&row).map(|(column, _)| record_key(key, column)));
     }
-    let codec = context.codec(relation)?;
-    let is_unique = |(position, _): &&(usize, Expr)| {
-        codec.indexes().iter().any(|one| one.unique && one.attributes.contains(&Some(*position)))
-    };
-    let assignments: Vec<_> = update.assignments.iter().filter(is_unique).collect();
-    // The values are computed again when the rows are updated.
-    if assignments.is_empty()
-        || !context.statement().routines.is_empty()
-        || !assignments.iter().all(|(_, value)| is_pushable(value))
-    {
-        return Ok(());
-    }
-    let mut keys = Vec::new();
-    for old in rows {
-        let mut new = old.to_vec();
-        for (position, value) in &assignments {
-            new[*position] = evaluate(value, old, &context.scope()).unwrap_or_default();
-        }
-        let [old, new] = [old, new.as_slice()].map(|row| keys_of(&codec, std::iter::once(row)));
-        keys.extend(new.into_iter().filter(|key| !old.contains(key)));
-    }
-    context.env().prefetch(keys)
+    env.prefetch_rows(records, true)
 }
 
-/// Prefetches the unique keys of new rows. This is only a hint: triggers and generated columns may
-/// change the keys, and invalid rows fail when they are inserted.
-pub fn unique_keys<'a, R: AsRef<[Datum]> + ?Sized + 'a>(
-    env: &dyn Environment,
-    codec: &RowCodec,
-    rows: impl Iterator<Item = &'a R> + Clone,
-) -> SqlResult<()> {
-    let is_worthwhile =
-        env.reads_remotely() || rows.clone().nth(LOCAL_ROWS_MIN.get() - 1).is_some();
-    if !is_worthwhile || codec.relation().is_partitioned() {
+/// The row that `assignments` will probably make of the first `width` columns of `input`.
+fn assigned(
+    assignments: &[(usize, Expr)],
+    (input, width): (&[Datum], usize),
+    context: &Context,
+) -> Row {
+    let mut new = input[..width].to_vec();
+    for (position, value) in assignments.iter().filter(|(_, value)| is_pure(value)) {
+        new[*position] = evaluate(value, input, &context.scope()).unwrap_or_default();
+    }
+    new
+}
+
+/// Prefetches from remote storage what `update` will read for its input `rows`.
+pub fn updated_rows(update: &Update, rows: &Batch, context: &Context) -> SqlResult<()> {
+    if rows.len() < 2 || !context.env().reads_remotely() {
         return Ok(());
     }
-    env.prefetch(keys_of(codec, rows))
+    lookahead::subqueries(update.assignments.iter().map(|one| &one.1), rows.iter(), context)?;
+    if !probes::may_change_keys(&update.target, &update.assignments)? {
+        return Ok(());
+    }
+    let (mut probes, width) = (Probes::new(context.env()), update.target.relation.columns.len());
+    for row in rows {
+        let new = assigned(&update.assignments, (row, width), context);
+        probes.add_update(&update.target, &row[..width], new);
+    }
+    probes.prefetch().map(drop)
+}
+
+/// Prefetches what the checks of new rows will read, and with `locks` also [locks](lock_new_keys)
+/// their keys. This is only a hint: triggers may change the keys, and invalid rows fail when they are
+/// inserted. Returns the prefetched keys if storage is remote.
+pub fn new_rows<'a, R: AsRef<[Datum]> + ?Sized + 'a>(
+    env: &dyn Environment,
+    (target, codec): (&Target, &RowCodec),
+    rows: impl Iterator<Item = &'a R> + Clone,
+    locks: bool,
+) -> SqlResult<Vec<Bytes>> {
+    if !env.reads_remotely() {
+        if rows.clone().nth(LOCAL_ROWS_MIN.get() - 1).is_some() && target.partitions.is_none() {
+            env.prefetch(keys_of(codec, rows.clone()))?;
+        }
+        if locks {
+            lock_new_keys(env, codec, rows)?;
+        }
+        return Ok(Vec::new());
+    }
+    let mut probes = Probes::new(env);
+    rows.clone().for_each(|row| probes.add(target, row.as_ref().to_vec()));
+    let keys = probes.prefetch()?;
+    if locks && lock_new_keys(env, codec, rows)? {
+        return probes.prefetch();
+    }
+    Ok(keys)
+}
+
+/// Like [`new_rows`], and also prefetches the rows that ON CONFLICT will update.
+pub fn inserted_rows<'a>(
+    insert: &Insert,
+    codec: &RowCodec,
+    rows: impl Iterator<Item = &'a [Datum]> + Clone,
+    env: &dyn Environment,
+) -> SqlResult<()> {
+    let keys = new_rows(env, (&insert.target, codec), rows, insert.on_conflict.is_none())?;
+    let action = insert.on_conflict.as_ref().map(|on_conflict| &on_conflict.action);
+    if keys.len() < 2 || !matches!(action, Some(ConflictAction::Update { .. })) {
+        return Ok(());
+    }
+    let row_key = |key: Bytes| {
+        let value = env.prefetched(&key)?;
+        if is_row_key(&key) {
+            return Some(key);
+        }
+        let start = prefix(table_of(&key)?, PRIMARY_INDEX);
+        Some([&start[..], split_entry(&value).ok()?.0].concat().into())
+    };
+    let mut conflicting: Vec<Bytes> = keys.into_iter().filter_map(row_key).collect();
+    conflicting.sort_unstable();
+    conflicting.dedup();
+    whole_rows(env, conflicting)
+}
+
+/// Prefetches from other nodes the keys that `merge` will check for its input `rows`. Returns, for
+/// the first of them, the rows that they insert if those were computed. The statement must insert
+/// exactly these, because a serial key cannot be computed twice.
+pub fn merged_rows<'a>(
+    merge: &Merge,
+    rows: impl Iterator<Item = &'a [Datum]>,
+    context: &Context,
+) -> SqlResult<Vec<Option<Row>>> {
+    if !merge.actions.iter().flat_map(|action| &action.condition).all(is_pure) {
+        return Ok(Vec::new());
+    }
+    let (scope, width) = (context.scope(), merge.target.relation.columns.len());
+    let (mut probes, mut inserted) = (Probes::new(context.env()), Vec::new());
+    let computes_inserts = Generators::allow_merge(merge, context);
+    'rows: for row in rows {
+        let matched = match row.get(width) {
+            Some(Datum::Null) => MergeMatch::NotMatchedByTarget,
+            _ => MergeMatch::Matched,
+        };
+        let mut new = None;
+        for action in merge.actions.iter().filter(|action| action.matched == matched) {
+            // The statement meets the same error at this row.
+            match (holds(action.condition.as_ref(), row, &scope), &action.action) {
+                (Err(_), _) => break 'rows,
+                (Ok(false), _) => continue,
+                (Ok(true), MergeKind::Insert(values)) if computes_inserts => {
+                    let values = values.iter().map(|value| evaluate(value, row, &scope));
+                    match values.collect::<SqlResult<Row>>() {
+                        Ok(values) => probes.add(&merge.target, new.insert(values).clone()),
+                        Err(error) if crate::node::is_data_error(&error) => break 'rows,
+                        Err(error) => return Err(error),
+                    }
+                }
+                (Ok(true), MergeKind::Insert(values)) => {
+                    let guess = |value| is_pure(value).then(|| evaluate(value, row, &scope).ok());
+                    let values =
+                        values.iter().map(|value| guess(value).flatten().unwrap_or_default());
+                    probes.add(&merge.target, values.collect());
+                }
+                (Ok(true), MergeKind::Update(assignments)) => {
+                    let new = assigned(assignments, (row, width), context);
+                    probes.add_update(&merge.target, &row[..width], new);
+                }
+                (Ok(true), MergeKind::Delete | MergeKind::Nothing) => {}
+            }
+            break;
+        }
+        inserted.push(new);
+    }
+    probes.prefetch().map(|_| inserted)
 }
 
 /// In locking mode under READ COMMITTED, locks the unique keys of a batch of new rows before the
 /// rows are inserted. Stops before the first key that already exists. Does nothing if triggers or
 /// generated columns could change the keys. Each insert still checks its own keys afterwards.
-pub fn lock_new_keys<'a, R: AsRef<[Datum]> + ?Sized + 'a>(
+/// Returns whether the keys must be read again.
+fn lock_new_keys<'a, R: AsRef<[Datum]> + ?Sized + 'a>(
     env: &dyn Environment,
     codec: &RowCodec,
     rows: impl Iterator<Item = &'a R> + Clone,
-) -> SqlResult<()> {
+) -> SqlResult<bool> {
     let Some(locks) = locking::for_writes(env).filter(|locks| locks.reads_latest()) else {
-        return Ok(());
+        return Ok(false);
     };
     let relation = codec.relation();
     if rows.clone().nth(1).is_none()
@@ -103,7 +212,7 @@ pub fn lock_new_keys<'a, R: AsRef<[Datum]> + ?Sized + 'a>(
         || !relation.triggers.is_empty()
         || relation.live_columns().any(|column| column.is_generated())
     {
-        return Ok(());
+        return Ok(false);
     }
     let mut absent = Vec::new();
     for key in keys_of(codec, rows) {
@@ -112,7 +221,7 @@ pub fn lock_new_keys<'a, R: AsRef<[Datum]> + ?Sized + 'a>(
         }
         absent.push(key);
     }
-    locks.lock_keys(&absent, Mode::KeyWrite).map(drop)
+    locks.lock_keys(&absent, Mode::KeyWrite)
 }
 
 fn keys_of<'a, R: AsRef<[Datum]> + ?Sized + 'a>(

@@ -56,7 +56,7 @@ impl<'a> TargetRows<'a> {
                 prefetch_references(&rows, &keys, context)?;
             }
             if let Some(update) = update.filter(|_| !is_outdated) {
-                prefetch::updated_keys(update, &rows, context)?;
+                prefetch::updated_rows(update, &rows, context)?;
             }
             match is_outdated {
                 true => Ok(()),

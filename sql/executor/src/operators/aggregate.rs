@@ -26,6 +26,7 @@ use crate::context::{Context, internal};
 use crate::evaluate::Scope;
 use crate::inspect::expression_type;
 use crate::keys::{BorrowedKeys, borrowed_keys, denormalize, hash_all, same};
+use crate::lookahead;
 use crate::memory::{Reservation, out_of_memory, row_bytes};
 use crate::node::{BATCH_ROWS, BatchSize, Input};
 use crate::spill::{MAXIMUM_PARTITION_DEPTH, Partitions, SpillFile, SpillWriter};
@@ -530,6 +531,7 @@ impl AggregateState {
             self.hash_pipeline(&mut table, pipeline, node, context)?;
         } else {
             while let Some(rows) = self.input.node.next(&node.input, context)? {
+                lookahead::subqueries(lookahead::inputs_of(node), rows.iter(), context)?;
                 for row in &rows {
                     table.add_row(&grouping, row, context)?;
                 }
@@ -629,6 +631,9 @@ impl AggregateState {
         let scope = context.scope();
         let size = self.size.take();
         while batch.len() < size && !self.done {
+            if self.input.is_between_batches() {
+                self.input.look_ahead(lookahead::inputs_of(node), &node.input, context)?;
+            }
             let Some(row) = self.input.next_slice(&node.input, context)? else {
                 self.done = true;
                 if plain && !self.any_row {

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use planner::plan::{LockStrength, LockTarget, LockWait, Plan};
 use protocol::transaction::{Check, ConflictClass};
-use types::{Row, SqlError, SqlResult, sqlstate};
+use types::{Datum, Row, SqlError, SqlResult, sqlstate};
 
 use crate::batch::Batch;
 use crate::candidates;
@@ -20,6 +20,8 @@ pub struct LockRowsState {
     /// that stops fetching early leaves most rows unlocked.
     batch_rows: usize,
     expected_rows: usize,
+    /// The number of the next rows that [`Locks::expect_rows`] was told of.
+    announced_rows: usize,
     /// Whether this node's rows are the statement's candidates. `None` before the first row.
     has_candidates: Option<bool>,
 }
@@ -30,6 +32,7 @@ impl LockRowsState {
             input: Input::new(input),
             batch_rows: 1,
             expected_rows: 0,
+            announced_rows: 0,
             has_candidates: None,
         }
     }
@@ -77,11 +80,31 @@ impl LockRowsState {
         })
     }
 
+    /// Names the rows that will be locked one at a time, so that other nodes check them together.
+    fn announce(&mut self, first: &[Datum], source: &Rows<'_>) -> SqlResult<()> {
+        let env = source.context.env();
+        self.announced_rows = self.input.buffered().len();
+        let Some(locks) = env.locks().filter(|_| env.reads_other_nodes()) else { return Ok(()) };
+        let mut keys = Vec::new();
+        for row in std::iter::once(first).chain(self.input.buffered()) {
+            for value in source.tables.iter().filter_map(|table| row.get(table.key_column)) {
+                keys.extend(Context::row_key(value)?);
+            }
+        }
+        locks.expect_rows(keys);
+        Ok(())
+    }
+
     fn lock_next(&mut self, source: &Rows<'_>, is_limited: bool) -> SqlResult<Option<Batch>> {
         let tables = source.tables;
         let may_batch = !is_limited && matches!(tables, [only] if only.wait == LockWait::Block);
         let mut is_outdated = false;
         while let Some(first) = source.next(&mut self.input)? {
+            match self.announced_rows.checked_sub(1) {
+                Some(left) => self.announced_rows = left,
+                None if may_batch => {}
+                None => self.announce(&first, source)?,
+            }
             let mut rows = vec![first];
             if may_batch {
                 while rows.len() < self.batch_rows && self.input.buffered().len() > 0 {

@@ -4,14 +4,15 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use planner::plan::{JoinKind, NestedLoop, Operator};
-use types::{Datum, Row, SqlResult};
+use types::{Datum, Row, SqlError, SqlResult};
 
 use super::memo::Memo;
 use crate::batch::{Batch, BatchReader};
 use crate::context::Context;
 use crate::evaluate::{evaluate, evaluate_borrowed};
+use crate::lookahead;
 use crate::memory::datum_bytes;
-use crate::node::{BATCH_ROWS, BatchSize, Input};
+use crate::node::{BATCH_ROWS, BatchSize, Input, is_data_error};
 use crate::spill::{BufferCursor, RowBuffer};
 
 pub struct NestedLoopState {
@@ -21,6 +22,10 @@ pub struct NestedLoopState {
     current: Option<(Row, bool)>,
     kept: Option<BufferedRight>,
     size: BatchSize,
+    /// Whether the consumer may stop before the last row.
+    may_stop: bool,
+    /// The error of a row whose predecessors were returned first.
+    error: Option<SqlError>,
 }
 
 /// The right input, and its rows for earlier parameter values if the join is memoized.
@@ -156,11 +161,13 @@ impl NestedLoopState {
             current: None,
             kept: None,
             size: BatchSize::default(),
+            may_stop: false,
+            error: None,
         }
     }
 
     pub fn expect_rows(&mut self, join: &NestedLoop, rows: usize) {
-        self.size = BatchSize::expecting(rows);
+        (self.size, self.may_stop) = (BatchSize::expecting(rows), true);
         self.left.node.expect_rows(&join.left, rows);
     }
 
@@ -168,24 +175,52 @@ impl NestedLoopState {
         self.left.rescan(&join.left, changed);
         self.right.rescan(join, changed);
         self.current = None;
-        self.kept = None;
+        (self.kept, self.error) = (None, None);
     }
 
     pub fn next(&mut self, join: &NestedLoop, context: &Context) -> SqlResult<Option<Batch>> {
         if matches!(join.kind, JoinKind::Right | JoinKind::Full) {
             return self.next_buffered(join, context);
         }
-        let width = join.right.columns.len();
+        if let Some(error) = self.error.take() {
+            return Err(error);
+        }
+        // A LATERAL right side may have side effects, so it normally runs for the next left row only
+        // when the caller asks for more. But the operators above can prefetch only for whole batches.
+        let statement = context.statement();
+        let runs_ahead = !join.parameters.is_empty()
+            && !self.may_stop
+            && !statement.effects.is_volatile
+            && statement.routines.is_empty()
+            && context.env().reads_other_nodes();
         let mut output = Batch::new();
+        match self.fill(join, runs_ahead, &mut output, context) {
+            Err(error) if runs_ahead && !output.is_empty() && is_data_error(&error) => {
+                self.error = Some(error);
+            }
+            filled => filled?,
+        }
+        Ok(if output.is_empty() { None } else { Some(output) })
+    }
+
+    fn fill(
+        &mut self,
+        join: &NestedLoop,
+        runs_ahead: bool,
+        output: &mut Batch,
+        context: &Context,
+    ) -> SqlResult<()> {
+        let width = join.right.columns.len();
         let (mut steps, size) = (0usize, self.size.take());
         // A match takes the values of the left row, and `moved` is then their number. They are copied
         // back from the output only if the row is needed again.
         let (mut moved, mut spare) = (None, Row::new());
         while output.len() < size {
             if self.current.is_none() {
-                // A LATERAL right side may have side effects, so it must not run for the next left
-                // row until the caller asks for more rows. Return the rows found so far.
-                if !join.parameters.is_empty() && !output.is_empty()
+                let begins_batch = self.left.is_between_batches();
+                if !join.parameters.is_empty()
+                    && !output.is_empty()
+                    && (begins_batch || !runs_ahead)
                     || self.right.ends_join(join, context)?
                 {
                     break;
@@ -194,6 +229,10 @@ impl NestedLoopState {
                 row.reserve(join.left.columns.len() + width);
                 if !self.left.read_into(&mut row, &join.left, context)? {
                     break;
+                }
+                if begins_batch && !join.parameters.is_empty() && !self.left.is_between_batches() {
+                    let lefts = std::iter::once(row.as_slice()).chain(self.left.buffered());
+                    lookahead::right_side(join, lefts, context)?;
                 }
                 self.right.start(join, &row, context)?;
                 self.current = Some((row, false));
@@ -244,7 +283,7 @@ impl NestedLoopState {
         if let (Some((left, _)), Some(count)) = (&mut self.current, moved) {
             left.extend_from_slice(&output.last()[..count]);
         }
-        Ok(if output.is_empty() { None } else { Some(output) })
+        Ok(())
     }
 
     fn next_buffered(&mut self, join: &NestedLoop, context: &Context) -> SqlResult<Option<Batch>> {

@@ -24,6 +24,7 @@ mod reducers;
 mod serve;
 mod session;
 mod summary;
+pub mod survey;
 
 pub(crate) use self::program::{Program, Reduction};
 pub use self::serve::serve;

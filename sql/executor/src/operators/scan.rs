@@ -16,14 +16,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use planner::plan::{Scan, ScanColumn};
+use planner::walk::has_correlated_subplan;
 use protocol::key::PRIMARY_INDEX;
 use protocol::storage::{RowFilter, ScanCursor};
 use protocol::threshold::Threshold;
 use types::SqlResult;
 
 pub(crate) use self::decode::{Decoder, column_of, decode_columns, stored_row};
-use self::fetch::read_rows;
 pub(crate) use self::fetch::{BytePool, fetch_rows, read_entries, read_points, row_keys};
+use self::fetch::{push_rows, read_rows};
 use self::remote::RemoteScan;
 use crate::batch::Batch;
 use crate::context::{Context, internal, read_error};
@@ -434,6 +435,22 @@ impl ScanState {
         }
         let wanted = self.batch_rows;
         self.batch_rows = (wanted * 2).min(BATCH_ROWS.get());
+        if self.remote.is_some()
+            && filter.is_some_and(has_correlated_subplan)
+            && reader.key_filters.is_empty()
+        {
+            // The filter's subqueries can prefetch only for rows that are all at hand.
+            let (codec, mut rows) = (&*reader.codec, Vec::new());
+            let more = cursor.next_batch(&mut rows, wanted).map_err(read_error)?;
+            let bytes = match from_rows {
+                true => push_rows(scan, codec, &rows, context, batch)?,
+                false => read_entries(scan, codec, &rows, context, batch)?,
+            };
+            self.note_fetched(rows.len(), bytes);
+            self.unreported_rows += rows.len() as u64;
+            self.cursor = more.then_some(cursor);
+            return Ok(());
+        }
         if !from_rows {
             let more =
                 self.read_index((scan, &reader.codec), &mut *cursor, wanted, context, batch)?;

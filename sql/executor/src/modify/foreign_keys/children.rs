@@ -15,6 +15,8 @@ use super::values::{convert, is_one_to_one, references};
 use crate::context::{internal, read_error};
 use crate::environment::{CheckedRows, Environment, ReadRequest};
 use crate::locking::{self, Mode};
+use crate::modify::prefetch;
+use crate::operators::scan::row_keys;
 use crate::ranges::{KeyRange, whole};
 use crate::row_versions::is_own;
 use crate::rows::{RowCodec, split_entry};
@@ -206,6 +208,9 @@ impl Search<'_> {
             env.check_interrupts()?;
             let mut batch: Vec<StoredRow> = Vec::new();
             let more = cursor.next_batch(&mut batch, 256).map_err(read_error)?;
+            if through_index && limit.is_none() && batch.len() > 1 && env.reads_remotely() {
+                prefetch::whole_rows(env, row_keys(self.codec, batch.iter())?)?;
+            }
             for stored in batch {
                 let (key, value) = if through_index {
                     let key = self.codec.row_key_from_suffix(split_entry(&stored.value)?.0);

@@ -1,7 +1,5 @@
 //! Reads the rows that a batch of foreign key checks will need, if they are on other nodes.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use catalog::Relation;
 use planner::plan::OutgoingKey;
@@ -10,7 +8,7 @@ use protocol::storage::Direction;
 use types::{Datum, SqlResult};
 
 use super::children::index_range;
-use super::{ParentChange, parent_values};
+use super::{ParentChange, holder_of_key, parent_values};
 use crate::environment::{DeferredCheck, Environment};
 use crate::modify::prefetch;
 use crate::rows::RowCodec;
@@ -22,8 +20,9 @@ pub(super) fn parent_key(
     key: &OutgoingKey,
     values: &[Datum],
 ) -> Option<Bytes> {
-    let values = parent_values(env, child, key, values).filter(|_| !key.parent.is_partitioned())?;
-    RowCodec::cached(&key.parent).ok()?.unique_key(key.parent_index, &values).ok()
+    let values = parent_values(env, child, key, values)?;
+    let (parent, index) = holder_of_key(env, key, &values).ok()??;
+    RowCodec::cached(&parent).ok()?.unique_key(index, &values).ok()
 }
 
 pub(super) fn deferred_parents(env: &dyn Environment, checks: &[DeferredCheck]) -> SqlResult<()> {
@@ -46,7 +45,8 @@ pub(super) fn children<'a>(
     let mut searches: Vec<(&ParentChange, Vec<(Bytes, Bytes)>)> = Vec::new();
     for change in changes {
         let Some(range) = index_range(env, change) else { continue };
-        match searches.iter_mut().find(|(known, _)| Arc::ptr_eq(&known.key, &change.key)) {
+        let id = |change: &ParentChange| (change.key.constraint.oid, change.key.child.oid);
+        match searches.iter_mut().find(|(known, _)| id(known) == id(change)) {
             Some((_, ranges)) => ranges.push(range),
             None => searches.push((change, vec![range])),
         }
@@ -59,5 +59,5 @@ pub(super) fn children<'a>(
         let reads = RangeReads { ranges, direction: Direction::Ascending, limit: None };
         keys.extend(prefetch::ranges(env, reads, entries_of)?);
     }
-    env.prefetch_rows(keys, true)
+    prefetch::whole_rows(env, keys)
 }

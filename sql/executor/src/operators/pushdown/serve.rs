@@ -17,6 +17,7 @@ use super::expression::Portable;
 use super::program::{Program, Source, Stage};
 use super::reducers::{Input, Place, Reducer};
 use super::session::HolderSession;
+use super::survey::Survey;
 use crate::context::internal;
 use crate::evaluate::{Caches, Scope, constant_sets, evaluate, is_true};
 use crate::inspect::{expression_type, mark_columns};
@@ -241,6 +242,9 @@ pub fn serve(
     bounds: PageBounds,
     is_late: &dyn Fn() -> bool,
 ) -> Result<Option<EvaluatedPage>, ReadError> {
+    if let Some(survey) = Survey::decode(pushdown) {
+        return survey.serve(pushdown, cursor, (bounds, is_late));
+    }
     let resolved = Program::decode(&pushdown.program).and_then(|mut program| {
         program.reduction.take_if(|_| !pushdown.reduces);
         Resolved::new(program)
@@ -252,32 +256,47 @@ pub fn serve(
     let (buffers, page) = Default::default();
     let mut builder =
         Builder { program: &program, scope, buffers, reducer, page, rows: 0, removed: 0 };
-    let skipped: HashSet<&[u8]> = pushdown.skipped.iter().map(|key| &key[..]).collect();
-    let is_wanted = |key: &[u8]| {
-        (bounds.slots == SlotSet::ALL || bounds.slots.contains(slot_of(key).unwrap_or(0)))
-            && (skipped.is_empty() || !skipped.contains(key))
-    };
-    let (mut last, mut examined, mut is_declined, mut more) = (None, 0, false, true);
-    while more && last.is_none() {
-        let mut ends = examined > 0 && is_late();
-        let visited = cursor.visit(STEP_ROWS, &mut |key, value| {
-            if last.is_none() {
-                examined += 1;
-                if is_wanted(key) {
-                    is_declined = builder.add(examined, key, value).is_none();
-                    is_declined |= session.was_consulted();
-                    ends |= is_declined || builder.is_full(&bounds) || is_late();
-                }
-                last = (ends || examined >= bounds.examined).then(|| Bytes::copy_from_slice(key));
-            }
-            Ok(())
-        })?;
-        more = visited.more;
-    }
+    let mut is_declined = false;
+    let last = read_page(pushdown, cursor, (bounds, is_late), |number, key, value| {
+        is_declined = builder.add(number, key, value).is_none() || session.was_consulted();
+        is_declined || builder.is_full(&bounds)
+    })?;
     let Builder { reducer, mut page, removed, .. } = builder;
     is_declined |= reducer.as_ref().is_some_and(|reducer| reducer.size_bytes() > REDUCED_BYTES_MAX);
     if is_declined || reducer.is_some_and(|reducer| reducer.finish(&mut page).is_none()) {
         return Ok(None);
     }
     Ok(Some(EvaluatedPage { rows: page.freeze(), last, removed }))
+}
+
+/// Passes the rows of a page to `add`, each with a number that grows, until it says that the page is
+/// full. Returns the last key examined, unless the range has ended.
+pub(super) fn read_page(
+    pushdown: &Pushdown,
+    cursor: &mut dyn ScanCursor,
+    (bounds, is_late): (PageBounds, &dyn Fn() -> bool),
+    mut add: impl FnMut(usize, &[u8], &[u8]) -> bool,
+) -> Result<Option<Bytes>, ReadError> {
+    let skipped: HashSet<&[u8]> = pushdown.skipped.iter().map(|key| &key[..]).collect();
+    let is_wanted = |key: &[u8]| {
+        (bounds.slots == SlotSet::ALL || bounds.slots.contains(slot_of(key).unwrap_or(0)))
+            && (skipped.is_empty() || !skipped.contains(key))
+    };
+    // `looked_at` also counts the rows that are newer than the snapshot.
+    let (mut last, mut examined, mut looked_at, mut more) = (None, 0, 0, true);
+    while more && last.is_none() {
+        let visited = cursor.visit(STEP_ROWS, &mut |key, value| {
+            if last.is_none() {
+                examined += 1;
+                let ends = is_wanted(key) && (add(examined, key, value) || is_late());
+                last = (ends || examined >= bounds.examined).then(|| Bytes::copy_from_slice(key));
+            }
+            Ok(())
+        })?;
+        (more, looked_at) = (visited.more, looked_at + visited.looked_at);
+        if more && last.is_none() && (looked_at >= bounds.examined || is_late()) {
+            last = cursor.last_examined().map(Bytes::copy_from_slice);
+        }
+    }
+    Ok(last)
 }

@@ -12,7 +12,7 @@ use crate::operators::aggregate::hash_of;
 use crate::operators::partial_aggregate::PartialGroup;
 
 /// No row begins with these bytes, and no index entry: a row key is shorter than 65,535 bytes.
-const MARKER: [u8; 2] = [0xFF; 2];
+pub(super) const MARKER: [u8; 2] = [0xFF; 2];
 
 pub fn is_summary(value: &[u8]) -> bool {
     value.starts_with(&MARKER)

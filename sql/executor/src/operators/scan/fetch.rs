@@ -8,6 +8,7 @@ use types::{SqlError, SqlResult, sqlstate};
 use super::decode::Decoder;
 use crate::batch::Batch;
 use crate::context::Context;
+use crate::lookahead;
 use crate::rows::{RowCodec, split_entry};
 
 /// The buffers of a [`BytePool`] double in size between these two.
@@ -61,6 +62,7 @@ pub(crate) fn read_points(
     }
     batch.reserve(count, scan.columns.len());
     let found = keys.iter().zip(&values).filter_map(|(key, value)| Some((key, value.as_ref()?)));
+    lookahead::scan_filter(scan, codec, found.clone(), context)?;
     Decoder::new(scan, codec, scan.filter.as_ref(), context).push_stored(found, batch, drop)
 }
 
@@ -77,6 +79,8 @@ pub(crate) fn read_entries(
         return read_rows(scan, codec, &row_keys(codec, entries.iter())?, context, batch);
     }
     batch.reserve(entries.len(), scan.columns.len());
+    let stored = entries.iter().map(|entry| (&entry.key, &entry.value));
+    lookahead::scan_filter(scan, codec, stored, context)?;
     let mut decoder = Decoder::new(scan, codec, scan.filter.as_ref(), context);
     for entry in entries {
         decoder.push_entry(&entry.key, &entry.value, batch)?;
@@ -94,8 +98,25 @@ pub(super) fn read_rows(
 ) -> SqlResult<usize> {
     batch.reserve(keys.len(), scan.columns.len());
     let values = fetch_rows(codec, keys, context)?;
+    lookahead::scan_filter(scan, codec, keys.iter().zip(&values), context)?;
     let mut decoder = Decoder::new(scan, codec, scan.filter.as_ref(), context);
     decoder.push_stored(keys.iter().zip(&values), batch, drop)
+}
+
+/// Appends rows whose large values are loaded. Returns their size.
+pub(super) fn push_rows(
+    scan: &Scan,
+    codec: &RowCodec,
+    rows: &[StoredRow],
+    context: &Context,
+    batch: &mut Batch,
+) -> SqlResult<usize> {
+    lookahead::scan_filter(scan, codec, rows.iter().map(|row| (&row.key, &row.value)), context)?;
+    let mut decoder = Decoder::new(scan, codec, scan.filter.as_ref(), context);
+    for row in rows {
+        decoder.push_row(&row.key, &row.value, batch)?;
+    }
+    Ok(rows.iter().map(|row| row.value.len()).sum())
 }
 
 /// The keys of the rows that index entries point to.

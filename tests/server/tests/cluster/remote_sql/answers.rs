@@ -26,6 +26,7 @@ const TABLES: &str = "
     from generate_series(0, 4) i;
     create table article (id int primary key, g int, body text);
     insert into article select i * 4096, i % 3, repeat(i::text, i % 2 * 9000 + 1) from generate_series(1, 24) i;
+    create sequence q; create table s (id int primary key default nextval('q'), n int unique);
     create role tenant; grant select on t to tenant;
     alter table t enable row level security;
     create policy own on t using (g = current_setting('app.g')::int);
@@ -59,6 +60,16 @@ const QUERIES: &[&str] = &[
     "select id from t order by 100 / (id - 51200) limit 1",
     "select sum(100 / g) filter (where g <> 0) from t",
     "select sum(n) from big",
+    "select id, (select max(price) from t b where b.k = a.g), (select word from t b where b.id = a.id * 2) from t a",
+    "select a.id, x.* from t a, lateral (select id from t b where b.k >= a.k order by k, id limit 3) x",
+    "select id from t a where g = 1 or exists (select from t b where b.k = a.id / 1024 and b.g > a.g)",
+    "select a.id, x.* from t a, lateral (select 100 / (b.id - 51200) from t b where b.id = a.id offset 0) x",
+    "select (select 100 / (b.id - 51200) from t b where b.id = a.id) from t a order by id limit 20",
+    "select setval('q', 1);
+     insert into s (n) select id from t where k < 3 returning *, currval('q');
+     insert into s (n) select nextval('q') from t where k < 3 returning *;
+     merge into s using t on n = t.id when not matched and g > 1 then insert (n) values (t.id);
+     select * from s order by id",
 ];
 
 /// What a transaction does before the queries.

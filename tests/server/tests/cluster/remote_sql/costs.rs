@@ -14,7 +14,18 @@ const TABLES: &str = "
     create table t (id int primary key, k int, g int, n int, u text unique, price numeric, pad text);
     create table c (id int primary key, t int references t on delete cascade);
     create table d (id int primary key, t int references t deferrable initially deferred);
-    create index on t (k); create index on c (t); create index on d (t)";
+    create index on t (k); create index on c (t); create index on d (t);
+    create table s (id serial primary key, token uuid unique default gen_random_uuid(), email text,
+                    nick text unique deferrable, code text generated always as (upper(email)) stored unique,
+                    body text);
+    create unique index on s (lower(email)) where body is null;
+    insert into s (id, email, nick) select -i, 'e' || i, 'n' || i from generate_series(1, 60) i;
+    insert into s (id, email, body) select i * -1024, 'b' || i, repeat('x', 9000) from generate_series(1, 30) i;
+    create table p (id int primary key) partition by hash (id);
+    create table p0 partition of p for values with (modulus 2, remainder 0);
+    create table p1 partition of p for values with (modulus 2, remainder 1);
+    create table e (id int primary key, c int references c on delete cascade, p int references p);
+    create index on e (c)";
 
 /// Each statement with the most round trips and kilobytes that it may take. Sending the rows of the
 /// larger table would take 1,400 kB.
@@ -38,7 +49,36 @@ const STATEMENTS: &[(&str, u32, u32)] = &[
         35,
     ),
     ("update t set u = u || 'x' where id <= 51200", 2, 20),
-    ("delete from t where id <= 51200", 5, 25),
+    ("delete from t where id <= 51200", 7, 25),
+    ("insert into s (email, nick) select 'x' || i, 'y' || i from generate_series(1, 100) i", 2, 2),
+    ("update s set email = email || 'x', nick = nick || 'x' where id between -60 and -1", 10, 15),
+    (
+        "insert into s (email) select 'B' || i from generate_series(1, 30) i on conflict (code) do update set nick = null",
+        5,
+        300,
+    ),
+    (
+        "merge into s using generate_series(41, 140) i on id = -i when matched then update set email = 'm' || i
+         when not matched then insert (email) values ('m' || i)",
+        10,
+        300,
+    ),
+    (
+        "insert into p select generate_series(1, 100); insert into e select i, null, i from generate_series(1, 100) i",
+        4,
+        2,
+    ),
+    ("select id from t order by id limit 50 for update skip locked", 3, 25),
+    ("select (select count(*) from c where c.t = t.id) from t where id <= 51200", 2, 10),
+    ("select sum((select b.n from t b where b.u = 'u' || t.k)) from t where id <= 51200", 5, 15),
+    ("select id from t where id <= 51200 and (n = 7 or exists (select from c where c.t = t.id and c.id > t.n))", 4, 15),
+    (
+        "select * from t, lateral (select array_agg((select b.n from t b where b.id = c.id * 1024)) from c where c.t = t.id) x,
+             lateral (select id from t b where b.k > t.k order by k limit 2) y where t.id <= 51200",
+        7,
+        70,
+    ),
+    ("select pg_relation_size('t'), tuple_count from pgstattuple('t')", 4, 200),
     ("select id from t where u like '%u123' or n + 1 = 0", 1, 1),
     ("select * from t limit 10", 1, 10),
     ("select * from t where n % 7 = 3 limit 10", 1, 10),
@@ -104,7 +144,7 @@ async fn excesses(cluster: &Cluster, node: &Server) -> Vec<String> {
 async fn round_trips_and_bytes_do_not_grow_with_the_table() {
     let cluster = Cluster::start(&Options::default());
     let client = connect(cluster.full()).await;
-    run(&client, TABLES).await;
+    run(&client, &format!("create extension pgstattuple; {TABLES}")).await;
     for (first, last) in [(1, 500), (501, 5_000)] {
         load(&client, first, last).await;
         for node in cluster.remote() {
@@ -120,6 +160,16 @@ async fn round_trips_and_bytes_do_not_grow_with_the_table() {
             rows(&client, "explain analyze select sum(n) from t where g = 1").await.join("\n");
         assert!(plan.contains("rows=1000 loops=1"), "{plan}");
         assert!(plan.contains("Rows Removed by Filter: 4000"), "{plan}");
+        let counted = "select tuple_count, tuple_len from pgstattuple('t')";
+        assert_eq!(
+            rows(&client, counted).await,
+            rows(&connect(cluster.full()).await, counted).await
+        );
+        run(&client, "begin; delete from c where id <= 10; analyze c").await;
+        let analyzed =
+            rows(&client, "select reltuples from pg_class where oid = 'c'::regclass").await;
+        assert_eq!(analyzed, ["4990"]);
+        run(&client, "rollback").await;
         // No row passes, and all of them would take minutes.
         let slow = "select id from t where md5(repeat(pad, 20000 + g)) = ''";
         assert_eq!(

@@ -2,6 +2,7 @@
 
 mod answers;
 mod costs;
+mod outages;
 
 use tests::server::metric;
 use tests::{Options, Server, forming};
