@@ -215,21 +215,21 @@ impl Digits {
         if self.is_zero() || other.is_zero() {
             return Digits::zero(scale);
         }
-        let mut sums = vec![0u64; self.groups.len() + other.groups.len()];
+        let mut sums = SmallVec::<[u64; 32]>::from_elem(0, self.groups.len() + other.groups.len());
         for (left_index, &left) in self.groups.iter().enumerate() {
             limits::check();
             let left = u64::from(left);
-            for (right_index, &right) in other.groups.iter().enumerate() {
+            for (sum, &right) in sums[left_index + 1..].iter_mut().zip(&other.groups) {
                 // This cannot overflow 64 bits: each element of `sums` receives at most 2^31
                 // products, each below 10^8.
-                sums[left_index + right_index + 1] += left * u64::from(right);
+                *sum += left * u64::from(right);
             }
         }
         let mut groups = GroupVec::from_elem(0, sums.len());
         let mut carry = 0;
-        for index in (0..sums.len()).rev() {
-            let sum = sums[index] + carry;
-            groups[index] = (sum % u64::from(GROUP_BASE)) as u16;
+        for (group, sum) in groups.iter_mut().zip(&sums).rev() {
+            let sum = sum + carry;
+            *group = (sum % u64::from(GROUP_BASE)) as u16;
             carry = sum / u64::from(GROUP_BASE);
         }
         let mut product = Digits {
@@ -329,77 +329,100 @@ impl Digits {
     }
 }
 
-/// Long division of integers in groups (Knuth, The Art of Computer Programming 2, 4.3.1, algorithm
-/// D).
-fn divide_groups(dividend: &[u16], divisor: &[u16]) -> GroupVec {
-    let base = u64::from(GROUP_BASE);
-    if divisor.len() == 1 {
-        let by = u32::from(divisor[0]);
-        let mut rest = 0;
-        return dividend
-            .iter()
-            .map(|&group| {
-                let current = rest * GROUP_BASE + u32::from(group);
-                rest = current % by;
-                (current / by) as u16
-            })
-            .collect();
+/// Division works on pairs of groups, which quarters the number of its steps.
+const PAIR_BASE: u64 = GROUP_BASE as u64 * GROUP_BASE as u64;
+type PairVec = SmallVec<[u64; 24]>;
+
+/// The integer `groups` times `factor` as pairs of groups, with one more pair in front.
+fn scaled_pairs(groups: &[u16], factor: u64) -> PairVec {
+    let mut pairs = PairVec::from_elem(0, groups.len().div_ceil(2) + 1);
+    let mut carry = 0;
+    for (pair, groups) in pairs.iter_mut().rev().zip(groups.rchunks(2)) {
+        let product = pair_value(groups) * factor + carry;
+        (*pair, carry) = (product % PAIR_BASE, product / PAIR_BASE);
     }
+    pairs[0] = carry;
+    pairs
+}
+
+fn pair_value(groups: &[u16]) -> u64 {
+    groups.iter().fold(0, |value, &group| value * u64::from(GROUP_BASE) + u64::from(group))
+}
+
+/// Long division of integers in groups (Knuth, The Art of Computer Programming 2, 4.3.1, algorithm
+/// D). The first group of `divisor` is not zero. The quotient may begin with zeros.
+fn divide_groups(dividend: &[u16], divisor: &[u16]) -> GroupVec {
     if dividend.len() < divisor.len() {
         return GroupVec::from_elem(0, 1);
     }
-    let factor = base / (u64::from(divisor[0]) + 1);
-    let scaled = |groups: &[u16]| -> Vec<u64> {
-        let mut result = vec![0; groups.len() + 1];
-        let mut carry = 0;
-        for (index, &group) in groups.iter().enumerate().rev() {
-            let product = u64::from(group) * factor + carry;
-            result[index + 1] = product % base;
-            carry = product / base;
-        }
-        result[0] = carry;
-        result
-    };
-    let mut rest = scaled(dividend);
-    let divisor = &scaled(divisor)[1..];
-    let length = divisor.len();
-    let mut quotient = GroupVec::from_elem(0, dividend.len() - length + 1);
-    for position in 0..quotient.len() {
+    let factor = PAIR_BASE / (pair_value(&divisor[..2 - divisor.len() % 2]) + 1);
+    let (mut rest, divisor) = (scaled_pairs(dividend, factor), scaled_pairs(divisor, factor));
+    let (rest, divisor) = (&mut rest[..], &divisor[1..]);
+    let mut quotient = GroupVec::from_elem(0, 2 * (rest.len() - divisor.len()));
+    for (position, groups) in quotient.chunks_exact_mut(2).enumerate() {
         limits::check();
-        let top = rest[position] * base + rest[position + 1];
-        let mut guess = top / divisor[0];
-        let mut left = top % divisor[0];
-        while guess >= base || guess * divisor[1] > left * base + rest[position + 2] {
-            guess -= 1;
-            left += divisor[0];
-            if left >= base {
-                break;
-            }
-        }
-        if guess == 0 {
-            continue;
-        }
-        let mut borrow = 0i64;
-        for index in (0..length).rev() {
-            let value =
-                rest[position + index + 1] as i64 - (guess * divisor[index]) as i64 - borrow;
-            let digit = value.rem_euclid(base as i64);
-            borrow = (digit - value) / base as i64;
-            rest[position + index + 1] = digit as u64;
-        }
-        let value = rest[position] as i64 - borrow;
-        if value < 0 {
-            // The guess was one too high: add the divisor back.
-            guess -= 1;
-            let mut carry = 0;
-            for index in (0..length).rev() {
-                let sum = rest[position + index + 1] + divisor[index] + carry;
-                rest[position + index + 1] = sum % base;
-                carry = sum / base;
-            }
-        }
-        rest[position] = 0;
-        quotient[position] = guess as u16;
+        let pair = divide_once(&mut rest[position..=position + divisor.len()], divisor);
+        groups[0] = (pair / u64::from(GROUP_BASE)) as u16;
+        groups[1] = (pair % u64::from(GROUP_BASE)) as u16;
     }
     quotient
+}
+
+/// Returns one pair of the quotient, and leaves the remainder in all but the first pair of `rest`.
+/// `rest` is one pair longer than `divisor`, whose first pair is at least half of the base.
+fn divide_once(rest: &mut [u64], divisor: &[u64]) -> u64 {
+    let top = rest[0] * PAIR_BASE + rest[1];
+    let (mut guess, mut left) = (top / divisor[0], top % divisor[0]);
+    if divisor.len() == 1 {
+        rest[1] = left;
+        return guess;
+    }
+    while left < PAIR_BASE
+        && (guess >= PAIR_BASE || guess * divisor[1] > left * PAIR_BASE + rest[2])
+    {
+        (guess, left) = (guess - 1, left + divisor[0]);
+    }
+    let mut borrow = 0;
+    for (pair, by) in rest[1..].iter_mut().zip(divisor).rev() {
+        let product = guess * by + borrow;
+        let (low, is_short) = (product % PAIR_BASE, *pair < product % PAIR_BASE);
+        *pair = *pair + u64::from(is_short) * PAIR_BASE - low;
+        borrow = product / PAIR_BASE + u64::from(is_short);
+    }
+    if rest[0] < borrow {
+        // The guess was one too high: add the divisor back.
+        guess -= 1;
+        let mut carry = 0;
+        for (pair, by) in rest[1..].iter_mut().zip(divisor).rev() {
+            let sum = *pair + by + carry;
+            (*pair, carry) = (sum % PAIR_BASE, sum / PAIR_BASE);
+        }
+    }
+    guess
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn truncated_quotient_leaves_a_remainder_below_the_divisor() {
+        // Such groups reach the corrections of the guess, which random ones almost never do.
+        const GROUPS: [u16; 6] = [0, 1, 4_999, 5_000, 9_998, 9_999];
+        let mut state = 1u64;
+        let mut number = |length: usize| {
+            let mut group = || {
+                state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+                GROUPS[(state >> 33) as usize % GROUPS.len()]
+            };
+            let mut groups: GroupVec = (0..length).map(|_| group()).collect();
+            groups[0] = groups[0].max(1);
+            Digits { negative: false, weight: length as i32 - 1, scale: 0, groups }
+        };
+        for round in 0..50_000 {
+            let (dividend, divisor) = (number(1 + round % 13), number(1 + round % 7));
+            let rest = dividend.sub(&dividend.div_truncated(&divisor, 0).mul(&divisor, 0));
+            assert!(!rest.negative && rest.compare(&divisor).is_lt(), "{dividend:?} / {divisor:?}");
+        }
+    }
 }

@@ -142,17 +142,11 @@ pub(super) fn square_root(value: &Digits, scale: i32) -> Digits {
     // Write `value` as `mantissa` · 10000^`even`, where `even` is an even number. The
     // floating-point square root of `mantissa` gives an estimate with about 15 correct digits.
     let even = value.weight & !1;
-    let mut mantissa = 0.0;
-    for offset in 0..5 {
-        let place = f64::from(value.weight - even - offset);
-        let group = f64::from(value.group_at(value.weight - offset));
-        mantissa += group * 10_000_f64.powf(place);
-    }
-    let text = format!("{:.15}", mantissa.sqrt());
-    let mut root = Numeric::parse(&text)
-        .ok()
-        .and_then(|estimate| estimate.digits())
-        .unwrap_or_else(|| Digits::from_mantissa(1, 0));
+    let leading = (0..5).rfold(0.0, |lower, offset| {
+        lower / 10_000.0 + f64::from(value.group_at(value.weight - offset))
+    });
+    let mantissa = if value.weight == even { leading } else { leading * 10_000.0 };
+    let mut root = Digits::from_mantissa((mantissa.sqrt() * 1e16) as i128, 16);
     root.weight += even / 2;
     // Each iteration of Newton's method doubles the number of correct digits, so 64 iterations are
     // enough for any scale.
@@ -160,9 +154,11 @@ pub(super) fn square_root(value: &Digits, scale: i32) -> Digits {
         let next = root.add(&value.div_truncated(&root, working)).mul(&half, working);
         let difference = next.sub(&root);
         root = next;
-        // Truncation can make the last digits oscillate forever, so a small enough difference
-        // counts as convergence.
-        if difference.is_zero() || difference.leading_exponent() < 3 - working {
+        // The error is about `difference² / root`. Truncation can make the last digits oscillate
+        // forever, so a small enough difference counts as convergence too.
+        let changed = difference.leading_exponent();
+        let error = changed.min(2 * (changed + 1) - root.leading_exponent());
+        if difference.is_zero() || error < 3 - working {
             break;
         }
     }

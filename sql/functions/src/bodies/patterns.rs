@@ -24,6 +24,17 @@ fn step(value: &[u8], by_characters: bool) -> usize {
     1 + continuation
 }
 
+/// The first position in `value` that has the literal bytes with which `pattern` begins.
+fn find_start(value: &[u8], pattern: &[u8]) -> Option<usize> {
+    const SEARCHED_BYTES: usize = 32;
+    let literal = pattern.iter().take(SEARCHED_BYTES).take_while(|byte| !b"%_\\".contains(byte));
+    match &pattern[..literal.count()] {
+        [] => Some(0),
+        [byte] => memchr::memchr(*byte, value),
+        bytes => memchr::memmem::find(value, bytes),
+    }
+}
+
 /// Whether `value` matches the LIKE `pattern`. On a mismatch, the most recent `%` takes one more
 /// character and matching resumes there. An earlier `%` never needs a retry, so the time is bounded
 /// by the product of the two lengths.
@@ -73,6 +84,10 @@ pub(crate) fn like(value: &[u8], pattern: &[u8], by_characters: bool) -> SqlResu
         match retry {
             Some((from, resume)) if from < value.len() => {
                 at = from + step(&value[from..], by_characters);
+                let Some(skipped) = find_start(&value[at..], &pattern[resume..]) else {
+                    return Ok(false);
+                };
+                at += skipped;
                 retry = Some((at, resume));
                 wanted = resume;
             }
