@@ -1,6 +1,7 @@
 //! Starts planned statements, and fetches their rows in batches.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use syntax::ast::Statement;
@@ -139,6 +140,9 @@ pub async fn run_blocking<T: Send + 'static>(
     }
 }
 
+/// How long a worker thread goes on computing rows for a batch that is not full.
+const GATHERING: Duration = Duration::from_millis(10);
+
 /// Fetches the next batch of at most `limit` rows. `sent` is the number of rows fetched before.
 pub async fn next_batch(
     session: &mut Session,
@@ -147,7 +151,7 @@ pub async fn next_batch(
     sent: u64,
 ) -> SqlResult<(Box<Running>, Step)> {
     if running.source.is_inline() {
-        let step = guarded(|| running.source.step(limit, sent))?;
+        let step = guarded(|| running.source.step(limit, sent, Duration::ZERO))?;
         return Ok((running, step));
     }
     if has_outdated_functions(session, &running.environment) {
@@ -158,7 +162,7 @@ pub async fn next_batch(
     let (running, step) = Box::pin(run_blocking(session, move || {
         #[cfg(debug_assertions)]
         crate::fault_injection::reach(&text, "step");
-        let step = running.source.step(limit, sent)?;
+        let step = running.source.step(limit, sent, GATHERING)?;
         Ok((running, step))
     }))
     .await?;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use executor::memory::row_bytes;
 use executor::{Batch, Execution};
@@ -328,22 +328,30 @@ impl Source {
 
     /// Fetches up to `limit` rows; `limit` must be positive. `sent` is the number of rows already
     /// sent, for the command tag. This method must not be called again after it has returned the
-    /// tag.
-    pub fn step(&mut self, limit: usize, sent: u64) -> SqlResult<Step> {
+    /// tag. A short batch is filled up for at most the time `gathering`.
+    pub fn step(&mut self, limit: usize, sent: u64, gathering: Duration) -> SqlResult<Step> {
         match self {
             Source::Plan { execution, kind, placement } => {
                 let (execution, began) = (execution.get_mut(), Instant::now());
-                let batch = execution.fetch(limit);
-                placement.record_batch(began.elapsed(), matches!(batch, Ok(None)));
-                if let Some(rows) = batch? {
+                let mut batch = execution.fetch(limit);
+                let is_last = match &mut batch {
+                    Ok(Some(rows)) => {
+                        !gathering.is_zero()
+                            && execution.gather(rows, limit, || began.elapsed() < gathering)
+                    }
+                    ended => ended.is_ok(),
+                };
+                placement.record_batch(began.elapsed(), is_last);
+                let rows = batch?.unwrap_or_default();
+                if !is_last {
                     return Ok(Step { rows, tag: None });
                 }
                 execution.finish()?;
-                let rows = match kind {
-                    StatementKind::Select => sent,
+                let count = match kind {
+                    StatementKind::Select => sent + rows.len() as u64,
                     _ => execution.affected_rows(),
                 };
-                Ok(Step { rows: Batch::new(), tag: Some(prepared::tag(*kind, rows)) })
+                Ok(Step { rows, tag: Some(prepared::tag(*kind, count)) })
             }
             Source::Rows { rows, tag, counts } => {
                 if rows.len() >= limit {

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use planner::plan::{Operator, Plan, Statement, StatementKind};
-use types::{Datum, Row, SqlResult};
+use types::{Datum, Row, SqlError, SqlResult};
 
 use crate::batch::{Batch, BatchReader};
 use crate::context::{Context, NodeActuals};
@@ -17,12 +17,17 @@ use crate::modify::foreign_keys::run_events;
 use crate::node::{BATCH_ROWS, Node};
 use crate::spill::{BufferCursor, RowBuffer};
 
+/// [`Execution::gather`] adds no further batch to rows of this size.
+const GATHERED_BYTES: usize = 256 << 10;
+
 /// A statement being executed.
 pub struct Execution {
     context: Context,
     statement: Arc<Statement>,
     source: Source,
     pending: BatchReader,
+    /// An error that followed the rows that [`Execution::gather`] has returned.
+    error: Option<SqlError>,
     has_begun: bool,
     finished: bool,
     /// The version of the settings when the last rows were computed.
@@ -78,6 +83,7 @@ impl Execution {
             statement,
             source,
             pending: BatchReader::default(),
+            error: None,
             has_begun: false,
             finished: false,
         })
@@ -100,6 +106,9 @@ impl Execution {
 
     /// Up to `max_rows` rows (at least one), in the statement's order; `None` at the end.
     pub fn fetch(&mut self, max_rows: usize) -> SqlResult<Option<Batch>> {
+        if let Some(error) = self.error.take() {
+            return Err(error);
+        }
         let max_rows = max_rows.max(1);
         if let (false, Source::Live(node)) = (self.has_begun, &mut self.source)
             && max_rows < BATCH_ROWS.get()
@@ -118,6 +127,37 @@ impl Execution {
             }
         }
         Ok(self.pending.next_batch(max_rows))
+    }
+
+    /// Adds further rows to the fetched `rows`, up to `max_rows` and while `has_time` holds. Many
+    /// operators return one row at a time, which is costly for a caller that changes threads for
+    /// each batch. Returns whether the statement has no more rows. An error is left to the next fetch.
+    pub fn gather(
+        &mut self,
+        rows: &mut Batch,
+        max_rows: usize,
+        has_time: impl Fn() -> bool,
+    ) -> bool {
+        if rows.len() >= max_rows {
+            return false;
+        }
+        let mut bytes = rows.size_bytes();
+        while rows.len() < max_rows && bytes < GATHERED_BYTES && has_time() {
+            let missing = max_rows - rows.len();
+            match self.fetch(missing) {
+                Ok(Some(more)) => {
+                    bytes += more.size_bytes();
+                    rows.reserve(missing, more.width());
+                    more.into_iter().move_into(rows, max_rows);
+                }
+                Ok(None) => return true,
+                Err(error) => {
+                    self.error = Some(error);
+                    break;
+                }
+            }
+        }
+        false
     }
 
     fn pull(&mut self) -> SqlResult<Option<Batch>> {

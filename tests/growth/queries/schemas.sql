@@ -235,3 +235,7 @@ SELECT id, u.name, p.title FROM users u FULL JOIN posts p USING (id) WHERE id = 
 SELECT id, u.name, p.title, c.body FROM users u FULL JOIN posts p USING (id) FULL JOIN comments c USING (id) WHERE id = $(int8:42);
 -- condition outside a locking subquery
 SELECT * FROM (SELECT id, name FROM users FOR UPDATE) u WHERE id = $(int8:42);
+-- correlated subquery for all rows [grows]
+SELECT id, (SELECT name FROM users u WHERE u.id = p.author_id) FROM posts p;
+-- window over many small partitions [grows]
+SELECT id, count(*) OVER (PARTITION BY id / 2) FROM posts;

@@ -215,6 +215,22 @@ fn set_returning_functions_in_select_list_advance_together() {
 }
 
 #[test]
+fn gathering_fills_a_batch_while_there_is_time_and_reports_the_end() {
+    let statement = statement(series_plan(1, 30), StatementKind::Select);
+    let mut execution = Execution::start(statement, Vec::new(), small()).expect("valid");
+    let mut rows = execution.fetch(1).expect("valid").expect("a row");
+    let mut gather = |most, has_time| (execution.gather(&mut rows, most, || has_time), rows.len());
+    assert_eq!(gather(20, false), (false, 1));
+    assert_eq!(gather(20, true), (false, 20));
+    assert_eq!(gather(40, true), (true, 30));
+    assert!(
+        rows.iter()
+            .zip(1..)
+            .all(|(row, number)| matches!(row[0], Datum::Int4(own) if own == number))
+    );
+}
+
+#[test]
 fn suspended_query_execution_resumes_at_next_batch() {
     fn assert_send<T: Send>(_: &T) {}
     let env: Arc<dyn Environment> = small() as Arc<dyn Environment>;
