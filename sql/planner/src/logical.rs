@@ -51,6 +51,8 @@ pub struct ColumnFacts {
     /// Whether the column is declared NOT NULL. Use this only for estimates: an outer join or a
     /// grouping set can still make the column NULL.
     pub is_declared_not_null: bool,
+    /// The first condition on this column that was tried on the values of its statistics.
+    pub sampled: std::sync::OnceLock<Box<crate::optimize::selectivity::Sampled>>,
 }
 
 /// The state that all nodes of one statement share: columns, subqueries, WITH queries and
@@ -108,6 +110,7 @@ impl Columns {
     pub fn add(&mut self, name: &str, ty: SqlType) -> ColumnId {
         limits::check();
         self.facts.push(ColumnFacts {
+            sampled: Default::default(),
             name: name.to_owned(),
             ty: ty.collated(ty.collation.of_column()),
             table: 0,
@@ -125,6 +128,7 @@ impl Columns {
         self.facts.reserve(relation.columns.len() + SYSTEM_COLUMNS.len());
         for column in &relation.columns {
             self.facts.push(ColumnFacts {
+                sampled: Default::default(),
                 name: column.name.clone(),
                 ty: column_type(column),
                 table: relation.oid,
@@ -134,6 +138,7 @@ impl Columns {
         }
         for (name, ty, _) in SYSTEM_COLUMNS {
             self.facts.push(ColumnFacts {
+                sampled: Default::default(),
                 name: name.to_owned(),
                 ty: SqlType::new(ty),
                 table: relation.oid,

@@ -537,9 +537,9 @@ pub enum HashJoinMode {
     RightSemi,
     /// As `RightSemi`, but yields the unmatched right rows.
     RightAnti,
-    /// The join is part of a plan that runs repeatedly, and its right side is the same in each run.
-    /// The right side is read once for the whole statement. The kind is `Inner`, `Left`, `Semi` or
-    /// `Anti`, there may be no keys, and the rows keep the order of both sides.
+    /// The right side is the same in each run of the join, and is read once for the whole
+    /// statement. The kind is `Inner`, `Left`, `Semi` or `Anti`, there may be no keys, and the rows
+    /// keep the order of both sides.
     KeepsTable {
         /// If the left side is one row without columns, a plan that gives the join's rows without a
         /// hash table. The first few runs use it.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use catalog::triggers::{BEFORE, INSTEAD, ROW};
 use catalog::{Catalog, Relation, RelationKind, Routine, bound};
 use executor::modify::triggers::{Event, Firing};
+use planner::optimize::system_catalogs::ROWS_OPTION;
 use procedures::{Argument, Binding, Expression, Fields, Interpreter, RowLimit, Signature};
 use syntax::ast;
 use types::{Array, Datum, Oid, Row, SqlError, SqlResult, SqlType, oid, sqlstate};
@@ -32,8 +33,16 @@ pub struct TransitionTable {
     pub rows: Arc<Vec<Row>>,
 }
 
-fn transition(name: &str, relation: &Relation, oid: Oid) -> Relation {
+/// The definition of a transition table with `rows` rows. It has one of three row estimates, so a
+/// statement is planned again only if the size changes greatly.
+fn transition(name: &str, relation: &Relation, oid: Oid, rows: usize) -> Relation {
     let mut table = relation.clone();
+    let estimate = match rows {
+        0..=32 => "1",
+        33..=2_000 => "250",
+        _ => "20000",
+    };
+    table.options = vec![(ROWS_OPTION.to_owned(), estimate.to_owned())];
     table.oid = oid;
     table.kind = RelationKind::Virtual;
     name.clone_into(&mut table.name);
@@ -370,7 +379,7 @@ fn activate_function(
         (&trigger.new_table, &firing.new_rows, FIRST_TRANSITION - 1),
     ] {
         if let Some(name) = name {
-            let relation = compiled.transition_table(transition(name, relation, oid));
+            let relation = compiled.transition_table(transition(name, relation, oid, rows.len()));
             transitions.push(TransitionTable { relation, rows: Arc::clone(rows) });
         }
     }

@@ -108,11 +108,7 @@ impl Assumptions {
         let Some(table) = &mut operation.partitions else { return Ok(()) };
         let types = planner.catalog.types();
         let pruning = Pruning::new(types, &table.levels, table.paths.clone(), &table.conditions);
-        let mut kept = kept_partitions(&pruning, planner.parameters)?;
-        // The estimates for joins expect at least one input.
-        if !kept.contains(&true) {
-            kept.iter_mut().take(1).for_each(|first| *first = true);
-        }
+        let kept = kept_partitions(&pruning, planner.parameters)?;
         let (mut inputs, mut paths) = (kept.iter(), kept.iter());
         operation.inputs.retain(|_| inputs.next() != Some(&false));
         table.paths.retain(|_| paths.next() != Some(&false));
@@ -204,14 +200,20 @@ fn first_column(term: &Expr) -> Option<ColumnId> {
     first
 }
 
+/// The partitions that a plan for `values` reads. That is the first one if none can have a matching
+/// row, because the estimates for joins expect an input.
 fn kept_partitions(pruning: &Pruning, values: &[Datum]) -> SqlResult<Vec<bool>> {
-    pruning.kept(&|value| {
+    let mut kept = pruning.kept(&|value| {
         Ok(match value {
             Expr::Constant { value, .. } => Some(value.clone()),
             Expr::Parameter { number, ty } if is_typed(*ty) => values.get(*number).cloned(),
             _ => None,
         })
-    })
+    })?;
+    if !kept.contains(&true) {
+        kept.iter_mut().take(1).for_each(|first| *first = true);
+    }
+    Ok(kept)
 }
 
 fn selectivity(

@@ -52,6 +52,8 @@ struct Pair {
     /// `left_goal` left rows. This is the case if the parent node wants its first rows in that
     /// order.
     keeps_order: bool,
+    /// Whether `keeps_order` holds, and the right side is the same throughout the statement.
+    may_hash_in_order: bool,
 }
 
 /// An index access path for the right table of a join, and the join conditions that it does not
@@ -104,11 +106,12 @@ pub(super) fn plan_pair(planner: &mut Planner<'_>, join: Join, need: &Need) -> S
         Inner { right, parameters: Vec::new(), is_memoized: false }
     };
     let rows = pair.rows(planner, &inner.right);
-    if pair.keeps_table(planner, &inner.right) {
+    if pair.keeps_table(planner, &inner.right) || pair.hashes_in_order(planner, &inner.right, rows)
+    {
         return pair.kept_join(planner, inner.right, rows);
     }
     let settings = planner.settings;
-    if !pair.keys.is_empty() && !pair.loops_sooner(planner, &inner.right, rows) {
+    if !pair.keys.is_empty() && !pair.is_sooner_in_order(planner, &inner.right, rows, f64::MAX) {
         let right = inner.right;
         return match settings.hash_join || !settings.merge_join || !sortable(pair.kind) {
             true => pair.hash_join(planner, right, rows),
@@ -194,6 +197,10 @@ impl Pair {
             *goal < left.plan.estimate.rows && planner.presorted(&left, &left_need.order).streams()
         });
         let keeps_order = left_goal.is_some() && !need.order.is_empty();
+        let may_hash_in_order = keeps_order
+            && !is_left_invariant
+            && planner.settings.hash_join
+            && planner.is_invariant_tree(&mut right);
         let pair = Pair {
             kind,
             left,
@@ -206,6 +213,7 @@ impl Pair {
             is_right_invariant: is_right_invariant && !is_left_invariant,
             left_goal,
             keeps_order,
+            may_hash_in_order,
         };
         Ok((pair, right, search))
     }
@@ -297,13 +305,33 @@ impl Pair {
         self.left_goal.unwrap_or(self.left.plan.estimate.rows).max(1.0)
     }
 
+    /// Whether the conditions allow a hash table that is filled only as far as searches need.
+    fn allows_kept_table(&self) -> bool {
+        let has_subquery = |(a, b): &(Expr, Expr)| walk::has_subplan(a) || walk::has_subplan(b);
+        !self.keys.iter().any(has_subquery) && !self.residual.iter().any(walk::has_effects)
+    }
+
+    /// Whether the join should keep its hash table, because such a join keeps the left order. Unlike
+    /// a nested loop, it stays linear if far more left rows are needed than estimated.
+    fn hashes_in_order(&self, planner: &Planner<'_>, right: &Physical, rows: f64) -> bool {
+        self.may_hash_in_order
+            && !self.keys.is_empty()
+            && self
+                .keys
+                .iter()
+                .all(|key| planner.is_invariant(&key.1, &|id| right.layout.contains(&id)))
+            && index_joinable(self.kind)
+            && right.plan.estimate.rows >= kept_joins::HASHED_FROM_ROWS.get() as f64
+            && self.allows_kept_table()
+            && self.is_sooner_in_order(planner, right, rows, 2.0 * planner.settings.cpu_row)
+    }
+
     /// Whether the join should keep the hash table of its invariant side for all its runs.
     fn keeps_table(&self, planner: &Planner<'_>, right: &Physical) -> bool {
-        let has_subquery = |(a, b): &(Expr, Expr)| walk::has_subplan(a) || walk::has_subplan(b);
         let is_own = |side: &Physical, key: &Expr| {
             planner.is_invariant(key, &|id| side.layout.contains(&id))
         };
-        if self.keys.iter().any(has_subquery) || self.residual.iter().any(walk::has_effects) {
+        if !self.allows_kept_table() {
             return false;
         }
         if self.is_right_invariant {
@@ -376,14 +404,19 @@ impl Pair {
         }
     }
 
-    /// Whether a nested loop is cheaper than a hash join, given that the parent plan node wants
-    /// only the first rows in the order of the join's left side. A hash join loses that order if it
-    /// spills. A plan with a hash join would therefore have to read the whole left side and sort
-    /// the result.
-    fn loops_sooner(&self, planner: &Planner<'_>, right: &Physical, rows: f64) -> bool {
+    /// Whether a join that keeps the left order is cheaper than a plain hash join, given that the
+    /// parent wants only the first rows in that order. A plain hash join loses the order if it
+    /// spills, so its whole result would be sorted. A right row costs at most `row_cost`.
+    fn is_sooner_in_order(
+        &self,
+        planner: &Planner<'_>,
+        right: &Physical,
+        rows: f64,
+        row_cost: f64,
+    ) -> bool {
         let (settings, left) = (&planner.settings, self.left.plan.estimate);
         self.left_goal.filter(|_| self.keeps_order && settings.nested_loop).is_some_and(|goal| {
-            goal.max(1.0) * right.plan.estimate.rows * PAIR_COST
+            right.plan.estimate.rows * row_cost.min(goal.max(1.0) * PAIR_COST)
                 < left.total_cost * (1.0 - goal / left.rows) + settings.sort_cost(rows)
         })
     }

@@ -13,6 +13,9 @@ use crate::logical::{ColumnId, Join, Logical};
 use crate::plan::JoinKind;
 use crate::walk;
 
+/// A left join is moved above inner joins only if they multiply its rows by at most this factor.
+const POSTPONED_GROWTH_MAX: f64 = 1.5;
+
 pub fn plan_join(planner: &mut Planner<'_>, mut join: Join, need: &Need) -> SqlResult<Physical> {
     if planner.settings.is_reference {
         return plan_pair(planner, join, need);
@@ -35,6 +38,13 @@ pub fn plan_join(planner: &mut Planner<'_>, mut join: Join, need: &Need) -> SqlR
         if !wanted.is_empty() {
             return planner.plan(cluster.rebuild().projected(wanted), &need);
         }
+    }
+    let postponed = cluster.take_left_joins(planner);
+    if !postponed.is_empty() {
+        let joined = postponed.into_iter().rfold(cluster.rebuild(), |left, (right, on)| {
+            Logical::Join(Box::new(Join { kind: JoinKind::Left, left, right, on }))
+        });
+        return planner.plan(joined, &need);
     }
     let Cluster { mut leaves, mut terms, rights, filters, .. } = cluster;
     if leaves.is_empty() {
@@ -177,6 +187,40 @@ impl Cluster {
                 self.leaves.push(other);
             }
         }
+    }
+
+    /// Removes the left joins that are better made after the inner joins, and returns the right side
+    /// and the conditions of each, the outermost first. Their left sides can then be reordered.
+    fn take_left_joins(&mut self, planner: &Planner<'_>) -> Vec<(Logical, Vec<Expr>)> {
+        let is_left =
+            |leaf: &Logical| matches!(leaf, Logical::Join(join) if join.kind == JoinKind::Left);
+        let mut taken = Vec::new();
+        if !self.leaves.iter().any(is_left) || planner.columns.effects.is_volatile {
+            return taken;
+        }
+        let mut used = Vec::new();
+        for term in self.terms.iter().chain(self.filters.iter().flat_map(|filter| &filter.on)) {
+            walk::columns(term, &mut |id| used.push(id));
+        }
+        self.leaves.iter_mut().for_each(|leaf| free_columns(leaf, &mut used));
+        let rows: Vec<f64> =
+            self.leaves.iter().map(|leaf| join_order::size(planner, leaf).0).collect();
+        let largest = rows.iter().copied().fold(1.0, f64::max);
+        let joined = rows.iter().product::<f64>()
+            * join_order::join_selectivity(planner, &self.terms, largest);
+        for (leaf, rows) in self.leaves.iter_mut().zip(rows) {
+            while let Logical::Join(join) = leaf
+                && join.kind == JoinKind::Left
+                && joined <= rows * POSTPONED_GROWTH_MAX
+                && !used.iter().any(|id| join.right.makes(*id))
+            {
+                let [left, right] = [&mut join.left, &mut join.right]
+                    .map(|side| std::mem::replace(side, Logical::one_row()));
+                taken.push((right, std::mem::take(&mut join.on)));
+                *leaf = left;
+            }
+        }
+        taken
     }
 
     /// Rebuilds the flattened inputs and conditions as a tree of inner joins, with no projections

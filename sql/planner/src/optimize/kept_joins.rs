@@ -21,7 +21,7 @@ use crate::plan::{Estimate, HashJoin, HashJoinMode, JoinKind, Operator, Plan};
 use crate::{families, walk};
 
 /// An input with fewer rows is read again in each run.
-const HASHED_FROM_ROWS: Threshold = Threshold::new(32, 1..=4);
+pub(super) const HASHED_FROM_ROWS: Threshold = Threshold::new(32, 1..=4);
 /// The cost of hashing a table, with the direct runs before it, as a number of scans.
 const SCANS_WITH_DIRECT_RUNS: f64 = 10.0;
 /// The larger side of a join is hashed only for at least this many runs.

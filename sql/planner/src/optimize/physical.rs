@@ -403,7 +403,12 @@ impl<'a> Planner<'a> {
             return system_catalogs::plan_scan(self, table, &wanted);
         }
         let mut accesses = access_paths(self, &table, &[], &|id| wanted.has(id));
-        if need.limit.is_some() {
+        // A lookup by a whole unique key reads one row. Any other path reads that few only on average.
+        let is_point =
+            |access: &Access| access.unique && access.estimate.total_cost < cost::DISABLED;
+        if accesses.iter().any(is_point) {
+            accesses.retain(is_point);
+        } else if need.limit.is_some() {
             keep_narrowest(&table, &mut accesses);
         }
         let mut best: Option<(f64, Access)> = None;

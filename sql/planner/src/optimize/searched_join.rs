@@ -2,8 +2,10 @@
 //! conditions other than equalities: an OR over several indexes, a range, or an operator of an
 //! inverted index.
 
-use super::access::access_paths;
+use super::access::{Access, access_paths};
+use super::cost::DISABLED;
 use super::join_keys::{ParameterizedSide, RESTART_COST};
+use super::join_order;
 use super::physical::Planner;
 use super::push::push;
 use super::selectivity::{Comparison, comparison};
@@ -64,7 +66,14 @@ fn search_cost(planner: &Planner<'_>, table: &Table, terms: &[&Expr]) -> Option<
     let is_joining = |used: &Expr| searched.filter[own..].iter().any(|t| walk::same(t, used));
     let accesses = access_paths(planner, &searched, &[], &|_| true);
     let searches = accesses.iter().filter(|access| access.consumed.iter().any(is_joining));
-    searches.map(|access| access.estimate.total_cost + RESTART_COST).min_by(f64::total_cmp)
+    // A range of one index is searched by an index join, whose lookups have their own cost.
+    let cost = |access: &Access| match access.estimate.total_cost {
+        total if access.bitmap.is_some() || total >= DISABLED => total + RESTART_COST,
+        total => {
+            join_order::search_cost(planner, table, access, access.read).min(total + RESTART_COST)
+        }
+    };
+    searches.map(cost).min_by(f64::total_cmp)
 }
 
 /// Collects the tables of a join input into which conditions on its output can be pushed.

@@ -109,6 +109,16 @@ fn comparison_or_negation(expr: &Expr) -> Option<(&Expr, Comparison, &Expr)> {
     comparison(operand).map(|(left, kind, right)| (left, kind.negated(), right))
 }
 
+/// The selectivity of an operator between a column and a constant. It is costly to compute, and
+/// planning a join asks for it many times.
+#[derive(Clone, Debug)]
+pub struct Sampled {
+    function: types::Oid,
+    constant: Datum,
+    is_swapped: bool,
+    selectivity: f64,
+}
+
 /// Estimates selectivities and group counts for an input of `rows` rows.
 pub struct Estimator<'a> {
     pub facts: &'a [ColumnFacts],
@@ -331,6 +341,13 @@ impl Estimator<'_> {
             [Expr::Constant { value, .. }, operand] => (as_column(operand)?, value, true),
             _ => return None,
         };
+        let (known, function) = (&self.facts.get(id)?.sampled, call.function.oid);
+        if let Some(known) = known.get()
+            && (known.function, known.is_swapped) == (function, is_swapped)
+            && same_datum(&known.constant, constant)
+        {
+            return Some(known.selectivity);
+        }
         let context = self.catalog.evaluation();
         let holds = |value: &Datum| {
             let mut arguments = [value.clone(), constant.clone()];
@@ -347,7 +364,11 @@ impl Estimator<'_> {
                 _ => None,
             }
         };
-        self.column(id, |column| patterns::matching(column, guess, &holds)).flatten()
+        let selectivity = self.column(id, |column| patterns::matching(column, guess, &holds))??;
+        known.get_or_init(|| {
+            Box::new(Sampled { function, constant: constant.clone(), is_swapped, selectivity })
+        });
+        Some(selectivity)
     }
 
     /// The fraction of rows for which the condition holds.
@@ -383,6 +404,10 @@ impl Estimator<'_> {
                 if value == negated { 1.0 - is_true } else { is_true }
             }
             Expr::BooleanTest { .. } => 0.5,
+            Expr::Distinct { left, right, negated, .. } => {
+                let equal = self.of_comparison(left, Comparison::Equal, right);
+                if *negated { equal } else { 1.0 - equal }
+            }
             Expr::RowCompare { operator, pairs } => pairs.first().map_or(0.5, |(left, right)| {
                 let kind = match operator {
                     RowOperator::Equal => Comparison::Equal,
@@ -465,6 +490,12 @@ impl Estimator<'_> {
 
     fn of_comparison(&self, left: &Expr, kind: Comparison, right: &Expr) -> f64 {
         match (as_column(left), as_column(right)) {
+            (Some(a), Some(b)) if a == b => match kind {
+                Comparison::Equal | Comparison::LessOrEqual | Comparison::GreaterOrEqual => {
+                    1.0 - self.nulls(a)
+                }
+                Comparison::NotEqual | Comparison::Less | Comparison::Greater => EQUAL,
+            },
             (Some(a), Some(b)) if kind == Comparison::Equal => {
                 (1.0 - self.nulls(a)) * (1.0 - self.nulls(b))
                     / self.distinct(a).max(self.distinct(b)).max(1.0)
@@ -497,7 +528,7 @@ impl Estimator<'_> {
         let mut bounds: Vec<(ColumnId, Option<f64>, Option<f64>)> = Vec::new();
         for term in terms {
             let this = self.of(term);
-            let Some((id, lower)) = bound_of(term) else {
+            let Some((id, lower)) = bound_of(self, term) else {
                 product *= this;
                 continue;
             };
@@ -571,12 +602,20 @@ pub fn same_padded(left: &Datum, right: &Datum) -> bool {
 }
 
 /// If the term compares a column with a bound, returns the column and whether it is a lower bound.
-fn bound_of(term: &Expr) -> Option<(ColumnId, bool)> {
+fn bound_of(estimator: &Estimator<'_>, term: &Expr) -> Option<(ColumnId, bool)> {
     let (left, kind, right) = comparison_or_negation(term)?;
     let (id, kind) = match (as_column(left), as_column(right)) {
         (Some(id), None) => (id, kind),
         (None, Some(id)) => (id, kind.swapped()),
-        _ => return None,
+        // In a join, the smaller table is taken to hold the bounds.
+        (Some(a), Some(b)) => {
+            match estimator.table_rows(a).partial_cmp(&estimator.table_rows(b))? {
+                Ordering::Greater => (a, kind),
+                Ordering::Less => (b, kind.swapped()),
+                Ordering::Equal => return None,
+            }
+        }
+        (None, None) => return None,
     };
     match kind {
         Comparison::Greater | Comparison::GreaterOrEqual => Some((id, true)),

@@ -19,6 +19,8 @@ use crate::logical::{ColumnId, Table};
 use crate::plan::{Estimate, Operator};
 use crate::walk::type_of;
 
+/// The option of a virtual relation that gives its estimated number of rows.
+pub const ROWS_OPTION: &str = "estimated_rows";
 /// The cost of building one row from a descriptor, and of one that exists already.
 const BUILT_ROW_COST: f64 = 0.25;
 const COPIED_ROW_COST: f64 = 0.02;
@@ -143,7 +145,10 @@ fn cost_of(table: &Table, built_rows: f64) -> f64 {
 pub(super) fn size(planner: &Planner<'_>, table: &Table) -> (f64, f64) {
     let all = match keys::has_estimate(&table.relation) {
         true => keys::estimated_rows(planner.catalog.catalog_snapshot(), &table.relation),
-        false => keys::UNKNOWN_ROWS,
+        false => {
+            let declared = table.relation.options.iter().find(|option| option.0 == ROWS_OPTION);
+            declared.and_then(|option| option.1.parse().ok()).unwrap_or(keys::UNKNOWN_ROWS)
+        }
     };
     let (mut built, mut kept, estimator) = (all, all, planner.estimator(all));
     for term in &table.filter {

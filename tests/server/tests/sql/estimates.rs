@@ -343,3 +343,30 @@ async fn exclusion_of_a_few_rows_keeps_most_of_the_estimate() {
         assert!((least..=most).contains(&rows), "{filter}: {rows}");
     }
 }
+
+#[tokio::test]
+async fn transition_table_is_estimated_by_its_size_and_a_unique_key_is_preferred() {
+    let server = Server::start(Options::default());
+    let client = connect(&server).await;
+    run(
+        &client,
+        "create table seen (post int, person int, primary key (person, post));
+         create index on seen (post);
+         create table plans (id serial, line text);
+         create function note() returns trigger language plpgsql as $$ declare line text; begin
+             execute 'explain select * from added' into line;
+             insert into plans (line) values (line); return null; end $$;
+         create trigger note after insert on seen referencing new table as added
+             for each statement execute function note();
+         insert into seen values (0, 0);
+         insert into seen select g, g from generate_series(1, 3000) g;
+         insert into seen select 7, -g from generate_series(1, 100) g",
+    )
+    .await;
+    let estimates = rows(&client, "select substring(line, 'rows=(\\d+)') from plans order by id");
+    assert_eq!(estimates.await, ["1", "20000", "250"]);
+    // The statistics have about one row for each post, but post 7 has many.
+    run(&client, "analyze seen").await;
+    let probe = "select exists (select from seen where post = p and person = 1) from (values (7), (7)) v (p)";
+    assert!(rows_read(&client, probe).await <= 2);
+}

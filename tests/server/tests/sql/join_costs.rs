@@ -63,11 +63,18 @@ const QUERIES: &[(&str, &str, Option<u64>)] = &[
     ("select sum((select count(*) from o where id in (select max(at) from item where at < c.id * 9 group by cust))) from c where id < 4", "51", Some(4_000)),
     ("select count(distinct (select nextval('calls') from o where qty > c.region limit 1)) from c", "200", None),
     ("select sum((select count(*) from o where cust = c.region + 51 and qty < current_setting('app.qty', true)::int)) from (select region, set_config('app.qty', (id % 9)::text, true) from c) c", "172", None),
-    // A range join that searches a table below a left join.
+    // Range joins that search a table, also below a left join.
     ("select count(*) from item i left join c on c.id = i.cust join (values (10), (90)) v (at) on i.at between v.at and v.at + 5", "12", Some(300)),
+    ("select count(*) from item i join (values (10, 12), (90, 91)) v (low, high) on i.at between v.low and v.high", "5", Some(300)),
     // A left join that a later join reduces, and one that it does not.
     ("select count(*) from item i left join c on c.id = i.at join o on o.id = c.id where o.id < 3", "2", Some(20)),
     ("select count(*) from item i left join c on c.id = i.at join o on o.id = coalesce(c.id, 1) where o.id < 3", "402", None),
+    // A left join that is made after a later inner join, and one that the inner join reads.
+    ("select count(*), count(o.id) from item i left join o on o.cust = i.cust join c on c.id = i.at where c.txt = '100'", "2|2", Some(900)),
+    ("select count(*), count(o.id), count(x.id) from item i left join o on o.id = i.o - 99 left join latest x on x.cust = o.cust join c on c.id = i.at where c.region = 0", "61|42|42", None),
+    ("select count(*) from item i left join o on o.id = i.o - 99 join c on c.id = i.at and c.region = coalesce(o.qty, 0)", "29", None),
+    // The first rows of a join in the order of one side, without an index on the other.
+    ("select i.id, o.id from item i left join o on o.cust = i.cust + 49 order by i.id, o.id limit 4", "1| ; 2|300 ; 2|600 ; 3|1", Some(900)),
     // Constant conditions, sort keys and DISTINCT lists.
     ("select count(*) from c join o on o.cust = c.id where 1 = 0", "0", Some(0)),
     ("select count(*), count(o.id) from c left join o on false", "200|0", Some(200)),
