@@ -74,7 +74,7 @@ impl LogicalMessage {
 /// the result is then the position of the transaction's snapshot.
 pub fn emit(environment: &StatementEnvironment, arguments: &[Datum]) -> SqlResult<Datum> {
     let services = &environment.services;
-    services.require_version(Feature::LargeValues, "pg_logical_emit_message")?;
+    services.require_version(Feature::LogicalMessages, "pg_logical_emit_message")?;
     services.require_primary("pg_logical_emit_message")?;
     let (is_transactional, prefix, content): (_, _, &[u8]) = match arguments {
         [Datum::Bool(kind), Datum::Text(prefix), Datum::Text(text)] => {

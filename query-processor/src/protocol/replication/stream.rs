@@ -178,7 +178,7 @@ impl Stream {
             }
             // The client is not read during this work, so that time is not its silence.
             let began = Instant::now();
-            self.advances_itself = session.services.has(Feature::LargeValues);
+            self.advances_itself = session.services.has(Feature::QuietSlots);
             self.store().await;
             if !session.client.is_output_full() {
                 let is_tick = self.keepalive_at.elapsed() >= KEEPALIVE_INTERVAL;

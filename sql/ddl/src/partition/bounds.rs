@@ -110,7 +110,7 @@ fn resolve_key(
         IndexColumn { key, descending: false, nulls_first: false, collation, operator_class };
     if strategy == Strategy::Hash
         && scalar_type(scope.catalog(), ty) == types::oid::BPCHAR
-        && scope.environment().require_version(Feature::LargeValues, "this key").is_ok()
+        && scope.environment().require_version(Feature::UnpaddedHashKeys, "this key").is_ok()
     {
         Partitioning::ignore_padding(&mut key);
     }

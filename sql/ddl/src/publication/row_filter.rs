@@ -80,7 +80,7 @@ pub(super) fn bind(
     via_root: bool,
     condition: &Expr,
 ) -> SqlResult<RowFilter> {
-    scope.environment().require_version(Feature::LargeValues, "a row filter in a publication")?;
+    scope.environment().require_version(Feature::RowFilters, "a row filter in a publication")?;
     if table.is_partitioned() && !via_root {
         let message =
             format!("cannot use publication WHERE clause for relation \"{}\"", table.name);
