@@ -142,6 +142,9 @@ pub fn inserted_rows<'a>(
     whole_rows(env, conflicting)
 }
 
+/// MERGE computes no further rows ahead once they have this size.
+const COMPUTED_BYTES_MAX: usize = 4 << 20;
+
 /// Prefetches from other nodes the keys that `merge` will check for its input `rows`. Returns, for
 /// the first of them, the rows that they insert if those were computed. The statement must insert
 /// exactly these, because a serial key cannot be computed twice.
@@ -156,6 +159,7 @@ pub fn merged_rows<'a>(
     let (scope, width) = (context.scope(), merge.target.relation.columns.len());
     let (mut probes, mut inserted) = (Probes::new(context.env()), Vec::new());
     let computes_inserts = Generators::allow_merge(merge, context);
+    let mut bytes = 0;
     'rows: for row in rows {
         let matched = match row.get(width) {
             Some(Datum::Null) => MergeMatch::NotMatchedByTarget,
@@ -189,7 +193,11 @@ pub fn merged_rows<'a>(
             }
             break;
         }
+        bytes += new.as_ref().map_or(0, crate::memory::row_bytes);
         inserted.push(new);
+        if bytes >= COMPUTED_BYTES_MAX {
+            break;
+        }
     }
     probes.prefetch().map(|_| inserted)
 }
