@@ -135,7 +135,32 @@ async fn commit_at(term: &Term, session: &mut Session, position: &Position) -> S
     environment
         .transaction
         .write(rows::put(rows::position_key(term.subscription.oid), position))?;
-    drop(environment);
+    commit_changes(term, session, environment).await
+}
+
+/// Commits the worker's transaction. Deferred exclusion constraints may call the table owner's
+/// functions, so they are checked first, as that owner.
+pub async fn commit_changes(
+    term: &Term,
+    session: &mut Session,
+    environment: Arc<StatementEnvironment>,
+) -> SqlResult<()> {
+    let mut checks = environment.transaction.take_deferred(|check| {
+        !term.subscription.run_as_owner && check.trigger.is_none() && check.values.is_empty()
+    });
+    if checks.is_empty() {
+        drop(environment);
+        return commit(session).await;
+    }
+    checks.sort_by_key(|check| check.child);
+    let check_all = move || {
+        for checks in checks.chunk_by(|one, next| one.child == next.child) {
+            let Some(table) = environment.catalog.relation(checks[0].child) else { continue };
+            as_owner(&environment, table, |owner| executor::run_all_deferred(&**owner, checks))?;
+        }
+        Ok(())
+    };
+    run_blocking(session, check_all).await?;
     commit(session).await
 }
 

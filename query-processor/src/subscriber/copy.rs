@@ -12,7 +12,7 @@ use protocol::threshold::Threshold;
 use protocol::transaction::{Check, ConflictClass};
 use types::{Oid, SqlResult};
 
-use super::apply::next_step;
+use super::apply::{commit_changes, next_step};
 use super::mapping::{check_privilege, checked_role, local_column};
 use super::term::{Term, superseded};
 use super::worker::{Cause, record_failure};
@@ -23,7 +23,6 @@ use crate::execution::privileges::table_owner::as_owner;
 use crate::services::publisher::{Address, Publisher, TableName};
 use crate::services::subscription_rows as rows;
 use crate::session::Session;
-use crate::session::commit::commit;
 use crate::session::execute::run_blocking;
 use crate::statements::copy::importer::Importer;
 
@@ -105,7 +104,7 @@ async fn copy_table(
         term.verify(transaction, &environment.catalog)?;
         transaction.check(Check { key: rows::position_key(oid), class: ConflictClass::Read });
         transaction.write(rows::put(rows::table_key(oid, table), &state))?;
-        commit(&mut worker.session).await.map(|()| state)
+        commit_changes(term, &mut worker.session, environment).await.map(|()| state)
     };
     let state = governor.govern(pin!(loading)).await?;
     *idle = Some(publisher);

@@ -169,7 +169,10 @@ async fn subscription_follows_filters_defaults_triggers_and_refreshes() {
           BEGIN INSERT INTO public.fired VALUES (TG_NAME, current_user, NEW.id); RETURN NULL; END $$;
         CREATE TRIGGER ordinary AFTER INSERT OR UPDATE ON t FOR EACH ROW EXECUTE FUNCTION note();
         CREATE TRIGGER replica AFTER INSERT OR UPDATE ON t FOR EACH ROW EXECUTE FUNCTION note();
-        ALTER TABLE t ENABLE REPLICA TRIGGER replica";
+        ALTER TABLE t ENABLE REPLICA TRIGGER replica;
+        CREATE FUNCTION as_ann(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$
+          BEGIN RETURN $1 / (current_user = 'ann')::int; END $$;
+        ALTER TABLE t ADD EXCLUDE (as_ann(id) WITH =) DEFERRABLE INITIALLY DEFERRED";
     rows(&target, local).await;
     subscribe(&node, &postgres, "p").await;
     catch_up(&node, &postgres).await;
