@@ -146,7 +146,8 @@ pub struct Reader {
 pub struct Changes {
     pub chunks: Chunks<Change>,
     most: Arc<AtomicU64>,
-    has_counters: bool,
+    /// Whether the increments have their own leads. If not, they are numbered like other changes.
+    pub has_counters: bool,
 }
 
 impl Changes {
@@ -307,11 +308,21 @@ fn direct_writes(
             incremented.extend(sent(&delta.key)?.map(|table| (delta.key.clone(), table)));
         }
     }
-    let mut incremented = Vec::from_iter(incremented);
-    incremented.sort_by_cached_key(|(key, _)| std::cmp::Reverse(lsn::counter_lead(key)));
     let write = |(key, table)| Write { table, key, new: NewRow::Incremented };
     rows.extend(incremented.into_iter().map(write));
     Ok((rows, entries))
+}
+
+/// Sorts the increments at the end of `writes` by descending [`lsn::counter_lead`], if they can have
+/// those leads. Returns whether they can.
+fn order_increments(writes: &mut [Write]) -> bool {
+    let (count, start) = (writes.len(), writes.partition_point(|write| !write.is_increment()));
+    let (increments, lead) = (&mut writes[start..], |write: &Write| lsn::counter_lead(&write.key));
+    let is_allowed = lsn::allows_counter_leads(increments.iter().map(lead), 2 * count as u64);
+    if is_allowed {
+        increments.sort_by_cached_key(|write| std::cmp::Reverse(lead(write)));
+    }
+    is_allowed
 }
 
 fn chunked(writes: impl Iterator<Item = SqlResult<Write>> + Send + 'static) -> Chunks<Write> {
@@ -364,9 +375,9 @@ impl Reader {
                 sources.extend(table_of_id(*id)?.map(|table| Source::Staged(table, state.clone())));
             }
         }
-        let (writes, mut entries) = direct_writes(commits, table_of_id)?;
+        let (mut writes, mut entries) = direct_writes(commits, table_of_id)?;
         let most = Arc::clone(&self.most);
-        let has_counters = writes.last().is_some_and(Write::is_increment);
+        let has_counters = sources.is_empty() && order_increments(&mut writes);
         let is_small = sources.is_empty() && writes.len() <= CHUNK_ROWS.get();
         if is_small {
             self.find_displaced(std::mem::take(&mut entries))?;

@@ -316,7 +316,7 @@ impl Decoder {
         let Some(table) = plugin::table_of(&change) else { return Ok(()) };
         let environment = self.environment(&table.catalog);
         let own_lead = match &change {
-            Change::Update { lead, .. } => *lead,
+            Change::Update { lead, .. } => lead.filter(|_| open.changes.has_counters),
             Change::Truncate(_) | Change::Delete { .. } | Change::Insert { .. } => None,
         };
         let Some(change) = row_filter::apply(change, &environment)? else { return Ok(()) };

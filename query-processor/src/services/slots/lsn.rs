@@ -11,7 +11,7 @@
 //! - A transaction that writes a row has seen the row's previous commit, and has then spent more
 //!   time than the lead, which is a few nanoseconds for each change.
 //! - Increments of a counter do not wait for each other, and can commit one nanosecond apart. They
-//!   are sent last, with a lead that depends on the row alone.
+//!   are sent last, with a lead that depends on the row alone if [`allows_counter_leads`].
 
 use pgoutput::Lsn;
 use protocol::Timestamp;
@@ -52,6 +52,14 @@ pub fn first_lead(most: u64, has_counters: bool) -> u64 {
 pub fn counter_lead(key: &[u8]) -> u64 {
     let add = |hash: u32, byte: &u8| (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193);
     COUNTER_LEADS + u64::from(key.iter().fold(0x811c_9dc5, add)) % COUNTER_LEADS
+}
+
+/// Whether a transaction of at most `most` changes can give its increments these leads. They must
+/// differ, because a consumer may resume after an LSN. They must also be above the leads up to
+/// `most`, which an offset of an earlier release may name.
+pub fn allows_counter_leads(mut leads: impl Iterator<Item = u64>, most: u64) -> bool {
+    let mut seen = std::collections::HashSet::new();
+    most < COUNTER_LEADS && leads.all(|lead| seen.insert(lead)) && !seen.is_empty()
 }
 
 #[cfg(test)]

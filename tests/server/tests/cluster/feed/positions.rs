@@ -37,6 +37,17 @@ async fn concurrent_increments_on_several_nodes_get_ascending_lsns() {
     rows(&client, &get_changes("s")).await;
     rows(&reload, "commit").await;
     assert_eq!(check_lsns(&client, "s").await, 2);
+
+    // The increments of one transaction have different LSNs, however many they are.
+    rows(&client, "insert into counters select id, 0 from generate_series(3, 2100) id").await;
+    for count in [700, 2_100] {
+        rows(&client, &get_changes("s")).await;
+        rows(&client, &format!("update counters set n = n + 1 where id <= {count}")).await;
+        let distinct =
+            "select count(distinct lsn) from pg_logical_slot_peek_changes('s', null, null)
+                        where data like 'table%'";
+        assert_eq!(rows(&client, distinct).await, [count.to_string()]);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
