@@ -136,6 +136,13 @@ groups:
           summary: The node's certificate expires within 30 days.
           runbook_url: docs/operating/authentication.md#node-certificates
 
+      - alert: QuorateAuditLinesLost
+        expr: increase(quorate_audit_lines_total{outcome="lost"}[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: The node could not write its audit log.
+          runbook_url: docs/operating/audit.md#gaps
+
       - alert: QuorateBackupUnhealthy
         expr: quorate_backup_enabled == 1 and quorate_backup_healthy == 0
         for: 10m

@@ -246,6 +246,20 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'quorate_audit_lines_total{instance="good",outcome="written"}', values: 0+9x30}
+      - {series: 'quorate_audit_lines_total{instance="good",outcome="lost"}', values: 4+0x30}
+      - {series: 'quorate_audit_lines_total{instance="bad",outcome="lost"}', values: 0+1x30}
+    alert_rule_test:
+      - alertname: QuorateAuditLinesLost
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {instance: bad, outcome: lost, severity: warning}
+            exp_annotations:
+              summary: The node could not write its audit log.
+              runbook_url: docs/operating/audit.md#gaps
+
+  - interval: 1m
+    input_series:
       - {series: 'quorate_backup_enabled{instance="good"}', values: 0+0x30}
       - {series: 'quorate_backup_healthy{instance="good"}', values: 0+0x30}
       - {series: 'quorate_backup_enabled{instance="bad"}', values: 1+0x30}

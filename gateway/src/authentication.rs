@@ -19,7 +19,7 @@ use types::{SqlError, sqlstate};
 
 use crate::config::MAXIMUM_SASL_BYTES;
 use crate::error::{ConnectionError, fatal, violation};
-use crate::hba::{AuthMethod, ClientCertificate, HbaRules, LoginAttempt};
+use crate::hba::{AuthMethod, ClientCertificate, HbaRules, LoginAttempt, Rule};
 use crate::messages;
 use crate::negotiation::{TlsInfo, read_body};
 
@@ -58,22 +58,22 @@ pub fn effective_verifier(
 }
 
 /// Finds the matching rule, checks the client certificate if the rule requires one, and returns the
-/// rule's method.
-pub fn check_rules(
-    rules: &HbaRules,
+/// rule with its method.
+pub fn check_rules<'a>(
+    rules: &'a HbaRules,
     attempt: LoginAttempt<'_>,
     encryption: &TlsInfo,
-) -> Result<AuthMethod, SqlError> {
+) -> Result<(AuthMethod, &'a Rule), SqlError> {
     let refused = |message: String| fatal(sqlstate::INVALID_AUTHORIZATION_SPECIFICATION, message);
     let shown = || {
         let LoginAttempt { address, database, user, .. } = attempt;
         let address = address.to_canonical();
         format!("host \"{address}\", user \"{user}\", database \"{database}\", SSL encryption")
     };
-    let Some((method, certificate)) = rules.find_match(attempt) else {
+    let Some((method, rule)) = rules.find_match(attempt) else {
         return Err(refused(format!("no pg_hba.conf entry for {}", shown())));
     };
-    match (certificate, &encryption.client) {
+    match (rule.client_certificate, &encryption.client) {
         (ClientCertificate::NotRequired, _) | (ClientCertificate::VerifyCa, Some(_)) => {}
         (ClientCertificate::VerifyFull, Some(Some(name))) if name == attempt.user => {}
         (_, None) => {
@@ -88,7 +88,7 @@ pub fn check_rules(
         AuthMethod::Reject => {
             Err(refused(format!("pg_hba.conf rejects connection for {}", shown())))
         }
-        _ => Ok(method),
+        _ => Ok((method, rule)),
     }
 }
 
@@ -146,7 +146,10 @@ pub async fn exchange(
     Ok(())
 }
 
-async fn send(stream: &mut dyn ByteStream, output: &mut BytesMut) -> Result<(), ConnectionError> {
+pub async fn send(
+    stream: &mut dyn ByteStream,
+    output: &mut BytesMut,
+) -> Result<(), ConnectionError> {
     stream.write_all(output).await?;
     output.clear();
     Ok(stream.flush().await?)
@@ -154,6 +157,15 @@ async fn send(stream: &mut dyn ByteStream, output: &mut BytesMut) -> Result<(), 
 
 /// Reads the next message, which must be a SASL response of at most `MAXIMUM_SASL_BYTES`.
 async fn read_sasl(stream: &mut dyn ByteStream) -> Result<Vec<u8>, ConnectionError> {
+    let length = read_length(stream, MAXIMUM_SASL_BYTES).await?;
+    read_body(stream, length).await
+}
+
+/// Reads the header of a password or SASL message, and returns the length of its body.
+pub async fn read_length(
+    stream: &mut dyn ByteStream,
+    maximum: usize,
+) -> Result<usize, ConnectionError> {
     let mut header = [0u8; 5];
     stream.read_exact(&mut header).await?;
     let [kind, length @ ..] = header;
@@ -161,14 +173,14 @@ async fn read_sasl(stream: &mut dyn ByteStream) -> Result<Vec<u8>, ConnectionErr
         return Err(violation(format!("expected SASL response, got message type {kind}")).into());
     }
     let length = usize::try_from(i32::from_be_bytes(length)).unwrap_or(0);
-    if !(4..=MAXIMUM_SASL_BYTES).contains(&length) {
+    if !(4..=maximum).contains(&length) {
         return Err(violation("invalid message length").into());
     }
-    read_body(stream, length - 4).await
+    Ok(length - 4)
 }
 
 /// Parses a SASLInitialResponse into the mechanism and the optional client-first message.
-fn initial_response(body: &[u8]) -> Result<(&str, Option<&[u8]>), SqlError> {
+pub fn initial_response(body: &[u8]) -> Result<(&str, Option<&[u8]>), SqlError> {
     let malformed = || violation("invalid SASL initial response");
     let end = body.iter().position(|byte| *byte == 0).ok_or_else(malformed)?;
     let mechanism = std::str::from_utf8(&body[..end]).map_err(|_| malformed())?;

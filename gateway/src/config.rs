@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use types::SqlError;
 
-use crate::hba::HbaRules;
+use crate::hba::{Addresses, HbaRules};
 
 /// Validates a setting from the startup message, and returns its canonical name and value. The
 /// arguments are the name, the value and whether the role is a superuser.
@@ -40,6 +40,11 @@ pub struct GatewayConfig {
     pub insecure: bool,
     /// The `pg_hba.conf` rules. Ignored if `insecure`.
     pub rules: HbaRules,
+    /// Verifies the tokens of `jwt` and `oauth` rules. It must be configured with their policies.
+    pub tokens: Option<Arc<tokens::Verifier>>,
+    pub audit: Option<Arc<audit::Log>>,
+    /// The proxies whose connections may begin with a PROXY protocol header.
+    pub trusted_proxies: Vec<Addresses>,
     /// The time allowed from accept to the end of authentication. Activity does not extend it.
     pub authentication_deadline: Duration,
     /// The maximum number of authenticated sessions. Further ones are rejected with 53300.
@@ -93,6 +98,9 @@ impl Default for GatewayConfig {
             tls: None,
             insecure: false,
             rules: HbaRules::default(),
+            tokens: None,
+            audit: None,
+            trusted_proxies: Vec::new(),
             authentication_deadline: Duration::from_secs(10),
             maximum_connections: 10_000,
             reserved_connections: 3,

@@ -5,9 +5,17 @@
 //! parsed but never match. Unsupported features (host names, included files, external
 //! authentication services) are errors, so that no rule is silently ignored.
 
+mod identity_map;
+mod token_rule;
+
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::path::Path;
+use std::str::FromStr;
 
 use regex::Regex;
+
+pub use self::identity_map::{Mapping, parse_maps};
+pub use self::token_rule::TokenRule;
 
 /// How a client must authenticate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,6 +24,10 @@ pub enum AuthMethod {
     Scram,
     /// A client certificate whose common name is the role's name.
     Cert,
+    /// A token in the password message.
+    Jwt,
+    /// A token by SASL OAUTHBEARER.
+    OAuth,
     /// The connection is always rejected.
     Reject,
 }
@@ -52,6 +64,8 @@ const METHODS: &[(&str, Option<AuthMethod>)] = &[
     // stores all passwords that way.
     ("md5", Some(AuthMethod::Scram)),
     ("cert", Some(AuthMethod::Cert)),
+    ("jwt", Some(AuthMethod::Jwt)),
+    ("oauth", Some(AuthMethod::OAuth)),
     ("password", None),
     ("peer", None),
     ("ident", None),
@@ -106,9 +120,20 @@ pub enum Addresses {
     },
 }
 
+impl FromStr for Addresses {
+    type Err = String;
+
+    /// Parses one address, or a network in CIDR notation.
+    fn from_str(text: &str) -> Result<Addresses, String> {
+        let whole = || (text, if text.contains(':') { "128" } else { "32" });
+        let (address, bits) = text.split_once('/').unwrap_or_else(whole);
+        network(address, bits)
+    }
+}
+
 impl Addresses {
-    fn contains(self, client: IpAddr) -> bool {
-        match (self, client) {
+    pub(crate) fn contains(self, client: IpAddr) -> bool {
+        match (self, client.to_canonical()) {
             (Addresses::All, _) => true,
             (
                 Addresses::Network { address: IpAddr::V4(address), mask: IpAddr::V4(mask) },
@@ -132,6 +157,10 @@ pub struct Rule {
     pub addresses: Addresses,
     pub method: &'static str,
     pub client_certificate: ClientCertificate,
+    /// Set for the methods `jwt` and `oauth`.
+    pub token: Option<TokenRule>,
+    /// The options other than `clientcert`, as they are written.
+    pub options: Vec<String>,
     /// The authentication method; `None` if the rule's connection type (such as `local`) can never
     /// match a connection to the gateway.
     auth_method: Option<AuthMethod>,
@@ -139,11 +168,11 @@ pub struct Rule {
 
 /// A line of the file that is neither empty nor a comment.
 #[derive(Clone, Debug)]
-pub struct Line {
+pub struct Line<T = Rule> {
     /// The line number, starting at 1.
     pub number: usize,
     /// The rule, or its parse error.
-    pub rule: Result<Rule, String>,
+    pub rule: Result<T, String>,
 }
 
 /// The attributes of a connection that rules are matched against.
@@ -156,10 +185,11 @@ pub struct LoginAttempt<'a> {
     pub member_of: &'a [String],
 }
 
-/// A validated list of rules.
+/// A validated list of rules, with the identity maps that they use.
 #[derive(Clone, Debug)]
 pub struct HbaRules {
     rules: Vec<Rule>,
+    mappings: Vec<Mapping>,
 }
 
 impl Default for HbaRules {
@@ -175,8 +205,30 @@ impl HbaRules {
 
     /// Fails with the line number and error of the first invalid line.
     pub fn new(lines: Vec<Line>) -> Result<HbaRules, (usize, String)> {
-        let rules = lines.into_iter().map(|line| line.rule.map_err(|error| (line.number, error)));
-        Ok(HbaRules { rules: rules.collect::<Result<_, _>>()? })
+        Ok(HbaRules { rules: all_valid(lines)?, mappings: Vec::new() })
+    }
+
+    /// Makes the relative paths of the rules start at `folder`.
+    pub fn resolve_paths(&mut self, folder: &Path) {
+        let token_rules = self.rules.iter_mut().filter_map(|rule| rule.token.as_mut());
+        token_rules.for_each(|rule| rule.resolve_paths(folder));
+    }
+
+    /// Fails like [`HbaRules::new`].
+    pub fn set_maps(&mut self, lines: Vec<Line<Mapping>>) -> Result<(), (usize, String)> {
+        all_valid(lines).map(|mappings| self.mappings = mappings)
+    }
+
+    /// The token rules that can match a connection.
+    pub fn token_rules(&self) -> impl Iterator<Item = &TokenRule> {
+        let usable = self.rules.iter().filter(|rule| rule.auth_method.is_some());
+        usable.filter_map(|rule| rule.token.as_ref())
+    }
+
+    /// Whether the bearer of a token with this name may log in as the attempt's role.
+    pub fn may_log_in(&self, map: Option<&str>, name: &str, attempt: LoginAttempt<'_>) -> bool {
+        let Some(map) = map else { return name == attempt.user };
+        self.mappings.iter().any(|mapping| mapping.map == map && mapping.allows(name, attempt))
     }
 
     /// Whether any rule checks client certificates. The server requests one only in that case.
@@ -185,17 +237,20 @@ impl HbaRules {
         self.rules.iter().any(wants)
     }
 
-    /// The method and `clientcert` option of the first matching rule.
-    pub fn find_match(&self, attempt: LoginAttempt<'_>) -> Option<(AuthMethod, ClientCertificate)> {
-        let client = attempt.address.to_canonical();
+    /// The first matching rule, with its method.
+    pub fn find_match(&self, attempt: LoginAttempt<'_>) -> Option<(AuthMethod, &Rule)> {
         self.rules.iter().find_map(|rule| {
             let auth_method = rule.auth_method?;
-            let matches = rule.addresses.contains(client)
+            let matches = rule.addresses.contains(attempt.address)
                 && rule.databases.iter().any(|name| name.matches(attempt.database, attempt))
                 && rule.users.iter().any(|name| name.matches(attempt.user, attempt));
-            matches.then_some((auth_method, rule.client_certificate))
+            matches.then_some((auth_method, rule))
         })
     }
+}
+
+fn all_valid<T>(lines: Vec<Line<T>>) -> Result<Vec<T>, (usize, String)> {
+    lines.into_iter().map(|line| line.rule.map_err(|error| (line.number, error))).collect()
 }
 
 impl Name {
@@ -222,6 +277,10 @@ struct Token {
 
 /// Parses a whole file. Invalid lines are returned with their errors.
 pub fn parse(text: &str) -> Vec<Line> {
+    parse_lines(text, rule)
+}
+
+fn parse_lines<T>(text: &str, rule: fn(&[Vec<Token>]) -> Result<T, String>) -> Vec<Line<T>> {
     let mut lines = Vec::new();
     let mut physical = text.lines().enumerate();
     while let Some((index, first)) = physical.next() {
@@ -332,7 +391,16 @@ fn rule(fields: &[Vec<Token>]) -> Result<Rule, String> {
         "cert" => ClientCertificate::VerifyFull,
         _ => ClientCertificate::NotRequired,
     };
+    let token_method = auth_method.filter(|one| matches!(one, AuthMethod::Jwt | AuthMethod::OAuth));
+    let mut token_options = Vec::new();
     for option in rest.flatten() {
+        if let Some((name, value)) = option.text.split_once('=')
+            && token_method.is_some()
+            && token_rule::is_option(name)
+        {
+            token_options.push((name, value));
+            continue;
+        }
         let wanted = option_value(&option.text, connection)?;
         if *method == "cert" && wanted != ClientCertificate::VerifyFull {
             let why =
@@ -348,6 +416,8 @@ fn rule(fields: &[Vec<Token>]) -> Result<Rule, String> {
         addresses,
         method,
         client_certificate,
+        token: token_method.map(|method| TokenRule::new(method, &token_options)).transpose()?,
+        options: token_options.iter().map(|(name, value)| format!("{name}={value}")).collect(),
         auth_method: auth_method.filter(|_| *exists),
     })
 }

@@ -145,8 +145,62 @@ fn default_hba_rule_requires_password() {
     };
     let rules = HbaRules::default();
     assert_eq!(
-        rules.find_match(attempt),
+        rules.find_match(attempt).map(|(method, rule)| (method, rule.client_certificate)),
         Some((AuthMethod::Scram, ClientCertificate::NotRequired))
     );
     assert!(!rules.use_client_certificates());
+}
+
+#[test]
+fn token_rules_need_keys_from_a_safe_place() {
+    let jwt = |options: &str| shown(&format!("hostssl all all all jwt {options}"));
+    assert_eq!(jwt("jwks=keys.json max_session_age=1h"), "hostssl {all} {all} all jwt ");
+    for (options, expected) in [
+        ("audience=a", "requires argument \"issuer\" or \"jwks\" to be set"),
+        ("issuer=http://id.example", "must use https, unless it is a loopback address"),
+        ("issuer=https://id.example audience=", "\"audience\" must not be empty"),
+        ("jwks=k max_session_age=0", "invalid max_session_age: expected 1s to 365d"),
+        ("jwks=k validator=v", "unrecognized authentication option name: \"validator\""),
+    ] {
+        assert!(jwt(options).ends_with(expected), "{options}: {}", jwt(options));
+    }
+    assert!(shown("host all all all oauth issuer=https://a").ends_with("\"scope\" to be set"));
+    assert!(shown("host all all all trust issuer=a").starts_with("unrecognized"));
+}
+
+#[test]
+fn identity_maps_match_as_in_postgresql() {
+    let maps = r"
+        m  ann@a.example        admin
+        m  /^(.*)@b\.example$   \1
+        m  /@c\.example$        +staff
+        m  root                 all
+        m  ci                   /^test_
+        n  eve                  admin";
+    let mut rules = HbaRules::default();
+    rules.set_maps(parse_maps(maps)).expect("correct maps");
+    let member_of = ["bob".to_owned(), "staff".to_owned()];
+    for (name, user, expected) in [
+        ("ann@a.example", "admin", true),
+        ("ann@a.example", "ann", false),
+        ("carl@b.example", "carl", true),
+        ("carl@b.example.org", "carl", false),
+        ("all@b.example", "admin", false),
+        ("+staff@b.example", "bob", false),
+        ("anyone@c.example", "bob", true),
+        ("anyone@c.example", "admin", false),
+        ("root", "admin", true),
+        ("ci", "test_1", true),
+        ("eve", "admin", false),
+        ("admin", "admin", false),
+    ] {
+        let member_of = if user == "bob" { &member_of[..] } else { &[] };
+        let attempt =
+            LoginAttempt { address: Ipv4Addr::LOCALHOST.into(), database: "d", user, member_of };
+        assert_eq!(rules.may_log_in(Some("m"), name, attempt), expected, "{name} as {user}");
+        assert_eq!(rules.may_log_in(None, name, attempt), name == user);
+    }
+    for bad in ["m a", "m a b c", "m /( b", r"m /a \1", "m a,b c"] {
+        assert!(rules.set_maps(parse_maps(bad)).is_err(), "{bad}");
+    }
 }

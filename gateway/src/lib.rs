@@ -5,7 +5,7 @@
 //! accept ─▶ admission ─▶ negotiation ─────▶ authentication ─▶ checks ─▶ serve ◀─┐
 //!           (limits)     TLS, then startup   pg_hba.conf,      role,      │      │ Detached: on to
 //!                        or cancel request   SCRAM-SHA-256     database,  └──────┘ the next query
-//!                                            (-PLUS)           settings            processor
+//!                                            or a token        settings            processor
 //! ```
 //!
 //! Rules:
@@ -28,12 +28,15 @@ mod authentication;
 pub mod config;
 pub mod error;
 pub mod hba;
+mod login_record;
 mod messages;
 mod negotiation;
+mod proxy_header;
 pub mod service;
 mod socket_options;
 mod startup;
 mod threads;
+mod token_login;
 mod unconfirmed_login;
 
 pub use config::{GatewayConfig, TlsIdentity, Validate};

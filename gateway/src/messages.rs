@@ -5,6 +5,7 @@ use types::SqlError;
 
 /// Codes of the `R` message.
 const AUTHENTICATION_OK: i32 = 0;
+const AUTHENTICATION_CLEARTEXT_PASSWORD: i32 = 3;
 const AUTHENTICATION_SASL: i32 = 10;
 const AUTHENTICATION_SASL_CONTINUE: i32 = 11;
 const AUTHENTICATION_SASL_FINAL: i32 = 12;
@@ -27,6 +28,10 @@ fn text(output: &mut BytesMut, text: &str) {
 
 pub fn authentication_ok(output: &mut BytesMut) {
     message(output, b'R', |body| body.put_i32(AUTHENTICATION_OK));
+}
+
+pub fn cleartext_password(output: &mut BytesMut) {
+    message(output, b'R', |body| body.put_i32(AUTHENTICATION_CLEARTEXT_PASSWORD));
 }
 
 pub fn sasl_mechanisms(output: &mut BytesMut, mechanisms: &[&str]) {

@@ -4,6 +4,8 @@
 //! plaintext that is already waiting in the socket is rejected (CVE-2021-23214). SSLRequest and
 //! GSSENCRequest are each accepted only once (CVE-2026-6479).
 
+use std::net::SocketAddr;
+
 use futures::FutureExt;
 use pgwire::api::auth::sasl::scram::ScramServerAuth;
 use session::ByteStream;
@@ -14,8 +16,8 @@ use types::{SqlError, sqlstate};
 
 use crate::config::MAXIMUM_STARTUP_BYTES;
 use crate::error::{ConnectionError, fatal, violation};
-use crate::messages;
 use crate::startup::{Packet, Startup, StartupError, decode};
+use crate::{messages, proxy_header};
 
 /// The first byte of a TLS handshake.
 const TLS_HANDSHAKE: u8 = 0x16;
@@ -82,6 +84,14 @@ impl PendingConnection {
         match self.plain {
             Some(plain) => Some(Box::new(plain)),
             None => self.stream,
+        }
+    }
+
+    /// Reads the PROXY protocol header, if the connection begins with one.
+    pub async fn proxied_client(&mut self) -> Result<Option<SocketAddr>, ConnectionError> {
+        match &mut self.plain {
+            Some(plain) => proxy_header::read(plain).await,
+            None => Ok(None),
         }
     }
 

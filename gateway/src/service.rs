@@ -9,55 +9,46 @@
 //! its next transaction boundary. Sessions that outlast the drain's time limit are terminated.
 
 mod in_process;
+mod login;
 
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI32, Ordering};
+use std::sync::atomic::AtomicI32;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use bytes::BytesMut;
 use futures::FutureExt;
 use parking_lot::Mutex;
 use pgwire::api::auth::sasl::scram::ScramServerAuth;
-use rand::TryRngCore;
 use runtime::clock::machine_time;
-use session::state::ServerInfo;
 use session::{
-    CancelKey, CancelRegistry, ClientConnection, DatabaseAccess, Directory, RoleCredentials, Route,
-    Served, SessionHandle, SessionStart, SessionState, StopReason,
+    CancelRegistry, ClientConnection, Directory, Route, Served, SessionHandle, SessionStart,
+    SessionState, StopReason,
 };
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio_rustls::TlsAcceptor;
-use types::{Severity, SqlError, sqlstate};
 
+use self::login::establish_session;
 use crate::admission::{Admission, SessionSlot, UnauthenticatedSlot};
 use crate::config::{GatewayConfig, TlsIdentity};
-use crate::error::{ConnectionError, GatewayError, fatal};
-use crate::hba::{AuthMethod, HbaRules, LoginAttempt};
-use crate::negotiation::{ClientRequest, PendingConnection, TlsContext};
-use crate::startup::Startup;
+use crate::error::GatewayError;
+use crate::hba::HbaRules;
+use crate::login_record::LoginRecord;
+use crate::negotiation::{PendingConnection, TlsContext};
+use crate::socket_options;
 use crate::threads::ConnectionThreads;
-use crate::unconfirmed_login::{self, Login};
-use crate::{authentication, messages, socket_options};
+use crate::unconfirmed_login::Login;
 
-/// The parameter by which drivers recognize a read-only session.
-const STANDBY: &str = "in_hot_standby";
 /// 2000-01-01 UTC in microseconds of the Unix epoch.
 const EPOCH_2000_MICROS: i64 = 946_684_800_000_000;
 /// The delay before the next accept after one has failed, typically for lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// The time that terminated sessions get to send their error and close.
 const TERMINATE_GRACE: Duration = Duration::from_secs(5);
-/// After a fatal error, input is discarded up to this size and for up to `LINGER`. Closing with
-/// unread input would reset the connection, and the client could lose the error.
-const LINGER_BYTES: usize = 64 << 10;
-const LINGER: Duration = Duration::from_secs(1);
 /// If a session is handed to a query processor and comes straight back this many times in a row,
 /// the gateway pauses before each further handover.
 const QUICK_RETURNS: u32 = 8;
@@ -233,7 +224,10 @@ async fn accept(shared: Arc<Shared>, listener: TcpListener, reads_only: bool) {
                 continue;
             }
         };
-        let Some(login_slot) = shared.admission.admit_connection(address.ip()) else {
+        let is_proxy = shared.config.trusted_proxies.iter().any(|one| one.contains(address.ip()));
+        // Like loopback, a proxy has no limit of its own. Its clients count once they are known.
+        let counted = if is_proxy { Ipv4Addr::LOCALHOST.into() } else { address.ip() };
+        let Some(login_slot) = shared.admission.admit_connection(counted) else {
             // Close the connection without an error message. The gateway avoids sending error text
             // before TLS is established, and a flood of connections should cost as little as
             // possible.
@@ -245,7 +239,8 @@ async fn accept(shared: Arc<Shared>, listener: TcpListener, reads_only: bool) {
         socket_options::set_defaults(&stream);
         let serving = Arc::clone(&shared);
         let local_address = stream.local_addr().ok();
-        let info = ConnectionInfo { address, local_address, reads_only, is_in_process: false };
+        let origin = if is_proxy { Origin::Proxy } else { Origin::Client };
+        let info = ConnectionInfo { address, local_address, reads_only, origin };
         let spawned = shared.threads.spawn(stream, move |stream| {
             handle_connection(serving, PendingConnection::new(stream), info, login_slot)
         });
@@ -261,26 +256,56 @@ struct ConnectionInfo {
     address: SocketAddr,
     local_address: Option<SocketAddr>,
     reads_only: bool,
-    /// The connection was opened by [`Gateway::connect_in_process`].
-    is_in_process: bool,
+    origin: Origin,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Origin {
+    Client,
+    /// A trusted proxy, which may name its client.
+    Proxy,
+    /// [`Gateway::connect_in_process`].
+    InProcess,
+}
+
+/// Replaces a proxy's address with its client's, also in the count of unauthenticated connections.
+/// Returns `None` if the connection must be closed.
+async fn identify_client(
+    shared: &Shared,
+    peer: &mut PendingConnection,
+    (info, login_slot): (ConnectionInfo, UnauthenticatedSlot),
+) -> Option<(ConnectionInfo, UnauthenticatedSlot)> {
+    if info.origin != Origin::Proxy {
+        return Some((info, login_slot));
+    }
+    let named = peer.proxied_client().await;
+    let named = named.inspect_err(|error| tracing::debug!(proxy = %info.address, ?error)).ok()?;
+    let address = named.unwrap_or(info.address);
+    drop(login_slot);
+    Some((ConnectionInfo { address, ..info }, shared.admission.admit_connection(address.ip())?))
 }
 
 /// Runs one connection from accept to close.
 async fn handle_connection(
     shared: Arc<Shared>,
-    peer: PendingConnection,
+    mut peer: PendingConnection,
     info: ConnectionInfo,
     login_slot: UnauthenticatedSlot,
 ) {
     let mut phase = shared.phase.subscribe();
     let deadline = Instant::now() + shared.config.authentication_deadline;
+    let login = async {
+        let (info, login_slot) = identify_client(&shared, &mut peer, (info, login_slot)).await?;
+        let admitted = establish_session(&shared, peer, info).await;
+        drop(login_slot);
+        admitted
+    };
     let admitted = tokio::select! {
-        admitted = tokio::time::timeout_at(deadline, establish_session(&shared, peer, info)) => admitted,
+        admitted = tokio::time::timeout_at(deadline, Box::pin(login)) => admitted,
         _ = phase.wait_for(|phase| *phase != Phase::Open) => return,
     };
-    drop(login_slot);
     match admitted {
-        Ok(Some(mut admitted)) => {
+        Ok(Some((mut admitted, record))) => {
             // If a drain began during the login, it may have told all sessions to stop before this
             // one was registered. So tell this session to stop here.
             if *phase.borrow_and_update() != Phase::Open {
@@ -296,9 +321,11 @@ async fn handle_connection(
             };
             tokio::select! {
                 () = confirm => {}
+                () = expire(&record, &handle) => {}
                 () = serve_session(&shared, admitted) => {}
                 _ = phase.wait_for(|phase| *phase == Phase::Closed) => {}
             }
+            record.ended(shared.config.audit.as_deref());
         }
         Ok(None) => {}
         Err(_) => {
@@ -307,6 +334,15 @@ async fn handle_connection(
             tracing::debug!(address = %info.address, "authentication timed out");
         }
     }
+}
+
+/// Asks the session to stop once it has reached its maximum age. Never resolves.
+async fn expire(record: &LoginRecord, handle: &SessionHandle) {
+    if let Some(age) = record.max_session_age {
+        Box::pin(tokio::time::sleep(age)).await;
+        handle.stop(StopReason::Expiry);
+    }
+    std::future::pending().await
 }
 
 /// A session's entry in the cancel registry, and its place in the count against the connection
@@ -328,284 +364,6 @@ struct Admitted {
     connection: Box<ClientConnection>,
     state: Box<SessionState>,
     session: RegisteredSession,
-}
-
-/// Runs the startup phase. Returns `None` if the connection was rejected or was a CancelRequest.
-async fn establish_session(
-    shared: &Shared,
-    mut peer: PendingConnection,
-    info: ConnectionInfo,
-) -> Option<Admitted> {
-    let mut output = BytesMut::new();
-    match negotiate_and_log_in(shared, &mut peer, info, &mut output).await {
-        Ok(Some((state, session))) => {
-            let mut connection =
-                Box::new(ClientConnection::new(peer.into_stream()?, BytesMut::new()));
-            connection.output = output;
-            connection.use_keepalive_setter(socket_options::set_keepalive);
-            Some(Admitted { connection, state, session })
-        }
-        Ok(None) => None,
-        Err(ended) => {
-            reject(&mut peer, info.address, output, ended).await;
-            None
-        }
-    }
-}
-
-/// Logs the error, sends it to the client if it is `Fatal`, and shuts the connection down.
-async fn reject(
-    peer: &mut PendingConnection,
-    address: SocketAddr,
-    mut output: BytesMut,
-    ended: ConnectionError,
-) {
-    let error = match ended {
-        ConnectionError::Io(error) => return tracing::debug!(%address, %error, "connection lost"),
-        ConnectionError::Silent(why) => {
-            return tracing::debug!(%address, why, "connection rejected");
-        }
-        ConnectionError::Fatal(error) => error.severity(Severity::Fatal),
-    };
-    tracing::info!(%address, sqlstate = error.sqlstate(), "connection rejected");
-    let reason = match error.sqlstate() {
-        sqlstate::INVALID_PASSWORD => "password",
-        sqlstate::INVALID_AUTHORIZATION_SPECIFICATION => "role",
-        sqlstate::PROTOCOL_VIOLATION => "protocol",
-        sqlstate::TOO_MANY_CONNECTIONS | sqlstate::CONFIGURATION_LIMIT_EXCEEDED => "limit",
-        _ => "other",
-    };
-    metrics::counter!("quorate_authentication_failures_total", "reason" => reason).increment(1);
-    messages::error(&mut output, &error);
-    let Ok(stream) = peer.stream() else { return };
-    let send_and_linger = async {
-        stream.write_all(&output).await?;
-        stream.shutdown().await?;
-        let mut ignored = [0u8; 1_024];
-        let mut count = 0;
-        while count < LINGER_BYTES {
-            match stream.read(&mut ignored).await? {
-                0 => break,
-                read => count += read,
-            }
-        }
-        std::io::Result::Ok(())
-    };
-    // Errors are ignored, because the client may have disconnected.
-    let _ = tokio::time::timeout(LINGER, send_and_linger).await;
-}
-
-/// Negotiates TLS, and then logs the client in or handles its CancelRequest. Messages that must
-/// precede the session's first ParameterStatus are left unsent in `output`.
-async fn negotiate_and_log_in(
-    shared: &Shared,
-    peer: &mut PendingConnection,
-    info: ConnectionInfo,
-    output: &mut BytesMut,
-) -> Result<Option<(Box<SessionState>, RegisteredSession)>, ConnectionError> {
-    let access = shared.access.load_full();
-    let request = peer.negotiate(access.tls.as_ref(), !shared.config.insecure).await?;
-    let startup = match request {
-        ClientRequest::Session(startup) => startup,
-        ClientRequest::Cancel { process_id, key } => {
-            // The client is not told whether the key matched.
-            match &shared.config.forward_cancel {
-                Some(forward) if !shared.registry.contains(process_id) => {
-                    forward(process_id, key.clone()).await
-                }
-                _ => shared.registry.cancel(process_id, &key),
-            }
-            if let (Some(forward), Some(_)) = (&shared.config.forward_encrypted_cancel, &peer.tls) {
-                forward(process_id, key).await;
-            }
-            // libpq reports the cancellation as failed if TLS ends without close_notify.
-            peer.stream()?.shutdown().await?;
-            return Ok(None);
-        }
-    };
-    if startup.newer || !startup.unknown_options.is_empty() {
-        messages::negotiate_protocol_version(output, startup.minor, &startup.unknown_options);
-    }
-    let is_current = shared.directory.catch_up().await;
-    match log_in(shared, &access, peer, info, &startup, output).await {
-        Ok((state, mut session, role)) => {
-            if !is_current {
-                let (user, database) = (state.session_user.clone(), state.database.clone());
-                session.unconfirmed = Some(Box::new(Login { user, database, role }));
-            }
-            Ok(Some((state, session)))
-        }
-        Err(ended) if is_current => Err(ended),
-        Err(ended) => Err(unconfirmed_login::retryable(ended)),
-    }
-}
-
-/// Authenticates the role, checks its access to the database, and registers the session.
-async fn log_in(
-    shared: &Shared,
-    access: &AccessConfig,
-    peer: &mut PendingConnection,
-    info: ConnectionInfo,
-    startup: &Startup,
-    output: &mut BytesMut,
-) -> Result<(Box<SessionState>, RegisteredSession, RoleCredentials), ConnectionError> {
-    let now = now_micros();
-    let role = shared.directory.role(&startup.user).await?;
-    let database = database_name(shared, startup, role.as_ref()).await?;
-    if !shared.config.insecure {
-        let Some(encryption) = &peer.tls else {
-            return Err(ConnectionError::Silent("authentication without TLS"));
-        };
-        let attempt = LoginAttempt {
-            address: info.address.ip(),
-            database: &database,
-            user: &startup.user,
-            member_of: role.as_ref().map_or(&[], |role| &role.member_of),
-        };
-        let auth_method = authentication::check_rules(&access.rules, attempt, encryption)?;
-        if auth_method == AuthMethod::Scram || info.is_in_process {
-            let mock = authentication::mock_verifier(&shared.mock_secret, &startup.user);
-            let verifier = authentication::effective_verifier(role.as_ref(), mock, now);
-            let server = encryption.scram.clone();
-            let stream = peer.stream()?;
-            authentication::exchange(stream, &server, verifier, &startup.user, output).await?;
-        }
-    }
-    // The rate applies after authentication, so that it neither locks out superusers nor reveals
-    // which roles they are.
-    if !role.as_ref().is_some_and(|role| role.superuser) {
-        shared.admission.check_rate()?;
-    }
-    // An unknown role gets here only if no password was required. Otherwise SCRAM has run against a
-    // mock verifier, which no password matches.
-    let Some(role) = role else {
-        return Err(fatal(
-            sqlstate::INVALID_AUTHORIZATION_SPECIFICATION,
-            format!("role \"{}\" does not exist", startup.user),
-        )
-        .into());
-    };
-    messages::authentication_ok(output);
-    let mut slot = check_role(shared, &role, startup)?;
-    let Some(terms) = shared.directory.database(&database, role.oid).await? else {
-        let message = format!("database \"{database}\" does not exist");
-        return Err(fatal(sqlstate::INVALID_CATALOG_NAME, message).into());
-    };
-    check_database(&mut slot, &database, &terms, &role)?;
-    let session = register(shared, slot, startup.minor)?;
-    let process_id = session.handle.process_id;
-    let mut state = SessionState::new(process_id, database, startup.user.clone(), role.oid);
-    state.database_oid = terms.oid;
-    state.protocol_minor = startup.minor;
-    state.is_replication = startup.is_replication;
-    state.client = Some(info.address);
-    state.tls = peer.tls.take().filter(|_| !info.is_in_process).map(|encryption| encryption.name);
-    state.started_at = now;
-    state.server = info.local_address.map(|address| server_info(shared, access, address));
-    for (name, value) in &startup.settings {
-        let (name, value) = (shared.config.validate)(name, value, role.superuser)?;
-        state.settings.insert(name, value);
-    }
-    if info.reads_only {
-        // Report a read-only listener as `in_hot_standby`, a parameter that clients cannot change.
-        state.settings.insert(STANDBY.to_owned(), "on".to_owned());
-    }
-    state.reset_settings = state.settings.clone();
-    shared.registry.logged_in(process_id, terms.oid);
-    Ok((Box::new(state), session, role))
-}
-
-fn server_info(shared: &Shared, access: &AccessConfig, address: SocketAddr) -> ServerInfo {
-    let config = &shared.config;
-    ServerInfo {
-        address,
-        started_at: shared.started_at,
-        configured_at: access.loaded_at,
-        offers_tls: access.tls.is_some(),
-        maximum_connections: config.maximum_connections,
-        reserved_connections: config.reserved_connections,
-        authentication_timeout_seconds: config.authentication_deadline.as_secs(),
-    }
-}
-
-fn now_micros() -> i64 {
-    let unix = i64::try_from(machine_time().0 / 1_000).unwrap_or(i64::MAX);
-    unix.saturating_sub(EPOCH_2000_MICROS)
-}
-
-fn check_role(
-    shared: &Shared,
-    role: &RoleCredentials,
-    startup: &Startup,
-) -> Result<SessionSlot, SqlError> {
-    if !role.login {
-        return Err(fatal(
-            sqlstate::INVALID_AUTHORIZATION_SPECIFICATION,
-            format!("role \"{}\" is not permitted to log in", startup.user),
-        ));
-    }
-    shared.admission.admit_session(role.oid, &startup.user, role.connection_limit, role.superuser)
-}
-
-/// The database that the client requested. If it named none, the default is the database with the
-/// user's name, or `postgres` if there is no such database.
-async fn database_name(
-    shared: &Shared,
-    startup: &Startup,
-    role: Option<&RoleCredentials>,
-) -> Result<String, SqlError> {
-    if let Some(database) = &startup.database {
-        return Ok(database.clone());
-    }
-    let role = role.map_or(0, |role| role.oid);
-    for candidate in [startup.user.as_str(), "postgres"] {
-        if shared.directory.database(candidate, role).await?.is_some() {
-            return Ok(candidate.to_owned());
-        }
-    }
-    Ok(startup.user.clone())
-}
-
-fn check_database(
-    slot: &mut SessionSlot,
-    name: &str,
-    terms: &DatabaseAccess,
-    role: &RoleCredentials,
-) -> Result<(), SqlError> {
-    if !terms.accepts_connections {
-        return Err(fatal(
-            sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE,
-            format!("database \"{name}\" is not currently accepting connections"),
-        ));
-    }
-    if !terms.may_connect {
-        let message = format!("permission denied for database \"{name}\"");
-        return Err(fatal(sqlstate::INSUFFICIENT_PRIVILEGE, message)
-            .detail("User does not have CONNECT privilege."));
-    }
-    match role.superuser {
-        true => Ok(()),
-        false => slot.enter_database(terms.oid, name, terms.connection_limit),
-    }
-}
-
-/// Registers the session under an unused process id, with a random cancel key.
-fn register(shared: &Shared, slot: SessionSlot, minor: u16) -> Result<RegisteredSession, SqlError> {
-    let mut key = vec![0u8; if minor >= 2 { 32 } else { 4 }];
-    rand::rngs::OsRng
-        .try_fill_bytes(&mut key)
-        .map_err(|_| fatal(sqlstate::INTERNAL_ERROR, "could not generate random cancel key"))?;
-    // The loop tries more process ids than there can be sessions, so it finds a free one.
-    for _ in 0..=shared.config.maximum_connections.saturating_mul(2) {
-        let (ids, next) =
-            (&shared.config.process_ids, shared.next_process_id.fetch_add(1, Ordering::Relaxed));
-        let process_id = ids.start + next.rem_euclid(ids.end - ids.start);
-        if let Some(handle) = shared.registry.register(process_id, CancelKey(key.clone())) {
-            let registry = Arc::clone(&shared.registry);
-            return Ok(RegisteredSession { handle, registry, unconfirmed: None, _slot: slot });
-        }
-    }
-    Err(fatal(sqlstate::TOO_MANY_CONNECTIONS, "sorry, too many clients already"))
 }
 
 /// Hands the session from one query processor to the next until it ends.
@@ -643,4 +401,9 @@ async fn serve_session(shared: &Shared, admitted: Admitted) {
             tokio::time::sleep(RETURN_PAUSE).await;
         }
     }
+}
+
+fn now_micros() -> i64 {
+    let unix = i64::try_from(machine_time().0 / 1_000).unwrap_or(i64::MAX);
+    unix.saturating_sub(EPOCH_2000_MICROS)
 }

@@ -93,6 +93,8 @@ enum Command {
     QueryProcessor(QueryProcessorOptions),
     /// Create, rotate and revoke certificates.
     Cert(cert::CertOptions),
+    /// Issue a login token without an identity provider, or rotate the key that signs them.
+    Token(admin::token::TokenOptions),
     /// Print a shell completion script.
     Completions {
         /// The shell to complete for.
@@ -288,6 +290,7 @@ pub async fn run(command_line: CommandLine) -> Result<ExitCode, Exit> {
             cert::run(options)?;
             Ok(ExitCode::SUCCESS)
         }
+        Command::Token(options) => admin::token::run(options).await.map(|()| ExitCode::SUCCESS),
         Command::Completions { shell } => {
             manual::print_completions(shell).map(|()| ExitCode::SUCCESS)
         }

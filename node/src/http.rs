@@ -1,6 +1,7 @@
 //! The node's HTTP routes: health, status, metrics, cluster commands, backup, data checks and the
 //! web console.
 
+pub mod audit;
 pub mod backup;
 pub mod check;
 pub mod cluster;

@@ -3,6 +3,7 @@
 
 pub mod access;
 mod announcement;
+mod audit;
 mod backup;
 mod client_writes;
 mod ephemeral;
@@ -57,6 +58,7 @@ struct Server {
     client_writes: Arc<client_writes::ClientWrites>,
     /// Set once the node serves SQL.
     sql_services: Arc<std::sync::OnceLock<Arc<query_processor::Services>>>,
+    audit: audit::OpenAuditLog,
 }
 
 type SqlListeners = Vec<(SqlAddress, TcpListener)>;
@@ -158,6 +160,8 @@ impl Server {
                 command_token.clone(),
             ))
             .merge(http::cluster::router(self.member.clone(), command_token.clone()));
+        let router =
+            http::audit::record_commands(router, self.audit.log.clone(), command_token.clone());
         let router = http::endpoints::track(router);
         let (status, token) = (self.status.clone(), command_token.clone());
         http::console::serve(listener, router, status, &self.rpc, &self.options, token);

@@ -98,6 +98,12 @@ pub fn admin_shutdown() -> SqlError {
 pub fn stopped(reason: StopReason) -> SqlError {
     match reason {
         StopReason::None | StopReason::Drain | StopReason::Terminate => admin_shutdown(),
+        StopReason::Expiry => {
+            let message = "terminating connection because the session has reached its maximum age";
+            SqlError::new(sqlstate::ADMIN_SHUTDOWN, message)
+                .severity(Severity::Fatal)
+                .hint("Reconnect with a new token.")
+        }
         StopReason::Demotion => {
             let message = "terminating connection because the cluster is no longer the primary";
             SqlError::new(sqlstate::ADMIN_SHUTDOWN, message)

@@ -13,8 +13,20 @@ use exit::{Code, Exit};
 use protocol::Timestamp;
 use serde::{Deserialize, Serialize};
 use storage::KvEngine;
+use uuid::{Uuid, Version};
 
 pub const FILE: &str = "origin.json";
+
+/// A random id for a restored cluster or a clone. Its UUID version tells it from other ids. Only the
+/// first node has `origin.json`, but the nodes and standbys that join it all know this id.
+pub fn new_cluster_id() -> Uuid {
+    uuid::Builder::from_custom_bytes(Uuid::new_v4().into_bytes()).into_uuid()
+}
+
+/// Whether [`new_cluster_id`] made this id.
+pub fn is_restored(cluster_id: Uuid) -> bool {
+    cluster_id.get_version() == Some(Version::Custom)
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]

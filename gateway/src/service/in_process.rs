@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use tokio::io::DuplexStream;
 
-use super::{ConnectionInfo, Gateway, Phase, handle_connection};
+use super::{ConnectionInfo, Gateway, Origin, Phase, handle_connection};
 use crate::negotiation::PendingConnection;
 
 const BUFFER_BYTES: usize = 64 << 10;
@@ -14,8 +14,8 @@ const BUFFER_BYTES: usize = 64 << 10;
 impl Gateway {
     /// Opens an in-memory connection. The caller's first message must be the startup message.
     /// Access rules and limits apply as if `client` had connected to `listener` with TLS and no
-    /// certificate. Unless the gateway is insecure, the role's password is required even if a
-    /// `trust` rule matches.
+    /// certificate. Unless the gateway is insecure, a password is required even if a `trust` rule
+    /// matches. An `oauth` rule takes the token as the password.
     pub fn connect_in_process(
         &self,
         client: SocketAddr,
@@ -33,7 +33,7 @@ impl Gateway {
             address: client,
             local_address: Some(listener),
             reads_only: false,
-            is_in_process: true,
+            origin: Origin::InProcess,
         };
         let (near, far) = tokio::io::duplex(BUFFER_BYTES);
         let peer = PendingConnection::in_process(Box::new(far));

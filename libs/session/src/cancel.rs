@@ -31,26 +31,40 @@ pub fn process_ids(node: u32) -> Range<i32> {
 #[derive(Clone, PartialEq, Eq)]
 pub struct CancelKey(pub Vec<u8>);
 
-/// Why a session is asked to stop.
+/// Why a session is asked to stop. Of two reasons, the later one in this list applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum StopReason {
-    None = 0,
-    /// A node shutdown or `pg_terminate_backend`: the session fails with 57P01 immediately.
-    Terminate = 2,
+    None,
+    /// The session is older than its rule's `max_session_age`: it fails with 57P01 at its next
+    /// transaction boundary.
+    Expiry,
     /// The node is draining: the session fails with 57P01 at its next transaction boundary.
-    Drain = 1,
+    Drain,
+    /// A node shutdown or `pg_terminate_backend`: the session fails with 57P01 immediately.
+    Terminate,
     /// The cluster is no longer the primary, and the session has run LISTEN or holds advisory
     /// locks: the session fails with 57P01 immediately.
-    Demotion = 3,
+    Demotion,
 }
 
 impl StopReason {
+    /// The inverse of `reason as u8`.
+    pub fn from_number(number: u8) -> StopReason {
+        match number {
+            0 => StopReason::None,
+            1 => StopReason::Expiry,
+            2 => StopReason::Drain,
+            3 => StopReason::Terminate,
+            4.. => StopReason::Demotion,
+        }
+    }
+
     /// Whether this reason also ends a running statement and an open transaction.
     pub fn is_immediate(self) -> bool {
         match self {
             StopReason::Terminate | StopReason::Demotion => true,
-            StopReason::None | StopReason::Drain => false,
+            StopReason::None | StopReason::Expiry | StopReason::Drain => false,
         }
     }
 }
@@ -110,12 +124,7 @@ impl SessionHandle {
     }
 
     pub fn stop_reason(&self) -> StopReason {
-        match self.signals.stop.load(Ordering::Relaxed) {
-            3 => StopReason::Demotion,
-            2 => StopReason::Terminate,
-            1 => StopReason::Drain,
-            _ => StopReason::None,
-        }
+        StopReason::from_number(self.signals.stop.load(Ordering::Relaxed))
     }
 
     /// Resolves on any cancel, stop or wake after this call, even one that precedes the first poll.
@@ -219,14 +228,6 @@ impl CancelRegistry {
     pub fn terminate_by_process(&self, process_id: i32) -> bool {
         self.sessions.get(&process_id).is_some_and(|session| {
             session.stop(StopReason::Terminate);
-            true
-        })
-    }
-
-    /// Ends a session at its next transaction boundary. Returns whether the session exists.
-    pub fn drain_by_process(&self, process_id: i32) -> bool {
-        self.sessions.get(&process_id).is_some_and(|session| {
-            session.stop(StopReason::Drain);
             true
         })
     }

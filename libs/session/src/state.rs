@@ -26,6 +26,9 @@ pub struct SessionState {
     /// The current role, which `SET ROLE` changes.
     pub current_user: String,
     pub current_user_oid: Oid,
+    /// The authentication method and the name that it verified, such as `jwt:ann@example.com`.
+    /// `None` if the client did not have to authenticate.
+    pub identity: Option<String>,
     pub client: Option<SocketAddr>,
     pub tls: Option<String>,
     /// When the session started, in microseconds since 2000-01-01 UTC.
@@ -172,6 +175,7 @@ impl SessionState {
             session_user_oid: user_oid,
             current_user: user,
             current_user_oid: user_oid,
+            identity: None,
             client: None,
             tls: None,
             started_at: 0,

@@ -59,6 +59,9 @@ pub struct EndpointOptions {
     /// Maximum number of open and waiting connections; further ones are refused (53300).
     #[arg(long, env = "QUORATE_ENDPOINT_MAX_CONNECTIONS", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..), value_name = "N")]
     max_connections: u32,
+    /// Tell the nodes each client's address by the PROXY protocol. They need --trusted-proxies.
+    #[arg(long, env = "QUORATE_ENDPOINT_PROXY_PROTOCOL")]
+    proxy_protocol: bool,
     /// Log level: error, warn, info, debug or trace.
     #[arg(long, env = "QUORATE_LOG_LEVEL", default_value = "warn", value_name = "LEVEL")]
     log_level: String,
@@ -98,6 +101,7 @@ impl EndpointOptions {
             preferences: Preferences { region: self.region.clone(), max_lag: self.max_lag },
             hold: self.hold,
             max_connections: connection_limit(self.max_connections as usize),
+            names_clients: self.proxy_protocol,
         })
     }
 }

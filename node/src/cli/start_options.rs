@@ -1,5 +1,6 @@
 //! The options of `quorate start`.
 
+mod audit;
 mod standby;
 mod transactions;
 
@@ -10,6 +11,7 @@ use std::time::Duration;
 use clap::Args;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use exit::{Code, Exit};
+use gateway::hba::Addresses;
 use membership::{Divide, Locality, Role};
 use units::{parse_duration, parse_size, time_between};
 
@@ -169,6 +171,17 @@ pub struct StartOptions {
     /// directory; without it, all clients need a password].
     #[arg(long, env = "QUORATE_HBA_FILE", value_name = "FILE", help_heading = "Security")]
     pub hba_file: Option<PathBuf>,
+    /// Addresses or networks of the proxies that may name their clients by the PROXY protocol.
+    #[arg(
+        long,
+        env = "QUORATE_TRUSTED_PROXIES",
+        value_delimiter = ',',
+        value_name = "CIDR,...",
+        help_heading = "Security"
+    )]
+    pub trusted_proxies: Vec<Addresses>,
+    #[command(flatten)]
+    pub audit: audit::AuditOptions,
     /// Disable TLS and passwords; loopback addresses only.
     #[arg(long, env = "QUORATE_INSECURE", help_heading = "Security")]
     pub insecure: bool,

@@ -207,6 +207,7 @@ impl NodeStatus {
             .chain(self.unreachable_slots().1)
             .chain(redundancy.warning())
             .chain(threads)
+            .chain(self.access.audit.warning())
             .collect()
     }
 
@@ -340,7 +341,7 @@ impl NodeStatus {
         let voters: Vec<&[u64]> = journals.iter().map(|one| &one.voters[..]).collect();
         let (unreachable_slots, message) = self.unreachable_slots();
         messages.extend(message);
-        messages.extend(self.access.certificate_warnings());
+        messages.extend(self.access.warnings());
         messages
             .extend(running.iter().filter_map(|one| self.member.clock_status(one.node)?.warning));
         messages.extend(self.member.storage().corruption().map(|reason| {

@@ -102,6 +102,7 @@ fn make_services(server: &Server) -> Result<Arc<Services>, Exit> {
         kept_memory: kept_memory(options),
         statement_threads: options.statement_threads.map(|threads| threads.get() as usize),
         spill_directory,
+        audit: server.audit.log.floor().clone(),
     };
     let (storage, view) = (Arc::new(StagedStorage::new(rows)), Arc::new(view));
     let commit = commit_path(server, storage.clone(), view.clone());
@@ -153,12 +154,16 @@ fn open_gateway(
 ) -> impl Fn(Vec<ClientListener>) -> Result<Arc<Gateway>, Exit> + use<> {
     let (insecure, maximum_connections) = (options.insecure, files.sessions);
     let connection_rate = options.max_connection_rate.map(NonZeroU32::get);
+    let trusted_proxies = options.trusted_proxies.clone();
     metrics::gauge!("quorate_sessions_limit").set(maximum_connections as f64);
     move |client_listeners| {
-        let client_access = access.client_access()?;
+        let client_access = access.client_access();
         let config = GatewayConfig {
             tls: client_access.tls,
             rules: client_access.rules,
+            tokens: Some(access.tokens.clone()),
+            audit: Some(access.audit.clone()),
+            trusted_proxies: trusted_proxies.clone(),
             insecure,
             maximum_connections,
             maximum_unauthenticated: files.unauthenticated,

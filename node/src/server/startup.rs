@@ -19,6 +19,7 @@ use tokio::signal::unix::SignalKind;
 use transport::{Network, TransportConfig};
 
 use super::access::{self, Access};
+use super::audit::OpenAuditLog;
 use super::listeners::{Listeners, address_of};
 use super::open_files::{FileBudget, LimitedListener};
 use super::serving::{StopSignals, signals};
@@ -47,7 +48,8 @@ impl Server {
             .await;
         let Some((mut directory, admission)) = opened.transpose()? else { return Ok(None) };
         let prometheus = http::install_metrics()?;
-        let (transport, access) = configure_security(&options, &directory)?;
+        let audit = OpenAuditLog::open(&options, directory.identity.node_id)?;
+        let (transport, access) = configure_security(&options, &directory, &audit)?;
         let space = Arc::new(SpaceGuard::new(directory.path.clone(), options.disk_reserve));
         let rpc = transport::Services::default();
         let network = Network::start(transport.clone(), listeners.nodes, rpc.clone())
@@ -84,6 +86,7 @@ impl Server {
             reader_addr,
             &rpc,
         )?;
+        access.set_replication(&replication);
         let slots = start_slots(&options, &directory, &member, &replication, &space, &retention);
         let status = Arc::new(NodeStatus {
             slots,
@@ -124,6 +127,7 @@ impl Server {
             recovery,
             client_writes: Arc::default(),
             sql_services: Arc::default(),
+            audit,
         };
         server.serve_http(http_listener, token)?;
         Ok(Some((server, listeners.sql)))
@@ -221,13 +225,14 @@ async fn open_member(
 fn configure_security(
     options: &StartOptions,
     directory: &DataDirectory,
+    audit: &OpenAuditLog,
 ) -> Result<(TransportConfig, Arc<Access>), Exit> {
     let (cluster, node) = (directory.identity.cluster_id, directory.identity.node_id);
     if !options.insecure {
         identity::ensure_certificate(options, node.into())?;
     }
     let security = identity::security(options)?;
-    let access = Arc::new(Access::open(options, &security)?);
+    let access = Arc::new(Access::open(options, &security, audit.log.clone())?);
     runtime::spawn(access::reload_on_hangups(access.clone(), signals(SignalKind::hangup())?));
     let transport = TransportConfig {
         address_overrides: options.reach.iter().cloned().collect(),

@@ -208,13 +208,18 @@ impl NodeView for View {
                 let regions = self.home_regions.iter();
                 Some(regions.map(|region| vec![Datum::text(region.as_str())]).collect())
             }
-            "pg_hba_file_rules" => Some(self.access.shown_rules()),
+            "pg_hba_file_rules" => Some(self.access.rule_files.shown_rules()),
+            "pg_ident_file_mappings" => Some(self.access.rule_files.shown_mappings()),
             _ => None,
         }
     }
 
     fn reload_configuration(&self) -> bool {
         self.access.reload()
+    }
+
+    fn write_audit(&self, line: audit::Line) -> Result<(), audit::Unwritten> {
+        self.access.audit.write(&line)
     }
 
     fn commits_are_paused(&self) -> bool {

@@ -7,6 +7,7 @@ use planner::plan::OutputColumn;
 use syntax::ast::{OptionItem, OptionValue};
 use types::{Datum, SqlError, SqlResult, SqlType, oid, sqlstate};
 
+use crate::execution::audit::audited;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::prepared::text_column;
 use crate::execution::privileges::run_as_owner;
@@ -135,6 +136,7 @@ pub fn run(
     if !options.analyze {
         return Ok(planner::explain(&plan, &inner, None));
     }
+    audited(environment, |auditor| auditor.plan(&environment.catalog, &plan))?;
     match run_as_owner::writer(environment, &plan) {
         Some(owner) => run_as_owner::as_writer(environment, owner, &plan, |owner| {
             analyze(&plan, parameters, owner, inner)

@@ -1,6 +1,7 @@
 //! Runs statements inside a transaction. This module gives the planner, the executor, DDL and
 //! functions access to the transaction. It does no client I/O.
 
+pub(crate) mod audit;
 pub(crate) mod bulk_load;
 pub(crate) mod current_of;
 mod current_snapshot;

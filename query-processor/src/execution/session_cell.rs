@@ -16,6 +16,7 @@ use types::{Oid, SqlError, SqlResult};
 
 use crate::admission::SessionResources;
 use crate::admission::memory::{Charge, Kept, coarse};
+use crate::execution::audit::Trail;
 use crate::execution::current_of::CursorPosition;
 use crate::execution::current_snapshot::ReportedSnapshot;
 use crate::execution::large_objects::descriptors::Descriptors;
@@ -155,6 +156,7 @@ pub struct SessionCell {
     epoch: AtomicU64,
     requester: Mutex<Option<Requester>>,
     pub resources: SessionResources,
+    pub audit: Trail,
     pub temporary: TemporaryObjects,
     pub temporary_growth: TableGrowth,
     pub fetched_values: FetchedValues,
@@ -217,6 +219,7 @@ impl SessionCell {
                 last_epoch: 0,
             }),
             requester: Mutex::new(None),
+            audit: Trail::new(state),
             temporary: TemporaryObjects::of(state),
             temporary_growth: TableGrowth::default(),
             fetched_values: FetchedValues::default(),

@@ -13,6 +13,7 @@ use crate::errors::guarded;
 use crate::execution::environment::{StatementEnvironment, StatementScope};
 use crate::execution::session_cell::SessionCell;
 use crate::services::Services;
+use crate::settings::role_limits::stored_defaults;
 use crate::transaction::Transaction;
 
 /// The session state that background work needs to run statements.
@@ -74,7 +75,11 @@ impl SystemSession {
         let (database, name) = (catalog.database, catalog.own_database());
         let name = name.map(|database| database.name.clone()).unwrap_or_default();
         let role = role.unwrap_or_default();
-        let state = SessionState::new(handle.process_id, name, role, oid);
+        let mut state = SessionState::new(handle.process_id, name, role, oid);
+        // A job can call users' functions, so it is audited like a session of its role.
+        let (own, role) = (catalog.own_database(), catalog.role(oid));
+        let defaults = stored_defaults(own.map(Arc::as_ref), role.map(Arc::as_ref)).into_iter();
+        state.reset_settings.extend(defaults.filter(|one| one.0.starts_with("pgaudit.")).cloned());
         let mailbox = services.shared.notifications.mailbox(handle.process_id, database);
         let resources = services.admission.register(oid, superuser);
         let cell = Arc::new(SessionCell::new(&state, superuser, mailbox, resources));

@@ -192,12 +192,8 @@ impl Process {
                 });
             }
             Call::Signal { process_id, cancel, stop } => {
-                if stop == StopReason::Demotion as u8 {
-                    self.registry.stop_by_process(process_id, StopReason::Demotion);
-                } else if stop >= StopReason::Terminate as u8 {
-                    self.registry.terminate_by_process(process_id);
-                } else if stop >= StopReason::Drain as u8 {
-                    self.registry.drain_by_process(process_id);
+                if stop != StopReason::None as u8 {
+                    self.registry.stop_by_process(process_id, StopReason::from_number(stop));
                 }
                 if cancel {
                     self.registry.cancel_by_process(process_id);

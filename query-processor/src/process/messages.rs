@@ -34,7 +34,7 @@ use crate::session::handover::MAXIMUM_MOVED_CURSOR_BYTES;
 use crate::statistics::usage::Counted;
 
 /// The version of the messages in this file.
-const NUMBER: u32 = 14;
+const NUMBER: u32 = 15;
 /// The maximum size of a message. It leaves room to commit a row of the maximum size, or to read
 /// several such rows.
 pub const MAXIMUM_MESSAGE_BYTES: usize = 1 << 30;
@@ -380,6 +380,8 @@ pub enum Request {
     ReadCommits { after: CommitPosition },
     /// Reads what the sessions of each role use on the node. Response: `UsageByRole`.
     RoleUsage,
+    /// Writes a line of the audit log. Response: `bool`, whether its action may proceed.
+    Audit { line: audit::Line },
 }
 
 impl Request {

@@ -108,6 +108,11 @@ impl NodeView for RemoteNodeView {
         self.rpc.call(&Request::ReloadConfiguration).unwrap_or(false)
     }
 
+    fn write_audit(&self, line: audit::Line) -> Result<(), audit::Unwritten> {
+        let may_proceed = self.rpc.call(&Request::Audit { line }).unwrap_or(false);
+        if may_proceed { Ok(()) } else { Err(audit::Unwritten) }
+    }
+
     fn commits_are_paused(&self) -> bool {
         self.rpc.known.commits_are_paused()
     }

@@ -128,6 +128,7 @@ fn answer(child: &Arc<Child>, socket: &RpcSocket, request: Request) -> io::Resul
             respond(services, &rows)
         }
         Request::ReloadConfiguration => respond(services, &services.node.reload_configuration()),
+        Request::Audit { line } => respond(services, &services.node.write_audit(line).is_ok()),
         Request::ResetUsage { statements } => {
             respond(services, &services.shared.monitor.reset_usage(services, statements))
         }

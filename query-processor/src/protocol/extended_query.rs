@@ -266,6 +266,7 @@ async fn execute_portal(
         };
         remaining = remaining.saturating_sub(session.retry.take_cost());
         session.statement_failed();
+        session.cell.audit.retry();
         session.cell.take_notices();
         (portal.state, portal.parameters, portal.position) = (PortalState::Ready, parameters, 0);
     }
@@ -416,6 +417,7 @@ pub async fn retry_at_sync(
         if !session.client.discard_output_since(retryable.begins) {
             break;
         }
+        session.cell.audit.retry();
         if let Err(error) = run_again(session, &retryable).await {
             session.statement_failed();
             return send_error(session, &error, &retryable.prepared.text);

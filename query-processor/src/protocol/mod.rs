@@ -238,6 +238,7 @@ fn stop_if_requested(session: &mut Session, boundary: bool) -> bool {
     let stop = match reason {
         StopReason::None => false,
         StopReason::Terminate | StopReason::Demotion => true,
+        StopReason::Expiry => boundary,
         StopReason::Drain => {
             if !boundary && session.client.take_drain_warning() {
                 session.cell.notice(errors::node_draining());
@@ -255,6 +256,10 @@ fn stop_if_requested(session: &mut Session, boundary: bool) -> bool {
 async fn handle_message(session: &mut Session, frame: Frame) -> SqlResult<Next> {
     session.restart_limits();
     let began = session.log.begin_message(session.client.settings());
+    // A statement can be retried at Sync, and drivers send Close and Flush before that.
+    if !matches!(frame.kind, b'S' | b'C' | b'H') {
+        session.cell.audit.end_message(&session.services, session.block.is_open());
+    }
     let mut body = Body::new(frame.body, session.client.charset());
     match frame.kind {
         b'Q' => {
@@ -318,6 +323,7 @@ async fn handle_message(session: &mut Session, frame: Frame) -> SqlResult<Next> 
 }
 
 fn finish_query(session: &mut Session) {
+    session.cell.audit.end_message(&session.services, session.block.is_open());
     if session.client.is_terminated() {
         return;
     }

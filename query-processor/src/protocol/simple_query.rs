@@ -50,6 +50,7 @@ pub async fn query_message(session: &mut Session, text: Arc<str>) {
         {
             return send_error(session, &error, &text);
         }
+        session.cell.audit.retry();
         left = left.saturating_sub(session.retry.take_cost());
     }
 }
@@ -171,6 +172,8 @@ pub async fn begin_statement(
     statement: &Statement,
     text: &Arc<str>,
 ) -> SqlResult<()> {
+    let query = &session.simple_query;
+    session.cell.audit.begin_statement(text, query.range_in(text), query.position());
     if !allowed_when_failed(statement) {
         session.block.check_not_failed()?;
         count_transaction(session)?;

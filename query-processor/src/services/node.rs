@@ -39,6 +39,7 @@ pub struct ProcessorConfig {
     pub advisory_lock_lease: Duration,
     /// Names and values of the settings whose defaults the configuration overrides.
     pub settings: Vec<(String, String)>,
+    pub audit: audit::Floor,
 }
 
 impl Default for ProcessorConfig {
@@ -56,6 +57,7 @@ impl Default for ProcessorConfig {
             table_lock_lease: Duration::from_secs(5),
             advisory_lock_lease: Duration::from_secs(10),
             settings: Vec::new(),
+            audit: audit::Floor::default(),
         }
     }
 }
@@ -83,6 +85,9 @@ pub trait NodeView: commit::Node {
 
     /// Reloads the certificates and `pg_hba.conf`. Returns whether that succeeded.
     fn reload_configuration(&self) -> bool;
+
+    /// Writes a line of the node's audit log. Blocks until the operating system has it.
+    fn write_audit(&self, line: audit::Line) -> Result<(), audit::Unwritten>;
 
     /// Whether sessions must wait before they commit writes, because all standbys lag by more than
     /// the RPO limit.

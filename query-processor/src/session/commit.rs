@@ -15,6 +15,7 @@ use protocol::transaction::Refusal;
 use types::{SqlError, SqlResult, sqlstate};
 
 use crate::errors;
+use crate::execution::audit::Outcome;
 use crate::execution::environment::describe_key;
 use crate::execution::session_cell::SessionCell;
 use crate::services::{Services, advisory, interruptible};
@@ -72,6 +73,7 @@ pub fn roll_back(session: &mut Session) {
         }
     }
     session.cell.transaction_ended(false);
+    session.cell.audit.transaction_ended(&session.services, Outcome::RolledBack);
     session.live.counters().add(Counter::Rollbacks, 1);
     metrics::counter!("quorate_txn_total", "type" => "any", "outcome" => "rolled back")
         .increment(1);
@@ -118,12 +120,18 @@ pub async fn commit(session: &mut Session) -> SqlResult<()> {
             session.portals.end_transaction(true, &session.cell);
             end_xid(&session.cell, &session.live);
             session.cell.transaction_ended(true);
+            session.cell.audit.transaction_ended(&session.services, Outcome::Committed);
             session.live.counters().add(Counter::Commits, 1);
             if is_cluster_wide {
                 Box::pin(reach_all_nodes(&session.services, &session.block)).await;
             }
         }
-        Err(_) => roll_back(session),
+        Err(error) => {
+            if error.sqlstate() == sqlstate::TRANSACTION_RESOLUTION_UNKNOWN {
+                session.cell.audit.transaction_ended(&session.services, Outcome::Unknown);
+            }
+            roll_back(session);
+        }
     }
     result
 }
@@ -302,6 +310,7 @@ async fn prepare_commit(
         Box::pin(run_deferred_checks(session, deferred)).await?;
         transaction.finish_statement();
     }
+    session.cell.audit.check_complete()?;
     if has_temporary {
         Box::pin(apply_on_commit_actions(session, transaction)).await?;
     }

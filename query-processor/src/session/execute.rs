@@ -8,6 +8,7 @@ use syntax::ast::Statement;
 use types::{Datum, SqlError, SqlResult, sqlstate};
 
 use crate::errors::{guarded, panicked};
+use crate::execution::audit::audited;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::lock_visibility::stale_schema;
 use crate::execution::prepared::{self, Prepared};
@@ -276,6 +277,7 @@ async fn start_with(
 
 pub async fn run_bound(session: &mut Session, bound: BoundPlan) -> SqlResult<Box<Running>> {
     let BoundPlan { plan, parameters, columns, formats, environment, placement, .. } = bound;
+    audited(&environment, |auditor| auditor.plan(&environment.catalog, &plan))?;
     let kind = plan.kind;
     if let Some(owner) = run_as_owner::writer(&environment, &plan) {
         let context = Arc::clone(&environment);

@@ -39,6 +39,7 @@ use catalog::{Catalog, SessionActivity};
 use session::{ClientConnection, SessionHandle, SessionState};
 use types::{SqlError, SqlResult, sqlstate};
 
+use crate::execution::audit::Auditor;
 use crate::execution::session_cell::SessionCell;
 use crate::governor::Governor;
 use crate::services::Services;
@@ -155,6 +156,12 @@ impl Session {
         self.initial_state.is_replication
     }
 
+    /// Runs `log` if the session audits anything.
+    pub fn audited(&self, log: impl FnOnce(&Auditor<'_>) -> SqlResult<()>) -> SqlResult<()> {
+        let auditor = Auditor::of_session(&self.services, &self.cell, self.functions.role());
+        auditor.map_or(Ok(()), |auditor| log(&auditor))
+    }
+
     /// Updates `in_hot_standby`, and with it the default access mode, from the cluster's current
     /// role. Does nothing inside a transaction.
     pub fn follow_cluster_role(&self) {
@@ -243,6 +250,7 @@ impl Session {
 impl Drop for Session {
     fn drop(&mut self) {
         commit::roll_back(self);
+        self.cell.audit.end_message(&self.services, false);
         if !self.client.is_detached() {
             if !state_sync::node_tracks_temporary_tables(self) {
                 self.cell.temporary.discard_rows(&self.services);

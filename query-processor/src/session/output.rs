@@ -34,6 +34,8 @@ pub fn send_error(session: &mut Session, error: &SqlError, text: &str) {
     let redirected = with_primary_hint(&session.services, error);
     let error = redirected.as_ref().unwrap_or(error);
     session.log.error(settings, error, text);
+    let cell = &session.cell;
+    cell.audit.statement_failed(&session.services, &cell.current_user().1, error, text);
     if !session.client.is_terminated() {
         session.live.counters().add_error(error);
     }

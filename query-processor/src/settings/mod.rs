@@ -4,6 +4,7 @@
 //! messages, and stored as text in [`session::SessionState`]. A rollback undoes SET, and SET LOCAL
 //! lasts until the transaction ends.
 
+pub(crate) mod audit;
 mod date_style;
 pub(crate) mod logging;
 pub(crate) mod planning;
@@ -24,6 +25,7 @@ use types::charset::Charset;
 use types::{Severity, SqlError, SqlResult, sqlstate};
 
 use crate::errors::unsupported;
+use crate::settings::audit::AuditSettings;
 use crate::settings::date_style::DateStyle;
 use crate::settings::logging::LogSettings;
 use crate::settings::role_limits::{RoleLimits, capped};
@@ -199,6 +201,7 @@ pub struct Settings {
     is_standby: bool,
     work_mem_bytes: usize,
     role_limits: RoleLimits,
+    audit: AuditSettings,
     /// The memory of `values`.
     bytes: usize,
     /// Incremented by every change.
@@ -225,6 +228,10 @@ impl Settings {
 
     pub fn role_limits(&self) -> RoleLimits {
         self.role_limits
+    }
+
+    pub fn audit(&self) -> &AuditSettings {
+        &self.audit
     }
 
     /// Whether any custom setting has a value.
@@ -550,6 +557,7 @@ impl Settings {
         let work_mem = self.values.get("work_mem").or_else(|| self.reset.get("work_mem"));
         self.work_mem_bytes =
             work_mem.and_then(|value| value.parse::<usize>().ok()).unwrap_or(0) << 10;
+        self.audit = AuditSettings::read(self);
         self.connection = self.read_connection_settings();
     }
 

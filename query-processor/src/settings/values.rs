@@ -1,11 +1,15 @@
 //! Validates parameter values and converts them to their canonical text, with units.
 
+use audit::Classes;
 use functions::context::{DateFormat, DateOrder};
 use types::charset::Charset;
 use types::{SqlError, SqlResult, sqlstate};
 
 use crate::settings::date_style::DateStyle;
 use crate::settings::{Kind, Setting};
+
+/// The `pgaudit.*` parameters are read again whenever any setting changes.
+const MAXIMUM_AUDIT_BYTES: usize = 1_024;
 
 fn invalid(setting: &Setting, value: &str) -> SqlError {
     SqlError::new(
@@ -189,6 +193,15 @@ fn canonical_text(setting: &Setting, value: &str) -> SqlResult<String> {
             Err(invalid(setting, value)
                 .detail(format!("Only \"{}\" is supported.", setting.default)))
         }
+        "pgaudit.log" | "pgaudit.role" if value.len() > MAXIMUM_AUDIT_BYTES => {
+            let name = setting.name;
+            let message = format!("value for parameter \"{name}\" is too long");
+            Err(SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message))
+        }
+        "pgaudit.log" => match Classes::parse(value, Classes::OF_SESSIONS) {
+            Ok(_) => Ok(value.to_owned()),
+            Err(expected) => Err(invalid(setting, value).detail(expected)),
+        },
         "restrict_nonsystem_relation_kind" => {
             let value = value.to_ascii_lowercase();
             let is_valid = limits::Checked::checked(value.split(','))

@@ -8,6 +8,7 @@ use protocol::transaction::SchemaUse;
 use syntax::ast::Statement;
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
+use crate::execution::audit::audited;
 use crate::execution::ddl::conflicts::table_locks;
 use crate::execution::ddl::job_record::Job;
 use crate::execution::ddl::{events, truncate};
@@ -49,6 +50,7 @@ pub(super) async fn run_ddl(
     let shared_statement = Arc::new(statement.clone());
     let PlannedDdl { environment, effects, jobs, detached } =
         plan_ddl(session, &shared_statement).await?;
+    audited(&environment, |auditor| auditor.ddl(&environment.catalog, statement, &effects))?;
     finish_exclusion_checks(session, &environment, &effects).await?;
     require_no_pending_checks(&environment, &effects)?;
     events::record(&environment, statement, &effects, jobs.first())?;

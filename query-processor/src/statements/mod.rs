@@ -133,6 +133,7 @@ pub async fn run_utility_with(
     text: &Arc<str>,
     arguments: Arguments,
 ) -> SqlResult<UtilityResult> {
+    session.audited(|auditor| auditor.utility(statement, text))?;
     if let Some(work) = ::ddl::subscription::publisher_work(statement) {
         return Box::pin(subscriptions::run(session, statement, work?)).await;
     }

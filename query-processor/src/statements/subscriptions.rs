@@ -15,6 +15,7 @@ use pgoutput::Lsn;
 use syntax::ast::{AlterSubscription, CreateSubscription, Statement, SubscriptionAction};
 use types::{Oid, Severity, SqlError, SqlResult, sqlstate};
 
+use crate::execution::audit::audited;
 use crate::execution::ddl::events;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::subscription_state;
@@ -72,8 +73,9 @@ pub async fn run(
 /// Returns `None` if IF EXISTS skips the statement.
 async fn evaluate(session: &mut Session, statement: &Statement) -> SqlResult<Option<Evaluated>> {
     let environment = statement_environment(session).await?;
-    let (statement, context) = (statement.clone(), Arc::clone(&environment));
-    let effects = run_blocking(session, move || ddl::execute(&statement, &*context)).await?;
+    let (owned, context) = (statement.clone(), Arc::clone(&environment));
+    let effects = run_blocking(session, move || ddl::execute(&owned, &*context)).await?;
+    audited(&environment, |auditor| auditor.ddl(&environment.catalog, statement, &effects))?;
     let descriptor = effects.changes.first().and_then(|change| match change {
         DescriptorChange::Put(descriptor) => Some(descriptor.clone()),
         DescriptorChange::Remove(oid) => environment.catalog.descriptor(*oid),

@@ -173,7 +173,8 @@ async fn truncate_tables(session: &mut Session, truncation: Truncation) -> SqlRe
     };
     let names = truncation.tables.iter().map(name).collect::<Vec<_>>().join(", ");
     let restart = if truncation.restarts_identity { " RESTART IDENTITY" } else { "" };
-    let statement = Arc::new(parse_one(&format!("TRUNCATE {names}{restart}"))?);
+    let text = Arc::from(format!("TRUNCATE {names}{restart}"));
+    let statement = Arc::new(parse_one(&text)?);
     let (first, switches_role) = (Arc::clone(&statement), truncation.switches_role);
     let before = move || {
         let tables = truncate::tables_with_triggers(&ddl::execute(&first, &*environment)?);
@@ -181,8 +182,12 @@ async fn truncate_tables(session: &mut Session, truncation: Truncation) -> SqlRe
     };
     let tables = run_blocking(session, before).await?;
     let environment = next_step(session).await?;
-    let context = Arc::clone(&environment);
-    let effects = run_blocking(session, move || ddl::execute(&statement, &*context)).await?;
+    let (second, context) = (Arc::clone(&statement), Arc::clone(&environment));
+    let effects = run_blocking(session, move || ddl::execute(&second, &*context)).await?;
+    session.audited(|auditor| {
+        auditor.utility(&statement, &text)?;
+        auditor.ddl(&environment.catalog, &statement, &effects)
+    })?;
     crate::session::ddl::apply(session, environment, effects).await?;
     let environment = next_step(session).await?;
     let after = move || fire_triggers(&environment, &tables, switches_role, truncate::after);

@@ -16,8 +16,8 @@ use crate::{lookup, privileges, set_schema};
 
 /// The extensions that only a superuser can create, as in PostgreSQL. `vector` is not among them:
 /// it is built in, and applications create it in their migrations.
-const UNTRUSTED: [&str; 5] =
-    ["bloom", "earthdistance", "moddatetime", "pg_stat_statements", "pgstattuple"];
+const UNTRUSTED: [&str; 6] =
+    ["bloom", "earthdistance", "moddatetime", "pg_stat_statements", "pgaudit", "pgstattuple"];
 
 /// Fails unless the current role counts as the extension's owner. Any superuser, and any role with
 /// CREATE on the database, counts as the owner.

@@ -3,7 +3,7 @@
 
 use std::fmt::Write;
 
-use crate::lexer::{Token, TokenKind, tokenize};
+use crate::lexer::{Scanner, Token, TokenKind, tokenize};
 
 /// Replaces numeric and string constants with parameters. The new parameters are numbered after the
 /// highest `$n` that is already in `sql`. Column positions (`ORDER BY 1`) are kept. The text is cut
@@ -94,6 +94,43 @@ pub fn redact(sql: &str, hides_names: bool) -> String {
     normalize(&(text + &sql[copied..]))
 }
 
+/// The text with `?` for every constant, and one space for white space and comments. It ends with
+/// `…` at a lexical error, or before the token that would make it longer than `maximum_bytes`.
+pub fn mask(sql: &str, maximum_bytes: usize) -> String {
+    let mut text = String::with_capacity(sql.len().min(maximum_bytes));
+    let (mut scanner, mut has_gap) = (Scanner::new(sql), false);
+    while scanner.position < sql.len() {
+        let token = match scanner.next() {
+            Ok(Some(token)) => token,
+            Ok(None) => {
+                has_gap = !text.is_empty();
+                continue;
+            }
+            Err(_) => return text + "…",
+        };
+        let shown = match token.kind {
+            TokenKind::Integer
+            | TokenKind::Float
+            | TokenKind::String
+            | TokenKind::BitString
+            | TokenKind::HexString
+            | TokenKind::Invalid => "?",
+            TokenKind::Identifier
+            | TokenKind::Keyword
+            | TokenKind::Parameter
+            | TokenKind::Operator
+            | TokenKind::Symbol
+            | TokenKind::End => &sql[token.start as usize..token.end as usize],
+        };
+        if text.len() + shown.len() >= maximum_bytes {
+            return text + "…";
+        }
+        text.extend(std::mem::take(&mut has_gap).then_some(' '));
+        text.push_str(shown);
+    }
+    text
+}
+
 /// Replaces each `$n` with the nth of `expressions`, in parentheses.
 pub fn substitute(sql: &str, expressions: &[String]) -> String {
     let (mut text, mut copied) = (String::with_capacity(sql.len()), 0);
@@ -140,6 +177,14 @@ mod tests {
         ] {
             assert_eq!(normalize(sql), expected, "{sql}");
         }
+    }
+
+    #[test]
+    fn mask_leaves_no_constant_or_comment() {
+        let sql = "/* hush */ SELECT  \"A\", -1.5, $1, e'hu\\'sh'\n'more', $x$hush$x$ -- hush\n,b'1' limit 3";
+        assert_eq!(mask(sql, 100), r#"SELECT "A", -?, $1, ?, ? ,? limit ?"#);
+        assert_eq!(mask("select a, 'hush", 100), "select a,…");
+        assert_eq!(mask("select name from t", 12), "select name…");
     }
 
     #[test]

@@ -136,6 +136,11 @@ impl Tls {
         Tls(Arc::new(config))
     }
 
+    /// The connector for a stream that the caller has opened to `host`.
+    pub fn for_host(mut self, host: &str) -> Handshake {
+        self.make_tls_connect(host).expect("a valid host name")
+    }
+
     /// A TLS connection whose first byte is the handshake, without an SSLRequest.
     pub async fn connect_directly(&self, server: &Server) -> io::Result<RustlsStream<TcpStream>> {
         let stream = TcpStream::connect(server.sql_address()).await?;
@@ -161,21 +166,21 @@ pub struct Handshake {
     name: ServerName<'static>,
 }
 
-impl TlsConnect<tokio_postgres::Socket> for Handshake {
-    type Stream = Encrypted;
+impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> TlsConnect<S> for Handshake {
+    type Stream = Encrypted<S>;
     type Error = io::Error;
-    type Future = Pin<Box<dyn Future<Output = io::Result<Encrypted>> + Send>>;
+    type Future = Pin<Box<dyn Future<Output = io::Result<Encrypted<S>>> + Send>>;
 
-    fn connect(self, stream: tokio_postgres::Socket) -> Self::Future {
+    fn connect(self, stream: S) -> Self::Future {
         let connector = TlsConnector::from(self.config);
         Box::pin(async move { connector.connect(self.name, stream).await.map(Encrypted) })
     }
 }
 
 /// A TLS stream that provides SCRAM channel binding (`tls-server-end-point`).
-pub struct Encrypted(RustlsStream<tokio_postgres::Socket>);
+pub struct Encrypted<S = tokio_postgres::Socket>(RustlsStream<S>);
 
-impl TlsStream for Encrypted {
+impl<S: AsyncRead + AsyncWrite + Unpin> TlsStream for Encrypted<S> {
     fn channel_binding(&self) -> ChannelBinding {
         let certificates = self.0.get_ref().1.peer_certificates();
         match certificates.and_then(|certificates| certificates.first()) {
@@ -185,7 +190,7 @@ impl TlsStream for Encrypted {
     }
 }
 
-impl AsyncRead for Encrypted {
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Encrypted<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -195,7 +200,7 @@ impl AsyncRead for Encrypted {
     }
 }
 
-impl AsyncWrite for Encrypted {
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Encrypted<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,

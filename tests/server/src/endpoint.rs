@@ -15,10 +15,15 @@ pub struct Endpoint {
 impl Endpoint {
     /// Starts the endpoint and waits until it listens.
     pub fn start(seed: &Server) -> Endpoint {
+        Endpoint::start_with(seed, &[])
+    }
+
+    /// As [`Endpoint::start`], with more options.
+    pub fn start_with(seed: &Server, options: &[&str]) -> Endpoint {
         let (writer, mut command) = (free_address(), Command::new(program()));
         command.args(["endpoint", "--json", "--seeds", &seed.http_address().to_string()]);
         command.args(["--writer-addr", &writer.to_string()]).env_clear().stdout(Stdio::piped());
-        let mut process = command.spawn().expect("the program can be started");
+        let mut process = command.args(options).spawn().expect("the program can be started");
         let mut lines = BufReader::new(process.stdout.take().expect("piped")).lines();
         let endpoint = Endpoint { process, writer };
         assert!(lines.any(|line| line.is_ok_and(|line| line.contains("listening"))), "it exited");

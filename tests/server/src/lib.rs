@@ -12,6 +12,7 @@
 //! | [`connect`] | connections of tokio-postgres, plain and with TLS |
 //! | [`wire`] | raw protocol messages, including those that no driver sends |
 //! | [`script`] | interleaved steps of several sessions as a table |
+//! | [`audit`] | reads a node's audit log |
 //! | [`bank`] | a transfer workload and its invariants |
 //! | [`disk`] | file systems that can be filled |
 //! | [`namespace`] | network namespaces whose packets a test forwards |
@@ -35,6 +36,7 @@
 
 #![allow(clippy::print_stdout, reason = "what a failing test prints is its report")]
 
+pub mod audit;
 pub mod bank;
 pub mod changes;
 pub mod command;

@@ -7,7 +7,7 @@
 //! | [`backup`], [`restore`] | `quorate backup`, `restore`, `restore --table`, `clone` |
 //! | [`check`] | `quorate check` |
 //! | [`compact`] | `quorate node compact` |
-//! | [`cert`] | `quorate cert` |
+//! | [`cert`], [`token`] | `quorate cert`, `token` |
 //! | [`upgrade`], [`rollout`] | `quorate upgrade`, `rollout` |
 //!
 //! A command finds its node through the data directory ([`local_node`]) and sends it the requests
@@ -28,4 +28,5 @@ pub mod restore;
 pub mod rollout;
 pub mod safe_to_stop;
 pub mod status;
+pub mod token;
 pub mod upgrade;

@@ -256,7 +256,8 @@ fn write_identity(lock: DirectoryLock, archive: &Archive) -> Result<DataDirector
         home_regions: shape.home_regions,
         secure: true,
     };
-    lock.open(&config, || Identity::new_cluster(&config))
+    let cluster_id = data_directory::origin::new_cluster_id();
+    lock.open(&config, || Identity { cluster_id, ..Identity::new_cluster(&config) })
 }
 
 /// Returns `true` if the directory holds an interrupted restore that can be resumed. That restore

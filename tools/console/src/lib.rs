@@ -31,7 +31,8 @@ use axum::serve::Listener;
 pub use crate::host::{
     Demo, DemoAction, DemoNode, DemoState, Host, Report, Security, Stream, Survives, Tls,
 };
-use crate::listener::{Client, DualListener};
+pub use crate::listener::Client;
+use crate::listener::DualListener;
 
 /// Serves the console together with `routes`. The console's request checks do not apply to
 /// `routes`. In secure mode the listener also accepts HTTPS.

@@ -19,6 +19,8 @@ pub struct Config {
     pub hold: Duration,
     /// The limit on open and waiting connections, across all listeners.
     pub max_connections: usize,
+    /// Whether each connection to a node begins with a PROXY protocol header that names the client.
+    pub names_clients: bool,
 }
 
 /// Preferences that select which of the usable nodes receive connections.
@@ -41,6 +43,7 @@ impl Config {
             preferences: Preferences::default(),
             hold: Duration::from_secs(30),
             max_connections: 10_000,
+            names_clients: false,
         }
     }
 }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use ppp::v2::{Builder, Command, Protocol, Version};
 use rustix::net::sockopt;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -81,6 +82,7 @@ pub(crate) struct Proxy {
     service: Service,
     routes: watch::Receiver<Arc<Routes>>,
     hold: Duration,
+    names_clients: bool,
     round_robin: AtomicUsize,
 }
 
@@ -89,8 +91,9 @@ impl Proxy {
         service: Service,
         routes: watch::Receiver<Arc<Routes>>,
         hold: Duration,
+        names_clients: bool,
     ) -> Arc<Proxy> {
-        Arc::new(Proxy { service, routes, hold, round_robin: AtomicUsize::new(0) })
+        Arc::new(Proxy { service, routes, hold, names_clients, round_robin: AtomicUsize::new(0) })
     }
 
     /// Accepts clients. Dropping the future closes their connections.
@@ -127,6 +130,7 @@ impl Proxy {
 
     async fn serve(&self, mut client: TcpStream, is_local: bool) -> io::Result<()> {
         configure(&client);
+        let header = if self.names_clients { proxy_header(&client)? } else { Vec::new() };
         let mut upstream: Option<Upstream> = None;
         for _ in 0..MAXIMUM_PACKETS {
             let packet = read_packet(&mut client).await?;
@@ -147,7 +151,7 @@ impl Proxy {
                 }
                 None => {
                     let opened = tokio::select! {
-                        opened = self.open(&packet) => opened,
+                        opened = self.open(&header, &packet) => opened,
                         () = closed(&client) => return Ok(()),
                     };
                     let Some(node) = opened else {
@@ -170,9 +174,9 @@ impl Proxy {
         Ok(())
     }
 
-    /// Connects to a node and sends it the client's first packet. Returns `None` if no node
+    /// Connects to a node and sends it `header` and the client's first packet. Returns `None` if no node
     /// accepted the packet within `self.hold`.
-    async fn open(&self, packet: &Packet) -> Option<Upstream> {
+    async fn open(&self, header: &[u8], packet: &Packet) -> Option<Upstream> {
         let mut routes = self.routes.clone();
         let mut expired = std::pin::pin!(sleep(self.hold));
         loop {
@@ -184,7 +188,7 @@ impl Proxy {
                 let attempt = tokio::select! {
                     biased;
                     () = self.until(is_withdrawn) => continue,
-                    attempt = timeout(PACKET_TIMEOUT, connect_and_send(&backend.address, packet)) => attempt,
+                    attempt = timeout(PACKET_TIMEOUT, connect_and_send(&backend.address, header, packet)) => attempt,
                 };
                 match attempt.unwrap_or_else(|elapsed| Err(elapsed.into())) {
                     Ok(stream) => {
@@ -282,12 +286,18 @@ async fn read_packet(client: &mut TcpStream) -> io::Result<Packet> {
     timeout(PACKET_TIMEOUT, packets::read(client)).await?
 }
 
+/// The header of the PROXY protocol, version 2, for this client.
+fn proxy_header(client: &TcpStream) -> io::Result<Vec<u8>> {
+    let addresses = (client.peer_addr()?, client.local_addr()?);
+    Builder::with_addresses(Version::Two | Command::Proxy, Protocol::Stream, addresses).build()
+}
+
 /// Connects to a node and sends the client's first packet. Then waits until the node's answer can
 /// be read, unless the packet is only the start of a direct TLS handshake.
-async fn connect_and_send(address: &str, packet: &Packet) -> io::Result<TcpStream> {
+async fn connect_and_send(address: &str, header: &[u8], packet: &Packet) -> io::Result<TcpStream> {
     let mut stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await??;
     configure(&stream);
-    stream.write_all(&packet.bytes).await?;
+    stream.write_all(&[header, &packet.bytes].concat()).await?;
     if packet.kind != Kind::DirectTls && stream.peek(&mut [0]).await? == 0 {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
@@ -322,7 +332,7 @@ mod tests {
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         client.write_all(b"\0\0\0\x09\0\x03\0\0\0").await.unwrap();
         let (_sender, routes) = watch::channel(Arc::default());
-        let proxy = Proxy::new(Service::Writer, routes, Duration::ZERO);
+        let proxy = Proxy::new(Service::Writer, routes, Duration::ZERO, false);
         proxy.serve(listener.accept().await.unwrap().0, false).await.unwrap();
         let mut answer = Vec::new();
         client.read_to_end(&mut answer).await.unwrap();

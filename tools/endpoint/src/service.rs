@@ -44,7 +44,8 @@ impl Endpoint {
         for (service, address) in config.listeners.iter().cloned() {
             let (listener, bound) =
                 listen(address).map_err(|source| Error::Listen { address, source })?;
-            let proxy = Proxy::new(service.clone(), routes.clone(), config.hold);
+            let proxy =
+                Proxy::new(service.clone(), routes.clone(), config.hold, config.names_clients);
             tasks.spawn(proxy.listen(listener, slots.clone()));
             listeners.push((service, bound));
         }

@@ -50,6 +50,10 @@ pub const CLASSES: &[(&str, Class)] = &[
     ("version-retention", Class::Limit(Unit::Time)),
     ("adjudicators", Class::Tuning),
     ("advisory-lock-lease", Class::Tuning),
+    ("audit", Class::Tuning),
+    ("audit-log", Class::Tuning),
+    ("audit-on-failure", Class::Tuning),
+    ("audit-role", Class::Tuning),
     ("cache", Class::Tuning),
     ("cert-hosts", Class::Tuning),
     ("ddl-lease", Class::Tuning),
@@ -78,6 +82,7 @@ pub const CLASSES: &[(&str, Class)] = &[
     ("slow-query", Class::Tuning),
     ("statement-threads", Class::Tuning),
     ("transaction-memory", Class::Tuning),
+    ("trusted-proxies", Class::Tuning),
     // The options below give a node's location and how it became a member. A blue-green upgrade
     // does not copy them to the new cluster.
     ("advertise-host", Class::Own),

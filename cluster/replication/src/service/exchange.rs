@@ -132,7 +132,8 @@ impl Replication {
         Ok(())
     }
 
-    pub(super) fn global_id(&self) -> Uuid {
+    /// The id that the primary and its standbys share.
+    pub fn global_id(&self) -> Uuid {
         let first = self.config.identity.standby_of.unwrap_or(self.cluster_id());
         self.record().map_or(first, |record| record.directory.global_id)
     }

@@ -34,19 +34,10 @@ pub fn record(
     if !services.has(Feature::Events) {
         return Ok(());
     }
-    let described = [describe(catalog, &effects.changes), describe_large_objects(&effects.work)];
-    let objects = Vec::from_iter(described.into_iter().flatten()).join(", ");
+    let objects = describe_all(catalog, effects);
     if objects.is_empty() {
         return Ok(());
     }
-    let is_about_roles = matches!(
-        statement,
-        Statement::CreateRole(_)
-            | Statement::AlterRole(_)
-            | Statement::AlterRoleSetting(_)
-            | Statement::DropRole(_)
-            | Statement::GrantRole(_)
-    ) || effects.tag == "ALTER ROLE";
     let (happened_at, unique) = match job {
         Some(job) => (job.created_at, job.relation.into()),
         None => (services.now(), rand::random()),
@@ -55,7 +46,7 @@ pub fn record(
     let database = catalog.own_database().map(|database| database.name.clone());
     let event = Event {
         happened_at,
-        kind: if is_about_roles { "role" } else { "ddl" }.to_owned(),
+        kind: if is_about_roles(statement, effects) { "role" } else { "ddl" }.to_owned(),
         node: Some(services.node.number()),
         author: Some(Author {
             role,
@@ -65,6 +56,23 @@ pub fn record(
         description: format!("{} {objects}", effects.tag),
     };
     environment.transaction.write(Log::Definitions.insertion(event, unique))
+}
+
+/// Lists the first few permanent objects that a statement changes, each with its changes.
+pub fn describe_all(catalog: &Catalog, effects: &DdlEffects) -> String {
+    let described = [describe(catalog, &effects.changes), describe_large_objects(&effects.work)];
+    Vec::from_iter(described.into_iter().flatten()).join(", ")
+}
+
+pub fn is_about_roles(statement: &Statement, effects: &DdlEffects) -> bool {
+    matches!(
+        statement,
+        Statement::CreateRole(_)
+            | Statement::AlterRole(_)
+            | Statement::AlterRoleSetting(_)
+            | Statement::DropRole(_)
+            | Statement::GrantRole(_)
+    ) || effects.tag == "ALTER ROLE"
 }
 
 /// Deletes the `sys.events` entry of a DDL statement whose background job has failed. The deletion
@@ -182,7 +190,7 @@ fn role_name(catalog: &Catalog, role: Oid) -> String {
     catalog.role(role).map_or_else(|| role.to_string(), |role| role.name.clone())
 }
 
-fn name_of(catalog: &Catalog, object: &Descriptor) -> String {
+pub fn name_of(catalog: &Catalog, object: &Descriptor) -> String {
     let qualified = |schema: Oid, name: &str| match catalog.schema(schema) {
         Some(schema) => catalog::qualified(&schema.name, name),
         None => name.to_owned(),

@@ -19,6 +19,7 @@ use syntax::ast;
 use types::{Datum, Oid, Row, SqlError, SqlResult, sqlstate};
 
 use crate::errors;
+use crate::execution::audit::audited;
 use crate::execution::bulk_load::{Batches, UnchangedRows, new_sorter, scan_rows, sort_index};
 use crate::execution::ddl::conversion::Conversion;
 use crate::execution::ddl::{databases, index_ids};
@@ -627,5 +628,6 @@ fn populate(environment: &Arc<StatementEnvironment>, table: Oid, text: &str) -> 
     plan.relations.retain(|used| used.relation.oid != table);
     crate::execution::privileges::check(&plan, environment)?;
     plan.relations = all;
+    audited(environment, |auditor| auditor.plan(&environment.catalog, &plan))?;
     execute(environment, plan, drop)
 }

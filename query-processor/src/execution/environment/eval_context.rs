@@ -132,6 +132,9 @@ impl EvalContext for StatementEnvironment {
         if name == "pg_trigger_depth" {
             return Ok(Datum::Int4(self.calls.trigger_depth()));
         }
+        if name == "system_user" {
+            return Ok(self.session.audit.identity().map_or(Datum::Null, Datum::text));
+        }
         if name == "pg_export_snapshot" {
             self.transaction.fix_snapshot();
             return Ok(Datum::text(snapshot_name(self.snapshot())));

@@ -19,6 +19,7 @@ use protocol::transaction::{Check, Gap, RowDelta, SchemaUse, Write};
 use protocol::{Feature, TableId};
 use types::{Oid, Row, SqlResult};
 
+use crate::execution::audit::Auditor;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::locking::tables::lock_table_in_place;
 use crate::execution::plan_cache;
@@ -172,6 +173,9 @@ impl Environment for StatementEnvironment {
     }
 
     fn note_written(&self, relation: &Relation, [inserted, updated, deleted]: [u64; 3]) {
+        if let Some(auditor) = Auditor::of(self) {
+            auditor.written(&self.catalog, relation, [inserted, updated, deleted]);
+        }
         if inserted != deleted {
             let gained = inserted as i64 - deleted as i64;
             self.growth_of(relation).note_written((relation.oid, relation.table_id), gained);

@@ -9,6 +9,7 @@ use types::{Datum, Row, SqlError, SqlResult, oid, sqlstate};
 use super::decoder::{Cursor, Decoder};
 use super::plugin::{Options, Record, invalid};
 use crate::errors;
+use crate::execution::audit::audited;
 use crate::execution::environment::StatementEnvironment;
 use crate::services::interruptible::block_on;
 use crate::services::slots::record::{Plugin, Progress, Slot};
@@ -94,11 +95,13 @@ fn create(environment: &StatementEnvironment, arguments: &[Datum]) -> SqlResult<
         return Err(errors::unsupported("two-phase decoding"));
     };
     let kind = (Plugin::by_name(plugin)?, *is_temporary);
+    audited(environment, |auditor| auditor.slot(name, true))?;
     Ok(slot_and_lsn(name, block_on(services, slots::create(services, consumer, name, kind))?))
 }
 
 fn remove(environment: &StatementEnvironment, arguments: &[Datum]) -> SqlResult<Datum> {
     let (services, (consumer, name)) = (&environment.services, begin(environment, arguments)?);
+    audited(environment, |auditor| auditor.slot(name, false))?;
     block_on(services, slots::remove(services, consumer, name)).map(|()| Datum::text(""))
 }
 

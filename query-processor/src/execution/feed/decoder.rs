@@ -11,14 +11,15 @@ use protocol::Timestamp;
 use protocol::key::{SUBSCRIPTION_TABLE, table_of};
 use protocol::transaction::DecidedTransaction;
 use session::SessionHandle;
-use types::{SqlResult, sqlstate};
+use types::{Oid, SqlResult, sqlstate};
 
 use super::changes::{Change, Changes, Reader, moves_staged_rows, written_descriptors};
 use super::messages::{self, LogicalMessage};
 use super::plugin::{self, Header, Options, Output, Record};
 use super::row_filter;
-use super::tables::{Selection, Tables};
+use super::tables::{Selection, Table, Tables};
 use crate::errors::warning;
+use crate::execution::audit::Auditor;
 use crate::execution::environment::{StatementEnvironment, StatementScope};
 use crate::execution::session_cell::SessionCell;
 use crate::services::catalogs::CatalogHistory;
@@ -133,6 +134,8 @@ pub struct Decoder {
     last_sent: [Timestamp; 2],
     /// The publications whose absence was reported.
     reported: BTreeSet<String>,
+    /// The tables of this batch for which the audit log has been consulted.
+    audited: BTreeSet<Oid>,
     /// The context in which values are formatted. It pins a snapshot, so it lasts for one batch.
     environment: Option<Arc<StatementEnvironment>>,
 }
@@ -178,6 +181,7 @@ impl Decoder {
             decoded,
             last_sent: [Timestamp::ZERO; 2],
             reported: BTreeSet::new(),
+            audited: BTreeSet::new(),
             environment: None,
         })
     }
@@ -217,6 +221,7 @@ impl Decoder {
             self.open = Some(self.begin_transaction(tau)?);
         } else {
             (self.decoded, self.environment) = (self.cursor.watermark(), None);
+            self.audited.clear();
             if self.decoded >= until {
                 return Ok(false);
             }
@@ -322,6 +327,12 @@ impl Decoder {
     ) -> SqlResult<()> {
         let Some(table) = plugin::table_of(&change) else { return Ok(()) };
         let environment = self.environment(&table.catalog);
+        match &change {
+            Change::Truncate(tables) => tables.iter().try_for_each(|table| self.audit(table))?,
+            Change::Delete { .. } | Change::Insert { .. } | Change::Update { .. } => {
+                self.audit(table)?;
+            }
+        }
         let own_lead = match &change {
             Change::Update { lead, .. } => lead.filter(|_| open.changes.has_counters),
             Change::Truncate(_) | Change::Delete { .. } | Change::Insert { .. } => None,
@@ -336,6 +347,15 @@ impl Decoder {
         records.extend(encoded.definitions.into_iter().map(|data| record(true, data)));
         records.push(record(false, encoded.change));
         open.sent += u64::from(own_lead.is_none());
+        Ok(())
+    }
+
+    fn audit(&mut self, table: &Table) -> SqlResult<()> {
+        if self.audited.insert(table.stored().oid)
+            && let Some(auditor) = Auditor::of_session(&self.cursor.services, &self.session.0, None)
+        {
+            auditor.decoded(&table.catalog, table.stored())?;
+        }
         Ok(())
     }
 

@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 
+use catalog::large_objects::LargeObject;
 use functions::EvalContext;
 use protocol::Feature;
 use types::{Datum, Oid, SqlError, SqlResult, sqlstate};
 
+use crate::execution::audit::audited;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::large_objects::descriptors::OpenObject;
 use crate::execution::large_objects::store::{Header, MAXIMUM_LENGTH, Snapshot, Store};
@@ -115,7 +117,13 @@ impl Call<'_> {
         let (catalog, role) = (&self.environment.catalog, self.environment.role.oid());
         let header = Call::present_header(store, oid)?;
         privileges.chars().try_for_each(|one| header.object.check_privilege(catalog, role, one))?;
+        self.audit(&header.object, if privileges.contains('w') { 'w' } else { 'r' })?;
         Ok(header)
+    }
+
+    fn audit(&self, object: &LargeObject, privilege: char) -> SqlResult<()> {
+        let (catalog, access) = (&self.environment.catalog, (self.name, privilege));
+        audited(self.environment, |auditor| auditor.large_object(catalog, access, object))
     }
 
     /// The result of a function that returns a position as `integer`.
@@ -137,7 +145,9 @@ impl Call<'_> {
             // An allocated OID can be taken, because a restored dump chooses its own OIDs.
             let oid = if wanted == 0 { identifiers::allocate(services)? } else { wanted };
             if self.store.create(oid, self.environment.role.oid())? {
-                self.store.write(self.store.header(oid)?, 0, data)?;
+                let header = self.store.header(oid)?;
+                self.audit(&header.object, 'w')?;
+                self.store.write(header, 0, data)?;
                 return Ok(oid);
             }
             if wanted != 0 {
@@ -157,6 +167,7 @@ impl Call<'_> {
         Call::present_header(self.store, oid)?.object.check_owner(catalog, role)?;
         let object = self.store.lock(oid)?.object;
         Call::present_header(self.store, oid)?.object.check_owner(catalog, role)?;
+        self.audit(&object, 'w')?;
         self.environment.session.large_objects.close_object(oid);
         self.store.delete(&object)
     }
@@ -212,7 +223,10 @@ impl Call<'_> {
             return Err(read_only_error("lo_open(INV_WRITE)"));
         }
         let snapshot = (!writes).then(|| Arc::new(Snapshot::take(self.environment)));
-        self.permitted(self.store.at(snapshot.as_deref()), oid, if writes { "rw" } else { "r" })?;
+        let store = self.store.at(snapshot.as_deref());
+        let header = self.permitted(store, oid, if writes { "rw" } else { "r" })?;
+        // A descriptor for writing can read too.
+        self.audit(&header.object, 'r')?;
         Ok(self.environment.session.large_objects.open(OpenObject { oid, offset: 0, snapshot }))
     }
 

@@ -15,6 +15,7 @@ use procedures::{
 use syntax::ast::{self, FetchDirection, Statement};
 use types::{Datum, Oid, Row, SqlError, SqlResult, SqlType, sqlstate};
 
+use crate::execution::audit::audited;
 use crate::execution::custom_plans::GenericPlan;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::explain;
@@ -495,6 +496,7 @@ impl Call {
             let word = format!("{:?}", plan.kind).to_uppercase();
             return Err(refused(&format!("{word} is not allowed in a non-volatile function")));
         }
+        audited(&environment, |auditor| auditor.plan(&environment.catalog, &plan))?;
         environment.transaction.tables.note_plan(&plan);
         Query::start(environment, plan, parameters, fetching)
     }

@@ -31,6 +31,7 @@ pub async fn run_command(session: &mut Session, text: &Arc<str>) -> bool {
     let Some(command) = grammar::parse(text) else { return false };
     let now = session.services.now();
     session.live.statement_started(text, now, now);
+    session.cell.audit.begin_statement(text, None, 0);
     // `statement_timeout` does not apply to these commands.
     session.governor.restart(0);
     let result = match session.block.check_not_failed().and(command) {
@@ -65,9 +66,11 @@ async fn run(session: &mut Session, command: Command) -> SqlResult<&'static str>
         Command::IdentifySystem => identify_system(session).await.map(|()| "IDENTIFY_SYSTEM"),
         Command::CreateSlot { name, is_temporary, plugin, snapshot } => {
             let kind = (Plugin::by_name(&plugin)?, is_temporary);
+            session.audited(|auditor| auditor.slot(&name, true))?;
             create_slot(session, name, kind, snapshot).await.map(|()| "CREATE_REPLICATION_SLOT")
         }
         Command::DropSlot { name, waits } => {
+            session.audited(|auditor| auditor.slot(&name, false))?;
             drop_slot(session, name, waits).await.map(|()| "DROP_REPLICATION_SLOT")
         }
         Command::Start { name, from, options } => {

@@ -11,6 +11,7 @@ use protocol::threshold::Threshold;
 use syntax::ast;
 use types::{Datum, Oid, Row, Severity, SqlError, SqlResult, SqlType, sqlstate};
 
+use crate::execution::audit::audited;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::expressions;
 use crate::statements::copy::binary::BinaryReader;
@@ -95,6 +96,8 @@ impl Importer {
             )
             .hint("Use INSERT statements instead."));
         }
+        let catalog = &environment.catalog;
+        audited(&environment, |auditor| auditor.copy_from(catalog, &relation, &numbers))?;
         Importer::open(environment, relation, wanted, options, filter)
     }
 

@@ -103,6 +103,7 @@ pub(super) fn call(
             found.map(|key| key.map_or(Datum::Null, |key| Datum::Bytea(key.into())))
         }
         "pg_trigger_depth" => Ok(Datum::Int4(0)),
+        "system_user" => Ok(Datum::Null),
         "pg_stat_clear_snapshot" | "pg_stat_force_next_flush" => Ok(text("")),
         "pg_stat_reset" => {
             context.reset_statistics(None);

@@ -115,6 +115,9 @@ fn base_rows(scope: &Scope<'_>) -> SqlResult<Vec<Row>> {
         "pg_locks" => activity::pg_locks(scope),
         "pg_stat_statements" | "pg_stat_statements_info" => activity::statement_statistics(scope),
         "pg_hba_file_rules" => scope.context.system_rows("pg_hba_file_rules").unwrap_or_default(),
+        "pg_ident_file_mappings" => {
+            scope.context.system_rows("pg_ident_file_mappings").unwrap_or_default()
+        }
         "pg_timezone_names" => activity::pg_timezone_names(scope),
         "pg_stat_all_tables" | "pg_statio_all_tables" | "pg_stat_xact_all_tables" => {
             activity::table_statistics(scope, false)

@@ -287,6 +287,7 @@ pub const AVAILABLE_EXTENSIONS: &[(&str, &str, &str)] = &[
         "track planning and execution statistics of all SQL statements executed",
     ),
     ("pg_trgm", "1.6", "text similarity measurement and index searching based on trigrams"),
+    ("pgaudit", "16.0", "selects statements and tables for the audit log"),
     ("pgcrypto", "1.3", "cryptographic functions"),
     ("pgstattuple", "1.5", "show tuple-level statistics"),
     ("plpgsql", "1.0", "PL/pgSQL procedural language"),

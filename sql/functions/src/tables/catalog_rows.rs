@@ -286,6 +286,7 @@ pub(super) static ROWS: &[FunctionRow] = &[
     row(1716, "pg_get_expr", &[PG_NODE_TREE, OID], TEXT, STRICT, S, Catalog),
     row(2509, "pg_get_expr", &[PG_NODE_TREE, OID, BOOL], TEXT, STRICT, S, Catalog),
     row(4195, "to_regcollation", &[TEXT], REGCOLLATION, STRICT, S, Catalog),
+    row(6311, "system_user", &[], TEXT, STRICT, S, Catalog),
     FunctionRow { columns: &[("last_value", INT8), ("is_called", BOOL)], ..row(6427, "pg_get_sequence_data", &[REGCLASS], RECORD, STRICT, V, Catalog) },
     FunctionRow { argument_names: &["reloid"], columns: &[("table_len", INT8), ("tuple_count", INT8), ("tuple_len", INT8), ("tuple_percent", FLOAT8), ("dead_tuple_count", INT8), ("dead_tuple_len", INT8), ("dead_tuple_percent", FLOAT8), ("free_space", INT8), ("free_percent", FLOAT8)], ..row(15530, "pgstattuple", &[REGCLASS], RECORD, STRICT, V, Catalog) },
     FunctionRow { argument_names: &["reloid"], columns: &[("table_len", INT8), ("scanned_percent", FLOAT8), ("approx_tuple_count", INT8), ("approx_tuple_len", INT8), ("approx_tuple_percent", FLOAT8), ("dead_tuple_count", INT8), ("dead_tuple_len", INT8), ("dead_tuple_percent", FLOAT8), ("approx_free_space", INT8), ("approx_free_percent", FLOAT8)], ..row(15531, "pgstattuple_approx", &[REGCLASS], RECORD, STRICT, V, Catalog) },

@@ -1,5 +1,7 @@
 //! The wire protocol, authentication, malformed input and resource limits.
 
+mod audit;
+mod audit_failures;
 mod console;
 mod drivers;
 mod encodings;
@@ -11,3 +13,4 @@ mod resource_limits;
 mod role_limits;
 mod security;
 mod settings;
+mod tokens;

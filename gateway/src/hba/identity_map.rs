@@ -1,0 +1,65 @@
+//! Identity maps in the format of PostgreSQL's `pg_ident.conf`: which names may log in as which
+//! roles.
+
+use regex::Regex;
+
+use super::{Line, LoginAttempt, Name, NameMatcher, Token, parse_lines, single, user};
+
+/// In a role's name, this stands for the first group of the pattern that the identity matched.
+const FIRST_GROUP: &str = "\\1";
+
+#[derive(Clone, Debug)]
+pub struct Mapping {
+    pub map: String,
+    pub identity: String,
+    pattern: Option<Regex>,
+    pub role: Name,
+}
+
+/// Parses a whole file. Invalid lines are returned with their errors.
+pub fn parse_maps(text: &str) -> Vec<Line<Mapping>> {
+    parse_lines(text, mapping)
+}
+
+fn mapping(fields: &[Vec<Token>]) -> Result<Mapping, String> {
+    let [map, identity, role] = fields else {
+        let problem = if fields.len() < 3 { "missing entry" } else { "extra entry" };
+        return Err(format!("{problem} at end of line"));
+    };
+    let map = single(map, "the map name")?.text.clone();
+    let identity = single(identity, "the system user")?.text.clone();
+    let role = user(single(role, "the role")?)?;
+    let pattern = identity.strip_prefix('/').map(|pattern| {
+        Regex::new(pattern).map_err(|_| format!("invalid regular expression \"{pattern}\""))
+    });
+    let pattern = pattern.transpose()?;
+    if role.has_group() && pattern.as_ref().is_some_and(|pattern| pattern.captures_len() < 2) {
+        let (pattern, role) = (&identity[1..], &role.text);
+        return Err(format!(
+            "regular expression \"{pattern}\" has no subexpressions as requested by backreference in \"{role}\""
+        ));
+    }
+    Ok(Mapping { map, identity, pattern, role })
+}
+
+impl Name {
+    fn has_group(&self) -> bool {
+        matches!(self.matcher, NameMatcher::Literal) && self.text.contains(FIRST_GROUP)
+    }
+}
+
+impl Mapping {
+    pub(super) fn allows(&self, identity: &str, attempt: LoginAttempt<'_>) -> bool {
+        let Some(pattern) = &self.pattern else {
+            return self.identity == identity && self.role.matches(attempt.user, attempt);
+        };
+        match pattern.captures(identity) {
+            // The result is a plain name, even if it looks like `all` or a group.
+            Some(groups) if self.role.has_group() => groups.get(1).is_some_and(|first| {
+                self.role.text.replacen(FIRST_GROUP, first.as_str(), 1) == attempt.user
+            }),
+            Some(_) => self.role.matches(attempt.user, attempt),
+            None => false,
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! The options of the `jwt` and `oauth` methods.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::Duration;
+
+use tokens::{KeyLocation, KeySource, OWN_ISSUER, Policy};
+
+use super::AuthMethod;
+
+const OPTIONS: [&str; 9] =
+    ["issuer", "audience", "global_id", "jwks", "ca", "claim", "scope", "map", "max_session_age"];
+
+#[derive(Clone, Debug)]
+pub struct TokenRule {
+    pub policy: Policy,
+    /// The identity map in `pg_ident.conf`. Without one, the token must name the role.
+    pub map: Option<String>,
+    pub max_session_age: Option<Duration>,
+}
+
+pub(super) fn is_option(name: &str) -> bool {
+    OPTIONS.contains(&name)
+}
+
+impl TokenRule {
+    /// As in PostgreSQL, the last value of a repeated option counts.
+    pub(super) fn new(method: AuthMethod, options: &[(&str, &str)]) -> Result<TokenRule, String> {
+        if let Some((name, _)) = options.iter().find(|(_, value)| value.is_empty()) {
+            return Err(format!("authentication option \"{name}\" must not be empty"));
+        }
+        let options = BTreeMap::from_iter(options.iter().copied());
+        let text = |name: &str| options.get(name).map(|value| (*value).to_owned());
+        if method == AuthMethod::OAuth
+            && let Some(name) = ["issuer", "scope"].iter().find(|name| text(name).is_none())
+        {
+            return Err(format!(
+                "authentication method \"oauth\" requires argument \"{name}\" to be set"
+            ));
+        }
+        let location = match (text("jwks"), text("issuer")) {
+            (Some(keys), _) => KeyLocation::named(&keys)?,
+            (None, Some(issuer)) => KeyLocation::of_issuer(&issuer)?,
+            (None, None) => {
+                let message = "authentication method \"jwt\" requires argument \"issuer\" or \"jwks\" to be set";
+                return Err(message.to_owned());
+            }
+        };
+        let age = text("max_session_age").map(|age| units::time_between("1s", "365d")(&age));
+        let age = age.transpose().map_err(|error| format!("invalid max_session_age: {error}"))?;
+        let policy = Policy {
+            issuer: text("issuer").unwrap_or_else(|| OWN_ISSUER.to_owned()),
+            audience: text("audience"),
+            global_id: text("global_id"),
+            claim: text("claim").unwrap_or_else(|| "sub".to_owned()),
+            scope: text("scope"),
+            keys: KeySource { location, authorities: text("ca").map(Into::into) },
+        };
+        Ok(TokenRule { policy, map: text("map"), max_session_age: age })
+    }
+
+    /// Makes relative paths start at `folder`.
+    pub(super) fn resolve_paths(&mut self, folder: &Path) {
+        let KeySource { location, authorities } = &mut self.policy.keys;
+        let file = match location {
+            KeyLocation::File(path) => Some(path),
+            KeyLocation::Url(_) | KeyLocation::Discovery { .. } => None,
+        };
+        file.into_iter().chain(authorities).for_each(|path| *path = folder.join(&*path));
+    }
+}

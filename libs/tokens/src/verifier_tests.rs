@@ -1,0 +1,210 @@
+//! Tests of token verification, and of following an issuer's keys.
+
+use std::path::Path;
+use std::time::Duration;
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpListener;
+
+use crate::{
+    GlobalDatabase, KEY_SET_FILE, KeyLocation, KeySource, OWN_ISSUER, Policy, Refusal, SigningKey,
+    Verifier,
+};
+
+const AUDIENCE: &str = "urn:quorate:first";
+const MINUTE: Duration = Duration::from_secs(60);
+
+fn policy(location: KeyLocation) -> Policy {
+    Policy {
+        issuer: OWN_ISSUER.to_owned(),
+        audience: None,
+        global_id: None,
+        claim: "sub".to_owned(),
+        scope: None,
+        keys: KeySource { location, authorities: None },
+    }
+}
+
+fn local(folder: &Path) -> Policy {
+    policy(KeyLocation::File(folder.join(KEY_SET_FILE)))
+}
+
+fn verifier(folder: &Path, policy: &Policy, id: &'static str) -> Verifier {
+    let verifier = Verifier::new(folder.join("copies"));
+    verifier.set_database(move || GlobalDatabase { id: id.to_owned(), is_restored: id == "clone" });
+    verifier.configure(vec![policy.clone()]);
+    verifier
+}
+
+/// Valid claims, with `changes`. A null removes a claim.
+fn claims(changes: Value) -> Value {
+    let now = jsonwebtoken::get_current_timestamp();
+    let mut claims = json!({ "iss": OWN_ISSUER, "sub": "ann", "aud": AUDIENCE, "exp": now + 60 });
+    let all = claims.as_object_mut().unwrap();
+    all.extend(changes.as_object().unwrap().clone());
+    all.retain(|_, value| !value.is_null());
+    claims
+}
+
+async fn subject(verifier: &Verifier, policy: &Policy, token: &str) -> Result<String, Refusal> {
+    verifier.verify(policy, token.as_bytes()).await.map(|identity| identity.subject)
+}
+
+#[tokio::test]
+async fn token_needs_its_issuer_audience_subject_and_times() {
+    let folder = tempfile::tempdir().unwrap();
+    let (key, policy) = (SigningKey::create(folder.path()).unwrap(), local(folder.path()));
+    let verifier = verifier(folder.path(), &policy, "first");
+    let now = jsonwebtoken::get_current_timestamp();
+    let (ann, invalid) = (|| Ok("ann".to_owned()), |name: &str| Refusal::InvalidClaim(name.into()));
+    for (changes, expected) in [
+        (json!({}), ann()),
+        (json!({ "aud": ["other", AUDIENCE], "exp": now - 20, "nbf": now + 20 }), ann()),
+        (json!({ "exp": now - 100 }), Err(Refusal::Expired)),
+        (json!({ "nbf": now + 1_000 }), Err(Refusal::NotYetValid)),
+        (json!({ "exp": null }), Err(invalid("exp"))),
+        (json!({ "exp": "never" }), Err(invalid("exp"))),
+        (json!({ "aud": null }), Err(invalid("aud"))),
+        (json!({ "aud": [] }), Err(Refusal::WrongAudience(AUDIENCE.to_owned()))),
+        (json!({ "aud": "other" }), Err(Refusal::WrongAudience(AUDIENCE.to_owned()))),
+        (json!({ "iss": null }), Err(invalid("iss"))),
+        (json!({ "iss": "other" }), Err(Refusal::WrongIssuer(OWN_ISSUER.to_owned()))),
+        (json!({ "sub": null }), Err(invalid("sub"))),
+        (json!({ "sub": "ann\u{0}" }), Err(invalid("sub"))),
+        (json!({ "padding": "x".repeat(20_000) }), Err(Refusal::TooLong)),
+    ] {
+        let token = key.sign(&claims(changes.clone()));
+        assert_eq!(subject(&verifier, &policy, &token).await, expected, "{changes}");
+    }
+}
+
+#[tokio::test]
+async fn token_cannot_choose_its_algorithm_or_key() {
+    let (folder, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (key, policy) = (SigningKey::create(folder.path()).unwrap(), local(folder.path()));
+    let verifier = verifier(folder.path(), &policy, "first");
+    let own = key.issue("ann", AUDIENCE, MINUTE);
+    let foreign = SigningKey::create(other.path()).unwrap().issue("ann", AUDIENCE, MINUTE);
+    let parts: Vec<&str> = own.split('.').collect();
+    let with_header = |header: Value, signature: &str| {
+        format!("{}.{}.{signature}", URL_SAFE_NO_PAD.encode(header.to_string()), parts[1])
+    };
+    let foreign_signature = foreign.rsplit('.').next().unwrap();
+    for (token, expected) in [
+        (with_header(json!({ "alg": "none" }), ""), Refusal::Malformed),
+        (with_header(json!({ "alg": "HS256", "kid": key.id() }), parts[2]), Refusal::Malformed),
+        (with_header(json!({ "alg": "RS256", "kid": key.id() }), parts[2]), Refusal::UnknownKey),
+        (with_header(json!({ "alg": "EdDSA" }), parts[2]), Refusal::WrongSignature),
+        (format!("{}.{}.", parts[0], parts[1]), Refusal::WrongSignature),
+        (format!("{}.{}.{foreign_signature}", parts[0], parts[1]), Refusal::WrongSignature),
+        (foreign.clone(), Refusal::UnknownKey),
+        (String::new(), Refusal::Malformed),
+    ] {
+        assert_eq!(subject(&verifier, &policy, &token).await, Err(expected), "{token}");
+    }
+}
+
+#[tokio::test]
+async fn token_claims_give_names_and_scopes() {
+    let folder = tempfile::tempdir().unwrap();
+    let (key, plain) = (SigningKey::create(folder.path()).unwrap(), local(folder.path()));
+    let verifier = verifier(folder.path(), &plain, "first");
+    let scope = Some("openid sql".to_owned());
+    let groups = Policy { claim: "groups".to_owned(), scope, ..plain.clone() };
+    let token = key.sign(&claims(json!({ "groups": ["a", 1, "b"], "scope": "read sql" })));
+    let identity = verifier.verify(&groups, token.as_bytes()).await.unwrap();
+    assert_eq!((identity.subject.as_str(), identity.names), ("ann", vec!["a".into(), "b".into()]));
+    let token = key.sign(&claims(json!({ "groups": ["a"], "scp": ["sqlite"] })));
+    assert_eq!(subject(&verifier, &groups, &token).await, Err(Refusal::MissingScope("sql".into())));
+    let email = Policy { claim: "email".to_owned(), ..plain };
+    for is_verified in [true, false] {
+        let token = key.sign(&claims(json!({ "email": "a@b", "email_verified": is_verified })));
+        assert_eq!(subject(&verifier, &email, &token).await.is_ok(), is_verified);
+    }
+}
+
+#[tokio::test]
+async fn clone_refuses_the_tokens_of_its_source_until_a_rule_names_it() {
+    let folder = tempfile::tempdir().unwrap();
+    let (key, plain) = (SigningKey::create(folder.path()).unwrap(), local(folder.path()));
+    let token = key.issue("ann", AUDIENCE, MINUTE);
+    let chosen = Policy { audience: Some(AUDIENCE.to_owned()), ..plain.clone() };
+    let bound = |id: &str| Policy { global_id: Some(id.to_owned()), ..chosen.clone() };
+    for (policy, expected) in [
+        (plain, [true, false]),
+        (chosen.clone(), [true, false]),
+        (bound("first"), [true, false]),
+        (bound("clone"), [false, true]),
+    ] {
+        for (id, expected) in ["first", "clone"].into_iter().zip(expected) {
+            let verifier = verifier(folder.path(), &policy, id);
+            assert_eq!(subject(&verifier, &policy, &token).await.is_ok(), expected, "{policy:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn new_key_is_accepted_at_once_and_a_forgotten_one_is_refused() {
+    let folder = tempfile::tempdir().unwrap();
+    let (first, policy) = (SigningKey::create(folder.path()).unwrap(), local(folder.path()));
+    let verifier = verifier(folder.path(), &policy, "first");
+    let old = first.issue("old", AUDIENCE, MINUTE);
+    assert!(subject(&verifier, &policy, &old).await.is_ok());
+    SigningKey::create(folder.path()).unwrap();
+    let second = SigningKey::read(folder.path()).unwrap();
+    assert!(subject(&verifier, &policy, &second.issue("new", AUDIENCE, MINUTE)).await.is_ok());
+    assert!(subject(&verifier, &policy, &old).await.is_ok());
+    second.forget_others(folder.path()).unwrap();
+    let third = SigningKey::create(folder.path()).unwrap();
+    assert!(subject(&verifier, &policy, &third.issue("new", AUDIENCE, MINUTE)).await.is_ok());
+    assert_eq!(subject(&verifier, &policy, &old).await, Err(Refusal::UnknownKey));
+}
+
+/// Answers a request for the discovery document, then one for the keys, and stops listening.
+async fn serve_once(listener: TcpListener, issuer: String, keys: String) {
+    let discovery = json!({ "issuer": issuer, "jwks_uri": format!("{issuer}/keys") });
+    for body in [discovery.to_string(), keys] {
+        let (mut stream, _) = listener.accept().await.unwrap();
+        assert!(stream.read(&mut [0; 4_096]).await.unwrap() > 0);
+        let response = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+        stream.write_all(response.as_bytes()).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn provider_keys_outlast_an_outage_and_a_restart() {
+    let folder = tempfile::tempdir().unwrap();
+    let key = SigningKey::create(folder.path()).unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let issuer = format!("http://{}", listener.local_addr().unwrap());
+    let keys = std::fs::read_to_string(folder.path().join(KEY_SET_FILE)).unwrap();
+    let provider = tokio::spawn(serve_once(listener, issuer.clone(), keys));
+    let token = key.sign(&claims(json!({ "iss": issuer })));
+    let policy =
+        Policy { issuer: issuer.clone(), ..policy(KeyLocation::of_issuer(&issuer).unwrap()) };
+    let first = verifier(folder.path(), &policy, "first");
+    assert!(subject(&first, &policy, &token).await.is_ok());
+    provider.await.unwrap();
+    drop(first);
+    let restarted = verifier(folder.path(), &policy, "first");
+    while restarted.warnings().is_empty() {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    assert!(restarted.warnings()[0].ends_with("1 known keys stay in use."));
+    assert!(subject(&restarted, &policy, &token).await.is_ok());
+}
+
+#[test]
+fn keys_are_fetched_only_over_https_or_loopback() {
+    for url in ["https://a.example/k", "http://127.0.0.1:1/k", "http://[::1]/", "keys/jwks.json"] {
+        assert!(KeyLocation::named(url).is_ok(), "{url}");
+    }
+    for url in
+        ["http://a.example/k", "http://localhost.a.example/", "https://u:p@a.example/", "file:///k"]
+    {
+        assert!(KeyLocation::named(url).is_err(), "{url}");
+    }
+}

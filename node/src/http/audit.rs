@@ -1,0 +1,97 @@
+//! Records operators' commands in the audit log. Every POST route of the node is a command.
+//!
+//! A command is never refused for lack of its line, because it may be the one that ends an outage.
+
+use std::sync::Arc;
+
+use audit::{Actor, Class, Event, Log};
+use axum::Router;
+use axum::body::{Body, to_bytes};
+use axum::extract::{ConnectInfo, Request, State};
+use axum::http::{Method, StatusCode};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+use serde_json::Value;
+
+use super::token::authorize;
+
+/// The size limit that the routes have for a request's body.
+const MAXIMUM_BODY_BYTES: usize = 2 << 20;
+const MAXIMUM_DETAIL_CHARACTERS: usize = 2_000;
+/// The fields whose names contain one of these words are not logged.
+const SECRET_WORDS: [&str; 5] = ["key", "password", "secret", "token", "command"];
+
+pub fn record_commands(router: Router, log: Arc<Log>, token: String) -> Router {
+    match log.floor().classes.has(Class::Operator) {
+        true => router.route_layer(axum::middleware::from_fn_with_state((log, token), record)),
+        false => router,
+    }
+}
+
+async fn record(
+    State((log, token)): State<(Arc<Log>, String)>,
+    request: Request,
+    next: Next,
+) -> Response {
+    if request.method() != Method::POST {
+        return next.run(request).await;
+    }
+    let client = request.extensions().get::<ConnectInfo<web_console::Client>>();
+    let actor = Actor { address: client.map(|client| client.0.address), ..Actor::default() };
+    let path = request.uri().path().to_owned();
+    let event = Event { actor: Some(&actor), ..Event::new(Class::Operator, &path) };
+    if authorize(request.headers(), &token).is_err() {
+        let detail = Some(path.as_str());
+        log.record_refusal(&Event { command: "REFUSED", detail, ..event });
+        return next.run(request).await;
+    }
+    let (parts, body) = request.into_parts();
+    let Ok(body) = to_bytes(body, MAXIMUM_BODY_BYTES).await else {
+        return StatusCode::PAYLOAD_TOO_LARGE.into_response();
+    };
+    log.record(&Event { detail: arguments(&body).as_deref(), ..event });
+    let response = next.run(Request::from_parts(parts, Body::from(body))).await;
+    if !response.status().is_success() {
+        let detail = format!("{path}: {}", response.status());
+        log.record(&Event { command: "FAILED", detail: Some(&detail), ..event });
+    }
+    response
+}
+
+/// A command's arguments without those that may be secret.
+fn arguments(body: &[u8]) -> Option<String> {
+    let mut value: Value = serde_json::from_slice(body).ok()?;
+    hide_secrets(&mut value, false);
+    Some(value.to_string().chars().take(MAXIMUM_DETAIL_CHARACTERS).collect())
+}
+
+fn hide_secrets(value: &mut Value, is_secret: bool) {
+    match value {
+        // A URL can have credentials before its host or in its query.
+        Value::String(text) if is_secret || text.contains("://") && text.contains(['@', '?']) => {
+            "?".clone_into(text);
+        }
+        Value::Array(items) => items.iter_mut().for_each(|item| hide_secrets(item, is_secret)),
+        Value::Object(fields) => {
+            for (name, field) in fields {
+                let name = name.to_ascii_lowercase();
+                hide_secrets(field, is_secret || SECRET_WORDS.iter().any(|one| name.contains(one)));
+            }
+        }
+        Value::String(_) | Value::Null | Value::Bool(_) | Value::Number(_) => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn audited_command_arguments_omit_keys_and_credentials() {
+        let body =
+            br#"{"a":{"node":3,"archive":"s3://b/p","key":{"x":["hush"]},"u":"s3://u:hush@b"}}"#;
+        let shown: Value = serde_json::from_str(&arguments(body).unwrap()).unwrap();
+        let expected = r#"{"a":{"node":3,"archive":"s3://b/p","key":{"x":["?"]},"u":"?"}}"#;
+        assert_eq!(shown, serde_json::from_str::<Value>(expected).unwrap());
+    }
+}

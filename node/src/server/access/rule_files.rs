@@ -1,0 +1,176 @@
+//! Reads `pg_hba.conf` and the `pg_ident.conf` beside it, and shows them as system views.
+
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use exit::{Code, Exit, from_io};
+use gateway::HbaRules;
+use gateway::hba::{Addresses, Line, Mapping, Name, Rule, parse, parse_maps};
+use types::{Array, Datum, oid};
+
+use crate::cli::StartOptions;
+
+/// The default rules file in the data directory.
+const RULES_FILE: &str = "pg_hba.conf";
+const MAPS_FILE: &str = "pg_ident.conf";
+const MAX_RULES_BYTES: u64 = 4 << 20;
+
+pub struct RuleFiles {
+    rules: PathBuf,
+    /// Whether `--hba-file` was given. Otherwise the file is optional.
+    is_named: bool,
+    is_insecure: bool,
+}
+
+fn read_limited(file: &Path) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    std::fs::File::open(file)?.take(MAX_RULES_BYTES + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > MAX_RULES_BYTES {
+        return Err(io::Error::other(format!("it is larger than {} MiB", MAX_RULES_BYTES >> 20)));
+    }
+    String::from_utf8(bytes).map_err(io::Error::other)
+}
+
+fn invalid(file: &Path) -> impl Fn((usize, String)) -> Exit {
+    move |(line, error)| Exit::new(Code::Usage, format!("{}, line {line}: {error}", file.display()))
+}
+
+impl RuleFiles {
+    pub(super) fn new(options: &StartOptions) -> Result<RuleFiles, Exit> {
+        let rules = options.hba_file.clone().unwrap_or_else(|| options.data_dir.join(RULES_FILE));
+        let is_named = options.hba_file.is_some();
+        if options.insecure && (is_named || rules.exists()) {
+            let file = rules.display();
+            let message =
+                format!("--insecure disables authentication and cannot be combined with {file}");
+            return Err(Exit::new(Code::Usage, message));
+        }
+        Ok(RuleFiles { rules, is_named, is_insecure: options.insecure })
+    }
+
+    /// The lines of `pg_hba.conf`. `None` if the file does not exist and no option named it.
+    fn read_rules(&self) -> Result<Option<Vec<Line>>, Exit> {
+        if self.is_insecure {
+            return Ok(None);
+        }
+        match read_limited(&self.rules) {
+            Ok(text) => Ok(Some(parse(&text))),
+            Err(error) if error.kind() == io::ErrorKind::NotFound && !self.is_named => Ok(None),
+            Err(error) => Err(from_io(&self.rules, "read", &error)),
+        }
+    }
+
+    pub(super) fn load(&self) -> Result<HbaRules, Exit> {
+        let Some(lines) = self.read_rules()? else { return Ok(HbaRules::default()) };
+        let mut rules = HbaRules::new(lines).map_err(invalid(&self.rules))?;
+        rules.resolve_paths(self.rules.parent().unwrap_or(Path::new("")));
+        if rules.token_rules().any(|rule| rule.map.is_some()) {
+            let file = self.rules.with_file_name(MAPS_FILE);
+            let text = read_limited(&file).map_err(|error| from_io(&file, "read", &error))?;
+            rules.set_maps(parse_maps(&text)).map_err(invalid(&file))?;
+        }
+        Ok(rules)
+    }
+
+    /// Returns the rows of `pg_hba_file_rules`. They show the file's current contents, which may
+    /// not have been loaded yet. If there is no file, the only row is the default rule.
+    pub fn shown_rules(&self) -> Vec<Vec<Datum>> {
+        match self.read_rules() {
+            Ok(Some(lines)) => numbered(&self.rules, &lines, row),
+            Ok(None) => {
+                let rule =
+                    if self.is_insecure { "host all all all trust" } else { HbaRules::DEFAULT };
+                let rules = parse(rule).into_iter().filter_map(|line| line.rule.ok());
+                rules.map(|rule| row(Some(1), [Datum::Null, Datum::Null], Ok(&rule))).collect()
+            }
+            Err(error) => vec![row(None, place(&self.rules, Datum::Null), Err(&error.message))],
+        }
+    }
+
+    /// Returns the rows of `pg_ident_file_mappings`, likewise.
+    pub fn shown_mappings(&self) -> Vec<Vec<Datum>> {
+        let file = self.rules.with_file_name(MAPS_FILE);
+        match read_limited(&file) {
+            Ok(text) => numbered(&file, &parse_maps(&text), mapping_row),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+            Err(error) => {
+                vec![mapping_row(None, place(&file, Datum::Null), Err(&error.to_string()))]
+            }
+        }
+    }
+}
+
+fn place(file: &Path, line: Datum) -> [Datum; 2] {
+    [Datum::text(file.display().to_string()), line]
+}
+
+/// The rows of a file's lines, of which the valid ones are numbered.
+fn numbered<T>(
+    file: &Path,
+    lines: &[Line<T>],
+    row: fn(Option<i32>, [Datum; 2], Result<&T, &str>) -> Vec<Datum>,
+) -> Vec<Vec<Datum>> {
+    let mut correct = 0;
+    let rows = lines.iter().map(|Line { number, rule }| {
+        correct += i32::from(rule.is_ok());
+        let place = place(file, integer(*number));
+        row(rule.is_ok().then_some(correct), place, rule.as_ref().map_err(String::as_str))
+    });
+    rows.collect()
+}
+
+fn mapping_row(
+    number: Option<i32>,
+    [file, line]: [Datum; 2],
+    mapping: Result<&Mapping, &str>,
+) -> Vec<Datum> {
+    let texts = match mapping {
+        Ok(one) => [Some(&*one.map), Some(&*one.identity), Some(&*one.role.text), None],
+        Err(error) => [None, None, None, Some(error)],
+    };
+    let mut row = vec![number.map_or(Datum::Null, Datum::Int4), file, line];
+    row.extend(texts.map(|text| text.map_or(Datum::Null, Datum::text)));
+    row
+}
+
+fn integer(number: usize) -> Datum {
+    Datum::Int4(i32::try_from(number).unwrap_or(i32::MAX))
+}
+
+fn texts<'a>(texts: impl Iterator<Item = &'a str>) -> Datum {
+    Datum::Array(Arc::new(Array::from_elements(oid::TEXT, texts.map(Datum::text).collect())))
+}
+
+fn row(number: Option<i32>, [file, line]: [Datum; 2], rule: Result<&Rule, &str>) -> Vec<Datum> {
+    let mut row = vec![number.map_or(Datum::Null, Datum::Int4), file, line];
+    match rule {
+        Ok(rule) => {
+            let names = |names: &[Name]| texts(names.iter().map(|name| name.text.as_str()));
+            let [address, mask] = match rule.addresses {
+                Addresses::All if rule.connection == "local" => [Datum::Null, Datum::Null],
+                Addresses::All => [Datum::text("all"), Datum::Null],
+                Addresses::Network { address, mask } => {
+                    [address, mask].map(|part| Datum::text(part.to_string()))
+                }
+            };
+            let own = rule.options.iter().map(String::as_str);
+            let options = Vec::from_iter(own.chain(rule.client_certificate.option()));
+            row.extend([
+                Datum::text(rule.connection),
+                names(&rule.databases),
+                names(&rule.users),
+                address,
+                mask,
+                Datum::text(rule.method),
+                if options.is_empty() { Datum::Null } else { texts(options.into_iter()) },
+                Datum::Null,
+            ]);
+        }
+        Err(error) => {
+            row.extend(std::iter::repeat_n(Datum::Null, 7));
+            row.push(Datum::text(error));
+        }
+    }
+    row
+}

@@ -1,0 +1,73 @@
+//! `quorate token`: issues login tokens without an identity provider, and rotates their key.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use exit::{Code, Exit};
+use tokens::{KEY_SET_FILE, SigningKey, default_audience};
+use units::time_between;
+
+use crate::http_client;
+use crate::local_node::LocalNode;
+
+/// Options of `quorate token`.
+#[derive(Debug, Args)]
+pub struct TokenOptions {
+    /// The token's subject: a role, or a name that an identity map maps to roles.
+    #[arg(required_unless_present_any = ["new_key", "forget_old_keys"], value_name = "ROLE")]
+    subject: Option<String>,
+    /// How long the token can be used to log in; at most 7d.
+    #[arg(long, default_value = "15m", value_parser = time_between("1s", "7d"), value_name = "TIME")]
+    valid: Duration,
+    /// The token's audience [default: urn:quorate:GLOBAL_ID of the node on --data-dir].
+    #[arg(long, env = "QUORATE_TOKEN_AUDIENCE", value_name = "TEXT")]
+    audience: Option<String>,
+    /// Directory with the private key, token.key, and the public keys, jwks.json.
+    #[arg(long, env = "QUORATE_TOKEN_DIR", default_value = "quorate-tokens", value_name = "DIR")]
+    token_dir: PathBuf,
+    /// Create the first key, or a new one. The tokens of earlier keys stay valid.
+    #[arg(long, conflicts_with = "subject")]
+    new_key: bool,
+    /// Remove all keys but the newest from jwks.json, which revokes their tokens.
+    #[arg(long, conflicts_with = "subject")]
+    forget_old_keys: bool,
+    #[command(flatten)]
+    node: LocalNode,
+}
+
+#[expect(clippy::print_stdout, reason = "the token is this command's output")]
+pub async fn run(options: TokenOptions) -> Result<(), Exit> {
+    let folder = &options.token_dir;
+    let key = if options.new_key { SigningKey::create(folder) } else { SigningKey::read(folder) }?;
+    if options.forget_old_keys {
+        key.forget_others(folder)?;
+    }
+    let Some(subject) = &options.subject else {
+        let key_set = folder.join(KEY_SET_FILE);
+        let key_set = std::path::absolute(&key_set).unwrap_or(key_set);
+        println!(
+            "Tokens are signed with key {}. Every node needs {}.",
+            key.id(),
+            key_set.display()
+        );
+        return Ok(());
+    };
+    let audience = match options.audience {
+        Some(audience) => audience,
+        None => default_audience(&global_id(&options.node).await?),
+    };
+    println!("{}", key.issue(subject, &audience, options.valid));
+    Ok(())
+}
+
+async fn global_id(node: &LocalNode) -> Result<String, Exit> {
+    let running = node.running().map_err(|exit| {
+        Exit::new(exit.code, format!("{}; or give the token's --audience", exit.message))
+    })?;
+    let text = http_client::get(&running.http_addr, topology::PATH).await?.text().await?;
+    match serde_json::from_str::<topology::Topology>(&text) {
+        Ok(topology) => Ok(topology.global_id),
+        Err(_) => Err(Exit::new(Code::NotReady, "the node does not know its global id yet")),
+    }
+}
