@@ -105,9 +105,12 @@ impl BitString {
     /// The lowest `length` bits of an integer, sign-extended.
     pub fn from_integer(value: i64, length: usize) -> SqlResult<BitString> {
         let mut result = BitString::zeros(length)?;
-        for position in 0..length {
-            limits::check();
-            let shift = (length - 1 - position).min(63);
+        if value < 0 {
+            result.bytes.fill(0xff);
+            result.clear_tail();
+        }
+        for position in length.saturating_sub(64)..length {
+            let shift = length - 1 - position;
             result.set(position, value >> shift & 1 == 1);
         }
         Ok(result)
@@ -142,22 +145,29 @@ impl BitString {
         self.bytes.iter().map(|byte| i64::from(byte.count_ones())).sum()
     }
 
+    /// The eight bits from the 0-based position `start`. Bits outside the string are zero.
+    fn eight_bits(&self, start: i64) -> u8 {
+        let byte = |index| usize::try_from(index).ok().and_then(|index| self.bytes.get(index));
+        let pair = [0, 1].map(|next| byte(start.div_euclid(8) + next).copied().unwrap_or(0));
+        (u16::from_be_bytes(pair) << start.rem_euclid(8)).to_be_bytes()[0]
+    }
+
+    /// `length` bits from the 0-based position `start`. Bits outside the string are zero.
+    fn window(&self, start: i64, length: usize) -> BitString {
+        limits::reserve(length / 8);
+        let bytes = (0..length.div_ceil(8) as i64).map(|index| {
+            limits::check();
+            self.eight_bits(start.saturating_add(8 * index))
+        });
+        let mut result = BitString { length, bytes: bytes.collect() };
+        result.clear_tail();
+        result
+    }
+
     /// Up to `length` bits from the 0-based position `start`.
     pub fn slice(&self, start: usize, length: usize) -> BitString {
         let start = start.min(self.length);
-        let length = length.min(self.length - start);
-        if start.is_multiple_of(8) {
-            let bytes = self.bytes[start / 8..start / 8 + length.div_ceil(8)].to_vec();
-            let mut result = BitString { length, bytes };
-            result.clear_tail();
-            return result;
-        }
-        let mut result = BitString { length, bytes: vec![0; length.div_ceil(8)] };
-        for position in 0..length {
-            limits::check();
-            result.set(position, self.get(start + position));
-        }
-        result
+        self.window(start as i64, length.min(self.length - start))
     }
 
     /// SQL's `substring`: positions from 1, a negative length is an error.
@@ -185,17 +195,8 @@ impl BitString {
         if length > MAX_BITS {
             return Err(too_large());
         }
-        let mut bytes = self.bytes.clone();
-        if self.length.is_multiple_of(8) {
-            bytes.extend_from_slice(&other.bytes);
-            return Ok(BitString { length, bytes });
-        }
-        bytes.resize(length.div_ceil(8), 0);
-        let mut result = BitString { length, bytes };
-        for position in 0..other.length {
-            limits::check();
-            result.set(self.length + position, other.get(position));
-        }
+        let mut result = other.window(-(self.length as i64), length);
+        result.bytes.iter_mut().zip(&self.bytes).for_each(|(byte, own)| *byte |= own);
         Ok(result)
     }
 
@@ -223,9 +224,14 @@ impl BitString {
         if needle.length > self.length {
             return 0;
         }
-        (0..=self.length - needle.length)
-            .find(|&start| (0..needle.length).all(|at| self.get(start + at) == needle.get(at)))
-            .map_or(0, |start| start + 1)
+        let matches_at = |start: usize| {
+            needle.bytes.iter().zip((0..).step_by(8)).all(|(byte, at)| {
+                limits::check();
+                let unused = (at + 8_usize).saturating_sub(needle.length);
+                self.eight_bits((start + at) as i64) & 0xff << unused == *byte
+            })
+        };
+        (0..=self.length - needle.length).position(matches_at).map_or(0, |start| start + 1)
     }
 
     /// Applies a bitwise operator to two strings of equal length.
@@ -252,15 +258,7 @@ impl BitString {
     /// Shifts left by `count`, or right if it is negative. The length is unchanged, and vacated
     /// bits are zero.
     pub fn shift_left(&self, count: i64) -> BitString {
-        let mut result = BitString { length: self.length, bytes: vec![0; self.bytes.len()] };
-        for position in 0..self.length {
-            limits::check();
-            let from = (position as i64).saturating_add(count);
-            if (0..self.length as i64).contains(&from) {
-                result.set(position, self.get(from as usize));
-            }
-        }
-        result
+        self.window(count, self.length)
     }
 
     /// Truncates, or pads with zeros on the right.
@@ -277,6 +275,7 @@ impl BitString {
 impl fmt::Display for BitString {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         (0..self.length).try_for_each(|position| {
+            limits::check();
             formatter.write_str(if self.get(position) { "1" } else { "0" })
         })
     }
@@ -328,5 +327,27 @@ mod tests {
         assert_eq!(bits("101").complement().to_string(), "010");
         assert!(bits("1") < bits("10"));
         assert!(bits("0001") < bits("1"));
+    }
+
+    #[test]
+    fn bit_strings_are_cut_and_joined_at_every_offset() {
+        let text = "1101001110001011110000101";
+        let whole = bits(text);
+        for cut in 0..=text.len() {
+            let (head, tail) = text.split_at(cut);
+            let zeros = "0".repeat(cut);
+            assert_eq!(whole.slice(cut, usize::MAX), bits(tail));
+            assert_eq!(whole.slice(0, cut), bits(head));
+            assert_eq!(bits(head).concat(&bits(tail)), Ok(whole.clone()));
+            assert_eq!(whole.shift_left(cut as i64), bits(&format!("{tail}{zeros}")));
+            let kept = &text[..text.len() - cut];
+            assert_eq!(whole.shift_left(-(cut as i64)), bits(&format!("{zeros}{kept}")));
+            assert_eq!(Some(whole.position(&bits(tail)) - 1), text.find(tail));
+        }
+        assert_eq!(whole.position(&bits("01010")), 0);
+        assert_eq!(whole.shift_left(i64::MAX).count_ones(), 0);
+        assert_eq!(whole.shift_left(i64::MIN).count_ones(), 0);
+        let wide = BitString::from_integer(-2, 70).expect("short");
+        assert_eq!(wide, bits(&format!("{}0", "1".repeat(69))));
     }
 }
