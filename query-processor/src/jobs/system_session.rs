@@ -45,7 +45,8 @@ impl SystemSession {
         // catalog.
         let catalog = catalogs.iter().find(has_it).unwrap_or(&catalogs[0]);
         let mut session = match catalog.relation(relation) {
-            Some(relation) => SystemSession::with_role(services, catalog, relation.owner),
+            Some(relation) => SystemSession::with_role(services, catalog, relation.owner)
+                .inspect(|session| session.cell.audit.announce_rewrite(relation.oid)),
             None => SystemSession::in_database(services, catalog),
         }?;
         session.needs_primary = true;

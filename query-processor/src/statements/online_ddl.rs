@@ -187,6 +187,7 @@ pub async fn run_ddl_online(
         environment.transaction.write(job.write(Some(ConflictClass::Exclusive))?)?;
     }
     environment.transaction.finish_statement();
+    session.cell.audit.await_jobs();
     restart_block(session, true).await?;
     session.services.jobs.wake();
     if build(statement) == IndexBuild::Async {

@@ -57,6 +57,11 @@ impl Catalog {
         self.present_access.committed.as_deref().unwrap_or(self)
     }
 
+    /// The committed catalog, if this one is an open transaction's own version of it.
+    pub fn other_committed(&self) -> Option<&Arc<Catalog>> {
+        self.present_access.committed.as_ref()
+    }
+
     /// Whether this catalog combines past definitions with present privileges, for a historical
     /// read. See [`Catalog::with_access_of`].
     pub fn is_past(&self) -> bool {

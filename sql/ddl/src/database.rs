@@ -299,7 +299,10 @@ pub(crate) fn create_database(ddl: &mut DdlContext<'_>, create: &CreateDatabase)
     let name = &create.name.name;
     require_free_name(ddl.catalog(), name)?;
     let oid = ddl.allocate_oid()?;
-    let database = Database { oid, name: name.clone(), owner, ..database };
+    // PostgreSQL copies no setting. Then a copy of an audited database would not be audited.
+    let settings = template.settings.iter().filter(|(name, _)| name.starts_with("pgaudit."));
+    let settings = settings.cloned().collect();
+    let database = Database { oid, name: name.clone(), owner, settings, ..database };
     ddl.put(Descriptor::Database(database));
     ddl.effects_mut().schedule(RowWork::FillDatabase { database: oid, template: template.oid });
     Ok(())

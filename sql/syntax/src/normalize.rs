@@ -99,6 +99,7 @@ pub fn redact(sql: &str, hides_names: bool) -> String {
 pub fn mask(sql: &str, maximum_bytes: usize) -> String {
     let mut text = String::with_capacity(sql.len().min(maximum_bytes));
     let (mut scanner, mut has_gap) = (Scanner::new(sql), false);
+    let mut setting = SettingPart::Start;
     while scanner.position < sql.len() {
         let token = match scanner.next() {
             Ok(Some(token)) => token,
@@ -115,6 +116,7 @@ pub fn mask(sql: &str, maximum_bytes: usize) -> String {
             | TokenKind::BitString
             | TokenKind::HexString
             | TokenKind::Invalid => "?",
+            TokenKind::Identifier | TokenKind::Keyword if setting == SettingPart::Value => "?",
             TokenKind::Identifier
             | TokenKind::Keyword
             | TokenKind::Parameter
@@ -127,8 +129,36 @@ pub fn mask(sql: &str, maximum_bytes: usize) -> String {
         }
         text.extend(std::mem::take(&mut has_gap).then_some(' '));
         text.push_str(shown);
+        setting = setting.after(shown);
     }
     text
+}
+
+/// The position in a statement that assigns a parameter, whose value needs no quotes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum SettingPart {
+    Start,
+    Alter,
+    Owner,
+    Name,
+    Value,
+    OtherStatement,
+}
+
+impl SettingPart {
+    fn after(self, token: &str) -> SettingPart {
+        use SettingPart::{Alter, Name, OtherStatement, Owner, Start, Value};
+        let is = |words: &[&str]| words.iter().any(|word| token.eq_ignore_ascii_case(word));
+        match self {
+            _ if token == ";" => Start,
+            Start | Owner if is(&["set"]) => Name,
+            Start if is(&["alter"]) => Alter,
+            Alter if is(&["role", "user", "database", "system"]) => Owner,
+            Start | Alter => OtherStatement,
+            Name if is(&["=", "to"]) => Value,
+            Owner | Name | Value | OtherStatement => self,
+        }
+    }
 }
 
 /// Replaces each `$n` with the nth of `expressions`, in parentheses.
@@ -185,6 +215,8 @@ mod tests {
         assert_eq!(mask(sql, 100), r#"SELECT "A", -?, $1, ?, ? ,? limit ?"#);
         assert_eq!(mask("select a, 'hush", 100), "select a,…");
         assert_eq!(mask("select name from t", 12), "select name…");
+        assert_eq!(mask("alter role r set a.b to hush", 100), "alter role r set a.b to ?");
+        assert_eq!(mask("SET a = on; update t set a = b", 100), "SET a = ?; update t set a = b");
     }
 
     #[test]

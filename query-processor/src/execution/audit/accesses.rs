@@ -1,5 +1,6 @@
 //! Logs reads and writes of relations and large objects, and calls of functions.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use audit::{Class, Event, Object};
@@ -10,6 +11,7 @@ use planner::plan::{Access, Statement, StatementKind};
 use types::{Oid, SqlResult};
 
 use super::Auditor;
+use super::grants::PRIVILEGES;
 use super::trail::{Action, Writer};
 
 /// The privileges of an insert, an update and a delete, with their commands.
@@ -61,7 +63,10 @@ fn uses_of(plan: &Statement) -> impl Iterator<Item = Use<'_>> + Clone {
             all.any(|one| one.relation.oid == used.relation.oid && privilege(one.access) != 'r')
         };
         let (privilege, columns) = (privilege(used.access), &used.columns[..]);
-        let is_part_of_write = privilege == 'r' && plan.root.columns.is_empty() && is_written();
+        let is_part_of_write = privilege == 'r'
+            && plan.root.columns.is_empty()
+            && plan.ctes.iter().all(|cte| !cte.modifies)
+            && is_written();
         // A locking clause comes with a read, which has the columns.
         let reads_nothing = used.access == Access::Lock || is_part_of_write && columns.is_empty();
         (!reads_nothing).then(|| Use {
@@ -71,6 +76,21 @@ fn uses_of(plan: &Statement) -> impl Iterator<Item = Use<'_>> + Clone {
             is_part_of_write,
         })
     })
+}
+
+/// Whether a part of what `used` reads in the catalog `past` is gone in `present`. It may have been
+/// audited until it was dropped.
+fn is_dropped(past: &Catalog, present: &Catalog, used: &Use<'_>) -> bool {
+    let Use { relation, columns, .. } = *used;
+    let mut tables =
+        past.with_ancestors(relation.oid).into_iter().chain(past.with_descendants(relation.oid));
+    let mut read = relation.live_columns().map(|column| column.number);
+    let is_lost = |now: &Relation, number| {
+        (columns.is_empty() || columns.contains(&number))
+            && now.column_by_number(number).is_none_or(|column| column.dropped)
+    };
+    tables.any(|oid| past.relation(oid).is_some() && present.relation(oid).is_none())
+        || present.relation(relation.oid).is_some_and(|now| read.any(|one| is_lost(now, one)))
 }
 
 impl Auditor<'_> {
@@ -93,13 +113,47 @@ impl Auditor<'_> {
         Action::Relation { oid: used.relation.oid, privilege: used.privilege, role: self.role.0 }
     }
 
+    /// Whether the audit roles' grants select `used`, in `catalog` or in the committed catalog.
+    fn is_granted(&self, writer: &mut Writer<'_>, catalog: &Catalog, used: &Use<'_>) -> bool {
+        let (access, relation) = ((used.privilege, used.columns), used.relation);
+        if !self.has_audit_role() {
+            return false;
+        }
+        // This catalog has the contents of all large objects.
+        if relation.is_virtual() && relation.name == "pg_largeobject"
+            || writer.state.grants.selects(catalog, relation, access)
+        {
+            return true;
+        }
+        let is_past = self.is_decoding || catalog.is_past();
+        let committed = match (is_past, catalog.other_committed()) {
+            (true, _) => self.services.latest_catalog(catalog.database),
+            (false, Some(committed)) => Ok(Arc::clone(committed)),
+            (false, None) => return false,
+        };
+        let Ok(committed) = committed else { return true };
+        let grants = &mut writer.state.committed_grants;
+        grants.follow(&committed, self.audit_roles());
+        grants.selects(&committed, relation, access)
+            || is_past && is_dropped(catalog, &committed, used)
+    }
+
+    /// Whether the audit roles' grants select any access to `table`.
+    pub(super) fn is_audited(
+        &self,
+        writer: &mut Writer<'_>,
+        catalog: &Catalog,
+        table: &Relation,
+    ) -> bool {
+        PRIVILEGES.chars().any(|one| self.is_granted(writer, catalog, &Use::whole(table, one)))
+    }
+
     fn selects(&self, writer: &mut Writer<'_>, catalog: &Catalog, used: &Use<'_>) -> bool {
         let class = class_of(used.privilege);
         let is_exempt = used.relation.is_virtual() && !self.settings.includes_catalog;
         let by_class =
             self.floor().classes.has(class) || self.settings.classes.has(class) && !is_exempt;
-        by_class && !used.is_part_of_write
-            || writer.state.grants.selects(catalog, used.relation, (used.privilege, used.columns))
+        by_class && !used.is_part_of_write || self.is_granted(writer, catalog, used)
     }
 
     /// Writes one event with all `uses`, if one of them is selected and not logged yet.
@@ -109,30 +163,31 @@ impl Auditor<'_> {
         command: &str,
         uses: impl Iterator<Item = Use<'u>> + Clone,
     ) -> SqlResult<()> {
-        let (mut writer, mut class) = (self.writer(catalog), None);
+        let (mut writer, mut class, mut selected) = (self.writer(catalog), None, Vec::new());
         for used in uses.clone() {
-            if class != Some(Class::Write)
-                && !writer.has_logged(self.action(&used))
-                && self.selects(&mut writer, catalog, &used)
+            let (action, Use { relation, privilege, .. }) = (self.action(&used), used);
+            if writer.has_logged(action) {
+                continue;
+            }
+            if self.selects(&mut writer, catalog, &used) {
+                selected.push(action);
+                class = class.filter(|class| *class == Class::Write).or(Some(class_of(privilege)));
+            } else if privilege != 'r'
+                && self.is_granted(&mut writer, catalog, &Use::whole(relation, privilege))
             {
-                class = Some(class_of(used.privilege));
+                // Only other columns are audited.
+                writer.state.note(Action::Announced { oid: relation.oid, privilege });
             }
         }
         let Some(class) = class else { return Ok(()) };
-        let (mut actions, mut objects) = (Vec::new(), Vec::new());
-        for used in uses {
-            if !actions.contains(&self.action(&used)) {
-                let Use { relation, privilege, .. } = used;
-                let name = qualified(catalog, relation.schema, &relation.name);
-                objects.push(Object {
-                    kind: kind_word(relation.kind),
-                    name,
-                    access: access_name(privilege),
-                });
-                actions.push(self.action(&used));
-            }
-        }
-        writer.write(Event { objects: &objects, ..self.event(class, command) }, actions)
+        let mut listed = HashSet::new();
+        let objects = uses.filter(|used| listed.insert(self.action(used))).map(|used| Object {
+            kind: kind_word(used.relation.kind),
+            name: qualified(catalog, used.relation.schema, &used.relation.name),
+            access: access_name(used.privilege),
+        });
+        let objects: Vec<Object> = objects.collect();
+        writer.write(Event { objects: &objects, ..self.event(class, command) }, selected)
     }
 
     /// Logs a plan that is about to run.
@@ -184,16 +239,9 @@ impl Auditor<'_> {
     }
 
     /// Logs that the change feed sends rows of `table`, which is from the catalog `past`.
-    pub fn decoded(&self, past: &Arc<Catalog>, table: &Relation) -> SqlResult<()> {
-        if !self.audits_accesses() {
-            return Ok(());
-        }
-        let latest = self.services.latest_catalog(past.database)?;
-        let (catalog, table) = match latest.relation(table.oid) {
-            Some(present) => (&latest, &**present),
-            None => (past, table),
-        };
-        self.relations(catalog, "DECODE", std::iter::once(Use::whole(table, 'r')))
+    pub fn decoded(mut self, past: &Arc<Catalog>, table: &Relation) -> SqlResult<()> {
+        self.is_decoding = true;
+        self.relations(past, "DECODE", std::iter::once(Use::whole(table, 'r')))
     }
 
     /// Logs the writes that no plan has announced, such as those of foreign key actions and
@@ -206,8 +254,10 @@ impl Auditor<'_> {
         let (tables, role) = (catalog.with_ancestors(table.oid), self.role.0);
         for ((privilege, command), _) in WRITES.into_iter().zip(counts).filter(|one| one.1 > 0) {
             let writer = self.writer(catalog);
-            let is_announced =
-                |oid: &Oid| writer.has_logged(Action::Relation { oid: *oid, privilege, role });
+            let is_announced = |&oid: &Oid| {
+                writer.has_logged(Action::Relation { oid, privilege, role })
+                    || writer.has_logged(Action::Announced { oid, privilege })
+            };
             if tables.iter().any(is_announced) {
                 continue;
             }

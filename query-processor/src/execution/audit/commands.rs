@@ -1,13 +1,14 @@
 //! Logs DDL, changes of roles and privileges, and the other utility statements.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use audit::{Class, Event, Object};
 use catalog::privileges::kind_word;
 use catalog::{Catalog, Descriptor, DescriptorChange};
-use ddl::DdlEffects;
-use syntax::ast::Statement;
-use types::SqlResult;
+use ddl::{DdlEffects, RowWork};
+use syntax::ast::{AlterTableAction, Statement};
+use types::{Oid, SqlResult};
 
 use super::Auditor;
 use super::trail::{Action, Writer, masked};
@@ -34,6 +35,52 @@ fn kind_of(object: &Descriptor) -> &'static str {
     }
 }
 
+/// The table or database whose rows DDL reads, possibly without changing its definition.
+fn source_of(work: &RowWork) -> Option<Oid> {
+    match work {
+        RowWork::BuildIndex { table, .. }
+        | RowWork::ValidateCheck { table, .. }
+        | RowWork::ValidateNotNull { table, .. }
+        | RowWork::ValidateDomain { table, .. }
+        | RowWork::ValidateForeignKey { table, .. }
+        | RowWork::ValidateDetached { table, .. }
+        | RowWork::ValidateExclusion { table, .. }
+        | RowWork::ValidatePartition { table, .. } => Some(*table),
+        RowWork::Rewrite { old, .. } | RowWork::RewriteComposites { old, .. } => Some(old.oid),
+        RowWork::FillDatabase { template, .. } => Some(*template),
+        // The query of `Populate` is logged as a plan.
+        RowWork::Populate { .. }
+        | RowWork::DropRows { .. }
+        | RowWork::DropIndexRows { .. }
+        | RowWork::FreshTable { .. }
+        | RowWork::EmptyDatabase { .. }
+        | RowWork::SetSequence { .. }
+        | RowWork::AlterLargeObject { .. } => None,
+    }
+}
+
+/// The existing objects that DDL reads or refers to without changing them.
+fn used_objects(catalog: &Catalog, effects: &DdlEffects) -> Vec<Descriptor> {
+    let mut used: BTreeSet<Oid> = effects.work.iter().filter_map(source_of).collect();
+    used.extend(effects.changes.iter().filter_map(|change| match change {
+        DescriptorChange::Put(Descriptor::RowSecurity(security)) => Some(security.table),
+        DescriptorChange::Put(Descriptor::Statistics(statistics)) => Some(statistics.table),
+        DescriptorChange::Put(Descriptor::PublicationMember(member)) => Some(member.object),
+        DescriptorChange::Put(_) | DescriptorChange::Remove(_) => None,
+    }));
+    for change in &effects.changes {
+        used.remove(&changed_oid(change));
+    }
+    used.into_iter().filter_map(|oid| catalog.descriptor(oid)).collect()
+}
+
+fn changed_oid(change: &DescriptorChange) -> Oid {
+    match change {
+        DescriptorChange::Put(descriptor) => descriptor.oid(),
+        DescriptorChange::Remove(oid) => *oid,
+    }
+}
+
 fn changed_objects(catalog: &Catalog, effects: &DdlEffects, is_truncation: bool) -> Vec<Object> {
     let object = |descriptor: &Descriptor, access| Object {
         kind: kind_of(descriptor),
@@ -53,12 +100,15 @@ fn changed_objects(catalog: &Catalog, effects: &DdlEffects, is_truncation: bool)
 
 /// The classes that select a DDL statement. Its line has the first.
 fn ddl_classes(statement: &Statement, effects: &DdlEffects) -> &'static [Class] {
+    const BOTH: &[Class] = &[Class::Role, Class::Ddl];
+    let changes_owner = |action: &_| matches!(action, AlterTableAction::OwnerTo(_));
+    let is_grant = |element: &_| matches!(element, Statement::Grant(_));
     match statement {
         Statement::Truncate(_) => &[Class::Write],
         Statement::Grant(_) | Statement::AlterDefaultPrivileges(_) => &[Class::Role],
-        Statement::DropOwned(_) | Statement::ReassignOwned(_) | Statement::AlterOwner(_) => {
-            &[Class::Ddl, Class::Role]
-        }
+        Statement::DropOwned(_) | Statement::ReassignOwned(_) | Statement::AlterOwner(_) => BOTH,
+        Statement::AlterTable(alter) if alter.actions.iter().any(changes_owner) => BOTH,
+        Statement::CreateSchema(schema) if schema.elements.iter().any(is_grant) => BOTH,
         _ if events::is_about_roles(statement, effects) => &[Class::Role],
         _ => &[Class::Ddl],
     }
@@ -108,20 +158,26 @@ impl Auditor<'_> {
     ) -> SqlResult<()> {
         let (mut writer, classes) = (self.writer(catalog), ddl_classes(statement, effects));
         let nested_text = writer.state.nested_ddl.take();
-        let mut tables = effects.changes.iter().filter_map(|change| match change {
-            DescriptorChange::Put(Descriptor::RowSecurity(security)) => {
-                catalog.relation(security.table)
+        for work in &effects.work {
+            if let RowWork::Rewrite { old, .. } | RowWork::RewriteComposites { old, .. } = work {
+                writer.state.note(Action::Announced { oid: old.oid, privilege: 'a' });
             }
-            DescriptorChange::Put(descriptor) => catalog.relation(descriptor.oid()),
-            DescriptorChange::Remove(oid) => catalog.relation(*oid),
-        });
+        }
+        let used = used_objects(catalog, effects);
+        let oids = effects.changes.iter().map(changed_oid).chain(used.iter().map(Descriptor::oid));
+        let mut tables = oids.filter_map(|oid| catalog.relation(oid));
         if !classes.iter().any(|class| self.wants(*class))
-            && !tables.any(|table| writer.state.grants.selects_any(catalog, table))
+            && !tables.any(|table| self.is_audited(&mut writer, catalog, table))
         {
             return Ok(());
         }
-        let objects =
+        let mut objects =
             changed_objects(catalog, effects, matches!(statement, Statement::Truncate(_)));
+        objects.extend(used.iter().map(|one| Object {
+            kind: kind_of(one),
+            name: events::name_of(catalog, one),
+            access: "use",
+        }));
         let (own, detail) =
             (nested_text.as_deref().and_then(masked), events::describe_all(catalog, effects));
         let event = Event {

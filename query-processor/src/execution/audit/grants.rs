@@ -12,7 +12,7 @@ use catalog::{AttributeNumber, Catalog, Grant, Relation};
 use types::Oid;
 
 /// The privileges that select accesses: SELECT, INSERT, UPDATE, DELETE and TRUNCATE.
-const PRIVILEGES: &str = "rawdD";
+pub(super) const PRIVILEGES: &str = "rawdD";
 
 /// A set of [`PRIVILEGES`].
 #[derive(Clone, Copy, Default)]
@@ -105,11 +105,6 @@ impl GrantCache {
             || by_column.has(privilege)
                 && (named.peek().is_none()
                     || named.any(|column| self.includes(column.grants.as_deref(), privilege)))
-    }
-
-    /// Whether any access to the relation is selected.
-    pub(super) fn selects_any(&mut self, catalog: &Catalog, relation: &Relation) -> bool {
-        PRIVILEGES.chars().any(|privilege| self.selects(catalog, relation, (privilege, &[])))
     }
 
     pub(super) fn includes(&self, grants: Option<&[Grant]>, privilege: char) -> bool {

@@ -35,6 +35,8 @@ pub struct Auditor<'a> {
     role: (Oid, Arc<str>),
     /// The action belongs to a function or trigger, and not to the client's own statement.
     is_nested: bool,
+    /// The action sends the changes of past transactions.
+    is_decoding: bool,
 }
 
 impl<'a> Auditor<'a> {
@@ -71,6 +73,7 @@ impl<'a> Auditor<'a> {
             settings,
             role: role(),
             is_nested,
+            is_decoding: false,
         })
     }
 

@@ -33,6 +33,11 @@ pub(super) enum Action {
         privilege: char,
         role: Oid,
     },
+    /// A write that needs no line when its rows are counted.
+    Announced {
+        oid: Oid,
+        privilege: char,
+    },
     LargeObject {
         oid: Oid,
         privilege: char,
@@ -73,9 +78,13 @@ pub(super) struct State {
     last_transaction: i64,
     has_logged_change: bool,
     is_rolled_back: bool,
+    /// The next commit only starts jobs, whose result is the outcome.
+    awaits_jobs: bool,
     /// A write of the transaction has happened although its line was refused.
     has_unlogged_write: bool,
     pub(super) grants: GrantCache,
+    /// For the committed catalog, if the statement has another.
+    pub(super) committed_grants: GrantCache,
 }
 
 /// The locked state of a trail, in which no outcome is pending.
@@ -146,6 +155,16 @@ impl Trail {
         (state.is_rolled_back, state.has_unlogged_write) = (false, false);
     }
 
+    /// The logged transaction continues after the next commit, which starts its jobs.
+    pub fn await_jobs(&self) {
+        self.state.lock().awaits_jobs = true;
+    }
+
+    /// The rows that DDL copies into `table` are not logged as inserts.
+    pub fn announce_rewrite(&self, table: Oid) {
+        self.state.lock().note(Action::Announced { oid: table, privilege: 'a' });
+    }
+
     /// Fails if the transaction must not commit, because one of its writes is not in the log.
     pub fn check_complete(&self) -> SqlResult<()> {
         if self.state.lock().has_unlogged_write { Err(unwritten()) } else { Ok(()) }
@@ -153,7 +172,9 @@ impl Trail {
 
     pub fn transaction_ended(&self, services: &Services, outcome: Outcome) {
         let mut writer = self.writer(services);
+        let awaits_jobs = std::mem::take(&mut writer.state.awaits_jobs);
         match outcome {
+            Outcome::Committed if awaits_jobs => {}
             Outcome::Committed => writer.end_transaction("COMMIT"),
             Outcome::Unknown => writer.end_transaction("UNKNOWN"),
             Outcome::RolledBack => writer.state.is_rolled_back = true,
@@ -182,6 +203,10 @@ impl Trail {
 }
 
 impl State {
+    pub(super) fn note(&mut self, action: Action) {
+        self.logged.insert((self.position, action));
+    }
+
     fn forget_actions(&mut self) {
         if !self.logged.is_empty() {
             self.logged.clear();
@@ -211,8 +236,7 @@ impl Writer<'_> {
         self.write_outside_transaction(Event { transaction, ..event })?;
         let state = &mut *self.state;
         state.has_logged_change |= matches!(event.class, Class::Write | Class::Role | Class::Ddl);
-        let position = state.position;
-        state.logged.extend(actions.into_iter().map(|action| (position, action)));
+        actions.into_iter().for_each(|action| state.note(action));
         Ok(())
     }
 

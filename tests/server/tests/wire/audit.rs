@@ -14,7 +14,8 @@ const SCHEMA: &str = "
     create role auditor; create role app login;
     create table open (id int primary key, n int);
     create table secret (id int primary key, owner int references open on delete cascade, v text);
-    create table cards (id int primary key, number text, label text);
+    create domain short as text;
+    create table cards (id int primary key, number short, label text);
     create table parted (id int primary key) partition by range (id);
     create table part partition of parted for values from (0) to (100);
     create table fires (id int);
@@ -35,7 +36,7 @@ const SCHEMA: &str = "
     alter table guarded enable row level security;
     create policy mine on guarded using (id in (select id from secret));
     grant select on guarded, secret to app;
-    grant all on secret, part to auditor; grant select (number) on cards to auditor";
+    grant all on secret, part to auditor; grant all (number) on cards to auditor";
 
 const READ: &str = "read SELECT select:secret";
 const NESTED_READ: &str = ">read SELECT select:secret";
@@ -114,6 +115,30 @@ const ACCESSES: &[(&str, &[&str])] = &[
     ("select * from pg_logical_slot_get_changes('s', null, null)", &["read DECODE select:secret"]),
     ("select lo_from_bytea(77, 'x'); grant select on large object 77 to auditor", &[]),
     ("select lo_get(77)", &["read lo_get select:77"]),
+    ("select data from pg_largeobject", &["read SELECT select:pg_catalog.pg_largeobject"]),
+    (
+        "begin; revoke all on secret from auditor; table secret; rollback",
+        &["role REVOKE alter:secret", READ, "outcome ROLLBACK"],
+    ),
+    ("update cards set label = 'x'; insert into cards (id, label) values (1, 'x')", &[]),
+    ("update cards set number = '4'", &["write UPDATE update:cards", COMMIT]),
+    (
+        "alter domain short add check (value <> '')",
+        &["ddl ALTER DOMAIN alter:short use:cards", COMMIT],
+    ),
+    (
+        "create statistics both_ on id, v from secret",
+        &["ddl CREATE STATISTICS create:both_ use:secret", COMMIT],
+    ),
+    (
+        "insert into secret select generate_series(100, 12100)",
+        &["write INSERT insert:secret", COMMIT],
+    ),
+    (
+        "alter table secret add check (id < 200)",
+        &["ddl ALTER TABLE alter:secret", "outcome ERROR 23514", "outcome ROLLBACK"],
+    ),
+    ("alter table secret alter w type bigint", &["ddl ALTER TABLE alter:secret", COMMIT]),
 ];
 
 fn check(wire: &mut Wire, log: &mut AuditLog, script: &[(&str, &[&str])]) {
@@ -146,6 +171,9 @@ fn every_access_is_logged(options: &[&str]) {
     let before = values(&wire.run("select clock_timestamp()")).remove(0);
     wire.run("grant select on late to auditor");
     let past = format!("select * from late as of system time '{before}'");
+    check(&mut wire, &mut log, &[(&past, &["read SELECT select:late"])]);
+    wire.run("drop table late");
+    log.news();
     check(&mut wire, &mut log, &[(&past, &["read SELECT select:late"])]);
 
     let run = [frontend::bind("", "q", &["hush"]), frontend::execute("", 0), frontend::sync()];
@@ -203,6 +231,9 @@ fn audit_settings_add_to_the_floor_and_cannot_lower_it() {
                 "do $$ begin execute 'alter role app password ''hush'''; end $$",
                 &[">role ALTER ROLE alter:app", COMMIT],
             ),
+            ("alter role app set app.key = hush", &["role ALTER ROLE alter:app", COMMIT]),
+            ("create sequence s", &["ddl CREATE SEQUENCE create:s", COMMIT]),
+            ("alter sequence s owner to app", &["role ALTER SEQUENCE alter:s", COMMIT]),
             ("insert into t values ('hush')", &[]),
             ("set pgaudit.log = 'read, write, function'", &[]),
             ("select 'hush'", &["read SELECT"]),
@@ -211,6 +242,10 @@ fn audit_settings_add_to_the_floor_and_cannot_lower_it() {
             ("set pgaudit.log = 'read, misc'; set pgaudit.log_catalog = off", &["misc_set SET"]),
             ("update t set v = 'hush' where v = ''", &[]),
             ("delete from t returning v", &["read DELETE delete:t select:t"]),
+            (
+                "with x as (delete from t where false) insert into t table t",
+                &["read INSERT delete:t insert:t select:t"],
+            ),
             ("select count(*) from pg_class", &[]),
             ("analyze t", &["misc ANALYZE"]),
             ("reset pgaudit.log; set role app", &["misc_set RESET"]),
@@ -228,6 +263,13 @@ fn audit_settings_add_to_the_floor_and_cannot_lower_it() {
     assert_eq!(lines[0]["objects"][0]["name"], "public.\"x\"\"}\n{\"\"class\"\":\"");
     assert_eq!((lines.len(), &lines[0]["transaction"]), (2, &lines[1]["transaction"]));
     assert_eq!(lines[0]["pid"], wire.process_id);
+
+    wire.run("create database original");
+    wire.run("alter database original set pgaudit.role = 'app'");
+    wire.run("create database copy template original");
+    let settings = values(&wire.run("select setconfig from pg_db_role_setting where setrole = 0"));
+    assert_eq!(settings, ["{pgaudit.role=app}"; 2]);
+    log.news();
 
     let folder = server.data_directory();
     assert_eq!(command::run(&folder, &["cluster", "hold"]).code, Some(0));
