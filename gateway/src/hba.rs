@@ -225,6 +225,12 @@ impl HbaRules {
         usable.filter_map(|rule| rule.token.as_ref())
     }
 
+    /// The identity maps that a rule names, but that have no line.
+    pub fn empty_maps(&self) -> impl Iterator<Item = &str> {
+        let named = self.token_rules().filter_map(|rule| rule.map.as_deref());
+        named.filter(|map| self.mappings.iter().all(|mapping| mapping.map != *map))
+    }
+
     /// Whether the bearer of a token with this name may log in as the attempt's role.
     pub fn may_log_in(&self, map: Option<&str>, name: &str, attempt: LoginAttempt<'_>) -> bool {
         let Some(map) = map else { return name == attempt.user };

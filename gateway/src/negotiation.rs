@@ -170,6 +170,7 @@ impl PendingConnection {
         let stream = self.stream()?;
         let mut length = [0u8; 4];
         stream.read_exact(&mut length).await?;
+        proxy_header::warn_if_unexpected(length);
         let length = usize::try_from(u32::from_be_bytes(length)).unwrap_or(usize::MAX);
         if !(8..=MAXIMUM_STARTUP_BYTES).contains(&length) {
             return Err(ConnectionError::Silent("invalid length of startup packet"));

@@ -4,6 +4,7 @@
 //! byte cannot begin a PostgreSQL packet or a TLS handshake.
 
 use std::net::SocketAddr;
+use std::sync::Once;
 
 use ppp::{v1, v2};
 use tokio::io::AsyncReadExt;
@@ -30,10 +31,25 @@ pub async fn read(stream: &mut TcpStream) -> Result<Option<SocketAddr>, Connecti
     }
 }
 
+/// Warns once if these first bytes of a startup packet are those of a header.
+pub fn warn_if_unexpected(first: [u8; 4]) {
+    static WARNED: Once = Once::new();
+    if &first == b"PROX" || v2::PROTOCOL_PREFIX.starts_with(&first) {
+        WARNED.call_once(|| {
+            tracing::warn!(
+                "refused a PROXY protocol header from an address that is not in --trusted-proxies"
+            );
+        });
+    }
+}
+
 async fn read_text(stream: &mut TcpStream) -> Result<Option<SocketAddr>, ConnectionError> {
     let mut line = Vec::new();
     while !line.ends_with(b"\n") && line.len() < MAXIMUM_TEXT_BYTES {
         line.push(stream.read_u8().await?);
+    }
+    if line.starts_with(b"PROXY UNKNOWN") && line.ends_with(b"\r\n") {
+        return Ok(None);
     }
     // The parser assumes that a character is one byte.
     let header = line.is_ascii().then(|| v1::Header::try_from(line.as_slice()).ok());
@@ -53,10 +69,13 @@ async fn read_binary(stream: &mut TcpStream) -> Result<Option<SocketAddr>, Conne
         return Err(INVALID);
     }
     let rest = read_body(stream, length).await?;
+    // The rest of a LOCAL header must be ignored, whatever its address family is.
+    if fixed[v2::PROTOCOL_PREFIX.len()] == v2::Version::Two | v2::Command::Local {
+        return Ok(None);
+    }
     let bytes = [&fixed[..], &rest].concat();
     let header = v2::Header::try_from(bytes.as_slice()).map_err(|_| INVALID)?;
     Ok(match header.addresses {
-        _ if header.command == v2::Command::Local => None,
         v2::Addresses::IPv4(ends) => Some((ends.source_address, ends.source_port).into()),
         v2::Addresses::IPv6(ends) => Some((ends.source_address, ends.source_port).into()),
         v2::Addresses::Unspecified | v2::Addresses::Unix(_) => None,

@@ -20,7 +20,7 @@ pub(crate) fn read_file(path: &Path) -> io::Result<Vec<u8>> {
     std::fs::File::open(path)?.take(MAXIMUM_BYTES as u64 + 1).read_to_end(&mut bytes)?;
     match bytes.len() > MAXIMUM_BYTES {
         true => Err(io::Error::other(too_large())),
-        false => Ok(bytes),
+        false => Ok(bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes).to_vec()),
     }
 }
 
@@ -28,7 +28,7 @@ fn too_large() -> String {
     format!("it is larger than {} KiB", MAXIMUM_BYTES >> 10)
 }
 
-/// The text of the key set. `None` if its file does not exist.
+/// The text of the key set. `None` if its file is empty or does not exist.
 pub(crate) async fn key_set(source: &KeySource) -> Result<Option<Vec<u8>>, String> {
     let authorities = source.authorities.as_deref();
     let download = async {
@@ -48,7 +48,7 @@ pub(crate) async fn key_set(source: &KeySource) -> Result<Option<Vec<u8>>, Strin
 async fn local_key_set(path: &Path) -> Result<Option<Vec<u8>>, String> {
     let path = path.to_owned();
     match runtime::spawn_blocking(move || read_file(&path)).await.map_err(with_causes)? {
-        Ok(bytes) => Ok(Some(bytes)),
+        Ok(bytes) => Ok(Some(bytes).filter(|bytes| !bytes.trim_ascii().is_empty())),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error.to_string()),
     }
@@ -91,7 +91,8 @@ async fn get(url: &Url, authorities: Option<&Path>) -> Result<Vec<u8>, String> {
     let (target, authorities) = (url.clone(), authorities.map(Path::to_owned));
     let building = runtime::spawn_blocking(move || client(&target, authorities.as_deref()));
     let request = building.await.map_err(with_causes)??.get(url.clone());
-    let request = request.header("accept", "application/json").header("user-agent", "quorate");
+    let request = request.header("accept", "application/json, application/jwk-set+json");
+    let request = request.header("user-agent", "quorate");
     let mut response = request.send().await.map_err(with_causes)?;
     if !response.status().is_success() {
         return Err(format!("{url} answered {}", response.status()));

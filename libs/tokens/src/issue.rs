@@ -14,7 +14,7 @@ use exit::files::{read_json, write_private};
 use exit::{Code, Exit, from_io};
 use jsonwebtoken::{Algorithm, EncodingKey, Header};
 use ring::digest::{SHA256, digest};
-use ring::rand::SystemRandom;
+use ring::rand::{SecureRandom, SystemRandom};
 use ring::signature::{Ed25519KeyPair, KeyPair};
 use rustls::pki_types::PrivatePkcs8KeyDer;
 use rustls::pki_types::pem::PemObject;
@@ -24,6 +24,8 @@ use crate::policy::OWN_ISSUER;
 
 pub const KEY_FILE: &str = "token.key";
 pub const KEY_SET_FILE: &str = "jwks.json";
+/// Precedes the seed in the encoding of RFC 8410, which OpenSSL reads too.
+const PKCS8_PREFIX: &[u8; 16] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
 
 /// An Ed25519 private key.
 pub struct SigningKey {
@@ -52,19 +54,19 @@ impl SigningKey {
 
     /// Replaces the folder's private key with a new one, and adds its public half to the key set.
     pub fn create(folder: &Path) -> Result<SigningKey, Exit> {
-        let der = Ed25519KeyPair::generate_pkcs8(&SystemRandom::new());
-        let der = der.map_err(|_| Exit::failure("could not generate a key"))?;
-        let key = SigningKey::from_der(der.as_ref()).expect("it was just generated");
+        let mut seed = [0; 32];
+        SystemRandom::new()
+            .fill(&mut seed)
+            .map_err(|_| Exit::failure("could not generate a key"))?;
+        let der = [&PKCS8_PREFIX[..], &seed].concat();
+        let key = SigningKey::from_der(&der).expect("it was just generated");
         std::fs::create_dir_all(folder).map_err(|error| from_io(folder, "create", &error))?;
         let set: Option<Value> = read_json(&folder.join(KEY_SET_FILE))?;
         let older = set.as_ref().and_then(|set| set["keys"].as_array());
         // The key set comes first, so that a crash cannot leave a key that no node knows.
         key.write_key_set(folder, older.map_or(&[], Vec::as_slice))?;
-        let encoded = STANDARD.encode(der);
-        let (first, rest) = encoded.split_at(encoded.len().min(64));
-        let body = format!("{first}\n{rest}");
-        let label = "PRIVATE KEY";
-        let pem = format!("-----BEGIN {label}-----\n{}\n-----END {label}-----\n", body.trim_end());
+        let (label, body) = ("PRIVATE KEY", STANDARD.encode(der));
+        let pem = format!("-----BEGIN {label}-----\n{body}\n-----END {label}-----\n");
         write_private(&folder.join(KEY_FILE), pem.as_bytes()).map(|()| key)
     }
 

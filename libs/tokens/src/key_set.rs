@@ -1,12 +1,15 @@
 //! The public keys of one issuer, parsed from a JSON Web Key Set.
 
 use jsonwebtoken::jwk::{AlgorithmParameters, EllipticCurve, Jwk, KeyOperations, PublicKeyUse};
-use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, Header};
-use serde_json::Value;
+use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, DecodingKeyKind, Header};
+use serde_json::{Map, Value};
+
+use crate::crypto::without_leading_zeros;
 
 /// The most signatures that one token causes to be checked. A token without a key id could
 /// otherwise be checked against every key.
 const MAXIMUM_CANDIDATES: usize = 8;
+const MINIMUM_MODULUS_BYTES: usize = 2_048 / 8;
 
 struct Key {
     id: Option<String>,
@@ -17,9 +20,21 @@ struct Key {
 #[derive(Default)]
 pub(crate) struct KeySet(Vec<Key>);
 
+/// Corrects the deviations from RFC 7517 that providers are known for: empty fields, and numbers in
+/// padded or standard base64.
+fn normalize(fields: &mut Map<String, Value>) {
+    fields.retain(|_, value| *value != "" && value.as_array().is_none_or(|all| !all.is_empty()));
+    for name in ["n", "e", "x", "y"] {
+        if let Some(Value::String(number)) = fields.get_mut(name) {
+            *number = number.trim_end_matches('=').replace('+', "-").replace('/', "_");
+        }
+    }
+}
+
 impl Key {
     /// `None` for a key that is not a public key for signatures of a supported kind.
-    fn parse(value: Value) -> Option<Key> {
+    fn parse(mut value: Value) -> Option<Key> {
+        normalize(value.as_object_mut()?);
         let jwk: Jwk = serde_json::from_value(value).ok()?;
         let (common, verify) = (&jwk.common, KeyOperations::Verify);
         if common.public_key_use.as_ref().is_some_and(|one| *one != PublicKeyUse::Signature)
@@ -44,7 +59,12 @@ impl Key {
             algorithms.retain(|one| Algorithm::try_from(named).is_ok_and(|named| named == *one));
         }
         let key = DecodingKey::from_jwk(&jwk).ok()?;
-        Some(Key { id: common.key_id.clone(), algorithms, key })
+        if let DecodingKeyKind::RsaModulusExponent { n, .. } = key.kind()
+            && without_leading_zeros(n).len() < MINIMUM_MODULUS_BYTES
+        {
+            return None;
+        }
+        (!algorithms.is_empty()).then(|| Key { id: common.key_id.clone(), algorithms, key })
     }
 }
 
@@ -65,6 +85,11 @@ impl KeySet {
 
     pub(crate) fn len(&self) -> usize {
         self.0.len()
+    }
+
+    /// Whether the header names one of these keys by its id.
+    pub(crate) fn has_id(&self, header: &Header) -> bool {
+        header.kid.is_some() && self.0.iter().any(|key| key.id == header.kid)
     }
 
     /// The keys that may have signed a token with this header.

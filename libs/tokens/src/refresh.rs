@@ -83,6 +83,14 @@ impl Keys {
         self.wanted.notify_one();
     }
 
+    /// Waits until the first fetch has ended, because the copy on disk may have revoked keys.
+    pub(crate) async fn first_fetch(&self) {
+        if *self.ended.borrow() == 0 {
+            let mut ended = self.ended.subscribe();
+            drop(tokio::time::timeout(LOGIN_WAIT, ended.wait_for(|ended| *ended > 0)).await);
+        }
+    }
+
     /// Waits until the keys are as wanted, or until a fetch that starts after this call has ended.
     pub(crate) async fn refresh_until(&self, is_wanted: impl Fn(&KeySet) -> bool) {
         let before = self.started.load(Ordering::SeqCst);

@@ -128,8 +128,9 @@ impl Verifier {
         warnings
     }
 
-    /// Waits for a few seconds at most, and only if the token names an unknown key.
+    /// Waits for a few seconds at most, and only if the keys may be out of date.
     pub async fn verify(&self, policy: &Policy, token: &[u8]) -> Result<Identity, Refusal> {
+        let token = token.trim_ascii();
         if token.len() > MAXIMUM_TOKEN_BYTES {
             return Err(Refusal::TooLong);
         }
@@ -142,11 +143,15 @@ impl Verifier {
         if header.alg.family() == AlgorithmFamily::Hmac || header.crit.is_some() {
             return Err(Refusal::Malformed);
         }
-        let has_key = |set: &KeySet| set.candidates(&header).next().is_some();
-        if !has_key(&keys.current()) {
-            keys.refresh_until(has_key).await;
+        keys.first_fetch().await;
+        let check = |set: &KeySet| decode(token, &header, set, (&policy.issuer, &audience));
+        let known = keys.current();
+        let mut claims = check(&known);
+        let may_need_key = matches!(claims, Err(Refusal::UnknownKey | Refusal::WrongSignature));
+        if may_need_key && !known.has_id(&header) {
+            keys.refresh_until(|set| set.has_id(&header)).await;
+            claims = check(&keys.current());
         }
-        let claims = decode(token, &header, &keys.current(), (&policy.issuer, &audience));
         // The issuer may have replaced a key without changing its id.
         if claims == Err(Refusal::WrongSignature) {
             keys.request_refresh();
@@ -198,6 +203,10 @@ fn strings(claim: &Value) -> impl Iterator<Item = &str> {
 }
 
 fn identity(policy: &Policy, claims: &Value) -> Result<Identity, Refusal> {
+    // The library also accepts a list that contains the issuer.
+    if !claims["iss"].is_string() {
+        return Err(Refusal::InvalidClaim("iss".to_owned()));
+    }
     let granted = || strings(&claims["scope"]).chain(strings(&claims["scp"]));
     for scope in policy.scope.iter().flat_map(|all| all.split_whitespace()) {
         // A scope that is a URL selects the audience, and providers shorten it in the token.
@@ -208,7 +217,8 @@ fn identity(policy: &Policy, claims: &Value) -> Result<Identity, Refusal> {
     }
     // Some providers let their users enter any address.
     let verified = &claims["email_verified"];
-    if policy.claim == "email" && (*verified == false || *verified == "false") {
+    if policy.claim == "email" && !(verified.is_null() || *verified == true || *verified == "true")
+    {
         return Err(Refusal::InvalidClaim("email_verified".to_owned()));
     }
     let is_name = |name: &&str| {

@@ -72,6 +72,7 @@ async fn token_needs_its_issuer_audience_subject_and_times() {
         (json!({ "aud": "other" }), Err(Refusal::WrongAudience(AUDIENCE.to_owned()))),
         (json!({ "iss": null }), Err(invalid("iss"))),
         (json!({ "iss": "other" }), Err(Refusal::WrongIssuer(OWN_ISSUER.to_owned()))),
+        (json!({ "iss": ["other", OWN_ISSUER] }), Err(invalid("iss"))),
         (json!({ "sub": null }), Err(invalid("sub"))),
         (json!({ "sub": "ann\u{0}" }), Err(invalid("sub"))),
         (json!({ "padding": "x".repeat(20_000) }), Err(Refusal::TooLong)),
@@ -120,8 +121,8 @@ async fn token_claims_give_names_and_scopes() {
     let token = key.sign(&claims(json!({ "groups": ["a"], "scp": ["sqlite"] })));
     assert_eq!(subject(&verifier, &groups, &token).await, Err(Refusal::MissingScope("sql".into())));
     let email = Policy { claim: "email".to_owned(), ..plain };
-    for is_verified in [true, false] {
-        let token = key.sign(&claims(json!({ "email": "a@b", "email_verified": is_verified })));
+    for (verified, is_verified) in [(json!(true), true), (json!(false), false), (json!(0), false)] {
+        let token = key.sign(&claims(json!({ "email": "a@b", "email_verified": verified })));
         assert_eq!(subject(&verifier, &email, &token).await.is_ok(), is_verified);
     }
 }
@@ -161,6 +162,30 @@ async fn new_key_is_accepted_at_once_and_a_forgotten_one_is_refused() {
     let third = SigningKey::create(folder.path()).unwrap();
     assert!(subject(&verifier, &policy, &third.issue("new", AUDIENCE, MINUTE)).await.is_ok());
     assert_eq!(subject(&verifier, &policy, &old).await, Err(Refusal::UnknownKey));
+}
+
+#[tokio::test]
+async fn key_file_is_read_as_editors_and_providers_write_it() {
+    let folder = tempfile::tempdir().unwrap();
+    let (policy, path) = (local(folder.path()), folder.path().join(KEY_SET_FILE));
+    let verifier = verifier(folder.path(), &policy, "first");
+    // The second round rotates keys that have no id.
+    for _ in 0..2 {
+        let issuer = tempfile::tempdir().unwrap();
+        let token = SigningKey::create(issuer.path()).unwrap().issue("ann", AUDIENCE, MINUTE);
+        let set = std::fs::read(issuer.path().join(KEY_SET_FILE)).unwrap();
+        let mut set: Value = serde_json::from_slice(&set).unwrap();
+        let key = &mut set["keys"][0];
+        (key["kid"], key["use"], key["key_ops"]) = (json!(""), json!(""), json!([]));
+        key["x"] = json!(format!("{}=", key["x"].as_str().unwrap()));
+        std::fs::write(&path, format!("\u{feff}{set}")).unwrap();
+        assert!(subject(&verifier, &policy, &format!("{token}\n")).await.is_ok());
+    }
+    std::fs::write(&path, "\n").unwrap();
+    let other = SigningKey::create(&folder.path().join("other")).unwrap();
+    let token = other.issue("ann", AUDIENCE, MINUTE);
+    assert_eq!(subject(&verifier, &policy, &token).await, Err(Refusal::UnknownKey));
+    assert!(verifier.warnings()[0].contains("no usable token key"));
 }
 
 /// Answers a request for the discovery document, then one for the keys, and stops listening.

@@ -87,8 +87,14 @@ impl Access {
 
     fn load_rules(&self) -> Result<(), Exit> {
         let rules = self.rule_files.load()?;
-        let policies = rules.token_rules().map(|rule| rule.policy.clone()).collect();
-        self.enforce(rules).map(|()| self.tokens.configure(policies))
+        let policies =
+            |rules: &HbaRules| Vec::from_iter(rules.token_rules().map(|one| one.policy.clone()));
+        let active = || policies(&self.active.lock().rules);
+        // While the rules change, a login may match the old or the new ones.
+        self.tokens.configure([active(), policies(&rules)].concat());
+        let enforced = self.enforce(rules);
+        self.tokens.configure(active());
+        enforced
     }
 
     /// Applies these rules and the current certificates to the SQL and HTTPS listeners.

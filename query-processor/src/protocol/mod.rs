@@ -52,6 +52,7 @@ pub async fn run_session(mut session: Session, draining: &AtomicBool) -> Served 
     let mut skip_to_sync = false;
     // Extended query messages have arrived since the last Sync.
     let mut awaits_sync = false;
+    let mut last_transaction = None;
     loop {
         if session.client.is_terminated() || session.client.is_disconnected() {
             return close_session(session).await;
@@ -86,6 +87,12 @@ pub async fn run_session(mut session: Session, draining: &AtomicBool) -> Served 
         if skip_to_sync && !matches!(frame.kind, b'S' | b'X') {
             continue;
         }
+        if matches!(frame.kind, b'Q' | b'P' | b'B' | b'E' | b'F')
+            && has_expired(&session, &mut last_transaction)
+        {
+            send_error(&mut session, &errors::stopped(StopReason::Expiry), "");
+            return close_session(session).await;
+        }
         awaits_sync = matches!(frame.kind, b'P' | b'B' | b'D' | b'E' | b'C')
             || (awaits_sync && !matches!(frame.kind, b'S' | b'Q' | b'F'));
         // A panic while a message is handled ends only this session.
@@ -103,6 +110,14 @@ pub async fn run_session(mut session: Session, draining: &AtomicBool) -> Served 
         }
         session.client.flush_if_large().await;
     }
+}
+
+/// Whether a session past its maximum age must end instead of starting a statement. It may finish
+/// one transaction, whose start time is kept in `last_transaction`.
+fn has_expired(session: &Session, last_transaction: &mut Option<i64>) -> bool {
+    let is_another = |started_at| *last_transaction.get_or_insert(started_at) != started_at;
+    session.client.handle().stop_reason() == StopReason::Expiry
+        && session.block.get().map(|block| block.started_at()).is_none_or(is_another)
 }
 
 async fn close_session(mut session: Session) -> Served {

@@ -1,9 +1,11 @@
 //! `quorate token`: issues login tokens without an identity provider, and rotates their key.
 
+use std::io::Write;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
 use exit::{Code, Exit};
 use tokens::{KEY_SET_FILE, SigningKey, default_audience};
 use units::time_between;
@@ -16,12 +18,14 @@ use crate::local_node::LocalNode;
 pub struct TokenOptions {
     /// The token's subject: a role, or a name that an identity map maps to roles.
     #[arg(required_unless_present_any = ["new_key", "forget_old_keys"], value_name = "ROLE")]
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
     subject: Option<String>,
     /// How long the token can be used to log in; at most 7d.
     #[arg(long, default_value = "15m", value_parser = time_between("1s", "7d"), value_name = "TIME")]
     valid: Duration,
     /// The token's audience [default: urn:quorate:GLOBAL_ID of the node on --data-dir].
     #[arg(long, env = "QUORATE_TOKEN_AUDIENCE", value_name = "TEXT")]
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
     audience: Option<String>,
     /// Directory with the private key, token.key, and the public keys, jwks.json.
     #[arg(long, env = "QUORATE_TOKEN_DIR", default_value = "quorate-tokens", value_name = "DIR")]
@@ -36,7 +40,10 @@ pub struct TokenOptions {
     node: LocalNode,
 }
 
-#[expect(clippy::print_stdout, reason = "the token is this command's output")]
+fn print(line: &str) -> Result<(), Exit> {
+    writeln!(std::io::stdout(), "{line}").map_err(|error| Exit::failure(format!("stdout: {error}")))
+}
+
 pub async fn run(options: TokenOptions) -> Result<(), Exit> {
     let folder = &options.token_dir;
     let key = if options.new_key { SigningKey::create(folder) } else { SigningKey::read(folder) }?;
@@ -46,19 +53,14 @@ pub async fn run(options: TokenOptions) -> Result<(), Exit> {
     let Some(subject) = &options.subject else {
         let key_set = folder.join(KEY_SET_FILE);
         let key_set = std::path::absolute(&key_set).unwrap_or(key_set);
-        println!(
-            "Tokens are signed with key {}. Every node needs {}.",
-            key.id(),
-            key_set.display()
-        );
-        return Ok(());
+        let (id, key_set) = (key.id(), key_set.display());
+        return print(&format!("Tokens are signed with key {id}. Every node needs {key_set}."));
     };
     let audience = match options.audience {
         Some(audience) => audience,
         None => default_audience(&global_id(&options.node).await?),
     };
-    println!("{}", key.issue(subject, &audience, options.valid));
-    Ok(())
+    print(&key.issue(subject, &audience, options.valid))
 }
 
 async fn global_id(node: &LocalNode) -> Result<String, Exit> {

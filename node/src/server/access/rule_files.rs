@@ -29,7 +29,8 @@ fn read_limited(file: &Path) -> io::Result<String> {
     if bytes.len() as u64 > MAX_RULES_BYTES {
         return Err(io::Error::other(format!("it is larger than {} MiB", MAX_RULES_BYTES >> 20)));
     }
-    String::from_utf8(bytes).map_err(io::Error::other)
+    let text = String::from_utf8(bytes).map_err(io::Error::other)?;
+    Ok(text.trim_start_matches('\u{feff}').to_owned())
 }
 
 fn invalid(file: &Path) -> impl Fn((usize, String)) -> Exit {
@@ -69,6 +70,12 @@ impl RuleFiles {
             let file = self.rules.with_file_name(MAPS_FILE);
             let text = read_limited(&file).map_err(|error| from_io(&file, "read", &error))?;
             rules.set_maps(parse_maps(&text)).map_err(invalid(&file))?;
+            for map in rules.empty_maps() {
+                tracing::warn!(
+                    map,
+                    "pg_ident.conf has no line for a map, so nobody can log in by it"
+                );
+            }
         }
         Ok(rules)
     }

@@ -119,7 +119,9 @@ async fn token_logs_in_as_a_mapped_role_and_bad_tokens_are_refused_alike() {
 #[tokio::test]
 async fn session_ends_between_transactions_at_its_maximum_age() {
     let issuer = Issuer::new();
-    for isolation in ["thread", "process"] {
+    for (isolation, ending) in
+        [("thread", "commit"), ("process", "commit"), ("thread", "commit and chain")]
+    {
         let server = Server::start(issuer.options().with(&["--qp-isolation", isolation]));
         connect(&server).await.batch_execute(ROLES).await.expect("roles");
         let mut config = config(&server);
@@ -134,8 +136,12 @@ async fn session_ends_between_transactions_at_its_maximum_age() {
             }
         };
         client.batch_execute("select pg_sleep(1.2)").await.expect("the transaction goes on");
-        client.batch_execute("commit").await.expect("it commits");
-        let ended = connection.await.expect("no panic").expect_err("the server ends the session");
+        client.batch_execute(ending).await.expect("it commits");
+        let ended = match ending {
+            "commit" => connection.await.expect("no panic"),
+            _ => client.batch_execute("select 1").await,
+        };
+        let ended = ended.expect_err("the server ends the session");
         assert!(format!("{ended:?}").contains("its maximum age"), "{ended:?}");
     }
 }
