@@ -1,4 +1,4 @@
-//! Unnamed temporary files, their disk quota, and the SQL errors for failed I/O.
+//! Unnamed, encrypted temporary files, their disk quota, and the SQL errors for failed I/O.
 
 use std::fs::File;
 use std::io;
@@ -9,6 +9,11 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
 use types::{SqlError, SqlResult, sqlstate};
+
+use crate::cipher::Cipher;
+
+/// A write is encrypted in a buffer of at most this size.
+const WRITE_BYTES: usize = 64 << 10;
 
 /// What a temporary file belongs to. This selects the wording of its errors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,9 +67,11 @@ pub struct SpillQuota {
     pub on_close: Box<dyn Fn(u64) + Send + Sync>,
 }
 
-/// A file that is unlinked before its first write, so that a crash leaves nothing behind.
+/// A file that is unlinked before its first write, so that a crash leaves nothing behind. It is
+/// encrypted with a key that is never stored.
 pub struct TemporaryFile {
     handle: File,
+    cipher: Cipher,
     owner: FileOwner,
     quota: Option<SpillQuota>,
     charged_bytes: AtomicU64,
@@ -74,7 +81,8 @@ impl TemporaryFile {
     pub fn create(directory: &Path, owner: FileOwner) -> SqlResult<TemporaryFile> {
         let handle = tempfile::tempfile_in(directory)
             .map_err(|error| owner.error(Action::Create, &error))?;
-        Ok(TemporaryFile { handle, owner, quota: None, charged_bytes: AtomicU64::new(0) })
+        let cipher = Cipher::random();
+        Ok(TemporaryFile { handle, cipher, owner, quota: None, charged_bytes: AtomicU64::new(0) })
     }
 
     /// Charges every later write to `quota`, until the file is dropped.
@@ -86,15 +94,25 @@ impl TemporaryFile {
 
     /// Writes all of `bytes`. Fails with 53400 above the quota, 53100 on a full disk, and 58030
     /// on any other I/O error.
-    pub fn write_at(&self, bytes: &[u8], offset: u64) -> SqlResult<()> {
+    ///
+    /// Callers only append. Two writes at one offset would use the same part of the key stream.
+    pub fn write_at(&self, bytes: &[u8], mut offset: u64) -> SqlResult<()> {
         self.charge(bytes.len() as u64)?;
-        let written = self.handle.write_all_at(bytes, offset);
-        written.map_err(|error| self.owner.error(Action::Write, &error))
+        for part in bytes.chunks(WRITE_BYTES) {
+            let mut encrypted = part.to_vec();
+            self.cipher.apply(&mut encrypted, offset);
+            let written = self.handle.write_all_at(&encrypted, offset);
+            written.map_err(|error| self.owner.error(Action::Write, &error))?;
+            offset += part.len() as u64;
+        }
+        Ok(())
     }
 
     /// Fills all of `bytes`. Reading past the end of the file is an error.
     pub fn read_at(&self, bytes: &mut [u8], offset: u64) -> SqlResult<()> {
-        self.handle.read_exact_at(bytes, offset).map_err(|error| self.read_error(&error))
+        self.handle.read_exact_at(bytes, offset).map_err(|error| self.read_error(&error))?;
+        self.cipher.apply(bytes, offset);
+        Ok(())
     }
 
     /// The error for a failed read, or for bytes that the caller cannot decode.
@@ -137,6 +155,23 @@ mod tests {
         let error = FileOwner::Transaction.error(Action::Read, &io::Error::other("broken"));
         assert_eq!(error.sqlstate(), "58030");
         assert_eq!(error.message(), "could not read the transaction's temporary file: broken");
+    }
+
+    #[test]
+    fn temporary_files_store_the_same_bytes_differently_and_read_them_back() {
+        let plain = b"a marker ".repeat(WRITE_BYTES / 4);
+        let stored = [(); 2].map(|()| {
+            let file = TemporaryFile::create(&std::env::temp_dir(), FileOwner::Statement);
+            let (file, mut bytes) = (file.expect("created"), vec![0; plain.len()]);
+            file.write_at(&plain[..7], 0).expect("written");
+            file.write_at(&plain[7..], 7).expect("written");
+            file.read_at(&mut bytes[3..], 3).expect("read");
+            assert_eq!(bytes[3..], plain[3..]);
+            file.handle.read_exact_at(&mut bytes, 0).expect("read");
+            assert!(!bytes.windows(8).any(|window| window == b"a marker"));
+            bytes
+        });
+        assert_ne!(stored[0], stored[1]);
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //!
 //! | layer | provides | used by |
 //! | --- | --- | --- |
-//! | [`TemporaryFile`] | an unnamed file, its SQL errors, and `temp_file_limit` | everything that spills |
+//! | [`TemporaryFile`] | an unnamed, encrypted file, its SQL errors, and `temp_file_limit` | everything that spills |
 //! | [`RunWriter`], [`Run`], [`RunReader`] | buffered, length-prefixed records | the executor, [`PairSorter`] |
 //! | [`Merge`], [`reduce_runs`] | a stable merge of any [`Cursor`]s; passes that bound its fan-in | the executor, the write set, [`PairSorter`] |
 //! | [`PairSorter`] | a complete sort of key-value pairs | index builds and table rewrites |
@@ -10,6 +10,7 @@
 //! Callers choose the record encoding and the comparator, and decide when to spill. No file
 //! outlives its process, so the formats can change freely.
 
+mod cipher;
 mod file;
 mod merge;
 mod pairs;
