@@ -190,7 +190,7 @@ struct UrlOptions {
 
 #[derive(Debug, Args)]
 struct UpgradeOptions {
-    /// Binary to run query processors from until the node stops.
+    /// Binary to run query processors from, until the node stops or its --qp-binary changes.
     #[arg(long, value_name = "FILE")]
     binary: PathBuf,
     /// The data directory of the node.
@@ -206,6 +206,9 @@ struct QueryProcessorOptions {
     tiny_thresholds: Option<std::num::NonZeroU64>,
     #[arg(long)]
     verify_plans: bool,
+    /// Print the identifier of the protocol with the node, and exit.
+    #[arg(long)]
+    protocol: bool,
 }
 
 #[derive(Debug, Args)]
@@ -269,6 +272,10 @@ pub async fn run(command_line: CommandLine) -> Result<ExitCode, Exit> {
         Command::Status(options) => show(options, status::Part::Node).await,
         Command::Upgrade(options) => {
             admin::upgrade::run(&options.data_dir, &options.binary)?;
+            Ok(ExitCode::SUCCESS)
+        }
+        Command::QueryProcessor(options) if options.protocol => {
+            backup::print_line(crate::binary::PROTOCOL);
             Ok(ExitCode::SUCCESS)
         }
         Command::QueryProcessor(options) => {

@@ -6,9 +6,11 @@
 //! | [`server`] | `quorate start`: startup, serving and shutdown |
 //! | [`http`] | health, status, metrics and admin routes |
 //! | [`sql`] | the adapters between query processors and the other roles |
+//! | [`binary`] | checks other builds of the program, and watches the installed one |
 //! | [`events`] | commits the cluster's events to `sys.events` |
 //! | [`metric_list`] | the names and meanings of all metrics |
 
+mod binary;
 mod cli;
 mod events;
 mod http;

@@ -199,6 +199,8 @@ impl Server {
             let (addresses, bound) = listeners.into_iter().unzip();
             (sql, password) = (Some(SqlListener { addresses, bound, open }), generated);
         }
+        let launcher = status.processors.get().and_then(|all| all.launcher.clone());
+        runtime::spawn(status.installed.clone().watch(launcher));
         tokio::select! {
             registered = member.register(&self.description) => registered?,
             () = stops.wait() => return Ok(Ended::Stopped),

@@ -26,6 +26,7 @@ EVERYTHING = [
     "tolerations[0].operator=Exists",
     "extraEnv[0].name=QUORATE_TAGS,extraEnv[0].value=web",
     "podAnnotations.team=data",
+    "patches.claim=patches",
     "serviceAccount.create=true,serviceAccount.annotations.role=backup",
     "extraVolumes[0].name=exports,extraVolumes[0].emptyDir.medium=Memory",
     "extraVolumeMounts[0].name=exports,extraVolumeMounts[0].mountPath=/run/exports",
@@ -95,8 +96,13 @@ class Manifests(Case):
             self.assertEqual(pod["serviceAccountName"], "db-quorate")
             self.assertIn("exports", [volume["name"] for volume in pod["volumes"]])
             self.assertIn("/run/exports", [mount["mountPath"] for mount in pod["containers"][0]["volumeMounts"]])
+            container = pod["containers"][0]
+            binary = next(one["value"] for one in container["env"] if one["name"] == "QUORATE_QP_BINARY")
+            patches = next(one["mountPath"] for one in container["volumeMounts"] if one["name"] == "patches")
+            self.assertEqual(binary, f"{patches}/quorate-{container['image'].split(':')[1]}")
         self.assertEqual(pods(["serviceAccount.name=own"])[0]["serviceAccountName"], "own")
-        (upgraded,) = pods(["serviceAccount=null,extraVolumes=null,quorumWaitSeconds=null,updateStrategy=null"])
+        newer = ["serviceAccount", "extraVolumes", "quorumWaitSeconds", "updateStrategy", "patches"]
+        (upgraded,) = pods([f"{name}=null" for name in newer])
         self.assertNotIn("serviceAccountName", upgraded)
         self.assertEqual(upgraded["terminationGracePeriodSeconds"], 3720)
 

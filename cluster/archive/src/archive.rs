@@ -2,16 +2,16 @@
 //! All these operations use blocking I/O.
 
 use std::fmt;
-use std::path::Path;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 use protocol::Timestamp;
 use uuid::Uuid;
 
-use crate::envelope::{Key, Objects};
+use crate::envelope::Objects;
 use crate::error::{Error, Result};
 use crate::image::Image;
+use crate::key::{Key, KeySource};
 use crate::layer::{self, LayerId};
 use crate::manifest::{Edit, Manifest, ManifestLog, PinKind, pins};
 use crate::nearest;
@@ -55,8 +55,8 @@ impl Archive {
     }
 
     /// Opens the existing archive at `location`, without checking which cluster it belongs to.
-    pub fn connect(location: &Location, key_file: Option<&Path>) -> Result<Archive> {
-        Archive::open(location.connect()?, key_file.map(Key::read).transpose()?, None)
+    pub fn connect(location: &Location, key: Option<&KeySource>) -> Result<Archive> {
+        Archive::open(location.connect()?, key.map(Key::of), None)
     }
 
     pub fn open_or_create(store: Arc<dyn Store>, key: Option<Key>, owner: Uuid) -> Result<Archive> {

@@ -148,6 +148,11 @@ impl Archiver {
         if *manifest.shape() != shape && manifest.shape().version <= shape.version {
             self.update(Update::Describe(shape))?;
         }
+        if let Some(ring) = self.archive.objects().key_ring()
+            && self.archive.manifest().has_key_ring()
+        {
+            ring.start()?;
+        }
         let nanos = u64::try_from(ahead_of_wall.as_nanos()).unwrap_or(0);
         if manifest.clock().is_outdated_by(nanos) {
             // A new clock offset applies from the archive's end timestamp onwards. That timestamp

@@ -4,23 +4,21 @@
 //! frame   XXH3-64 of the rest (8) │ format (1) │ body
 //! body    length (4) │ LZ4 block
 //!         or those bytes encrypted with AES-256-GCM: nonce (12) │ ciphertext │ tag (16)
+//!         or in format 3: the generation of the key ring (4) │ the encrypted bytes
 //! ```
 //!
 //! Checksum and encryption key depend on the archive's id, the object's name and the frame's
 //! offset, so a frame is valid in one place only.
 
-use std::io::Read;
-use std::path::Path;
 use std::sync::Arc;
 
-use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce};
-use ring::hkdf::{HKDF_SHA256, Prk, Salt};
-use ring::rand::{SecureRandom, SystemRandom};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::error::{Error, Result};
+use crate::key::{Key, Secret};
+use crate::key_ring::KeyRing;
 use crate::store::Store;
 
 /// The name of the archive's header object, which is stored as plain text.
@@ -34,48 +32,9 @@ pub const FIRST_FORMAT: u8 = 1;
 /// The archive format version in which a stream position also records each journal's *head*, which
 /// is its last commit timestamp. Stream positions are stored in manifest edits and checkpoints.
 pub const FORMAT_WITH_HEADS: u8 = 2;
-const KEY_BYTES: std::ops::RangeInclusive<usize> = 32..=4096;
-
-/// The secret that an archive's encryption keys are derived from.
-#[derive(Clone)]
-pub struct Key(Prk);
-
-impl Key {
-    /// Derives a key from `secret`. Returns `None` if the secret's length is outside `KEY_BYTES`.
-    /// Trailing white space is trimmed first, but the secret is never trimmed below the minimum
-    /// length.
-    pub fn new(secret: &[u8]) -> Option<Key> {
-        let length = secret.trim_ascii_end().len().max(*KEY_BYTES.start());
-        let salt = Salt::new(HKDF_SHA256, b"quorate archive");
-        KEY_BYTES.contains(&secret.len()).then(|| Key(salt.extract(&secret[..length])))
-    }
-
-    pub fn read(path: &Path) -> Result<Key> {
-        let invalid =
-            |reason: &str| Error::Invalid(format!("key file {}: {reason}", path.display()));
-        let mut secret = Vec::new();
-        std::fs::File::open(path)
-            .and_then(|file| file.take(*KEY_BYTES.end() as u64 + 1).read_to_end(&mut secret))
-            .map_err(|error| invalid(&error.to_string()))?;
-        Key::new(&secret).ok_or_else(|| {
-            invalid("expected 32 to 4096 random bytes, as from \"openssl rand -hex 32\"")
-        })
-    }
-
-    fn cipher(&self, context: &[u8]) -> LessSafeKey {
-        LessSafeKey::new(self.0.expand(&[context], &AES_256_GCM).expect("a short key").into())
-    }
-
-    /// A hash of the key, stored in the header to distinguish a wrong key from damage.
-    fn fingerprint(&self, archive: Uuid) -> String {
-        let mut derived = [0; 32];
-        self.0
-            .expand(&[archive.as_bytes()], HKDF_SHA256)
-            .and_then(|output| output.fill(&mut derived))
-            .expect("one hash long");
-        format!("{:016x}", xxh3_64(&derived))
-    }
-}
+/// The archive format version with a key ring. A frame of this format names the generation of the
+/// secret that encrypts it, and its contents are as in [`FORMAT_WITH_HEADS`].
+pub const FORMAT_WITH_KEY_RING: u8 = 3;
 
 #[derive(Serialize, Deserialize)]
 struct Header {
@@ -113,7 +72,7 @@ impl Header {
     }
 }
 
-fn check_format(format: u8, newest: u8) -> Result<()> {
+pub fn check_format(format: u8, newest: u8) -> Result<()> {
     if format > newest {
         return Err(Error::Incompatible(format!(
             "the archive has format {format}, but this binary reads up to {newest}; use a newer Quorate"
@@ -127,14 +86,23 @@ fn check_format(format: u8, newest: u8) -> Result<()> {
 pub struct Objects {
     store: Arc<dyn Store>,
     header: Header,
-    key: Option<Key>,
+    key_ring: Option<KeyRing>,
+}
+
+/// A frame with a valid checksum.
+struct Frame<'a> {
+    format: u8,
+    /// `None` if the archive is not encrypted.
+    secret: Option<Secret>,
+    body: &'a [u8],
 }
 
 impl Objects {
     /// Writes the archive's header, unless the store already has one.
     pub fn initialize(store: &dyn Store, key: Option<&Key>, cluster_id: Uuid) -> Result<()> {
         let archive_id = Uuid::new_v4();
-        let key_fingerprint = key.map(|key| key.fingerprint(archive_id));
+        let key_fingerprint =
+            key.map(Key::read).transpose()?.map(|key| key.fingerprint(archive_id));
         let mut header = Header {
             format: FIRST_FORMAT,
             archive_id,
@@ -166,14 +134,20 @@ impl Objects {
                 header.cluster_id
             )));
         }
-        let given = key.as_ref().map(|key| key.fingerprint(header.archive_id));
-        let problem = match (&header.key_fingerprint, &given) {
-            (expected, given) if expected == given => return Ok(Objects { store, header, key }),
-            (None, _) => "is not encrypted, but a key was given",
-            (_, None) => "is encrypted; give its key with --archive-key-file",
-            _ => "cannot be decrypted: wrong key",
+        let refused = |problem| Err(Error::Invalid(format!("the archive at {store} {problem}")));
+        let key_ring = match (&header.key_fingerprint, key) {
+            (None, None) => None,
+            (Some(fingerprint), Some(key)) => {
+                Some(KeyRing::open(store.clone(), header.archive_id, fingerprint, key)?)
+            }
+            (None, Some(_)) => return refused("is not encrypted, but a key was given"),
+            (Some(_), None) => {
+                return refused(
+                    "is encrypted; give its key with --archive-key-file or --archive-key-command",
+                );
+            }
         };
-        Err(Error::Invalid(format!("the archive at {store} {problem}")))
+        Ok(Objects { store, header, key_ring })
     }
 
     /// Fails if the archive was removed or replaced since it was opened.
@@ -228,8 +202,9 @@ impl Objects {
         self.header.cluster_id
     }
 
-    pub fn is_encrypted(&self) -> bool {
-        self.key.is_some()
+    /// `None` if the archive is not encrypted.
+    pub fn key_ring(&self) -> Option<&KeyRing> {
+        self.key_ring.as_ref()
     }
 
     fn context(&self, name: &str, offset: u64) -> Vec<u8> {
@@ -244,28 +219,29 @@ impl Objects {
 
     fn seal_as(&self, format: u8, name: &str, plain: &[u8], object: &mut Vec<u8>) {
         let context = self.context(name, object.len() as u64);
-        let mut body = lz4_flex::compress_prepend_size(plain);
+        let body = lz4_flex::compress_prepend_size(plain);
         let mut rest = vec![format];
-        if let Some(key) = &self.key {
-            let mut nonce = [0; NONCE_LEN];
-            SystemRandom::new().fill(&mut nonce).expect("the system has random numbers");
-            rest.extend_from_slice(&nonce);
-            key.cipher(&context)
-                .seal_in_place_append_tag(
-                    Nonce::assume_unique_for_key(nonce),
-                    Aad::from([format]),
-                    &mut body,
-                )
-                .expect("a frame is far below the cipher's limit");
+        match self.key_ring.as_ref().map(KeyRing::current) {
+            None => rest.extend_from_slice(&body),
+            Some(generation) => {
+                if generation.number > 0 {
+                    rest[0] = FORMAT_WITH_KEY_RING;
+                    rest.extend_from_slice(&generation.number.to_le_bytes());
+                }
+                generation.newest_secret().encrypt(&context, rest[0], body, &mut rest);
+            }
         }
-        rest.extend_from_slice(&body);
         object.extend_from_slice(&xxh3_64_with_seed(&rest, xxh3_64(&context)).to_le_bytes());
         object.extend_from_slice(&rest);
     }
 
-    /// Verifies the checksum of a frame (one checksummed unit of an archive object), and returns
-    /// the frame's format version and its body.
-    pub fn check<'a>(&self, name: &str, offset: u64, frame: &'a [u8]) -> Result<(u8, &'a [u8])> {
+    /// Verifies the checksum of a frame (one checksummed unit of an archive object), and that the
+    /// key ring has its secret.
+    pub fn check(&self, name: &str, offset: u64, frame: &[u8]) -> Result<()> {
+        self.parse(name, offset, frame).map(drop)
+    }
+
+    fn parse<'a>(&self, name: &str, offset: u64, frame: &'a [u8]) -> Result<Frame<'a>> {
         let Some((checksum, rest @ [format, body @ ..])) = frame.split_first_chunk() else {
             return Err(Error::damaged(name, "truncated"));
         };
@@ -274,26 +250,26 @@ impl Objects {
         {
             return Err(Error::damaged(name, format!("checksum mismatch at byte {offset}")));
         }
-        check_format(*format, FORMAT_WITH_HEADS).map(|()| (*format, body))
+        check_format(*format, FORMAT_WITH_KEY_RING)?;
+        let (generation, body) = match body.split_first_chunk() {
+            Some((number, body)) if *format == FORMAT_WITH_KEY_RING => {
+                (u32::from_le_bytes(*number), body)
+            }
+            _ => (0, body),
+        };
+        let secret = self.key_ring.as_ref().map(|ring| ring.secret(generation)).transpose()?;
+        Ok(Frame { format: *format, secret, body })
     }
 
     pub fn unseal(&self, name: &str, offset: u64, frame: &[u8]) -> Result<Vec<u8>> {
-        let (format, mut body) = self.check(name, offset, frame)?;
-        let mut buffer;
-        if let Some(key) = &self.key {
-            let forged = || Error::damaged(name, "authentication failed");
-            let (nonce, sealed) = body.split_first_chunk().ok_or_else(forged)?;
-            buffer = sealed.to_vec();
-            body = key
-                .cipher(&self.context(name, offset))
-                .open_in_place(
-                    Nonce::assume_unique_for_key(*nonce),
-                    Aad::from([format]),
-                    &mut buffer,
-                )
-                .map_err(|_| forged())?;
-        }
-        lz4_flex::decompress_size_prepended(body).map_err(|error| Error::damaged(name, error))
+        let Frame { format, secret, body } = self.parse(name, offset, frame)?;
+        let decrypt = |secret: Secret| {
+            let plain = secret.decrypt(&self.context(name, offset), format, body);
+            plain.ok_or_else(|| Error::damaged(name, "authentication failed"))
+        };
+        let plain = secret.map(decrypt).transpose()?;
+        lz4_flex::decompress_size_prepended(plain.as_deref().unwrap_or(body))
+            .map_err(|error| Error::damaged(name, error))
     }
 
     /// Stores `value` as an object that consists of one frame. Returns `false` if the name is

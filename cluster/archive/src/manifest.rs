@@ -159,6 +159,12 @@ impl Manifest {
         self.shape.version.has(Feature::JournalHeads)
     }
 
+    /// Whether the archive has a key ring if it is encrypted. That needs cluster version 4, like the
+    /// newest format of the archived rows.
+    pub(crate) fn has_key_ring(&self) -> bool {
+        self.shape.version.has(Feature::LargeValues)
+    }
+
     /// The archive format version in which this manifest and its edits are written.
     fn frame_format(&self) -> u8 {
         if self.stores_heads() { FORMAT_WITH_HEADS } else { FIRST_FORMAT }

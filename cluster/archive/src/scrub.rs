@@ -1,9 +1,9 @@
 //! The scrubber checks the archive for damage and repairs it. It runs in the background while the
 //! archiver runs.
 //!
-//! A damaged header, manifest or pin object is rewritten from memory. For a damaged layer (a set of
-//! data files), the scrubber only records the damage in the manifest. That record makes the
-//! archiver take a new snapshot. The layer is not deleted: some points in time may still be
+//! A damaged header, key ring, manifest or pin object is rewritten from memory. For a damaged layer
+//! (a set of data files), the scrubber only records the damage in the manifest. That record makes
+//! the archiver take a new snapshot. The layer is not deleted: some points in time may still be
 //! restorable from its intact files and blocks, or from a copy that an operator puts back.
 
 use std::sync::Arc;
@@ -83,6 +83,13 @@ impl Scrubber {
         let objects = archive.objects();
         if let Some(damage) = objects.repair_header(archive.manifest().keeps_copies())? {
             archive.note_repair(&damage);
+        }
+        if let Some(ring) = objects.key_ring() {
+            // Write no ring into an archive that has replaced this one.
+            objects.check_identity()?;
+            if let Some(damage) = ring.repair()? {
+                archive.note_repair(&damage);
+            }
         }
         let (damage, edits) = ManifestLog::find_damage(objects, archive.with_log(|log| log.end()))?;
         if let Some(damage) = damage {

@@ -11,7 +11,6 @@ mod settings;
 mod status;
 mod worker;
 
-use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -30,13 +29,14 @@ use uuid::Uuid;
 
 use self::election::Election;
 use self::settings::{Destination, Settings};
-pub use self::settings::{SettingsChange, check_retention};
+pub use self::settings::{SettingsChange, check_retention, key_setting};
 pub use self::status::{Health, Status};
 use crate::store::{Activity, Store};
 use crate::stream::{Holder, Retention, StreamPosition};
 use crate::verify::Digest;
 use crate::{
-    Archive, Archiver, ClusterShape, Error, Key, Location, Result, Source, Summary, WallTime,
+    Archive, Archiver, ClusterShape, Error, Key, KeySource, Location, Result, Source, Summary,
+    WallTime,
 };
 
 const REPORT_INTERVAL: Duration = Duration::from_millis(500);
@@ -75,9 +75,9 @@ pub struct Config {
     pub journals: Arc<journal::Node>,
     pub retention: Arc<Retention>,
     pub clock: Arc<dyn Clock>,
-    /// This node's archive key file. It is used if the key file named in the cluster's settings
-    /// does not exist on this node.
-    pub key_file: Option<PathBuf>,
+    /// This node's own key option. It is used unless the cluster's settings name a key file that
+    /// exists on this node.
+    pub key: Option<KeySource>,
     /// Whether this node is a witness. A witness does not store the backup settings, so it learns
     /// them from the archiver's progress reports.
     pub is_witness: bool,
@@ -143,12 +143,14 @@ impl State {
 /// The backup service of one node.
 pub struct BackupService {
     config: Config,
+    /// The key of this node's key command, which is kept for as long as the node runs.
+    command_key: Option<Key>,
     state: Mutex<State>,
     wake_worker: Notify,
     wake_maintenance: Notify,
 }
 
-fn monotonic() -> Duration {
+pub(crate) fn monotonic() -> Duration {
     Duration::from_nanos(runtime::clock::counter_nanos().unsigned_abs())
 }
 
@@ -165,7 +167,10 @@ impl BackupService {
     /// trimmed.
     pub fn start(config: Config) -> Arc<BackupService> {
         let (state, wake_worker, wake_maintenance) = Default::default();
-        let service = Arc::new(BackupService { config, state, wake_worker, wake_maintenance });
+        let command = config.key.as_ref().filter(|own| matches!(own, KeySource::Command { .. }));
+        let command_key = command.map(Key::of);
+        let service =
+            Arc::new(BackupService { config, command_key, state, wake_worker, wake_maintenance });
         service.tick();
         let ticking = service.clone();
         runtime::spawn(async move {
@@ -359,16 +364,18 @@ impl BackupService {
         let _ = timeout(REPORT_INTERVAL, committing).await;
     }
 
-    fn key_file(&self, destination: &Destination) -> Option<PathBuf> {
-        let shared = destination.key_file.as_ref()?;
-        Some(self.config.key_file.as_ref().filter(|_| !shared.exists()).unwrap_or(shared).clone())
+    /// The archive's URL, and where this node gets its key.
+    pub fn access(&self) -> Result<(Location, Option<KeySource>)> {
+        let destination = self.destination()?;
+        Ok((destination.location.clone(), destination.key_source(self.config.key.as_ref())?))
     }
 
-    /// The archive's URL and this node's key file.
-    pub fn access(&self) -> Result<(Location, Option<PathBuf>)> {
-        let destination =
-            self.state.lock().settings.destination.clone().ok_or_else(settings::backup_is_off)?;
-        Ok((destination.location.clone(), self.key_file(&destination)))
+    pub fn location(&self) -> Result<Location> {
+        Ok(self.destination()?.location)
+    }
+
+    fn destination(&self) -> Result<Destination> {
+        self.state.lock().settings.destination.clone().ok_or_else(settings::backup_is_off)
     }
 
     /// Opens the cluster's archive.
@@ -379,19 +386,21 @@ impl BackupService {
 
     async fn open(&self, settings: &Settings) -> Result<Archive> {
         let destination = settings.destination.clone().ok_or_else(settings::backup_is_off)?;
-        let (key_file, owner) = (self.key_file(&destination), self.config.cluster_id);
+        let key =
+            destination.key_source(self.config.key.as_ref())?.and_then(|source| match source {
+                KeySource::File(_) => Some(Key::of(&source)),
+                KeySource::Command { .. } => self.command_key.clone(),
+            });
+        let owner = self.config.cluster_id;
         let may_create = settings.may_create(self.config.node);
         let is_current = self.state.lock().settings.destination == settings.destination;
         let store = blocking(move || destination.location.connect()).await?;
         if is_current {
             self.state.lock().opened = Some(Arc::downgrade(&store));
         }
-        let opened = blocking(move || {
-            let key = key_file.as_deref().map(Key::read).transpose()?;
-            match may_create {
-                true => Archive::open_or_create(store, key, owner),
-                false => Archive::open(store, key, Some(owner)),
-            }
+        let opened = blocking(move || match may_create {
+            true => Archive::open_or_create(store, key, owner),
+            false => Archive::open(store, key, Some(owner)),
         });
         opened.await.map_err(|error| match error {
             Error::NoArchive(url) => Error::Unavailable(format!(
@@ -415,14 +424,15 @@ impl BackupService {
                 "backup is configured through a node that serves SQL".to_owned(),
             ));
         }
+        change.check_key_command(self.config.key.as_ref())?;
         self.reach_now().await?;
         let before = Settings::read(&self.config.source.storage)?;
         let mut change = change.clone();
         if before.destination.is_none() {
             // Backup is off, so there is no archive that needs a key yet. Put this node's
-            // `--archive-key-file` into the cluster's settings only if the requested `change` also
-            // sets an archive location.
-            let own = self.config.key_file.clone();
+            // key option into the cluster's settings only if the requested `change` also sets an
+            // archive location.
+            let own = self.config.key.as_ref().map(key_setting);
             change.key_file = match change.location {
                 Some(_) => change.key_file.or(own),
                 None => change.key_file.filter(|given| Some(given) != own.as_ref()),
@@ -454,7 +464,7 @@ impl BackupService {
     /// Waits until all commits that have been acknowledged so far are archived, and returns a
     /// timestamp that covers them.
     pub async fn flush(&self) -> Result<Timestamp> {
-        self.access()?;
+        self.destination()?;
         let now = self.reach_now().await?;
         self.state.lock().wanted = now;
         self.wake_worker.notify_one();

@@ -6,6 +6,7 @@ use protocol::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::archive::Archive;
+use crate::key_ring::KeyRing;
 use crate::manifest::{Manifest, Parent, PinKind};
 use crate::time::WallTime;
 
@@ -38,6 +39,10 @@ pub struct Backup {
 #[serde(default)]
 pub struct Summary {
     pub encrypted: bool,
+    /// The generation of the key ring, which rises with each step of a key rotation.
+    pub key_generation: u32,
+    /// Whether a key has been added, and the old one is not retired yet.
+    pub has_two_keys: bool,
     pub earliest_restorable: Option<WallTime>,
     pub latest_restorable: Option<WallTime>,
     /// The time ranges that can be restored. There is more than one if the archive has gaps.
@@ -94,8 +99,11 @@ impl Summary {
         let windows = windows(&manifest);
         let repair =
             archive.recent_repair().map(|damage| format!("{damage}; it has been repaired"));
+        let ring = archive.objects().key_ring().map(KeyRing::current);
         Summary {
-            encrypted: archive.objects().is_encrypted(),
+            encrypted: ring.is_some(),
+            key_generation: ring.as_ref().map_or(0, |ring| ring.number),
+            has_two_keys: ring.is_some_and(|ring| ring.has_two_keys()),
             earliest_restorable: windows.iter().map(|window| window.from).min(),
             latest_restorable: windows.last().map(|window| window.to),
             windows,
@@ -108,13 +116,17 @@ impl Summary {
         }
     }
 
-    /// Returns one message for each gap in the archive, and one for each report of damage.
+    /// Returns one message for each gap in the archive, each report of damage, and an unfinished
+    /// key rotation.
     pub fn warnings(&self) -> Vec<String> {
         let gaps = self.windows.windows(2);
         let gaps = gaps
             .map(|pair| format!("the backup has a gap from {} to {}", pair[0].to, pair[1].from));
         let damage =
             self.damaged_until.map(|time| format!("archived data up to {time} was found damaged"));
-        gaps.chain(damage).chain(self.damage.iter().cloned()).collect()
+        let rotation = self.has_two_keys.then(|| {
+            "the old key still opens the archive; finish with quorate backup retire-key".to_owned()
+        });
+        gaps.chain(damage).chain(self.damage.iter().cloned()).chain(rotation).collect()
     }
 }

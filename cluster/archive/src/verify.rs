@@ -13,6 +13,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 use crate::archive::Archive;
 use crate::error::{Error, Result};
 use crate::image::Image;
+use crate::key_ring::KeyRing;
 use crate::layer::{self, KeyRange, Layer, LayerReader};
 use crate::manifest::{Edit, Manifest, ManifestLog, pins};
 use crate::restore::{OnProgress, load, with_pin};
@@ -101,6 +102,7 @@ pub fn check_objects(archive: &Archive) -> Result<usize> {
     }
     let objects = archive.objects();
     objects.check_header()?;
+    objects.key_ring().map(KeyRing::check).transpose()?;
     let (in_log, _) = ManifestLog::find_damage(objects, archive.with_log(|log| log.end()))?;
     let in_pins = pins::find_damage(objects, &pins::list(objects)?)?.pop();
     if let Some(damage) = in_log.or(in_pins.map(|(_, damage)| damage)) {

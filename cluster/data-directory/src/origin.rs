@@ -4,10 +4,10 @@
 //! A restore writes this file first and the directory's identity last. If the directory has this
 //! file but no identity, the restore is unfinished, and no node starts on it.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
-use archive::{Archive, Location, Parent};
+use archive::{Archive, KeySource, Location, Parent};
 use exit::files::{read_json, write_json};
 use exit::{Code, Exit};
 use protocol::Timestamp;
@@ -48,7 +48,8 @@ impl Method {
 pub struct Origin {
     pub method: Method,
     pub archive: Location,
-    pub key_file: Option<PathBuf>,
+    #[serde(rename = "key_file")]
+    pub key: Option<KeySource>,
     /// The restore target, exactly as it was given with `--to`.
     pub to: String,
     pub timestamp: Timestamp,
@@ -82,6 +83,19 @@ impl Origin {
     }
 }
 
+/// Records `key` as the key of a clone's base, if it opens that archive and the recorded key does
+/// not, as after a key rotation.
+pub fn adopt_key(directory: &Path, key: KeySource) -> Result<(), Exit> {
+    let Some(mut origin) = Origin::read(directory)? else { return Ok(()) };
+    let opens = |key| Archive::connect(&origin.archive, Some(key)).is_ok();
+    let recorded = origin.key.as_ref().filter(|_| origin.method == Method::Clone);
+    if recorded.is_some_and(|recorded| *recorded != key && !opens(recorded) && opens(&key)) {
+        origin.key = Some(key);
+        origin.write(directory)?;
+    }
+    Ok(())
+}
+
 /// If the data directory belongs to a clone, returns an engine that shows the changes in `local` on
 /// top of the archived rows that the clone is based on. Otherwise returns `local` unchanged.
 pub fn attach_base(directory: &Path, local: Arc<dyn KvEngine>) -> Result<Arc<dyn KvEngine>, Exit> {
@@ -92,7 +106,7 @@ pub fn attach_base(directory: &Path, local: Arc<dyn KvEngine>) -> Result<Arc<dyn
     let attach = || -> Result<_, Exit> {
         let origin = Origin::read(directory)?
             .ok_or_else(|| Exit::new(Code::Corrupt, "the file is missing"))?;
-        let archive = Archive::connect(&origin.archive, origin.key_file.as_deref())?;
+        let archive = Archive::connect(&origin.archive, origin.key.as_ref())?;
         Ok(match origin.is_temporary {
             true => archive::open_clone_at(&archive, origin.timestamp, local)?,
             false => archive::open_clone(&archive, &pin, local)?,

@@ -29,7 +29,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use archive::stream::{Holder, Positions, Retention};
-use archive::{Location, Source};
+use archive::{KeySource, Location, Source};
 use membership::{Identity, Member};
 use parking_lot::Mutex;
 use protocol::storage::ReadStorage;
@@ -81,7 +81,7 @@ pub struct Config {
     /// The addresses given with `--standby-of`.
     pub upstream: Vec<String>,
     /// The archive given with `--seed-from`, and its key file.
-    pub seed_archive: Option<(Location, Option<PathBuf>)>,
+    pub seed_archive: Option<(Location, Option<KeySource>)>,
     pub reader_addr: Option<String>,
     /// The folder to which a former primary exports the transactions that were lost in a failover.
     pub export_folder: PathBuf,

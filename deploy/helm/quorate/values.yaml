@@ -31,6 +31,12 @@ extraEnv: []
 extraVolumes: []
 extraVolumeMounts: []
 
+# Patches of the SQL engine without a restart. A new image always restarts the pods, so a patch needs a volume.
+patches:
+  # A PersistentVolumeClaim that all pods can mount. Turns process isolation on. Query processors run the file quorate-TAG
+  # on it, if there is one for the image's tag.
+  claim: ""
+
 # The pods' identity, as for IAM roles for service accounts. By default, the namespace's default account.
 serviceAccount:
   create: false

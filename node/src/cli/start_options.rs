@@ -205,6 +205,10 @@ pub struct StartOptions {
         help_heading = "Tuning"
     )]
     pub qp_isolation: Isolation,
+    /// Start query processors from this binary, with --qp-isolation process. If the file is
+    /// replaced, the next recycle takes the new one.
+    #[arg(long, env = "QUORATE_QP_BINARY", value_name = "FILE", help_heading = "Tuning")]
+    pub qp_binary: Option<PathBuf>,
     /// Minimum number of query processors, with --qp-isolation process. With two or more, sessions
     /// fail over immediately after a crash.
     #[arg(long, env = "QUORATE_QP_MIN", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=64), value_name = "N", help_heading = "Tuning")]

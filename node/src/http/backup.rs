@@ -51,8 +51,8 @@ async fn answer(service: &BackupService, request: Request) -> archive::Result<Va
             Ok(json!(service.status()))
         }
         Request::Digest => {
-            let ((archive, key_file), (at, digest)) = (service.access()?, service.digest().await?);
-            Ok(json!(ClusterDigest { archive, key_file, at, digest }))
+            let ((archive, key), (at, digest)) = (service.access()?, service.digest().await?);
+            Ok(json!(ClusterDigest { archive, key, at, digest }))
         }
         Request::KeyFile => Ok(json!(service.access()?.1)),
         Request::Flush => Ok(json!(service.flush().await?)),

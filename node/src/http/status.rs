@@ -32,6 +32,7 @@ use storage::Condition;
 
 pub use self::disk::DiskSamples;
 use self::disk::is_unusable;
+use crate::binary::installed::Installed;
 use crate::server::access::Access;
 use crate::sql::processors::Processors;
 use crate::sql::slots::SlotKeeper;
@@ -77,6 +78,7 @@ pub struct NodeStatus {
     pub sessions: Arc<CancelRegistry>,
     /// Set when the node starts to serve SQL.
     pub processors: OnceLock<Arc<Processors>>,
+    pub installed: Arc<Installed>,
     pub prometheus: PrometheusHandle,
     pub process: metrics_process::Collector,
 }
@@ -364,6 +366,9 @@ impl NodeStatus {
         let replication = self.replication.status();
         messages.extend(replication.warnings());
         messages.extend(self.client_messages());
+        let processors = self.processors.get().map_or_else(Vec::new, |all| all.entries());
+        let (installed, message) = self.installed.status(&processors);
+        messages.extend(message);
         let placement_waits = self.member.placer().waits();
         messages.extend_from_slice(&placement_waits);
         // `/readyz` ignores missing rows: no other node could serve them, and the other rows are readable.
@@ -372,6 +377,7 @@ impl NodeStatus {
         StatusDocument {
             state: self.not_ready().unwrap_or_else(|| serving.to_owned()),
             version: env!("CARGO_PKG_VERSION").to_owned(),
+            installed,
             cluster_version: self.member.versions().status(),
             cluster_id: self.cluster_id.clone(),
             node_id: self.node_id,
@@ -384,7 +390,7 @@ impl NodeStatus {
             http_addr: self.http_addr.clone(),
             data_dir: self.data_dir.clone(),
             sessions: self.sessions.len(),
-            processors: self.processors.get().map_or_else(Vec::new, |all| all.entries()),
+            processors,
             storage: StorageStatus {
                 condition,
                 size_bytes: self.disk.storage_bytes(),

@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use archive::service::{BackupService, Cluster, Config, IfUnavailable, SettingsChange};
 use archive::stream::Retention;
-use archive::{ClusterShape, Key, Source};
+use archive::{ClusterShape, Key, KeySource, Source};
 use bytes::Bytes;
 use data_directory::DataDirectory;
 use data_directory::disk_space::SpaceGuard;
-use data_directory::origin::Origin;
+use data_directory::origin::{self, Origin};
 use exit::Exit;
 use exit::files::{read_json, write_json};
 use journal::WalBudget;
@@ -86,14 +86,27 @@ impl Service for Reports {
 }
 
 /// Fails if the archive's URL or key file is invalid, or its credentials are missing. Called before
-/// the data directory is touched.
+/// the data directory is touched. A key command is not run here, so that the node also starts while
+/// its key service is down.
 pub fn check_options(options: &StartOptions, role: Role) -> Result<(), Exit> {
     let change = options.backup.change()?;
     if role.serves_sql() {
-        change.key_file.as_deref().map(Key::read).transpose()?;
+        if let Some(file @ KeySource::File(_)) = options.backup.key()? {
+            Key::of(&file).check()?;
+        }
         change.location.map(|location| location.connect()).transpose()?;
     }
     Ok(())
+}
+
+/// Lets a clone read its base with this node's key option, after the base's key was rotated.
+pub async fn update_clone_key(
+    options: &StartOptions,
+    directory: &DataDirectory,
+) -> Result<(), Exit> {
+    let (Some(key), path) = (options.backup.key()?, directory.path.clone()) else { return Ok(()) };
+    let adopted = runtime::spawn_blocking(move || origin::adopt_key(&path, key)).await;
+    adopted.map_err(|error| Exit::failure(error.to_string()))?
 }
 
 pub fn start(
@@ -129,7 +142,7 @@ pub fn start(
         journals: member.journals().clone(),
         retention,
         clock: member.clock().clone(),
-        key_file: options.backup.change()?.key_file,
+        key: options.backup.key()?,
         is_witness: identity.role == Role::Witness,
     });
     rpc.register(ServiceId::Backup, Arc::new(Reports(service.clone())));
@@ -156,12 +169,10 @@ pub(super) async fn activate(server: &Server) -> Result<(), Exit> {
     let (given, path) = (options.backup.change()?, directory.file(LAST_OPTIONS));
     let last: SettingsChange = read_json(&path)?.unwrap_or_default();
     if given != last {
-        let joined_archive = status.backup.access().ok().filter(|_| directory.is_new);
+        let joined_archive = status.backup.location().ok().filter(|_| directory.is_new);
         match joined_archive {
             None => status.backup.configure(&given.since(&last), IfUnavailable::Accept).await?,
-            Some((archive, _))
-                if given.location.as_ref().is_some_and(|given| *given != archive) =>
-            {
+            Some(archive) if given.location.as_ref().is_some_and(|given| *given != archive) => {
                 tracing::warn!(%archive, "ignoring --archive: the cluster that this node joined has an archive");
             }
             Some(_) => {}

@@ -8,17 +8,17 @@ use std::path::PathBuf;
 use exit::Exit;
 use rustix::process::{WaitOptions, wait};
 
-/// The path of the running executable, which stays valid even if the binary on disk has been
-/// replaced. A restart uses it so that it does not upgrade the node by accident.
-const PROGRAM: &str = "/proc/self/exe";
+use crate::binary::OWN_PROGRAM;
+
 const PROCESS_NAME: &str = "/proc/self/comm";
 
-/// Runs the binary again with the same arguments. Returns only if that fails.
+/// Runs the same binary again with the same arguments, so a restart never upgrades the node by
+/// accident. Returns only if that fails.
 pub fn exec(reason: &Exit) -> Exit {
     tracing::warn!("{reason}; restarting");
     let mut arguments = std::env::args_os();
     let name = arguments.next().unwrap_or_default();
-    let error = std::process::Command::new(PROGRAM).arg0(name).args(arguments).exec();
+    let error = std::process::Command::new(OWN_PROGRAM).arg0(name).args(arguments).exec();
     Exit::failure(format!(
         "{reason}; could not restart ({error}): start the node again to continue"
     ))

@@ -41,7 +41,7 @@ pub(super) async fn start(server: &Server) -> Result<(OpenGateway, Option<String
     server.checks.enable_sql(&services);
     server.sql_services.get_or_init(|| services.clone());
     restart::reap_inherited_children();
-    let processors = Processors::start(options, &services).await?;
+    let processors = Processors::start(options, &services, status.installed.clone()).await?;
     peers::connect(member, &server.rpc, &services);
     processors::serve_control_socket(&directory.path, processors.clone())?;
     let fleet = status.processors.get_or_init(|| processors).fleet.clone();

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use archive::stream::Retention;
-use archive::{Archive, Location};
+use archive::{Archive, KeySource, Location};
 use data_directory::DataDirectory;
 use data_directory::copies::{self, Provenance};
 use data_directory::disk_space::SpaceGuard;
@@ -28,11 +28,9 @@ const LOST_TRANSACTIONS: &str = "lost-transactions";
 /// The file that stores the last `--standby-of` value that passed the startup checks.
 const ACCEPTED_UPSTREAM: &str = "standby-of.json";
 
-fn seed_archive(
-    options: &StartOptions,
-) -> Result<Option<(Location, Option<std::path::PathBuf>)>, Exit> {
+fn seed_archive(options: &StartOptions) -> Result<Option<(Location, Option<KeySource>)>, Exit> {
     let Some(url) = &options.standby.seed_from else { return Ok(None) };
-    Ok(Some((url.parse()?, options.backup.change()?.key_file)))
+    Ok(Some((url.parse()?, options.backup.key()?)))
 }
 
 /// Tries `addresses` until a node answers, and returns the description of its cluster. Fails if
@@ -89,9 +87,9 @@ pub async fn new_identity(
         );
         return Err(Exit::new(Code::Usage, message));
     }
-    if let Some((location, key_file)) = seed_archive(options)? {
+    if let Some((location, key)) = seed_archive(options)? {
         let open = move || {
-            let archive = Archive::connect(&location, key_file.as_deref())?;
+            let archive = Archive::connect(&location, key.as_ref())?;
             archive.manifest().resolve(&archive::Target::Latest).map(|_| archive.cluster_id())
         };
         let owner = archive::service::blocking(open).await?;

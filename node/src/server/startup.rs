@@ -24,6 +24,7 @@ use super::listeners::{Listeners, address_of};
 use super::open_files::{FileBudget, LimitedListener};
 use super::serving::{StopSignals, signals};
 use super::{Server, SqlListeners, backup, identity, rejoin_options, removed, standby, thresholds};
+use crate::binary::installed::Installed;
 use crate::cli::StartOptions;
 use crate::http::check::CheckService;
 use crate::http::{self, NodeStatus, Phase, token};
@@ -43,10 +44,10 @@ impl Server {
         let files = FileBudget::claim(options.max_connections, options.qp_isolation)?;
         let description = listeners.describe(&options, role, share)?;
         let reader_addr = listeners.advertised_reader(&options)?;
-        let opened = stops
-            .interrupt(identity::open_directory(&options, &description, &listeners.nodes))
-            .await;
+        let opening = identity::open_directory(&options, &description, &listeners.nodes);
+        let opened = stops.interrupt(opening).await;
         let Some((mut directory, admission)) = opened.transpose()? else { return Ok(None) };
+        backup::update_clone_key(&options, &directory).await?;
         let prometheus = http::install_metrics()?;
         let audit = OpenAuditLog::open(&options, directory.identity.node_id)?;
         let (transport, access) = configure_security(&options, &directory, &audit)?;
@@ -108,12 +109,13 @@ impl Server {
             space,
             sessions: Arc::default(),
             processors: std::sync::OnceLock::new(),
+            installed: Installed::new(options.qp_binary.as_deref()),
             prometheus,
             process: metrics_process::Collector::default(),
         });
         let token = token::generate();
-        let checks = CheckService::new(status.clone(), role, token.clone());
         let server = Server {
+            checks: CheckService::new(status.clone(), role, token.clone()),
             locks: crate::sql::lock_network::start(&member, &rpc, options.transactions.lock_lease),
             options,
             description,
@@ -123,7 +125,6 @@ impl Server {
             rpc,
             member,
             status,
-            checks,
             recovery,
             client_writes: Arc::default(),
             sql_services: Arc::default(),

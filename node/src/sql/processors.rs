@@ -1,6 +1,8 @@
 //! Runs the query processors, in this process or in child processes, and switches them to another
 //! binary (`quorate upgrade`).
 
+mod launcher;
+
 use std::fs::File;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -20,6 +22,9 @@ use supervisor::{Fleet, SupervisorConfig};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
 
+pub use self::launcher::Launcher;
+use crate::binary::installed::Installed;
+use crate::binary::{Binary, Build};
 use crate::cli::StartOptions;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -41,7 +46,8 @@ pub struct Processors {
     pub services: Arc<Services>,
     /// The launcher of the child processes; `None` if the query processors run inside the node's
     /// process.
-    host: Option<Arc<Host>>,
+    pub launcher: Option<Arc<Launcher>>,
+    installed: Arc<Installed>,
 }
 
 impl Processors {
@@ -50,24 +56,31 @@ impl Processors {
     pub async fn start(
         options: &StartOptions,
         services: &Arc<Services>,
+        installed: Arc<Installed>,
     ) -> Result<Arc<Processors>, Exit> {
         query_processor::automatic_analyze::start(services);
         query_processor::jobs::start(services);
         query_processor::subscriber::start(services);
         let (kept_services, services) = (services.clone(), services.clone());
-        let host = match options.qp_isolation {
+        let launcher = match options.qp_isolation {
+            Isolation::Thread if options.qp_binary.is_some() => {
+                return Err(Exit::new(Code::Usage, "--qp-binary requires --qp-isolation process"));
+            }
             Isolation::Thread => None,
-            Isolation::Process => Some(Arc::new(Host::new(services.clone(), launch(options)))),
+            Isolation::Process => {
+                Some(Arc::new(Launcher::new(Host::new(services.clone(), launch(options)))))
+            }
         };
-        let factory: Factory = match host.clone() {
+        installed.examine(launcher.as_deref()).await;
+        let factory: Factory = match launcher.clone() {
             None => Arc::new(move || {
                 let processor: Arc<dyn ManagedProcessor> =
                     Arc::new(Processor::new(services.clone()));
                 Box::pin(std::future::ready(Ok(processor)))
             }),
-            Some(host) => Arc::new(move || {
-                let host = host.clone();
-                Box::pin(async move { host.start().await })
+            Some(launcher) => Arc::new(move || {
+                let launcher = launcher.clone();
+                Box::pin(async move { launcher.start().await })
             }),
         };
         let config = SupervisorConfig {
@@ -90,14 +103,17 @@ impl Processors {
         let fleet = Fleet::start(factory, config, size).await.map_err(|reason| {
             Exit::failure(format!("could not start a query processor: {reason}"))
         })?;
-        Ok(Arc::new(Processors { fleet, services: kept_services, host }))
+        Ok(Arc::new(Processors { fleet, services: kept_services, launcher, installed }))
     }
 
     pub fn entries(&self) -> Vec<ProcessorEntry> {
         let views = self.fleet.views().into_iter();
+        let build_of = |pid| self.launcher.as_ref().map_or(Build::Own, |one| one.build_of(pid));
+        let installed = self.installed.build();
         let entry = |one: supervisor::service::ProcessorStatus| ProcessorEntry {
             pid: one.view.pid,
             version: one.view.version,
+            runs_installed: installed == Some(build_of(one.view.pid)),
             state: if one.is_serving { "serving" } else { "draining" }.to_owned(),
             sessions: one.sessions,
             age_seconds: one.age.as_secs(),
@@ -108,10 +124,15 @@ impl Processors {
     /// Replaces all query processors with ones that run another binary. Returns the message for the
     /// operator.
     async fn upgrade(&self, program: PathBuf) -> Result<String, String> {
-        let Some(host) = &self.host else {
+        let Some(launcher) = &self.launcher else {
             return Err("the node must be started with --qp-isolation process".to_owned());
         };
-        let version = host.upgrade(program.clone()).await?;
+        let refused = |reason: String| format!("{}: {reason}", program.display());
+        let binary = Binary::open(program.clone()).await.map_err(refused)?;
+        let version = binary.version.clone();
+        let restart = |reason| refused(format!("{reason}: restart the node with it instead"));
+        binary.check_compatible().map_err(restart)?;
+        launcher.select(binary).await.map_err(refused)?;
         let old: Vec<u32> = self.entries().iter().map(|one| one.pid).collect();
         self.fleet.recycle();
         let replaced = async {
@@ -139,8 +160,6 @@ fn launch(options: &StartOptions) -> Launch {
     let tiny = options.tiny_thresholds.map(|seed| format!("--tiny-thresholds={seed}"));
     let verify = options.verify_plans.then(|| "--verify-plans".to_owned());
     Launch {
-        // The running executable, even if its file has been replaced.
-        program: PathBuf::from("/proc/self/exe"),
         arguments: arguments.into_iter().chain(tiny).chain(verify).collect(),
         memory: Some(options.qp_memory.unwrap_or_else(half_of_memory)).filter(|limit| *limit > 0),
     }

@@ -47,11 +47,10 @@ const SHORT_MEMORY_TICK: Duration = Duration::from_millis(50);
 /// GRACE_PART`. If it exceeds the limit by less, it is replaced gracefully.
 const GRACE_PART: u64 = 4;
 
-/// The command line and the memory limit of a query processor process.
+/// The arguments and the memory limit of a query processor process.
 #[derive(Clone, Debug)]
 pub struct Launch {
-    pub program: PathBuf,
-    /// The arguments for `program`: the hidden subcommand `query-processor` and its options.
+    /// The hidden subcommand `query-processor` and its options.
     pub arguments: Vec<String>,
     /// The limit on the process's resident memory, in bytes.
     pub memory: Option<u64>,
@@ -61,7 +60,7 @@ pub struct Launch {
 pub struct Host {
     processes: Arc<ProcessSet>,
     services: Arc<Services>,
-    launch: Mutex<Launch>,
+    launch: Launch,
     started: AtomicU64,
 }
 
@@ -287,34 +286,20 @@ impl Host {
         if let Err(error) = raise_file_limit() {
             tracing::warn!(%error, "sessions may run out of file descriptors");
         }
-        let launch = Mutex::new(launch);
         let processes = Arc::new(ProcessSet::default());
         services.peers.use_processes(processes.clone());
         Host { processes, services, launch, started: AtomicU64::new(0) }
     }
 
-    /// Starts a query processor from the current binary.
-    pub async fn start(&self) -> Result<Arc<dyn ManagedProcessor>, String> {
-        let launch = self.launch.lock().clone();
-        self.start_as(launch).await
-    }
-
-    /// Starts one query processor from the binary `program` as a trial. If that succeeds, all later
-    /// processes use that binary, and its version is returned.
-    pub async fn upgrade(&self, program: PathBuf) -> Result<String, String> {
-        let launch = Launch { program, ..self.launch.lock().clone() };
-        let tried = self.start_as(launch.clone()).await?;
-        *self.launch.lock() = launch;
-        Ok(tried.view().version)
-    }
-
-    async fn start_as(&self, launch: Launch) -> Result<Arc<dyn ManagedProcessor>, String> {
+    /// Starts a query processor from the binary `program`.
+    pub async fn start(&self, program: PathBuf) -> Result<Arc<dyn ManagedProcessor>, String> {
         let number = self.started.fetch_add(1, Ordering::Relaxed) + 1;
         let mut config = self.services.config.clone();
         // Give the process its own spill directory, which is removed when the process exits.
         config.spill_directory = config.spill_directory.join(format!("processor-{number}"));
         let launcher = Launcher {
-            launch,
+            program,
+            launch: self.launch.clone(),
             config,
             services: Arc::clone(&self.services),
             processes: Arc::clone(&self.processes),
@@ -333,6 +318,7 @@ impl Host {
 /// Starts one process and serves it until it exits. This needs a dedicated thread, because Linux
 /// sends the child its parent-death signal as soon as the *thread* that started it ends.
 struct Launcher {
+    program: PathBuf,
     launch: Launch,
     config: ProcessorConfig,
     services: Arc<Services>,
@@ -345,10 +331,9 @@ type ReadySender = oneshot::Sender<Result<Arc<Child>, String>>;
 impl Launcher {
     fn run(self, ready_sender: ReadySender) {
         let spill = self.config.spill_directory.clone();
-        let program = self.launch.program.display().to_string();
         match self.start() {
             Err(error) => {
-                let _ = ready_sender.send(Err(format!("{program}: {error}")));
+                let _ = ready_sender.send(Err(error.to_string()));
             }
             Ok((mut process, control)) => {
                 let (rpc_servers, rpc_guard) = watch::channel(());
@@ -359,7 +344,8 @@ impl Launcher {
                         // reap it.
                         let _ = process.kill();
                         let _ = process.wait();
-                        let _ = ready_sender.send(Err(format!("{program}: {reason}")));
+                        let _ = ready_sender.send(Err(reason));
+                        let _ = std::fs::remove_dir_all(spill);
                         return;
                     }
                 };
@@ -400,7 +386,7 @@ impl Launcher {
     fn start(&self) -> io::Result<(std::process::Child, ControlSocket)> {
         std::fs::create_dir_all(&self.config.spill_directory)?;
         let (control, theirs) = ControlSocket::pair()?;
-        let process = Command::new(&self.launch.program)
+        let process = Command::new(&self.program)
             .arg0("quorate-query-processor")
             .args(&self.launch.arguments)
             .stdin(Stdio::from(theirs))

@@ -52,7 +52,8 @@ pub struct Pgbench {
     thread: Option<JoinHandle<Vec<Run>>>,
 }
 
-fn command(address: SocketAddr) -> Command {
+/// pgbench, with the options to connect to `address`.
+pub fn command(address: SocketAddr) -> Command {
     let mut command = Command::new(std::env::var_os("PGBENCH").unwrap_or_else(|| "pgbench".into()));
     command.args(["-h", &address.ip().to_string(), "-p", &address.port().to_string()]);
     command.args(["-U", "admin"]).env("PGDATABASE", "postgres").env("LC_ALL", "C");

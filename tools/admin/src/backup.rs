@@ -1,20 +1,23 @@
 //! `quorate backup`, and the backup options of `quorate start` and `quorate cluster set`.
 
+pub mod key;
+
 use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
-use archive::service::{Health, SettingsChange, Status, blocking, check_retention};
-use archive::{Archive, Summary, WallTime, verify};
+use archive::service::{Health, SettingsChange, Status, blocking, check_retention, key_setting};
+use archive::{Archive, KeySource, Summary, WallTime, verify};
 use clap::{Args, Subcommand};
 use data_directory::Running;
-use exit::{Code, Exit, from_io};
+use exit::{Code, Exit};
 use indicatif::HumanBytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
+use self::key::{KeyOptions, NewKey};
 use crate::api::BACKUP_PATH;
 use crate::api::backup::{ClusterDigest, Operation, Request};
 use crate::local_node::LocalNode;
@@ -35,6 +38,16 @@ pub struct BackupOptions {
     /// Encrypt the archive with the secret in this file (at least 32 random bytes).
     #[arg(long, env = "QUORATE_ARCHIVE_KEY_FILE", value_name = "FILE", help_heading = "Backup")]
     pub archive_key_file: Option<PathBuf>,
+    /// Like --archive-key-file, with the output of this shell command as the secret.
+    #[arg(
+        long,
+        env = "QUORATE_ARCHIVE_KEY_COMMAND",
+        hide_env_values = true,
+        conflicts_with = "archive_key_file",
+        value_name = "COMMAND",
+        help_heading = "Backup"
+    )]
+    pub archive_key_command: Option<String>,
 }
 
 pub fn parse_retention(text: &str) -> Result<Duration, String> {
@@ -42,17 +55,11 @@ pub fn parse_retention(text: &str) -> Result<Duration, String> {
     check_retention(retention).map_err(|error| error.to_string())
 }
 
-/// Makes a key file's path absolute, because it is stored and used from other working directories.
-pub fn absolute(key_file: Option<&Path>) -> Result<Option<PathBuf>, Exit> {
-    if key_file.is_some_and(|path| path.to_str().is_none()) {
-        return Err(Exit::new(Code::Usage, "the path of the key file must be valid UTF-8"));
-    }
-    key_file
-        .map(|path| std::path::absolute(path).map_err(|error| from_io(path, "find", &error)))
-        .transpose()
-}
-
 impl BackupOptions {
+    pub fn key(&self) -> Result<Option<KeySource>, Exit> {
+        key::source(self.archive_key_file.as_deref(), self.archive_key_command.as_deref())
+    }
+
     /// Converts the options to a change of the backup settings. The archive URL is parsed here
     /// instead of by clap, because clap's error message would print a URL that was rejected for
     /// containing a secret.
@@ -61,7 +68,8 @@ impl BackupOptions {
         Ok(SettingsChange {
             turn_off,
             location: self.archive.as_deref().filter(|_| !turn_off).map(str::parse).transpose()?,
-            key_file: absolute(self.archive_key_file.as_deref())?,
+            key_file: self.key()?.as_ref().map(key_setting),
+            key_command: self.archive_key_command.clone(),
             retention: self.archive_retention,
         })
     }
@@ -109,6 +117,22 @@ pub enum BackupCommand {
         #[command(flatten)]
         access: Access,
     },
+    /// Begin a key rotation: let a new key open the archive too.
+    AddKey {
+        #[command(flatten)]
+        new: NewKey,
+        #[command(flatten)]
+        access: Access,
+    },
+    /// Finish a key rotation, once every node has the new key: the old one no longer opens the
+    /// archive.
+    RetireKey {
+        /// Only check that this node, or the given key, has the new key.
+        #[arg(long)]
+        check: bool,
+        #[command(flatten)]
+        access: Access,
+    },
 }
 
 // How a command reaches the archive.
@@ -119,9 +143,8 @@ pub struct Access {
     /// Use this archive directly, without a running node.
     #[arg(long, value_name = "URL")]
     archive: Option<String>,
-    /// With --archive: the key of an encrypted archive.
-    #[arg(long, env = "QUORATE_ARCHIVE_KEY_FILE", value_name = "FILE")]
-    archive_key_file: Option<PathBuf>,
+    #[command(flatten)]
+    key: KeyOptions,
     /// Print JSON.
     #[arg(long)]
     json: bool,
@@ -129,10 +152,9 @@ pub struct Access {
 
 impl Access {
     async fn open_directly(&self) -> Result<Option<Archive>, Exit> {
-        let (Some(url), key_file) = (self.archive.clone(), self.archive_key_file.clone()) else {
-            return Ok(None);
-        };
-        Ok(Some(blocking(move || Archive::connect(&url.parse()?, key_file.as_deref())).await?))
+        let Some(url) = self.archive.clone() else { return Ok(None) };
+        let key = self.key.source()?;
+        Ok(Some(blocking(move || Archive::connect(&url.parse()?, key.as_ref())).await?))
     }
 
     async fn run(&self, operation: Operation) -> Result<Summary, Exit> {
@@ -183,6 +205,9 @@ impl BackupCommand {
             BackupCommand::Verify { to, scratch_dir, access } => {
                 return run_verify(&access, to, scratch_dir).await;
             }
+            BackupCommand::AddKey { new, access } => key::add(&access, &new).await?,
+            BackupCommand::RetireKey { check: true, access } => key::check(&access).await?,
+            BackupCommand::RetireKey { check: false, access } => key::retire(&access).await?,
             BackupCommand::Create { name, access } => {
                 let name = name.unwrap_or_else(|| {
                     format!("snapshot-{}", WallTime::now().to_string().replace(['-', ':'], ""))
@@ -271,15 +296,13 @@ async fn run_verify(
             (archive, at, None)
         }
         None => {
-            let ClusterDigest { archive, key_file, at, digest } =
+            let ClusterDigest { archive, key, at, digest } =
                 ask(&access.node.running()?, &Request::Digest).await?;
-            (
-                blocking(move || Archive::connect(&archive, key_file.as_deref())).await?,
-                at,
-                Some(digest),
-            )
+            let key = access.key.for_node(&access.node, key)?;
+            (blocking(move || Archive::connect(&archive, key.as_ref())).await?, at, Some(digest))
         }
     };
+    let is_encrypted = Summary::of(&archive).encrypted;
     let scratch = tempfile::Builder::new()
         .prefix("quorate-verify-")
         .permissions(std::fs::Permissions::from_mode(0o700))
@@ -302,9 +325,10 @@ async fn run_verify(
         _ = tokio::signal::ctrl_c() => return Err(Exit::failure("interrupted")),
     };
     let reference = if expected.is_some() { "cluster" } else { "archive" };
+    let key = if is_encrypted { "the key opens the archive; " } else { "" };
     access.print(
-        &json!({ "ok": true, "time": time, "files": files, "rows": rows, "compared_with": reference }),
-        &format!("{files} files are intact; restored {rows} rows and index entries as of {time}, and they match the {reference}"),
+        &json!({ "ok": true, "time": time, "files": files, "rows": rows, "compared_with": reference, "key_checked": is_encrypted }),
+        &format!("{key}{files} files are intact; restored {rows} rows and index entries as of {time}, and they match the {reference}"),
     );
     Ok(())
 }

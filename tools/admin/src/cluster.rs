@@ -114,9 +114,13 @@ pub enum ClusterChange {
         /// How far back the cluster can be restored: 1d to 35d.
         #[arg(long, value_parser = backup::parse_retention, value_name = "TIME")]
         archive_retention: Option<Duration>,
-        /// Encrypt a new archive with the secret in this file, which every node needs.
+        /// The file with the archive's key, which every node needs. It encrypts a new archive.
         #[arg(long, value_name = "FILE")]
         archive_key_file: Option<PathBuf>,
+        /// Encrypt a new archive with the output of this command. Every node must have been started
+        /// with it.
+        #[arg(long, conflicts_with = "archive_key_file", value_name = "COMMAND")]
+        archive_key_command: Option<String>,
         /// Pause commits while all standbys lag by more than TIME; or "off". Set it on the primary.
         #[arg(long, value_parser = RpoLimit::parse, value_name = "TIME")]
         rpo_limit: Option<RpoLimit>,
@@ -172,11 +176,17 @@ impl ClusterChange {
                 archive,
                 archive_retention,
                 archive_key_file,
+                archive_key_command,
                 rpo_limit,
                 target,
             } => {
-                let change =
-                    BackupOptions { archive, archive_retention, archive_key_file }.change()?;
+                let change = BackupOptions {
+                    archive,
+                    archive_retention,
+                    archive_key_file,
+                    archive_key_command,
+                }
+                .change()?;
                 let has_others = change != Default::default() || rpo_limit.is_some();
                 if let Some(limit) = rpo_limit {
                     limit.set(&target.data_dir, target.wait).await?;

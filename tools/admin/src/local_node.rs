@@ -37,7 +37,7 @@ impl LocalNode {
         LocalNode { data_dir: Some(data_dir.to_owned()) }
     }
 
-    fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         self.data_dir.as_deref().unwrap_or(Path::new(DEFAULT_DIRECTORY))
     }
 

@@ -22,7 +22,8 @@ use query_processor::jobs::restored::LiveTables;
 use serde_json::json;
 use storage::{DiskEngine, DiskOptions};
 
-use crate::backup::{absolute, print_line};
+use crate::backup::key::KeyOptions;
+use crate::backup::print_line;
 
 /// The longest time, in seconds, that a running archiver (the task that writes the backup) takes to
 /// advance the latest restorable time. While the database is idle, the archive's idle interval is
@@ -80,9 +81,8 @@ pub struct RestoreOptions {
     /// A new or empty directory. Repeat the command to resume after an interruption.
     #[arg(long, env = "QUORATE_DATA_DIR", value_name = "DIR")]
     data_dir: PathBuf,
-    /// The key of an encrypted archive.
-    #[arg(long, env = "QUORATE_ARCHIVE_KEY_FILE", value_name = "FILE")]
-    archive_key_file: Option<PathBuf>,
+    #[command(flatten)]
+    key: KeyOptions,
     /// Generate a new password for role admin at the first start, instead of keeping the source's.
     #[arg(long)]
     reset_admin_password: bool,
@@ -194,8 +194,8 @@ pub async fn run(method: Method, options: RestoreOptions) -> Result<(), Exit> {
     let (started, path) = (Instant::now(), &options.data_dir);
     data_directory::check_restorable(path)?;
     let location: Location = options.archive.as_deref().expect("clap requires it").parse()?;
-    let key_file = absolute(options.archive_key_file.as_deref())?;
-    let archive = Archive::connect(&location, key_file.as_deref())?;
+    let key = options.key.source()?;
+    let archive = Archive::connect(&location, key.as_ref())?;
     // If this command repeats an interrupted one, reuse the timestamp that the interrupted command
     // chose, even if `--to` is a relative time that would now give a later timestamp.
     let is_same = |earlier: &Origin| {
@@ -215,7 +215,7 @@ pub async fn run(method: Method, options: RestoreOptions) -> Result<(), Exit> {
     let origin = Origin {
         method,
         archive: location,
-        key_file,
+        key,
         to: options.to.clone(),
         timestamp,
         parent: Parent {

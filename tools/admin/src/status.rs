@@ -152,6 +152,13 @@ fn show(document: &StatusDocument, json: bool) {
     println!("version        {}", document.version);
     let version = &document.cluster_version;
     println!("               cluster version {}", version.active);
+    let installed = &document.installed;
+    // Nodes of earlier releases do not report it.
+    if !installed.path.is_empty() {
+        let version = installed.version.as_deref().unwrap_or("nothing usable");
+        let restart = if installed.restart_needed { ", another build: restart needed" } else { "" };
+        println!("installed      {version} at {}{restart}", installed.path);
+    }
     if let Some(pending) = &version.pending {
         println!("upgrade        to cluster version {}: {pending}", version.supported);
     }
@@ -175,8 +182,10 @@ fn show(document: &StatusDocument, json: bool) {
     println!("http           {}", document.http_addr);
     println!("sessions       {}", document.sessions);
     for one in &document.processors {
+        let is_shown = one.runs_installed && installed.restart_needed;
+        let build = if is_shown { " (the installed build)" } else { "" };
         println!(
-            "processor      pid {}, version {}, {}, {} sessions, up {} s",
+            "processor      pid {}, version {}{build}, {}, {} sessions, up {} s",
             one.pid, one.version, one.state, one.sessions, one.age_seconds
         );
     }

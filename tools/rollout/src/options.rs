@@ -117,12 +117,14 @@ pub const CLASSES: &[(&str, Class)] = &[
     // A blue-green upgrade must not copy these options to the new (green) cluster, because an
     // archive belongs to a single cluster.
     ("archive", Class::Own),
+    ("archive-key-command", Class::Own),
     ("archive-key-file", Class::Own),
     ("archive-retention", Class::Own),
     // The options below control how the process is run. A blue-green upgrade does not copy them to
     // the new cluster.
     ("end-with-parent", Class::Own),
     ("json", Class::Own),
+    ("qp-binary", Class::Own),
     ("tiny-thresholds", Class::Own),
     ("verify-plans", Class::Own),
 ];

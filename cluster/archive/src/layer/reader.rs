@@ -222,7 +222,7 @@ impl LayerReader {
         let bytes = self.fetch(file, 0..self.layer.files[file].end)?;
         let index = self.index_from(file, |frame| Ok(bytes.slice(frame.start as usize..)))?;
         index.blocks.iter().try_for_each(|&Extent { start, end, .. }| {
-            self.objects.check(&name, start, &bytes[start as usize..end as usize]).map(drop)
+            self.objects.check(&name, start, &bytes[start as usize..end as usize])
         })
     }
 }

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use storage::Storage;
 use uuid::Uuid;
 
-use crate::{Error, Location, Result};
+use crate::{Error, KeySource, Location, Result};
 
 const DAY: Duration = Duration::from_secs(86_400);
 const DEFAULT_RETENTION_DAYS: u32 = 7;
@@ -38,16 +38,41 @@ pub fn backup_is_off() -> Error {
     Error::Invalid("backup is off; turn it on with quorate cluster set --archive URL".to_owned())
 }
 
+/// The key file that the cluster's settings name for `source`. For a command it is the empty path,
+/// which exists nowhere, so that each node uses its own key option. A command is never a setting of
+/// the cluster, because one node could then run programs on the others.
+pub fn key_setting(source: &KeySource) -> PathBuf {
+    match source {
+        KeySource::File(path) => path.clone(),
+        KeySource::Command { .. } => PathBuf::new(),
+    }
+}
+
 /// A requested change of the backup settings. Settings that are not given keep their values.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SettingsChange {
     pub turn_off: bool,
     pub location: Option<Location>,
+    /// See [`key_setting`].
     pub key_file: Option<PathBuf>,
+    /// The key command that the operator has named. It is only compared with the node's own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key_command: Option<String>,
     pub retention: Option<Duration>,
 }
 
 impl SettingsChange {
+    pub(super) fn check_key_command(&self, own: Option<&KeySource>) -> Result<()> {
+        let named = self.key_command.clone().map(|command| KeySource::Command { command });
+        if named.is_some() && named.as_ref() != own {
+            return Err(Error::Invalid(
+                "a node runs only its own key command: start every node with this --archive-key-command"
+                    .to_owned(),
+            ));
+        }
+        Ok(())
+    }
+
     /// Returns only those settings of this change that differ from `earlier`. If the location
     /// differs, the key file is included even if it is unchanged.
     pub fn since(&self, earlier: &SettingsChange) -> SettingsChange {
@@ -58,6 +83,7 @@ impl SettingsChange {
                 .key_file
                 .clone()
                 .filter(|_| location.is_some() || self.key_file != earlier.key_file),
+            key_command: None,
             retention: self.retention.filter(|_| self.retention != earlier.retention),
             location,
         }
@@ -72,6 +98,21 @@ pub struct Destination {
     set_by: u32,
     pub location: Location,
     pub key_file: Option<PathBuf>,
+}
+
+impl Destination {
+    /// Where a node with the key option `own` gets the key; `None` if the archive is not encrypted.
+    pub fn key_source(&self, own: Option<&KeySource>) -> Result<Option<KeySource>> {
+        let Some(shared) = &self.key_file else { return Ok(None) };
+        match own {
+            Some(own) if !shared.exists() => Ok(Some(own.clone())),
+            None if shared.as_os_str().is_empty() => Err(Error::Invalid(
+                "the archive's key comes from a command: start this node with --archive-key-command"
+                    .to_owned(),
+            )),
+            _ => Ok(Some(KeySource::File(shared.clone()))),
+        }
+    }
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

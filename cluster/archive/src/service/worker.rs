@@ -9,7 +9,7 @@ use protocol::storage::ReadStorage;
 use tokio::time::timeout;
 
 use super::settings::Settings;
-use super::{BackupService, blocking, monotonic};
+use super::{BackupService, State, blocking, monotonic};
 use crate::{Archiver, Error, ExpiryClock, Location, OnGap, Result, Scrubber, Tuning};
 
 const SHIP_INTERVAL: Duration = Duration::from_secs(1);
@@ -40,7 +40,7 @@ fn note(slot: &mut Option<String>, error: Option<&Error>) {
 
 pub(super) async fn run(service: Arc<BackupService>) {
     let node = service.config.node;
-    let (mut probed, mut probed_at) = (None, Duration::ZERO);
+    let (mut probed, mut probed_at) = ((None, 0), Duration::ZERO);
     loop {
         let wants_edit = std::mem::take(&mut service.state.lock().wants_edit);
         if wants_edit {
@@ -59,14 +59,16 @@ pub(super) async fn run(service: Arc<BackupService>) {
             };
             (state.settings.clone(), state.archiver.clone(), claim_with, probe_interval)
         };
+        // After each step of a key rotation, check that this node's key still opens the archive.
+        let generation = |state: &State| Some(state.report.as_ref()?.summary.key_generation);
+        let subject =
+            (settings.destination.clone(), generation(&service.state.lock()).unwrap_or(0));
         let result = match (archiver, claim_with) {
             _ if settings.destination.is_none() || !candidates.contains(&node) => None,
             (Some(archiver), _) => Some(advance(&service, &archiver).await),
             (None, Some(on_gap)) => Some(claim(&service, &settings, on_gap).await),
-            (None, None)
-                if probed != settings.destination || begun >= probed_at + probe_interval =>
-            {
-                (probed, probed_at) = (settings.destination.clone(), begun);
+            (None, None) if probed != subject || begun >= probed_at + probe_interval => {
+                (probed, probed_at) = (subject, begun);
                 Some(service.open(&settings).await.map(|_| false))
             }
             (None, None) => None,

@@ -16,7 +16,7 @@ use crate::envelope::{HEADER, HEADER_COPY};
 
 /// The folders that belong to the archive. No other folder is touched, because the archive's root
 /// may be a mount point with other contents.
-const FOLDERS: [&str; 5] = ["layers", "edits", "checkpoints", "pins", "clock"];
+const FOLDERS: [&str; 6] = ["layers", "edits", "checkpoints", "pins", "clock", "keys"];
 const OTHERS: u32 = 0o007;
 
 /// Gives `file` the owner of `model` and the permissions `mode`. Errors are ignored: only root can

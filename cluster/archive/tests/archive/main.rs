@@ -7,6 +7,7 @@ mod database;
 mod golden;
 mod requests;
 mod rollback;
+mod rotation;
 mod scenarios;
 mod simulation;
 mod store;

@@ -252,11 +252,11 @@ impl Replication {
     /// of those rows in the primary's commit stream, or `None` if the standby cannot start
     /// streaming from that position.
     async fn load_archive(&self, run: u64) -> Result<Option<Checkpoint>> {
-        let Some((location, key_file)) = self.config.seed_archive.clone() else { return Ok(None) };
+        let Some((location, key)) = self.config.seed_archive.clone() else { return Ok(None) };
         let (sender, mut pages) = mpsc::channel::<Rows>(4);
         let pin = format!("standby-{}", self.cluster_id());
         let read = blocking(move || {
-            let archive = Archive::connect(&location, key_file.as_deref())?;
+            let archive = Archive::connect(&location, key.as_ref())?;
             let manifest = archive.manifest();
             let at = manifest.resolve(&Target::Latest)?;
             archive::restore::with_pin(&archive, &pin, at, |image| read_image(image, &sender))?;

@@ -5,6 +5,8 @@
 {{- $component := .component }}
 {{- $isReader := eq $component "reader" }}
 {{- /* `helm upgrade --reuse-values` from an older chart has none of the newer values. */}}
+{{- $patches := ($values.patches | default dict).claim }}
+{{- $tag := $values.image.tag | default $root.Chart.AppVersion }}
 {{- $quorumWait := ternary 0 (int (dig "quorumWaitSeconds" 3600 $values.AsMap)) $isReader -}}
 metadata:
   labels:
@@ -53,7 +55,7 @@ spec:
     {{- end }}
   containers:
     - name: quorate
-      image: "{{ required "set image.repository to an image built from deploy/Dockerfile" $values.image.repository }}:{{ $values.image.tag | default $root.Chart.AppVersion }}"
+      image: "{{ required "set image.repository to an image built from deploy/Dockerfile" $values.image.repository }}:{{ $tag }}"
       imagePullPolicy: {{ $values.image.pullPolicy }}
       command: [sh, -ec]
       args:
@@ -78,6 +80,10 @@ spec:
         - {name: QUORATE_SQL_ADDR, value: "0.0.0.0:5432"}
         - {name: QUORATE_HTTP_ADDR, value: "0.0.0.0:8432"}
         - {name: QUORATE_NODE_ADDR, value: "0.0.0.0:7432"}
+        {{- if $patches }}
+        - {name: QUORATE_QP_ISOLATION, value: process}
+        - {name: QUORATE_QP_BINARY, value: "/run/quorate/patches/quorate-{{ $tag }}"}
+        {{- end }}
         {{- range $values.extraEnv }}
         - {{ toJson . }}
         {{- end }}
@@ -119,12 +125,19 @@ spec:
         - {name: data, mountPath: /var/lib/quorate}
         - {name: config, mountPath: /run/quorate/config, readOnly: true}
         - {name: secrets, mountPath: /run/quorate/secrets, readOnly: true}
+        {{- if $patches }}
+        - {name: patches, mountPath: /run/quorate/patches, readOnly: true}
+        {{- end }}
         {{- range $values.extraVolumeMounts }}
         - {{ toJson . }}
         {{- end }}
   volumes:
     {{- range $values.extraVolumes }}
     - {{ toJson . }}
+    {{- end }}
+    {{- with $patches }}
+    - name: patches
+      persistentVolumeClaim: {claimName: {{ . | quote }}, readOnly: true}
     {{- end }}
     - name: config
       configMap: {name: {{ include "quorate.name" $root }}}

@@ -4,6 +4,7 @@ mod campaign;
 mod clones;
 mod commands;
 mod failures;
+mod keys;
 mod large_transactions;
 mod restored_state;
 mod rollback;

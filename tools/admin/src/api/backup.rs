@@ -1,10 +1,8 @@
 //! The requests of `quorate backup` and `quorate cluster set --archive`.
 
-use std::path::PathBuf;
-
 use archive::service::SettingsChange;
 use archive::verify::Digest;
-use archive::{Archive, Location, PinKind, Summary, Target};
+use archive::{Archive, KeySource, Location, PinKind, Summary, Target};
 use protocol::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -15,7 +13,7 @@ pub enum Request {
     Configure(SettingsChange),
     /// Asks for a hash of the cluster's rows. The answer is a [`ClusterDigest`].
     Digest,
-    /// Asks for the path of the archive's key file on this node. The answer is the path, or null.
+    /// Asks where this node gets the archive's key. The answer is a [`KeySource`], or null.
     KeyFile,
     /// Asks the node to bring its archive up to date. The node answers when everything committed so
     /// far can be restored.
@@ -29,7 +27,8 @@ pub enum Request {
 #[derive(Serialize, Deserialize)]
 pub struct ClusterDigest {
     pub archive: Location,
-    pub key_file: Option<PathBuf>,
+    #[serde(rename = "key_file")]
+    pub key: Option<KeySource>,
     pub at: Timestamp,
     pub digest: Digest,
 }

@@ -26,6 +26,8 @@ pub struct StatusDocument {
     pub state: String,
     pub version: String,
     #[serde(default)]
+    pub installed: InstalledBinary,
+    #[serde(default)]
     pub cluster_version: VersionStatus,
     pub cluster_id: String,
     pub node_id: u32,
@@ -156,11 +158,26 @@ pub struct StorageStatus {
     pub watermark: u64,
 }
 
+/// The file of `--qp-binary`, or else the one from which the node was started, as it is now.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct InstalledBinary {
+    pub path: String,
+    /// `None` if the file is missing or cannot be run.
+    pub version: Option<String>,
+    /// Whether it is another build than the node's own, even one of the same version.
+    pub restart_needed: bool,
+    /// Why the node does not use it.
+    pub problem: Option<String>,
+}
+
 /// One query processor in the status document.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ProcessorEntry {
     pub pid: u32,
     pub version: String,
+    /// Whether it runs the same build as the installed binary.
+    #[serde(default)]
+    pub runs_installed: bool,
     /// `serving` or `draining`.
     pub state: String,
     pub sessions: usize,

@@ -13,7 +13,7 @@ mod temporary_clone;
 use std::path::PathBuf;
 use std::time::Instant;
 
-use archive::{Archive, Location};
+use archive::{Archive, KeySource, Location};
 use clap::Args;
 use exit::{Code, Exit};
 use serde_json::json;
@@ -24,7 +24,7 @@ use self::definition::Definition;
 use self::temporary_clone::TemporaryClone;
 use super::{RestoreOptions, resolve};
 use crate::api::backup::Request;
-use crate::backup::{absolute, ask, print_line};
+use crate::backup::{ask, print_line};
 use crate::local_node::LocalNode;
 use crate::status;
 
@@ -90,12 +90,12 @@ impl Interrupts {
     }
 }
 
-/// An open archive, with its location and key file. The restored data is served by a temporary
-/// node, which needs the location and the key file to open the same archive.
+/// An open archive, with its location and key. The restored data is served by a temporary
+/// node, which needs the location and the key to open the same archive.
 struct Source {
     archive: Archive,
     location: Location,
-    key_file: Option<PathBuf>,
+    key: Option<KeySource>,
     /// Whether this is the running cluster's own archive, in which case the archive and the cluster
     /// use the same OIDs.
     is_own: bool,
@@ -112,17 +112,18 @@ impl Source {
                 return Err(usage("backup is off in this cluster; name an archive with --archive"));
             }
         };
-        let mut key_file = absolute(options.archive_key_file.as_deref())?;
-        if key_file.is_none()
+        let mut key = options.key.source()?;
+        if key.is_none()
             && status.backup.summary.encrypted
             && status.backup.archive.as_ref() == Some(&location)
         {
-            key_file = ask(&running, &Request::KeyFile).await.map_err(|exit| {
+            let of_node = ask(&running, &Request::KeyFile).await.map_err(|exit| {
                 let message = format!("could not find the key; pass --archive-key-file: {exit}");
                 Exit::new(exit.code, message)
             })?;
+            key = options.key.for_node(node, of_node)?;
         }
-        let archive = Archive::connect(&location, key_file.as_deref())?;
+        let archive = Archive::connect(&location, key.as_ref())?;
         let is_own = archive.cluster_id().to_string() == status.cluster_id;
         // While a database is idle, its archive is extended only at long intervals. Ask the node to
         // bring the archive up to date now, instead of waiting for the next interval.
@@ -132,7 +133,7 @@ impl Source {
         {
             archive.refresh()?;
         }
-        Ok(Source { archive, location, key_file, is_own })
+        Ok(Source { archive, location, key, is_own })
     }
 }
 

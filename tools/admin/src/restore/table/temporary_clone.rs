@@ -65,7 +65,7 @@ impl<'a> TemporaryClone<'a> {
         let origin = Origin {
             method: Method::Clone,
             archive: source.location.clone(),
-            key_file: source.key_file.clone(),
+            key: source.key.clone(),
             to: time.to_string(),
             timestamp: at,
             parent: Parent { cluster_id: archive.cluster_id(), time },
